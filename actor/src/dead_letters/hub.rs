@@ -68,9 +68,13 @@ impl Hub {
     /// Buries so many messages of which nothing is left. Past the first thousands they are counted
     /// and no more: another node has a say in how many there are.
     #[cfg(feature = "remote")]
-    pub(crate) fn bury_lost(&self, target: impl Fn() -> ActorPath, count: u64) {
+    pub(crate) fn bury_many(
+        &self,
+        target: impl Fn() -> ActorPath,
+        reason: &DeadLetterReason,
+        count: u64,
+    ) {
         const EACH: u64 = 10_000;
-        let reason = DeadLetterReason::NodeLost;
         for _ in 0..count.min(EACH) {
             self.bury::<()>(&target, "", reason.clone(), None);
         }

@@ -16,7 +16,7 @@ use super::link::connection::Track;
 use super::messages::scope::Scope;
 use super::messages::typed::RemoteMessage;
 use super::session::{Frame, Identity, Input, Output, Session, Settings, Versions};
-use super::wire::{Parcel, decode, encode};
+use super::wire::{Parcel, decode, encode, unpack};
 use crate::refs::{ActorRef, Reply};
 use crate::system::System;
 
@@ -31,11 +31,22 @@ fn read(bytes: &[u8]) -> impl Iterator<Item = Frame<Parcel>> {
 
 /// What is read is written as what it was.
 pub fn frames(bytes: &[u8]) {
+    bundle(bytes);
     for frame in read(bytes) {
         let mut written = BytesMut::new();
         encode(&frame, &mut written);
         assert_eq!(decode(written.freeze()), Ok(frame));
     }
+}
+
+/// So are the messages of a bundle.
+fn bundle(bytes: &[u8]) {
+    let messages = |bundle| unpack(bundle).map(|(message, _)| message);
+    let mut written = Vec::new();
+    for message in messages(bytes) {
+        message.pack(&mut written);
+    }
+    assert!(messages(&written).eq(messages(bytes)));
 }
 
 /// Frames for a session, whatever they are; the first byte chooses how time passes between them.

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Weak};
 
+use bytes::Bytes;
 use greenroom_machine::NodeName;
 use postcard_schema::key::Key;
 use tokio::sync::mpsc::UnboundedSender;
@@ -22,7 +23,7 @@ use super::node::directory::{Published, Question};
 use super::proxy::distant::Distant;
 use super::proxy::met::Met;
 use super::session::Fate;
-use super::wire::{Handle, Head, Held, Parcel, Stop};
+use super::wire::{Handle, Head, Held, Parcel, Stop, unpack};
 use crate::dead_letters::DeadLetterReason;
 use crate::environment::Environment;
 use crate::id::{ActorId, ActorPath};
@@ -101,9 +102,20 @@ impl Line {
     }
 
     pub(super) fn send(self: &Arc<Self>, parcel: Parcel) {
-        if let Err(Happens::Send(parcel)) = self.tell(Happens::Send(parcel)) {
-            self.lose(&parcel, Fate::Unreachable);
+        if let Err(unsent) = self.tell(Happens::Send(parcel)) {
+            self.lose_unsent(unsent);
         }
+    }
+
+    /// Counts as lost what the link was to send, and never will. Gives anything else back.
+    pub(super) fn lose_unsent(self: &Arc<Self>, happens: Happens) -> Option<Happens> {
+        let parcel = match happens {
+            Happens::Send(parcel) => parcel,
+            Happens::Written(to) => to.take()?,
+            other => return Some(other),
+        };
+        self.lose(&parcel, Fate::Unreachable);
+        None
     }
 
     /// Tells the link something, or gives it back where that has ended.
@@ -155,21 +167,21 @@ impl Line {
                 self.leave(&held);
                 Parcel {
                     held: held.into_iter().collect(),
-                    ..Parcel::new(head, body)
+                    ..Parcel::new(head, body.into())
                 }
             }
             Err(error) => {
                 tracing::error!(%error, "an answer to another node can't be written");
                 self.unwrite(&held, None);
-                self.no_answer(head, &Answer::NoReply)
+                self.no_answer(head)
             }
         });
     }
 
     /// Stands for an answer that is not sent.
-    pub(super) fn no_answer(self: &Arc<Self>, head: Head, why: &Answer<()>) -> Parcel {
-        let (body, _) = Scope::new(self).write(why);
-        Parcel::new(head, body.unwrap_or_default())
+    pub(super) fn no_answer(self: &Arc<Self>, head: Head) -> Parcel {
+        let (body, _) = Scope::new(self).write(&Answer::<()>::NoReply);
+        Parcel::new(head, body.map(Bytes::from).unwrap_or_default())
     }
 
     /// Counts a message to that actor that is not taken.
@@ -178,14 +190,12 @@ impl Line {
         letters.bury::<()>(|| path.clone(), "", DeadLetterReason::Lost, None);
     }
 
-    /// Who takes messages for an actor of this node. Where nobody does, the message is refused.
-    pub(super) fn inlet(self: &Arc<Self>, to: &Handle, message: &[u8]) -> Option<Arc<dyn Land>> {
-        let inlet = self.lent.lock().find(to);
-        if inlet.is_none() {
-            self.refuse(&scope::held(message), &AskError::Stopped);
+    /// Refuses messages to an actor that is not there.
+    pub(super) fn turn_away(self: &Arc<Self>, bundle: &[u8]) {
+        for (message, _) in unpack(bundle) {
+            self.refuse(&scope::held(message.body), &AskError::Stopped);
             self.bury(&nowhere());
         }
-        inlet
     }
 
     /// Something has come that is no message to an actor.
@@ -222,7 +232,7 @@ impl Line {
                 }
             }
             // They go other ways.
-            Head::Message { .. } | Head::Part(_) => {}
+            Head::Messages { .. } | Head::Part(_) => {}
         }
     }
 
@@ -270,15 +280,15 @@ impl Line {
         };
         self.unwrite(&parcel.held, Some(&error));
         let to = match parcel.head {
-            Head::Message { to, .. } => to,
+            Head::Messages { to, .. } => to,
             Head::Watch(handle) => return self.part(handle, &StopReason::NodeLost),
             _ => return,
         };
         let actor = self.met.lock().find(&to);
         // Else it has ended, and so have the places there.
-        let actor = actor.filter(|actor| Some(actor.id) == parcel.actor);
+        let actor = actor.filter(|actor| actor.id.number() == parcel.actor);
         if let Some(actor) = &actor {
-            actor.lose(parcel.size.into());
+            actor.lose(parcel.messages, parcel.size);
         }
         let path = || actor.as_ref().map_or_else(nowhere, |it| it.path.clone());
         let letters = &self.environment.dead_letters;
@@ -286,7 +296,7 @@ impl Line {
             Fate::Unreachable => DeadLetterReason::Unreachable,
             Fate::Unknown => DeadLetterReason::NodeLost,
         };
-        letters.bury::<()>(path, "", why, None);
+        letters.bury_many(path, &why, parcel.messages.into());
     }
 
     /// Lets all wait who write there, or go on.
@@ -319,7 +329,8 @@ impl Line {
                 tell(actor.terminated(StopReason::NodeLost));
             }
             if is_lost {
-                letters.bury_lost(|| actor.path.clone(), actor.open());
+                let (path, lost) = (|| actor.path.clone(), DeadLetterReason::NodeLost);
+                letters.bury_many(path, &lost, actor.open());
             }
         }
     }

@@ -8,7 +8,7 @@ use super::inlet::Land;
 use crate::remote::line::Line;
 use crate::remote::link::flow::Overrun;
 use crate::remote::link::long::Parts;
-use crate::remote::wire::{Handle, Head, Parcel};
+use crate::remote::wire::{Handle, Head, PREFIX, Parcel, measure};
 
 /// How often it looks at who has messages that are not handled: there can be many.
 const SETTLES: Duration = Duration::from_secs(1);
@@ -36,28 +36,34 @@ impl Arrivals {
         }
     }
 
-    pub(in crate::remote) fn receive(&mut self, parcel: Parcel) -> Result<(), Overrun> {
+    /// Something has come; or says how the other side does not keep to the protocol.
+    pub(in crate::remote) fn receive(&mut self, parcel: Parcel) -> Result<(), &'static str> {
         if let Head::Part(to) = parcel.head {
-            return self.parts.add(to, &parcel.body);
+            return Ok(self.parts.add(to, &parcel.body)?);
         }
         let parcel = self.parts.join(parcel)?;
         match parcel.head {
-            Head::Message { to, place, beside } => {
-                let Some(inlet) = self.inlet(to, &parcel.body) else {
-                    return Ok(());
-                };
-                return inlet.land(place, beside, parcel.body);
+            Head::Messages { to, place, waited } => {
+                if parcel.body.len() as u64 > self.line.terms.body() + PREFIX as u64 {
+                    return Err(Overrun.into());
+                }
+                let waited = Duration::from_micros(waited);
+                let amount = measure(&parcel.body).ok_or("a bundle of messages that is none")?;
+                match self.inlet(to) {
+                    Some(inlet) => inlet.land(parcel.body, amount, place, waited)?,
+                    None => self.line.turn_away(&parcel.body),
+                }
             }
             _ => self.line.receive(&parcel),
         }
         Ok(())
     }
 
-    /// Messages for one actor mostly come together.
-    fn inlet(&mut self, to: Handle, message: &[u8]) -> Option<&dyn Land> {
+    /// Who takes messages for an actor of this node.
+    fn inlet(&mut self, to: Handle) -> Option<&dyn Land> {
         let is_last = self.landed.last().is_some_and(|(last, _)| *last == to);
         if !is_last {
-            let inlet = self.line.inlet(&to, message)?;
+            let inlet = self.line.lent.lock().find(&to)?;
             self.landed.push((to, inlet));
         }
         self.landed.last().map(|(_, inlet)| &**inlet)

@@ -5,11 +5,13 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use tokio::time::Instant;
 
 use super::after::After;
+use crate::dead_letters::DeadLetterReason;
 use crate::mailbox::{Envelope, Refusal, Refused, Ticket};
 use crate::refs::{ActorRef, Undelivered, WatcherId};
 use crate::remote::line::Line;
@@ -17,7 +19,7 @@ use crate::remote::link::flow::{Amount, Landing, Overrun, Place};
 use crate::remote::messages::message::Message;
 use crate::remote::messages::scope::Scope;
 use crate::remote::messages::trace::Traced;
-use crate::remote::wire::{Beside, Handle, Head, Parcel, Stop};
+use crate::remote::wire::{Handle, Head, Packed, Parcel, Stop, unpack};
 use crate::sync::Mutex;
 
 /// Where messages of another node wait for room in a mailbox.
@@ -37,30 +39,37 @@ pub(in crate::remote) struct Inlet<M> {
 /// What is on its way from the buffer into the mailbox.
 #[derive(Default)]
 struct Hand {
-    moving: VecDeque<(Landed, u64)>,
+    moving: VecDeque<Landed>,
     /// The place in the mailbox for the next of them, or in the line before that.
     ticket: Ticket,
 }
 
 enum Landed {
-    Message(Unread),
+    Messages(Unread),
     /// What is done once all before it are in the mailbox.
     After(#[expect(dead_code, reason = "it is done when this is dropped")] Arc<After>),
 }
 
-/// A message as it came. It is read once there is room for it.
+/// Messages as they came. Each is read once there is room for it.
 struct Unread {
-    /// With when it came.
-    beside: Option<(Beside, Instant)>,
-    /// How often its node had been lost by then.
+    /// What is left of it.
+    bundle: Bytes,
+    /// When they were sent, but for their time on the wire, which nobody knows.
+    sent: Instant,
+    /// How often their node had been lost when they came.
     losses: u64,
-    body: Bytes,
 }
 
 /// An inlet, whatever its messages are.
 pub(in crate::remote) trait Land: Send + Sync {
-    /// A message has come for the actor. It waits here until it is moved on.
-    fn land(&self, place: Place, beside: Option<Beside>, body: Bytes) -> Result<(), Overrun>;
+    /// Messages have come for the actor. They wait here until they are moved on.
+    fn land(
+        &self,
+        bundle: Bytes,
+        amount: Amount,
+        place: Place,
+        waited: Duration,
+    ) -> Result<(), Overrun>;
 
     /// Moves what has landed into the mailbox, as far as there is room.
     fn move_in(self: Arc<Self>);
@@ -134,20 +143,13 @@ impl<M: Message> Inlet<M> {
             return self.drop_some(hand);
         }
         let mut moved = Amount::NONE;
-        let mut is_full = false;
-        while let Some((landed, bytes)) = hand.moving.front() {
-            let Landed::Message(message) = landed else {
-                hand.moving.pop_front();
-                continue;
-            };
-            match self.reserve(&mut hand.ticket, cx) {
-                Poll::Ready(reserved) => self.move_one(message, &mut hand.ticket, reserved),
-                Poll::Pending => {
-                    is_full = true;
+        while let Some(landed) = hand.moving.front_mut() {
+            if let Landed::Messages(unread) = landed {
+                moved += self.move_bundle(unread, &mut hand.ticket, cx);
+                if !unread.bundle.is_empty() {
                     break;
                 }
             }
-            moved.add(*bytes);
             hand.moving.pop_front();
         }
         if moved == Amount::NONE {
@@ -157,7 +159,29 @@ impl<M: Message> Inlet<M> {
         if is_worth_it {
             self.grant(self.handled());
         }
-        !is_full
+        hand.moving.is_empty()
+    }
+
+    /// Moves the messages of a bundle that there is room for, and says how much that was.
+    fn move_bundle(
+        &self,
+        unread: &mut Unread,
+        ticket: &mut Ticket,
+        cx: &mut Context<'_>,
+    ) -> Amount {
+        let mut moved = Amount::NONE;
+        for (message, size) in unpack(&unread.bundle) {
+            let Poll::Ready(reserved) = self.reserve(ticket, cx) else {
+                break;
+            };
+            match self.read(message, unread) {
+                Some(envelope) => self.push(envelope, ticket, reserved),
+                None => self.actor.port().release(ticket),
+            }
+            moved.add(size);
+        }
+        unread.bundle.advance(moved.bytes as usize);
+        moved
     }
 
     /// Reserves a place in the mailbox. One that refuses what it has no room for has this wait all
@@ -176,11 +200,13 @@ impl<M: Message> Inlet<M> {
     fn drop_some(&self, hand: &mut Hand) -> bool {
         let is_empty = hand.moving.is_empty();
         self.actor.port().release(&mut hand.ticket);
-        let dropped = hand.moving.drain(..).map(|(landed, _)| landed);
-        let dropped = dropped.filter(|landed| matches!(landed, Landed::Message(_)));
-        let count = dropped.count() as u64;
+        let dropped = hand.moving.drain(..).map(|landed| match landed {
+            Landed::Messages(unread) => unpack(&unread.bundle).count() as u64,
+            Landed::After(_) => 0,
+        });
+        let count = dropped.sum();
         let letters = &self.line.environment.dead_letters;
-        letters.bury_lost(|| self.actor.path(), count);
+        letters.bury_many(|| self.actor.path(), &DeadLetterReason::NodeLost, count);
         !is_empty
     }
 
@@ -202,14 +228,10 @@ impl<M: Message> Inlet<M> {
         self.line.send(Parcel::new(head, Bytes::new()));
     }
 
-    /// Moves one, for which a place is reserved unless that was refused.
-    fn move_one(&self, landed: &Unread, ticket: &mut Ticket, reserved: Result<(), Refusal>) {
-        let port = self.actor.port();
-        let Some(envelope) = self.read(landed) else {
-            return port.release(ticket);
-        };
+    /// Puts one into the place that is reserved for it, unless that was refused.
+    fn push(&self, envelope: Envelope<M>, ticket: &mut Ticket, reserved: Result<(), Refusal>) {
         let pushed = match reserved {
-            Ok(()) => port.push_reserved(ticket, envelope),
+            Ok(()) => self.actor.port().push_reserved(ticket, envelope),
             Err(why) => Err(Refused { envelope, why }.into()),
         };
         if let Err(Undelivered::Refused(refused)) = pushed {
@@ -217,15 +239,12 @@ impl<M: Message> Inlet<M> {
         }
     }
 
-    fn read(&self, landed: &Unread) -> Option<Envelope<M>> {
+    fn read(&self, Packed { beside, body }: Packed<'_>, of: &Unread) -> Option<Envelope<M>> {
         let mut scope = Scope::new(&self.line);
-        let (beside, came) = landed.beside.unzip();
         scope.asked = beside.and_then(|beside| beside.reply).map(NonZeroU64::get);
-        scope.losses = landed.losses;
-        let (message, scope) = scope.read(&landed.body);
-        let inner = beside
-            .zip(came)
-            .map(|(beside, came)| beside.attach(came, scope.attachment));
+        scope.losses = of.losses;
+        let (message, scope) = scope.read(body);
+        let inner = beside.map(|beside| beside.attach(of.sent, scope.attachment));
         let attachment = match scope.trace {
             Some(trace) => Some(Arc::new(Traced {
                 trace: *trace,
@@ -261,14 +280,20 @@ impl<M: Message> Inlet<M> {
 }
 
 impl<M: Message> Land for Inlet<M> {
-    fn land(&self, place: Place, beside: Option<Beside>, body: Bytes) -> Result<(), Overrun> {
-        let bytes = body.len() as u64;
-        let landed = Landed::Message(Unread {
-            beside: beside.map(|beside| (beside, Instant::now())),
+    fn land(
+        &self,
+        bundle: Bytes,
+        amount: Amount,
+        place: Place,
+        waited: Duration,
+    ) -> Result<(), Overrun> {
+        let now = Instant::now();
+        let landed = Landed::Messages(Unread {
+            bundle,
+            sent: now.checked_sub(waited).unwrap_or(now),
             losses: self.line.askers.losses(),
-            body,
         });
-        self.landing.lock().land(landed, bytes, place)
+        self.landing.lock().land(landed, amount, place)
     }
 
     fn move_in(self: Arc<Self>) {

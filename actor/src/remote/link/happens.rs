@@ -1,11 +1,13 @@
 //! [`Happens`]: what a link is told.
 
 use std::io;
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use greenroom_machine::NodeEpoch;
 
 use super::connection::Connection;
+use crate::remote::proxy::abroad::Abroad;
 use crate::remote::session::Hello;
 use crate::remote::wire::Parcel;
 
@@ -16,6 +18,8 @@ pub(in crate::remote) type Dial =
 /// What a link is told from this side.
 pub(in crate::remote) enum Happens {
     Send(Parcel),
+    /// Messages were written to that actor, which are to be sent.
+    Written(Arc<Abroad>),
     /// What had to wait for long ones is to be sent.
     Behind(Parcel),
     /// How this node opens connections, from now on.

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::flow::{BODY, Overrun};
 use crate::remote::landing::after::After;
-use crate::remote::wire::{Head, Parcel, To};
+use crate::remote::wire::{Head, PREFIX, Parcel, To};
 
 /// The most bytes of a body in one frame: on a slow network of 10 Mbit/s it holds up others for
 /// 50 ms.
@@ -106,7 +106,7 @@ impl Parts {
         }
         let body = self.0.entry(to).or_default();
         body.extend_from_slice(part);
-        match body.len() as u64 > BODY {
+        match body.len() as u64 > BODY + PREFIX as u64 {
             true => Err(Overrun),
             false => Ok(()),
         }

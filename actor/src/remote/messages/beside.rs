@@ -41,15 +41,15 @@ impl Beside {
         }
     }
 
-    /// The same beside a message that came then.
+    /// The same beside a message that was sent then.
     pub(in crate::remote) fn attach(
         self,
-        came: Instant,
+        sent: Instant,
         reply: Option<Arc<dyn Attachment>>,
     ) -> Arc<dyn Attachment> {
         let until = self.within.map(|within| {
             let within = Duration::from_micros(within.get());
-            came.checked_add(within).unwrap_or_else(|| later(within))
+            sent.checked_add(within).unwrap_or_else(|| later(within))
         });
         Arc::new(Sent {
             reply,

@@ -116,7 +116,7 @@ impl<M: RemoteMessage> Golden<M> {
 
     fn write(&self, message: &M) -> Bytes {
         let (bytes, _) = Scope::new(&self.line).write(message);
-        bytes.expect("the message can be written")
+        bytes.expect("the message can be written").into()
     }
 
     /// Compares them with the file.

@@ -5,6 +5,8 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::mem;
+use std::ops::Deref;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -24,9 +26,37 @@ thread_local! {
     static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-/// A message of at most so many bytes is copied out of the buffer in which it was written: that
-/// takes less than another buffer.
+/// A buffer of at most so many bytes is used again: to copy a message out of it takes less than
+/// another one.
 const SHORT: usize = 4_096;
+
+/// The bytes of a message or an answer, as the thread has written them.
+pub(in crate::remote) struct Body(Vec<u8>);
+
+impl Deref for Body {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl From<Body> for Bytes {
+    fn from(mut body: Body) -> Self {
+        match body.0.capacity() > SHORT {
+            true => mem::take(&mut body.0).into(),
+            false => Self::copy_from_slice(&body),
+        }
+    }
+}
+
+impl Drop for Body {
+    fn drop(&mut self) {
+        if (1..=SHORT).contains(&self.0.capacity()) {
+            BUFFER.set(mem::take(&mut self.0));
+        }
+    }
+}
 
 /// One message on its way to bytes, or back.
 pub(in crate::remote) struct Scope {
@@ -73,7 +103,7 @@ impl Scope {
     pub(in crate::remote) fn write<M: Serialize>(
         self,
         message: &M,
-    ) -> (postcard::Result<Bytes>, Self) {
+    ) -> (postcard::Result<Body>, Self) {
         let mut buffer = BUFFER.take();
         buffer.clear();
         // Most messages hold nothing, so theirs is the empty list.
@@ -81,19 +111,14 @@ impl Scope {
         // How a message is written can be the user's code.
         let (written, scope) = self.run(|| caught(|| postcard::to_extend(message, buffer)));
         let written = written.unwrap_or(Err(postcard::Error::SerdeSerCustom));
-        let body = written.and_then(|mut body| {
+        let body = written.map(Body).and_then(|mut body| {
             if !scope.held.is_empty() {
-                body.splice(..1, postcard::to_stdvec(&scope.held)?);
+                body.0.splice(..1, postcard::to_stdvec(&scope.held)?);
             }
-            if body.len() as u64 > scope.line.terms.body() {
-                return Err(postcard::Error::SerializeBufferFull);
+            match body.len() as u64 > scope.line.terms.body() {
+                true => Err(postcard::Error::SerializeBufferFull),
+                false => Ok(body),
             }
-            if body.len() > SHORT {
-                return Ok(Bytes::from(body));
-            }
-            let bytes = Bytes::copy_from_slice(&body);
-            BUFFER.set(body);
-            Ok(bytes)
         });
         (body, scope)
     }

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::task::{Context, Poll, Waker};
 
+use super::outbox::{Outbox, Outgoing};
 use crate::id::{ActorId, ActorPath};
 use crate::mailbox::{Refusal, Ticket, Waiters};
 use crate::refs::{Watcher, WatcherId};
-use crate::remote::link::flow::{Grant, Place, Window};
-use crate::remote::wire::Handle;
+use crate::remote::link::flow::{Grant, Window};
+use crate::remote::wire::{Handle, Head, Parcel};
 use crate::signal::{StopReason, Terminated};
 use crate::sync::Mutex;
 
@@ -26,6 +27,7 @@ type Watchers = BTreeMap<WatcherId, Box<dyn FnOnce(Terminated) + Send>>;
 
 struct State {
     window: Window,
+    outbox: Outbox,
     waiters: Waiters,
     watchers: Watchers,
     ended: Option<StopReason>,
@@ -43,6 +45,7 @@ impl Abroad {
     pub(in crate::remote) fn new(id: ActorId, handle: Handle, path: ActorPath) -> Self {
         let state = State {
             window: Window::first(),
+            outbox: Outbox::default(),
             waiters: Waiters::default(),
             watchers: BTreeMap::new(),
             ended: None,
@@ -124,14 +127,42 @@ impl Abroad {
         drop(left);
     }
 
-    /// Takes a reserved place for a message of so many bytes.
-    pub(in crate::remote) fn take(&self, bytes: u64) -> Place {
-        self.change(|state| state.window.take(bytes))
+    /// Writes a message in a reserved place. Where it begins a bundle, `announce` has to tell the
+    /// link to [take](Self::take) one. That is done under the lock: else another sender could add
+    /// to the bundle, and what it says next, such as that it has ended, would leave first.
+    pub(super) fn write<T>(
+        &self,
+        message: &Outgoing<'_>,
+        announce: impl FnOnce() -> T,
+    ) -> Option<T> {
+        self.change(|state| state.outbox.add(message, &mut state.window).then(announce))
     }
 
-    /// A message was lost on its way.
-    pub(in crate::remote) fn lose(&self, bytes: u64) {
-        self.change(|state| state.window.lose(bytes));
+    /// Lets nothing that is written from now on leave with what was before.
+    pub(in crate::remote) fn seal(&self) {
+        self.state.lock().outbox.seal();
+    }
+
+    /// The next messages that are to leave, if they have not left.
+    pub(in crate::remote) fn take(&self) -> Option<Parcel> {
+        let bundle = self.state.lock().outbox.take()?;
+        let head = Head::Messages {
+            to: self.handle,
+            place: bundle.place,
+            waited: 0,
+        };
+        Some(Parcel {
+            messages: bundle.messages,
+            held: bundle.held.into(),
+            actor: self.id.number(),
+            is_kept: bundle.is_kept,
+            ..Parcel::new(head, bundle.body.into())
+        })
+    }
+
+    /// So many messages were lost on their way, with so many bytes.
+    pub(in crate::remote) fn lose(&self, messages: u16, bytes: u32) {
+        self.change(|state| state.window.lose(messages.into(), bytes.into()));
     }
 
     /// There is room for more at the other side.
@@ -159,12 +190,15 @@ impl Abroad {
         result
     }
 
-    /// How many messages it was sent that it is not known to have handled.
+    /// How many messages have left for it that it is not known to have handled.
     pub(in crate::remote) fn open(&self) -> u64 {
         match self.handle {
             // Who has asked it knows.
             Handle::DIRECTORY => 0,
-            _ => self.state.lock().window.open(),
+            _ => {
+                let state = self.state.lock();
+                state.window.open().saturating_sub(state.outbox.len())
+            }
         }
     }
 

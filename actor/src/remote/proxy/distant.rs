@@ -7,14 +7,16 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 
 use super::abroad::Abroad;
+use super::outbox::Outgoing;
 use crate::environment::Environment;
 use crate::id::{ActorId, ActorPath};
 use crate::mailbox::{Envelope, Refusal, Refused, Ticket};
 use crate::refs::{Deliver, Subject, Undelivered, Watcher, WatcherId};
 use crate::remote::line::Line;
+use crate::remote::link::happens::Happens;
 use crate::remote::messages::message::Message;
 use crate::remote::messages::scope::Scope;
-use crate::remote::wire::{Beside, Head, Held, Parcel, Stop};
+use crate::remote::wire::{Beside, Head, Held, Packed, Parcel, Stop};
 
 /// The way to an actor of another node.
 pub(in crate::remote) struct Distant<M> {
@@ -58,19 +60,25 @@ impl<M: Message> Distant<M> {
         self.line.leave(&scope.held);
         let attachment = envelope.attachment.as_deref();
         let beside = attachment.map(|it| Beside::new(it, scope.asked, self.environment()));
-        let (to, place) = (self.actor.handle, self.actor.take(body.len() as u64));
-        let head = Head::Message { to, place, beside };
-        self.line.send(Parcel {
-            held: scope.held.into_iter().collect(),
-            actor: Some(self.actor.id),
+        let message = Outgoing {
+            packed: Packed {
+                beside,
+                body: &body,
+            },
+            held: &scope.held,
             is_kept: self.is_reliable,
-            ..Parcel::new(head, body)
-        });
+        };
+        let announce = || self.line.tell(Happens::Written(Arc::clone(&self.actor)));
+        if let Some(Err(unsent)) = self.actor.write(&message, announce) {
+            self.line.lose_unsent(unsent);
+        }
         Ok(())
     }
 
     /// Asks its node to end it.
     fn end(&self, how: Stop) {
+        // What is written after this does not get there before it.
+        self.actor.seal();
         let head = Head::Stop(self.actor.handle, how);
         self.line.send(Parcel::new(head, Bytes::new()));
     }

@@ -3,3 +3,4 @@
 pub(in crate::remote) mod abroad;
 pub(in crate::remote) mod distant;
 pub(in crate::remote) mod met;
+mod outbox;

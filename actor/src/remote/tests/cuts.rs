@@ -228,3 +228,23 @@ async fn who_takes_leave_loses_nothing_that_was_handled() {
     pair.here.system.shutdown().await.expect("it ends");
     assert_eq!(pair.here.system.dead_letter_counts().total(), 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_wait_for_a_connection_counts_against_a_deadline() {
+    let mut pair = Pair::new().await;
+    let there = sum(&pair.there.system, "sum", 8).await;
+    let sum = pair.reference(&there).await;
+    // Not the time before it was sent.
+    tokio::time::sleep(ms(60_000)).await;
+    pair.network.refuse(u32::MAX);
+    pair.network.cut();
+    assert_eq!(pair.peer.changed().await, PeerState::Disconnected);
+    for (number, within) in [(1, 500), (2, 5_000)] {
+        let told = sum.tell(Msg::Add(number)).deadline(ms(within)).await;
+        told.expect("there is room");
+    }
+    tokio::time::sleep(ms(1_000)).await;
+    pair.network.refuse(0);
+    assert_eq!(sum.ask(Msg::Get).await.expect("an answer"), 2);
+    assert_eq!(pair.there.system.dead_letter_counts().expired, 1);
+}

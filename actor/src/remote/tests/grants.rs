@@ -52,6 +52,17 @@ async fn an_actor_is_started_at_another_node() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn what_is_sent_after_a_stop_does_not_overtake_it() {
+    let pair = Pair::new().await;
+    let there = sum(&pair.there.system, "there", 8).await;
+    let distant = pair.reference(&there).await;
+    distant.try_tell(Msg::Add(1)).expect("there is room");
+    distant.stop();
+    let late = distant.ask(Msg::Get).await;
+    assert!(matches!(late, Err(AskError::Stopped)), "{late:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_a_trusted_node_ends_actors() {
     let pair = Pair::new().await;
     let there = sum(&pair.there.system, "there", 1).await;

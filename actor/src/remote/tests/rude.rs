@@ -10,7 +10,7 @@ use crate::remote::link::flow::{Amount, BODY, Grant, Place};
 use crate::remote::messages::typed::fingerprint;
 use crate::remote::session::{Frame, Hello, Identity, Versions};
 use crate::remote::transport::{Opened, Transport};
-use crate::remote::wire::{Handle, Head, Parcel, To, encode};
+use crate::remote::wire::{Handle, Head, Packed, Parcel, To, encode};
 
 /// Another program that talks to a node.
 pub(super) struct Rude {
@@ -104,22 +104,35 @@ async fn place() -> (Network, Side, Side, ActorRef<Msg>) {
 
 const NOBODY: Handle = Handle { number: 7, key: 7 };
 
+/// A bundle of one tell.
+fn bundle(body: &[u8]) -> Vec<u8> {
+    let mut bundle = Vec::new();
+    Packed { beside: None, body }.pack(&mut bundle);
+    bundle
+}
+
 #[tokio::test(start_paused = true)]
 async fn who_breaks_the_protocol_is_cut_off_and_nobody_else() {
     let (network, there, here, sum) = place().await;
-    let message = |to| Head::Message {
+    let messages = |to| Head::Messages {
         to,
         place: Place::One,
-        beside: None,
+        waited: u64::MAX,
     };
     // What it does, how often at most, and why it is cut off.
     type Misdeed<'a> = (Box<dyn Fn(u64) -> Head>, &'a [u8], u64, &'a str);
-    let misdeeds: [Misdeed<'_>; 6] = [
+    let misdeeds: [Misdeed<'_>; 7] = [
         (
-            Box::new(move |_| message(Handle::DIRECTORY)),
-            b"no question",
+            Box::new(move |_| messages(Handle::DIRECTORY)),
+            &bundle(b"no question"),
             2_000,
             "it sends more than it was granted",
+        ),
+        (
+            Box::new(move |_| messages(Handle::DIRECTORY)),
+            b"no bundle",
+            1_000,
+            "a bundle of messages that is none",
         ),
         (
             Box::new(|number| Head::Part(To::Answer(number))),
@@ -141,11 +154,11 @@ async fn who_breaks_the_protocol_is_cut_off_and_nobody_else() {
             "it does not take what it asks for",
         ),
         (
-            Box::new(move |_| message(NOBODY)),
+            Box::new(move |_| messages(NOBODY)),
             // Ten replies that somebody is said to wait for.
-            &[
+            &bundle(&[
                 10, 0, 1, 0, 2, 0, 3, 0, 4, 0, 5, 0, 6, 0, 7, 0, 8, 0, 9, 0, 10,
-            ],
+            ]),
             20_000,
             "it does not take what it asks for",
         ),
@@ -172,7 +185,7 @@ async fn who_breaks_the_protocol_is_cut_off_and_nobody_else() {
         sum.tell(Msg::Add(1)).await.expect("there is room");
         sum.ask(Msg::Get).await.expect("an answer");
     }
-    assert_eq!(sum.ask(Msg::Get).await.expect("an answer"), 6);
+    assert_eq!(sum.ask(Msg::Get).await.expect("an answer"), 7);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,12 +1,12 @@
 //! [`Parcel`]: what a session carries from node to node.
 
 use std::num::NonZeroU64;
+use std::time::Duration;
 
 use bytes::Bytes;
 use greenroom_resilience::Criticality;
 use serde::{Deserialize, Serialize};
 
-use crate::id::ActorId;
 use crate::mailbox::Trace;
 use crate::remote::link::flow::{Grant, Place};
 use crate::remote::session;
@@ -17,12 +17,16 @@ use crate::remote::session;
 pub(in crate::remote) struct Parcel {
     pub(in crate::remote) head: Head,
     pub(in crate::remote) body: Bytes,
-    /// How long that is: the place of a message that is lost is given back by it.
+    /// How long that is, and how many messages are in it: those that are lost give back their places
+    /// by these.
     pub(in crate::remote) size: u32,
+    pub(in crate::remote) messages: u16,
+    /// When the link has taken it, in microseconds of this node's clock.
+    pub(in crate::remote) taken: u64,
     /// What is in it, known to who has written it: nobody reads that from here.
     pub(in crate::remote) held: Box<[Held]>,
-    /// To whom it goes, as this node numbers actors: not written either.
-    pub(in crate::remote) actor: Option<ActorId>,
+    /// To whom messages go, as this node numbers actors: not written either.
+    pub(in crate::remote) actor: u64,
     /// Whether it is written again where a connection ended before it was taken: all but messages
     /// is, since who waits for it would do so for ever.
     pub(in crate::remote) is_kept: bool,
@@ -69,11 +73,13 @@ pub(in crate::remote) enum Held {
 /// What is to be done with a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(in crate::remote) enum Head {
-    /// To hand it to an actor, as a message.
-    Message {
+    /// To hand it to an actor: a bundle of messages, of which one may have taken the last place.
+    Messages {
         to: Handle,
         place: Place,
-        beside: Option<Beside>,
+        /// For how many microseconds they have waited at their node, as for a connection: so much
+        /// less is left of their deadlines.
+        waited: u64,
     },
     /// To hand it to who waits for this answer.
     Answer(u64),
@@ -155,17 +161,26 @@ impl Parcel {
         Self {
             head,
             size: u32::try_from(body.len()).unwrap_or(u32::MAX),
+            messages: 0,
+            taken: 0,
             body,
             held: Box::default(),
-            actor: None,
-            is_kept: !matches!(head, Head::Message { .. }),
+            actor: 0,
+            is_kept: !matches!(head, Head::Messages { .. }),
+        }
+    }
+
+    /// It is written at this time, perhaps not for the first.
+    pub(in crate::remote) const fn stamp(&mut self, now: Duration) {
+        if let Head::Messages { waited, .. } = &mut self.head {
+            *waited = now.as_micros() as u64 - self.taken;
         }
     }
 
     /// Where it goes, if that is an actor or an asker: in the order in which it was sent.
     pub(in crate::remote) const fn to(&self) -> Option<To> {
         match self.head {
-            Head::Message { to, .. } | Head::Returned(to, _) | Head::Stop(to, _) => {
+            Head::Messages { to, .. } | Head::Returned(to, _) | Head::Stop(to, _) => {
                 Some(To::Actor(to))
             }
             Head::Answer(number) => Some(To::Answer(number)),
@@ -190,7 +205,6 @@ impl session::Parcel for Parcel {
             false => Self {
                 head: self.head,
                 body: Bytes::new(),
-                size: self.size,
                 held: self.held.clone(),
                 ..*self
             },

@@ -7,7 +7,7 @@ use greenroom_machine::NodeEpoch;
 use proptest::prelude::*;
 
 use super::*;
-use crate::remote::link::flow::{Amount, Grant, Place};
+use crate::remote::link::flow::{Amount, Grant, MOST, Place};
 use crate::remote::session::{Frame, Hello, Identity, Refusal, Resume, Versions};
 
 const PAGE: &str = include_str!("../../../../docs/wire.md");
@@ -45,7 +45,16 @@ fn frames() -> Vec<(&'static str, Frame<Parcel>)> {
     };
     let parcel =
         |head, body: &'static [u8]| Frame::Parcel(Parcel::new(head, Bytes::from_static(body)));
-    let message = |place, beside| parcel(Head::Message { to, place, beside }, b"hi");
+    let messages = |place, waited, beside| {
+        let mut bundle = Vec::new();
+        for body in [b"hi", b"ho"] {
+            Packed { beside, body }.pack(&mut bundle);
+        }
+        Frame::Parcel(Parcel::new(
+            Head::Messages { to, place, waited },
+            bundle.into(),
+        ))
+    };
     let asked = Beside {
         reply: NonZeroU64::new(9),
         within: NonZeroU64::new(5_000_000),
@@ -61,8 +70,8 @@ fn frames() -> Vec<(&'static str, Frame<Parcel>)> {
     vec![
         ("hello", Frame::Hello(hello())),
         ("refused", Frame::Refused(Refusal::Name(hello().who.name))),
-        ("tell", message(Place::One, None)),
-        ("ask", message(Place::Last, Some(asked))),
+        ("tells", messages(Place::One, 0, None)),
+        ("asks", messages(Place::Last, 100, Some(asked))),
         ("answer", parcel(Head::Answer(9), b"ok")),
         ("granted", parcel(Head::Granted(to, grant), b"")),
         ("ended", parcel(Head::Ended(to), b"")),
@@ -119,6 +128,16 @@ fn what_is_no_frame_is_told_why() {
         says(&[1, 2, 2, b'a', b'_']),
         "a node can't be named \"a_\": '_' is neither a to z, a digit nor a hyphen"
     );
+}
+
+#[test]
+fn a_bundle_has_whole_messages_and_no_more_than_there_can_be_places() {
+    let count = |bundle: &[u8]| measure(bundle).map(|amount| amount.messages);
+    let (tell, most) = (b"\0\x02hi", MOST as usize);
+    assert_eq!(count(&tell.repeat(most)), Some(MOST));
+    assert_eq!(count(&tell.repeat(most + 1)), None);
+    assert_eq!(count(&tell.repeat(2)[..7]), None);
+    assert_eq!(count(b""), None);
 }
 
 proptest! {

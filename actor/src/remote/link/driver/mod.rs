@@ -19,15 +19,12 @@ use crate::refs::ActorRef;
 use crate::remote::landing::arrivals::Arrivals;
 use crate::remote::line::Line;
 use crate::remote::link::connection::{Connection, Track};
-use crate::remote::link::flow::Overrun;
 use crate::remote::link::gather::Gather;
 use crate::remote::link::happens::{Dial, Happens};
 use crate::remote::link::long::Long;
 use crate::remote::node::directory::{Published, Question};
 use crate::remote::node::{PeerState, Report};
-use crate::remote::session::{
-    Event, Fate, Frame, Hello, Identity, Input, Output, Session, Settings,
-};
+use crate::remote::session::{Event, Frame, Hello, Identity, Input, Output, Session, Settings};
 use crate::remote::wire::Parcel;
 
 /// The most of what it is told that is done before it looks at its connection again.
@@ -197,6 +194,7 @@ impl Link {
         let now = self.now;
         match happens {
             Some(Happens::Send(parcel)) => self.send(parcel),
+            Some(Happens::Written(to)) => to.take().into_iter().for_each(|it| self.send(it)),
             Some(Happens::Behind(parcel)) => self.session.handle(now, Input::Send(parcel)),
             Some(Happens::CanDial(dial)) => {
                 self.dial = Some(dial);
@@ -270,7 +268,10 @@ impl Link {
             match output {
                 Output::Open => self.dialling = self.dial.as_ref().map(|dial| dial()),
                 Output::Close => self.connection = None,
-                Output::Write(frame) => {
+                Output::Write(mut frame) => {
+                    if let Frame::Parcel(parcel) = &mut frame {
+                        parcel.stamp(self.now);
+                    }
                     let written = self.connection.as_mut().map(|it| it.write(&frame));
                     if let Some(Err(error)) = written {
                         tracing::error!(%error, "a frame can't be written");
@@ -278,8 +279,7 @@ impl Link {
                     }
                 }
                 Output::Received(parcel) => {
-                    if self.arrivals.receive(parcel) == Err(Overrun) {
-                        let how = "it sends more than it was granted";
+                    if let Err(how) = self.arrivals.receive(parcel) {
                         self.session.handle(self.now, Input::Broken(how));
                     }
                 }
@@ -325,10 +325,7 @@ impl Link {
     fn give_up(&mut self, is_lost: bool) -> Vec<Happens> {
         let mut others = Vec::new();
         while let Ok(happens) = self.told.try_recv() {
-            match happens {
-                Happens::Send(parcel) => self.line.lose(&parcel, Fate::Unreachable),
-                other => others.push(other),
-            }
+            others.extend(self.line.lose_unsent(happens));
         }
         self.line.end(self.long.give_up(), is_lost);
         others

@@ -7,7 +7,6 @@ use greenroom_machine::Machine;
 use super::Link;
 use crate::remote::landing::after::After;
 use crate::remote::link::happens::Happens;
-use crate::remote::messages::answer::Answer;
 use crate::remote::session::Input;
 use crate::remote::wire::{Head, Parcel};
 
@@ -25,8 +24,9 @@ impl Link {
                 "answers are dropped: it asks for more than its connection carries"
             );
             self.line.unwrite(&parcel.held, None);
-            parcel = self.line.no_answer(parcel.head, &Answer::NoReply);
+            parcel = self.line.no_answer(parcel.head);
         }
+        parcel.taken = self.now.as_micros() as u64;
         if let Some(parcel) = self.long.keep(parcel) {
             self.session.handle(self.now, Input::Send(parcel));
         }

@@ -5,6 +5,7 @@
 //! much memory as it was granted, and holds up nobody else on the link.
 
 use std::collections::VecDeque;
+use std::ops::AddAssign;
 
 use serde::{Deserialize, Serialize};
 
@@ -48,6 +49,13 @@ impl Amount {
     }
 }
 
+impl AddAssign for Amount {
+    fn add_assign(&mut self, more: Self) {
+        self.messages += more.messages;
+        self.bytes += more.bytes;
+    }
+}
+
 /// What the other side says of one of its actors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(in crate::remote) struct Grant {
@@ -58,8 +66,9 @@ pub(in crate::remote) struct Grant {
 }
 
 /// A place in the buffer at the other side.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(in crate::remote) enum Place {
+    #[default]
     One,
     /// The sender has no other, and waits until it is told of more.
     Last,
@@ -121,9 +130,9 @@ impl Window {
         }
     }
 
-    /// A message of so many bytes was lost on its way: its place is still free.
-    pub(in crate::remote) const fn lose(&mut self, bytes: u64) {
-        self.written.messages -= 1;
+    /// So many messages were lost on their way, with so many bytes: their places are still free.
+    pub(in crate::remote) const fn lose(&mut self, messages: u64, bytes: u64) {
+        self.written.messages -= messages;
         self.written.bytes -= bytes;
     }
 
@@ -140,10 +149,16 @@ impl Window {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::remote) struct Overrun;
 
+impl From<Overrun> for &'static str {
+    fn from(_: Overrun) -> Self {
+        "it sends more than it was granted"
+    }
+}
+
 /// What has come for one actor of this node, and waits for room in its mailbox.
 #[derive(Debug, Clone)]
 pub(in crate::remote) struct Landing<T> {
-    queue: VecDeque<(T, u64)>,
+    queue: VecDeque<T>,
     places: u64,
     /// How many there can be.
     most: u64,
@@ -172,28 +187,28 @@ impl<T> Landing<T> {
         }
     }
 
-    /// A message of so many bytes has come.
+    /// Messages have come, which are so much.
     pub(in crate::remote) fn land(
         &mut self,
-        message: T,
-        bytes: u64,
+        messages: T,
+        amount: Amount,
         place: Place,
     ) -> Result<(), Overrun> {
-        let mut limit = self.told.limit;
-        limit.bytes += SPARE;
-        if !self.came.is_below(limit) {
+        let limit = self.told.limit;
+        let has_places = self.came.messages + amount.messages <= limit.messages;
+        if !has_places || self.came.bytes >= limit.bytes + SPARE {
             return Err(Overrun);
         }
         self.was_used_up |= place == Place::Last;
-        self.came.add(bytes);
-        self.queue.push_back((message, bytes));
+        self.came += amount;
+        self.queue.push_back(messages);
         Ok(())
     }
 
     /// Puts something that is no message behind all that waits, if anything does.
     pub(in crate::remote) fn put_behind(&mut self, it: T) {
         if self.is_waiting() {
-            self.queue.push_back((it, 0));
+            self.queue.push_back(it);
         }
     }
 
@@ -202,16 +217,15 @@ impl<T> Landing<T> {
         self.moved != self.came
     }
 
-    /// Hands out all that waits, with its bytes, in place of a queue that is empty.
-    pub(in crate::remote) fn take(&mut self, empty: &mut VecDeque<(T, u64)>) {
+    /// Hands out all that waits, in place of a queue that is empty.
+    pub(in crate::remote) fn take(&mut self, empty: &mut VecDeque<T>) {
         std::mem::swap(&mut self.queue, empty);
     }
 
     /// The mailbox has taken so much. Whether it is worth a frame to tell the other side: an eighth
     /// of the places or bytes is free again, or it waits for the first.
     pub(in crate::remote) fn free(&mut self, moved: Amount) -> bool {
-        self.moved.messages += moved.messages;
-        self.moved.bytes += moved.bytes;
+        self.moved += moved;
         if !self.is_waiting() && std::mem::take(&mut self.was_used_up) {
             // The mailbox is faster than the link.
             self.places = self.most.min(self.places * 2);

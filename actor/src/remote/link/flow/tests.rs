@@ -30,12 +30,16 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
+fn one(bytes: u64) -> Amount {
+    Amount { messages: 1, bytes }
+}
+
 /// Both ends, and what is on its way.
 struct Both {
     window: Window,
     reserved: usize,
     landing: Landing<u64>,
-    moving: VecDeque<(u64, u64)>,
+    moving: VecDeque<u64>,
     written: VecDeque<(u64, Place)>,
     granted: VecDeque<Grant>,
 }
@@ -63,7 +67,7 @@ impl Both {
             }
             Step::Land => {
                 if let Some((bytes, place)) = self.written.pop_front() {
-                    let landed = self.landing.land(bytes, bytes, place);
+                    let landed = self.landing.land(bytes, one(bytes), place);
                     assert_eq!(landed, Ok(()), "it was granted");
                 }
             }
@@ -72,7 +76,7 @@ impl Both {
                     self.landing.take(&mut self.moving);
                 }
                 let mut moved = Amount::NONE;
-                let bytes = self.moving.pop_front().map(|(_, bytes)| bytes);
+                let bytes = self.moving.pop_front();
                 bytes.inspect(|bytes| moved.add(*bytes));
                 if self.landing.free(moved) {
                     let handled = self.landing.moved();
@@ -87,7 +91,7 @@ impl Both {
             Step::Cut => {
                 // Grants are written again.
                 for (bytes, _) in self.written.drain(..) {
-                    self.window.lose(bytes);
+                    self.window.lose(1, bytes);
                 }
             }
         }
@@ -103,7 +107,7 @@ proptest! {
         for step in &steps {
             both.step(step);
             let waiting = both.moving.iter().chain(&both.landing.queue);
-            let sizes: Vec<_> = waiting.map(|(_, bytes)| *bytes).collect();
+            let sizes: Vec<_> = waiting.copied().collect();
             prop_assert!(sizes.len() as u64 <= both.landing.places);
             prop_assert!(both.landing.places <= MOST);
             prop_assert!(sizes.iter().sum::<u64>() <= BYTES + SPARE);
@@ -160,12 +164,17 @@ fn room_for_long_messages_is_told_before_there_is_none_left() {
 #[test]
 fn who_writes_more_than_it_was_granted_is_found_out() {
     let mut landing = Landing::new(MOST);
+    let bundle = Amount {
+        messages: FIRST + 1,
+        bytes: 100,
+    };
+    assert_eq!(landing.land((), bundle, Place::One), Err(Overrun));
     for _ in 0..FIRST {
-        assert_eq!(landing.land((), 1, Place::One), Ok(()));
+        assert_eq!(landing.land((), one(1), Place::One), Ok(()));
     }
-    assert_eq!(landing.land((), 1, Place::One), Err(Overrun));
+    assert_eq!(landing.land((), one(1), Place::One), Err(Overrun));
     let mut landing = Landing::new(MOST);
-    let long = (0..).map(|_| landing.land((), BODY, Place::One));
+    let long = (0..).map(|_| landing.land((), one(BODY), Place::One));
     let landed = long.take_while(Result::is_ok).count() as u64;
     assert_eq!(
         landed,
@@ -178,7 +187,7 @@ fn who_writes_more_than_it_was_granted_is_found_out() {
 fn an_actor_that_is_always_busy_for_others_handles_these_too() {
     let mut landing = Landing::<u64>::new(MOST);
     for _ in 0..10 {
-        landing.land(1, 1, Place::One).expect("there is room");
+        landing.land(1, one(1), Place::One).expect("there is room");
     }
     let ten = Amount {
         messages: 10,
