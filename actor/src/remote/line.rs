@@ -160,7 +160,8 @@ impl Line {
     pub(super) fn answer<R: Message>(self: &Arc<Self>, number: u64, result: Result<R, AskError>) {
         // Replies in it have to leave before they are dropped.
         let answer = Answer::from(result);
-        let (body, Scope { held, .. }) = Scope::new(self).write(&answer);
+        let (body, scope) = Scope::new(self).write(&answer);
+        let held = scope.held;
         let head = Head::Answer(number);
         self.send(match body {
             Ok(body) => {

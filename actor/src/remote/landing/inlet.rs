@@ -243,11 +243,11 @@ impl<M: Message> Inlet<M> {
         let mut scope = Scope::new(&self.line);
         scope.asked = beside.and_then(|beside| beside.reply).map(NonZeroU64::get);
         scope.losses = of.losses;
-        let (message, scope) = scope.read(body);
-        let inner = beside.map(|beside| beside.attach(of.sent, scope.attachment));
+        let (message, mut scope) = scope.read(body);
+        let inner = beside.map(|beside| beside.attach(of.sent, scope.attachment.take()));
         let attachment = match scope.trace {
             Some(trace) => Some(Arc::new(Traced {
-                trace: *trace,
+                trace,
                 traces: self.line.terms.traces.clone(),
                 inner,
             }) as _),

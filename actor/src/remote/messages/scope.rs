@@ -22,7 +22,7 @@ use crate::remote::line::Line;
 use crate::remote::wire::Held;
 
 thread_local! {
-    static SCOPE: RefCell<Option<Scope>> = const { RefCell::new(None) };
+    static SCOPE: RefCell<Option<Box<Scope>>> = const { RefCell::new(None) };
     static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
@@ -70,14 +70,10 @@ pub(in crate::remote) struct Scope {
     /// Read: how often its node had been lost when it came.
     pub(in crate::remote) losses: u64,
     /// Read: in which span it was sent.
-    pub(in crate::remote) trace: Option<Box<Trace>>,
+    pub(in crate::remote) trace: Option<Trace>,
     /// What travels beside an ask; read, it is found with the reply.
     pub(in crate::remote) attachment: Option<Arc<dyn Attachment>>,
 }
-
-/// Each message moves it in and out. What is larger than this is copied by a call of its own, which
-/// took a twelfth of the time.
-const _: () = assert!(size_of::<Scope>() <= 128);
 
 /// What anybody else is told who writes a reference: a log, a file.
 const OUTSIDE: &str = "a reference or a reply can only be written into a message to another node";
@@ -86,8 +82,10 @@ const OUTSIDE: &str = "a reference or a reply can only be written into a message
 pub(in crate::remote) const UNLISTED: &str = "it is not among what the message says to hold";
 
 impl Scope {
-    pub(in crate::remote) fn new(line: &Arc<Line>) -> Self {
-        Self {
+    /// In a box: each message moves it into the thread-local and out again, and to copy what was
+    /// just written takes longer than to allocate it.
+    pub(in crate::remote) fn new(line: &Arc<Line>) -> Box<Self> {
+        Box::new(Self {
             line: Arc::clone(line),
             held: VecDeque::new(),
             unread: Vec::new(),
@@ -95,23 +93,24 @@ impl Scope {
             losses: line.askers.losses(),
             trace: None,
             attachment: None,
-        }
+        })
     }
 
     /// Writes a message or an answer, after a list of what is in it; unless that is longer than it
     /// may be.
     pub(in crate::remote) fn write<M: Serialize>(
-        self,
+        self: Box<Self>,
         message: &M,
-    ) -> (postcard::Result<Body>, Self) {
-        let mut buffer = BUFFER.take();
-        buffer.clear();
+    ) -> (postcard::Result<Body>, Box<Self>) {
+        let mut body = Body(BUFFER.take());
+        body.0.clear();
         // Most messages hold nothing, so theirs is the empty list.
-        buffer.push(0);
+        body.0.push(0);
+        let write = || postcard::to_io(message, &mut body.0).map(drop);
         // How a message is written can be the user's code.
-        let (written, scope) = self.run(|| caught(|| postcard::to_extend(message, buffer)));
+        let (written, scope) = self.run(|| caught(write));
         let written = written.unwrap_or(Err(postcard::Error::SerdeSerCustom));
-        let body = written.map(Body).and_then(|mut body| {
+        let body = written.and_then(|()| {
             if !scope.held.is_empty() {
                 body.0.splice(..1, postcard::to_stdvec(&scope.held)?);
             }
@@ -126,29 +125,39 @@ impl Scope {
     /// Reads what was written so. What is in it and was not found, since it can't be read or is not
     /// read to its end, is given back.
     pub(in crate::remote) fn read<M: DeserializeOwned>(
-        mut self,
+        mut self: Box<Self>,
         body: &[u8],
-    ) -> (postcard::Result<M>, Self) {
-        let message = match postcard::take_from_bytes(body) {
-            Ok((held, message)) => {
-                self.held = held;
-                if let Some(Held::Trace(trace)) = self.held.front() {
-                    self.trace = Some(Box::new(*trace));
-                    self.held.pop_front();
-                }
-                message
-            }
+    ) -> (postcard::Result<M>, Box<Self>) {
+        let message = match self.read_held(body) {
+            Ok(message) => message,
             Err(error) => return (Err(error), self),
         };
         let (read, mut scope) = self.run(|| caught(|| postcard::from_bytes(message)));
         let read = read.unwrap_or(Err(postcard::Error::SerdeDeCustom));
-        let error = match &read {
-            Ok(_) => AskError::NoReply,
-            Err(_) => AskError::Policy,
-        };
-        scope.unread.extend(scope.held.drain(..));
-        scope.line.refuse(&scope.unread, &error);
+        if !scope.held.is_empty() || !scope.unread.is_empty() {
+            let error = match &read {
+                Ok(_) => AskError::NoReply,
+                Err(_) => AskError::Policy,
+            };
+            scope.unread.extend(scope.held.drain(..));
+            scope.line.refuse(&scope.unread, &error);
+        }
         (read, scope)
+    }
+
+    /// Reads the list of what is in a message, and gives the bytes after it.
+    #[inline]
+    fn read_held<'a>(&mut self, body: &'a [u8]) -> postcard::Result<&'a [u8]> {
+        if let [0, message @ ..] = body {
+            return Ok(message);
+        }
+        let (held, message) = postcard::take_from_bytes(body)?;
+        self.held = held;
+        if let Some(Held::Trace(trace)) = self.held.front() {
+            self.trace = Some(*trace);
+            self.held.pop_front();
+        }
+        Ok(message)
     }
 
     /// Whether the message was to hold that, as all that is read from one: in the order in which it
@@ -164,8 +173,8 @@ impl Scope {
     }
 
     /// Runs `code` in this scope, which is over afterwards, also when it panics.
-    fn run<T>(self, code: impl FnOnce() -> T) -> (T, Self) {
-        struct Outside(Option<Scope>);
+    fn run<T>(self: Box<Self>, code: impl FnOnce() -> T) -> (T, Box<Self>) {
+        struct Outside(Option<Box<Scope>>);
 
         impl Drop for Outside {
             fn drop(&mut self) {
@@ -213,5 +222,5 @@ pub(in crate::remote) fn within<T>(
 
 /// Looks at the scope that this runs in; `None` outside of any.
 pub(in crate::remote) fn with<T>(look: impl FnOnce(&mut Scope) -> T) -> Option<T> {
-    SCOPE.with_borrow_mut(|scope| scope.as_mut().map(look))
+    SCOPE.with_borrow_mut(|scope| scope.as_deref_mut().map(look))
 }

@@ -15,22 +15,25 @@ pub(in crate::remote) struct Packed<'a> {
 
 impl Packed<'_> {
     /// Puts it behind those that are in a bundle, and says how many bytes that takes.
-    pub(in crate::remote) fn pack(self, bundle: &mut Vec<u8>) -> u64 {
-        let mut prefix = [0; PREFIX];
-        let prefix = postcard::to_slice(&(self.beside, self.body.len()), &mut prefix);
-        let prefix = prefix.expect("there is room for the longest");
-        let size = prefix.len() + self.body.len();
-        bundle.reserve(size);
-        bundle.extend_from_slice(prefix);
+    pub(in crate::remote) fn pack(&self, bundle: &mut Vec<u8>) -> u64 {
+        let before = bundle.len();
+        bundle.reserve(PREFIX + self.body.len());
+        let prefix = postcard::to_io(&(&self.beside, self.body.len()), &mut *bundle);
+        prefix.expect("memory takes all");
         bundle.extend_from_slice(self.body);
-        size as u64
+        (bundle.len() - before) as u64
     }
 }
 
 /// The messages of a bundle, up to the first that is none, each with the bytes that it takes.
 pub(in crate::remote) fn unpack(mut bundle: &[u8]) -> impl Iterator<Item = (Packed<'_>, u64)> {
     std::iter::from_fn(move || {
-        let ((beside, body), rest) = postcard::take_from_bytes(bundle).ok()?;
+        let (beside, rest) = match bundle {
+            // A plain tell, as most are.
+            [0, rest @ ..] => (None, rest),
+            _ => postcard::take_from_bytes(bundle).ok()?,
+        };
+        let (body, rest) = postcard::take_from_bytes(rest).ok()?;
         let size = bundle.len() - rest.len();
         bundle = rest;
         Some((Packed { beside, body }, size as u64))
