@@ -15,6 +15,9 @@ pub(in crate::remote) const FIRST: u64 = 32;
 /// the sender of a quick actor waited half of its time: they are used up before the first grant is
 /// back.
 pub(in crate::remote) const MOST: u64 = 4_096;
+/// Places that were used so often grow also if nobody waits for them. With the first ones every
+/// fourth ask costs a grant, which was a seventh of its time.
+const ROUNDS: u64 = 16;
 /// The bytes that a buffer takes, or one message that is larger.
 const BYTES: u64 = 1 << 20;
 
@@ -226,7 +229,8 @@ impl<T> Landing<T> {
     /// of the places or bytes is free again, or it waits for the first.
     pub(in crate::remote) fn free(&mut self, moved: Amount) -> bool {
         self.moved += moved;
-        if !self.is_waiting() && std::mem::take(&mut self.was_used_up) {
+        let is_busy = self.moved.messages >= self.places * ROUNDS;
+        if !self.is_waiting() && (std::mem::take(&mut self.was_used_up) || is_busy) {
             // The mailbox is faster than the link.
             self.places = self.most.min(self.places * 2);
         }

@@ -147,6 +147,19 @@ fn a_buffer_grows_where_the_mailbox_is_faster_than_the_link() {
     assert_eq!(both.landing.places, MOST);
 }
 
+#[test]
+fn who_sends_one_at_a_time_is_granted_places_ever_more_seldom() {
+    let (mut both, mut grants) = (Both::new(), 0);
+    for _ in 0..10_000 {
+        for step in [Step::Reserve, Step::Write(1), Step::Land, Step::Pop] {
+            both.step(&step);
+        }
+        grants += both.granted.len();
+        both.step(&Step::Hear);
+    }
+    assert!(grants < 500, "{grants}");
+}
+
 /// Who does not wait for room would be refused, though there is some.
 #[test]
 fn room_for_long_messages_is_told_before_there_is_none_left() {
