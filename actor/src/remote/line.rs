@@ -306,6 +306,13 @@ impl Line {
         met.iter().for_each(|actor| actor.hold(is_held));
     }
 
+    /// The other node may write to nobody any more. Hands out the ways that it had.
+    fn end_loans(&self) -> Vec<Arc<dyn Land>> {
+        let (loans, ways) = self.lent.lock().end_all();
+        loans.iter().for_each(Loan::unwatch);
+        ways
+    }
+
     /// The other node is gone, and with it all that was awaited from there or not yet written. If
     /// it `is_lost`, so is what it has not handled.
     pub(super) fn end(self: &Arc<Self>, unwritten: impl Iterator<Item = Parcel>, is_lost: bool) {
@@ -313,16 +320,17 @@ impl Line {
         // First: whoever learns of it may look the node up again at once.
         self.askers.lose();
         self.awaited.fail_all(&AskError::NodeLost);
-        let (loans, ways) = self.lent.lock().end_all();
-        loans.iter().for_each(Loan::unwatch);
         if is_lost {
             // It counts that itself, if it is still there, and may come back and say more.
-            ways.into_iter().for_each(Land::give_up);
+            self.end_loans().into_iter().for_each(Land::give_up);
         } else {
-            let left = ways.iter().map(Arc::downgrade);
-            self.left.lock().extend(left);
+            // References in messages that wait still lead home.
+            let line = Arc::clone(self);
+            let after = After::new(move || drop(line.end_loans()));
+            let ways = self.lent.lock().ways();
+            ways.iter().for_each(|way| way.hold(&after));
+            self.left.lock().extend(ways.iter().map(Arc::downgrade));
         }
-        drop(loans);
         let met = self.met.lock().remove_all();
         let letters = &self.environment.dead_letters;
         for actor in met {
@@ -338,6 +346,6 @@ impl Line {
 }
 
 /// Stands for the path of an actor that is not known any more.
-fn nowhere() -> ActorPath {
+pub(super) fn nowhere() -> ActorPath {
     ActorPath::root("")
 }

@@ -103,10 +103,14 @@ impl Lent {
         self.loans.get(handle).map(|loan| Arc::clone(&loan.inlet))
     }
 
+    /// The ways to all actors.
+    pub(in crate::remote) fn ways(&self) -> Vec<Arc<dyn Land>> {
+        self.ways.values().cloned().collect()
+    }
+
     /// All ways to an actor.
     pub(in crate::remote) fn ways_to(&self, owner: WatcherId) -> Vec<Arc<dyn Land>> {
-        let first = Handle { number: 0, key: 0 };
-        let ways = self.ways.range((owner, first)..);
+        let ways = self.ways.range((owner, Handle::NOBODY)..);
         let ways = ways.take_while(|((of, _), _)| *of == owner);
         ways.map(|(_, inlet)| Arc::clone(inlet)).collect()
     }

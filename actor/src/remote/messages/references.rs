@@ -11,7 +11,7 @@ use super::typed::{RemoteMessage, fingerprint};
 use crate::id::ActorPath;
 use crate::refs::{ActorRef, AskError, Watcher, WatcherId};
 use crate::remote::landing::inlet::Inlet;
-use crate::remote::line::Line;
+use crate::remote::line::{Line, nowhere};
 use crate::remote::proxy::abroad::Abroad;
 use crate::remote::proxy::distant::Distant;
 use crate::remote::wire::{Handle, Head, Held, Parcel};
@@ -115,8 +115,9 @@ impl Line {
             }
             Written::Yours(handle) => {
                 let inlet = self.lent.lock().find(&handle);
-                let inlet =
-                    inlet.ok_or("a reference that was never given, or whose actor ended")?;
+                let Some(inlet) = inlet else {
+                    return Ok(self.nobody());
+                };
                 let actor = inlet.actor().downcast::<ActorRef<M>>();
                 let actor = actor.map_err(|_| "a reference to an actor of other messages")?;
                 self.lent.lock().read(&handle);
@@ -124,6 +125,14 @@ impl Line {
                 Ok(*actor)
             }
         }
+    }
+
+    /// Stands for an actor of this node that has ended while a reference to it was on its way home:
+    /// the rest of that message still counts. A reference that was made up leads here too.
+    fn nobody<M: RemoteMessage>(self: &Arc<Self>) -> ActorRef<M> {
+        let actor = Abroad::new(self.environment.next_id(), Handle::NOBODY, nowhere());
+        actor.end(&StopReason::Stopped);
+        ActorRef::new(Arc::new(Distant::new(self, Arc::new(actor))))
     }
 
     pub(in crate::remote) fn meet(

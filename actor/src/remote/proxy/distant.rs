@@ -77,6 +77,9 @@ impl<M: Message> Distant<M> {
 
     /// Asks its node to end it.
     fn end(&self, how: Stop) {
+        if self.actor.is_ended() {
+            return;
+        }
         // What is written after this does not get there before it.
         self.actor.seal();
         let head = Head::Stop(self.actor.handle, how);

@@ -119,3 +119,22 @@ async fn an_actor_that_refuses_what_it_has_no_room_for_loses_nothing_of_other_no
     assert_eq!(strict.ask(Msg::Get).await.expect("an answer"), sent);
     assert_eq!(pair.there.system.dead_letter_counts().total(), 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn urgent_messages_overtake_and_each_lane_keeps_its_order() {
+    let pair = Pair::new().await;
+    let lane = |message: &Msg| usize::from(!matches!(message, Msg::Note(10..)));
+    let spawn = async |system: &System| {
+        let sum = system.spawn("sum", Sum::default);
+        let sum = sum.mailbox(move |m| m.priority(2, lane).weights(&[8, 1]));
+        sum.await.expect("it starts")
+    };
+    let far = pair.reference(&spawn(&pair.there.system).await).await;
+    for sum in [spawn(&pair.here.system).await, far] {
+        for number in [1, 11, 2, 12, 3, 13] {
+            sum.try_tell(Msg::Note(number)).expect("there is room");
+        }
+        let notes = sum.ask(Msg::Notes).await.expect("an answer");
+        assert_eq!(notes, [11, 12, 13, 1, 2, 3]);
+    }
+}

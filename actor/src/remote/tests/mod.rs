@@ -3,6 +3,7 @@
 mod alike;
 mod cuts;
 mod grants;
+mod home;
 mod hops;
 mod limits;
 mod nodes;

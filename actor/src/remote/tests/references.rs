@@ -64,7 +64,13 @@ async fn a_reference_that_was_never_given_leads_nowhere() {
     };
     handle.key ^= 1;
     let guessed = crate::remote::messages::references::Written::Yours(handle);
-    assert!(pair.back().main.line.read::<Msg>(guessed).is_err());
+    let guessed = pair.back().main.line.read::<Msg>(guessed);
+    let guessed = guessed.expect("as one whose actor has ended");
+    assert_ne!(guessed, there);
+    guessed.kill();
+    let told = guessed.tell(Msg::Add(1)).await;
+    assert!(matches!(told, Err(SendError::Stopped(_))));
+    assert_eq!(distant.ask(Msg::Get).await.expect("an answer"), 0);
 }
 
 #[tokio::test(start_paused = true)]

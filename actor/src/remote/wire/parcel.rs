@@ -50,6 +50,9 @@ pub(in crate::remote) struct Handle {
 }
 
 impl Handle {
+    /// That of no actor, and before all others.
+    pub(in crate::remote) const NOBODY: Self = Self { number: 0, key: 0 };
+
     /// The actor of each node that others may ask before they were given anything.
     pub(in crate::remote) const DIRECTORY: Self = Self {
         number: u64::MAX,
