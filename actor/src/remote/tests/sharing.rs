@@ -64,6 +64,25 @@ async fn a_service_is_listed_at_all_nodes_that_share_it() {
     assert!(listed(&nodes[0]).is_empty());
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_node_tells_of_its_own_actors_alone() {
+    let nodes = nodes(&Network::default(), 2).await;
+    for node in &nodes {
+        node.node.share(&SUMS).await.expect("there is room");
+    }
+    let [one, other] = [0, 1].map(|at| nodes[at].system.receptionist());
+    let sum = sum(&nodes[0].system, "sum", 4).await;
+    assert!(one.register(&SUMS, &sum));
+    tokio::time::sleep(ms(1_000)).await;
+    let found = other.find(&SUMS).remove(0);
+    one.deregister(&SUMS, &sum);
+    tokio::time::sleep(ms(1_000)).await;
+    // As in a listing from before that is looked at only now.
+    assert!(other.register(&SUMS, &found));
+    tokio::time::sleep(ms(1_000)).await;
+    assert!(listed(&nodes[0]).is_empty(), "it was withdrawn");
+}
+
 #[derive(Default)]
 struct Listener(Vec<u32>);
 

@@ -14,7 +14,7 @@ use crate::sync::Mutex;
 impl Node {
     /// Lists in this system's [receptionist](crate::System::receptionist) also the actors that are
     /// registered under a key at other nodes that share it, now and later, and lets those know the
-    /// ones that are registered here.
+    /// actors of this node that are registered here.
     ///
     /// # Errors
     ///
@@ -60,12 +60,9 @@ impl<M: RemoteMessage> Common for Shared<M> {
 
     fn tell(&self, listing: Listing<M>) -> Option<Actors<M>> {
         let mut listed = listing.actors;
-        // What it had before is dropped after the lock.
-        let before = {
-            let Known { own, foreign } = &mut *self.known.lock();
-            listed.retain(|actor| !foreign.values().flatten().any(|it| it == actor));
-            std::mem::replace(own, listed.clone())
-        };
+        // By what they are, not by what others have told: that may be newer than this listing.
+        listed.retain(|actor| !actor.port().is_distant());
+        let before = std::mem::replace(&mut self.known.lock().own, listed.clone());
         (before != listed).then_some(listed)
     }
 
