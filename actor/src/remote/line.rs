@@ -128,6 +128,11 @@ impl Line {
         self.link.is_closed()
     }
 
+    /// Waits until nobody does.
+    pub(super) async fn ended(&self) {
+        self.link.closed().await;
+    }
+
     /// Lets the other node ask who is published here.
     pub(super) fn open(self: &Arc<Self>, directory: &ActorRef<Question<Published>>) {
         let inlet = Inlet::new(self, Handle::DIRECTORY, directory);

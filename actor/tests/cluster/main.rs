@@ -2,6 +2,7 @@
 #![cfg(all(feature = "testkit", feature = "remote"))]
 
 mod faults;
+mod meeting;
 mod service;
 mod storm;
 mod traces;

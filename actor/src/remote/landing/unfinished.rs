@@ -10,7 +10,7 @@ use crate::remote::line::Line;
 pub(in crate::remote) struct Unfinished(Vec<Weak<dyn Land>>);
 
 impl Unfinished {
-    pub(in crate::remote) fn of(lines: [&Arc<Line>; 2]) -> Self {
+    pub(in crate::remote) fn of<const N: usize>(lines: [&Arc<Line>; N]) -> Self {
         let left = lines.into_iter().map(|line| line.take_left());
         Self(left.flatten().collect())
     }

@@ -13,10 +13,11 @@ use std::collections::btree_map::Entry;
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures::future::{BoxFuture, join_all};
+use futures::future::{BoxFuture, join_all, select};
 use greenroom_machine::{NodeEpoch, NodeName};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::task::AbortHandle;
@@ -197,8 +198,7 @@ impl Node {
                 let node = name.to_string();
                 return Err(ConnectError::Refused { node, reason });
             }
-            // An ended link has nothing to leave.
-            PeerState::Connecting => drop(peer.main.line.tell(Happens::Leave)),
+            PeerState::Connecting => peer.main.give_up(),
             PeerState::Disconnected | PeerState::Lost | PeerState::Left => {}
         }
         let error = io::ErrorKind::TimedOut.into();
@@ -293,7 +293,12 @@ impl Shared {
         // Else it ends in this moment, and who calls comes again.
         if track == Track::Control && peer.control.line.is_ended() {
             let (control, link) = self.begin(name, track, is_trusted, address);
-            self.system.spawn_task(link);
+            let [main, line] = [&peer.main, &control].map(|way| Arc::clone(&way.line));
+            self.system.spawn_task(async move {
+                select(Box::pin(link), pin!(main.ended())).await;
+                // Else it could leave more waiting with each connection.
+                Unfinished::of([&line]).give_up();
+            });
             peer.control = control;
         }
         let way = match track {

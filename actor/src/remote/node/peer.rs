@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use greenroom_machine::NodeName;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::time::timeout;
 
+use super::GREETING;
 use super::directory::{NotFound, Question};
 use super::errors::{FindError, RemoteSpawnError};
 use super::spawning::{ActorSpec, NotSpawned, Trusted};
@@ -119,10 +121,23 @@ impl Way {
         (way, happens, report)
     }
 
-    /// Takes leave, and waits until that is done.
-    pub(super) async fn leave(&mut self) {
+    /// Waits until the two nodes know each other this way, if that is soon: what is sent before is
+    /// refused.
+    async fn met(&self) {
+        let mut state = self.state.clone();
+        let met = state.wait_for(|it| !matches!(it, PeerState::Connecting | PeerState::Lost));
+        let _ = timeout(GREETING, met).await;
+    }
+
+    /// Takes leave, without waiting for that.
+    pub(super) fn give_up(&self) {
         // An ended link has nothing to leave.
         let _ = self.line.tell(Happens::Leave);
+    }
+
+    /// Takes leave, and waits until that is done.
+    pub(super) async fn leave(&mut self) {
+        self.give_up();
         let _ = self.state.wait_for(|state| *state == PeerState::Left).await;
     }
 }
@@ -148,10 +163,8 @@ impl Peer {
 
     /// Ends its links, without waiting for that.
     pub(super) fn give_up(&self) {
-        for Way { line, .. } in [&self.main, &self.control] {
-            // An ended link has nothing to leave.
-            let _ = line.tell(Happens::Leave);
-        }
+        self.main.give_up();
+        self.control.give_up();
     }
 
     /// Its name.
@@ -188,6 +201,7 @@ impl Peer {
     pub async fn lookup<M: RemoteMessage>(&self, name: &str) -> Result<ActorRef<M>, FindError> {
         let mut found = self.find(name, &self.main).await?;
         if matches!(found, Err(NotFound::Control)) {
+            self.control.met().await;
             found = self.find(name, &self.control).await?;
         }
         if let Err(NotFound::Other(kinds)) = &found {

@@ -268,3 +268,33 @@ async fn a_connection_over_which_nothing_comes_is_given_up() {
         "its place is free"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn each_connection_for_control_ends_with_the_main_one() {
+    let (network, there, ..) = place().await;
+    let mut main = Rude::new(&network, &there, "rude").await;
+    let control = async || {
+        let mut stream = stranger(&network).await;
+        greet(&mut *stream, "rude/control", "rude").await;
+        tokio::time::sleep(ms(10)).await;
+        let peer = there.node.peers().remove(0);
+        Rude { stream, peer }
+    };
+    let head = Head::Messages {
+        to: NOBODY,
+        place: Place::One,
+        waited: 0,
+    };
+    let mut first = control().await;
+    first
+        .send(head, &bundle(&[0; 17 << 10]))
+        .await
+        .expect("it reads");
+    tokio::time::sleep(ms(10)).await;
+    assert!(first.peer.control.line.is_ended(), "too long for control");
+    let second = control().await;
+    assert!(!second.peer.control.line.is_ended());
+    main.send(head, b"no bundle").await.expect("it reads");
+    tokio::time::sleep(ms(10)).await;
+    assert!(second.peer.control.line.is_ended());
+}
