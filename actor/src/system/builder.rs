@@ -46,6 +46,9 @@ impl SystemBuilder {
 
     /// Sets the seed of everything random in the system: names it makes, jitter, random routing.
     /// The same seed gives the same choices. By default 32 bytes of the operating system's.
+    ///
+    /// It is for tests, and for runs that are to be repeated. The keys of references that other
+    /// nodes are given come from it too, so who knows it can guess those.
     pub fn seed(mut self, seed: [u8; 32]) -> Self {
         self.seed = Some(seed);
         self
@@ -82,7 +85,8 @@ impl SystemBuilder {
     /// Makes the system. It needs no runtime yet.
     #[must_use]
     pub fn build(self) -> System {
-        // Without a source of randomness a fixed seed still works: nothing secret depends on it.
+        // Without a source of randomness a fixed seed still works. TLS does not, so no node that
+        // relies on secret keys comes of it.
         let seed = self.seed.unwrap_or_else(|| {
             let mut seed = [0; 32];
             if let Err(error) = getrandom::fill(&mut seed) {

@@ -15,7 +15,8 @@ use crate::remote::node::ActorSpec;
 /// The messages of an actor that other nodes can write to.
 ///
 /// `#[actor(remote = "shop/counter@1")]` writes it, and what it needs, for the messages of an
-/// actor; by hand it is three derives and a name:
+/// actor; by hand it is three derives and a name. Who derives them, also for a type within a
+/// message, has `serde` and `postcard-schema` (0.2) among the dependencies:
 ///
 /// ```
 /// use greenroom::Reply;

@@ -15,7 +15,8 @@ use crate::remote::messages::typed::{Kind, RemoteMessage};
 use crate::system::System;
 
 /// What an actor is made from, so that it can be started at another node: see
-/// [`Peer::spawn`](super::Peer::spawn).
+/// [`Peer::spawn`](super::Peer::spawn). It is plain data: references are sent to the actor
+/// afterwards, in a message.
 ///
 /// ```
 /// use greenroom::prelude::*;
