@@ -27,11 +27,11 @@ impl<C> Raft<C> {
 
     /// It has heard no leader for long, and wants to be one itself. When, chance decides, so that
     /// not all do at once (thesis, 3.4). A witness waits for longer: it leads only if nobody else
-    /// can.
+    /// can. One that has come to be a candidate has seen that.
     pub(super) fn grow_impatient(&mut self, now: Duration) {
         let (least, most) = (self.settings.election_min, self.settings.election_max);
         let mut time = self.chance.time(most - least);
-        if self.is_witness() {
+        if self.is_witness() && !matches!(self.role, Role::Candidate { .. }) {
             time = time.saturating_add(most);
         }
         self.timers.set(Timer::Election, now.saturating_add(time));
@@ -78,7 +78,7 @@ impl<C> Raft<C> {
     pub(super) fn seek_support(&mut self, now: Duration) {
         self.wait(now);
         self.leader = None;
-        if !self.log.configuration().votes(&self.me) {
+        if !self.may_be_needed() {
             return;
         }
         self.asked += 1;
@@ -86,6 +86,14 @@ impl<C> Raft<C> {
         self.role = Role::Asking(BTreeSet::new());
         self.ask_voters(|raft, voter| raft.say(voter, Statement::PreVote { ask, last }));
         self.count_support(now, self.me.clone(), ask);
+    }
+
+    /// Whether it votes, or did until an entry that may not be committed. Those who lack that entry
+    /// need its vote and don't get it, so it has to lead until they have it (thesis, 4.2.2).
+    fn may_be_needed(&self) -> bool {
+        let changed = self.log.configured_at();
+        let voted = || self.log.configuration_at(changed - 1).votes(&self.me);
+        self.log.configuration().votes(&self.me) || changed > self.commit && voted()
     }
 
     fn ask_voters(&mut self, ask: impl Fn(&mut Self, &ReplicaId)) {

@@ -45,8 +45,14 @@ impl Cluster {
             (None, 1) => drop(members.insert(replica, Duty::Newcomer)),
             (None, _) => drop(members.insert(replica, Duty::Learner)),
             (Some(Duty::Learner), _) => drop(members.insert(replica, Duty::Voter)),
-            (Some(Duty::Voter), 2) if voters > 2 => drop(members.insert(replica, Duty::Learner)),
-            (Some(_), 3 | 4) if voters > 2 => drop(members.remove(&replica)),
+            (Some(Duty::Voter), 2) if voters > 1 => drop(members.insert(replica, Duty::Learner)),
+            (Some(_), 3 | 4) if voters > 1 => drop(members.remove(&replica)),
+            // All others give up their votes at once.
+            (Some(Duty::Voter), 5) => {
+                let others = members.iter_mut().filter(|(id, _)| **id != replica);
+                let others = others.filter(|(_, duty)| **duty == Duty::Voter);
+                others.for_each(|(_, duty)| *duty = Duty::Learner);
+            }
             _ => return,
         }
         self.change(draw, members);
@@ -108,6 +114,28 @@ fn leader_that_is_taken_out_hands_over_once_that_is_committed() {
         (1..3).for_each(|from| leader.promise(from, 1, Promise::Appended(index)));
         let is_told = leader.said().iter().any(|(_, body)| *body == lead);
         assert_eq!(is_told, hands_over, "with entry {index}");
+    }
+}
+
+/// The other one needs its vote, and has not the entry without which it gets none.
+#[test]
+fn leader_that_is_taken_out_campaigns_until_that_is_committed() {
+    for (stored, campaigns) in [(2, true), (3, false)] {
+        let mut leader = Driven::leading(2);
+        leader.promise(1, 1, Promise::Appended(1));
+        let members = Configuration::new([(replica(1, 1), Duty::Voter)]).expect("there is one");
+        leader.input(Input::Change { id: 1, members });
+        (2..=stored).for_each(|index| leader.promise(1, 1, Promise::Appended(index)));
+        leader.outputs();
+        while leader.now < ms(10_000) {
+            leader.wait();
+        }
+        let asks = |(_, body): &_| matches!(body, Body::Statement(Statement::PreVote { .. }));
+        assert_eq!(
+            leader.said().iter().any(asks),
+            campaigns,
+            "with entry {stored}"
+        );
     }
 }
 
