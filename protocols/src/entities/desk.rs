@@ -71,6 +71,8 @@ enum NotLed {
 pub(super) async fn lead(system: System, view: Arc<View>, name: String, log: Log<Table<Life>>) {
     /// Before it is tried again.
     const PAUSE: Duration = Duration::from_millis(100);
+    /// Who has not been heard for so long is most likely followed by somebody else.
+    const LAPSE: Duration = Duration::from_secs(1);
     while let Ok(leadership) = log.led().await {
         let desk = Desk {
             view: Arc::clone(&view),
@@ -89,7 +91,8 @@ pub(super) async fn lead(system: System, view: Arc<View>, name: String, log: Log
             }
             sleep(PAUSE).await;
         };
-        select(pin!(leadership.ended()), pin!(serve)).await;
+        // Without a lease it promises nothing. To begin anew would make all wait for a whole one.
+        select(pin!(leadership.ended_for(LAPSE)), pin!(serve)).await;
     }
 }
 

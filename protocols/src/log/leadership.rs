@@ -69,12 +69,22 @@ impl Leadership {
     ///
     /// Waiting changes nothing.
     pub async fn ended(&self) {
+        self.ended_for(Duration::ZERO).await;
+    }
+
+    /// Waits until it is over for good, or has been for so long: one whose lease has only run out
+    /// may go on.
+    pub(crate) async fn ended_for(&self, time: Duration) {
         loop {
             let changed = self.lease.changed();
-            if self.epoch().is_none() {
+            let until = {
+                let state = self.lease.state.lock();
+                let is_elected = state.epoch == Some(self.epoch);
+                is_elected.then(|| self.lease.began + state.until + time)
+            };
+            let Some(until) = until.filter(|until| Instant::now() < *until) else {
                 return;
-            }
-            let until = self.lease.began + self.lease.state.lock().until;
+            };
             select(pin!(sleep_until(until)), pin!(changed)).await;
         }
     }

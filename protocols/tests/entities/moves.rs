@@ -248,3 +248,25 @@ fn other_messages_under_the_same_name_are_an_error_that_says_so() {
         );
     });
 }
+
+/// One that begins anew waits for a whole lease before it gives away what a dead node had.
+#[test]
+fn a_leader_that_is_not_heard_for_a_moment_knows_on_who_is_there() {
+    run_cluster(1, async |cluster| {
+        let nodes = Nodes::start(cluster).await;
+        nodes.deposit("ann", 7).await;
+        let desk = |name| {
+            let mut actors = nodes.of(name).system.inspect().actors.into_iter();
+            let desk = actors.find(|it| it.path.name().contains("-desk-"))?;
+            Some((name, desk.path))
+        };
+        let before = NODES.into_iter().find_map(desk).expect("somebody leads");
+        let others = NODES.into_iter().filter(|name| *name != before.0);
+        others.for_each(|name| cluster.block(name, before.0));
+        // Longer than its lease, and not so long that it steps down.
+        sleep(Duration::from_millis(600)).await;
+        cluster.heal_all();
+        sleep(Duration::from_secs(2)).await;
+        assert_eq!(desk(before.0), Some(before));
+    });
+}
