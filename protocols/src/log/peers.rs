@@ -78,9 +78,11 @@ impl Peers {
         Err(Some(letter))
     }
 
-    /// Somebody is to be looked for, if nobody knows or looks for it.
+    /// Somebody is to be looked for, if nobody looks for it, and no way leads there any more.
     pub(super) fn seek(&mut self, name: &NodeName) {
-        if !self.known.contains_key(name) {
+        let is_over = |way: &Way| way.letters.is_stopped() || way.urgent.is_stopped();
+        let known = self.known.get(name);
+        if known.is_none_or(|way| way.as_ref().is_some_and(is_over)) {
             self.want(name);
         }
     }

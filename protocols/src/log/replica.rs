@@ -1,7 +1,7 @@
 //! [`Replica`]: what is around the machine of a replica: its journal, the other ones, the
 //! application, and who wants something of it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::{Future, ready};
 use std::sync::Arc;
 use std::time::Duration;
@@ -115,11 +115,18 @@ impl<A: Application> Replica<A> {
         self.search(ctx)
     }
 
+    /// The other nodes that were named, or keep the log now.
+    fn others(&self, raft: &Raft<Bytes>) -> BTreeSet<NodeName> {
+        let members = raft.configuration().members().map(|(it, _)| &it.node);
+        let others = members.filter(|node| **node != raft.id().node);
+        others.chain(&self.seat.1).cloned().collect()
+    }
+
     /// Whether most of the others keep the same log. If not, this is the journal of another
     /// cluster, and whoever wrote to it would write to nobody.
-    fn check_journal(&self) -> Result<(), OpenError> {
+    fn check_journal(&self, raft: &Raft<Bytes>) -> Result<(), OpenError> {
         let foreign = &self.peers.foreign;
-        if foreign.len() <= self.seat.1.len() / 2 {
+        if foreign.len() <= self.others(raft).len() / 2 {
             return Ok(());
         }
         let names: Vec<_> = foreign.iter().map(NodeName::as_str).collect();
@@ -308,15 +315,18 @@ impl<A: Application> Host for Replica<A> {
             Told::Change(members, reply) => return Ok(self.change(&members, reply, raft)),
             Told::Found(name, found) => {
                 self.peers.found(name, found);
-                self.check_journal()?;
+                self.check_journal(raft)?;
                 self.seek(ctx)?;
             }
             Told::Knock if self.disk.hangs(raft.durable()) => {
                 return Ok(Some(Input::PersistFailed(raft.durable() + 1)));
             }
             Told::Knock => {
-                // A leader may not know where this one is.
-                self.seek(ctx)?;
+                // A leader may not know where this one is, and an election needs all ways at once.
+                for name in self.others(raft) {
+                    self.peers.seek(&name);
+                }
+                self.search(ctx)?;
                 self.knock(raft, ctx)?;
             }
         }

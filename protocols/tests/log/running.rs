@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::{join, join_all};
 use greenroom::testkit::{for_seeds, run_cluster};
-use greenroom_protocols::log::{Access, Duty, KeyValue, ProposeError};
+use greenroom_protocols::log::{Access, Duty, KeyValue, ProposeError, Settings};
 use tokio::time::{Instant, sleep};
 
 use super::members::{Command, Members, NODES, Registers};
@@ -209,6 +209,28 @@ fn a_witness_that_leads_for_a_moment_does_nothing_that_a_leader_does() {
                 sleep(Duration::from_millis(1)).await;
             }
             assert_eq!(members.of(other).read(|it| it.value(1)).await, Ok(3));
+        });
+    });
+}
+
+/// Followers don't write to each other, so the first word after a restart would find no way.
+#[test]
+fn a_restart_long_before_costs_no_round_of_an_election() {
+    for_seeds(0..10, |seed| {
+        run_cluster(seed, async |cluster| {
+            let members: Members<Registers> = Members::start(cluster).await;
+            let leader = members.leader().await;
+            let other = NODES.into_iter().find(|name| *name != leader);
+            cluster.restart(other.expect("there are three")).await;
+            sleep(Duration::from_secs(5)).await;
+            cluster.kill(leader);
+            sleep(Settings::default().election_max + Duration::from_millis(100)).await;
+            for name in NODES.into_iter().filter(|name| *name != leader) {
+                let log = members.of(name);
+                let raft = log.embedded().expect("nothing else was asked for");
+                let status = raft.status().await.expect("it is there");
+                assert!(status.term > 1, "{name} has not voted");
+            }
         });
     });
 }
