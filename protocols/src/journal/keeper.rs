@@ -75,6 +75,9 @@ impl<S: Storage> Keeper<S> {
         self.bytes = 0;
         if self.failure.is_none() && !changes.is_empty() {
             self.failure = self.storage.write(changes).err();
+            if let Some(error) = &self.failure {
+                tracing::error!(%error, "journals can't be written, and take nothing more");
+            }
         }
         let result = self.failure.clone().map_or(Ok(()), Err);
         for writer in waiting {

@@ -72,6 +72,10 @@ pub enum OpenError {
     /// What the journal holds is not what this replica of this log has written.
     #[error("the journal is not that of this replica: {0}")]
     Foreign(String),
+    /// Something is missing that the replica had written. It can join the others again with an
+    /// empty journal.
+    #[error("the journal is not whole: {0}")]
+    Incomplete(String),
     /// The settings can't work, or the journal is another log's.
     #[error(transparent)]
     Replica(#[from] CannotOpen),

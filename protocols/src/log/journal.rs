@@ -83,7 +83,7 @@ impl ReplicaJournal {
         let (head, beginning, end) = match &head[..] {
             [] | [(2, _)] => return Ok(None),
             [(0, head), (1, beginning), .., (3, end)] => (head, beginning, end),
-            _ => return Err(OpenError::Foreign("its head is not whole".to_owned())),
+            _ => return Err(OpenError::Incomplete("its head lacks a record".to_owned())),
         };
         let (found, founders): (String, Configuration) = read(beginning)?;
         if found != name {
@@ -107,7 +107,7 @@ impl ReplicaJournal {
                 "its newest records are gone: it ends at {last}, not at {}",
                 end.0
             );
-            return Err(OpenError::Foreign(text));
+            return Err(OpenError::Incomplete(text));
         }
         Ok(Some(Self {
             journal,
@@ -340,7 +340,7 @@ impl ReplicaJournal {
         if found != wanted {
             let text =
                 format!("of the snapshot with entry {index} is {found:?} there, not {wanted:?}");
-            return Err(OpenError::Foreign(text));
+            return Err(OpenError::Incomplete(text));
         }
         Ok(Some(state))
     }
