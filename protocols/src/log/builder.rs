@@ -109,7 +109,9 @@ impl<A: Application> LogBuilder<A> {
         let journal = match ReplicaJournal::open(journal.clone(), &self.name, &node).await? {
             Some(journal) => journal,
             None => {
-                let me = ReplicaJournal::identity(&journal, node, system.random()).await?;
+                // A system with a fixed seed draws the same number in each life.
+                let number = system.random() ^ self.ways.life();
+                let me = ReplicaJournal::identity(&journal, node, number).await?;
                 let saved = self.found(system, me, &find).await?;
                 ReplicaJournal::begin(journal, &self.name, saved).await?
             }

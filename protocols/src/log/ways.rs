@@ -64,6 +64,14 @@ impl Ways {
         }
     }
 
+    /// Which life of its node this is; replicas in one process have all one.
+    pub(super) fn life(&self) -> u64 {
+        match self {
+            Self::Nodes(node) => node.epoch().life(),
+            Self::Process(..) => 0,
+        }
+    }
+
     /// Lets the others find the replica of this log that is here.
     pub(super) fn publish(&self, log: &str, replica: &ActorRef<Letter>) {
         match self {

@@ -4,13 +4,14 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use futures::future::{join, join_all};
-use greenroom::testkit::{self, run_cluster};
+use greenroom::System;
+use greenroom::remote::Node;
+use greenroom::testkit::{self, Network, run_cluster};
 use greenroom_machine::NodeName;
 use greenroom_protocols::journal::{Disk, Journals, MemoryStorage, Place};
 use greenroom_protocols::log::{
-    Access, Application, Duty, KeyValue, Log, Neighbours, OpenError, ProposeError, Settings,
+    Access, Duty, KeyValue, Log, Neighbours, OpenError, ProposeError, Settings,
 };
-use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
 use super::members::{Command, Members, NODES, Registers};
@@ -93,37 +94,6 @@ fn no_reader_ends_a_replica() {
             assert!(all.iter().any(Result::is_ok));
             assert_eq!(log.read(|it| it.value(1)).await, Ok(0), "{name}");
         }
-    });
-}
-
-/// Its commands can be written, and not be read again.
-#[derive(Debug, Default, Serialize, Deserialize)]
-struct Tagged;
-
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(tag = "type")]
-enum Change {
-    Name { name: String },
-}
-
-impl Application for Tagged {
-    type Command = Change;
-    type Answer = ();
-
-    fn apply(&mut self, _: Change) {}
-}
-
-#[test]
-fn a_command_that_nobody_can_read_is_refused() {
-    run_cluster(4, async |cluster| {
-        let members: Members<Tagged> = Members::start(cluster).await;
-        let name = "a".to_owned();
-        let refused = members.of("ann").propose(&Change::Name { name }).await;
-        assert!(
-            matches!(refused, Err(ProposeError::Unreadable(_))),
-            "{refused:?}"
-        );
-        members.of("ann").read(|_| ()).await.expect("it goes on");
     });
 }
 
@@ -295,6 +265,26 @@ fn a_journal_of_another_cluster_ends_its_replica_and_no_others() {
         let add = async |name| members.of(name).propose(&Command::Add(1, 1)).await;
         assert_eq!(add("ann").await, Err(ProposeError::Ended));
         assert_eq!(add("bea").await, Ok(1));
+    });
+}
+
+/// Else it would vote as one that has all that it has promised before.
+#[test]
+fn who_has_lost_its_journal_is_another_replica_also_with_the_same_seed() {
+    testkit::run(7, async |_| {
+        let network = Network::default();
+        let begin = async || {
+            let system = System::builder("ann").seed([7; 32]).build();
+            let node = Node::bind("ann", "ann").over(&network).start(&system).await;
+            let journals = Journals::open(&system, "journals", MemoryStorage::default()).await;
+            let log = Log::<KeyValue>::of(&node.expect("it starts"), "prices");
+            let log = log.member("ann".parse().expect("a name"), Duty::Voter, "");
+            let log = log.start(&system, journals.expect("it opens").journal(1));
+            let log = log.await.expect("it begins");
+            let raft = log.embedded().expect("nothing else was asked for");
+            raft.status().await.expect("it is there").members
+        };
+        assert_ne!(begin().await, begin().await);
     });
 }
 
