@@ -148,6 +148,8 @@ pub async fn hold<R>(
             Either::Right((result, _)) => result,
         }
     };
+    // The task may have handed it on.
+    *held.until.lock() = Instant::now();
     let release = Change::Release(name.to_owned(), held.epoch.number());
     if let Err(error) = session.propose(release).await {
         tracing::debug!(lock = name, %error, "a lock is free only when its time is over");

@@ -61,7 +61,7 @@ impl<A: Application> Log<A> {
 
     /// Lets an actor be there once: it begins where the log is led, and is killed when that node
     /// leads it no more. Call it at each node. It goes on until the replica ends; one that fails to
-    /// start is started again, after a second.
+    /// start, or ends, is started again, after a second.
     ///
     /// For others to find it, it registers itself with the
     /// [receptionist](greenroom::System::receptionist) when it has started. What it does elsewhere
@@ -106,7 +106,11 @@ impl<A: Application> Log<A> {
             match select(start, pin!(leadership.ended())).await {
                 Either::Left((Ok(actor), ended)) => {
                     let only = Only(actor);
-                    ended.await;
+                    let gone = async {
+                        only.0.terminated().await;
+                        sleep(PAUSE).await;
+                    };
+                    select(ended, pin!(gone)).await;
                     only.0.kill();
                     only.0.terminated().await;
                 }

@@ -17,6 +17,7 @@ use greenroom_protocols::log::{
 };
 use greenroom_protocols::store::{Store, StoreCalls as _};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
 use super::members::{Command, Members, NODES, Registers};
@@ -43,7 +44,7 @@ pub(crate) trait Three<A: Application> {
     fn heal(&self);
 }
 
-impl<A: Application> Three<A> for (&Cluster, &Members<A>) {
+impl<A: Application> Three<A> for (&Cluster, Members<A>) {
     fn name(&self, at: usize) -> NodeName {
         NODES[at].parse().expect("a name")
     }
@@ -70,28 +71,37 @@ impl<A: Application> Three<A> for (&Cluster, &Members<A>) {
     }
 }
 
+/// What keeps logs.
+pub(crate) trait Engine {
+    /// Three new replicas.
+    async fn start<A: Application>(cluster: &Cluster) -> impl Three<A>;
+}
+
+struct Embedded;
+
+impl Engine for Embedded {
+    async fn start<A: Application>(cluster: &Cluster) -> impl Three<A> {
+        (cluster, Members::start(cluster).await)
+    }
+}
+
 #[test]
 fn the_embedded_raft_conforms() {
+    conforms::<Embedded>();
+}
+
+/// The suite.
+pub(crate) fn conforms<E: Engine>() {
     for_seeds(0..3, |seed| {
-        run_cluster(seed, async |cluster| {
-            let members = Members::start(cluster).await;
-            keeps_a_log(&(cluster, &members)).await;
+        run_cluster(seed, async |it| keeps_a_log(&E::start(it).await).await);
+        run_cluster(seed, async |it| has_one_leader(&E::start(it).await).await);
+        run_cluster(seed, async |it| bears_locks(&E::start(it).await).await);
+        run_cluster(seed, async |it| {
+            has_one_singleton(&E::start(it).await).await
         });
-        run_cluster(seed, async |cluster| {
-            let members = Members::start(cluster).await;
-            has_one_leader(&(cluster, &members)).await;
-        });
-        run_cluster(seed, async |cluster| {
-            let members = Members::start(cluster).await;
-            bears_locks(&(cluster, &members)).await;
-        });
-        run_cluster(seed, async |cluster| {
-            let members = Members::start(cluster).await;
-            has_one_singleton(&(cluster, &members)).await;
-        });
-        run_cluster(seed, async |cluster| {
-            let members = Members::start(cluster).await;
-            serves_stores(&(cluster, &members)).await;
+        run_cluster(seed, async |it| serves_stores(&E::start(it).await).await);
+        run_cluster(seed, async |it| {
+            refuses_bad_commands(&E::start(it).await).await
         });
     });
 }
@@ -108,7 +118,7 @@ async fn leader<A: Application>(three: &impl Three<A>) -> (usize, Leadership) {
     }
 }
 
-pub(crate) async fn keeps_a_log(three: &impl Three<Registers>) {
+async fn keeps_a_log(three: &impl Three<Registers>) {
     commands_are_carried_out_once_and_seen_everywhere(three).await;
     who_was_parted_is_refused_and_catches_up(three).await;
     who_starts_again_has_what_there_was(three).await;
@@ -182,7 +192,7 @@ async fn who_is_not_named_goes(three: &impl Three<Registers>) {
 }
 
 /// One node at a time does what the leader does, although each leader is parted from the others.
-pub(crate) async fn has_one_leader(three: &impl Three<Registers>) {
+async fn has_one_leader(three: &impl Three<Registers>) {
     // By whom, in their order in true time.
     let turns: RefCell<Vec<u64>> = RefCell::default();
     let work = async |at| {
@@ -237,7 +247,7 @@ impl Actor for Only {
 }
 
 /// It is there once, and soon somewhere else.
-pub(crate) async fn has_one_singleton(three: &impl Three<Registers>) {
+async fn has_one_singleton(three: &impl Three<Registers>) {
     let turns = Arc::new(Mutex::new(Vec::new()));
     let host = async |at| {
         let turns = Arc::clone(&turns);
@@ -251,10 +261,22 @@ pub(crate) async fn has_one_singleton(three: &impl Three<Registers>) {
     let all = join(join_all([0, 1, 2].map(host)), part_leaders(three));
     let _ = timeout(secs(41), all).await;
     were_taken_in_turn(&turns.lock());
+
+    // One that ends is followed by another one.
+    let (at, _) = leader(three).await;
+    let stop = async {
+        for _ in 0..2 {
+            sleep(secs(2)).await;
+            let only = three.system(at).lookup::<()>(&format!("only-{at}"));
+            only.expect("it is there").stop();
+        }
+    };
+    sleep(secs(1)).await;
+    let _ = timeout(secs(5), join(host(at), stop)).await;
 }
 
 /// What one store has changed once all others show.
-pub(crate) async fn serves_stores(three: &impl Three<Sessions<KeyValue>>) {
+async fn serves_stores(three: &impl Three<Sessions<KeyValue>>) {
     let start = async |at| {
         let (system, log) = (three.system(at), three.log(at));
         let store = system.spawn(format!("store-{at}"), move || Store::new(log.clone()));
@@ -287,7 +309,7 @@ pub(crate) async fn serves_stores(three: &impl Three<Sessions<KeyValue>>) {
 }
 
 /// A lock has one holder at a time, and its epochs rise; each of its commands is one of a session.
-pub(crate) async fn bears_locks(three: &impl Three<Sessions<Locks>>) {
+async fn bears_locks(three: &impl Three<Sessions<Locks>>) {
     let turns: RefCell<Vec<u64>> = RefCell::default();
     let client = async |at| {
         let log = three.log(at);
@@ -298,12 +320,51 @@ pub(crate) async fn bears_locks(three: &impl Three<Sessions<Locks>>) {
                     turns.borrow_mut().push(fenced.epoch().number());
                     sleep(Duration::from_millis(50)).await;
                 }
+                held
             });
-            assert_eq!(held.await, Ok(()));
+            let held = held.await.expect("it is held to the end");
+            assert!(held.fence(()).is_none(), "it was given back");
         }
     };
     join_all([0, 1, 2].map(client)).await;
     let turns = turns.into_inner();
     assert!(turns.is_sorted(), "two held it at a time: {turns:?}");
     assert_eq!(turns.len(), 3 * 3 * 5);
+}
+
+/// Its commands can be written, and not be read again.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Tagged;
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(tag = "type")]
+enum Change {
+    Name { name: String },
+}
+
+impl Application for Tagged {
+    type Command = Change;
+    type Answer = ();
+
+    fn apply(&mut self, _: Change) {}
+}
+
+/// In the log they would end each replica, also after each restart.
+async fn refuses_bad_commands(three: &impl Three<Tagged>) {
+    for log in (0..3).map(|at| three.log(at)) {
+        let propose = async |length| {
+            let name = "a".repeat(length);
+            log.propose(&Change::Name { name }).await
+        };
+        let (short, long) = (propose(1).await, propose(5 << 20).await);
+        assert!(
+            matches!(short, Err(ProposeError::Unreadable(_))),
+            "{short:?}"
+        );
+        assert!(
+            matches!(long, Err(ProposeError::TooLarge { .. })),
+            "{long:?}"
+        );
+        log.read(|_| ()).await.expect("it goes on");
+    }
 }

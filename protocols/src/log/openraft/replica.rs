@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout};
 use super::lease::follow;
 use super::machine::StateMachine;
 use super::types::Types;
+use crate::log::proposing::check;
 use crate::log::{Application, Duty, Leader, Lease, LogId, Look, ProposeError, ReplicatedLog};
 
 /// For so long an answer is waited for: openraft's leader waits for a majority without an end.
@@ -86,8 +87,8 @@ impl<A: Application, C: Types> Openraft<A, C> {
     pub async fn serve(&self, request: Request) -> Result<Bytes, ProposeError> {
         match request {
             Request::Propose(command) => {
-                let leads = || self.raft.metrics().borrow().state == ServerState::Leader;
-                let led = leads();
+                check::<A>(&command)?;
+                let led = self.leads();
                 match self.raft.client_write(command).await {
                     Ok(written) => Ok(written.data),
                     // It may be in the log of somebody who leads later.
@@ -102,6 +103,10 @@ impl<A: Application, C: Types> Openraft<A, C> {
                 Ok(index.expect("memory takes it").into())
             }
         }
+    }
+
+    fn leads(&self) -> bool {
+        self.raft.metrics().borrow().state == ServerState::Leader
     }
 
     /// Has the leader do something, wherever that is.
@@ -152,11 +157,14 @@ impl<A: Application, C: Types> Openraft<A, C> {
                 None => drop(leaving.insert(id.clone())),
             }
         }
+        let led = self.leads();
         let changed = self.raft.change_membership(voters, true).await;
         changed.map_err(|error| match error {
             RaftError::APIError(ClientWriteError::ChangeMembershipError(why)) => {
                 ProposeError::Members(why.to_string())
             }
+            // Its first step may be in the log.
+            RaftError::APIError(_) if led => ProposeError::Unknown,
             error => refused(&error),
         })?;
         if !leaving.is_empty() {
@@ -179,6 +187,8 @@ fn refused<N: openraft::NodeId, E>(error: &RaftError<N, E>) -> ProposeError {
 impl<A: Application, C: Types> ReplicatedLog<A> for Openraft<A, C> {
     fn propose(&self, command: Bytes) -> BoxFuture<'_, Result<A::Answer, ProposeError>> {
         async {
+            // Here too: the way to the leader may not take so much.
+            check::<A>(&command)?;
             let answer = self.ask(Request::Propose(command)).await?;
             postcard::from_bytes(&answer).map_err(|_| ProposeError::Unknown)
         }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use greenroom::System;
-use greenroom::testkit::{self, for_seeds};
+use greenroom::testkit::{self, Cluster};
 use greenroom_machine::NodeName;
 use greenroom_protocols::journal::{Journals, MemoryStorage};
 use greenroom_protocols::log::openraft::{Openraft, StateMachine};
@@ -25,9 +25,7 @@ use tokio::time::sleep;
 
 use self::storage::MemoryLog;
 use self::wires::Wires;
-use super::conforms::{
-    Three, bears_locks, has_one_leader, has_one_singleton, keeps_a_log, serves_stores,
-};
+use super::conforms::{Engine, Three, conforms};
 use super::members::{Command, Registers};
 
 openraft::declare_raft_types!(pub(crate) Types: D = Bytes, R = Bytes);
@@ -121,25 +119,19 @@ impl<A: Application> Three<A> for Replicas<A> {
     }
 }
 
+/// Its replicas are at one node, and have a network of their own.
+struct OnOpenraft;
+
+impl Engine for OnOpenraft {
+    async fn start<A: Application>(cluster: &Cluster) -> impl Three<A> {
+        let system = cluster.start("all", async |system, _| system).await;
+        Replicas::start(&system).await
+    }
+}
+
 #[test]
 fn openraft_conforms() {
-    for_seeds(0..3, |seed| {
-        testkit::run(seed, async |system| {
-            keeps_a_log(&Replicas::start(&system).await).await;
-        });
-        testkit::run(seed, async |system| {
-            has_one_leader(&Replicas::start(&system).await).await;
-        });
-        testkit::run(seed, async |system| {
-            bears_locks(&Replicas::start(&system).await).await;
-        });
-        testkit::run(seed, async |system| {
-            has_one_singleton(&Replicas::start(&system).await).await;
-        });
-        testkit::run(seed, async |system| {
-            serves_stores(&Replicas::start(&system).await).await;
-        });
-    });
+    conforms::<OnOpenraft>();
 }
 
 #[test]
