@@ -83,6 +83,25 @@ async fn meet(authority: &Authority, process: &Process) -> (System, Node, Peer) 
     (system, node, peer.expect("it is there"))
 }
 
+/// Checks that each of so many messages was noted once, or reported to its sender; says how many
+/// were both.
+fn account(system: &System, process: &Process, sent: u64) -> u64 {
+    let noted = process.notes();
+    assert_eq!(
+        noted,
+        Vec::from_iter(1..=noted.len() as u64),
+        "once, in order"
+    );
+    let letters = system.dead_letter_counts();
+    let noted = noted.len() as u64;
+    // Those that are lost with their node may have been noted, others not.
+    assert!(noted + letters.unreachable <= sent, "{noted} of {sent}");
+    // What it had taken and not come to has gone with it.
+    let accounted = noted + letters.unreachable + letters.node_lost;
+    assert!(accounted >= sent, "{accounted} of {sent}");
+    accounted - sent
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_is_killed_under_load_has_taken_each_message_once_or_it_is_reported() {
     let authority = Authority::new().expect("there is randomness");
@@ -100,21 +119,9 @@ async fn a_node_that_is_killed_under_load_has_taken_each_message_once_or_it_is_r
         peer.changed().await;
     }
     assert!(matches!(notes.terminated().await, StopReason::NodeLost));
-    let noted = process.notes();
-    assert_eq!(
-        noted,
-        Vec::from_iter(1..=noted.len() as u64),
-        "once, in order"
-    );
-    let letters = system.dead_letter_counts();
-    let noted = noted.len() as u64;
-    // Those that are lost with their node may have been noted, others not.
-    assert!(noted + letters.unreachable <= sent, "{noted} of {sent}");
-    // What it had taken and not come to has gone with it.
-    let accounted = noted + letters.unreachable + letters.node_lost;
-    assert!(accounted >= sent, "{accounted} of {sent}");
+    let spare = account(&system, &process, sent);
     // Of the last ones it had handled nobody has said so.
-    assert!(accounted < sent + 4_096, "{accounted} of {sent}");
+    assert!(spare < 4_096, "{spare}");
 
     // The next one of that name is another node.
     process = Process::start(&authority, "there");
@@ -150,6 +157,29 @@ async fn a_node_that_stands_still_for_a_moment_gets_every_message() {
     assert_eq!(notes.last().await.expect("an answer"), sent);
     assert_eq!(process.notes(), Vec::from_iter(1..=sent));
     assert_eq!(system.dead_letter_counts().total(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_stands_still_until_it_is_lost_takes_no_message_twice_when_it_goes_on() {
+    let authority = Authority::new().expect("there is randomness");
+    let process = Process::start(&authority, "there");
+    let (system, _node, mut peer) = meet(&authority, &process).await;
+    let notes: ActorRef<NotesMsg> = peer.lookup("notes").await.expect("it is published");
+    let mut sent = 0;
+    while notes.note(sent + 1).await.is_ok() {
+        sent += 1;
+        if sent == 20_000 {
+            process.signal("-STOP");
+        }
+    }
+    assert!(matches!(notes.terminated().await, StopReason::NodeLost));
+    process.signal("-CONT");
+    while peer.state() != PeerState::Connected {
+        peer.changed().await;
+    }
+    let again: ActorRef<NotesMsg> = peer.lookup("notes").await.expect("it is published");
+    again.last().await.expect("it is done with what it had");
+    account(&system, &process, sent);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
