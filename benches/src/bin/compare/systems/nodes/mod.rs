@@ -85,7 +85,8 @@ pub(crate) async fn serve(system: &str) -> Result<(), Fault> {
     });
     match system {
         "greenroom" => greenroom::serve(issued.identity()).await,
-        "raw_tls" => raw_tls::serve(&issued).await,
+        // On a worker, as the actors of the others: this thread would have to be woken by one.
+        "raw_tls" => tokio::spawn(async move { raw_tls::serve(&issued).await }).await?,
         #[cfg(feature = "kameo-nodes")]
         "kameo_remote" => kameo::serve().await,
         "ractor_cluster" => ractor_cluster::serve().await,

@@ -49,6 +49,9 @@ type Head = [u64; 3];
 
 const HEAD: usize = size_of::<Head>();
 
+/// The bytes of a few whole TLS records.
+const BUFFER: usize = 64 << 10;
+
 fn roots(issued: &Issued) -> Result<RootCertStore, Fault> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(issued.authority.as_bytes())?)?;
@@ -76,7 +79,10 @@ pub(super) async fn serve(issued: &Issued) -> Result<(), Fault> {
     stream.set_nodelay(true)?;
     let stream = TlsAcceptor::from(Arc::new(config)).accept(stream).await?;
     let (reader, writer) = tokio::io::split(stream);
-    let (mut reader, mut writer) = (BufReader::new(reader), BufWriter::new(writer));
+    let (mut reader, mut writer) = (
+        BufReader::with_capacity(BUFFER, reader),
+        BufWriter::with_capacity(BUFFER, writer),
+    );
     let (mut counter, mut body) = (Counter::default(), Vec::new());
     loop {
         // What was answered leaves before it waits.
@@ -110,7 +116,10 @@ async fn connect(partner: &Partner) -> Result<BufWriter<BufReader<TlsStream<TcpS
     stream.set_nodelay(true)?;
     let connector = TlsConnector::from(Arc::new(config));
     let stream = connector.connect(ServerName::try_from("there")?, stream);
-    Ok(BufWriter::new(BufReader::new(stream.await?)))
+    Ok(BufWriter::with_capacity(
+        BUFFER,
+        BufReader::with_capacity(BUFFER, stream.await?),
+    ))
 }
 
 async fn write(
