@@ -1,7 +1,7 @@
 //! [`Replica`]: what is around the machine of a replica: its journal, the other ones, the
 //! application, and who wants something of it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::future::{Future, ready};
 use std::sync::Arc;
 use std::time::Duration;
@@ -115,21 +115,16 @@ impl<A: Application> Replica<A> {
         self.search(ctx)
     }
 
-    /// The other nodes that were named, or keep the log now.
-    fn others(&self, raft: &Raft<Bytes>) -> BTreeSet<NodeName> {
-        let members = raft.configuration().members().map(|(it, _)| &it.node);
-        let others = members.filter(|node| **node != raft.id().node);
-        others.chain(&self.seat.1).cloned().collect()
-    }
-
     /// Whether most of the others keep the same log. If not, this is the journal of another
     /// cluster, and whoever wrote to it would write to nobody.
-    fn check_journal(&self, raft: &Raft<Bytes>) -> Result<(), OpenError> {
-        let foreign = &self.peers.foreign;
-        if foreign.len() <= self.others(raft).len() / 2 {
+    fn check_journal(&self) -> Result<(), OpenError> {
+        // Of those that were named: whom the journal knows is in doubt with it.
+        let named = &self.seat.1;
+        let foreign = named.iter().filter(|it| self.peers.foreign.contains(it));
+        let names: Vec<_> = foreign.map(NodeName::as_str).collect();
+        if names.len() <= named.len() / 2 {
             return Ok(());
         }
-        let names: Vec<_> = foreign.iter().map(NodeName::as_str).collect();
         Err(OpenError::Foreign(format!(
             "{} keep another log of this name, which an empty journal would let it join",
             names.join(", ")
@@ -315,7 +310,7 @@ impl<A: Application> Host for Replica<A> {
             Told::Change(members, reply) => return Ok(self.change(&members, reply, raft)),
             Told::Found(name, found) => {
                 self.peers.found(name, found);
-                self.check_journal(raft)?;
+                self.check_journal()?;
                 self.seek(ctx)?;
             }
             Told::Knock if self.disk.hangs(raft.durable()) => {
@@ -323,10 +318,11 @@ impl<A: Application> Host for Replica<A> {
             }
             Told::Knock => {
                 // A leader may not know where this one is, and an election needs all ways at once.
-                for name in self.others(raft) {
-                    self.peers.seek(&name);
+                let members = raft.configuration().members().map(|(it, _)| &it.node);
+                for other in members.filter(|node| **node != raft.id().node) {
+                    self.peers.seek(other);
                 }
-                self.search(ctx)?;
+                self.seek(ctx)?;
                 self.knock(raft, ctx)?;
             }
         }

@@ -242,10 +242,13 @@ fn a_journal_is_that_of_one_replica_of_one_log() {
 #[test]
 fn a_journal_of_another_cluster_ends_its_replica_and_no_others() {
     let disks: RefCell<Vec<Disk>> = RefCell::default();
-    for seed in [7, 8] {
+    for (seed, more) in [(7, &["dan", "eve"][..]), (8, &[])] {
         run_cluster(seed, async |cluster| {
-            let members: Members<Registers> = Members::start(cluster).await;
-            members.leader().await;
+            let members: Members<Registers> = Members::default();
+            let names = NODES.iter().chain(more);
+            let duties: Vec<_> = names.clone().map(|name| (*name, Duty::Voter)).collect();
+            join_all(names.map(|name| members.add(cluster, name, duties.clone()))).await;
+            assert_eq!(members.of("ann").propose(&Command::Add(2, 1)).await, Ok(1));
             disks.replace([disks.take(), NODES.map(|name| members.disk(name)).into()].concat());
         });
     }
