@@ -16,7 +16,8 @@ pub enum Duty {
     /// alone have what was committed last, it leads for as long as it takes to hand that over. It
     /// is one from the beginning, and stays one.
     Witness,
-    /// It keeps the log and applies it, and nobody counts on it: for reading.
+    /// It keeps the log and applies it, and nobody counts on it: for reading. One that was a voter
+    /// until the last change leads for a moment if nobody else does, to see that change through.
     Learner,
     /// As a learner, until it has caught up: then the leader makes it a voter (thesis, 4.2.1).
     Newcomer,

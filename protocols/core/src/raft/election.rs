@@ -26,12 +26,13 @@ impl<C> Raft<C> {
     }
 
     /// It has heard no leader for long, and wants to be one itself. When, chance decides, so that
-    /// not all do at once (thesis, 3.4). A witness waits for longer: it leads only if nobody else
-    /// can. One that has come to be a candidate has seen that.
+    /// not all do at once (thesis, 3.4). Who is no voter waits for longer: it leads only if nobody
+    /// else can. One that has come to be a candidate has seen that.
     pub(super) fn grow_impatient(&mut self, now: Duration) {
         let (least, most) = (self.settings.election_min, self.settings.election_max);
         let mut time = self.chance.time(most - least);
-        if self.is_witness() && !matches!(self.role, Role::Candidate { .. }) {
+        let is_voter = self.log.configuration().can_lead(&self.me);
+        if !is_voter && !matches!(self.role, Role::Candidate { .. }) {
             time = time.saturating_add(most);
         }
         self.timers.set(Timer::Election, now.saturating_add(time));
