@@ -1,6 +1,6 @@
 //! [`Line`]: what references, replies and messages share that go to one other node.
 
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use greenroom_machine::NodeName;
@@ -20,6 +20,7 @@ use super::messages::message::Message;
 use super::messages::scope::{self, Scope};
 use super::messages::trace::Traces;
 use super::node::directory::{Published, Question};
+use super::proxy::abroad::Abroad;
 use super::proxy::distant::Distant;
 use super::proxy::met::Met;
 use super::session::Fate;
@@ -56,8 +57,7 @@ impl Terms {
     pub(super) const fn body(&self) -> u64 {
         match self.track {
             Track::Main => flow::BODY,
-            // One that is longer would hold up the next.
-            Track::Control => 16 << 10,
+            Track::Control => flow::SHORT,
         }
     }
 }
@@ -73,6 +73,8 @@ pub(super) struct Line {
     pub(super) awaited: Awaited,
     pub(super) askers: Askers,
     pub(super) met: Mutex<Met>,
+    /// One for all references that lead nowhere, of which the other node can make up any number.
+    pub(super) nobody: OnceLock<Arc<Abroad>>,
     /// What the other node had sent before it left, where actors have not taken it yet.
     left: Mutex<Vec<Weak<dyn Land>>>,
 }
@@ -97,6 +99,7 @@ impl Line {
             awaited: Awaited::new(environment.random()),
             askers: Askers::default(),
             met: Mutex::default(),
+            nobody: OnceLock::new(),
             left: Mutex::default(),
         })
     }

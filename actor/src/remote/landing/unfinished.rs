@@ -1,6 +1,6 @@
 //! [`Unfinished`]: what a node has sent before it left, and its actors have not taken yet.
 
-use std::sync::{Arc, Weak};
+use std::sync::Weak;
 
 use super::inlet::Land;
 use crate::remote::line::Line;
@@ -10,9 +10,8 @@ use crate::remote::line::Line;
 pub(in crate::remote) struct Unfinished(Vec<Weak<dyn Land>>);
 
 impl Unfinished {
-    pub(in crate::remote) fn of<const N: usize>(lines: [&Arc<Line>; N]) -> Self {
-        let left = lines.into_iter().map(|line| line.take_left());
-        Self(left.flatten().collect())
+    pub(in crate::remote) fn of(line: &Line) -> Self {
+        Self(line.take_left())
     }
 
     /// Whether actors have taken all of it.

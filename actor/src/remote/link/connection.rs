@@ -34,7 +34,7 @@ const LENGTH: usize = 4;
 const NAME: usize = 253 + CONTROL.len();
 
 /// Which of the two connections of a pair of nodes it is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(in crate::remote) enum Track {
     Main,
     /// For what has to arrive soon whatever else is under way: short messages that tell who is

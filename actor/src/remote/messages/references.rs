@@ -130,9 +130,12 @@ impl Line {
     /// Stands for an actor of this node that has ended while a reference to it was on its way home:
     /// the rest of that message still counts. A reference that was made up leads here too.
     fn nobody<M: RemoteMessage>(self: &Arc<Self>) -> ActorRef<M> {
-        let actor = Abroad::new(self.environment.next_id(), Handle::NOBODY, nowhere());
-        actor.end(&StopReason::Stopped);
-        ActorRef::new(Arc::new(Distant::new(self, Arc::new(actor))))
+        let actor = self.nobody.get_or_init(|| {
+            let actor = Abroad::new(self.environment.next_id(), Handle::NOBODY, nowhere());
+            actor.end(&StopReason::Stopped);
+            Arc::new(actor)
+        });
+        ActorRef::new(Arc::new(Distant::new(self, Arc::clone(actor))))
     }
 
     pub(in crate::remote) fn meet(

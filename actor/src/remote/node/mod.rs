@@ -33,7 +33,7 @@ pub(super) use sharing::{Said, Sender};
 pub use spawning::ActorSpec;
 
 use super::landing::unfinished::Unfinished;
-use super::line::Terms;
+use super::line::{Line, Terms};
 use super::link::connection::{Connection, Track};
 use super::link::driver::Link;
 use super::link::happens::{Dial, Happens};
@@ -294,10 +294,10 @@ impl Shared {
         if track == Track::Control && peer.control.line.is_ended() {
             let (control, link) = self.begin(name, track, is_trusted, address);
             let [main, line] = [&peer.main, &control].map(|way| Arc::clone(&way.line));
+            let node = Arc::downgrade(self);
             self.system.spawn_task(async move {
                 select(Box::pin(link), pin!(main.ended())).await;
-                // Else it could leave more waiting with each connection.
-                Unfinished::of([&line]).give_up();
+                Self::part(&node, &line);
             });
             peer.control = control;
         }
@@ -315,23 +315,25 @@ impl Shared {
         let control_link = self.system.spawn_task(link);
         let (main, link) = self.begin(name, Track::Main, is_trusted, address);
         let lines = [&main, &control].map(|way| Arc::clone(&way.line));
-        let (node, known) = (Arc::downgrade(self), name.clone());
+        let node = Arc::downgrade(self);
         self.system.spawn_task(async move {
             link.await;
             // As if its connection were lost: the other node may come back over both.
             control_link.abort();
             let _ = control_link.await;
-            let left = Unfinished::of(lines.each_ref());
-            let gone = node
-                .upgrade()
-                .map(|node| node.peers.lock().part(known, left));
-            gone.into_iter().flatten().for_each(Unfinished::give_up);
+            lines.iter().for_each(|line| Self::part(&node, line));
         });
         Peer {
             name: name.clone(),
             main,
             control,
         }
+    }
+
+    /// A line has ended, and what has come over it may still wait for actors.
+    fn part(node: &Weak<Self>, line: &Line) {
+        let gone = node.upgrade().map(|node| node.peers.lock().part(line));
+        gone.into_iter().flatten().for_each(Unfinished::give_up);
     }
 
     /// One of the ways to another node, and who drives it.

@@ -8,13 +8,15 @@ use tokio::task::AbortHandle;
 
 use super::{Node, Peer, PeerState};
 use crate::remote::landing::unfinished::Unfinished;
+use crate::remote::line::Line;
+use crate::remote::link::connection::Track;
 
 /// The other nodes that one knows, by name.
 #[derive(Default)]
 pub(super) struct Peers {
     known: BTreeMap<NodeName, Peer>,
     /// What those had sent that have left, where actors have not taken it yet.
-    left: BTreeMap<NodeName, Unfinished>,
+    left: BTreeMap<(NodeName, Track), Unfinished>,
     /// Ends the listening.
     pub(super) listening: Option<AbortHandle>,
     pub(super) has_left: bool,
@@ -38,14 +40,16 @@ impl Peers {
         lost.next().inspect(|(_, lost)| lost.give_up()).is_some()
     }
 
-    /// A node has left, with this unfinished. Hands out what is to be given up, after the lock: a
+    /// The node of this line has left it. Hands out what is to be given up, after the lock: a
     /// node that comes and goes can have so much waiting once, and not each time.
-    pub(super) fn part(&mut self, name: NodeName, mut unfinished: Unfinished) -> Vec<Unfinished> {
+    pub(super) fn part(&mut self, line: &Line) -> Vec<Unfinished> {
+        let mut unfinished = Unfinished::of(line);
         self.left.retain(|_, left| !left.is_done());
         if unfinished.is_done() {
             return Vec::new();
         }
-        let mut gone: Vec<_> = self.left.insert(name, unfinished).into_iter().collect();
+        let way = (line.terms.name.clone(), line.terms.track);
+        let mut gone: Vec<_> = self.left.insert(way, unfinished).into_iter().collect();
         if self.left.len() > Node::MAX_PEERS {
             gone.extend(self.left.pop_first().map(|(_, left)| left));
         }

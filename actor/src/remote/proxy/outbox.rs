@@ -2,11 +2,8 @@
 
 use std::collections::VecDeque;
 
-use crate::remote::link::flow::{MOST, Place, Window};
+use crate::remote::link::flow::{MOST, Place, SHORT, Window};
 use crate::remote::wire::{Held, Packed};
-
-/// Short messages leave together up to so many bytes: those of one TLS record.
-const BYTES: usize = 16 << 10;
 
 /// What is written to one actor until the link takes it. All that is written meanwhile leaves in
 /// one parcel, whose way to the other node costs more than a short message does.
@@ -74,7 +71,7 @@ impl Outbox {
 
 impl Bundle {
     fn has_room(&self, length: usize) -> bool {
-        self.body.len() + length <= BYTES && u64::from(self.messages) < MOST
+        self.body.len() + length <= SHORT as usize && u64::from(self.messages) < MOST
     }
 }
 
@@ -110,7 +107,7 @@ mod tests {
 
     #[test]
     fn short_messages_leave_together_and_long_ones_alone() {
-        assert_eq!(bundles(&[9, 9, 9, BYTES, 9, 9]), [3, 1, 2]);
+        assert_eq!(bundles(&[9, 9, 9, SHORT as usize, 9, 9]), [3, 1, 2]);
         assert_eq!(bundles(&[1; MOST as usize + 1]), [MOST, 1]);
     }
 }

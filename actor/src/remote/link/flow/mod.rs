@@ -23,6 +23,9 @@ const BYTES: u64 = 1 << 20;
 
 /// The most bytes of one message or answer.
 pub(in crate::remote) const BODY: u64 = 4 << 20;
+/// The most bytes of a message for control, and of several that leave together: those of one TLS
+/// record. More would hold up the next.
+pub(in crate::remote) const SHORT: u64 = 16 << 10;
 /// What a place is taken to need until its message is written.
 const RESERVED: u64 = 64 << 10;
 /// The bytes by which a buffer may grow beyond what was granted: as many places as fit can be
