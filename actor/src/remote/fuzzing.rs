@@ -16,7 +16,7 @@ use super::link::connection::Track;
 use super::messages::scope::Scope;
 use super::messages::typed::RemoteMessage;
 use super::session::{Frame, Identity, Input, Output, Session, Settings, Versions};
-use super::wire::{Parcel, decode, encode, unpack};
+use super::wire::{Parcel, decode, encode, measure, unpack};
 use crate::refs::{ActorRef, Reply};
 use crate::system::System;
 
@@ -31,8 +31,10 @@ fn read(bytes: &[u8]) -> impl Iterator<Item = Frame<Parcel>> {
 
 /// What is read is written as what it was.
 pub fn frames(bytes: &[u8]) {
-    bundle(bytes);
     for frame in read(bytes) {
+        if let Frame::Parcel(parcel) = &frame {
+            bundle(&parcel.body);
+        }
         let mut written = BytesMut::new();
         encode(&frame, &mut written);
         assert_eq!(decode(written.freeze()), Ok(frame));
@@ -47,6 +49,9 @@ fn bundle(bytes: &[u8]) {
         message.pack(&mut written);
     }
     assert!(messages(&written).eq(messages(bytes)));
+    if let Some(amount) = measure(bytes) {
+        assert_eq!(amount.messages, messages(bytes).count() as u64);
+    }
 }
 
 /// Frames for a session, whatever they are; the first byte chooses how time passes between them.
