@@ -65,13 +65,15 @@ async fn second() -> Result<(), BoxError> {
     let node = Node::bind("bank-2", "127.0.0.1:0").start(&system).await?;
     node.publish("account-7", &account);
     println!("{}", node.address());
-    system.terminated().await;
+    // Until the first one is gone, should it fail before it has killed this one.
+    tokio::task::spawn_blocking(|| std::io::stdin().lines().next()).await?;
     Ok(())
 }
 
 async fn first() -> Result<(), BoxError> {
     let mut second = Command::new(std::env::current_exe()?)
         .arg("--second")
+        .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()?;
     let mut lines = BufReader::new(second.stdout.take().ok_or("it has no output")?).lines();

@@ -50,8 +50,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
     if let Some(seat) = Seat::taken() {
         return member::run(&seat).await;
     }
+    let args = Args::parse();
     let mut cluster = Cluster::start(NODES).await?;
-    match Args::parse().headless {
+    match args.headless {
         true => check(&mut cluster).await,
         false => watch(&mut cluster).await,
     }

@@ -46,9 +46,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
     if let Some(seat) = Seat::taken() {
         return run(&seat).await;
     }
+    let args = Args::parse();
     let mut cluster = Cluster::start(3).await?;
     let mut client = Client::new((0..3).map(|node| cluster.address(node)).collect()).await?;
-    if Args::parse().headless {
+    if args.headless {
         return check(&mut cluster, &mut client).await;
     }
     println!("{HELP}");
