@@ -311,3 +311,14 @@ fn who_hears_a_leader_neither_votes_for_another_one_nor_begins_its_term() {
         "{said:?}"
     );
 }
+
+/// Logs of one length that differ (thesis, 3.5), to which chance seldom leads.
+#[test]
+fn entries_do_not_follow_one_of_another_term() {
+    let mut follower = Driven::among(3);
+    follower.append(1, 1, at(0, 0), "ab");
+    follower.append(2, 3, at(2, 2), "c");
+    assert_eq!(follower.raft.last(), at(1, 2));
+    follower.append(2, 3, at(1, 1), "xy");
+    assert_eq!(follower.raft.last(), at(3, 3));
+}
