@@ -7,14 +7,19 @@ use tokio::task::yield_now;
 const TURNS: u8 = 8;
 
 /// After a turn that nobody used, so many writes go without one: who is alone would wait in vain.
-const WITHOUT: u8 = 16;
+const WITHOUT: u16 = 16;
+
+/// So often that doubles while nobody uses one. Each wakes another thread, to which the link may
+/// move.
+const DOUBLINGS: u8 = 6;
 
 /// Lets others say more before a link writes. With 64 askers a write for each took half as long
 /// again as one for all that were about to ask.
 #[derive(Default)]
 pub(super) struct Gather {
     turns: u8,
-    without: u8,
+    without: u16,
+    doubled: u8,
 }
 
 impl Gather {
@@ -28,11 +33,13 @@ impl Gather {
             yield_now().await;
             if !told.is_empty() {
                 self.turns += 1;
+                self.doubled = 0;
                 return true;
             }
         }
         if self.turns == 0 {
-            self.without = WITHOUT;
+            self.without = WITHOUT << self.doubled;
+            self.doubled = DOUBLINGS.min(self.doubled + 1);
         }
         self.turns = 0;
         false
@@ -44,6 +51,18 @@ mod tests {
     use tokio::sync::mpsc::unbounded_channel;
 
     use super::*;
+
+    #[tokio::test]
+    async fn who_stays_alone_looks_for_others_ever_more_seldom() {
+        let (_tell, told) = unbounded_channel::<()>();
+        let mut gather = Gather::default();
+        let mut looks = 0;
+        for _ in 0..10_000 {
+            looks += u32::from(gather.without == 0);
+            assert!(!gather.more(&told).await);
+        }
+        assert!((10..20).contains(&looks), "{looks}");
+    }
 
     #[tokio::test]
     async fn others_have_a_turn_and_who_is_alone_does_not_wait() {

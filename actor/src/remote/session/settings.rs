@@ -43,7 +43,7 @@ impl Default for Settings {
             silence: secs(8),
             lost: secs(10),
             rest: None,
-            untold: (Duration::from_millis(20), 64),
+            untold: (Duration::from_millis(20), 256),
             leaving: secs(5),
             behind: 64 << 20,
             most: 512 << 20,
