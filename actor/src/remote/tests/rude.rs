@@ -104,6 +104,14 @@ async fn place() -> (Network, Side, Side, ActorRef<Msg>) {
 
 const NOBODY: Handle = Handle { number: 7, key: 7 };
 
+fn messages(to: Handle) -> Head {
+    Head::Messages {
+        to,
+        place: Place::One,
+        waited: u64::MAX,
+    }
+}
+
 /// A bundle of one tell.
 fn bundle(body: &[u8]) -> Vec<u8> {
     let mut bundle = Vec::new();
@@ -114,22 +122,17 @@ fn bundle(body: &[u8]) -> Vec<u8> {
 #[tokio::test(start_paused = true)]
 async fn who_breaks_the_protocol_is_cut_off_and_nobody_else() {
     let (network, there, here, sum) = place().await;
-    let messages = |to| Head::Messages {
-        to,
-        place: Place::One,
-        waited: u64::MAX,
-    };
     // What it does, how often at most, and why it is cut off.
     type Misdeed<'a> = (Box<dyn Fn(u64) -> Head>, &'a [u8], u64, &'a str);
     let misdeeds: [Misdeed<'_>; 7] = [
         (
-            Box::new(move |_| messages(Handle::DIRECTORY)),
+            Box::new(|_| messages(Handle::DIRECTORY)),
             &bundle(b"no question"),
             2_000,
             "it sends more than it was granted",
         ),
         (
-            Box::new(move |_| messages(Handle::DIRECTORY)),
+            Box::new(|_| messages(Handle::DIRECTORY)),
             b"no bundle",
             1_000,
             "a bundle of messages that is none",
@@ -154,7 +157,7 @@ async fn who_breaks_the_protocol_is_cut_off_and_nobody_else() {
             "it does not take what it asks for",
         ),
         (
-            Box::new(move |_| messages(NOBODY)),
+            Box::new(|_| messages(NOBODY)),
             // Ten replies that somebody is said to wait for.
             &bundle(&[
                 10, 0, 1, 0, 2, 0, 3, 0, 4, 0, 5, 0, 6, 0, 7, 0, 8, 0, 9, 0, 10,
@@ -280,11 +283,7 @@ async fn each_connection_for_control_ends_with_the_main_one() {
         let peer = there.node.peers().remove(0);
         Rude { stream, peer }
     };
-    let head = Head::Messages {
-        to: NOBODY,
-        place: Place::One,
-        waited: 0,
-    };
+    let head = messages(NOBODY);
     let mut first = control().await;
     first
         .send(head, &bundle(&[0; 17 << 10]))

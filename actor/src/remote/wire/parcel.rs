@@ -17,8 +17,8 @@ use crate::remote::session;
 pub(in crate::remote) struct Parcel {
     pub(in crate::remote) head: Head,
     pub(in crate::remote) body: Bytes,
-    /// How long that is, and how many messages are in it: those that are lost give back their places
-    /// by these.
+    /// How long that is, and how many messages are in it: those that are lost give back their
+    /// places by these.
     pub(in crate::remote) size: u32,
     pub(in crate::remote) messages: u16,
     /// When the link has taken it, in microseconds of this node's clock.
