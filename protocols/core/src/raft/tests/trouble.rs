@@ -15,6 +15,21 @@ impl Cluster {
         }
     }
 
+    /// Who has answered may be about to go. Somebody who stays has to lead soon after that.
+    fn expect_handover(&mut self) {
+        let stays = |raft: &Raft<_>| raft.configuration().duty(raft.id()) == Some(Duty::Voter);
+        let begun = self.world.now();
+        while !self
+            .leader()
+            .and_then(|it| self.raft(it))
+            .is_some_and(stays)
+        {
+            let waited = self.world.now() - begun;
+            assert!(waited < ms(5_000), "no voter has led for {waited:?}");
+            self.run(ms(100));
+        }
+    }
+
     /// Asks here and there until something comes of it, which has to be soon.
     pub(super) fn expect_progress(&mut self) {
         self.revive();
@@ -27,6 +42,7 @@ impl Cluster {
             }
             self.run(ms(100));
         }
+        self.expect_handover();
         // All have the same in the end.
         self.run(ms(3_000));
         let commits = self.nodes.iter().filter_map(|node| self.raft(*node));
