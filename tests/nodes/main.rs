@@ -34,6 +34,9 @@ impl Process {
         let mut child = Command::new(env!("CARGO_BIN_EXE_node"))
             .arg(name)
             .arg(folder.path())
+            // With a heap for each thread, what a full mailbox occupies goes up and down by
+            // megabytes as one thread or the other fills it.
+            .env("MALLOC_ARENA_MAX", "1")
             .stdout(Stdio::piped())
             .spawn()
             .expect("it starts");
