@@ -21,7 +21,7 @@ const TIME: Duration = Duration::from_secs(60);
 #[test]
 fn no_money_is_made_or_lost_in_any_storm() {
     let (done, not) = (Cell::new(0), Cell::new(0));
-    for_seeds(0..8, |seed| {
+    for_seeds(0..12, |seed| {
         run_cluster(seed, async |cluster| {
             let bank = Bank::start(cluster).await;
             let names = ["a", "b", "c", "d", "e"];
@@ -55,7 +55,7 @@ fn no_money_is_made_or_lost_in_any_storm() {
     });
     let (done, not) = (done.get(), not.get());
     assert!(
-        done > 1_000 && not > 100,
+        done > 1_500 && not > 150,
         "{done} were done, {not} perhaps not"
     );
 }
