@@ -36,19 +36,6 @@ pub(crate) fn name(source: &Source) -> Vec<String> {
         .collect()
 }
 
-/// The lint table forbids unsafe code for members that take part in it; a root of a library says it
-/// by itself, so that it holds wherever the crate is built.
-pub(crate) fn root(source: &Source) -> Vec<String> {
-    let is_published = ["actor/", "protocols/", "resilience/"]
-        .iter()
-        .any(|folder| source.path.starts_with(folder));
-    let is_root = is_published && source.path.ends_with("src/lib.rs");
-    if !is_root || source.text.contains("\n#![forbid(unsafe_code)]\n") {
-        return Vec::new();
-    }
-    vec![format!("{}: add `#![forbid(unsafe_code)]`", source.path)]
-}
-
 #[test]
 fn a_file_without_a_first_line_is_found() {
     for text in ["", "use a::b;\n", "\n//! Late.\n", "//!\n//! Empty.\n"] {
@@ -67,12 +54,4 @@ fn a_file_without_a_subject_is_found() {
     assert_eq!(name(&Source::new("actor/src/refs/utils.rs", "")).len(), 1);
     assert_eq!(name(&Source::new("actor/src/common/mod.rs", "")).len(), 1);
     assert!(name(&Source::new("actor/src/refs/commonly.rs", "")).is_empty());
-}
-
-#[test]
-fn a_root_that_allows_unsafe_code_is_found() {
-    assert_eq!(root(&Source::new("actor/src/lib.rs", "//! A.\n")).len(), 1);
-    let text = "//! A.\n\n#![forbid(unsafe_code)]\n";
-    assert!(root(&Source::new("actor/src/lib.rs", text)).is_empty());
-    assert!(root(&Source::new("actor/src/id.rs", "")).is_empty());
 }

@@ -35,25 +35,19 @@ pub(crate) const LAYERS: &[&str] = &[
     "guide",
 ];
 
-/// Who may look up: the file, the module above it, and why.
-pub(crate) const EXCEPTIONS: &[(&str, &str, &str)] = &[];
-
 const FOLDER: &str = "actor/src/";
 
 /// Paths of a file that lead to a module above its own.
-pub(crate) fn upward(source: &Source, exceptions: &[(&str, &str, &str)]) -> Vec<String> {
+pub(crate) fn upward(source: &Source) -> Vec<String> {
     let Some(file) = inside(source) else {
         return Vec::new();
     };
     let from = module(file);
     let mut found = escapes(source, file);
     for (line, to) in imports(source) {
-        let excepted = exceptions
-            .iter()
-            .any(|(path, above, _)| *path == file && *above == to);
         let at = format!("{}:{line}", source.path);
         match (rank(from), rank(&to)) {
-            _ if from == to || excepted => {}
+            _ if from == to => {}
             (Some(low), Some(high)) if high < low => {}
             (Some(_), Some(_)) => {
                 found.push(format!(
@@ -97,20 +91,6 @@ pub(crate) fn unnamed(sources: &[Source]) -> Vec<String> {
     let old = LAYERS.iter().filter(|layer| !modules.contains(*layer));
     new.map(|module| format!("{FOLDER}{module} has no layer; give it one"))
         .chain(old.map(|layer| format!("the layer `{layer}` has no module; remove it")))
-        .collect()
-}
-
-/// Exceptions that nobody makes use of.
-pub(crate) fn unneeded(sources: &[Source], exceptions: &[(&str, &str, &str)]) -> Vec<String> {
-    exceptions
-        .iter()
-        .filter(|(file, above, _)| {
-            let source = sources
-                .iter()
-                .find(|source| source.path == format!("{FOLDER}{file}"));
-            !source.is_some_and(|source| imports(source).iter().any(|(_, to)| to == above))
-        })
-        .map(|(file, above, _)| format!("{file} does not look up to `{above}` any more"))
         .collect()
 }
 
@@ -190,7 +170,7 @@ mod tests {
     use super::*;
 
     fn found(file: &str, text: &str) -> Vec<String> {
-        upward(&Source::new(&format!("{FOLDER}{file}"), text), &[])
+        upward(&Source::new(&format!("{FOLDER}{file}"), text))
     }
 
     #[test]
@@ -235,33 +215,6 @@ mod tests {
         let text = "//! A.\nuse crate::ActorRef;\n";
         let wanted = ["actor/src/pool/handle.rs:2: name the module of `ActorRef`, not the root's"];
         assert_eq!(found("pool/handle.rs", text), wanted);
-    }
-
-    #[test]
-    fn an_exception_holds_for_its_file_and_its_layer_alone() {
-        let exceptions = [("behavior/context.rs", "runtime", "needed")];
-        let found = |file: &str, layer: &str| {
-            let text = format!("//! A.\nuse crate::{layer}::B;\n");
-            upward(&Source::new(&format!("{FOLDER}{file}"), &text), &exceptions).len()
-        };
-        assert_eq!(found("behavior/context.rs", "runtime"), 0);
-        assert_eq!(found("behavior/context.rs", "pool"), 1);
-        assert_eq!(found("behavior/actor.rs", "runtime"), 1);
-    }
-
-    #[test]
-    fn an_exception_that_is_not_needed_is_found() {
-        let source = Source::new(
-            "actor/src/behavior/context.rs",
-            "use crate::runtime::Cell;\n",
-        );
-        let sources = [source];
-        let exceptions = [
-            ("behavior/context.rs", "runtime", "used"),
-            ("behavior/context.rs", "pool", "unused"),
-            ("id.rs", "refs", "no such file"),
-        ];
-        assert_eq!(unneeded(&sources, &exceptions).len(), 2);
     }
 
     #[test]

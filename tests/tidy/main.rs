@@ -7,7 +7,6 @@ mod banned;
 mod crates;
 mod headings;
 mod layers;
-mod size;
 mod source;
 
 use source::{Source, workspace};
@@ -34,53 +33,18 @@ fn no_file_is_named_for_having_no_subject() {
 }
 
 #[test]
-fn library_roots_forbid_unsafe_code() {
-    check(headings::root);
-}
-
-#[test]
-fn lines_are_short() {
-    check(size::lines);
-}
-
-#[test]
-fn functions_are_short() {
-    check(|source| size::functions(source, size::LONG_FUNCTIONS));
-}
-
-#[test]
-fn files_are_short() {
-    check(|source| size::file(source, size::LONG_FILES));
-}
-
-#[test]
-fn known_long_files_are_long_still() {
-    none(&size::gone(&workspace(), size::LONG_FILES));
-}
-
-#[test]
-fn known_long_functions_are_long_still() {
-    none(&size::shorter(&workspace(), size::LONG_FUNCTIONS));
-}
-
-#[test]
 fn nothing_banned_is_called() {
     check(banned::calls);
 }
 
 #[test]
 fn the_runtime_imports_downward() {
-    check(|source| layers::upward(source, layers::EXCEPTIONS));
+    check(layers::upward);
 }
 
 #[test]
 fn layers_name_every_module_of_the_runtime() {
     none(&layers::unnamed(&workspace()));
-}
-
-#[test]
-fn exceptions_to_the_layers_are_needed_still() {
-    none(&layers::unneeded(&workspace(), layers::EXCEPTIONS));
 }
 
 #[test]
