@@ -21,8 +21,6 @@
 //! a client that waits and repeats: 200; the breaker is closed again: 200 200
 //! ```
 
-mod script;
-
 use std::error::Error;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -36,6 +34,7 @@ use axum::http::{Request, Response, StatusCode, header};
 use axum::routing::get;
 use greenroom_resilience::http::{ByStatus, answer};
 use greenroom_resilience::{Breaker, Bulkhead, Pipeline, Retry};
+use greenroom_support::script::Script;
 use http_body_util::Full;
 use hyper_util::client::legacy;
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -44,8 +43,6 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tower::{ServiceBuilder, ServiceExt};
-
-use script::Script;
 
 type Body = Full<Bytes>;
 type Client = legacy::Client<HttpConnector, Body>;

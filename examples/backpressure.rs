@@ -26,18 +26,15 @@
 //!   DropOldest      20        0       12  8 (13 to 20)
 //! ```
 
-mod script;
-
 use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use greenroom::prelude::*;
+use greenroom_support::script::Script;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, sleep};
-
-use script::Script;
 
 const PLACES: usize = 8;
 

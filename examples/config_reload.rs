@@ -36,8 +36,6 @@
 //! a slow call ended by the new time-out: the call took longer than 300ms
 //! ```
 
-mod script;
-
 use std::error::Error;
 use std::fs;
 use std::path::Path;
@@ -46,9 +44,8 @@ use std::time::Duration;
 use greenroom_resilience::Registry;
 use greenroom_resilience::pipeline::{CallError, Pipeline, Rejected};
 use greenroom_resilience::registry::config::{Changes, ConfigError};
+use greenroom_support::script::Script;
 use tokio::time::{sleep, timeout};
-
-use script::Script;
 
 const FIRST: &str = r#"[instances.inventory]
 timeout = "2s"

@@ -16,11 +16,8 @@
 //! written with the macro: 6
 //! ```
 
-mod script;
-
 use greenroom::prelude::*;
-
-use script::Script;
+use greenroom_support::script::Script;
 
 #[derive(Default)]
 struct Counter {

@@ -28,17 +28,14 @@
 //!   an asker is told: its handler failed: this job can't be done
 //! ```
 
-mod script;
-
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
 use greenroom::prelude::*;
+use greenroom_support::script::Script;
 use tokio::time::{Instant, sleep};
-
-use script::Script;
 
 struct Worker;
 

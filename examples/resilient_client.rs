@@ -32,8 +32,6 @@
 //! latency  ▁▁▁▁▁▁▁▁▁▁████▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁▁ 0 ms
 //! ```
 
-mod script;
-
 use std::collections::VecDeque;
 use std::error::Error;
 use std::net::SocketAddr;
@@ -50,6 +48,7 @@ use greenroom_resilience::breaker::{HalfOpen, Window};
 use greenroom_resilience::http::ByStatus;
 use greenroom_resilience::pipeline::{CallError, EventKind, Events, Snapshot};
 use greenroom_resilience::{Breaker, Bulkhead, Pipeline, Retry};
+use greenroom_support::script::Script;
 use http_body_util::Full;
 use hyper_util::client::legacy;
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -59,8 +58,6 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep, timeout};
-
-use script::Script;
 
 type Client = legacy::Client<HttpConnector, Full<Bytes>>;
 type BoxError = Box<dyn Error + Send + Sync>;

@@ -19,8 +19,6 @@
 //!   at 7.897s for 314ms: node 0 is down
 //! ```
 
-mod script;
-
 use std::panic::catch_unwind;
 use std::time::Duration;
 
@@ -28,8 +26,7 @@ use greenroom_machine::Machine;
 use greenroom_sim::{
     Boot, Counts, Effect, Fault, Link, Mix, Node, NodeId, Received, Schedule, World, for_schedules,
 };
-
-use script::Script;
+use greenroom_support::script::Script;
 
 /// For how long the lock is lent.
 const LEASE: Duration = Duration::from_secs(1);

@@ -24,8 +24,6 @@
 //!   request 7 through connection 3
 //! ```
 
-mod script;
-
 use std::error::Error;
 use std::fmt;
 use std::time::Duration;
@@ -33,10 +31,9 @@ use std::time::Duration;
 use futures::future::join_all;
 use greenroom::StashFull;
 use greenroom::prelude::*;
+use greenroom_support::script::Script;
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
-
-use script::Script;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(50);
 const HEARTBEAT: Duration = Duration::from_millis(10);

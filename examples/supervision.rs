@@ -50,17 +50,14 @@
 //!   shutdown: the system had stopped: decoder broke
 //! ```
 
-mod script;
-
 use std::error::Error;
 use std::time::Duration;
 
 use greenroom::prelude::*;
 use greenroom::supervision::{Backoff, Jitter, Strategy};
+use greenroom_support::script::Script;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
-
-use script::Script;
 
 /// Where actors report that they start, so that this program can check the order.
 type Starts = mpsc::UnboundedSender<String>;

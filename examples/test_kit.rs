@@ -24,15 +24,12 @@
 //! seed 4: worker-1 worker-4 worker-1 worker-3 worker-2 worker-2 worker-1 worker-0
 //! ```
 
-mod script;
-
 use std::time::Duration;
 
 use greenroom::prelude::*;
 use greenroom::testkit::{self, Faults, LetterBox, Probe};
+use greenroom_support::script::Script;
 use tokio::time::Instant;
-
-use script::Script;
 
 const MINUTE: Duration = Duration::from_secs(60);
 

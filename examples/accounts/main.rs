@@ -31,13 +31,8 @@
 //! ```
 
 mod account;
-#[allow(dead_code, reason = "the service that it is from has more")]
-#[path = "../http_service/client.rs"]
-mod client;
 mod http;
 mod member;
-#[path = "../processes/mod.rs"]
-mod processes;
 
 use std::error::Error;
 use std::hash::{BuildHasher, RandomState};
@@ -45,9 +40,9 @@ use std::iter;
 use std::time::Duration;
 
 use clap::Parser;
-use client::Client;
+use greenroom_support::http::Client;
+use greenroom_support::processes::{Cluster, Net, Seat, View};
 use member::Known;
-use processes::{Cluster, Net, Seat, View};
 use ratatui::widgets::Cell;
 use tokio::time::Instant;
 
@@ -259,5 +254,5 @@ async fn watch(cluster: &mut Cluster<Known>) -> Result<(), Box<dyn Error>> {
         },
         told: "nothing",
     };
-    processes::show(cluster, view).await
+    greenroom_support::processes::show(cluster, view).await
 }

@@ -11,6 +11,7 @@ use greenroom::Entities;
 use greenroom_protocols::entities::{Life, Shards};
 use greenroom_protocols::events::{Journaled, Post, ReplicatedEvents};
 use greenroom_protocols::log::{Application, Log};
+use greenroom_support::processes::{Begun, Seat};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader, stdin};
 use tokio::net::TcpListener;
@@ -19,7 +20,6 @@ use tokio::time::{interval, sleep};
 use crate::ACCOUNTS;
 use crate::account::{Account, AccountCalls as _, AccountMsg};
 use crate::http::routes;
-use crate::processes::{Begun, Seat};
 
 /// What a node knows.
 #[derive(Clone, Default, Serialize, Deserialize)]

@@ -23,18 +23,13 @@
 //! ```
 
 mod accounts;
-#[path = "../processes/mod.rs"]
-mod processes;
-#[allow(dead_code, reason = "tests do more with a server")]
-#[path = "../../protocols/tests/server/mod.rs"]
-mod server;
 mod teller;
 
 use std::error::Error;
 
 use clap::Parser;
-use processes::{job, moment};
-use server::Server;
+use greenroom_support::postgres::Server;
+use greenroom_support::processes::{job, moment};
 use teller::{Balances, Job};
 
 /// Each point at which the process can die, one after the other.

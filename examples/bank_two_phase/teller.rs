@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use greenroom::prelude::*;
 use greenroom_protocols::journal::{Journals, RedbStorage};
 use greenroom_protocols::two_phase::{Party, Settings, Transactions};
+use greenroom_support::processes::{Mortal, delegate};
 use serde::{Deserialize, Serialize};
 
 use crate::accounts::{Accounts, Change};
-use crate::processes::{Mortal, delegate};
 
 /// What a process is to do.
 #[derive(Clone, Serialize, Deserialize)]

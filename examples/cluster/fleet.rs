@@ -12,6 +12,7 @@ use greenroom::remote::Node;
 use greenroom::testkit::Authority;
 use greenroom::{ActorRef, System};
 use greenroom_protocols::saga::Receipts;
+use greenroom_support::processes::{Cluster, Net};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -19,7 +20,6 @@ use crate::bank::{Bank, BankMsg, Mood};
 use crate::desk::{DESK, DeskCalls as _, DeskMsg};
 use crate::known::Known;
 use crate::node::{BANK, UPGRADED};
-use crate::processes::{Cluster, Net};
 use crate::trouble::{Kind, Trouble};
 use crate::way::Way;
 

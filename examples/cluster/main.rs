@@ -1,7 +1,7 @@
 //! A shop on five nodes, over TLS: customers and articles are entities, orders are sagas.
 //!
 //! ```sh
-//! cargo run --release --example cluster
+//! cargo run --release -p greenroom-cluster --example cluster
 //! ```
 //!
 //! It replays orders from a file, and shows in a browser who is there, who leads, who has what, and
@@ -25,12 +25,15 @@
 //! all pieces and cents are accounted for
 //! ```
 
+#![allow(
+    unreachable_pub,
+    clippy::print_stdout,
+    reason = "this is a command-line program"
+)]
+
 mod bank;
 mod books;
 mod chaos;
-#[allow(dead_code, reason = "the service that it is from has more")]
-#[path = "../http_service/client.rs"]
-mod client;
 mod desk;
 mod fleet;
 mod known;
@@ -39,8 +42,6 @@ mod node;
 mod order;
 mod page;
 mod plan;
-#[path = "../processes/mod.rs"]
-mod processes;
 mod supply;
 mod till;
 mod times;
@@ -58,10 +59,10 @@ use chaos::Chaos;
 use clap::Parser;
 use clap::builder::NonEmptyStringValueParser;
 use fleet::Fleet;
+use greenroom_support::processes::{Net, Seat, told_to_end};
 use load::Load;
 use order::Order;
 use page::Page;
-use processes::{Net, Seat, told_to_end};
 use tokio::time::Instant;
 use trial::Trial;
 

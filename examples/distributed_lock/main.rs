@@ -22,8 +22,6 @@
 //!   the store has "the prices of today"
 //! ```
 
-#[path = "../processes/mod.rs"]
-mod processes;
 mod store;
 mod writer;
 
@@ -32,7 +30,7 @@ use std::time::Duration;
 
 use greenroom::prelude::*;
 use greenroom::remote::Node;
-use processes::{Cluster, Seat};
+use greenroom_support::processes::{Cluster, Seat};
 use store::{Store, StoreCalls as _, StoreMsg};
 use writer::Order;
 

@@ -7,10 +7,10 @@ use greenroom::prelude::*;
 use greenroom::remote::Node;
 use greenroom_protocols::lock::{self, Held, Locks};
 use greenroom_protocols::log::Sessions;
+use greenroom_support::processes::{Seat, replica, stand_still};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 
-use crate::processes::{Seat, replica, stand_still};
 use crate::store::StoreMsg;
 
 /// After so long another one gets the lock, if the holder says nothing.

@@ -20,16 +20,14 @@
 //! ```
 
 mod member;
-#[path = "../processes/mod.rs"]
-mod processes;
 mod views;
 
 use std::error::Error;
 use std::time::Duration;
 
 use clap::Parser;
+use greenroom_support::processes::{Cluster, Seat, View};
 use member::Members;
-use processes::{Cluster, Seat, View};
 use tokio::time::Instant;
 use views::{agree, have_heard, life};
 
@@ -60,7 +58,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         cells: &views::row,
         told: "let it tell all a word",
     };
-    processes::show(&mut cluster, view).await
+    greenroom_support::processes::show(&mut cluster, view).await
 }
 
 /// Longer than any of this takes, also on a machine that does something else.

@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use greenroom::System;
 use greenroom_protocols::membership::{Membership, Profile, Settings, State};
+use greenroom_support::processes::Seat;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 use tokio::time::{MissedTickBehavior, interval};
-
-use crate::processes::Seat;
 
 /// What a node knows of the others, by name.
 pub type Members = BTreeMap<String, Known>;

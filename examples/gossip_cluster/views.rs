@@ -6,7 +6,7 @@ use ratatui::style::Color;
 use ratatui::widgets::Cell;
 
 use crate::member::{Known, Members};
-use crate::processes::{Cluster, Place};
+use greenroom_support::processes::{Cluster, Place};
 
 fn known(cluster: &Cluster<Members>, by: usize, of: usize) -> Option<&Known> {
     cluster.known(by)?.get(&cluster.nodes()[of].name)

@@ -45,7 +45,6 @@
 
 mod account;
 mod bank;
-mod client;
 mod demo;
 mod file;
 mod routes;
@@ -59,11 +58,11 @@ use std::time::Duration;
 
 use clap::Parser;
 use greenroom::{Phase, System};
+use greenroom_support::http::BoxError;
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
 
 use bank::{Accounts, Settings};
-use client::BoxError;
 use file::File;
 use store::{InMemory, Store};
 

@@ -19,8 +19,6 @@
 //! ```
 
 mod member;
-#[path = "../processes/mod.rs"]
-mod processes;
 
 use std::cell::Cell;
 use std::error::Error;
@@ -28,8 +26,8 @@ use std::time::Duration;
 
 use clap::Parser;
 use greenroom_protocols::FenceGuard;
+use greenroom_support::processes::{Cluster, Place, Seat, View};
 use member::Known;
-use processes::{Cluster, Place, Seat, View};
 use ratatui::widgets::Cell as Text;
 use tokio::time::{Instant, timeout};
 
@@ -179,7 +177,7 @@ async fn watch(cluster: &mut Cluster<Known>) -> Result<(), Box<dyn Error>> {
         cells: &|_, place| row(place),
         told: "let it stand still just before it does something; p, p lets it go on",
     };
-    processes::show(cluster, view).await
+    greenroom_support::processes::show(cluster, view).await
 }
 
 fn row(place: &Place<Known>) -> Vec<Text<'static>> {

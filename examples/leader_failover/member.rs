@@ -8,11 +8,10 @@ use std::time::Duration;
 
 use greenroom_protocols::Fenced;
 use greenroom_protocols::log::{Application, Log, LogId};
+use greenroom_support::processes::{Seat, replica, stand_still};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 use tokio::time::{MissedTickBehavior, interval, sleep};
-
-use crate::processes::{Seat, replica, stand_still};
 
 /// What the log is kept for.
 #[derive(Default, Serialize, Deserialize)]

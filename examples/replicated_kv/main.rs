@@ -17,8 +17,6 @@
 //! turn, and checks.
 
 mod client;
-#[path = "../processes/mod.rs"]
-mod processes;
 
 use std::error::Error;
 use std::io::Write;
@@ -27,7 +25,7 @@ use clap::Parser;
 use client::Client;
 use greenroom_protocols::log::Access;
 use greenroom_protocols::store::Store;
-use processes::{Cluster, Seat, replica};
+use greenroom_support::processes::{Cluster, Seat, replica};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 
 const HELP: &str = "\

@@ -21,16 +21,14 @@
 
 mod chart;
 mod planner;
-#[path = "../processes/mod.rs"]
-mod processes;
 mod service;
 
 use std::collections::BTreeMap;
 use std::error::Error;
 
 use clap::Parser;
+use greenroom_support::processes::{job, moment};
 use planner::Job;
-use processes::{job, moment};
 use service::{Fault, Place};
 
 /// Books a trip, with these faults.

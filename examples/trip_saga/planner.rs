@@ -10,9 +10,9 @@ use greenroom::prelude::*;
 use greenroom::remote::Node;
 use greenroom_protocols::journal::Journals;
 use greenroom_protocols::saga::{Call, End, Key, Plan, Sagas, StepError};
+use greenroom_support::processes::{Mortal, delegate};
 use serde::{Deserialize, Serialize};
 
-use crate::processes::{Mortal, delegate};
 use crate::service::{ServiceCalls as _, ServiceMsg};
 
 /// A trip to be booked.

@@ -28,6 +28,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
             "greenroom-protocols-core",
             "greenroom-resilience",
             "greenroom-sim",
+            "greenroom-support",
         ],
     ),
     ("greenroom-machine", &[]),
@@ -44,38 +45,21 @@ const IMPORTS: &[(&str, &[&str])] = &[
             "greenroom-sim",
         ],
     ),
-    (
-        "greenroom-examples",
-        &[
-            "greenroom",
-            "greenroom-machine",
-            "greenroom-protocols",
-            "greenroom-protocols-core",
-            "greenroom-resilience",
-            "greenroom-sim",
-        ],
-    ),
-    (
-        "greenroom-benches",
-        &[
-            "greenroom",
-            "greenroom-machine",
-            "greenroom-protocols",
-            "greenroom-protocols-core",
-            "greenroom-resilience",
-            "greenroom-sim",
-        ],
-    ),
-    (
-        "greenroom-tests",
-        &[
-            "greenroom",
-            "greenroom-machine",
-            "greenroom-macros",
-            "greenroom-protocols-core",
-            "greenroom-resilience",
-        ],
-    ),
+    ("greenroom-support", &["greenroom", "greenroom-protocols"]),
+    ("greenroom-benches", LIBRARIES),
+    ("greenroom-cluster", LIBRARIES),
+    ("greenroom-examples", LIBRARIES),
+    ("greenroom-tests", LIBRARIES),
+];
+
+const LIBRARIES: &[&str] = &[
+    "greenroom",
+    "greenroom-machine",
+    "greenroom-protocols",
+    "greenroom-protocols-core",
+    "greenroom-resilience",
+    "greenroom-sim",
+    "greenroom-support",
 ];
 
 /// Protocols as values: nothing in them waits, reads a clock or draws a number by itself.

@@ -14,13 +14,13 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use futures::Stream;
 use futures::stream::unfold;
+use greenroom_support::http::Client;
 pub use live::{Live, NodeView};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 
-use crate::client::Client;
 use crate::trouble::{Kind, Trouble};
 
 /// Where people look, and what they want.

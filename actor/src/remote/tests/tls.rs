@@ -164,33 +164,39 @@ async fn own_address() -> Option<IpAddr> {
     Some(own).filter(|it| !it.is_loopback())
 }
 
+async fn start_plaintext(name: &str, address: &str, is_insecure: bool) -> Result<Node, NodeError> {
+    let node = Node::bind(name, address);
+    let node = if is_insecure { node.insecure() } else { node };
+    node.start(&System::new(name)).await
+}
+
 #[tokio::test]
-async fn without_tls_other_machines_are_neither_heard_nor_called_unless_that_is_wanted() {
-    let start = async |name: &str, address: &str, is_insecure: bool| {
-        let node = Node::bind(name, address);
-        let node = if is_insecure { node.insecure() } else { node };
-        node.start(&System::new(name)).await
-    };
-    let refused = start("there", "0.0.0.0:0", false).await;
+async fn listening_beyond_loopback_without_tls_requires_opt_in() {
+    let refused = start_plaintext("there", "0.0.0.0:0", false).await;
     assert!(
         matches!(refused, Err(NodeError::Insecure(_))),
         "{refused:?}"
     );
-    let there = start("there", "0.0.0.0:0", true)
+    start_plaintext("there", "0.0.0.0:0", true)
         .await
         .expect("it is wanted");
-    let Some(own) = own_address().await else {
-        eprintln!("skipped the rest: this machine has no address but for itself");
-        return;
-    };
+}
+
+#[tokio::test]
+#[ignore = "requires a network interface with a default route"]
+async fn connecting_beyond_loopback_without_tls_requires_opt_in() {
+    let there = start_plaintext("there", "0.0.0.0:0", true)
+        .await
+        .expect("the node starts");
+    let own = own_address().await.expect("the host has a default route");
     let address = format!("{own}:{}", there.address().port());
-    let here = start("here", "127.0.0.1:0", false)
+    let here = start_plaintext("here", "127.0.0.1:0", false)
         .await
         .expect("it starts");
     let refused = here.connect(address.clone()).await;
     let refused = refused.expect_err("it is another machine").to_string();
     assert!(refused.contains("say `insecure`"), "{refused}");
-    let here = start("other", "127.0.0.1:0", true)
+    let here = start_plaintext("other", "127.0.0.1:0", true)
         .await
         .expect("it starts");
     here.connect(address).await.expect("it is wanted");

@@ -13,10 +13,9 @@ use greenroom_protocols::events::{
 };
 use greenroom_protocols::journal::{Journals, MemoryStorage, RedbStorage, Storage};
 use greenroom_protocols::log::{Duty, Log, Neighbours, NodeName};
+use greenroom_support::postgres::Server;
 use serde::{Deserialize, Serialize};
 use tokio_postgres::NoTls;
-
-use crate::server::Server;
 
 #[derive(Default, Serialize, Deserialize)]
 struct Sum(u64);

@@ -5,9 +5,6 @@
 
 mod cluster;
 mod events;
-#[allow(dead_code, reason = "tests do more with a server")]
-#[path = "../../../../protocols/tests/server/mod.rs"]
-mod server;
 mod single;
 mod spread;
 

@@ -3,9 +3,6 @@
 //! `README.md` of this crate has the figures and says what they are of.
 
 mod sagas;
-#[allow(dead_code, reason = "tests do more with a server")]
-#[path = "../../../../protocols/tests/server/mod.rs"]
-mod server;
 mod steno;
 mod two_phase;
 

@@ -10,10 +10,10 @@ use greenroom_protocols::journal::{Journal, Journals, MemoryStorage, RedbStorage
 use greenroom_protocols::two_phase::{
     Database, Party, Rows, Settings, SqlWork, Table, Transactions, Work,
 };
+use greenroom_support::postgres::Server;
 use serde::{Deserialize, Serialize};
 use tokio_postgres::{Client, NoTls};
 
-use crate::server::Server;
 use greenroom_benches::cases::{Figures, measure};
 
 const NAMES: [&str; 2] = ["north", "south"];

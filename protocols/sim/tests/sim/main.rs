@@ -1,0 +1,4 @@
+//! Integration tests of the simulator and its checkers.
+
+mod linearizable;
+mod world;

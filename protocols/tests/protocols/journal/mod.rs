@@ -1,0 +1,42 @@
+//! Journals: what was acknowledged is there again, and what is damaged is found.
+
+mod damage;
+#[cfg(feature = "postgres")]
+mod postgres;
+mod power;
+mod together;
+
+use greenroom_protocols::journal::{Disk, MemoryStorage, RedbStorage, conforms};
+
+#[test]
+fn memory_conforms() {
+    let disk = Disk::default();
+    conforms(|| MemoryStorage::on(&disk));
+}
+
+#[test]
+fn a_file_conforms() {
+    let folder = tempfile::tempdir().expect("a folder");
+    conforms(|| RedbStorage::open(folder.path().join("journals")).expect("it opens"));
+}
+
+#[test]
+fn a_file_that_is_no_journal_or_open_already_is_refused() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let path = folder.path().join("journals");
+    std::fs::write(
+        &path,
+        "a shopping list, which is long enough to be a database",
+    )
+    .expect("it is written");
+    let error = RedbStorage::open(&path)
+        .expect_err("it is none")
+        .to_string();
+    assert!(!error.is_empty());
+    std::fs::remove_file(&path).expect("it is there");
+    let _open = RedbStorage::open(&path).expect("it opens");
+    let error = RedbStorage::open(&path)
+        .expect_err("it is open")
+        .to_string();
+    assert!(error.contains("already open"), "{error}");
+}

@@ -1,0 +1,12 @@
+//! Integration tests of the protocols as hosted by actors.
+
+mod choreography;
+mod disk;
+mod entities;
+mod events;
+mod inspect;
+mod journal;
+mod log;
+mod membership;
+mod saga;
+mod two_phase;

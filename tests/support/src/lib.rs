@@ -1,0 +1,21 @@
+//! Code shared by Greenroom's tests, examples and benchmarks.
+
+#![allow(
+    missing_debug_implementations,
+    missing_docs,
+    clippy::missing_errors_doc,
+    clippy::missing_panics_doc,
+    clippy::must_use_candidate,
+    clippy::print_stdout,
+    reason = "this crate is not published"
+)]
+
+#[cfg(feature = "examples")]
+pub mod http;
+#[cfg(unix)]
+pub mod postgres;
+#[cfg(all(unix, feature = "examples"))]
+pub mod processes;
+pub mod programs;
+#[cfg(feature = "examples")]
+pub mod script;

@@ -1,0 +1,115 @@
+//! [`Server`]: a PostgreSQL server for one test.
+
+use std::env;
+use std::ffi::OsStr;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use tempfile::TempDir;
+
+/// A server in a folder of its own, which is reached there alone.
+pub struct Server {
+    folder: TempDir,
+    programs: PathBuf,
+    options: String,
+}
+
+/// Where Debian has the programs of each version.
+const DEBIAN: &str = "/usr/lib/postgresql";
+
+impl Server {
+    /// Starts a server. Returns `None` if PostgreSQL is not installed.
+    pub fn start() -> Option<Self> {
+        Self::with("-c max_prepared_transactions=1000")
+    }
+
+    /// Like [`start`](Self::start), with `options` as the command line of the server.
+    pub fn with(options: &str) -> Option<Self> {
+        let programs = programs()?;
+        let folder = tempfile::tempdir().expect("a folder");
+        let place = folder.path().display();
+        let options = format!("-k {place} -c listen_addresses= {options}");
+        let server = Self {
+            folder,
+            programs,
+            options,
+        };
+        let place = server.folder.path();
+        if is_root() {
+            let owned = Command::new("chown").arg("postgres").arg(place).status();
+            assert!(
+                owned.expect("chown runs").success(),
+                "there is no user postgres"
+            );
+        }
+        server.run("initdb", &["-U", "greenroom", "-A", "trust", "--no-sync"]);
+        server.begin();
+        Some(server)
+    }
+
+    /// Starts it again, with what it had stored.
+    pub fn begin(&self) {
+        self.run(
+            "pg_ctl",
+            &["-w", "-l", "/dev/null", "-o", &self.options, "start"],
+        );
+    }
+
+    /// For `tokio_postgres::connect`.
+    pub fn address(&self) -> String {
+        format!(
+            "host={} user=greenroom dbname=postgres options='-c lock_timeout=500ms'",
+            self.folder.path().display()
+        )
+    }
+
+    /// Ends it at once, without a word to who is connected.
+    pub fn kill(&self) {
+        self.run("pg_ctl", &["-m", "immediate", "stop"]);
+    }
+
+    fn run(&self, program: &str, arguments: &[&str]) {
+        let path = self.programs.join(program);
+        // It refuses to run as root.
+        let as_postgres = ["runuser", "-u", "postgres", "--"].map(OsStr::new);
+        let words = as_postgres.iter().filter(|_| is_root()).copied();
+        let mut words = words.chain([path.as_os_str()]);
+        let ended = Command::new(words.next().expect("the program"))
+            .args(words)
+            .arg("-D")
+            .arg(self.folder.path().join("data"))
+            .args(arguments)
+            .current_dir("/")
+            .stdout(Stdio::null())
+            .status();
+        assert!(
+            ended.is_ok_and(|it| it.success()),
+            "{program} {arguments:?} failed"
+        );
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        if self.folder.path().join("data/postmaster.pid").exists() {
+            self.kill();
+        }
+    }
+}
+
+fn is_root() -> bool {
+    fs::metadata("/proc/self").is_ok_and(|own| own.uid() == 0)
+}
+
+/// The folder with the programs of a server.
+fn programs() -> Option<PathBuf> {
+    let versions = fs::read_dir(DEBIAN).into_iter().flatten().flatten();
+    let debian = versions.map(|version| version.path().join("bin"));
+    let path = env::var_os("PATH").unwrap_or_default();
+    let has_server = |folder: &Path| folder.join("initdb").exists();
+    debian
+        .chain(env::split_paths(&path))
+        .find(|it| has_server(it))
+}
