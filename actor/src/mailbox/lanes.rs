@@ -11,8 +11,7 @@ use super::envelope::Envelope;
 use super::settings::Stamp;
 use crate::key::Key;
 
-struct Slot<M> {
-    envelope: Envelope<M>,
+struct Slot {
     class: Criticality,
     /// When it was queued, where that matters.
     since: Duration,
@@ -21,8 +20,8 @@ struct Slot<M> {
 }
 
 /// One lane: positions count from the first message it ever held.
-struct Lane<M> {
-    slots: VecDeque<Slot<M>>,
+struct Lane {
+    slots: VecDeque<Slot>,
     left: u64,
     /// Wider than one size, which is what a closure of the user's says: no sum of them overflows.
     bytes: u128,
@@ -35,7 +34,14 @@ struct Lane<M> {
 
 /// Weighted lanes; the lock's owner is the only caller.
 pub(super) struct Lanes<M> {
-    lanes: Vec<Lane<M>>,
+    pub(super) index: LaneIndex,
+    /// The messages of each lane, in the same order as its slots in `index`.
+    messages: Vec<VecDeque<Envelope<M>>>,
+}
+
+/// The bookkeeping of [`Lanes`]. It holds no messages, so it is compiled only once.
+pub(super) struct LaneIndex {
+    lanes: Vec<Lane>,
     bytes_max: usize,
     /// The mean size of what came lately: as much a reserved place counts, since what will take
     /// it is not known yet.
@@ -50,7 +56,69 @@ struct Shedding {
 }
 
 impl<M> Lanes<M> {
-    pub(super) fn new(weights: &[u32], bytes_max: usize, shed: Option<QueueTime>) -> Self {
+    pub(super) fn new(weights: &[u32], bytes_max: usize, shed: Option<QueueTime>) -> Box<Self> {
+        let mut messages = Vec::with_capacity(weights.len());
+        for _ in weights {
+            messages.push(VecDeque::new());
+        }
+        let index = LaneIndex::new(weights, bytes_max, shed);
+        Box::new(Self { index, messages })
+    }
+
+    pub(super) fn push(&mut self, envelope: Envelope<M>, stamp: Stamp) {
+        self.messages[stamp.lane].push_back(envelope);
+        self.index.push(stamp);
+    }
+
+    /// Puts a message in the place of the queued one of its lane and key, which comes back;
+    /// `Err` gives the message back when there is none.
+    pub(super) fn replace(
+        &mut self,
+        envelope: Envelope<M>,
+        stamp: &Stamp,
+    ) -> Result<Envelope<M>, Envelope<M>> {
+        match self.index.replace(stamp) {
+            Some(at) => {
+                let queued = &mut self.messages[stamp.lane][at];
+                Ok(std::mem::replace(queued, envelope))
+            }
+            None => Err(envelope),
+        }
+    }
+
+    /// Takes the next message in turn.
+    pub(super) fn pop(&mut self) -> Option<Envelope<M>> {
+        let lane = self.index.pop()?;
+        self.take_first(lane)
+    }
+
+    /// Takes the next message in turn; `Err` when it is to be shed.
+    pub(super) fn pop_in_time(&mut self) -> Option<Result<Envelope<M>, Envelope<M>>> {
+        Some(match self.index.pop_in_time()? {
+            Ok(lane) => Ok(self.take_first(lane)?),
+            Err(lane) => Err(self.take_first(lane)?),
+        })
+    }
+
+    /// Removes the message that [`LaneIndex::displace`] selects.
+    pub(super) fn displace(&mut self, lane: usize) -> Option<Envelope<M>> {
+        let lane = self.index.displace(lane)?;
+        self.take_first(lane)
+    }
+
+    #[inline(never)]
+    fn take_first(&mut self, lane: usize) -> Option<Envelope<M>> {
+        let messages = &mut self.messages[lane];
+        let first = messages.pop_front();
+        if messages.is_empty() {
+            *messages = VecDeque::new();
+        }
+        first
+    }
+}
+
+impl LaneIndex {
+    fn new(weights: &[u32], bytes_max: usize, shed: Option<QueueTime>) -> Self {
         let lane = |weight: &u32| Lane {
             slots: VecDeque::new(),
             left: 0,
@@ -117,7 +185,7 @@ impl<M> Lanes<M> {
         self.lanes.iter().map(|lane| lane.left).collect()
     }
 
-    pub(super) fn push(&mut self, envelope: Envelope<M>, stamp: Stamp) {
+    fn push(&mut self, stamp: Stamp) {
         let since = self.now();
         let lane = &mut self.lanes[stamp.lane];
         if let Some(key) = &stamp.key {
@@ -130,7 +198,6 @@ impl<M> Lanes<M> {
             mean => mean - mean / 8 + stamp.bytes / 8,
         };
         lane.slots.push_back(Slot {
-            envelope,
             class: stamp.class,
             since,
             bytes: stamp.bytes,
@@ -138,33 +205,26 @@ impl<M> Lanes<M> {
         });
     }
 
-    /// Puts a message in the place of the queued one of its lane and key, which comes back;
-    /// `Err` gives the message back when there is none.
-    pub(super) fn replace(
-        &mut self,
-        envelope: Envelope<M>,
-        stamp: &Stamp,
-    ) -> Result<Envelope<M>, Envelope<M>> {
+    /// Updates the slot that has the same lane and key, and returns its position in the lane.
+    fn replace(&mut self, stamp: &Stamp) -> Option<usize> {
         let lane = &mut self.lanes[stamp.lane];
-        let Some(at) = stamp.key.as_ref().and_then(|key| lane.keys.get(key)) else {
-            return Err(envelope);
-        };
-        let slot = &mut lane.slots[(at - lane.left) as usize];
+        let at = (lane.keys.get(stamp.key.as_ref()?)? - lane.left) as usize;
+        let slot = &mut lane.slots[at];
         lane.bytes = lane.bytes - slot.bytes as u128 + stamp.bytes as u128;
         slot.bytes = stamp.bytes;
         // It has the other's place, and with it the other's wait.
         slot.class = stamp.class;
-        Ok(std::mem::replace(&mut slot.envelope, envelope))
+        Some(at)
     }
 
-    /// Takes the next message in turn: lanes share by weight, earlier lanes first.
-    pub(super) fn pop(&mut self) -> Option<Envelope<M>> {
+    /// Removes the next slot and returns its lane: lanes share by weight, earlier lanes first.
+    fn pop(&mut self) -> Option<usize> {
         let index = self.next_lane()?;
-        self.remove_first(index).map(|slot| slot.envelope)
+        self.remove_first(index).map(|_| index)
     }
 
-    /// Takes the next message in turn; `Err` when it is to be shed.
-    pub(super) fn pop_in_time(&mut self) -> Option<Result<Envelope<M>, Envelope<M>>> {
+    /// Removes the next slot and returns its lane; `Err` when it is to be shed.
+    fn pop_in_time(&mut self) -> Option<Result<usize, usize>> {
         let index = self.next_lane()?;
         let slot = self.remove_first(index)?;
         let now = self.now();
@@ -174,19 +234,19 @@ impl<M> Lanes<M> {
             None => true,
         };
         if served {
-            return Some(Ok(slot.envelope));
+            return Some(Ok(index));
         }
         self.shedding
             .iter_mut()
             .for_each(|shedding| shedding.shed += 1);
         // It is not handled: its lane may have another in its stead.
         self.lanes[index].credit += 1;
-        Some(Err(slot.envelope))
+        Some(Err(index))
     }
 
     /// Whose turn it is.
     fn next_lane(&mut self) -> Option<usize> {
-        let next = |lanes: &[Lane<M>]| {
+        let next = |lanes: &[Lane]| {
             lanes
                 .iter()
                 .position(|lane| lane.credit > 0 && !lane.slots.is_empty())
@@ -203,7 +263,7 @@ impl<M> Lanes<M> {
 
     /// Makes room for a message of `lane`: the oldest of the lowest lane that holds one goes,
     /// unless what stands above `lane` fills the mailbox by itself.
-    pub(super) fn displace(&mut self, lane: usize) -> Option<Envelope<M>> {
+    fn displace(&mut self, lane: usize) -> Option<usize> {
         if self.bytes(lane) >= self.bytes_max as u128 {
             return None;
         }
@@ -211,11 +271,11 @@ impl<M> Lanes<M> {
         if lowest < lane {
             None
         } else {
-            self.remove_first(lowest).map(|slot| slot.envelope)
+            self.remove_first(lowest).map(|_| lowest)
         }
     }
 
-    fn remove_first(&mut self, index: usize) -> Option<Slot<M>> {
+    fn remove_first(&mut self, index: usize) -> Option<Slot> {
         let lane = &mut self.lanes[index];
         let slot = lane.slots.pop_front()?;
         if let Some(key) = &slot.key {

@@ -132,7 +132,7 @@ fn loom_senders_that_wait_for_room_are_let_in() {
         for sender in senders {
             sender.join().unwrap();
         }
-        assert_eq!(mailbox.state.lock().reserved, 0);
+        assert_eq!(mailbox.state.lock().admission.reserved, 0);
     });
 }
 
@@ -157,8 +157,8 @@ fn loom_close_wakes_all_and_nothing_is_taken_after() {
             "as many as were taken"
         );
         let state = mailbox.state.lock();
-        assert_eq!((state.reserved, state.queue.len()), (0, 0));
-        assert!(state.waiters.is_none());
+        assert_eq!((state.admission.reserved, state.queue.len()), (0, 0));
+        assert!(state.admission.waiters.is_none());
     });
 }
 
@@ -184,8 +184,8 @@ fn loom_cancelled_wait_passes_its_place_on() {
         gives_up.join().unwrap();
         assert_eq!(sender.join().unwrap(), 1);
         let state = mailbox.state.lock();
-        assert_eq!(state.reserved, 0);
-        assert!(state.waiters.is_none());
+        assert_eq!(state.admission.reserved, 0);
+        assert!(state.admission.waiters.is_none());
     });
 }
 

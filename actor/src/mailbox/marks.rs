@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use crate::failure::quietly;
 use crate::signal::Terminated;
 
 /// Whether another notice tells the same later.
@@ -28,6 +29,12 @@ impl<M> Notice<M> {
     pub(crate) fn is_replaced(&self) -> bool {
         self.replaced.load(Ordering::Acquire)
     }
+
+    /// Drops the notice, catching a panic in the destructor of its message.
+    #[cold]
+    pub(crate) fn discard(self) {
+        quietly(move || drop(self));
+    }
 }
 
 /// Where a notice stands: how many messages of each lane had been queued before it.
@@ -50,7 +57,7 @@ impl<M> Marks<M> {
         debug_assert!(
             self.0
                 .back()
-                .is_none_or(|last| last.queued.iter().zip(&queued).all(|(a, b)| a <= b)),
+                .is_none_or(|last| has_reached(&queued, &last.queued)),
             "counts only grow, so the first mark is always due first"
         );
         self.0.push_back(Mark { queued, notice });
@@ -58,14 +65,8 @@ impl<M> Marks<M> {
 
     /// The first notice, when all that was queued before it has left the queue.
     pub(super) fn due(&mut self, left: &[u64]) -> Option<Notice<M>> {
-        let first = self.0.front()?;
-        let is_due = first
-            .queued
-            .iter()
-            .zip(left)
-            .all(|(queued, left)| left >= queued);
-        if is_due {
-            self.0.pop_front().map(|mark| mark.notice)
+        if has_reached(left, &self.0.front()?.queued) {
+            self.next()
         } else {
             None
         }
@@ -78,11 +79,21 @@ impl<M> Marks<M> {
             .map_or(usize::MAX, |mark| (mark.queued[0] - left) as usize)
     }
 
-    pub(super) fn into_notices(self) -> impl Iterator<Item = Notice<M>> + use<M> {
-        self.0.into_iter().map(|mark| mark.notice)
-    }
-
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
+}
+
+/// Removes notices in order, whether or not they are due.
+impl<M> Iterator for Marks<M> {
+    type Item = Notice<M>;
+
+    fn next(&mut self) -> Option<Notice<M>> {
+        Some(self.0.pop_front()?.notice)
+    }
+}
+
+/// Returns whether the count of every lane has reached its mark.
+fn has_reached(counts: &[u64], marks: &[u64]) -> bool {
+    counts.iter().zip(marks).all(|(count, mark)| count >= mark)
 }

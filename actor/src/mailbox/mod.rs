@@ -5,6 +5,7 @@
 //! accounted for: queued messages and granted reservations together never exceed the capacity. And
 //! whatever leaves the queue without being handled is handed to the caller, who must bury it.
 
+mod admission;
 mod batch;
 mod custody;
 mod envelope;
@@ -38,6 +39,6 @@ pub(crate) use state::Mailbox;
 pub(crate) use take::Taken;
 #[cfg(feature = "remote")]
 pub(crate) use trace::Trace;
-pub(crate) use turn::is_hasty;
+pub(crate) use turn::{is_hasty, poll_yield};
 #[cfg(feature = "remote")]
 pub(crate) use waiters::Waiters;

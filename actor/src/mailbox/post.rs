@@ -1,7 +1,10 @@
 //! The senders' side: pushing, reserving a place first, and waiting for one.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll};
+
+use greenroom_resilience::Criticality;
 
 pub(crate) use super::envelope::Refusal;
 use super::envelope::{Attachment, Envelope};
@@ -24,7 +27,7 @@ pub(crate) struct Refused<M> {
 pub(crate) struct Removed<M> {
     pub(crate) envelope: Envelope<M>,
     /// Those that left with it: in a mailbox bounded in bytes one may not be enough.
-    pub(crate) more: Vec<Envelope<M>>,
+    pub(crate) more: VecDeque<Envelope<M>>,
     pub(crate) why: RemovedBy,
 }
 
@@ -32,7 +35,7 @@ impl<M> Removed<M> {
     pub(super) fn one(envelope: Envelope<M>, why: RemovedBy) -> Self {
         Self {
             envelope,
-            more: Vec::new(),
+            more: VecDeque::new(),
             why,
         }
     }
@@ -69,22 +72,23 @@ impl<M> Mailbox<M> {
     /// Queues a message, or does what the overflow policy says.
     #[inline]
     pub(crate) fn push(&self, envelope: Envelope<M>) -> Pushed<M> {
-        let Envelope {
-            message,
-            attachment,
-        } = envelope;
-        self.offer(message, || attachment, false)
+        self.push_envelope(envelope, false)
     }
 
     /// As `push`, for a sender that can yield: it is told to, with `Hasty`, when the budget of its
     /// task is used up.
     #[inline]
     pub(crate) fn push_in_turn(&self, envelope: Envelope<M>) -> Pushed<M> {
+        self.push_envelope(envelope, true)
+    }
+
+    #[inline]
+    fn push_envelope(&self, envelope: Envelope<M>, in_turn: bool) -> Pushed<M> {
         let Envelope {
             message,
             attachment,
         } = envelope;
-        self.offer(message, || attachment, true)
+        self.offer(message, || attachment, in_turn)
     }
 
     /// As `push_in_turn`, of a message with nothing beside it.
@@ -109,7 +113,7 @@ impl<M> Mailbox<M> {
                 attachment: attachment(),
             };
             place.fill(envelope);
-            let asleep = state.wake_up();
+            let asleep = state.admission.wake_up();
             drop(state);
             self.wake(asleep);
             return Ok(None);
@@ -148,7 +152,7 @@ impl<M> Mailbox<M> {
             (pushed, asleep, state.grant())
         };
         self.wake(asleep);
-        granted.into_iter().for_each(Waker::wake);
+        granted.wake();
         pushed
     }
 
@@ -163,7 +167,11 @@ impl<M> Mailbox<M> {
     ) -> Poll<Result<(), Refusal>> {
         // Wakers can be the user's code: cloned before the lock, dropped after it.
         let mut waker = cx.waker().clone();
-        let (poll, left) = self.state.lock().poll_reserve(ticket, &mut waker);
+        let (poll, left) = {
+            let state = &mut *self.state.lock();
+            let queue = state.queue.occupancy();
+            state.admission.poll_reserve(queue, ticket, &mut waker)
+        };
         drop((waker, left));
         poll
     }
@@ -176,9 +184,9 @@ impl<M> Mailbox<M> {
         let stamp = self.stamp(&envelope);
         let (pushed, asleep, granted) = {
             let mut state = self.state.lock();
-            state.give_up(ticket);
+            state.admission.give_up(ticket);
             let pushed = match stamp {
-                _ if state.closed => Err(Refused {
+                _ if state.admission.closed => Err(Refused {
                     envelope,
                     why: Refusal::Stopped,
                 }),
@@ -190,7 +198,7 @@ impl<M> Mailbox<M> {
             (pushed, asleep, state.grant())
         };
         self.wake(asleep);
-        granted.into_iter().for_each(Waker::wake);
+        granted.wake();
         pushed
     }
 
@@ -201,10 +209,10 @@ impl<M> Mailbox<M> {
         }
         let (left, granted) = {
             let mut state = self.state.lock();
-            (state.give_up(ticket), state.grant())
+            (state.admission.give_up(ticket), state.grant())
         };
         drop(left);
-        granted.into_iter().for_each(Waker::wake);
+        granted.wake();
     }
 
     #[inline]
@@ -214,13 +222,16 @@ impl<M> Mailbox<M> {
         }
     }
 
+    #[inline(never)]
     fn stamp(&self, envelope: &Envelope<M>) -> Result<Stamp, Refusal> {
         match &self.shape {
             None => Ok(Stamp::default()),
             Some(shape) => {
-                let attachment = envelope.attachment.as_ref();
-                let class = attachment.map(|attachment| attachment.criticality());
-                let stamp = shape.stamp(&envelope.message, class.unwrap_or_default());
+                let class = match &envelope.attachment {
+                    Some(attachment) => attachment.criticality(),
+                    None => Criticality::default(),
+                };
+                let stamp = shape.stamp(&envelope.message, class);
                 stamp.ok_or(Refusal::Policy)
             }
         }
@@ -243,8 +254,8 @@ impl<M> State<M> {
         };
         let queued = *held + messages.len() + usize::from(first.is_some());
         let is_counted = (*left as usize).wrapping_add(queued).is_multiple_of(TURN);
-        let taken = queued + self.reserved as usize;
-        if is_counted || self.closed || taken >= self.capacity as usize {
+        let taken = queued + self.admission.reserved as usize;
+        if is_counted || self.admission.closed || taken >= self.admission.capacity as usize {
             return None;
         }
         match Place::next(first, messages) {
@@ -256,7 +267,7 @@ impl<M> State<M> {
     }
 
     fn admit(&mut self, envelope: Envelope<M>, stamp: Stamp) -> Pushed<M> {
-        if self.closed {
+        if self.admission.closed {
             return Err(Refused {
                 envelope,
                 why: Refusal::Stopped,
@@ -270,7 +281,7 @@ impl<M> State<M> {
             Err(envelope) => envelope,
         };
         let full = |may_wait| Refusal::Full { may_wait };
-        match self.overflow {
+        match self.admission.overflow {
             Overflow::Wait => Err(Refused {
                 envelope,
                 why: full(true),
@@ -290,58 +301,6 @@ impl<M> State<M> {
         }
     }
 
-    /// Asks for a place; whatever waker is in `waker` afterwards, or comes back, is to be dropped
-    /// after the lock.
-    fn poll_reserve(
-        &mut self,
-        ticket: &mut Ticket,
-        waker: &mut Waker,
-    ) -> (Poll<Result<(), Refusal>>, Option<Waker>) {
-        if self.closed {
-            let left = self.give_up(ticket);
-            return (Poll::Ready(Err(Refusal::Stopped)), left);
-        }
-        let poll = match *ticket {
-            Ticket::Granted => Poll::Ready(Ok(())),
-            Ticket::Idle | Ticket::Patient => self.reserve(ticket, waker),
-            Ticket::Waiting(number) => {
-                let waiters = self.waiters.get_or_insert_with(Box::default);
-                if waiters.claim(number) {
-                    *ticket = Ticket::Granted;
-                    self.forget_empty_line();
-                    Poll::Ready(Ok(()))
-                } else {
-                    waiters.update(number, waker);
-                    Poll::Pending
-                }
-            }
-        };
-        (poll, None)
-    }
-
-    fn reserve(&mut self, ticket: &mut Ticket, waker: &mut Waker) -> Poll<Result<(), Refusal>> {
-        let is_patient = *ticket == Ticket::Patient;
-        match self.overflow {
-            Overflow::DropOldest if !is_patient => Poll::Ready(Ok(())),
-            _ if self.has_room() => {
-                self.reserved += 1;
-                *ticket = Ticket::Granted;
-                Poll::Ready(Ok(()))
-            }
-            Overflow::Reject if !is_patient => Poll::Ready(Err(Refusal::Full { may_wait: false })),
-            Overflow::DropNewest if !is_patient => Poll::Ready(Err(Refusal::Overflow)),
-            _ => self.join_line(ticket, waker),
-        }
-    }
-
-    /// Takes the waker, and leaves one that is nobody's.
-    fn join_line(&mut self, ticket: &mut Ticket, waker: &mut Waker) -> Poll<Result<(), Refusal>> {
-        let waker = std::mem::replace(waker, Waker::noop().clone());
-        let waiters = self.waiters.get_or_insert_with(Box::default);
-        *ticket = Ticket::Waiting(waiters.join(waker));
-        Poll::Pending
-    }
-
     /// Displaces the oldest until there is room for a message of `lane`.
     fn displace(&mut self, lane: usize) -> Option<Removed<M>> {
         let oldest = self.queue.displace(lane)?;
@@ -349,24 +308,9 @@ impl<M> State<M> {
         while !self.has_room()
             && let Some(next) = self.queue.displace(lane)
         {
-            removed.more.push(next);
+            removed.more.push_back(next);
         }
         Some(removed)
-    }
-
-    /// Ends a claim. The place it held is free afterwards; it is not passed on here. The waker is
-    /// to be dropped after the lock.
-    fn give_up(&mut self, ticket: &mut Ticket) -> Option<Waker> {
-        let (held, waker) = match (std::mem::take(ticket), &mut self.waiters) {
-            (Ticket::Waiting(number), Some(waiters)) => waiters.leave(number),
-            (ticket, _) => (ticket == Ticket::Granted, None),
-        };
-        if held {
-            debug_assert!(self.reserved > 0, "a place that is given back was reserved");
-            self.reserved -= 1;
-        }
-        self.forget_empty_line();
-        waker
     }
 
     fn is_to_wake(&mut self, pushed: &Pushed<M>) -> bool {
@@ -378,11 +322,6 @@ impl<M> State<M> {
                     ..
                 }))
         );
-        came_in && self.wake_up()
-    }
-
-    /// Whether to wake the consumer, after the lock, for what has come in.
-    fn wake_up(&mut self) -> bool {
-        std::mem::take(&mut self.asleep)
+        came_in && self.admission.wake_up()
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use super::admission::Occupancy;
 use super::envelope::Envelope;
 use super::lanes::Lanes;
 use super::post::{Removed, RemovedBy};
@@ -38,7 +39,14 @@ impl<M> Queue<M> {
                 held,
                 ..
             } => held + usize::from(first.is_some()) + messages.len(),
-            Self::Lanes(lanes) => lanes.len(),
+            Self::Lanes(lanes) => lanes.index.len(),
+        }
+    }
+
+    pub(super) fn occupancy(&self) -> Occupancy<'_> {
+        match self {
+            Self::Fifo { .. } => Occupancy::Fifo(self.len()),
+            Self::Lanes(lanes) => Occupancy::Lanes(&lanes.index),
         }
     }
 
@@ -46,7 +54,7 @@ impl<M> Queue<M> {
     pub(super) fn queued(&self) -> Vec<u64> {
         match self {
             Self::Fifo { left, .. } => vec![left + self.len() as u64],
-            Self::Lanes(lanes) => lanes.queued(),
+            Self::Lanes(lanes) => lanes.index.queued(),
         }
     }
 
@@ -67,6 +75,7 @@ impl<M> Queue<M> {
     }
 
     /// Adds a message for which there is room; one of its key that it replaces comes back.
+    #[inline(never)]
     pub(super) fn put(&mut self, envelope: Envelope<M>, stamp: Stamp) -> Option<Removed<M>> {
         match self {
             Self::Fifo {

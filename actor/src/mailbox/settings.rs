@@ -6,6 +6,7 @@ use greenroom_resilience::Criticality;
 use greenroom_resilience::shed::QueueTime;
 
 use super::error::MailboxError;
+use super::lanes::Lanes;
 use crate::failure::caught;
 use crate::key::Key;
 
@@ -37,6 +38,7 @@ pub enum Overflow {
     DropOldest,
 }
 
+type NewLanes<M> = fn(&[u32], usize, Option<QueueTime>) -> Box<Lanes<M>>;
 type LaneOf<M> = Box<dyn Fn(&M) -> usize + Send + Sync>;
 type SizeOf<M> = Box<dyn Fn(&M) -> usize + Send + Sync>;
 type KeyOf<M> = Box<dyn Fn(&M) -> Option<Key> + Send + Sync>;
@@ -206,14 +208,7 @@ impl<M> MailboxSettings<M> {
         if let Some(shed) = &self.shed {
             shed.check()?;
         }
-        let weights = self.weights.unwrap_or_else(|| default_weights(self.lanes));
-        if weights.len() != self.lanes || weights.contains(&0) {
-            let usable = weights.iter().filter(|weight| **weight > 0).count();
-            return Err(MailboxError::Weights {
-                lanes: self.lanes,
-                weights: usable,
-            });
-        }
+        let weights = checked_weights(self.weights, self.lanes)?;
         let sorted = self.lane_of.is_some() || self.key_of.is_some();
         let shaped = sorted || self.size_of.is_some() || self.shed.is_some();
         let shape = shaped.then(|| {
@@ -224,6 +219,7 @@ impl<M> MailboxSettings<M> {
                 bytes_max: self.bytes_max.unwrap_or(usize::MAX),
                 shed: self.shed,
                 weights,
+                new_lanes: Lanes::new,
             })
         });
         Ok(Policy {
@@ -283,6 +279,8 @@ pub(crate) struct Shape<M> {
     pub(crate) bytes_max: usize,
     pub(crate) shed: Option<QueueTime>,
     pub(crate) weights: Vec<u32>,
+    /// A pointer, so that actors with the default mailbox do not instantiate the constructor.
+    pub(super) new_lanes: NewLanes<M>,
 }
 
 /// What the closures said of one message.
@@ -298,18 +296,17 @@ pub(crate) struct Stamp {
 impl<M> Shape<M> {
     /// Asks the closures, before any lock; `None` when one of them panicked.
     pub(crate) fn stamp(&self, message: &M, class: Criticality) -> Option<Stamp> {
-        let last = self.weights.len() - 1;
-        caught(|| Stamp {
-            lane: self
-                .lane_of
-                .as_ref()
-                .map_or(0, |lane| lane(message).min(last)),
-            bytes: self.size_of.as_ref().map_or(0, |size| size(message)),
-            key: self.key_of.as_ref().and_then(|key| key(message)),
-            class,
+        try_stamp(class, &|stamp| {
+            if let Some(lane) = &self.lane_of {
+                stamp.lane = lane(message).min(self.weights.len() - 1);
+            }
+            if let Some(size) = &self.size_of {
+                stamp.bytes = size(message);
+            }
+            if let Some(key) = &self.key_of {
+                stamp.key = key(message);
+            }
         })
-        .inspect_err(|failure| tracing::error!(%failure, "a mailbox policy's closure failed"))
-        .ok()
     }
 
     /// Whether messages could be reordered, replaced or shed, so that none may be taken ahead of
@@ -317,6 +314,30 @@ impl<M> Shape<M> {
     pub(crate) fn takes_one(&self) -> bool {
         self.lane_of.is_some() || self.key_of.is_some() || self.shed.is_some()
     }
+}
+
+/// Fills in a stamp by running user code. Logs a panic and returns `None`.
+fn try_stamp(class: Criticality, fill: &dyn Fn(&mut Stamp)) -> Option<Stamp> {
+    let mut stamp = Stamp {
+        class,
+        ..Stamp::default()
+    };
+    caught(|| fill(&mut stamp))
+        .inspect_err(|failure| tracing::error!(%failure, "a mailbox policy's closure failed"))
+        .ok()?;
+    Some(stamp)
+}
+
+fn checked_weights(weights: Option<Vec<u32>>, lanes: usize) -> Result<Vec<u32>, MailboxError> {
+    let weights = weights.unwrap_or_else(|| default_weights(lanes));
+    if weights.len() != lanes || weights.contains(&0) {
+        let usable = weights.iter().filter(|weight| **weight > 0).count();
+        return Err(MailboxError::Weights {
+            lanes,
+            weights: usable,
+        });
+    }
+    Ok(weights)
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! The consumer's side: taking messages, sleeping, being woken, closing.
 
 use std::collections::VecDeque;
+use std::sync::OnceLock;
 use std::task::{Context, Poll, Waker};
 
 use super::batch::Batch;
@@ -39,7 +40,7 @@ impl<M> Mailbox<M> {
             let mut state = self.state.lock();
             (state.take(batch, custody), state.grant())
         };
-        granted.into_iter().for_each(Waker::wake);
+        granted.wake();
         taken
     }
 
@@ -79,7 +80,7 @@ impl<M> Mailbox<M> {
             }
             (taken, state.grant())
         };
-        granted.into_iter().for_each(Waker::wake);
+        granted.wake();
         Poll::Ready(taken)
     }
 
@@ -91,27 +92,22 @@ impl<M> Mailbox<M> {
         if state.queue.len() > 0 || state.marks.is_some() {
             return Poll::Ready(true);
         }
-        if state.closed {
+        if state.admission.closed {
             return Poll::Ready(false);
         }
-        state.asleep = true;
+        state.admission.asleep = true;
         Poll::Pending
     }
 
     /// Lets `wake_consumer` reach the consumer while it waits for something else.
     #[inline]
     pub(crate) fn register(&self, cx: &Context<'_>) {
-        let consumer = self.consumer.get_or_init(|| cx.waker().clone());
-        debug_assert_eq!(
-            consumer.data(),
-            cx.waker().data(),
-            "the consumer is one task all its life"
-        );
+        register(&self.consumer, cx);
     }
 
     /// Wakes the consumer for something that is not in the queue.
     pub(crate) fn wake_consumer(&self) {
-        self.state.lock().asleep = false;
+        self.state.lock().admission.asleep = false;
         if let Some(consumer) = self.consumer.get() {
             consumer.wake_by_ref();
         }
@@ -132,12 +128,8 @@ impl<M> Mailbox<M> {
 
     /// Takes no more messages from now on; what is queued stays. Those who wait are told.
     pub(crate) fn close(&self) {
-        let dismissed = {
-            let mut state = self.state.lock();
-            state.closed = true;
-            state.waiters.as_mut().map(|waiters| waiters.dismiss())
-        };
-        dismissed.into_iter().flatten().for_each(Waker::wake);
+        let dismissed = self.state.lock().admission.close();
+        dismissed.wake();
         self.wake_consumer();
     }
 
@@ -161,7 +153,10 @@ impl<M> Mailbox<M> {
     /// The notices that nobody will take any more, to be buried.
     pub(crate) fn take_notices(&self) -> impl Iterator<Item = Notice<M>> + use<M> {
         let marks = self.state.lock().marks.take();
-        marks.into_iter().flat_map(|marks| marks.into_notices())
+        match marks {
+            Some(marks) => *marks,
+            None => Marks::new(),
+        }
     }
 }
 
@@ -185,10 +180,12 @@ impl<M> State<M> {
             (Some(marks), Queue::Fifo { left, .. }) => marks.allowance(*left),
             _ => usize::MAX,
         };
-        let most = if self.takes_one {
+        let most = if self.admission.takes_one {
             1
         } else {
-            (self.capacity as usize).min(BATCH_MAX).min(allowance)
+            (self.admission.capacity as usize)
+                .min(BATCH_MAX)
+                .min(allowance)
         };
         match &mut self.queue {
             Queue::Fifo {
@@ -197,7 +194,7 @@ impl<M> State<M> {
                 held,
                 left,
             } => {
-                if self.takes_one || (*held == 0 && messages.is_empty()) {
+                if self.admission.takes_one || (*held == 0 && messages.is_empty()) {
                     // With `DropOldest` the others stay where a newer message can displace them.
                     if let Some(oldest) = first.take().or_else(|| messages.pop_front()) {
                         *left += 1;
@@ -217,20 +214,21 @@ impl<M> State<M> {
             Queue::Lanes(lanes) => {
                 // A notice may come due within what is taken, so it is one at a time then.
                 let most = if self.marks.is_some() { 1 } else { most };
-                if lanes.sheds() {
+                if lanes.index.sheds() {
                     match lanes.pop_in_time() {
                         Some(Ok(envelope)) => return Taken::Message(envelope),
                         Some(Err(envelope)) => return Taken::Shed(envelope),
                         None => {}
                     }
                 }
-                batch
-                    .messages
-                    .extend(std::iter::from_fn(|| lanes.pop()).take(most));
+                for _ in 0..most {
+                    let Some(envelope) = lanes.pop() else { break };
+                    batch.messages.push_back(envelope);
+                }
                 batch.ready = batch.messages.len();
             }
         }
-        match (batch.ready > 0, self.closed) {
+        match (batch.ready > 0, self.admission.closed) {
             (true, _) => Taken::Messages,
             (false, false) => Taken::Nothing,
             (false, true) => Taken::Drained,
@@ -250,13 +248,17 @@ impl<M> State<M> {
             return None;
         };
         let gave_back = messages.capacity() == 0 && batch.messages.capacity() == 0;
-        if !gave_back || self.waiters.is_some() || self.marks.is_some() || self.closed {
+        if !gave_back
+            || self.admission.waiters.is_some()
+            || self.marks.is_some()
+            || self.admission.closed
+        {
             return None;
         }
         let only = first.take()?;
         *left += 1;
         custody.take(1);
-        self.asleep = true;
+        self.admission.asleep = true;
         Some(only)
     }
 
@@ -264,7 +266,7 @@ impl<M> State<M> {
         let marks = self.marks.as_mut()?;
         let notice = match &self.queue {
             Queue::Fifo { left, .. } => marks.due(&[*left]),
-            Queue::Lanes(lanes) => marks.due(&lanes.left()),
+            Queue::Lanes(lanes) => marks.due(&lanes.index.left()),
         };
         if marks.is_empty() {
             self.marks = None;
@@ -277,7 +279,7 @@ impl<M> State<M> {
             give_back(messages);
         }
         give_back(&mut batch.messages);
-        self.asleep = true;
+        self.admission.asleep = true;
     }
 }
 
@@ -287,4 +289,15 @@ fn give_back<M>(emptied: &mut VecDeque<Envelope<M>>) {
     if emptied.capacity() > 0 {
         *emptied = VecDeque::new();
     }
+}
+
+/// A free function, so that `OnceLock`'s initialization is not instantiated per message type.
+#[inline]
+fn register(consumer: &OnceLock<Waker>, cx: &Context<'_>) {
+    let consumer = consumer.get_or_init(|| cx.waker().clone());
+    debug_assert_eq!(
+        consumer.data(),
+        cx.waker().data(),
+        "the consumer is one task all its life"
+    );
 }

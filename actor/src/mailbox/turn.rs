@@ -1,6 +1,7 @@
 //! The turn of a sender that never has to wait, measured by the budget of its task.
 
-use std::task::{Context, Waker};
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
 
 use tokio::task::coop;
 
@@ -12,4 +13,9 @@ pub(crate) fn is_hasty() -> bool {
     coop::poll_proceed(&mut context)
         .map(|budget| budget.made_progress())
         .is_pending()
+}
+
+/// Schedules the current task behind the others, and returns `Pending`.
+pub(crate) fn poll_yield(cx: &mut Context<'_>) -> Poll<()> {
+    pin!(tokio::task::yield_now()).poll(cx)
 }

@@ -116,7 +116,7 @@ fn the_line_is_given_back_when_nobody_stands_in_it() {
     mailbox.release(&mut second);
     assert_eq!(Consumer::of(&mailbox).take(), [1]);
     assert!(reserve(&mailbox, &mut first, Waker::noop()).is_ready());
-    assert!(mailbox.state.lock().waiters.is_none());
+    assert!(mailbox.state.lock().admission.waiters.is_none());
 }
 
 #[test]

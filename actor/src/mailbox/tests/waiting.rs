@@ -68,7 +68,7 @@ fn cancelled_wait_leaves_nothing_behind() {
     let mut sender = Sender::in_line(&mailbox);
     mailbox.release(&mut sender.ticket);
     assert_eq!(sender.ticket, Ticket::Idle);
-    assert!(mailbox.state.lock().waiters.is_none());
+    assert!(mailbox.state.lock().admission.waiters.is_none());
     assert_eq!(Consumer::of(&mailbox).take(), [0]);
     assert_eq!(sender.bell.rings(), 0);
     accept(&mailbox, 1);
@@ -86,8 +86,8 @@ fn granted_place_given_back_unclaimed_goes_to_the_next() {
     assert_eq!(woken(&senders), [1, 1, 1]);
     mailbox.release(&mut senders[2].ticket);
     let state = mailbox.state.lock();
-    assert_eq!(state.reserved, 0);
-    assert!(state.waiters.is_none());
+    assert_eq!(state.admission.reserved, 0);
+    assert!(state.admission.waiters.is_none());
 }
 
 #[test]
@@ -123,8 +123,8 @@ fn close_wakes_the_whole_line_and_frees_granted_places() {
         assert_eq!(sender.ticket, Ticket::Idle);
     }
     let state = mailbox.state.lock();
-    assert_eq!(state.reserved, 0);
-    assert!(state.waiters.is_none());
+    assert_eq!(state.admission.reserved, 0);
+    assert!(state.admission.waiters.is_none());
 }
 
 #[test]
