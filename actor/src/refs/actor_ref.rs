@@ -208,7 +208,7 @@ impl<M: Send + 'static> ActorRef<M> {
 }
 
 /// Waits until the actor behind `subject` has ended.
-pub(crate) async fn terminated<S: Subject + ?Sized>(subject: &S) -> StopReason {
+pub(crate) async fn terminated(subject: &dyn Subject) -> StopReason {
     let (sender, receiver) = tokio::sync::oneshot::channel();
     let environment = subject.environment();
     let id = WatcherId::new(environment, environment.next_id());
@@ -224,12 +224,12 @@ pub(crate) async fn terminated<S: Subject + ?Sized>(subject: &S) -> StopReason {
 }
 
 /// Takes a watch back when the wait for it is dropped.
-struct Forget<'a, S: Subject + ?Sized> {
-    subject: &'a S,
+struct Forget<'a> {
+    subject: &'a dyn Subject,
     id: WatcherId,
 }
 
-impl<S: Subject + ?Sized> Drop for Forget<'_, S> {
+impl Drop for Forget<'_> {
     fn drop(&mut self) {
         self.subject.unwatch(self.id);
     }

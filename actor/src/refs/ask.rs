@@ -14,12 +14,14 @@ use tokio::time::Instant;
 
 use super::DEFAULT_TIMEOUT;
 use super::current::{self, Waiting};
-use super::deliver::{Choose, Undelivered, Way};
+use super::deliver::{Choose, Subject, Undelivered, Way};
+use super::due::Due;
 use super::error::AskError;
 use super::reply::Reply;
 use super::slot::Slot;
-use crate::mailbox::{Envelope, Refusal, Refused, Ticket};
-use crate::time::{AlarmKey, later};
+use crate::environment::Environment;
+use crate::mailbox::{Attachment, Envelope, Refusal, Refused, Ticket};
+use crate::time::{Alarm, AlarmKey, later};
 
 /// A question on its way, and its answer; see [`ActorRef::ask`](crate::ActorRef::ask).
 ///
@@ -35,14 +37,24 @@ use crate::time::{AlarmKey, later};
 /// lost.
 #[must_use = "an ask does nothing unless awaited"]
 pub struct Ask<'a, M, R: Send + 'static> {
+    request: Request<'a, M>,
+    /// Until the answer is there.
+    slot: Option<Arc<Slot<R>>>,
+    timing: Timing,
+}
+
+/// The sending half of an [`Ask`], compiled once per message type rather than per reply type.
+struct Request<'a, M> {
     port: Way<'a, M>,
     /// Who has chosen the actor out of several.
     several: Option<Arc<dyn Choose<M>>>,
-    /// Until the answer is there.
-    slot: Option<Arc<Slot<R>>>,
     /// Until it is queued.
     message: Option<M>,
     stage: Stage,
+}
+
+/// The timeout of an [`Ask`], which depends on neither of its types.
+struct Timing {
     timeout: Duration,
     /// What a pipeline around it found, which keeps its own time-outs itself; `None` without one.
     outside: Option<Outside>,
@@ -73,23 +85,27 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
         let slot: Arc<Slot<R>> = Arc::default();
         let message = make(Reply::new(Arc::clone(&slot)));
         Self {
-            port,
-            several: None,
+            request: Request {
+                port,
+                several: None,
+                message: Some(message),
+                stage: Stage::Unsent,
+            },
             slot: Some(slot),
-            message: Some(message),
-            stage: Stage::Unsent,
-            timeout: DEFAULT_TIMEOUT,
-            outside: None,
-            waited: false,
-            alarm: None,
-            waiting: None,
+            timing: Timing {
+                timeout: DEFAULT_TIMEOUT,
+                outside: None,
+                waited: false,
+                alarm: None,
+                waiting: None,
+            },
         }
     }
 
     /// Sets how long to wait for room and answer together; 5 s unless set, as for a tell. The
     /// task's deadline counts if it is sooner. Zero is [`AskError::ZeroTimeout`].
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.timeout = timeout;
+        self.timing.timeout = timeout;
         self
     }
 
@@ -104,7 +120,7 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
 
     /// As attempt of a pipeline, whose time-outs end it from outside.
     pub(super) fn within(mut self, outside: Outside) -> Self {
-        self.outside = Some(outside);
+        self.timing.outside = Some(outside);
         self
     }
 
@@ -115,8 +131,9 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
             if let Some(slot) = &self.slot {
                 slot.reopen();
             }
-            (self.port, self.message, self.stage) = (port, Some(message), Stage::Unsent);
-            (self.waited, self.waiting) = (false, None);
+            (self.request.port, self.request.message, self.request.stage) =
+                (port, Some(message), Stage::Unsent);
+            (self.timing.waited, self.timing.waiting) = (false, None);
         }
         self
     }
@@ -124,11 +141,11 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
     /// Gives up what has not ended, and says what is known of the message.
     pub(super) fn give_up(&mut self) -> Outcome {
         self.disarm();
-        self.leave_line();
+        self.request.leave_line();
         match &self.slot {
             _ if self.is_unsent() => Outcome::Refused,
-            Some(slot) if self.stage == Stage::Sent => {
-                self.stage = Stage::Ended;
+            Some(slot) if self.request.stage == Stage::Sent => {
+                self.request.stage = Stage::Ended;
                 slot.forsake()
             }
             _ => Outcome::Unknown,
@@ -137,18 +154,175 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
 
     /// Whether the message is still here, as it was never queued.
     pub(super) fn is_unsent(&self) -> bool {
-        self.message.is_some()
+        self.request.message.is_some()
     }
 
     /// The message, if it was never queued.
     pub(super) fn take_back(&mut self) -> Option<M> {
         self.disarm();
-        self.leave_line();
-        self.message.take()
+        self.request.leave_line();
+        self.request.message.take()
     }
 
-    fn send(&mut self, message: M) -> Result<(), AskError> {
-        if self.timeout.is_zero() {
+    fn poll_answer(&mut self, cx: &mut Context<'_>) -> Poll<Result<R, AskError>> {
+        let slot = self.slot.take().expect("polled again after it was ready");
+        let slot = match self.timing.waited {
+            false => slot,
+            // Once nobody else has it, there is an answer, and no lock to take.
+            true => match Arc::try_unwrap(slot) {
+                Ok(slot) => return Poll::Ready(slot.into_answer()),
+                Err(slot) => slot,
+            },
+        };
+        let first = match self.timing.waited {
+            false => Some(cx.waker().clone()),
+            true => None,
+        };
+        let answer = slot.poll(cx, first);
+        self.slot = Some(slot);
+        answer
+    }
+
+    /// Sees to it that the wait ends: by an alarm, or at first by being polled again in a moment.
+    /// Most answers are there by then, and an alarm costs half as much as all the rest.
+    fn see_to_the_end(&mut self, cx: &mut Context<'_>) {
+        // A moment more makes no difference with the default timeout and no deadline.
+        let has_time = matches!(&self.slot, Some(slot) if slot.due.is_unset());
+        let soon =
+            !self.timing.waited && has_time && self.request.port.environment().alarms.remind(cx);
+        if !soon {
+            self.arm();
+        }
+        self.timing.waited = true;
+    }
+
+    #[cold]
+    fn arm(&mut self) {
+        if let Some(slot) = &self.slot {
+            let target = || Arc::clone(&*self.request.port) as _;
+            let environment = self.request.port.environment();
+            self.timing.arm(environment, &target, &slot.due, slot);
+        }
+    }
+
+    /// Tells of a refusal. Who asks on and on in spite of it lets others have their turns.
+    #[cold]
+    fn refused(&mut self, error: AskError, cx: &mut Context<'_>) -> Poll<Result<R, AskError>> {
+        if self.is_unsent() && poll_budget(cx).is_pending() {
+            self.request.stage = Stage::Unsent;
+            return Poll::Pending;
+        }
+        self.end(Err(error))
+    }
+
+    fn end(&mut self, result: Result<R, AskError>) -> Poll<Result<R, AskError>> {
+        // What was refused stays, for whoever would have it back.
+        match self.request.stage {
+            Stage::Sent => self.request.stage = Stage::Ended,
+            _ => self.request.leave_line(),
+        }
+        Poll::Ready(result)
+    }
+}
+
+// Neither message nor answer is ever pinned.
+impl<M, R: Send + 'static> Unpin for Ask<'_, M, R> {}
+
+impl<M: Send + 'static, R: Send + 'static> Future for Ask<'_, M, R> {
+    type Output = Result<R, AskError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let this = &mut *self;
+        if this.request.stage == Stage::Unsent
+            && let Some(slot) = &this.slot
+            && let Err(error) = this.request.send(slot, &slot.due, &mut this.timing)
+        {
+            return this.refused(error, cx);
+        }
+        if matches!(this.request.stage, Stage::InLine(..))
+            && let Some(slot) = &this.slot
+            && let Poll::Ready(Err(error)) = this.request.poll_in_line(slot, &mut this.timing, cx)
+        {
+            return this.end(Err(error));
+        }
+        assert!(
+            matches!(this.request.stage, Stage::Sent | Stage::InLine(..)),
+            "polled again after it was ready"
+        );
+        match this.poll_answer(cx) {
+            Poll::Ready(Err(AskError::Expired))
+                if matches!(this.request.stage, Stage::InLine(..)) =>
+            {
+                // The time-out passed before there was room.
+                this.end(Err(AskError::Full))
+            }
+            Poll::Ready(result) => this.end(result),
+            Poll::Pending => {
+                this.see_to_the_end(cx);
+                Poll::Pending
+            }
+        }
+    }
+}
+
+impl<M, R: Send + 'static> Ask<'_, M, R> {
+    #[cold]
+    #[inline(never)]
+    fn forsake(&mut self) {
+        self.disarm();
+        if self.request.stage == Stage::Sent
+            && let Some(slot) = &self.slot
+        {
+            slot.forsake();
+        }
+        self.request.leave_line();
+    }
+
+    fn disarm(&mut self) {
+        if let Some(key) = self.timing.alarm.take() {
+            self.request.port.environment().alarms.cancel(key);
+        }
+    }
+}
+
+impl<M, R: Send + 'static> Drop for Ask<'_, M, R> {
+    #[inline]
+    fn drop(&mut self) {
+        if self.timing.alarm.is_some() || self.request.stage != Stage::Ended {
+            self.forsake();
+        }
+    }
+}
+
+/// A slot with its reply type erased.
+trait SharedSlot {
+    fn attachment(&self) -> Arc<dyn Attachment>;
+
+    fn alarm(&self) -> Arc<dyn Alarm>;
+}
+
+impl<R: Send + 'static> SharedSlot for Arc<Slot<R>> {
+    fn attachment(&self) -> Arc<dyn Attachment> {
+        Self::clone(self)
+    }
+
+    fn alarm(&self) -> Arc<dyn Alarm> {
+        Self::clone(self)
+    }
+}
+
+impl<M> Request<'_, M> {
+    #[inline]
+    fn send(
+        &mut self,
+        slot: &dyn SharedSlot,
+        due: &Due,
+        timing: &mut Timing,
+    ) -> Result<(), AskError> {
+        let Some(message) = self.message.take() else {
+            return Ok(());
+        };
+        if timing.timeout.is_zero() {
             return Err(self.keep(message, AskError::ZeroTimeout));
         }
         // Nobody would wait for the answer: it must not be handled.
@@ -160,23 +334,45 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
             self.several = Some(several);
         }
         // Else 5 s: whoever needs that looks at the clock, which costs as much as a message.
-        if current.is_some() || self.timeout != DEFAULT_TIMEOUT {
-            self.set_due(current);
+        if current.is_some() || timing.timeout != DEFAULT_TIMEOUT {
+            timing.set_due(due, current, self.port.environment());
         }
-        self.push(message)
+        self.push(message, slot, timing)
     }
 
-    fn push(&mut self, message: M) -> Result<(), AskError> {
-        match self.port.push(envelope(&self.slot, message)) {
+    #[inline]
+    fn push(
+        &mut self,
+        message: M,
+        slot: &dyn SharedSlot,
+        timing: &mut Timing,
+    ) -> Result<(), AskError> {
+        let envelope = Envelope {
+            message,
+            attachment: Some(slot.attachment()),
+        };
+        match self.port.push(envelope) {
             Ok(()) => self.stage = Stage::Sent,
-            Err(why) => self.not_pushed(why)?,
+            Err(why) => self.not_pushed(why, slot, timing)?,
         }
         Ok(())
     }
 
+    #[cold]
+    fn keep(&mut self, message: M, error: AskError) -> AskError {
+        self.message = Some(message);
+        self.stage = Stage::Ended;
+        error
+    }
+
     /// Stands in line where that makes sense.
     #[cold]
-    fn not_pushed(&mut self, why: Undelivered<M>) -> Result<(), AskError> {
+    fn not_pushed(
+        &mut self,
+        why: Undelivered<M>,
+        slot: &dyn SharedSlot,
+        timing: &mut Timing,
+    ) -> Result<(), AskError> {
         let (message, why) = match why {
             Undelivered::Refused(refused) => (refused.envelope.message, refused.why),
             Undelivered::Lost(why) => return Err(why.into()),
@@ -195,94 +391,73 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
                 if let Some(several) = &self.several
                     && self.port.settle_anew(&**several, &message) =>
             {
-                self.waiting = None;
-                self.push(message)
+                timing.waiting = None;
+                self.push(message, slot, timing)
             }
             why => Err(self.keep(message, why.into())),
         }
     }
 
-    fn keep(&mut self, message: M, error: AskError) -> AskError {
-        self.message = Some(message);
-        self.stage = Stage::Ended;
-        error
-    }
-
     #[cold]
-    fn poll_in_line(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), AskError>> {
+    fn poll_in_line(
+        &mut self,
+        slot: &dyn SharedSlot,
+        timing: &mut Timing,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<(), AskError>> {
         while let Stage::InLine(ticket) = &mut self.stage {
             let reserved = ready!(self.port.poll_reserve(ticket, cx));
             let message = self.message.take().expect("it stands in line");
-            let envelope = envelope(&self.slot, message);
+            let envelope = Envelope {
+                message,
+                attachment: Some(slot.attachment()),
+            };
             let pushed = match reserved {
                 Ok(()) => self.port.push_reserved(ticket, envelope),
                 Err(why) => Err(Refused { envelope, why }.into()),
             };
             match pushed {
                 Ok(()) => self.stage = Stage::Sent,
-                Err(why) => self.not_pushed(why)?,
+                Err(why) => self.not_pushed(why, slot, timing)?,
             }
         }
         Poll::Ready(Ok(()))
     }
 
-    fn poll_answer(&mut self, cx: &mut Context<'_>) -> Poll<Result<R, AskError>> {
-        let slot = self.slot.take().expect("polled again after it was ready");
-        let slot = match self.waited {
-            false => slot,
-            // Once nobody else has it, there is an answer, and no lock to take.
-            true => match Arc::try_unwrap(slot) {
-                Ok(slot) => return Poll::Ready(slot.into_answer()),
-                Err(slot) => slot,
-            },
-        };
-        let first = (!self.waited).then(|| cx.waker().clone());
-        let answer = slot.poll(cx, first);
-        self.slot = Some(slot);
-        answer
-    }
-
-    /// Sees to it that the wait ends: by an alarm, or at first by being polled again in a moment.
-    /// Most answers are there by then, and an alarm costs half as much as all the rest.
-    fn see_to_the_end(&mut self, cx: &mut Context<'_>) {
-        let soon = !self.waited && self.has_time() && self.port.environment().alarms.remind(cx);
-        if !soon {
-            self.arm();
+    fn leave_line(&mut self) {
+        if let Stage::InLine(ticket) = &mut self.stage {
+            self.port.release(ticket);
+            self.stage = Stage::Ended;
         }
-        self.waited = true;
     }
+}
 
-    /// Whether a moment more makes no difference: it has the default time-out and no deadline.
-    fn has_time(&self) -> bool {
-        self.slot.as_ref().is_some_and(|slot| slot.due.is_unset())
-    }
-
+impl Timing {
     /// Sets the alarm of the first of time-out and the task's deadline, once.
-    fn arm(&mut self) {
-        if self.alarm.is_none()
-            && let Some(slot) = &self.slot
-        {
-            let environment = self.port.environment();
+    fn arm(
+        &mut self,
+        environment: &Environment,
+        target: &dyn Fn() -> Arc<dyn Subject>,
+        due: &Due,
+        slot: &dyn SharedSlot,
+    ) {
+        if self.alarm.is_none() {
             let at = match self.outside {
-                None => {
-                    let due = slot.due.at(environment);
-                    due.unwrap_or_else(|| self.set_due(Deadline::current()))
-                }
+                None => due
+                    .at(environment)
+                    .unwrap_or_else(|| self.set_due(due, Deadline::current(), environment)),
                 Some(Outside(deadline)) => self.first_of(deadline),
             };
-            self.alarm = Some(environment.alarms.set(at, Arc::clone(slot) as _));
+            self.alarm = Some(environment.alarms.set(at, slot.alarm()));
         }
         if self.waiting.is_none() {
-            let port = &*self.port;
-            self.waiting = Waiting::begin(|| Arc::clone(port) as _);
+            self.waiting = Waiting::begin(target);
         }
     }
 
-    fn set_due(&self, deadline: Option<Deadline>) -> Instant {
+    fn set_due(&self, due: &Due, deadline: Option<Deadline>, environment: &Environment) -> Instant {
         let at = self.first_of(deadline);
-        if let Some(slot) = &self.slot {
-            slot.due.set(at, self.port.environment());
-        }
+        due.set(at, environment);
         at
     }
 
@@ -291,110 +466,16 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
         let latest = later(self.timeout);
         deadline.map_or(latest, |deadline| latest.min(deadline.instant()))
     }
-
-    /// Tells of a refusal. Who asks on and on in spite of it lets others have their turns.
-    #[cold]
-    fn refused(&mut self, error: AskError, cx: &mut Context<'_>) -> Poll<Result<R, AskError>> {
-        if self.is_unsent() && pin!(coop::consume_budget()).poll(cx).is_pending() {
-            self.stage = Stage::Unsent;
-            return Poll::Pending;
-        }
-        self.end(Err(error))
-    }
-
-    fn end(&mut self, result: Result<R, AskError>) -> Poll<Result<R, AskError>> {
-        // What was refused stays, for whoever would have it back.
-        match self.stage {
-            Stage::Sent => self.stage = Stage::Ended,
-            _ => self.leave_line(),
-        }
-        Poll::Ready(result)
-    }
 }
 
-// Neither message nor answer is ever pinned.
-impl<M, R: Send + 'static> Unpin for Ask<'_, M, R> {}
-
-impl<M: Send + 'static, R: Send + 'static> Future for Ask<'_, M, R> {
-    type Output = Result<R, AskError>;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let this = &mut *self;
-        if this.stage == Stage::Unsent
-            && let Some(message) = this.message.take()
-            && let Err(error) = this.send(message)
-        {
-            return this.refused(error, cx);
-        }
-        if matches!(this.stage, Stage::InLine(..))
-            && let Poll::Ready(Err(error)) = this.poll_in_line(cx)
-        {
-            return this.end(Err(error));
-        }
-        assert!(
-            matches!(this.stage, Stage::Sent | Stage::InLine(..)),
-            "polled again after it was ready"
-        );
-        match this.poll_answer(cx) {
-            Poll::Ready(Err(AskError::Expired)) if matches!(this.stage, Stage::InLine(..)) => {
-                // The time-out passed before there was room.
-                this.end(Err(AskError::Full))
-            }
-            Poll::Ready(result) => this.end(result),
-            Poll::Pending => {
-                this.see_to_the_end(cx);
-                Poll::Pending
-            }
-        }
-    }
-}
-
-impl<M, R: Send + 'static> Ask<'_, M, R> {
-    fn leave_line(&mut self) {
-        if let Stage::InLine(ticket) = &mut self.stage {
-            self.port.release(ticket);
-            self.stage = Stage::Ended;
-        }
-    }
-
-    #[cold]
-    fn forsake(&mut self) {
-        self.disarm();
-        if self.stage == Stage::Sent
-            && let Some(slot) = &self.slot
-        {
-            slot.forsake();
-        }
-        self.leave_line();
-    }
-
-    fn disarm(&mut self) {
-        if let Some(key) = self.alarm.take() {
-            self.port.environment().alarms.cancel(key);
-        }
-    }
-}
-
-impl<M, R: Send + 'static> Drop for Ask<'_, M, R> {
-    #[inline]
-    fn drop(&mut self) {
-        if self.alarm.is_some() || self.stage != Stage::Ended {
-            self.forsake();
-        }
-    }
-}
-
-fn envelope<M, R: Send + 'static>(slot: &Option<Arc<Slot<R>>>, message: M) -> Envelope<M> {
-    Envelope {
-        message,
-        attachment: slot.clone().map(|slot| slot as _),
-    }
+fn poll_budget(cx: &mut Context<'_>) -> Poll<()> {
+    pin!(coop::consume_budget()).poll(cx)
 }
 
 impl<M, R: Send + 'static> fmt::Debug for Ask<'_, M, R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Ask")
-            .field("target", &self.port.path())
+            .field("target", &self.request.port.path())
             .finish_non_exhaustive()
     }
 }

@@ -50,7 +50,7 @@ pub(crate) fn subject() -> Option<Arc<dyn Subject>> {
 
 /// Whether the actor that runs here is the one behind `other`. Ids are a system's own, and actors
 /// of several systems may send to each other.
-pub(crate) fn is<S: Subject + ?Sized>(other: &S) -> bool {
+pub(crate) fn is(other: &dyn Subject) -> bool {
     with(|subject| {
         subject.is_some_and(|subject| {
             subject.id() == other.owner() && Arc::ptr_eq(subject.environment(), other.environment())

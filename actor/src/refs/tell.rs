@@ -2,10 +2,10 @@
 
 use std::fmt;
 use std::future::Future;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures::task::AtomicWaker;
@@ -16,7 +16,7 @@ use super::DEFAULT_TIMEOUT;
 use super::current::{self, Waiting};
 use super::deliver::{Choose, Deliver, Subject, Undelivered, Way};
 use super::error::SendError;
-use crate::mailbox::{Attachment, Begin, Envelope, Refusal, Refused, Ticket};
+use crate::mailbox::{Attachment, Begin, Envelope, Refusal, Refused, Ticket, poll_yield};
 use crate::time::{Alarm, AlarmKey, later, later_than};
 
 /// How often a tell that finds no room yields to others and looks again before it stands in line.
@@ -48,6 +48,11 @@ pub struct Tell<'a, M> {
 struct Rare<M> {
     /// Who has chosen the actor out of several.
     several: Option<Arc<dyn Choose<M>>>,
+    wait: Wait,
+}
+
+/// The part of [`Rare`] that does not depend on the message type.
+struct Wait {
     timeout: Duration,
     deadline: Option<Duration>,
     criticality: Option<Criticality>,
@@ -63,6 +68,14 @@ impl<M> Default for Rare<M> {
     fn default() -> Self {
         Self {
             several: None,
+            wait: Wait::default(),
+        }
+    }
+}
+
+impl Default for Wait {
+    fn default() -> Self {
+        Self {
             timeout: DEFAULT_TIMEOUT,
             deadline: None,
             criticality: None,
@@ -87,7 +100,7 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
     /// Sets how long to wait for room; 5 s unless set, so that a healthy service never meets it and
     /// a stuck one is noticed. Zero is [`SendError::ZeroTimeout`].
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.rare.get_or_insert_default().timeout = timeout;
+        self.rare().wait.timeout = timeout;
         self
     }
 
@@ -96,15 +109,20 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
     /// Only asks have a deadline by themselves: clean-up work must not die with the caller that
     /// gave up on it.
     pub fn deadline(mut self, within: Duration) -> Self {
-        self.rare.get_or_insert_default().deadline = Some(within);
+        self.rare().wait.deadline = Some(within);
         self
     }
 
     /// Sets how much it matters that the message is handled, for a mailbox that
     /// [sheds](crate::MailboxSettings::shed); critical unless set.
     pub fn criticality(mut self, criticality: Criticality) -> Self {
-        self.rare.get_or_insert_default().criticality = Some(criticality);
+        self.rare().wait.criticality = Some(criticality);
         self
+    }
+
+    #[inline(never)]
+    fn rare(&mut self) -> &mut Rare<M> {
+        self.rare.get_or_insert_default()
     }
 
     /// Queues the message now or not at all.
@@ -120,39 +138,29 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
     /// Takes the message back that is not queued, as of now.
     pub(super) fn take_back(&mut self) -> Option<M> {
         if let Some(rare) = &mut self.rare {
-            self.port.release(&mut rare.ticket);
+            self.port.release(&mut rare.wait.ticket);
         }
         self.message.take()
     }
 
     /// Looks for room a few times more before it joins the line.
     fn poll_for_room(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), SendError<M>>> {
-        let rare = self.rare.get_or_insert_default();
-        rare.waits_since.get_or_insert_with(Instant::now);
-        if rare.yields < YIELDS {
-            rare.yields += 1;
-            if pin!(tokio::task::yield_now()).poll(cx).is_pending() {
-                return Poll::Pending;
-            }
-        }
+        ready!(self.rare().wait.poll_backoff(cx));
         self.poll_in_line(cx)
     }
 
     fn poll_in_line(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), SendError<M>>> {
         let port = &*self.port;
         let rare = self.rare.get_or_insert_default();
-        match port.poll_reserve(&mut rare.ticket, cx) {
+        match port.poll_reserve(&mut rare.wait.ticket, cx) {
             Poll::Pending => {
-                let timed_out = rare.poll_time(&**port, cx).is_ready();
+                let timed_out = rare.wait.poll_time(&**port, cx).is_ready();
                 if timed_out {
                     // Also when this future is kept: the place it waits for is not its any more.
-                    port.release(&mut rare.ticket);
+                    port.release(&mut rare.wait.ticket);
                     return Poll::Ready(Err(self.fail(SendError::Timeout)));
                 }
-                let rare = self.rare.get_or_insert_default();
-                if rare.waiting.is_none() {
-                    rare.waiting = Waiting::begin(|| Arc::clone(port) as _);
-                }
+                rare.wait.report(Arc::clone(port) as _);
                 Poll::Pending
             }
             Poll::Ready(reserved) => {
@@ -162,10 +170,10 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
                     .expect("polled again after it was ready");
                 let envelope = Envelope {
                     message,
-                    attachment: rare.attachment(),
+                    attachment: rare.wait.attachment(),
                 };
                 let pushed = match reserved {
-                    Ok(()) => port.push_reserved(&mut rare.ticket, envelope),
+                    Ok(()) => port.push_reserved(&mut rare.wait.ticket, envelope),
                     Err(why) => Err(Refused { envelope, why }.into()),
                 };
                 match pushed {
@@ -176,16 +184,17 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
         }
     }
 
+    #[inline(never)]
     fn poll_rare(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), SendError<M>>> {
         let mut attachment = None;
         if let Some(rare) = &self.rare {
-            if rare.ticket != Ticket::Idle {
+            if rare.wait.ticket != Ticket::Idle {
                 return self.poll_in_line(cx);
             }
-            if rare.timeout.is_zero() {
+            if rare.wait.timeout.is_zero() {
                 return Poll::Ready(Err(self.fail(SendError::ZeroTimeout)));
             }
-            attachment = rare.attachment();
+            attachment = rare.wait.attachment();
         }
         let message = self
             .message
@@ -200,7 +209,7 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
             Ok(()) => Poll::Ready(Ok(())),
             Err(undelivered) => {
                 if several.is_some() {
-                    self.rare.get_or_insert_default().several = several;
+                    self.rare().several = several;
                 }
                 self.not_pushed(undelivered, cx)
             }
@@ -209,6 +218,7 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
 
     /// Waits in line where that makes sense.
     #[cold]
+    #[inline(never)]
     fn not_pushed(
         &mut self,
         why: Undelivered<M>,
@@ -230,9 +240,9 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
                 why: Refusal::Hasty,
             }) => {
                 self.message = Some(envelope.message);
-                self.rare.get_or_insert_default();
+                self.rare();
                 // Always pending: it is tried again when the task is polled again.
-                pin!(tokio::task::yield_now()).poll(cx).map(Ok)
+                poll_yield(cx).map(Ok)
             }
             Undelivered::Refused(Refused {
                 envelope,
@@ -250,17 +260,52 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
         let Some(rare) = &mut self.rare else {
             return false;
         };
-        rare.waiting = None;
+        rare.wait.waiting = None;
         let several = rare.several.as_ref();
         several.is_some_and(|several| self.port.settle_anew(&**several, message))
     }
 
-    fn fail(&mut self, error: impl FnOnce(M) -> SendError<M>) -> SendError<M> {
+    fn fail(&mut self, error: fn(M) -> SendError<M>) -> SendError<M> {
         self.message.take().map_or(SendError::Lost, error)
     }
 }
 
 impl<M> Rare<M> {
+    /// Gives back the place in the line, and the alarm.
+    #[cold]
+    #[inline(never)]
+    #[expect(
+        clippy::boxed_local,
+        reason = "keeps the deallocation out of every caller"
+    )]
+    fn leave(mut self: Box<Self>, port: &dyn Deliver<M>) {
+        if self.wait.ticket != Ticket::Idle {
+            port.release(&mut self.wait.ticket);
+        }
+        if let Some((key, _)) = self.wait.alarm.take() {
+            port.environment().alarms.cancel(key);
+        }
+    }
+}
+
+impl Wait {
+    /// Yields, unless the sender has already done so [`YIELDS`] times.
+    fn poll_backoff(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.waits_since.get_or_insert_with(Instant::now);
+        if self.yields >= YIELDS {
+            return Poll::Ready(());
+        }
+        self.yields += 1;
+        poll_yield(cx)
+    }
+
+    /// Records that the current actor, if any, is waiting for `target`.
+    fn report(&mut self, target: Arc<dyn Subject>) {
+        if self.waiting.is_none() {
+            self.waiting = Waiting::begin(|| target);
+        }
+    }
+
     fn attachment(&self) -> Option<Arc<dyn Attachment>> {
         if self.deadline.is_none() && self.criticality.is_none() {
             return None;
@@ -271,18 +316,7 @@ impl<M> Rare<M> {
         }))
     }
 
-    /// Gives back the place in the line, and the alarm.
-    #[cold]
-    fn leave(&mut self, port: &dyn Deliver<M>) {
-        if self.ticket != Ticket::Idle {
-            port.release(&mut self.ticket);
-        }
-        if let Some((key, _)) = self.alarm.take() {
-            port.environment().alarms.cancel(key);
-        }
-    }
-
-    fn poll_time<S: Subject + ?Sized>(&mut self, subject: &S, cx: &Context<'_>) -> Poll<()> {
+    fn poll_time(&mut self, subject: &dyn Subject, cx: &Context<'_>) -> Poll<()> {
         let (timeout, since) = (self.timeout, self.waits_since);
         let (_, bell) = self.alarm.get_or_insert_with(|| {
             let bell = Arc::new(Bell::default());
@@ -363,7 +397,7 @@ impl<M: Send + 'static> Future for Tell<'_, M> {
 impl<M> Drop for Tell<'_, M> {
     #[inline]
     fn drop(&mut self) {
-        if let Some(mut rare) = self.rare.take() {
+        if let Some(rare) = self.rare.take() {
             rare.leave(&**self.port);
         }
     }
