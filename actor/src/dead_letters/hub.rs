@@ -1,5 +1,6 @@
 //! Where dead letters arrive: counters, subscribers and the log.
 
+use std::any::{Any, type_name};
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -31,6 +32,23 @@ struct Subscriber {
     missed: Arc<AtomicU64>,
 }
 
+/// A type-erased message that is boxed only if a subscriber needs it.
+trait Payload {
+    fn discard(&mut self);
+
+    fn take_boxed(&mut self) -> Option<Box<dyn Any + Send>>;
+}
+
+impl<M: Send + 'static> Payload for Option<M> {
+    fn discard(&mut self) {
+        *self = None;
+    }
+
+    fn take_boxed(&mut self) -> Option<Box<dyn Any + Send>> {
+        Some(Box::new(self.take()?))
+    }
+}
+
 impl Hub {
     /// Counts a message that was not handled, and hands it on to the subscribers and the log.
     ///
@@ -40,10 +58,31 @@ impl Hub {
         target: impl Fn() -> ActorPath,
         variant: &'static str,
         reason: DeadLetterReason,
-        message: Option<M>,
+        mut message: Option<M>,
+    ) {
+        self.bury_erased(&target, type_name::<M>(), variant, reason, &mut message);
+    }
+
+    /// Like [`bury`](Self::bury), for a message whose value is no longer available.
+    pub(crate) fn bury_consumed(
+        &self,
+        target: &dyn Fn() -> ActorPath,
+        message_type: &'static str,
+        variant: &'static str,
+        reason: DeadLetterReason,
+    ) {
+        self.bury_erased(target, message_type, variant, reason, &mut None::<()>);
+    }
+
+    fn bury_erased(
+        &self,
+        target: &dyn Fn() -> ActorPath,
+        message_type: &'static str,
+        variant: &'static str,
+        reason: DeadLetterReason,
+        message: &mut dyn Payload,
     ) {
         self.counts[reason.kind()].fetch_add(1, Ordering::Relaxed);
-        let message_type = std::any::type_name::<M>();
         // The lock is free again before the log is written: a tracing subscriber is code of the
         // user's, and may come back here.
         let admitted = self.log.lock().admit(Instant::now());
@@ -52,7 +91,7 @@ impl Hub {
             tracing::warn!(%target, message_type, variant, %reason, suppressed, "dead letter");
         }
         if self.subscribed.load(Ordering::Acquire) == 0 {
-            quietly(|| drop(message));
+            quietly(|| message.discard());
             return;
         }
         let letter = DeadLetter {
@@ -60,7 +99,7 @@ impl Hub {
             message_type,
             variant,
             reason,
-            message: Arc::new(Mutex::new(message.map(|m| Box::new(m) as _))),
+            message: Arc::new(Mutex::new(message.take_boxed())),
         };
         self.hand_out(letter);
     }

@@ -62,10 +62,15 @@ pub(crate) fn caught<T>(code: impl FnOnce() -> T) -> Result<T, Failure> {
 /// Runs code whose panic has nobody to be reported to (a drop after the end): logged, not raised.
 pub(crate) fn quietly(code: impl FnOnce()) {
     if let Err(payload) = catch_unwind(AssertUnwindSafe(code)) {
-        // The payload could panic again when dropped, without end: it is leaked, once.
-        tracing::error!(panic = text_of(&*payload), "a destructor panicked");
-        Box::leak(payload);
+        log_and_leak(payload);
     }
+}
+
+#[cold]
+fn log_and_leak(payload: Box<dyn Any + Send>) {
+    // The payload could panic again when dropped, without end: it is leaked, once.
+    tracing::error!(panic = text_of(&*payload), "a destructor panicked");
+    Box::leak(payload);
 }
 
 #[cfg(test)]
