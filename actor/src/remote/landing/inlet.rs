@@ -12,8 +12,8 @@ use tokio::time::Instant;
 
 use super::after::After;
 use crate::dead_letters::DeadLetterReason;
-use crate::mailbox::{Envelope, Refusal, Refused, Ticket};
-use crate::refs::{ActorRef, Undelivered, WatcherId};
+use crate::mailbox::{Attachment, Envelope, Refusal, Refused, Ticket};
+use crate::refs::{ActorRef, Subject, Undelivered, WatcherId};
 use crate::remote::line::Line;
 use crate::remote::link::flow::{Amount, Landing, Overrun, Place};
 use crate::remote::messages::message::Message;
@@ -23,10 +23,10 @@ use crate::remote::wire::{Handle, Head, Packed, Parcel, Stop, unpack};
 use crate::sync::Mutex;
 
 /// Where messages of another node wait for room in a mailbox.
-pub(in crate::remote) struct Inlet<M> {
+pub(in crate::remote) struct Inlet {
     handle: Handle,
     line: Arc<Line>,
-    actor: ActorRef<M>,
+    actor: Box<dyn Destination>,
     landing: Mutex<Landing<Landed>>,
     hand: Mutex<Hand>,
     /// How often the other node had been lost before it had this.
@@ -60,7 +60,7 @@ struct Unread {
     losses: u64,
 }
 
-/// An inlet, whatever its messages are.
+/// The interface of an inlet to its line.
 pub(in crate::remote) trait Land: Send + Sync {
     /// Messages have come for the actor. They wait here until they are moved on.
     fn land(
@@ -92,20 +92,27 @@ pub(in crate::remote) trait Land: Send + Sync {
     fn stop(&self, how: Stop);
 }
 
-impl<M: Message> Inlet<M> {
-    pub(in crate::remote) fn new(
+impl Inlet {
+    pub(in crate::remote) fn new<M: Message>(
         line: &Arc<Line>,
         handle: Handle,
         actor: &ActorRef<M>,
     ) -> Arc<Self> {
+        // What goes on to a third node is not lost with a connection to that.
+        let reliable = actor.port().reliable();
+        let actor = reliable.map_or_else(|| actor.clone(), ActorRef::new);
+        Self::with_destination(line, handle, Box::new(actor))
+    }
+
+    fn with_destination(
+        line: &Arc<Line>,
+        handle: Handle,
+        actor: Box<dyn Destination>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             handle,
             line: Arc::clone(line),
-            // What goes on to a third node is not lost with a connection to that.
-            actor: actor
-                .port()
-                .reliable()
-                .map_or_else(|| actor.clone(), ActorRef::new),
+            actor,
             landing: Mutex::new(Landing::new(line.terms.places())),
             hand: Mutex::default(),
             losses: line.askers.losses(),
@@ -174,10 +181,7 @@ impl<M: Message> Inlet<M> {
             let Poll::Ready(reserved) = self.reserve(ticket, cx) else {
                 break;
             };
-            match self.read(message, unread) {
-                Some(envelope) => self.push(envelope, ticket, reserved),
-                None => self.actor.port().release(ticket),
-            }
+            self.actor.deliver(self, message, unread, ticket, reserved);
             moved.add(size);
         }
         unread.bundle.advance(moved.bytes as usize);
@@ -187,11 +191,10 @@ impl<M: Message> Inlet<M> {
     /// Reserves a place in the mailbox. One that refuses what it has no room for has this wait all
     /// the same, so that nothing is lost, and its senders as soon as their places are taken.
     fn reserve(&self, ticket: &mut Ticket, cx: &mut Context<'_>) -> Poll<Result<(), Refusal>> {
-        let port = self.actor.port();
-        let reserved = port.poll_reserve(ticket, cx);
+        let reserved = self.actor.poll_reserve(ticket, cx);
         if let Poll::Ready(Err(Refusal::Full { .. })) = reserved {
             *ticket = Ticket::Patient;
-            return port.poll_reserve(ticket, cx);
+            return self.actor.poll_reserve(ticket, cx);
         }
         reserved
     }
@@ -199,14 +202,18 @@ impl<M: Message> Inlet<M> {
     /// Drops those that are in hand. False when there were none.
     fn drop_some(&self, hand: &mut Hand) -> bool {
         let is_empty = hand.moving.is_empty();
-        self.actor.port().release(&mut hand.ticket);
+        self.actor.release(&mut hand.ticket);
         let dropped = hand.moving.drain(..).map(|landed| match landed {
             Landed::Messages(unread) => unpack(&unread.bundle).count() as u64,
             Landed::After(_) => 0,
         });
         let count = dropped.sum();
         let letters = &self.line.environment.dead_letters;
-        letters.bury_many(|| self.actor.path(), &DeadLetterReason::NodeLost, count);
+        letters.bury_many(
+            || self.actor.subject().path(),
+            &DeadLetterReason::NodeLost,
+            count,
+        );
         !is_empty
     }
 
@@ -214,7 +221,7 @@ impl<M: Message> Inlet<M> {
     fn handled(&self) -> u64 {
         // In this order, so that none is counted that comes meanwhile.
         let moved = self.landing.lock().moved();
-        let (queued, open) = self.actor.port().progress();
+        let (queued, open) = self.actor.subject().progress();
         self.landing.lock().handled(moved, queued, open as u64)
     }
 
@@ -228,22 +235,18 @@ impl<M: Message> Inlet<M> {
         self.line.send(Parcel::new(head, Bytes::new()));
     }
 
-    /// Puts one into the place that is reserved for it, unless that was refused.
-    fn push(&self, envelope: Envelope<M>, ticket: &mut Ticket, reserved: Result<(), Refusal>) {
-        let pushed = match reserved {
-            Ok(()) => self.actor.port().push_reserved(ticket, envelope),
-            Err(why) => Err(Refused { envelope, why }.into()),
-        };
-        if let Err(Undelivered::Refused(refused)) = pushed {
-            self.bury(refused);
-        }
-    }
-
-    fn read(&self, Packed { beside, body }: Packed<'_>, of: &Unread) -> Option<Envelope<M>> {
+    /// Decodes a message with `decode` and returns its attachment. A message that cannot be decoded
+    /// is counted as a dead letter.
+    fn read(
+        &self,
+        Packed { beside, body }: Packed<'_>,
+        of: &Unread,
+        decode: &mut dyn FnMut(&[u8]) -> postcard::Result<()>,
+    ) -> Option<Arc<dyn Attachment>> {
         let mut scope = Scope::new(&self.line);
         scope.asked = beside.and_then(|beside| beside.reply).map(NonZeroU64::get);
         scope.losses = of.losses;
-        let (message, mut scope) = scope.read(body);
+        let (message, mut scope) = scope.read_with(body, decode);
         let inner = beside.map(|beside| beside.attach(of.sent, scope.attachment.take()));
         let attachment = match scope.trace {
             Some(trace) => Some(Arc::new(Traced {
@@ -254,12 +257,9 @@ impl<M: Message> Inlet<M> {
             None => inner,
         };
         match message {
-            Ok(message) => Some(Envelope {
-                message,
-                attachment,
-            }),
+            Ok(()) => attachment,
             Err(error) => {
-                let target = self.actor.path();
+                let target = self.actor.subject().path();
                 tracing::error!(%target, %error, "a message from another node can't be read");
                 self.line.bury(&target);
                 None
@@ -268,18 +268,18 @@ impl<M: Message> Inlet<M> {
     }
 
     /// The mailbox does not take it, and its sender is told if it asks.
-    fn bury(&self, refused: Refused<M>) {
+    fn bury<M: Message>(&self, refused: Refused<M>) {
         let Refused { envelope, why } = refused;
         if let Some(attachment) = &envelope.attachment {
             attachment.refuse(why);
         }
         let letters = &self.line.environment.dead_letters;
-        let (path, variant) = (|| self.actor.path(), std::any::type_name::<M>());
+        let (path, variant) = (|| self.actor.subject().path(), std::any::type_name::<M>());
         letters.bury(path, variant, why.reason(), Some(envelope.message));
     }
 }
 
-impl<M: Message> Land for Inlet<M> {
+impl Land for Inlet {
     fn land(
         &self,
         bundle: Bytes,
@@ -319,27 +319,101 @@ impl<M: Message> Land for Inlet<M> {
     }
 
     fn actor(&self) -> Box<dyn std::any::Any> {
-        Box::new(self.actor.clone())
+        self.actor.any_ref()
     }
 
     fn unwatch(&self, watcher: WatcherId) {
-        self.actor.port().unwatch(watcher);
+        self.actor.subject().unwatch(watcher);
     }
 
     fn stop(&self, how: Stop) {
         // Who may end actors here may not end those of others by way of this node.
-        if self.actor.port().is_distant() {
+        if self.actor.is_distant() {
             return;
         }
         match how {
-            Stop::Orderly => self.actor.stop(),
-            Stop::Kill => self.actor.kill(),
+            Stop::Orderly => self.actor.subject().stop(),
+            Stop::Kill => self.actor.subject().kill(),
         }
     }
 }
 
-impl<M: Message> Wake for Inlet<M> {
+impl Wake for Inlet {
     fn wake(self: Arc<Self>) {
         self.move_all();
+    }
+}
+
+/// An `ActorRef` with its message type erased, so that [`Inlet`] is compiled only once.
+trait Destination: Send + Sync {
+    /// Decodes a message and queues it, or makes it a dead letter if `reserved` is an error.
+    fn deliver(
+        &self,
+        inlet: &Inlet,
+        packed: Packed<'_>,
+        of: &Unread,
+        ticket: &mut Ticket,
+        reserved: Result<(), Refusal>,
+    );
+
+    fn poll_reserve(&self, ticket: &mut Ticket, cx: &mut Context<'_>) -> Poll<Result<(), Refusal>>;
+
+    fn release(&self, ticket: &mut Ticket);
+
+    fn is_distant(&self) -> bool;
+
+    fn subject(&self) -> Arc<dyn Subject>;
+
+    fn any_ref(&self) -> Box<dyn std::any::Any>;
+}
+
+impl<M: Message> Destination for ActorRef<M> {
+    fn deliver(
+        &self,
+        inlet: &Inlet,
+        packed: Packed<'_>,
+        of: &Unread,
+        ticket: &mut Ticket,
+        reserved: Result<(), Refusal>,
+    ) {
+        let mut message = None;
+        let attachment = inlet.read(packed, of, &mut |bytes| {
+            message = Some(postcard::from_bytes(bytes)?);
+            Ok(())
+        });
+        let Some(message) = message else {
+            return self.port().release(ticket);
+        };
+        let envelope = Envelope {
+            message,
+            attachment,
+        };
+        let pushed = match reserved {
+            Ok(()) => self.port().push_reserved(ticket, envelope),
+            Err(why) => Err(Refused { envelope, why }.into()),
+        };
+        if let Err(Undelivered::Refused(refused)) = pushed {
+            inlet.bury(refused);
+        }
+    }
+
+    fn poll_reserve(&self, ticket: &mut Ticket, cx: &mut Context<'_>) -> Poll<Result<(), Refusal>> {
+        self.port().poll_reserve(ticket, cx)
+    }
+
+    fn release(&self, ticket: &mut Ticket) {
+        self.port().release(ticket);
+    }
+
+    fn is_distant(&self) -> bool {
+        self.port().is_distant()
+    }
+
+    fn subject(&self) -> Arc<dyn Subject> {
+        Arc::clone(self.port()) as _
+    }
+
+    fn any_ref(&self) -> Box<dyn std::any::Any> {
+        Box::new(self.clone())
     }
 }

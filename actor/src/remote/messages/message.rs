@@ -8,6 +8,7 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::answer::Await;
 use super::asker::Asker;
 use super::scope;
 use super::typed::RemoteMessage;
@@ -64,22 +65,7 @@ impl<'de, M: RemoteMessage> Deserialize<'de> for ActorRef<M> {
 
 impl<R: Message> Serialize for Reply<R> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let number = scope::within(|scope| {
-            let Some(slot) = self.slot() else {
-                // Nobody waits.
-                return Ok(None);
-            };
-            let number = scope.line.awaited.add(Arc::clone(slot) as _);
-            scope.held.push_back(Held::Reply(number));
-            let address = Arc::as_ptr(slot).addr();
-            let asker = scope.attachment.as_deref();
-            // Others may be put around it.
-            let mut askers = successors(asker, |asker| asker.inner());
-            if askers.any(|asker| from_ref(asker).addr() == address) {
-                scope.asked = Some(number);
-            }
-            Ok(Some(number))
-        });
+        let number = export_reply(self.slot().map(|slot| Arc::clone(slot) as _));
         number.map_err(S::Error::custom)?.serialize(to)
     }
 }
@@ -104,4 +90,24 @@ impl<'de, R: Message> Deserialize<'de> for Reply<R> {
         });
         reply.map_err(D::Error::custom)
     }
+}
+
+/// Registers a reply of the message being written, and returns the number that identifies it.
+fn export_reply(slot: Option<Arc<dyn Await>>) -> Result<Option<u64>, &'static str> {
+    scope::within(|scope| {
+        let Some(slot) = slot else {
+            // Nobody waits.
+            return Ok(None);
+        };
+        let address = Arc::as_ptr(&slot).addr();
+        let number = scope.line.awaited.add(slot);
+        scope.held.push_back(Held::Reply(number));
+        let asker = scope.attachment.as_deref();
+        // Others may be put around it.
+        let mut askers = successors(asker, |asker| asker.inner());
+        if askers.any(|asker| from_ref(asker).addr() == address) {
+            scope.asked = Some(number);
+        }
+        Ok(Some(number))
+    })
 }

@@ -102,11 +102,18 @@ impl Scope {
         self: Box<Self>,
         message: &M,
     ) -> (postcard::Result<Body>, Box<Self>) {
+        self.write_with(&|body| postcard::to_io(message, body).map(drop))
+    }
+
+    fn write_with(
+        self: Box<Self>,
+        encode: &dyn Fn(&mut Vec<u8>) -> postcard::Result<()>,
+    ) -> (postcard::Result<Body>, Box<Self>) {
         let mut body = Body(BUFFER.take());
         body.0.clear();
         // Most messages hold nothing, so theirs is the empty list.
         body.0.push(0);
-        let write = || postcard::to_io(message, &mut body.0).map(drop);
+        let write = || encode(&mut body.0);
         // How a message is written can be the user's code.
         let (written, scope) = self.run(|| caught(write));
         let written = written.unwrap_or(Err(postcard::Error::SerdeSerCustom));
@@ -125,18 +132,32 @@ impl Scope {
     /// Reads what was written so. What is in it and was not found, since it can't be read or is not
     /// read to its end, is given back.
     pub(in crate::remote) fn read<M: DeserializeOwned>(
-        mut self: Box<Self>,
+        self: Box<Self>,
         body: &[u8],
     ) -> (postcard::Result<M>, Box<Self>) {
+        let mut message = Err(postcard::Error::SerdeDeCustom);
+        let (read, scope) = self.read_with(body, &mut |bytes| {
+            message = Ok(postcard::from_bytes(bytes)?);
+            Ok(())
+        });
+        (read.and(message), scope)
+    }
+
+    /// The part of [`read`](Self::read) that does not depend on the message type.
+    pub(in crate::remote) fn read_with(
+        mut self: Box<Self>,
+        body: &[u8],
+        decode: &mut dyn FnMut(&[u8]) -> postcard::Result<()>,
+    ) -> (postcard::Result<()>, Box<Self>) {
         let message = match self.read_held(body) {
             Ok(message) => message,
             Err(error) => return (Err(error), self),
         };
-        let (read, mut scope) = self.run(|| caught(|| postcard::from_bytes(message)));
+        let (read, mut scope) = self.run(|| caught(|| decode(message)));
         let read = read.unwrap_or(Err(postcard::Error::SerdeDeCustom));
         if !scope.held.is_empty() || !scope.unread.is_empty() {
             let error = match &read {
-                Ok(_) => AskError::NoReply,
+                Ok(()) => AskError::NoReply,
                 Err(_) => AskError::Policy,
             };
             scope.unread.extend(scope.held.drain(..));
@@ -217,7 +238,11 @@ pub(in crate::remote) fn within<T>(
 ) -> Result<T, &'static str> {
     let result = with(run).ok_or(OUTSIDE)?;
     // The codec keeps no texts.
-    result.inspect_err(|why| tracing::error!("a message to or from another node is refused: {why}"))
+    result.inspect_err(log_refusal)
+}
+
+fn log_refusal(why: &&str) {
+    tracing::error!("a message to or from another node is refused: {why}");
 }
 
 /// Looks at the scope that this runs in; `None` outside of any.

@@ -1,6 +1,5 @@
 //! [`Distant`]: the port behind a reference to an actor of another node.
 
-use std::marker::PhantomData;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -10,56 +9,71 @@ use super::abroad::Abroad;
 use super::outbox::Outgoing;
 use crate::environment::Environment;
 use crate::id::{ActorId, ActorPath};
-use crate::mailbox::{Envelope, Refusal, Refused, Ticket};
+use crate::mailbox::{Attachment, Envelope, Refusal, Refused, Ticket};
 use crate::refs::{Deliver, Subject, Undelivered, Watcher, WatcherId};
 use crate::remote::line::Line;
 use crate::remote::link::happens::Happens;
 use crate::remote::messages::message::Message;
-use crate::remote::messages::scope::Scope;
+use crate::remote::messages::scope::{Body, Scope};
 use crate::remote::wire::{Beside, Head, Held, Packed, Parcel, Stop};
 
 /// The way to an actor of another node.
-pub(in crate::remote) struct Distant<M> {
+pub(in crate::remote) struct Distant {
     line: Arc<Line>,
     actor: Arc<Abroad>,
     /// Whether messages outlast a connection.
     is_reliable: bool,
-    messages: PhantomData<fn(M)>,
 }
 
-impl<M: Message> Distant<M> {
+impl Distant {
     pub(in crate::remote) fn new(line: &Arc<Line>, actor: Arc<Abroad>) -> Self {
         Self {
             line: Arc::clone(line),
             actor,
             is_reliable: false,
-            messages: PhantomData,
         }
     }
 
     /// Writes a message for which a place is reserved.
-    fn write(&self, envelope: Envelope<M>) -> Result<(), Undelivered<M>> {
+    fn write<M: Message>(&self, envelope: Envelope<M>) -> Result<(), Undelivered<M>> {
+        let attachment = envelope.attachment.as_ref();
+        let (body, scope) = self.scope(attachment).write(&envelope.message);
+        match self.send(body, &scope, attachment) {
+            Ok(()) => Ok(()),
+            Err(why) => Err(Refused { envelope, why }.into()),
+        }
+    }
+
+    /// Creates the scope in which a message is encoded.
+    fn scope(&self, attachment: Option<&Arc<dyn Attachment>>) -> Box<Scope> {
         let mut scope = Scope::new(&self.line);
-        scope.attachment.clone_from(&envelope.attachment);
+        scope.attachment = attachment.cloned();
         // One that came from another node was sent in a span of that.
-        let trace = envelope.attachment.as_ref().and_then(|it| it.trace());
+        let trace = attachment.and_then(|it| it.trace());
         let traces = self.line.terms.traces.as_ref();
         let trace = trace.or_else(|| traces?.current());
         scope.held.extend(trace.map(Held::Trace));
-        let (body, scope) = scope.write(&envelope.message);
+        scope
+    }
+
+    /// Sends an encoded message, or releases its reservation if encoding failed.
+    fn send(
+        &self,
+        body: postcard::Result<Body>,
+        scope: &Scope,
+        attachment: Option<&Arc<dyn Attachment>>,
+    ) -> Result<(), Refusal> {
         let body = match body {
             Ok(body) => body,
             Err(error) => {
                 tracing::error!(target = %self.path(), %error, "a message can't be written");
                 self.line.unwrite(&scope.held, None);
                 self.actor.release(&mut Ticket::Granted);
-                let why = Refusal::Policy;
-                return Err(Refused { envelope, why }.into());
+                return Err(Refusal::Policy);
             }
         };
         self.line.leave(&scope.held);
-        let attachment = envelope.attachment.as_deref();
-        let beside = attachment.map(|it| Beside::new(it, scope.asked, self.environment()));
+        let beside = attachment.map(|it| Beside::new(&**it, scope.asked, self.environment()));
         let message = Outgoing {
             packed: Packed {
                 beside,
@@ -87,13 +101,13 @@ impl<M: Message> Distant<M> {
     }
 }
 
-impl<M> Drop for Distant<M> {
+impl Drop for Distant {
     fn drop(&mut self) {
         self.line.let_go(&self.actor);
     }
 }
 
-impl<M: Message> Deliver<M> for Distant<M> {
+impl<M: Message> Deliver<M> for Distant {
     fn push(&self, envelope: Envelope<M>) -> Result<(), Undelivered<M>> {
         match self.actor.reserve() {
             Ok(()) => self.write(envelope),
@@ -133,7 +147,7 @@ impl<M: Message> Deliver<M> for Distant<M> {
     }
 }
 
-impl<M: Message> Subject for Distant<M> {
+impl Subject for Distant {
     fn id(&self) -> ActorId {
         self.actor.id
     }
