@@ -119,7 +119,7 @@ pub(crate) async fn run_phase(
                }| {
             // A task of its own, so that a panic in it is its own.
             let run = async move { run().await };
-            let mut task = process.spawn(&Handle::current(), run);
+            let mut task = process.spawn(&Handle::current(), Box::pin(run));
             match timeout(within, &mut task).await {
                 Ok(Ok(())) => None,
                 Ok(Err(error)) => {

@@ -93,9 +93,9 @@ impl<A: Actor> Context<A> {
 
     /// Takes all watches back; the actor has ended.
     pub(crate) fn forget_watches(&mut self) {
-        let Some(rare) = &mut self.rare else { return };
-        for subject in rare.watches.take() {
-            subject.unwatch(self.watcher_id());
+        let watcher = self.watcher_id();
+        if let Some(rare) = &mut self.rare {
+            rare.watches.unwatch_all(watcher);
         }
     }
 
@@ -106,10 +106,10 @@ impl<A: Actor> Context<A> {
 
     /// What is stashed, for its burial.
     pub(crate) fn take_stash(&mut self) -> VecDeque<Envelope<A::Msg>> {
-        self.rare
-            .as_mut()
-            .map(|rare| rare.stash.take())
-            .unwrap_or_default()
+        match &mut self.rare {
+            Some(rare) => rare.stash.take(),
+            None => VecDeque::new(),
+        }
     }
 
     pub(crate) fn rare(&mut self) -> &mut Rare<A> {
@@ -119,7 +119,7 @@ impl<A: Actor> Context<A> {
     /// A reference to this actor.
     #[must_use]
     pub fn myself(&self) -> ActorRef<A::Msg> {
-        ActorRef::new(Arc::clone(&self.cell) as _)
+        Arc::clone(&self.cell).into_ref()
     }
 
     /// Where this actor stands in the tree.

@@ -112,7 +112,8 @@ impl<A: Actor> Context<A> {
     /// it is handled next.
     pub fn unstash_all(&mut self) {
         let Some(rare) = &mut self.rare else { return };
-        for envelope in rare.stash.take().into_iter().rev() {
+        let mut stashed = rare.stash.take();
+        while let Some(envelope) = stashed.pop_back() {
             self.batch.push_front(envelope);
         }
     }

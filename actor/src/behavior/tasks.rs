@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::task::{self, Poll, ready};
 
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use thiserror::Error;
 use tokio::task::{AbortHandle, JoinSet};
 
@@ -14,7 +15,9 @@ use super::actor::Actor;
 use super::context::Context;
 use crate::dead_letters::DeadLetterReason;
 use crate::failure::Failure;
+use crate::id::ActorPath;
 use crate::mailbox::{Attachment, Begin, Envelope};
+use crate::process::Process;
 use crate::refs::{Deliver, Place, Undelivered};
 
 /// How many tasks an instance may have under way.
@@ -28,6 +31,30 @@ pub struct TooManyTasks;
 /// The tasks of one instance; dropping it aborts them.
 #[derive(Default)]
 pub(crate) struct Tasks(JoinSet<()>);
+
+impl Tasks {
+    fn spawn(
+        &mut self,
+        process: &Process,
+        task: BoxFuture<'static, ()>,
+    ) -> Result<AbortHandle, TooManyTasks> {
+        while self.0.try_join_next().is_some() {}
+        if self.0.len() >= TASKS_MAX {
+            return Err(TooManyTasks);
+        }
+        Ok(process.spawn_in(&mut self.0, task))
+    }
+
+    fn poll_finished(&mut self, cx: &mut task::Context<'_>) -> Poll<()> {
+        while ready!(self.0.poll_join_next(cx)).is_some() {}
+        Poll::Ready(())
+    }
+
+    fn abort(&mut self) {
+        let tasks = std::mem::take(self);
+        crate::failure::quietly(move || drop(tasks));
+    }
+}
 
 impl<A: Actor> Context<A> {
     /// Runs a future beside the messages. The task belongs to this instance: it is aborted when the
@@ -47,7 +74,7 @@ impl<A: Actor> Context<A> {
         self.start_task(async move {
             if let Err(payload) = AssertUnwindSafe(future).catch_unwind().await {
                 let failure = Failure::from_panic(payload);
-                tracing::error!(actor = %path, %failure, "a task of the actor failed");
+                log_failure(&path, &failure, "a task of the actor failed");
             }
         })
     }
@@ -94,9 +121,7 @@ impl<A: Actor> Context<A> {
             let result = result.map_err(Failure::from_panic);
             match crate::failure::caught(|| map(result)) {
                 Ok(message) => deliver(&**myself.port(), message, instance).await,
-                Err(failure) => {
-                    tracing::error!(actor = %path, %failure, "pipe_to_self: map failed")
-                }
+                Err(failure) => log_failure(&path, &failure, "pipe_to_self: map failed"),
             }
         })
     }
@@ -105,28 +130,21 @@ impl<A: Actor> Context<A> {
         &mut self,
         task: impl Future<Output = ()> + Send + 'static,
     ) -> Result<AbortHandle, TooManyTasks> {
-        let environment = Arc::clone(&self.cell.head.environment);
-        let tasks = &mut self.rare().tasks.0;
-        while tasks.try_join_next().is_some() {}
-        if tasks.len() >= TASKS_MAX {
-            return Err(TooManyTasks);
-        }
-        Ok(environment.process.spawn_in(tasks, task))
+        let tasks = &mut self.rare.get_or_insert_default().tasks;
+        tasks.spawn(&self.cell.head.environment.process, Box::pin(task))
     }
 
     /// Waits until none of its tasks is under way.
     pub(crate) fn poll_tasks(&mut self, cx: &mut task::Context<'_>) -> Poll<()> {
-        let Some(rare) = &mut self.rare else {
-            return Poll::Ready(());
-        };
-        while ready!(rare.tasks.0.poll_join_next(cx)).is_some() {}
-        Poll::Ready(())
+        match &mut self.rare {
+            Some(rare) => rare.tasks.poll_finished(cx),
+            None => Poll::Ready(()),
+        }
     }
 
     pub(crate) fn abort_tasks(&mut self) {
         if let Some(rare) = &mut self.rare {
-            let tasks = std::mem::take(&mut rare.tasks);
-            crate::failure::quietly(move || drop(tasks));
+            rare.tasks.abort();
         }
     }
 }
@@ -189,4 +207,9 @@ impl Attachment for OfInstance {
             Begin::Stale
         }
     }
+}
+
+/// Keeps the expansion of the tracing macro out of generic code.
+fn log_failure(actor: &ActorPath, failure: &Failure, message: &str) {
+    tracing::error!(%actor, %failure, "{message}");
 }

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::actor::Actor;
 use super::context::Context;
 use crate::key::Key;
-use crate::time::{AlarmKey, later, later_than};
+use crate::time::{Alarm, AlarmKey, Alarms, later, later_than};
 
 /// How many timers an actor may have: one for each thing it waits for, not one a message.
 const TIMERS_MAX: usize = 1_024;
@@ -29,21 +29,31 @@ pub enum TimerError {
 
 enum Kind<M> {
     Once(M),
-    Every {
-        period: Duration,
-        make: Box<dyn FnMut() -> M + Send>,
-    },
+    Every(Box<dyn FnMut() -> M + Send>),
 }
 
-struct Timer<M> {
+struct Timer {
     due: Instant,
     number: u64,
-    kind: Kind<M>,
+    /// `None` for a timer that fires once.
+    period: Option<Duration>,
+    /// Its index in `Timers::slots`.
+    slot: usize,
 }
 
 /// The timers of one instance, and the one alarm that stands for the first of them.
 pub(crate) struct Timers<M> {
-    timers: BTreeMap<Key, Timer<M>>,
+    schedule: Schedule,
+    /// What each timer sends.
+    slots: Vec<Option<Kind<M>>>,
+}
+
+/// When each timer fires. It holds no messages, so it is compiled only once.
+#[derive(Default)]
+struct Schedule {
+    /// The vacant entries of `Timers::slots`.
+    free_slots: Vec<usize>,
+    timers: BTreeMap<Key, Timer>,
     /// By due time; those due at the same time in the order in which they were set.
     order: BTreeSet<(Instant, u64, Key)>,
     next_number: u64,
@@ -56,17 +66,20 @@ pub(crate) struct Timers<M> {
 impl<M> Default for Timers<M> {
     fn default() -> Self {
         Self {
-            timers: BTreeMap::new(),
-            order: BTreeSet::new(),
-            next_number: 0,
-            alarm: None,
-            ringing: None,
+            schedule: Schedule::default(),
+            slots: Vec::new(),
         }
     }
 }
 
-impl<M> Timers<M> {
-    fn insert(&mut self, key: Key, due: Instant, kind: Kind<M>) -> Result<(), TimerError> {
+impl Schedule {
+    /// Returns the slot of the new timer, which is that of the timer it replaces, if any.
+    fn insert(
+        &mut self,
+        key: Key,
+        due: Instant,
+        period: Option<Duration>,
+    ) -> Result<usize, TimerError> {
         if self.timers.len() >= TIMERS_MAX && !self.timers.contains_key(&key) {
             return Err(TimerError::TooMany);
         }
@@ -74,18 +87,28 @@ impl<M> Timers<M> {
         self.next_number += 1;
         let number = self.next_number;
         self.order.insert((due, number, key.clone()));
-        self.timers.insert(key, Timer { due, number, kind });
-        Ok(())
+        let slot = self.free_slots.pop().unwrap_or(self.timers.len());
+        self.timers.insert(
+            key,
+            Timer {
+                due,
+                number,
+                period,
+                slot,
+            },
+        );
+        Ok(slot)
     }
 
-    fn remove(&mut self, key: &Key) -> Option<Timer<M>> {
+    fn remove(&mut self, key: &Key) -> Option<usize> {
         let timer = self.timers.remove(key)?;
         self.order.remove(&(timer.due, timer.number, key.clone()));
-        Some(timer)
+        self.free_slots.push(timer.slot);
+        Some(timer.slot)
     }
 
     /// The next tick that was due when the alarm rang.
-    fn tick(&mut self) -> Option<M> {
+    fn tick(&mut self) -> Option<usize> {
         let (now, last) = self.ringing?;
         let first = self
             .order
@@ -97,27 +120,39 @@ impl<M> Timers<M> {
             self.ringing = None;
             return None;
         };
+        let timer = self.timers.get_mut(&key)?;
+        let Some(period) = timer.period else {
+            return self.remove(&key);
+        };
+        // What was missed while the actor was busy is one tick, not many.
+        let late = now.duration_since(due).as_nanos() % period.as_nanos().max(1);
+        timer.due = later_than(now, period - Duration::from_nanos_u128(late));
         self.order.remove(&(due, number, key.clone()));
-        let timer = self.timers.remove(&key)?;
-        match timer.kind {
-            Kind::Once(message) => Some(message),
-            Kind::Every { period, mut make } => {
-                // What was missed while the actor was busy is one tick, not many.
-                let late = now.duration_since(due).as_nanos() % period.as_nanos().max(1);
-                let next = later_than(now, period - Duration::from_nanos_u128(late));
-                let message = make();
-                self.order.insert((next, number, key.clone()));
-                let kind = Kind::Every { period, make };
-                self.timers.insert(
-                    key,
-                    Timer {
-                        due: next,
-                        number,
-                        kind,
-                    },
-                );
-                Some(message)
-            }
+        self.order.insert((timer.due, number, key));
+        Some(timer.slot)
+    }
+
+    fn ring(&mut self) {
+        self.alarm = None;
+        self.ringing = Some((Instant::now(), self.next_number));
+    }
+
+    fn arm(&mut self, alarms: &Alarms, alarm: &dyn Fn() -> Arc<dyn Alarm>) {
+        let Some((due, _, _)) = self.order.first() else {
+            return;
+        };
+        if self.alarm.is_some_and(|(_, at)| at <= *due) {
+            return;
+        }
+        let key = alarms.set(*due, alarm());
+        if let Some((old, _)) = self.alarm.replace((key, *due)) {
+            alarms.cancel(old);
+        }
+    }
+
+    fn clear(&mut self, alarms: &Alarms) {
+        if let Some((key, _)) = std::mem::take(self).alarm {
+            alarms.cancel(key);
         }
     }
 }
@@ -179,22 +214,19 @@ impl<A: Actor> Context<A> {
         if period.is_zero() {
             return Err(TimerError::ZeroPeriod);
         }
-        self.set(
-            key.into(),
-            period,
-            Kind::Every {
-                period,
-                make: Box::new(make),
-            },
-        )
+        self.set(key.into(), period, Kind::Every(Box::new(make)))
     }
 
     /// Cancels a timer; false when none of that key was set (or it has ticked).
     pub fn cancel_timer(&mut self, key: impl Into<Key>) -> bool {
         let key = key.into();
-        self.rare
-            .as_mut()
-            .is_some_and(|rare| rare.timers.remove(&key).is_some())
+        if let Some(rare) = &mut self.rare
+            && let Some(slot) = rare.timers.schedule.remove(&key)
+        {
+            rare.timers.slots[slot] = None;
+            return true;
+        }
+        false
     }
 
     /// Whether a timer of this key is set.
@@ -203,11 +235,16 @@ impl<A: Actor> Context<A> {
         let key = key.into();
         self.rare
             .as_ref()
-            .is_some_and(|rare| rare.timers.timers.contains_key(&key))
+            .is_some_and(|rare| rare.timers.schedule.timers.contains_key(&key))
     }
 
     fn set(&mut self, key: Key, after: Duration, kind: Kind<A::Msg>) -> Result<(), TimerError> {
-        self.rare().timers.insert(key, later(after), kind)?;
+        let Timers { schedule, slots } = &mut self.rare().timers;
+        let period = matches!(kind, Kind::Every(_)).then_some(after);
+        match slots.get_mut(schedule.insert(key, later(after), period)?) {
+            Some(slot) => *slot = Some(kind),
+            None => slots.push(Some(kind)),
+        }
         self.arm_timers();
         Ok(())
     }
@@ -215,8 +252,7 @@ impl<A: Actor> Context<A> {
     /// Ticks that are due by now may be delivered.
     pub(crate) fn ring_timers(&mut self) {
         if let Some(rare) = &mut self.rare {
-            rare.timers.alarm = None;
-            rare.timers.ringing = Some((Instant::now(), rare.timers.next_number));
+            rare.timers.schedule.ring();
         }
     }
 
@@ -225,42 +261,38 @@ impl<A: Actor> Context<A> {
     pub(crate) fn is_ringing(&self) -> bool {
         self.rare
             .as_ref()
-            .is_some_and(|rare| rare.timers.ringing.is_some())
+            .is_some_and(|rare| rare.timers.schedule.ringing.is_some())
     }
 
     /// The next tick to deliver; when there is none, the alarm is set for the next one due.
     pub(crate) fn next_tick(&mut self) -> Option<A::Msg> {
-        let timers = &mut self.rare.as_mut()?.timers;
-        timers.ringing?;
-        let tick = timers.tick();
-        if tick.is_none() {
+        let Timers { schedule, slots } = &mut self.rare.as_mut()?.timers;
+        schedule.ringing?;
+        let Some(slot) = schedule.tick() else {
             self.arm_timers();
+            return None;
+        };
+        match slots[slot].take()? {
+            Kind::Once(message) => Some(message),
+            Kind::Every(mut make) => {
+                let message = make();
+                slots[slot] = Some(Kind::Every(make));
+                Some(message)
+            }
         }
-        tick
     }
 
     pub(crate) fn cancel_timers(&mut self) {
         let Some(rare) = &mut self.rare else { return };
-        let timers = std::mem::take(&mut rare.timers);
-        if let Some((key, _)) = timers.alarm {
-            self.cell.head.environment.alarms.cancel(key);
-        }
-        crate::failure::quietly(move || drop(timers));
+        let Timers { schedule, slots } = &mut rare.timers;
+        schedule.clear(&self.cell.head.environment.alarms);
+        crate::failure::quietly(|| *slots = Vec::new());
     }
 
     fn arm_timers(&mut self) {
-        let Some(rare) = &mut self.rare else { return };
-        let timers = &mut rare.timers;
-        let Some((due, _, _)) = timers.order.first() else {
-            return;
-        };
-        if timers.alarm.is_some_and(|(_, at)| at <= *due) {
-            return;
-        }
-        let alarms = &self.cell.head.environment.alarms;
-        let key = alarms.set(*due, Arc::clone(&self.cell) as _);
-        if let Some((old, _)) = timers.alarm.replace((key, *due)) {
-            alarms.cancel(old);
+        if let Some(rare) = &mut self.rare {
+            let alarms = &self.cell.head.environment.alarms;
+            rare.timers.schedule.arm(alarms, &|| self.cell.to_alarm());
         }
     }
 }

@@ -68,11 +68,12 @@ impl Watches {
         self.subjects.remove(&id_of(subject));
     }
 
-    /// Takes out all that are alive.
-    pub(crate) fn take(&mut self) -> impl Iterator<Item = Arc<dyn Subject>> + use<> {
-        let subjects = std::mem::take(&mut self.subjects);
-        let subjects = subjects.into_values();
-        subjects.filter_map(|(known, _)| known.subject())
+    /// Cancels every watch of `watcher`.
+    pub(crate) fn unwatch_all(&mut self, watcher: WatcherId) {
+        let subjects = std::mem::take(&mut self.subjects).into_values();
+        for subject in subjects.filter_map(|(known, _)| known.subject()) {
+            subject.unwatch(watcher);
+        }
     }
 }
 

@@ -177,7 +177,7 @@ impl Receptionist {
         };
         let listing = service.listing.subscribe();
         let follow = follow(listing, subscriber.clone());
-        let task = self.environment.process.spawn(runtime, follow);
+        let task = self.environment.process.spawn(runtime, Box::pin(follow));
         service.replace_follower(follower(subscriber), Some(task.abort_handle()));
         true
     }

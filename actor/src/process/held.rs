@@ -72,12 +72,10 @@ impl Held {
         }
     }
 
-    /// In a box, so that no task is compiled twice.
-    pub(super) fn hold_task<F>(self: &Arc<Self>, task: F) -> impl Future<Output = ()> + use<F>
-    where
-        F: Future<Output = ()> + Send + 'static,
-    {
-        let task: BoxFuture<'static, ()> = Box::pin(task);
+    pub(super) fn hold_task(
+        self: &Arc<Self>,
+        task: BoxFuture<'static, ()>,
+    ) -> impl Future<Output = ()> + use<> {
         self.hold(task).map(|_| ())
     }
 }

@@ -3,8 +3,7 @@
 #[cfg(all(feature = "testkit", feature = "remote"))]
 mod held;
 
-use std::future::Future;
-
+use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 
@@ -12,6 +11,8 @@ use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 pub(crate) use held::Held;
 
 /// Runs the tasks of a system. The test kit can hold those of a node.
+///
+/// Tasks are boxed because tokio instantiates its whole task harness for each future type.
 #[derive(Debug, Default)]
 pub(crate) struct Process {
     #[cfg(all(feature = "testkit", feature = "remote"))]
@@ -19,10 +20,7 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    pub(crate) fn spawn<F>(&self, runtime: &Handle, task: F) -> JoinHandle<()>
-    where
-        F: Future<Output = ()> + Send + 'static,
-    {
+    pub(crate) fn spawn(&self, runtime: &Handle, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
         #[cfg(all(feature = "testkit", feature = "remote"))]
         if let Some(held) = &self.held {
             return runtime.spawn(held.hold_task(task));
@@ -31,10 +29,11 @@ impl Process {
     }
 
     /// Runs a task that ends with a set of others.
-    pub(crate) fn spawn_in<F>(&self, tasks: &mut JoinSet<()>, task: F) -> AbortHandle
-    where
-        F: Future<Output = ()> + Send + 'static,
-    {
+    pub(crate) fn spawn_in(
+        &self,
+        tasks: &mut JoinSet<()>,
+        task: BoxFuture<'static, ()>,
+    ) -> AbortHandle {
         #[cfg(all(feature = "testkit", feature = "remote"))]
         if let Some(held) = &self.held {
             return tasks.spawn(held.hold_task(task));

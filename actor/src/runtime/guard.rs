@@ -5,9 +5,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use greenroom_resilience::deadline::Deadline;
 use pin_project::pin_project;
 
-use super::hand::Hand;
+use super::life::Core;
+use crate::failure::ActorResult;
 use crate::mailbox::{Attachment, Verdict};
 use crate::tree::{Resident, flag, is_at_standstill, supervise};
 
@@ -22,64 +24,69 @@ pub(super) enum Interrupt {
 
 /// A hook under way. A first poll that is ready costs nothing more than the hook itself.
 #[pin_project]
-pub(super) struct Guard<'a, F, R> {
+pub(super) struct Guard<'a, F> {
     #[pin]
     hook: F,
-    resident: &'a R,
-    /// The message in hand, where the hook is its handler.
-    hand: Option<&'a mut Hand>,
+    core: &'a mut Core,
 }
 
-pub(super) fn guard<F: Future, R: Resident>(resident: &R, hook: F) -> Guard<'_, F, R> {
-    Guard {
-        hook,
-        resident,
-        hand: None,
-    }
+/// Guards `hook`. If it handles an ask, the asker is updated at each await.
+pub(super) fn guard<F>(core: &mut Core, hook: F) -> Guard<'_, F> {
+    core.hand.awaited = false;
+    Guard { hook, core }
 }
 
-impl<'a, F, R> Guard<'a, F, R> {
-    /// Tells the asker of the message what becomes of it at each await.
-    pub(super) fn of_message(mut self, hand: &'a mut Hand) -> Self {
-        hand.awaited = false;
-        self.hand = Some(hand);
-        self
-    }
-}
-
-impl<F: Future, R: Resident> Future for Guard<'_, F, R> {
-    type Output = Result<F::Output, Interrupt>;
+impl<F: Future<Output = ActorResult>> Future for Guard<'_, F> {
+    type Output = Result<ActorResult, Interrupt>;
 
     #[inline(always)]
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.project();
-        let hand = this.hand.as_deref();
-        let attachment = hand.and_then(|hand| hand.attachment.as_ref());
-        if let Some(attachment) = attachment
-            && hand.is_some_and(|hand| hand.awaited)
-        {
-            attachment.resume(this.resident.environment());
-        }
-        let entered = hand
-            .and_then(|hand| hand.span.as_ref())
-            .map(|span| span.enter());
-        // What it asks others on behalf of its asker ends with that one's patience.
-        let deadline = attachment.and_then(|it| it.deadline(this.resident.environment()));
-        let polled = match deadline {
-            None => this.hook.poll(cx),
-            Some(deadline) => deadline.sync_scope(|| this.hook.poll(cx)),
+        let core = &mut **this.core;
+        let polled = match core.resume() {
+            None if core.hand.span.is_none() => this.hook.poll(cx),
+            deadline => core.poll_in_scope(this.hook, deadline, cx),
         };
-        if let Poll::Ready(output) = polled {
-            return Poll::Ready(Ok(output));
+        match polled {
+            Poll::Ready(output) => Poll::Ready(Ok(output)),
+            Poll::Pending => core.suspend(cx).map(Err),
         }
-        drop(entered);
-        let interrupt = poll_control(*this.resident, attachment, cx);
-        if let Some(hand) = this.hand {
-            hand.awaited = true;
-            // The next poll may be for whatever came meanwhile.
-            hand.dozing = false;
+    }
+}
+
+impl Core {
+    /// Prepares a poll of the hook, and returns the asker's deadline.
+    #[inline]
+    fn resume(&self) -> Option<Deadline> {
+        let attachment = self.hand.attachment.as_ref()?;
+        let environment = self.cell.environment();
+        if self.hand.awaited {
+            attachment.resume(environment);
         }
-        interrupt.map(Err)
+        attachment.deadline(environment)
+    }
+
+    /// Polls the hook inside the message's span and deadline, which its own asks inherit.
+    fn poll_in_scope(
+        &self,
+        hook: Pin<&mut dyn Future<Output = ActorResult>>,
+        deadline: Option<Deadline>,
+        cx: &mut Context<'_>,
+    ) -> Poll<ActorResult> {
+        let _entered = self.hand.span.as_ref().map(|span| span.enter());
+        match deadline {
+            None => hook.poll(cx),
+            Some(deadline) => deadline.sync_scope(|| hook.poll(cx)),
+        }
+    }
+
+    /// Records that the hook is pending, and checks whether it must be interrupted.
+    fn suspend(&mut self, cx: &mut Context<'_>) -> Poll<Interrupt> {
+        let interrupt = poll_control(&*self.cell, self.hand.attachment.as_ref(), cx);
+        self.hand.awaited = true;
+        // The next poll may be for whatever came meanwhile.
+        self.hand.dozing = false;
+        interrupt
     }
 }
 

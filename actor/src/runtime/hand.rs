@@ -8,7 +8,7 @@ use super::visit::Visit;
 use crate::behavior::{Actor, Context};
 use crate::dead_letters::DeadLetterReason;
 use crate::mailbox::{Attachment, Begin, Envelope, Refusal, Verdict};
-use crate::tree::{Cell, traced};
+use crate::tree::{Cell, Head, traced};
 
 /// The message that is being handled, for the case that it ends badly.
 #[derive(Default)]
@@ -65,9 +65,9 @@ impl Hand {
 
     /// Opens the span of the message.
     #[cold]
-    pub(super) fn trace<M: Send + 'static>(&mut self, cell: &Cell<M>) {
+    pub(super) fn trace(&mut self, head: &Head) {
         let variant = self.variant.unwrap_or_default();
-        let span = traced::span(&cell.head.path(), variant, self.attachment.as_ref());
+        let span = traced::span(&head.path(), variant, self.attachment.as_ref());
         self.span = Some(Box::new(span));
     }
 
@@ -76,18 +76,24 @@ impl Hand {
     pub(super) fn put_down<A: Actor>(&mut self, ctx: &mut Context<A>) {
         self.variant = None;
         if self.span.is_some() {
-            self.span = None;
+            self.close_span();
         }
-        self.settle(&Verdict::Handled, ctx);
-    }
-
-    /// Tells the asker how the handler has ended.
-    #[inline]
-    pub(super) fn settle<A: Actor>(&mut self, verdict: &Verdict, ctx: &mut Context<A>) {
-        if let Some(attachment) = self.attachment.take() {
-            attachment.settle(verdict);
+        if let Some(attachment) = self.settle(&Verdict::Handled) {
             ctx.end_message(attachment);
         }
+    }
+
+    #[cold]
+    fn close_span(&mut self) {
+        self.span = None;
+    }
+
+    /// Tells the asker how the handler has ended, and returns the message's attachment.
+    #[inline]
+    pub(super) fn settle(&mut self, verdict: &Verdict) -> Option<Arc<dyn Attachment>> {
+        let attachment = self.attachment.take()?;
+        attachment.settle(verdict);
+        Some(attachment)
     }
 }
 

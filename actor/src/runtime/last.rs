@@ -1,14 +1,15 @@
 //! The last that an actor does: what it did not handle is counted, and its asker told.
 
-use super::life::Life;
+use super::life::{Life, Lifecycle};
 use super::live::Exit;
 use crate::behavior::Actor;
 use crate::dead_letters::DeadLetterReason;
+use crate::failure::quietly;
 use crate::mailbox::Verdict;
 use crate::signal::StopReason;
-use crate::tree::{Resident, finish};
+use crate::tree::finish;
 
-impl<A: Actor, F> Life<A, F> {
+impl Lifecycle<'_> {
     /// Tells the asker of the message in hand how it ended, and counts the message.
     pub(super) fn settle_hand(&mut self, exit: &Exit) {
         let (verdict, reason) = match exit {
@@ -20,23 +21,26 @@ impl<A: Actor, F> Life<A, F> {
                 (Verdict::Killed, DeadLetterReason::Killed)
             }
         };
-        self.hand.span = None;
-        let Some(variant) = self.hand.variant.take() else {
+        self.core.hand.span = None;
+        let Some(variant) = self.core.hand.variant.take() else {
             return;
         };
-        self.hand.settle(&verdict, &mut self.ctx);
-        let hub = &self.cell.head.environment.dead_letters;
-        hub.bury::<A::Msg>(|| self.cell.head.path(), variant, reason, None);
+        if let Some(attachment) = self.core.hand.settle(&verdict) {
+            self.actor.end_message(attachment);
+        }
+        let head = self.core.cell.head();
+        let (hub, message_type) = (&head.environment.dead_letters, self.actor.message_type());
+        hub.bury_consumed(&|| head.path(), message_type, variant, reason);
     }
 
     /// The end.
     pub(super) fn end(&mut self, reason: &StopReason) {
-        self.ctx.forget_watches();
-        self.pulse.end(&self.cell.head.vitals);
+        self.actor.forget_watches();
+        self.core.pulse.end(&self.core.cell.head().vitals);
         self.bury_queued();
-        if !finish(&*self.cell, reason) {
+        if !finish(&*self.core.cell, reason) {
             // It may have been given up, and has come to its end nevertheless.
-            let head = &self.cell.head;
+            let head = self.core.cell.head();
             let mut abandoned = head.environment.abandoned.lock();
             abandoned.retain(|(id, _)| *id != head.id);
         }
@@ -44,26 +48,24 @@ impl<A: Actor, F> Life<A, F> {
 
     /// Buries what was taken and not handled, what is stashed, and what is queued.
     pub(super) fn bury_queued(&mut self) {
-        self.cell.mailbox.close();
-        // What is in the batch and counts as queued.
-        let held = self.cell.mailbox.let_go();
-        self.cell.head.vitals.custody.add(held);
-        for envelope in self.ctx.batch.take_all() {
-            self.cell.bury_taken(envelope);
-        }
-        for envelope in self.ctx.take_stash() {
-            self.cell.bury_taken(envelope);
-        }
-        self.cell.drain_mailbox();
+        self.core.cell.close_mailbox();
+        self.actor.bury_taken();
+        self.core.cell.drain_mailbox();
+    }
+
+    /// Terminates the actor without running any hook, unless it has terminated already.
+    fn abort(&mut self) {
+        quietly(|| self.actor.drop_instance());
+        self.settle_hand(&Exit::Killed);
+        // The alarm of its timers holds the cell, which holds the alarms.
+        self.actor.end_instance();
+        self.end(&StopReason::Killed);
     }
 }
 
 /// A task that is dropped with its runtime ends its actor like a kill.
-impl<A: Actor, F> Drop for Life<A, F> {
+impl<A: Actor> Drop for Life<A> {
     fn drop(&mut self) {
-        self.settle_hand(&Exit::Killed);
-        // The alarm of its timers holds the cell, which holds the alarms.
-        self.ctx.end_instance();
-        self.end(&StopReason::Killed);
+        self.lifecycle().abort();
     }
 }

@@ -1,20 +1,21 @@
 //! The message loop of one instance.
 
 use std::future::{Future, poll_fn};
-use std::pin::pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use futures::future::BoxFuture;
 use tokio::task::coop;
 
 use super::guard::{Interrupt, guard};
-use super::life::Life;
+use super::life::{Core, Life, Lifecycle};
 use super::visit::Visit;
 use crate::behavior::{Actor, Ending};
 use crate::dead_letters::DeadLetterReason;
-use crate::failure::{ActorResult, Failure, quietly};
-use crate::mailbox::{Begin, Envelope, News, Refusal, Taken};
+use crate::failure::{ActorResult, Failure};
+use crate::mailbox::{Begin, Envelope, News, Refusal, Taken, poll_yield};
 use crate::signal::Signal;
-use crate::tree::{Resident, flag, supervise};
+use crate::tree::{Head, Resident, flag, supervise};
 
 /// What makes the loop look up from its messages.
 const URGENT: u16 =
@@ -46,6 +47,13 @@ pub(super) enum Exit {
 enum Next<M> {
     /// The message that is in hand now.
     Message(M),
+    Event(Event),
+}
+
+/// Anything but a message. Events are handled by type-erased code.
+enum Event {
+    /// The actor has used up its time slice.
+    Yield,
     /// Something in the control lane, or a signal.
     Attend(Option<Box<Signal>>),
     /// It is to fail over the message in hand, for a test's sake.
@@ -68,61 +76,51 @@ enum Found<M> {
 
 // An idle actor is as large as the largest state of this function: what it needs is in `self`, and
 // nothing is kept in variables across an await.
-impl<A: Actor, F: FnMut() -> A + Send + 'static> Life<A, F> {
+impl<A: Actor> Life<A> {
     /// Handles messages until the instance comes to its end.
     // Not an `async fn`: that would keep its arguments twice.
-    pub(super) fn live(&mut self, actor: &mut A) -> impl Future<Output = Exit> + Send {
-        self.begin_visit();
+    pub(super) fn live(&mut self) -> impl Future<Output = Exit> + Send {
+        self.lifecycle().begin_visit();
         async move {
-            if self.ctx.ending == Some(Ending::Now) {
+            if self.typed.ctx.ending == Some(Ending::Now) {
                 return Exit::Finished;
             }
-            loop {
-                // In a block, at whose end nothing is left of it.
-                let message = {
-                    let next = poll_fn(|cx| self.poll_next(cx)).await;
-                    let Next::Message(message) = next else {
-                        match Box::pin(self.attend(actor, next)).await {
-                            Ok(()) => continue,
-                            Err(exit) => return exit,
+            'next: loop {
+                let event = 'message: {
+                    // In a block, at whose end nothing is left of it.
+                    let message = {
+                        let next = poll_fn(|cx| self.poll_next(cx)).await;
+                        match next {
+                            Next::Message(message) => message,
+                            Next::Event(event) => break 'message event,
                         }
                     };
-                    message
+                    if self.core.hand.traced {
+                        self.core.hand.trace(&self.typed.ctx.cell.head);
+                    }
+                    let handler = match &mut self.typed.instance {
+                        Some(actor) => actor.handle(message, &mut self.typed.ctx),
+                        None => return Exit::Killed,
+                    };
+                    let ended = guard(&mut self.core, handler).await;
+                    if let Err(exit) = came_to(&*self.core.cell, ended) {
+                        return exit;
+                    }
+                    self.core.hand.put_down(&mut self.typed.ctx);
+                    self.typed.ctx.cell.head.vitals.count();
+                    if self.typed.ctx.ending == Some(Ending::Now) {
+                        return Exit::Finished;
+                    }
+                    let environment = &self.typed.ctx.cell.head.environment;
+                    if !self.core.hand.visit.count(environment) {
+                        continue 'next;
+                    }
+                    Event::Yield
                 };
-                if self.hand.traced {
-                    self.hand.trace(&self.cell);
-                }
-                let handler = guard(&*self.cell, actor.handle(message, &mut self.ctx));
-                let ended = handler.of_message(&mut self.hand).await;
-                if let Err(exit) = came_to(&*self.cell, ended) {
+                if let Err(exit) = self.lifecycle().handle_event(event).await {
                     return exit;
                 }
-                self.hand.put_down(&mut self.ctx);
-                self.cell.head.vitals.count();
-                if self.ctx.ending == Some(Ending::Now) {
-                    return Exit::Finished;
-                }
-                if self.hand.visit.count(&self.cell.head.environment) {
-                    Box::pin(self.yield_turn()).await;
-                }
             }
-        }
-    }
-
-    /// Ends a turn, so that others have theirs.
-    async fn yield_turn(&mut self) {
-        self.pulse.end(&self.cell.head.vitals);
-        tokio::task::yield_now().await;
-        self.begin_visit();
-    }
-
-    /// A poll of the task that may be for whatever came since the last one.
-    fn begin_visit(&mut self) {
-        self.hand.visit = Visit::default();
-        self.hand.dozing = false;
-        // Else it begins with what the mailbox has.
-        if self.ctx.batch.len() > 0 {
-            self.begin_pulse();
         }
     }
 
@@ -130,50 +128,45 @@ impl<A: Actor, F: FnMut() -> A + Send + 'static> Life<A, F> {
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Next<A::Msg>> {
         loop {
             // What was queued before a kill must not begin after it.
-            if self.cell.head.has(URGENT) {
-                self.hand.dozing = false;
-                return Poll::Ready(Next::Attend(None));
+            if self.typed.ctx.cell.head.has(URGENT) {
+                self.core.hand.dozing = false;
+                return Poll::Ready(Next::Event(Event::Attend(None)));
             }
-            let envelope = if self.ctx.is_ringing()
-                && let Some(tick) = self.ctx.next_tick()
+            let envelope = if self.typed.ctx.is_ringing()
+                && let Some(tick) = self.typed.ctx.next_tick()
             {
                 Envelope::plain(tick)
-            } else if let Some(taken) = self.ctx.batch.pop() {
-                self.cell.head.vitals.custody.begin();
+            } else if let Some(taken) = self.typed.ctx.batch.pop() {
+                self.typed.ctx.cell.head.vitals.custody.begin();
                 taken
             } else {
                 match ready!(self.poll_mailbox(cx)) {
                     Found::Message(envelope) => envelope,
                     Found::Look => continue,
                     Found::Signal(signal) => {
-                        return Poll::Ready(Next::Attend(Some(signal)));
+                        return Poll::Ready(Next::Event(Event::Attend(Some(signal))));
                     }
                     // Since the look above it may have been killed, which closes the mailbox too.
-                    Found::Drained if self.cell.head.has(flag::KILL) => continue,
-                    Found::Leave => return Poll::Ready(Next::Leave),
-                    Found::Drained => return Poll::Ready(Next::Drained),
+                    Found::Drained if self.typed.ctx.cell.head.has(flag::KILL) => continue,
+                    Found::Leave => return Poll::Ready(Next::Event(Event::Leave)),
+                    Found::Drained => return Poll::Ready(Next::Event(Event::Drained)),
                 }
             };
             let Envelope {
                 message,
                 attachment,
             } = envelope;
-            let begin = match self.hand.admit(attachment, &mut self.ctx) {
+            let begin = match self.core.hand.admit(attachment, &mut self.typed.ctx) {
                 Ok(begin) => begin,
                 Err(late) => {
-                    late.bury(&self.cell, message);
-                    // An overloaded actor may have thousands of them, and others want their turn.
-                    if self.hand.visit.count(&self.cell.head.environment) {
-                        self.pulse.end(&self.cell.head.vitals);
-                        self.begin_visit();
-                        ready!(pin!(tokio::task::yield_now()).poll(cx));
-                    }
+                    late.bury(&self.typed.ctx.cell, message);
+                    ready!(self.lifecycle().poll_skipped(cx));
                     continue;
                 }
             };
-            self.hand.name::<A>(&message);
+            self.core.hand.name::<A>(&message);
             return Poll::Ready(match begin {
-                Begin::Fault => Next::Fault,
+                Begin::Fault => Next::Event(Event::Fault),
                 _ => Next::Message(message),
             });
         }
@@ -181,48 +174,59 @@ impl<A: Actor, F: FnMut() -> A + Send + 'static> Life<A, F> {
 
     fn poll_mailbox(&mut self, cx: &mut Context<'_>) -> Poll<Found<A::Msg>> {
         // One that is to go has to know that nothing is queued.
-        if std::mem::take(&mut self.hand.dozing) && self.ctx.ending.is_none() {
+        if std::mem::take(&mut self.core.hand.dozing) && self.typed.ctx.ending.is_none() {
             return self.rest(cx);
         }
         // The task's budget is for those who go on and on.
-        let budget = match self.hand.visit.is_new() {
+        let budget = match self.core.hand.visit.is_new() {
             true => None,
-            false => Some(ready!(coop::poll_proceed(cx))),
+            false => Some(ready!(poll_budget(cx))),
         };
-        let custody = &self.cell.head.vitals.custody;
-        if !self.hand.visit.is_busy()
-            && let Some(only) = self.cell.mailbox.take_only(&self.ctx.batch, custody, cx)
+        let custody = &self.typed.ctx.cell.head.vitals.custody;
+        if !self.core.hand.visit.is_busy()
+            && let Some(only) =
+                self.typed
+                    .ctx
+                    .cell
+                    .mailbox
+                    .take_only(&self.typed.ctx.batch, custody, cx)
         {
-            budget.inspect(|budget| budget.made_progress());
+            spend(budget);
             self.begin_pulse();
-            self.cell.head.vitals.custody.begin();
-            self.hand.dozing = true;
+            self.typed.ctx.cell.head.vitals.custody.begin();
+            self.core.hand.dozing = true;
             return Poll::Ready(Found::Message(only));
         }
-        let taken = if self.hand.visit.is_busy() {
-            self.cell.mailbox.take(&mut self.ctx.batch, custody)
+        let taken = if self.core.hand.visit.is_busy() {
+            self.typed
+                .ctx
+                .cell
+                .mailbox
+                .take(&mut self.typed.ctx.batch, custody)
         } else {
-            let mailbox = &self.cell.mailbox;
-            match mailbox.poll_take(&mut self.ctx.batch, custody, cx) {
+            let mailbox = &self.typed.ctx.cell.mailbox;
+            match mailbox.poll_take(&mut self.typed.ctx.batch, custody, cx) {
                 Poll::Ready(taken) => taken,
                 Poll::Pending => return self.rest(cx),
             }
         };
-        budget.inspect(|budget| budget.made_progress());
+        spend(budget);
         self.begin_pulse();
         Poll::Ready(match taken {
             Taken::Message(envelope) => {
-                self.cell.head.vitals.custody.begin();
+                self.typed.ctx.cell.head.vitals.custody.begin();
                 Found::Message(envelope)
             }
             Taken::Messages => Found::Look,
             Taken::Shed(envelope) => {
-                self.cell
+                self.typed
+                    .ctx
+                    .cell
                     .bury(envelope, Refusal::Shed, DeadLetterReason::Shed);
                 Found::Look
             }
             Taken::Notice(notice) if notice.is_replaced() => {
-                quietly(move || drop(notice));
+                notice.discard();
                 Found::Look
             }
             Taken::Notice(notice) => match notice.news {
@@ -232,10 +236,8 @@ impl<A: Actor, F: FnMut() -> A + Send + 'static> Life<A, F> {
             Taken::Drained => Found::Drained,
             Taken::Nothing => {
                 // After a visit so busy that more can be expected: others first, then once more.
-                self.hand.visit = Visit::second_look();
-                return pin!(tokio::task::yield_now())
-                    .poll(cx)
-                    .map(|()| Found::Look);
+                self.core.hand.visit = Visit::second_look();
+                return poll_yield(cx).map(|()| Found::Look);
             }
         })
     }
@@ -243,23 +245,21 @@ impl<A: Actor, F: FnMut() -> A + Send + 'static> Life<A, F> {
     /// Notes that a visit begins, if one does.
     #[inline]
     fn begin_pulse(&mut self) {
-        if self.hand.visit.is_new() {
-            let queued = || self.ctx.batch.len() + self.cell.mailbox.fill().0;
-            self.pulse.begin(&self.cell.head.vitals, queued);
-        }
+        self.core
+            .begin_pulse(&self.typed.ctx.cell.head, self.typed.ctx.batch.len());
     }
 
     /// Ends a visit: there is nothing to do, and the mailbox knows whom to wake.
     fn rest(&mut self, cx: &mut Context<'_>) -> Poll<Found<A::Msg>> {
-        self.pulse.end(&self.cell.head.vitals);
-        self.hand.visit = Visit::default();
+        self.core.pulse.end(&self.typed.ctx.cell.head.vitals);
+        self.core.hand.visit = Visit::default();
         // Looked at after the mailbox knows, so that nothing slips between.
-        if self.cell.head.has(URGENT) {
+        if self.typed.ctx.cell.head.has(URGENT) {
             Poll::Ready(Found::Look)
-        } else if self.ctx.ending == Some(Ending::Passive) && self.ctx.stashed() == 0 {
-            ready!(self.ctx.poll_tasks(cx));
+        } else if self.typed.ctx.ending == Some(Ending::Passive) && self.typed.ctx.stashed() == 0 {
+            ready!(self.typed.ctx.poll_tasks(cx));
             // The last of them may just have left its result.
-            Poll::Ready(match self.cell.mailbox.fill().0 {
+            Poll::Ready(match self.typed.ctx.cell.mailbox.fill().0 {
                 0 => Found::Leave,
                 _ => Found::Look,
             })
@@ -267,59 +267,132 @@ impl<A: Actor, F: FnMut() -> A + Send + 'static> Life<A, F> {
             Poll::Pending
         }
     }
+}
+
+impl<'a> Lifecycle<'a> {
+    fn handle_event(mut self, event: Event) -> BoxFuture<'a, Result<(), Exit>> {
+        Box::pin(async move { self.attend(event).await })
+    }
 
     /// Sees to what is not a message: the control lane, a signal, the end.
-    async fn attend(&mut self, actor: &mut A, next: Next<A::Msg>) -> Result<(), Exit> {
-        let signal = match next {
-            Next::Message(_) => return Ok(()),
-            Next::Attend(signal) => signal,
-            Next::Fault => return Err(Exit::Failed(Failure::message("a fault was injected"))),
-            Next::Leave => return Err(Exit::Passive),
-            Next::Drained if self.ctx.ending == Some(Ending::Drained) => {
+    async fn attend(&mut self, event: Event) -> Result<(), Exit> {
+        let signal = match event {
+            Event::Yield => {
+                self.yield_turn().await;
+                return Ok(());
+            }
+            Event::Attend(signal) => signal,
+            Event::Fault => return Err(Exit::Failed(Failure::message("a fault was injected"))),
+            Event::Leave => return Err(Exit::Passive),
+            Event::Drained if self.actor.ending() == Some(Ending::Drained) => {
                 return Err(Exit::Finished);
             }
-            Next::Drained => return Err(Exit::Stopped),
+            Event::Drained => return Err(Exit::Stopped),
         };
-        if self.cell.head.has(flag::KILL) {
+        if self.core.cell.head().has(flag::KILL) {
             return Err(Exit::Killed);
         }
         self.begin_pulse();
         // As a message in hand, it is seen to before what came later.
         if let Some(signal) = signal {
-            self.tell(actor, *signal).await?;
+            self.tell(*signal).await?;
         }
-        let head = &self.cell.head;
+        let head = self.core.cell.head();
         if head.has(flag::HALT) {
             return Err(Exit::Halted { dropped: false });
         }
         if head.has(flag::EVENTS) {
-            supervise(&*self.cell);
+            supervise(&*self.core.cell);
         }
         if head.lower(flag::PASSIVATE) != 0 {
-            self.ctx.passivate();
+            self.actor.passivate();
         }
         if head.lower(flag::TIMER) != 0 {
-            self.ctx.ring_timers();
+            self.actor.ring_timers();
         }
         if head.lower(flag::SIGNALS) != 0 {
-            while let Some(signal) = next_signal(&*self.cell)? {
-                self.tell(actor, signal).await?;
+            while let Some(signal) = next_signal(&*self.core.cell)? {
+                self.tell(signal).await?;
             }
         }
-        if self.hand.visit.count(&self.cell.head.environment) {
+        if self
+            .core
+            .hand
+            .visit
+            .count(&self.core.cell.head().environment)
+        {
             self.yield_turn().await;
         }
         Ok(())
     }
 
-    async fn tell(&mut self, actor: &mut A, signal: Signal) -> Result<(), Exit> {
-        self.hand.dozing = false;
-        let told = guard(&*self.cell, actor.signal(signal, &mut self.ctx)).await;
-        came_to(&*self.cell, told)?;
-        if self.ctx.ending == Some(Ending::Now) {
+    async fn tell(&mut self, signal: Signal) -> Result<(), Exit> {
+        self.core.hand.dozing = false;
+        let hook = self.actor.signal(signal).ok_or(Exit::Killed)?;
+        let told = guard(self.core, hook).await;
+        came_to(&*self.core.cell, told)?;
+        if self.actor.ending() == Some(Ending::Now) {
             return Err(Exit::Finished);
         }
         Ok(())
+    }
+
+    /// Ends a turn, so that others have theirs.
+    async fn yield_turn(&mut self) {
+        self.core.pulse.end(&self.core.cell.head().vitals);
+        tokio::task::yield_now().await;
+        self.begin_visit();
+    }
+
+    /// A poll of the task that may be for whatever came since the last one.
+    fn begin_visit(&mut self) {
+        self.core.hand.visit = Visit::default();
+        self.core.hand.dozing = false;
+        // Else it begins with what the mailbox has.
+        if self.actor.batch_len() > 0 {
+            self.begin_pulse();
+        }
+    }
+
+    fn begin_pulse(&mut self) {
+        let cell = Arc::clone(&self.core.cell);
+        self.core.begin_pulse(cell.head(), self.actor.batch_len());
+    }
+
+    /// Counts a message that was skipped as expired or stale. An overloaded actor may have
+    /// thousands of them, so they use up its time slice too.
+    fn poll_skipped(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let head = self.core.cell.head();
+        if !self.core.hand.visit.count(&head.environment) {
+            return Poll::Ready(());
+        }
+        self.core.pulse.end(&head.vitals);
+        self.begin_visit();
+        poll_yield(cx)
+    }
+}
+
+impl Core {
+    /// Takes `head` from the caller to avoid a virtual call in the message loop.
+    #[inline]
+    fn begin_pulse(&mut self, head: &Head, batch_len: usize) {
+        if self.hand.visit.is_new() {
+            self.pulse
+                .begin(&head.vitals, || batch_len + self.cell.fill().0);
+        }
+    }
+}
+
+/// Keeps tokio's thread-local access from being inlined into every message loop.
+#[inline(never)]
+fn poll_budget(cx: &mut Context<'_>) -> Poll<coop::RestoreOnPending> {
+    coop::poll_proceed(cx)
+}
+
+#[inline]
+fn spend(budget: Option<coop::RestoreOnPending>) {
+    if let Some(budget) = budget {
+        budget.made_progress();
     }
 }
 

@@ -3,6 +3,7 @@
 //! The only place that spawns the tasks of actors. A life is the task that makes one instance of an
 //! actor after another and feeds it from its cell.
 
+mod erased;
 mod guard;
 mod hand;
 mod last;

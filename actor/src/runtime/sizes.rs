@@ -23,16 +23,16 @@ impl Actor for Small {
     }
 }
 
-fn size_of_task<T, L>(_run: impl FnOnce(T) -> L) -> usize {
+fn size_of_task<T, F, L>(_run: impl FnOnce(T, F) -> L) -> usize {
     size_of::<Resides<L>>()
 }
 
 #[test]
-fn a_small_actor_takes_776_bytes() {
-    let task = size_of_task(Life::<Small, fn() -> Small>::run);
+fn a_small_actor_takes_792_bytes() {
+    let task = size_of_task(Life::<Small>::run::<fn() -> Small>);
     assert!(
-        task <= 384 - 104,
-        "tokio adds 104 and rounds up to 128: {task}"
+        task <= 400 - 128,
+        "it is boxed inside a tokio task of 128 bytes: {task}"
     );
     let cell = size_of::<Cell<Add>>();
     assert!(cell <= 392 - 16, "two counts are beside it: {cell}");

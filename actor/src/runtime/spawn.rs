@@ -5,13 +5,15 @@ use std::future::{Future, IntoFuture};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::{Poll, ready};
 use std::time::Duration;
 
 use futures::channel::oneshot;
+use futures::future::BoxFuture;
 use pin_project::pin_project;
 use thiserror::Error;
 
-use super::life::Life;
+use super::life::{Life, Ready};
 use super::thread::run_on_thread;
 use crate::behavior::{Actor, Context};
 use crate::environment::Environment;
@@ -52,7 +54,8 @@ pub enum SpawnError {
     NoRuntime,
 }
 
-type Settings<M> = Box<dyn FnOnce(MailboxSettings<M>) -> MailboxSettings<M> + Send>;
+/// Builds the mailbox policy. Actors with the default mailbox never instantiate that code.
+type Settings<M> = Box<dyn FnOnce() -> Result<Policy<M>, SpawnError> + Send>;
 
 /// An actor about to be spawned; `.await` does it.
 ///
@@ -85,13 +88,9 @@ type Settings<M> = Box<dyn FnOnce(MailboxSettings<M>) -> MailboxSettings<M> + Se
 /// ```
 #[must_use = "nothing is spawned unless awaited"]
 pub struct Spawn<'a, A: Actor, F> {
-    parent: Arc<dyn Resident>,
-    strategy: fn() -> Strategy,
-    name: String,
+    placement: Placement,
     factory: F,
     settings: Option<Settings<A::Msg>>,
-    spec: ChildSpec,
-    on_thread: bool,
     scope: std::marker::PhantomData<&'a ()>,
 }
 
@@ -102,22 +101,11 @@ pub(crate) fn spawn_under<'a, A: Actor, F>(
     name: String,
     factory: F,
 ) -> Spawn<'a, A, F> {
-    let stop_grace = parent.head().environment.stop_grace;
-    let spec = ChildSpec {
-        kind: ChildKind::default(),
-        stop_grace,
-        traced: false,
-    };
-    let scope = std::marker::PhantomData;
     Spawn {
-        parent,
-        strategy,
-        name,
+        placement: Placement::new(parent, strategy, name),
         factory,
         settings: None,
-        spec,
-        on_thread: false,
-        scope,
+        scope: std::marker::PhantomData,
     }
 }
 
@@ -128,19 +116,22 @@ impl<'a, A: Actor, F: FnMut() -> A + Send + 'static> Spawn<'a, A, F> {
         mut self,
         settings: impl FnOnce(MailboxSettings<A::Msg>) -> MailboxSettings<A::Msg> + Send + 'static,
     ) -> Self {
-        self.settings = Some(Box::new(settings));
+        self.settings = Some(Box::new(|| {
+            let settings = crate::failure::caught(|| settings(MailboxSettings::new()));
+            Ok(settings.map_err(SpawnError::Failed)?.build()?)
+        }));
         self
     }
 
     /// Makes it a permanent, transient or temporary child; transient is the default.
     pub fn kind(mut self, kind: ChildKind) -> Self {
-        self.spec.kind = kind;
+        self.placement.spec.kind = kind;
         self
     }
 
     /// Sets how long it may take to end when it is stopped, before it is killed (5 s by default).
     pub fn stop_grace(mut self, grace: Duration) -> Self {
-        self.spec.stop_grace = grace;
+        self.placement.spec.stop_grace = grace;
         self
     }
 
@@ -148,13 +139,13 @@ impl<'a, A: Actor, F: FnMut() -> A + Send + 'static> Spawn<'a, A, F> {
     /// a message that causes the next one would nest without end. Off unless called, as it costs
     /// more than most handlers do.
     pub fn trace_messages(mut self) -> Self {
-        self.spec.traced = true;
+        self.placement.spec.traced = true;
         self
     }
 
     /// Runs the actor on a thread of its own, so that its handlers may block.
     pub(crate) fn on_thread(mut self) -> Self {
-        self.on_thread = true;
+        self.placement.on_thread = true;
         self
     }
 
@@ -162,62 +153,113 @@ impl<'a, A: Actor, F: FnMut() -> A + Send + 'static> Spawn<'a, A, F> {
     pub(crate) async fn start(self) -> Result<Arc<Cell<A::Msg>>, SpawnError> {
         let (ready, started) = oneshot::channel();
         let cell = self.place(Some(ready))?;
-        let mut unfinished = Unfinished(Some(Arc::clone(&cell) as _));
-        match started.await {
-            Ok(Ok(())) => {
-                unfinished.0 = None;
-                count(&cell);
-                Ok(cell)
-            }
-            Ok(Err(failure)) => Err(SpawnError::Failed(failure)),
-            Err(_) => Err(SpawnError::Ended),
+        Starting {
+            cell: Some(cell.to_resident()),
+            started,
         }
+        .await?;
+        Ok(cell)
     }
 
     /// Spawns it without an instance: its first message makes one.
     pub(crate) fn passive(self) -> Result<ActorRef<A::Msg>, SpawnError> {
         let cell = self.place(None)?;
-        count(&cell);
-        Ok(ActorRef::new(cell))
+        count(&cell.head);
+        Ok(cell.into_ref())
     }
 
     /// Puts the actor into the tree, and lets its task begin; tells `ready` how the start went.
-    fn place(
-        self,
-        ready: Option<oneshot::Sender<Result<(), Failure>>>,
-    ) -> Result<Arc<Cell<A::Msg>>, SpawnError> {
-        if self.name.is_empty() || self.name.contains(['/', '\0']) {
-            return Err(SpawnError::InvalidName(self.name));
-        }
-        let policy = match self.settings {
-            None => Policy::default(),
-            Some(with) => {
-                let settings = crate::failure::caught(|| with(MailboxSettings::new()));
-                settings.map_err(SpawnError::Failed)?.build()?
-            }
-        };
-        let environment = Arc::clone(&self.parent.head().environment);
-        let runtime = environment.runtime().ok_or(SpawnError::NoRuntime)?.clone();
-        let name = self.name.into_boxed_str();
-        let parent = Some(Arc::clone(&self.parent));
-        let head = Head::new(name, parent, environment, self.spec);
-        let cell = Cell::new(policy, head, A::describe);
-        join_family(&self.parent, self.strategy, &(Arc::clone(&cell) as _))?;
-        let subject = Some(Arc::clone(&cell) as _);
-        let life = Life::new(Arc::clone(&cell), self.factory, ready);
-        let task = Resides {
-            subject,
-            life: life.run(),
-        };
-        if self.on_thread {
-            run_on_thread(&runtime, Arc::clone(&cell) as _, task)
-                .map_err(|error| SpawnError::Thread(error.to_string()))?;
-        } else {
-            let process = &cell.head.environment.process;
-            process.spawn(&runtime, task);
-        }
+    fn place(mut self, ready: Option<Ready>) -> Result<Arc<Cell<A::Msg>>, SpawnError> {
+        let cell = self.placement.create_cell(self.settings, A::describe)?;
+        let task = task(&cell, self.factory, ready);
+        self.placement.launch(cell.to_resident(), task)?;
         Ok(cell)
     }
+}
+
+/// The settings of a [`Spawn`] that do not depend on the actor's type.
+struct Placement {
+    parent: Arc<dyn Resident>,
+    strategy: fn() -> Strategy,
+    name: String,
+    spec: ChildSpec,
+    on_thread: bool,
+}
+
+impl Placement {
+    fn new(parent: Arc<dyn Resident>, strategy: fn() -> Strategy, name: String) -> Self {
+        let spec = ChildSpec {
+            kind: ChildKind::default(),
+            stop_grace: parent.head().environment.stop_grace,
+            traced: false,
+        };
+        Self {
+            parent,
+            strategy,
+            name,
+            spec,
+            on_thread: false,
+        }
+    }
+
+    /// Creates the actor's cell and adds it to the parent's children.
+    fn create_cell<M: Send + 'static>(
+        &mut self,
+        settings: Option<Settings<M>>,
+        describe: fn(&M) -> &'static str,
+    ) -> Result<Arc<Cell<M>>, SpawnError> {
+        self.check_name()?;
+        let policy = match settings {
+            None => Policy::default(),
+            Some(build) => build()?,
+        };
+        let cell = Cell::new(policy, self.take_head()?, describe);
+        join_family(&self.parent, self.strategy, &cell.to_resident())?;
+        Ok(cell)
+    }
+
+    fn check_name(&self) -> Result<(), SpawnError> {
+        if self.name.is_empty() || self.name.contains(['/', '\0']) {
+            return Err(SpawnError::InvalidName(self.name.clone()));
+        }
+        Ok(())
+    }
+
+    /// Moves the name into a new head. Fails early if the task could not be launched.
+    fn take_head(&mut self) -> Result<Head, SpawnError> {
+        let environment = Arc::clone(self.parent.environment());
+        environment.runtime().ok_or(SpawnError::NoRuntime)?;
+        let name = std::mem::take(&mut self.name).into_boxed_str();
+        let parent = Some(Arc::clone(&self.parent));
+        Ok(Head::new(name, parent, environment, self.spec))
+    }
+
+    fn launch(
+        self,
+        cell: Arc<dyn Resident>,
+        task: BoxFuture<'static, ()>,
+    ) -> Result<(), SpawnError> {
+        let environment = self.parent.environment();
+        let runtime = environment.runtime().ok_or(SpawnError::NoRuntime)?;
+        if self.on_thread {
+            return run_on_thread(runtime, cell, task)
+                .map_err(|error| SpawnError::Thread(error.to_string()));
+        }
+        environment.process.spawn(runtime, task);
+        Ok(())
+    }
+}
+
+/// Creates the future of an actor's task.
+fn task<A: Actor>(
+    cell: &Arc<Cell<A::Msg>>,
+    factory: impl FnMut() -> A + Send + 'static,
+    ready: Option<Ready>,
+) -> BoxFuture<'static, ()> {
+    Box::pin(Resides {
+        subject: Some(cell.to_resident()),
+        life: Life::new(Arc::clone(cell), ready).run(factory),
+    })
 }
 
 /// Makes the root of a tree; its task begins when the system first has a runtime.
@@ -244,19 +286,14 @@ where
     environment.boot_with(move |runtime| {
         let Some(cell) = root.upgrade() else { return };
         let (ready, _) = oneshot::channel();
-        let life = Life::new(Arc::clone(&cell), factory, Some(ready));
-        let environment = Arc::clone(&cell.head.environment);
-        let task = Resides {
-            subject: Some(cell as _),
-            life: life.run(),
-        };
-        environment.process.spawn(runtime, task);
+        let task = task(&cell, factory, Some(ready));
+        cell.head.environment.process.spawn(runtime, task);
     });
     cell
 }
 
-fn count<M>(spawned: &Cell<M>) {
-    let totals = &spawned.head.environment.totals;
+fn count(spawned: &Head) {
+    let totals = &spawned.environment.totals;
     totals.spawned.fetch_add(1, Ordering::Relaxed);
 }
 
@@ -281,13 +318,31 @@ fn join_family(
     }
 }
 
-/// Ends an actor whose spawning was given up.
-struct Unfinished(Option<Arc<dyn Subject>>);
+/// Waits for an actor's first start. Kills the actor when dropped, unless the start succeeded.
+struct Starting {
+    cell: Option<Arc<dyn Resident>>,
+    started: oneshot::Receiver<Result<(), Failure>>,
+}
 
-impl Drop for Unfinished {
+impl Future for Starting {
+    type Output = Result<(), SpawnError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut std::task::Context<'_>) -> Poll<Self::Output> {
+        let started = ready!(Pin::new(&mut self.started).poll(cx));
+        started
+            .map_err(|_| SpawnError::Ended)?
+            .map_err(SpawnError::Failed)?;
+        if let Some(cell) = self.cell.take() {
+            count(cell.head());
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl Drop for Starting {
     fn drop(&mut self) {
-        if let Some(subject) = self.0.take() {
-            subject.kill();
+        if let Some(cell) = self.cell.take() {
+            cell.kill();
         }
     }
 }
@@ -307,10 +362,7 @@ pub(super) struct Resides<F> {
 impl<F: Future<Output = ()>> Future for Resides<F> {
     type Output = ();
 
-    fn poll(
-        self: Pin<&mut Self>,
-        cx: &mut std::task::Context<'_>,
-    ) -> std::task::Poll<Self::Output> {
+    fn poll(self: Pin<&mut Self>, cx: &mut std::task::Context<'_>) -> Poll<Self::Output> {
         let this = self.project();
         let life = this.life;
         current::enter(this.subject, || life.poll(cx))
@@ -322,14 +374,14 @@ impl<'a, A: Actor, F: FnMut() -> A + Send + 'static> IntoFuture for Spawn<'a, A,
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send + 'a>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async { Ok(ActorRef::new(self.start().await?)) })
+        Box::pin(async { Ok(self.start().await?.into_ref()) })
     }
 }
 
 impl<A: Actor, F> fmt::Debug for Spawn<'_, A, F> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Spawn")
-            .field("name", &self.name)
+            .field("name", &self.placement.name)
             .finish_non_exhaustive()
     }
 }
@@ -354,7 +406,7 @@ impl<A: Actor> Context<A> {
         F: FnMut() -> B + Send + 'static,
     {
         spawn_under(
-            Arc::clone(&self.cell) as _,
+            self.cell.to_resident(),
             A::supervision,
             name.into(),
             factory,

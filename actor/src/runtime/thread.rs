@@ -12,20 +12,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Wake, Waker};
 use std::thread::{self, Thread};
 
+use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use crate::tree::Resident;
 
 /// Runs the task of `resident` on a new thread, which bears the actor's name.
-pub(super) fn run_on_thread<T>(
+pub(super) fn run_on_thread(
     runtime: &Handle,
     resident: Arc<dyn Resident>,
-    task: T,
-) -> io::Result<()>
-where
-    T: Future<Output = ()> + Send + 'static,
-{
+    task: BoxFuture<'static, ()>,
+) -> io::Result<()> {
     let name = resident.head().name.to_string();
     let (runs, ended) = oneshot::channel::<()>();
     let context = runtime.clone();

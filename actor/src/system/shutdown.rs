@@ -75,10 +75,13 @@ impl System {
         // After the lock: a runtime that is going down drops the task, and the hooks, at once.
         if let Some((sender, hooks)) = begin {
             let system = self.clone();
-            self.environment().process.spawn(runtime, async move {
-                let result = system.go_down(hooks).await;
-                sender.replace(Some(result));
-            });
+            self.environment().process.spawn(
+                runtime,
+                Box::pin(async move {
+                    let result = system.go_down(hooks).await;
+                    sender.replace(Some(result));
+                }),
+            );
         }
         // Else the runtime is going down, and took the shutdown with it.
         let _ = result.wait_for(Option::is_some).await;

@@ -1,5 +1,6 @@
 //! The cell: what is behind a local reference, and what outlives the instances of an actor.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -62,6 +63,7 @@ pub(crate) trait Resident: Subject {
 
 impl<M: Send + 'static> Cell<M> {
     /// `describe` is the actor's own.
+    #[inline(never)]
     pub(crate) fn new(
         policy: Policy<M>,
         head: Head,
@@ -74,13 +76,32 @@ impl<M: Send + 'static> Cell<M> {
         })
     }
 
+    /// Returns the cell as a trait object.
+    ///
+    /// Use this and the next two methods instead of a cast: every codegen unit that contains a cast
+    /// gets its own copy of the vtable and of the cell's drop glue.
+    #[inline(never)]
+    pub(crate) fn to_resident(self: &Arc<Self>) -> Arc<dyn Resident> {
+        Arc::clone(self) as _
+    }
+
+    #[inline(never)]
+    pub(crate) fn to_alarm(self: &Arc<Self>) -> Arc<dyn Alarm> {
+        Arc::clone(self) as _
+    }
+
+    #[inline(never)]
+    pub(crate) fn into_ref(self: Arc<Self>) -> ActorRef<M> {
+        ActorRef::new(self)
+    }
+
     /// A description of a message; the user's code may panic.
     pub(crate) fn describe(&self, message: &M) -> &'static str {
-        crate::failure::caught(|| (self.describe)(message))
-            .unwrap_or_else(|_| std::any::type_name::<M>())
+        describe_or(std::any::type_name::<M>(), &|| (self.describe)(message))
     }
 
     /// Counts a message that was not handled, and tells its asker.
+    #[cold]
     pub(crate) fn bury(&self, envelope: Envelope<M>, why: Refusal, reason: DeadLetterReason) {
         let Envelope {
             message,
@@ -94,9 +115,17 @@ impl<M: Send + 'static> Cell<M> {
         hub.bury(|| self.head.path(), variant, reason, Some(message));
     }
 
+    /// Buries the messages of a batch or a stash, in order.
+    #[inline(never)]
+    pub(crate) fn bury_taken(&self, mut taken: VecDeque<Envelope<M>>) {
+        while let Some(envelope) = taken.pop_front() {
+            self.bury_one_taken(envelope);
+        }
+    }
+
     /// Buries a message that the task had taken or stashed: counts it, unless that was done when
     /// the actor was given up.
-    pub(crate) fn bury_taken(&self, envelope: Envelope<M>) {
+    fn bury_one_taken(&self, envelope: Envelope<M>) {
         if self.head.vitals.custody.claim() {
             return self.bury(envelope, Refusal::Stopped, DeadLetterReason::Stopped);
         }
@@ -121,11 +150,20 @@ impl<M: Send + 'static> Cell<M> {
         }
     }
 
+    /// Records the sender's span if the actor traces its messages.
+    #[inline]
+    fn with_span(&self, mut envelope: Envelope<M>) -> Envelope<M> {
+        if self.head.spec.traced {
+            traced::note(&mut envelope.attachment);
+        }
+        envelope
+    }
+
     #[inline]
     fn pushed(&self, pushed: Result<Option<Removed<M>>, Refused<M>>) -> Result<(), Undelivered<M>> {
         match pushed {
             Ok(None) => Ok(()),
-            Ok(removed) => {
+            Ok(Some(removed)) => {
                 self.bury_removed(removed);
                 Ok(())
             }
@@ -133,8 +171,8 @@ impl<M: Send + 'static> Cell<M> {
         }
     }
 
-    fn bury_removed(&self, removed: Option<Removed<M>>) {
-        let Some(removed) = removed else { return };
+    #[cold]
+    fn bury_removed(&self, mut removed: Removed<M>) {
         let (why, reason) = match removed.why {
             RemovedBy::Overflow => (Refusal::Overflow, DeadLetterReason::Overflow),
             RemovedBy::Displaced | RemovedBy::Coalesced => {
@@ -142,7 +180,7 @@ impl<M: Send + 'static> Cell<M> {
             }
         };
         self.bury(removed.envelope, why, reason.clone());
-        for envelope in removed.more {
+        while let Some(envelope) = removed.more.pop_front() {
             self.bury(envelope, why, reason.clone());
         }
     }
@@ -170,17 +208,11 @@ impl<M: Send + 'static> Subject for Cell<M> {
     }
 
     fn stop(self: Arc<Self>) {
-        if !self.head.has(flag::STOP | flag::KILL) {
-            ladder::climb(&(Arc::clone(&self) as _), Rung::Stopping, flag::STOP);
-        }
-        self.mailbox.close();
+        stop(&(self as _));
     }
 
     fn kill(self: Arc<Self>) {
-        if !self.head.has(flag::KILL) {
-            ladder::climb(&(Arc::clone(&self) as _), Rung::Killing, flag::KILL);
-        }
-        self.mailbox.close();
+        kill(&(self as _));
     }
 
     fn is_stopped(&self) -> bool {
@@ -199,74 +231,33 @@ impl<M: Send + 'static> Subject for Cell<M> {
     }
 
     fn watch(&self, watcher: Watcher) {
-        let reason = {
-            let mut watchers = self.head.watchers.lock();
-            match &mut *watchers {
-                Watchers::Alive(watching) => {
-                    let watching = watching.get_or_insert_default();
-                    let replaced = watching.insert(watcher.id, watcher.tell);
-                    drop(watchers);
-                    // With the message of a `watch_with`.
-                    quietly(move || drop(replaced));
-                    return;
-                }
-                Watchers::Ended(reason) => reason.clone(),
-            }
-        };
-        (watcher.tell)(Terminated {
-            id: self.head.id,
-            path: self.path(),
-            reason,
-        });
+        self.head.watch(watcher);
     }
 
     fn unwatch(&self, watcher: WatcherId) {
-        let removed = match &mut *self.head.watchers.lock() {
-            Watchers::Alive(slot) => {
-                let removed = slot.as_mut().and_then(|watching| watching.remove(&watcher));
-                if slot.as_ref().is_some_and(|watching| watching.is_empty()) {
-                    *slot = None;
-                }
-                removed
-            }
-            Watchers::Ended(_) => None,
-        };
-        // With the message of a `watch_with`.
-        quietly(move || drop(removed));
+        self.head.unwatch(watcher);
     }
 
     fn waits_for(&self, other: Arc<dyn Subject>) {
-        self.head.waits.lock().begin(other);
-        standstill::look_again(self);
+        waits_for(self, other);
     }
 
     fn waiting(&self) -> Vec<Arc<dyn Subject>> {
-        self.head.waits.lock().all().to_vec()
+        self.head.waiting()
     }
 
     fn waited_for(&self, address: usize) {
-        let other = self.head.waits.lock().end(address);
-        drop(other);
+        self.head.waited_for(address);
     }
 }
 
 impl<M: Send + 'static> Deliver<M> for Cell<M> {
     fn push(&self, envelope: Envelope<M>) -> Result<(), Undelivered<M>> {
-        let pushed = if self.head.spec.traced {
-            self.mailbox.push(traced::note(envelope))
-        } else {
-            self.mailbox.push(envelope)
-        };
-        self.pushed(pushed)
+        self.pushed(self.mailbox.push(self.with_span(envelope)))
     }
 
     fn push_in_turn(&self, envelope: Envelope<M>) -> Result<(), Undelivered<M>> {
-        let pushed = if self.head.spec.traced {
-            self.mailbox.push_in_turn(traced::note(envelope))
-        } else {
-            self.mailbox.push_in_turn(envelope)
-        };
-        self.pushed(pushed)
+        self.pushed(self.mailbox.push_in_turn(self.with_span(envelope)))
     }
 
     fn tell(&self, message: M) -> Result<(), Undelivered<M>> {
@@ -285,14 +276,7 @@ impl<M: Send + 'static> Deliver<M> for Cell<M> {
         ticket: &mut Ticket,
         envelope: Envelope<M>,
     ) -> Result<(), Undelivered<M>> {
-        let envelope = if self.head.spec.traced {
-            traced::note(envelope)
-        } else {
-            envelope
-        };
-        let removed = self.mailbox.push_reserved(ticket, envelope)?;
-        self.bury_removed(removed);
-        Ok(())
+        self.pushed(self.mailbox.push_reserved(ticket, self.with_span(envelope)))
     }
 
     fn release(&self, ticket: &mut Ticket) {
@@ -335,7 +319,7 @@ impl<M: Send + 'static> Resident for Cell<M> {
         }
         for notice in self.mailbox.take_notices() {
             if notice.is_replaced() {
-                quietly(move || drop(notice));
+                notice.discard();
             } else if let News::Message(message) = notice.news {
                 let envelope = Envelope::plain(message);
                 self.bury(envelope, Refusal::Stopped, DeadLetterReason::Stopped);
@@ -345,16 +329,7 @@ impl<M: Send + 'static> Resident for Cell<M> {
 
     fn write_off(&self) {
         let taken = self.head.vitals.custody.claim_all() + self.mailbox.let_go();
-        let hub = &self.head.environment.dead_letters;
-        let variant = std::any::type_name::<M>();
-        for _ in 0..taken {
-            hub.bury::<M>(
-                || self.head.path(),
-                variant,
-                DeadLetterReason::Stopped,
-                None,
-            );
-        }
+        self.head.write_off(taken, std::any::type_name::<M>());
     }
 
     fn fill(&self) -> (usize, usize) {
@@ -368,4 +343,84 @@ impl<M: Send + 'static> Resident for Cell<M> {
     fn any_ref(self: Arc<Self>) -> Box<dyn std::any::Any + Send> {
         Box::new(ActorRef::new(self as Arc<dyn Deliver<M>>))
     }
+}
+
+// The bodies of `Cell` methods that do not need the message type, so that they are compiled once.
+impl Head {
+    fn watch(&self, watcher: Watcher) {
+        let reason = {
+            let mut watchers = self.watchers.lock();
+            match &mut *watchers {
+                Watchers::Alive(watching) => {
+                    let watching = watching.get_or_insert_default();
+                    let replaced = watching.insert(watcher.id, watcher.tell);
+                    drop(watchers);
+                    // With the message of a `watch_with`.
+                    quietly(move || drop(replaced));
+                    return;
+                }
+                Watchers::Ended(reason) => reason.clone(),
+            }
+        };
+        (watcher.tell)(Terminated {
+            id: self.id,
+            path: self.path(),
+            reason,
+        });
+    }
+
+    fn unwatch(&self, watcher: WatcherId) {
+        let removed = match &mut *self.watchers.lock() {
+            Watchers::Alive(slot) => {
+                let removed = slot.as_mut().and_then(|watching| watching.remove(&watcher));
+                if slot.as_ref().is_some_and(|watching| watching.is_empty()) {
+                    *slot = None;
+                }
+                removed
+            }
+            Watchers::Ended(_) => None,
+        };
+        // With the message of a `watch_with`.
+        quietly(move || drop(removed));
+    }
+
+    fn waiting(&self) -> Vec<Arc<dyn Subject>> {
+        self.waits.lock().all().to_vec()
+    }
+
+    fn waited_for(&self, address: usize) {
+        let other = self.waits.lock().end(address);
+        drop(other);
+    }
+
+    fn write_off(&self, messages: usize, message_type: &'static str) {
+        let hub = &self.environment.dead_letters;
+        for _ in 0..messages {
+            let reason = DeadLetterReason::Stopped;
+            hub.bury_consumed(&|| self.path(), message_type, message_type, reason);
+        }
+    }
+}
+
+fn stop(cell: &Arc<dyn Resident>) {
+    if !cell.head().has(flag::STOP | flag::KILL) {
+        ladder::climb(cell, Rung::Stopping, flag::STOP);
+    }
+    cell.close_mailbox();
+}
+
+fn kill(cell: &Arc<dyn Resident>) {
+    if !cell.head().has(flag::KILL) {
+        ladder::climb(cell, Rung::Killing, flag::KILL);
+    }
+    cell.close_mailbox();
+}
+
+fn waits_for(cell: &dyn Resident, other: Arc<dyn Subject>) {
+    cell.head().waits.lock().begin(other);
+    standstill::look_again(cell);
+}
+
+fn describe_or(fallback: &'static str, describe: &dyn Fn() -> &'static str) -> &'static str {
+    crate::failure::caught(describe).unwrap_or(fallback)
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tracing::Span;
 
 use crate::id::ActorPath;
-use crate::mailbox::{Attachment, Envelope};
+use crate::mailbox::Attachment;
 
 /// Remembers beside a message in which span it was sent.
 struct SentIn {
@@ -13,18 +13,11 @@ struct SentIn {
     inner: Option<Arc<dyn Attachment>>,
 }
 
-/// Notes the sender's span in the envelope.
-pub(super) fn note<M>(envelope: Envelope<M>) -> Envelope<M> {
-    let Envelope {
-        message,
-        attachment: inner,
-    } = envelope;
+/// Wraps a message's attachment in one that records the sender's span.
+pub(super) fn note(attachment: &mut Option<Arc<dyn Attachment>>) {
     let span = Span::current();
-    let attachment = Some(Arc::new(SentIn { span, inner }) as _);
-    Envelope {
-        message,
-        attachment,
-    }
+    let inner = attachment.take();
+    *attachment = Some(Arc::new(SentIn { span, inner }));
 }
 
 /// The span of a message in its handler.

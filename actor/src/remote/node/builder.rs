@@ -294,7 +294,7 @@ impl System {
         task: impl Future<Output = ()> + Send + 'static,
     ) -> JoinHandle<()> {
         let process = &self.environment().process;
-        process.spawn(&Handle::current(), task)
+        process.spawn(&Handle::current(), Box::pin(task))
     }
 }
 

@@ -1,0 +1,145 @@
+//! Type-erased access to an actor and its context.
+//!
+//! Starting, supervising and stopping an actor go through [`ErasedActor`], so that code is compiled
+//! once instead of once per actor type. Only the message loop uses the concrete type.
+
+use std::sync::Arc;
+use std::task::{self, Poll};
+
+use futures::future::BoxFuture;
+
+use crate::behavior::{Actor, Context, Ending};
+use crate::failure::ActorResult;
+use crate::mailbox::Attachment;
+use crate::signal::{Signal, StopReason};
+
+/// The state of an actor's task that depends on the actor's type.
+pub(super) struct Typed<A: Actor> {
+    pub(super) ctx: Context<A>,
+    pub(super) instance: Option<A>,
+}
+
+/// The operations that the lifecycle needs from [`Typed`].
+///
+/// Every method is compiled for every actor type, so logic belongs in the callers. The three hooks
+/// return `None` if there is no instance.
+pub(super) trait ErasedActor: Send {
+    fn started(&mut self) -> Option<BoxFuture<'_, ActorResult>>;
+
+    fn signal(&mut self, signal: Signal) -> Option<BoxFuture<'_, ActorResult>>;
+
+    fn stopped(&mut self, reason: StopReason) -> Option<BoxFuture<'_, ()>>;
+
+    fn has_instance(&self) -> bool;
+
+    /// Runs the instance's destructor, which may panic.
+    fn drop_instance(&mut self);
+
+    /// Advances the instance number, which makes the results of earlier tasks stale.
+    fn next_instance(&mut self);
+
+    fn message_type(&self) -> &'static str;
+
+    /// The number of messages that were taken from the mailbox and are ready to be handled.
+    fn batch_len(&self) -> usize;
+
+    /// Waits for a message. Returns `false` if the mailbox is empty and closed.
+    fn poll_needed(&self, cx: &task::Context<'_>) -> Poll<bool>;
+
+    /// Turns the batch and the stash into dead letters.
+    fn bury_taken(&mut self);
+
+    // The remaining methods forward to the `Context` members of the same name.
+
+    fn ending(&self) -> Option<Ending>;
+
+    fn passivate(&mut self);
+
+    fn ring_timers(&mut self);
+
+    fn unstash_all(&mut self);
+
+    fn end_message(&mut self, attachment: Arc<dyn Attachment>);
+
+    fn end_instance(&mut self);
+
+    fn forget_watches(&mut self);
+}
+
+impl<A: Actor> ErasedActor for Typed<A> {
+    fn started(&mut self) -> Option<BoxFuture<'_, ActorResult>> {
+        Some(Box::pin(self.instance.as_mut()?.started(&mut self.ctx)))
+    }
+
+    fn signal(&mut self, signal: Signal) -> Option<BoxFuture<'_, ActorResult>> {
+        let instance = self.instance.as_mut()?;
+        Some(Box::pin(instance.signal(signal, &mut self.ctx)))
+    }
+
+    fn stopped(&mut self, reason: StopReason) -> Option<BoxFuture<'_, ()>> {
+        let instance = self.instance.as_mut()?;
+        Some(Box::pin(instance.stopped(reason, &mut self.ctx)))
+    }
+
+    fn has_instance(&self) -> bool {
+        self.instance.is_some()
+    }
+
+    fn drop_instance(&mut self) {
+        self.instance = None;
+    }
+
+    fn next_instance(&mut self) {
+        self.ctx.instance += 1;
+    }
+
+    fn message_type(&self) -> &'static str {
+        std::any::type_name::<A::Msg>()
+    }
+
+    fn batch_len(&self) -> usize {
+        self.ctx.batch.len()
+    }
+
+    fn poll_needed(&self, cx: &task::Context<'_>) -> Poll<bool> {
+        self.ctx.cell.mailbox.poll_needed(cx)
+    }
+
+    fn bury_taken(&mut self) {
+        let ctx = &mut self.ctx;
+        // Part of the batch still counts as queued.
+        let held = ctx.cell.mailbox.let_go();
+        ctx.cell.head.vitals.custody.add(held);
+        ctx.cell.bury_taken(ctx.batch.take_all());
+        let stash = ctx.take_stash();
+        ctx.cell.bury_taken(stash);
+    }
+
+    fn ending(&self) -> Option<Ending> {
+        self.ctx.ending
+    }
+
+    fn passivate(&mut self) {
+        self.ctx.passivate();
+    }
+
+    fn ring_timers(&mut self) {
+        self.ctx.ring_timers();
+    }
+
+    fn unstash_all(&mut self) {
+        self.ctx.unstash_all();
+    }
+
+    fn end_message(&mut self, attachment: Arc<dyn Attachment>) {
+        self.ctx.end_message(attachment);
+    }
+
+    fn end_instance(&mut self) {
+        self.ctx.end_instance();
+    }
+
+    fn forget_watches(&mut self) {
+        self.ctx.forget_watches();
+    }
+}
