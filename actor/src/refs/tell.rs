@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::future::Future;
+use std::mem::ManuallyDrop;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -42,7 +43,8 @@ pub struct Tell<'a, M> {
     port: Way<'a, M>,
     message: Option<M>,
     /// What only few tells need: a time-out of their own, a deadline, a place in the line.
-    rare: Option<Box<Rare<M>>>,
+    // `Drop` takes it, so drop glue for this field would only add a call to every tell.
+    rare: ManuallyDrop<Option<Box<Rare<M>>>>,
 }
 
 struct Rare<M> {
@@ -93,7 +95,7 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
         Self {
             port,
             message: Some(message),
-            rare: None,
+            rare: ManuallyDrop::new(None),
         }
     }
 
@@ -137,7 +139,7 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
 
     /// Takes the message back that is not queued, as of now.
     pub(super) fn take_back(&mut self) -> Option<M> {
-        if let Some(rare) = &mut self.rare {
+        if let Some(rare) = &mut *self.rare {
             self.port.release(&mut rare.wait.ticket);
         }
         self.message.take()
@@ -187,7 +189,7 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
     #[inline(never)]
     fn poll_rare(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), SendError<M>>> {
         let mut attachment = None;
-        if let Some(rare) = &self.rare {
+        if let Some(rare) = &*self.rare {
             if rare.wait.ticket != Ticket::Idle {
                 return self.poll_in_line(cx);
             }
@@ -257,7 +259,7 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
 
     /// Whether there is another one of several, where the one that was chosen has ended.
     fn chooses_anew(&mut self, message: &M) -> bool {
-        let Some(rare) = &mut self.rare else {
+        let Some(rare) = &mut *self.rare else {
             return false;
         };
         rare.wait.waiting = None;

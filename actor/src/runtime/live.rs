@@ -95,12 +95,13 @@ impl<A: Actor> Life<A> {
                             Next::Event(event) => break 'message event,
                         }
                     };
-                    if self.core.hand.traced {
-                        self.core.hand.trace(&self.typed.ctx.cell.head);
-                    }
                     let handler = match &mut self.typed.instance {
                         Some(actor) => actor.handle(message, &mut self.typed.ctx),
-                        None => return Exit::Killed,
+                        None => {
+                            // Dropping it in place would force every message onto the stack.
+                            drop(message);
+                            return Exit::Killed;
+                        }
                     };
                     let ended = guard(&mut self.core, handler).await;
                     if let Err(exit) = came_to(&*self.core.cell, ended) {
@@ -167,7 +168,12 @@ impl<A: Actor> Life<A> {
             self.core.hand.name::<A>(&message);
             return Poll::Ready(match begin {
                 Begin::Fault => Next::Event(Event::Fault),
-                _ => Next::Message(message),
+                _ => {
+                    if self.core.hand.traced {
+                        self.core.hand.trace(&self.typed.ctx.cell.head);
+                    }
+                    Next::Message(message)
+                }
             });
         }
     }

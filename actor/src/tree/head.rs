@@ -170,6 +170,7 @@ impl Head {
         ActorPath::of(&names)
     }
 
+    #[inline]
     pub(crate) fn has(&self, mask: u16) -> bool {
         self.flags.load(Ordering::Acquire) & mask != 0
     }
