@@ -1,11 +1,15 @@
 //! What the compiler says to a user's mistakes, and what it takes without a warning.
 //!
-//! After a change of texts: `TRYBUILD=overwrite cargo test -p greenroom-tests --test compile_fail`,
+//! After a change of texts: `TRYBUILD=overwrite cargo test --test compile_fail`,
 //! then read the difference as a user would.
 
 #[test]
 fn mistakes_are_reported_at_the_users_line() {
-    let cases = trybuild::TestCases::new();
-    cases.pass("compile_fail/pass/*.rs");
-    cases.compile_fail("compile_fail/fail/*.rs");
+    trybuild::TestCases::new().compile_fail("fail/*.rs");
+}
+
+#[test]
+fn generated_code_passes_strict_lints() {
+    let status = std::process::Command::new(env!("CARGO_BIN_EXE_strict")).status();
+    assert!(status.unwrap().success());
 }

@@ -48,6 +48,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("greenroom-support", &["greenroom", "greenroom-protocols"]),
     ("greenroom-benches", LIBRARIES),
     ("greenroom-cluster", LIBRARIES),
+    ("greenroom-compile-fail", &["greenroom"]),
     ("greenroom-examples", LIBRARIES),
     ("greenroom-tests", LIBRARIES),
 ];

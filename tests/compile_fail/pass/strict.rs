@@ -1,9 +1,19 @@
 //! What is written gives no warning in a crate that is strict, for a public actor either.
 
 #![deny(warnings, missing_docs, missing_debug_implementations, unreachable_pub)]
-#![deny(unused_qualifications, elided_lifetimes_in_paths, single_use_lifetimes, unused)]
+#![deny(
+    unused_qualifications,
+    elided_lifetimes_in_paths,
+    single_use_lifetimes,
+    unused
+)]
 #![deny(non_camel_case_types, private_interfaces)]
-#![deny(rust_2018_idioms, let_underscore_drop, unreachable_code, unused_results)]
+#![deny(
+    rust_2018_idioms,
+    let_underscore_drop,
+    unreachable_code,
+    unused_results
+)]
 #![forbid(unsafe_code)]
 
 use greenroom::prelude::*;
