@@ -13,5 +13,5 @@ pub use machine::{AtLimit, Machine, Permit};
 pub use settings::AdaptiveLimit;
 pub use shell::AdaptiveLimiter;
 
-#[cfg(test)]
+#[cfg(all(test, not(greenroom_loom)))]
 mod tests;

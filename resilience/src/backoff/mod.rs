@@ -23,5 +23,5 @@ pub use delay::Backoff;
 pub use jitter::Jitter;
 pub(crate) use jitter::unit;
 
-#[cfg(test)]
+#[cfg(all(test, not(greenroom_loom)))]
 mod tests;

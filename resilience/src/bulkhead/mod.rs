@@ -18,5 +18,5 @@ pub(crate) use machine::Permit;
 pub use settings::{Bulkhead, HIGHEST_PRIORITY, MAX_QUEUE};
 pub(crate) use waiting::Waiting;
 
-#[cfg(test)]
+#[cfg(all(test, not(greenroom_loom)))]
 mod tests;

@@ -8,5 +8,5 @@ mod settings;
 pub use calls::{CallCache, Stats};
 pub use settings::{Cache, CacheError};
 
-#[cfg(test)]
+#[cfg(all(test, not(greenroom_loom)))]
 mod tests;

@@ -12,5 +12,5 @@ pub use machine::Prank;
 pub use settings::Chaos;
 pub(crate) use shell::Trickster;
 
-#[cfg(test)]
+#[cfg(all(test, not(greenroom_loom)))]
 mod tests;

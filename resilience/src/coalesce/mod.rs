@@ -11,7 +11,7 @@ pub use flights::{Flights, Stats};
 pub(crate) use seat::Ticket;
 pub use settings::{Coalesce, CoalesceError};
 
-#[cfg(test)]
+#[cfg(all(test, not(greenroom_loom)))]
 mod tests;
 
 #[cfg(all(test, greenroom_loom))]

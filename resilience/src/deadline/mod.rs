@@ -10,5 +10,5 @@ pub(crate) use point::FAR;
 pub(crate) use scope::Entered;
 pub use scope::{Scoped, none};
 
-#[cfg(test)]
+#[cfg(all(test, not(greenroom_loom)))]
 mod tests;

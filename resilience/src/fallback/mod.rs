@@ -8,5 +8,5 @@ mod with;
 pub use call::FallbackCall;
 pub use with::WithFallback;
 
-#[cfg(test)]
+#[cfg(all(test, not(greenroom_loom)))]
 mod tests;

@@ -11,7 +11,7 @@ pub use check::HedgeError;
 pub use settings::Hedge;
 pub(crate) use shell::{Hedger, Hedging};
 
-#[cfg(test)]
+#[cfg(all(test, not(greenroom_loom)))]
 mod tests;
 
 #[cfg(all(test, greenroom_loom))]

@@ -12,5 +12,5 @@ pub use by_status::{ByStatus, ByStatusOrError};
 pub use requests::options;
 pub use retry_after::retry_after;
 
-#[cfg(test)]
+#[cfg(all(test, not(greenroom_loom)))]
 mod tests;

@@ -38,5 +38,5 @@ pub use rejected::{CallError, Reason, Rejected};
 pub use snapshot::{Concurrency, Snapshot};
 pub use with::With;
 
-#[cfg(test)]
+#[cfg(all(test, not(greenroom_loom)))]
 mod tests;

@@ -19,5 +19,5 @@ pub use permit::{Permit, RateRejected};
 pub use settings::RateLimit;
 pub use shell::SharedLimiter;
 
-#[cfg(test)]
+#[cfg(all(test, not(greenroom_loom)))]
 mod tests;

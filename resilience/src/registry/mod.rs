@@ -11,5 +11,5 @@ mod registry;
 pub use error::RegistryError;
 pub use registry::Registry;
 
-#[cfg(test)]
+#[cfg(all(test, not(greenroom_loom)))]
 mod tests;

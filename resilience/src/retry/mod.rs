@@ -16,5 +16,5 @@ pub use ledger::Ledger;
 pub use settings::Retry;
 pub(crate) use shell::Repeater;
 
-#[cfg(test)]
+#[cfg(all(test, not(greenroom_loom)))]
 mod tests;

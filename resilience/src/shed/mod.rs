@@ -18,7 +18,7 @@ pub use queue_time::QueueTime;
 pub use settings::{LoadShed, Signal};
 pub use shell::{Shed, Shedder};
 
-#[cfg(test)]
+#[cfg(all(test, not(greenroom_loom)))]
 mod tests;
 
 #[cfg(all(test, greenroom_loom))]

@@ -10,5 +10,5 @@ pub use machine::{Machine, Permit, Throttled};
 pub use settings::{Throttle, ThrottleError};
 pub use shell::Throttler;
 
-#[cfg(test)]
+#[cfg(all(test, not(greenroom_loom)))]
 mod tests;

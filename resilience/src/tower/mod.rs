@@ -20,5 +20,5 @@ pub use requests::{CloneWith, Cloned, Once, OptionsFor, Requests};
 pub use service::PipelineService;
 pub use shared::{Answers, SharedLayer, SharedService};
 
-#[cfg(test)]
+#[cfg(all(test, not(greenroom_loom)))]
 mod tests;

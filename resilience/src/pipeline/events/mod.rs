@@ -13,5 +13,5 @@ pub use event::{Event, EventKind};
 pub(super) use hub::Hub;
 pub use subscription::Events;
 
-#[cfg(test)]
+#[cfg(all(test, not(greenroom_loom)))]
 mod tests;

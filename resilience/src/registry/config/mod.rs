@@ -28,5 +28,5 @@ pub use mistake::{MISTAKES_MAX, Mistake, Mistakes};
 pub use schema::schema;
 pub use watch::Watch;
 
-#[cfg(test)]
+#[cfg(all(test, not(greenroom_loom)))]
 mod tests;
