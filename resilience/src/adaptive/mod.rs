@@ -13,5 +13,6 @@ pub use machine::{AtLimit, Machine, Permit};
 pub use settings::AdaptiveLimit;
 pub use shell::AdaptiveLimiter;
 
-#[cfg(all(test, not(greenroom_loom)))]
+#[cfg(test)]
+#[cfg(not(greenroom_loom))]
 mod tests;

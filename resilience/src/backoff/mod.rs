@@ -23,5 +23,6 @@ pub use delay::Backoff;
 pub use jitter::Jitter;
 pub(crate) use jitter::unit;
 
-#[cfg(all(test, not(greenroom_loom)))]
+#[cfg(test)]
+#[cfg(not(greenroom_loom))]
 mod tests;

@@ -22,5 +22,6 @@ pub use window::{Counts, Window};
 
 #[cfg(all(test, greenroom_loom))]
 mod loom_tests;
-#[cfg(all(test, not(greenroom_loom)))]
+#[cfg(test)]
+#[cfg(not(greenroom_loom))]
 mod tests;

@@ -18,5 +18,6 @@ pub(crate) use machine::Permit;
 pub use settings::{Bulkhead, HIGHEST_PRIORITY, MAX_QUEUE};
 pub(crate) use waiting::Waiting;
 
-#[cfg(all(test, not(greenroom_loom)))]
+#[cfg(test)]
+#[cfg(not(greenroom_loom))]
 mod tests;

@@ -8,5 +8,6 @@ mod settings;
 pub use calls::{CallCache, Stats};
 pub use settings::{Cache, CacheError};
 
-#[cfg(all(test, not(greenroom_loom)))]
+#[cfg(test)]
+#[cfg(not(greenroom_loom))]
 mod tests;

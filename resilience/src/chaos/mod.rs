@@ -12,5 +12,6 @@ pub use machine::Prank;
 pub use settings::Chaos;
 pub(crate) use shell::Trickster;
 
-#[cfg(all(test, not(greenroom_loom)))]
+#[cfg(test)]
+#[cfg(not(greenroom_loom))]
 mod tests;

@@ -11,7 +11,8 @@ pub use flights::{Flights, Stats};
 pub(crate) use seat::Ticket;
 pub use settings::{Coalesce, CoalesceError};
 
-#[cfg(all(test, not(greenroom_loom)))]
+#[cfg(test)]
+#[cfg(not(greenroom_loom))]
 mod tests;
 
 #[cfg(all(test, greenroom_loom))]

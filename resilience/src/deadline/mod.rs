@@ -10,5 +10,6 @@ pub(crate) use point::FAR;
 pub(crate) use scope::Entered;
 pub use scope::{Scoped, none};
 
-#[cfg(all(test, not(greenroom_loom)))]
+#[cfg(test)]
+#[cfg(not(greenroom_loom))]
 mod tests;

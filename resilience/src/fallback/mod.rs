@@ -8,5 +8,6 @@ mod with;
 pub use call::FallbackCall;
 pub use with::WithFallback;
 
-#[cfg(all(test, not(greenroom_loom)))]
+#[cfg(test)]
+#[cfg(not(greenroom_loom))]
 mod tests;

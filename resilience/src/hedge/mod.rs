@@ -11,7 +11,8 @@ pub use check::HedgeError;
 pub use settings::Hedge;
 pub(crate) use shell::{Hedger, Hedging};
 
-#[cfg(all(test, not(greenroom_loom)))]
+#[cfg(test)]
+#[cfg(not(greenroom_loom))]
 mod tests;
 
 #[cfg(all(test, greenroom_loom))]

@@ -12,5 +12,6 @@ pub use by_status::{ByStatus, ByStatusOrError};
 pub use requests::options;
 pub use retry_after::retry_after;
 
-#[cfg(all(test, not(greenroom_loom)))]
+#[cfg(test)]
+#[cfg(not(greenroom_loom))]
 mod tests;

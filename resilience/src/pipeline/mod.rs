@@ -38,5 +38,6 @@ pub use rejected::{CallError, Reason, Rejected};
 pub use snapshot::{Concurrency, Snapshot};
 pub use with::With;
 
-#[cfg(all(test, not(greenroom_loom)))]
+#[cfg(test)]
+#[cfg(not(greenroom_loom))]
 mod tests;

@@ -19,5 +19,6 @@ pub use permit::{Permit, RateRejected};
 pub use settings::RateLimit;
 pub use shell::SharedLimiter;
 
-#[cfg(all(test, not(greenroom_loom)))]
+#[cfg(test)]
+#[cfg(not(greenroom_loom))]
 mod tests;

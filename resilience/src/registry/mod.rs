@@ -11,5 +11,6 @@ mod registry;
 pub use error::RegistryError;
 pub use registry::Registry;
 
-#[cfg(all(test, not(greenroom_loom)))]
+#[cfg(test)]
+#[cfg(not(greenroom_loom))]
 mod tests;

@@ -16,5 +16,6 @@ pub use ledger::Ledger;
 pub use settings::Retry;
 pub(crate) use shell::Repeater;
 
-#[cfg(all(test, not(greenroom_loom)))]
+#[cfg(test)]
+#[cfg(not(greenroom_loom))]
 mod tests;

@@ -18,7 +18,8 @@ pub use queue_time::QueueTime;
 pub use settings::{LoadShed, Signal};
 pub use shell::{Shed, Shedder};
 
-#[cfg(all(test, not(greenroom_loom)))]
+#[cfg(test)]
+#[cfg(not(greenroom_loom))]
 mod tests;
 
 #[cfg(all(test, greenroom_loom))]

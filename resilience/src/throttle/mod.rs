@@ -10,5 +10,6 @@ pub use machine::{Machine, Permit, Throttled};
 pub use settings::{Throttle, ThrottleError};
 pub use shell::Throttler;
 
-#[cfg(all(test, not(greenroom_loom)))]
+#[cfg(test)]
+#[cfg(not(greenroom_loom))]
 mod tests;

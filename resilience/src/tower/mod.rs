@@ -20,5 +20,6 @@ pub use requests::{CloneWith, Cloned, Once, OptionsFor, Requests};
 pub use service::PipelineService;
 pub use shared::{Answers, SharedLayer, SharedService};
 
-#[cfg(all(test, not(greenroom_loom)))]
+#[cfg(test)]
+#[cfg(not(greenroom_loom))]
 mod tests;

@@ -13,5 +13,6 @@ pub use event::{Event, EventKind};
 pub(super) use hub::Hub;
 pub use subscription::Events;
 
-#[cfg(all(test, not(greenroom_loom)))]
+#[cfg(test)]
+#[cfg(not(greenroom_loom))]
 mod tests;

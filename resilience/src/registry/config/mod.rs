@@ -28,5 +28,6 @@ pub use mistake::{MISTAKES_MAX, Mistake, Mistakes};
 pub use schema::schema;
 pub use watch::Watch;
 
-#[cfg(all(test, not(greenroom_loom)))]
+#[cfg(test)]
+#[cfg(not(greenroom_loom))]
 mod tests;
