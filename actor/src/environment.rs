@@ -11,13 +11,14 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
 use crate::dead_letters::Hub;
-use crate::failure::caught;
+use crate::failure::{Failure, caught};
 use crate::id::{ActorId, ActorPath};
 use crate::process::Process;
 use crate::shutdown::Shutdown;
 use crate::store::Store;
 use crate::sync::Mutex;
 use crate::time::Alarms;
+use crate::watch;
 
 /// One system's surroundings. Nothing in it is shared between systems.
 pub(crate) struct Environment {
@@ -40,6 +41,9 @@ pub(crate) struct Environment {
     /// Actors that could not be ended, and whose tasks still run.
     pub(crate) abandoned: Mutex<Vec<(ActorId, ActorPath)>>,
     pub(crate) shutdown: Mutex<Shutdown>,
+    /// The first fatal error.
+    pub(crate) fatal: watch::Sender<Option<Failure>>,
+    pub(crate) shuts_down_on_fatal: bool,
     pub(crate) totals: Totals,
 }
 
@@ -78,6 +82,8 @@ impl Environment {
             boot: Mutex::new(None),
             abandoned: Mutex::new(Vec::new()),
             shutdown: Mutex::new(Shutdown::default()),
+            fatal: watch::channel(None).0,
+            shuts_down_on_fatal: true,
             totals: Totals::default(),
         }
     }

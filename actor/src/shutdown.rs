@@ -31,7 +31,7 @@ pub enum Phase {
 #[derive(Debug, Clone, Default, Error)]
 #[non_exhaustive]
 pub struct ShutdownError {
-    /// The failure that had escalated to the root, for which the system had stopped by itself.
+    /// The [fatal error](crate::System::fail), or the failure that escalated to the root.
     pub failure: Option<Failure>,
     /// Handlers of these actors never yielded, so they were given up on and their threads are
     /// still busy. Look for loops and blocking calls in them; blocking work belongs into

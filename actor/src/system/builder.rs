@@ -30,6 +30,7 @@ pub struct SystemBuilder {
     kill_grace: Duration,
     strategy: Strategy,
     process: Process,
+    shuts_down_on_fatal: bool,
 }
 
 impl SystemBuilder {
@@ -41,6 +42,7 @@ impl SystemBuilder {
             kill_grace: Duration::from_secs(5),
             strategy: Strategy::one_for_one(),
             process: Process::default(),
+            shuts_down_on_fatal: true,
         }
     }
 
@@ -75,6 +77,13 @@ impl SystemBuilder {
         self
     }
 
+    /// Sets whether a [fatal error](System::fail) shuts the system down. If `false`, await
+    /// [`System::failed`] and handle it yourself. Default: `true`.
+    pub fn shutdown_on_fatal_error(mut self, shutdown: bool) -> Self {
+        self.shuts_down_on_fatal = shutdown;
+        self
+    }
+
     /// Sets which process its tasks belong to.
     #[cfg(all(feature = "testkit", feature = "remote"))]
     pub(crate) fn process(mut self, process: Process) -> Self {
@@ -95,7 +104,9 @@ impl SystemBuilder {
             seed
         });
         let (stop_grace, kill_grace) = (self.stop_grace, self.kill_grace);
-        let environment = Environment::new(self.name, seed, stop_grace, kill_grace, self.process);
+        let mut environment =
+            Environment::new(self.name, seed, stop_grace, kill_grace, self.process);
+        environment.shuts_down_on_fatal = self.shuts_down_on_fatal;
         System::with(&Arc::new(environment), self.strategy)
     }
 }

@@ -181,7 +181,11 @@ impl System {
     ///
     /// Nothing is lost when the future is dropped.
     pub async fn terminated(&self) -> StopReason {
-        terminated(&*self.root).await
+        let reason = terminated(&*self.root).await;
+        self.environment()
+            .fatal
+            .value()
+            .map_or(reason, StopReason::Failed)
     }
 
     /// The name that the system was given.

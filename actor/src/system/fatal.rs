@@ -1,0 +1,77 @@
+//! Errors that only a restart of the process can repair.
+
+use std::future::pending;
+
+use super::system::System;
+use crate::failure::Failure;
+use crate::refs::ActorRef;
+use crate::signal::StopReason;
+
+impl System {
+    /// Reports a fatal error, such as a full disk. Only the first one is kept and logged.
+    ///
+    /// The node gives up its shards and its leadership. Unless
+    /// [disabled](crate::SystemBuilder::shutdown_on_fatal_error), the system then shuts down, and
+    /// [`shutdown_on_signal`](Self::shutdown_on_signal) returns the error.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() {
+    /// let system = greenroom::System::new("shop");
+    /// system.fail(std::io::Error::other("disk full"));
+    /// let error = system.shutdown_on_signal().await.unwrap_err();
+    /// assert!(error.to_string().contains("disk full"));
+    /// # }
+    /// ```
+    pub fn fail(&self, failure: impl Into<Failure>) {
+        let (environment, failure) = (self.environment(), failure.into());
+        {
+            // The lock makes the check and the update one step.
+            let _shutdown = environment.shutdown.lock();
+            if environment.fatal.value().is_some() {
+                return;
+            }
+            environment.fatal.replace(Some(failure.clone()));
+        }
+        tracing::error!(system = self.name(), %failure, "fatal error");
+        if environment.shuts_down_on_fatal
+            && let Some(runtime) = environment.runtime()
+        {
+            let system = self.clone();
+            environment.process.spawn(
+                runtime,
+                Box::pin(async move { drop(system.shutdown().await) }),
+            );
+        }
+    }
+
+    /// Reports a [fatal error](Self::fail) if `actor` terminates with a failure. Use it for an actor
+    /// that the system needs and that cannot be restarted in place.
+    pub fn fail_with<M: Send + 'static>(&self, actor: &ActorRef<M>) {
+        let (system, actor) = (self.clone(), actor.clone());
+        let watch = async move {
+            if let StopReason::Failed(failure) = actor.terminated().await {
+                system.fail(Failure::message(format!("{}: {failure}", actor.path())));
+            }
+        };
+        if let Some(runtime) = self.environment().runtime() {
+            self.environment().process.spawn(runtime, Box::pin(watch));
+        }
+    }
+
+    /// Waits for a [fatal error](Self::fail). Never completes if there is none.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe.
+    pub fn failed(&self) -> impl Future<Output = Failure> + Send + use<> {
+        let mut fatal = self.environment().fatal.subscribe();
+        async move {
+            let _ = fatal.wait_for(Option::is_some).await;
+            match fatal.value() {
+                Some(failure) => failure,
+                None => pending().await,
+            }
+        }
+    }
+}
