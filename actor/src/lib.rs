@@ -4,6 +4,8 @@
 #![forbid(unsafe_code)]
 
 mod behavior;
+#[cfg(feature = "remote")]
+pub mod codec;
 mod dead_letters;
 mod entities;
 mod environment;

@@ -1,11 +1,10 @@
 //! [`Account`]: money that outlives the node that has it.
 
 use greenroom::prelude::*;
-use greenroom::remote::Schema;
 use greenroom_protocols::events::{EventSourced, Journaled, Letter, Mail};
 use serde::{Deserialize, Serialize};
 
-#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, Schema)]
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct Balance {
     pub cents: u64,
     /// How much was ever paid in, whatever was sent to others or came from them.

@@ -39,7 +39,7 @@ pub struct Known {
 }
 
 pub async fn run(seat: &Seat) -> Result<(), Box<dyn Error>> {
-    let mut begun = Begun::at(seat).await?;
+    let begun = Begun::at(seat).await?;
     // The first one begins the logs, and each of the others joins those before it. A service whose
     // first node can lose its disk has it name the others too, once they are there.
     let members = || {

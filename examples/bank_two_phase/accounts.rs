@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use greenroom::prelude::*;
 use greenroom_protocols::journal::Journals;
+use greenroom_protocols::postgres::Postgres;
 use greenroom_protocols::two_phase::{Database, Party, Rows, Seat, Settings, SqlWork, Table, Work};
 use serde::{Deserialize, Serialize};
 use tokio_postgres::{Client, NoTls};
@@ -49,7 +50,7 @@ impl Accounts {
         party: &Party<Change>,
         journals: &Journals,
     ) -> Result<Self, Box<dyn Error>> {
-        let table = Arc::new(Table::new(journals.journal(1)));
+        let table = Arc::new(Table::new(journals.journal(party.name())));
         let settings = Settings::default();
         let seat = party.open(system, Arc::clone(&table), settings).await?;
         Ok(Self::File(table, seat))
@@ -74,7 +75,7 @@ impl Accounts {
             let account = "CREATE TABLE accounts (cents bigint); INSERT INTO accounts VALUES (0)";
             client.batch_execute(account).await?;
         }
-        let database = Arc::new(Database::new(move || connect(address.clone())));
+        let database = Arc::new(Database::new(&Postgres::new(&address)?));
         let seat = party.open(system, database, Settings::default()).await?;
         Ok(Self::Postgres(client, seat))
     }

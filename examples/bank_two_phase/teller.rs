@@ -75,8 +75,13 @@ pub async fn run(job: &Job) -> Result<(), Box<dyn Error>> {
     let south = open(&system, job, &SOUTH).await?;
     let storage = Mortal::open(&job.folder.join("bank"), job.death)?;
     let journals = Journals::open(&system, "journals", storage).await?;
-    let bank =
-        Transactions::open(&system, "bank", journals.journal(1), Settings::default()).await?;
+    let bank = Transactions::open(
+        &system,
+        "bank",
+        journals.journal("bank"),
+        Settings::default(),
+    )
+    .await?;
     if job.deposit > 0 {
         let deposit = Change(job.deposit);
         bank.begin()

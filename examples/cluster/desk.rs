@@ -6,7 +6,6 @@ use std::sync::Arc;
 use futures::future::{join_all, select, try_join_all};
 use greenroom::Entities;
 use greenroom::prelude::*;
-use greenroom::remote::Schema;
 use greenroom_protocols::journal::Journal;
 use greenroom_protocols::saga::{End, Sagas};
 use greenroom_protocols::two_phase::{Table, Transactions};
@@ -38,7 +37,7 @@ pub struct Desk {
 }
 
 /// What is gone of everything.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, Schema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Taken {
     /// That were taken, of all articles.
     pub pieces: u64,

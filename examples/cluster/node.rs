@@ -68,12 +68,12 @@ pub async fn run(seat: &Seat) -> Result<(), Box<dyn Error>> {
     };
     let is_upgraded = fs::exists(format!("{name}.{UPGRADED}"))?;
     let plan = plan(is_upgraded, &articles, &customers, &bank, &policies)?;
-    let journal = begun.journal();
+    let journal = begun.journal("orders");
     let orders = Sagas::open(&system, plan, journal.clone()).await?;
 
     two_phase::share(&node).await?;
     let decisions = begun.log(seat.all(), "decisions").await?;
-    let till = Arc::new(Table::new(begun.journal()));
+    let till = Arc::new(Table::new(begun.journal("till")));
     let party = till::of(&name);
     let party = party.open(&system, Arc::clone(&till), Settings::default());
     let party = party.await?;

@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use std::error::Error;
 use std::io::{self, BufRead, Write};
 
-use greenroom::remote::Schema;
 use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng, SeedableRng};
 use serde::{Deserialize, Serialize};
@@ -18,7 +17,7 @@ pub const ARTICLES: u32 = 200;
 const ORDERS: u64 = 12_000;
 
 /// Somebody wants something.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Schema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Order {
     pub id: u64,
     pub customer: u32,

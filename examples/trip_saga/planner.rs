@@ -74,7 +74,7 @@ pub async fn run(job: &Job) -> Result<(), Box<dyn Error>> {
         .build()?;
     let storage = Mortal::open(&job.folder.join("trips"), job.death)?;
     let journals = Journals::open(&system, "journals", storage).await?;
-    let trips = Sagas::open(&system, trip, journals.journal(1)).await?;
+    let trips = Sagas::open(&system, trip, journals.journal("trips")).await?;
     let end = trips.run("ann's trip", ()).await?;
     println!(
         "{}",

@@ -30,7 +30,7 @@ pub mod lock;
 pub mod log;
 pub mod membership;
 #[cfg(feature = "postgres")]
-mod postgres;
+pub mod postgres;
 pub mod saga;
 mod sealed;
 pub mod store;

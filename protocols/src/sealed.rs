@@ -1,23 +1,14 @@
-//! [`Sealed`]: what of a message has no schema.
+//! [`Sealed`]: the compact encoding of internal protocol messages.
 
 use std::fmt;
 use std::marker::PhantomData;
 
-use greenroom::remote::Schema;
-use postcard_schema::schema::{DataModelType, NamedType};
 use serde::de::{DeserializeOwned, Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// Something that travels as a row of bytes, and within a node as it is.
 #[derive(Debug, Clone)]
 pub(crate) struct Sealed<T>(pub(crate) T);
-
-impl<T> Schema for Sealed<T> {
-    const SCHEMA: &'static NamedType = &NamedType {
-        name: "Sealed",
-        ty: &DataModelType::ByteArray,
-    };
-}
 
 impl<T: Serialize> Serialize for Sealed<T> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {

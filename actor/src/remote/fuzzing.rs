@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use greenroom_machine::{Machine, NodeEpoch};
-use postcard_schema::Schema;
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 use serde::{Deserialize, Serialize};
@@ -87,7 +86,7 @@ pub fn handshake(mut bytes: &[u8]) {
 }
 
 /// A message of each kind of content.
-#[derive(Serialize, Deserialize, Schema)]
+#[derive(Serialize, Deserialize)]
 enum Sample {
     Numbers(Vec<u64>, i32, f64),
     Text(String, Option<char>),

@@ -4,7 +4,6 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use greenroom_machine::NodeName;
-use postcard_schema::key::Key;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::landing::after::After;
@@ -145,7 +144,7 @@ impl Line {
 
     /// The directory of the other node.
     pub(super) fn directory<M: Message>(self: &Arc<Self>) -> ActorRef<M> {
-        let actor = self.meet(Handle::DIRECTORY, "directory", Key::for_path::<()>(""));
+        let actor = self.meet(Handle::DIRECTORY, "directory", 0);
         ActorRef::new(Arc::new(Distant::new(self, actor)))
     }
 

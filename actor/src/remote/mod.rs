@@ -22,11 +22,11 @@ pub use node::{
     ActorSpec, ConnectError, FindError, Node, NodeBuilder, NodeError, NodeEvent, Peer, PeerState,
     RemoteSpawnError, ShareError,
 };
-#[doc(no_inline)]
-pub use postcard_schema::Schema;
 pub use transport::{Identity, IdentityError};
 
 // The test kit has them.
+#[doc(hidden)]
+pub use serde;
 #[cfg(feature = "testkit")]
 pub(crate) use transport::memory::Wires;
 #[cfg(feature = "testkit-tls")]
@@ -35,8 +35,6 @@ pub use transport::{Authority, Issued};
 #[cfg(feature = "testkit")]
 #[doc(hidden)]
 pub use {messages::golden::Golden, transport::memory::Network};
-#[doc(hidden)]
-pub use {postcard_schema, serde};
 
 #[cfg(all(test, not(greenroom_loom)))]
 mod tests;

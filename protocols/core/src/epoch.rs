@@ -3,7 +3,6 @@
 use std::cmp::Ordering;
 use std::fmt;
 
-use postcard_schema::Schema;
 use serde::{Deserialize, Serialize};
 
 /// One holder of something in a row of them: the leader of one log, the owner of one lock, the
@@ -22,7 +21,7 @@ use serde::{Deserialize, Serialize};
 /// let other = Epoch::first("stock").next();
 /// assert!(!(other > first) && !(other < first));
 /// ```
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, Schema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Epoch<S> {
     scope: S,
     number: u64,

@@ -1,6 +1,5 @@
 //! [`Fenced`] and [`FenceGuard`]: who comes late is not let in.
 
-use postcard_schema::Schema;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -11,7 +10,7 @@ use crate::epoch::Epoch;
 ///
 /// A holder can't know that it still is one: it may have stood still for a minute right after it
 /// had looked. But who does the thing can know that there is a later one.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, Schema)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Fenced<T, S> {
     epoch: Epoch<S>,
     content: T,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::future::select;
 use greenroom::prelude::*;
-use greenroom::remote::{Node, RemoteMessage, Schema};
+use greenroom::remote::{Node, RemoteMessage};
 use greenroom::supervision::ChildKind;
 use greenroom_protocols_core::placement::{
     Allocator, Change, Grant, Input, NotChanged, Output, Renewal, Settings, Table,
@@ -31,7 +31,7 @@ impl Application for Table<Life> {
 }
 
 /// A node says that it is there.
-#[derive(Debug, Serialize, Deserialize, Schema)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Call(
     pub(super) Life,
     pub(super) Renewal,

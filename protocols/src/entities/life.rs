@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use greenroom::remote::{Node, Schema};
+use greenroom::remote::Node;
 use greenroom_protocols_core::gossip;
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +10,7 @@ use crate::membership::Member;
 
 /// A node from its start to its end: one that has been started again is another one, and has
 /// nothing of what the one before had.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Schema)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Life {
     name: String,
     number: u64,

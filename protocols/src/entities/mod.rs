@@ -17,3 +17,4 @@ pub use greenroom_protocols_core::placement::{Hashing, Settings, Table};
 pub use life::Life;
 pub use seat::Seat;
 pub use shards::{Shards, ShardsBuilder};
+pub(crate) use spread::parse_key;

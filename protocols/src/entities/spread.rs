@@ -52,7 +52,7 @@ where
     let (own, found) = (Arc::clone(view), entities.clone());
     let find: Find<A::Msg> = Arc::new(move |key| {
         own.has(own.shard_of(key))?;
-        found.get(&key.parse().ok()?).ok()
+        found.get(&parse_key(key)?).ok()
     });
     let others = Arc::clone(&find);
     view.node.publish_each(name, move |key| others(key));
@@ -64,7 +64,7 @@ where
         view: Arc::clone(&view),
         kind: Arc::clone(&kind),
         shard: view.shard_of(key),
-        is_readable: key.to_string().parse::<K>().is_ok(),
+        is_readable: parse_key::<K>(&key.to_string()).is_some(),
         key: key.to_string(),
         here: Arc::clone(&find),
         known: None,
@@ -72,4 +72,10 @@ where
     // What it can't hand on is lost, and what comes after that is not.
     let envoys = envoys.supervision(Strategy::independent().on_failure(|_| OnFailure::Resume));
     envoys.await
+}
+
+/// Parses an entity key. Returns `None` unless it displays as `text` again, because a lossy `FromStr`
+/// would address a different entity.
+pub(crate) fn parse_key<K: Display + FromStr>(text: &str) -> Option<K> {
+    text.parse().ok().filter(|key: &K| key.to_string() == text)
 }

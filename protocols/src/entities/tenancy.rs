@@ -100,6 +100,8 @@ impl Host for Tenancy {
     type Message = Called;
 
     async fn started(&mut self, ctx: &mut Context<Driver<Self>>) -> ActorResult {
+        // A node that has had a fatal error cannot serve its entities.
+        ctx.pipe_to_self(ctx.system().failed(), |_| Drive::Input(Told::Weighs(0)))?;
         if let Some(log) = self.log.take() {
             let (view, name) = (Arc::clone(&self.view), self.name.clone());
             ctx.spawn_task(lead(ctx.system().clone(), view, name, log))?;

@@ -1,31 +1,37 @@
 //! [`Clerk`]: writes events into a database, what has come together in one transaction.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::iter::{repeat, zip};
 use std::mem;
+use std::time::Duration;
 
 use futures::future::try_join_all;
+use greenroom::codec::CodecError;
 use greenroom::prelude::*;
 use greenroom_protocols_core::{Epoch, FenceGuard, Fenced};
 use serde::Serialize;
-use tokio_postgres::types::ToSql;
-use tokio_postgres::{Client, Error, Row, Statement};
+use tokio_postgres::Row;
+use tokio_postgres::types::Type;
 
 use super::letter::{Letter, LetterId};
-use super::sql::{APPEND, HOLD, LETTERS, LOAD, TABLES};
+use super::sql::{APPEND, HOLD, LETTERS, LOAD, OLD_FORMAT, TABLES};
 use super::store::{Entry, EventError, PAGE, Story};
 use crate::journal::{JournalError, StorageError};
-use crate::postgres::{Server, make};
+use crate::postgres::{Pool, Postgres, PostgresError, Transaction, retry};
 
 /// For another one that appends something in the same shard.
 const PATIENCE: &str = "10s";
+
+/// Shorter than the timeout of an ask, so that callers get the cause of an outage.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Writes events into a database, and reads them: what comes together is one round trip, and one
 /// transaction.
 pub(super) struct Clerk {
     kind: String,
-    server: Server,
-    desk: Option<Desk>,
+    pool: Pool,
+    /// The epochs of shards that the database has confirmed.
+    held: BTreeMap<u32, u64>,
     loads: Vec<Load>,
     appends: BTreeMap<String, Append>,
     will_settle: bool,
@@ -45,17 +51,6 @@ struct Append {
     takes: Option<LetterId>,
     letters: Vec<(String, Letter)>,
     reply: Reply<Answer<()>>,
-}
-
-/// A connection.
-struct Desk {
-    client: Client,
-    hold: Statement,
-    load: Statement,
-    append: Statement,
-    letters: Statement,
-    /// The epochs of shards that the database knows of.
-    held: BTreeMap<u32, u64>,
 }
 
 #[actor(pub(super))]
@@ -108,9 +103,17 @@ impl Clerk {
     async fn letters(&mut self, after: Option<LetterId>) -> Answer<Vec<Letter>> {
         let after = after.map_or(Vec::new(), |it| it.0.into_bytes());
         let kind = self.kind.clone().into_bytes();
-        let desk = self.desk().await.map_err(|error| broken(&error))?;
-        let some: [&(dyn ToSql + Sync); 3] = [&kind, &after, &(PAGE as i64)];
-        let rows = desk.client.query(&desk.letters, &some).await;
+        let client = self.pool.get().await.map_err(|error| broken(&error))?;
+        let rows = client
+            .query_typed(
+                LETTERS,
+                &[
+                    (&kind, Type::BYTEA),
+                    (&after, Type::BYTEA),
+                    (&(PAGE as i64), Type::INT8),
+                ],
+            )
+            .await;
         let rows = rows.map_err(|error| broken(&error))?;
         let letter = |row: &Row| postcard::from_bytes(row.get(0)).map_err(|error| broken(&error));
         rows.iter().map(letter).collect()
@@ -134,15 +137,29 @@ impl Clerk {
 }
 
 impl Clerk {
-    pub(super) fn new(kind: &str, server: Server) -> Self {
-        Self {
+    pub(super) async fn open(kind: &str, postgres: &Postgres) -> Result<Self, PostgresError> {
+        let mut pool = Pool::open(postgres, 1, PATIENCE).await?;
+        pool.on_begin("SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
+        if !pool
+            .get()
+            .await?
+            .query_typed(OLD_FORMAT, &[])
+            .await?
+            .is_empty()
+        {
+            let message = "table greenroom_events has an older format; no row was changed: export \
+                           the events with the release that wrote them, or use another schema";
+            return Err(PostgresError::Config(message.to_owned()));
+        }
+        pool.create_table("greenroom_letters", TABLES).await?;
+        Ok(Self {
             kind: kind.to_owned(),
-            server,
-            desk: None,
+            pool,
+            held: BTreeMap::new(),
             loads: Vec::new(),
             appends: BTreeMap::new(),
             will_settle: false,
-        }
+        })
     }
 
     /// Behind what others have told by now, so that it is done together.
@@ -156,31 +173,31 @@ impl Clerk {
     fn answer<T>(
         &mut self,
         replies: impl Iterator<Item = Reply<Answer<T>>>,
-        answers: Result<Vec<Answer<T>>, Error>,
+        answers: Result<Vec<Answer<T>>, PostgresError>,
     ) {
         match answers {
             Ok(answers) => replies
                 .zip(answers)
                 .for_each(|(reply, answer)| reply.send(answer)),
             Err(error) => {
-                // The next ones have another connection.
-                self.desk = None;
-                let error = broken(&error);
+                // The transaction that raised them may not have committed.
+                self.held.clear();
+                let error = EventError::from(JournalError::Storage(error.into()));
                 replies.for_each(|reply| reply.send(Err(error.clone())));
             }
         }
     }
 
-    async fn desk(&mut self) -> Result<&mut Desk, Error> {
-        if self.desk.as_ref().is_none_or(|it| it.client.is_closed()) {
-            self.desk = Some(Desk::open(&self.server).await?);
-        }
-        Ok(self.desk.as_mut().expect("it was just opened"))
+    async fn begin(&self) -> Result<Transaction, PostgresError> {
+        retry(RECONNECT_TIMEOUT, || self.pool.begin()).await
     }
 
-    async fn keep(&mut self, appends: &BTreeMap<String, Append>) -> Result<Vec<Answer<()>>, Error> {
+    async fn keep(
+        &mut self,
+        appends: &BTreeMap<String, Append>,
+    ) -> Result<Vec<Answer<()>>, PostgresError> {
         let kind = self.kind.clone().into_bytes();
-        let Desk { client, append, .. } = self.desk().await?;
+        let transaction = self.begin().await?;
         let of = |number: fn(&Append) -> u64| -> Vec<i64> {
             let numbers = appends.values().map(number);
             numbers.map(u64::cast_signed).collect()
@@ -196,32 +213,34 @@ impl Clerk {
                 .iter()
                 .flat_map(|(entity, it)| zip(repeat(entity), &it.letters))
         };
-        let rows = client
-            .query(
-                append,
+        let senders: Vec<_> = letters().map(|(entity, _)| entity.as_bytes()).collect();
+        let kinds: Vec<_> = letters().map(|(_, (kind, _))| kind.as_bytes()).collect();
+        let ids: Vec<_> = letters().map(|(_, (_, it))| it.id.0.as_bytes()).collect();
+        let contents: Vec<_> = letters().map(|(_, (_, it))| pack(it)).collect();
+        let rows = transaction
+            .query_typed(
+                APPEND,
                 &[
-                    &kind,
-                    &entities,
-                    &of(|it| (*it.holder.scope()).into()),
-                    &of(|it| it.holder.number()),
-                    &of(|it| it.entry.after),
-                    &of(|it| it.entry.after + it.entry.events.len() as u64),
-                    &whole.collect::<Vec<_>>(),
-                    &takes.collect::<Vec<_>>(),
-                    &entries.collect::<Vec<_>>(),
-                    &letters()
-                        .map(|(entity, _)| entity.as_bytes())
-                        .collect::<Vec<_>>(),
-                    &letters()
-                        .map(|(_, (kind, _))| kind.as_bytes())
-                        .collect::<Vec<_>>(),
-                    &letters()
-                        .map(|(_, (_, it))| it.id.0.as_bytes())
-                        .collect::<Vec<_>>(),
-                    &letters().map(|(_, (_, it))| pack(it)).collect::<Vec<_>>(),
+                    (&kind, Type::BYTEA),
+                    (&entities, Type::BYTEA_ARRAY),
+                    (&of(|it| (*it.holder.scope()).into()), Type::INT8_ARRAY),
+                    (&of(|it| it.holder.number()), Type::INT8_ARRAY),
+                    (&of(|it| it.entry.after), Type::INT8_ARRAY),
+                    (
+                        &of(|it| it.entry.after + it.entry.events.len() as u64),
+                        Type::INT8_ARRAY,
+                    ),
+                    (&whole.collect::<Vec<_>>(), Type::BOOL_ARRAY),
+                    (&takes.collect::<Vec<_>>(), Type::BYTEA_ARRAY),
+                    (&entries.collect::<Vec<_>>(), Type::BYTEA_ARRAY),
+                    (&senders, Type::BYTEA_ARRAY),
+                    (&kinds, Type::BYTEA_ARRAY),
+                    (&ids, Type::BYTEA_ARRAY),
+                    (&contents, Type::BYTEA_ARRAY),
                 ],
             )
             .await?;
+        transaction.end("COMMIT").await?;
         let kept = |row: &Row| match (row.get(0), row.get(1), row.get(2)) {
             (_, _, true) => Ok(()),
             (false, _, false) => Err(EventError::Moved),
@@ -231,53 +250,48 @@ impl Clerk {
         Ok(rows.iter().map(kept).collect())
     }
 
-    async fn find(&mut self, loads: &[Load]) -> Result<Vec<Answer<Story>>, Error> {
+    async fn find(&mut self, loads: &[Load]) -> Result<Vec<Answer<Story>>, PostgresError> {
         let kind = self.kind.clone().into_bytes();
-        let desk = self.desk().await?;
-        for Load { holder, .. } in loads {
-            desk.hold(&kind, holder).await?;
+        let transaction = self.begin().await?;
+        // Fences earlier holders. Sorted, because appends lock shards in this order.
+        let holders = loads
+            .iter()
+            .map(|load| (*load.holder.scope(), load.holder.number()));
+        for (shard, epoch) in holders.collect::<BTreeSet<_>>() {
+            if self.held.get(&shard) == Some(&epoch) {
+                continue;
+            }
+            let raised = transaction
+                .execute_typed(
+                    HOLD,
+                    &[
+                        (&kind, Type::BYTEA),
+                        (&i64::from(shard), Type::INT8),
+                        (&epoch.cast_signed(), Type::INT8),
+                    ],
+                )
+                .await?;
+            if raised > 0 {
+                self.held.insert(shard, epoch);
+            }
         }
+        let held = &self.held;
         let found = loads.iter().map(async |it| {
-            let epoch = desk.held.get(it.holder.scope());
-            if epoch != Some(&it.holder.number()) {
+            if held.get(it.holder.scope()) != Some(&it.holder.number()) {
                 return Ok(Err(EventError::Moved));
             }
-            let rows = desk
-                .client
-                .query(&desk.load, &[&kind, &it.entity.as_bytes()])
-                .await?;
-            Ok(story(&rows))
+            let rows = transaction
+                .query_typed(
+                    LOAD,
+                    &[(&kind, Type::BYTEA), (&it.entity.as_bytes(), Type::BYTEA)],
+                )
+                .await;
+            rows.map(|rows| story(&rows))
         });
         // One round trip for all.
-        try_join_all(found).await
-    }
-}
-
-impl Desk {
-    async fn open(server: &Server) -> Result<Self, Error> {
-        let client = server.connect(PATIENCE).await?;
-        make(&client, "greenroom_letters", TABLES).await?;
-        Ok(Self {
-            hold: client.prepare(HOLD).await?,
-            load: client.prepare(LOAD).await?,
-            append: client.prepare(APPEND).await?,
-            letters: client.prepare(LETTERS).await?,
-            held: BTreeMap::new(),
-            client,
-        })
-    }
-
-    /// Keeps those from appending that had a shard before; nothing if there is a later one.
-    async fn hold(&mut self, kind: &[u8], holder: &Epoch<u32>) -> Result<(), Error> {
-        let (shard, epoch) = (*holder.scope(), holder.number());
-        if self.held.get(&shard) == Some(&epoch) {
-            return Ok(());
-        }
-        let row: [&(dyn ToSql + Sync); 3] = [&kind, &i64::from(shard), &epoch.cast_signed()];
-        if self.client.execute(&self.hold, &row).await? > 0 {
-            self.held.insert(shard, epoch);
-        }
-        Ok(())
+        let found = try_join_all(found).await?;
+        transaction.end("COMMIT").await?;
+        Ok(found)
     }
 }
 
@@ -294,7 +308,12 @@ fn story(rows: &[Row]) -> Answer<Story> {
     let mut story = Story::default();
     for row in rows {
         let entry = postcard::from_bytes::<Entry>(row.get(0));
-        let entry = entry.map_err(|_| EventError::Unreadable(story.len()))?;
+        let entry = entry.map_err(|error| {
+            CodecError::new(format!(
+                "the row of event {} is damaged: {error}",
+                story.len()
+            ))
+        })?;
         if story.is_empty() && entry.state.is_some() {
             // Those before it are not there any more.
             story.before = entry.after;

@@ -37,10 +37,7 @@ pub async fn conforms<E: EventStore>(kind: &str, open: impl AsyncFn() -> Arc<E>)
 const ODD: &str = "bea\0/%\u{1f98a}";
 
 fn record(text: &str) -> Record {
-    Record {
-        version: u32::MAX,
-        bytes: text.as_bytes().to_vec(),
-    }
+    Record(text.as_bytes().to_vec())
 }
 
 fn entry<const N: usize>(after: u64, events: [&str; N]) -> Entry {

@@ -3,13 +3,14 @@
 use std::fmt;
 use std::sync::Arc;
 
+use greenroom::codec::{self, CodecError, Stored};
 use greenroom_protocols_core::{Epoch, Fenced};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::kit::Kit;
 use super::letter::Mail;
-use super::store::{Entry, EventError, EventStore, Record, Story, read};
+use super::store::{Entry, EventError, EventStore, Record, Story};
 use crate::entities::Seat;
 
 /// After so many events the state is written down in their place: an entity that wakes reads some
@@ -25,8 +26,8 @@ pub trait EventSourced: Default + Serialize + DeserializeOwned + Send + 'static 
     /// What can happen.
     type Event: Serialize + DeserializeOwned + Send;
 
-    /// Which version of events this is. One more whenever they are changed, unless by variants that
-    /// are added at the end of an enum.
+    /// The schema version of events. Raise it for an [incompatible change](codec), and implement
+    /// [`migrate`](Self::migrate). Default: 1.
     const VERSION: u32 = 1;
 
     /// Which version of states this is: every hundred events one is written down in their place.
@@ -35,19 +36,22 @@ pub trait EventSourced: Default + Serialize + DeserializeOwned + Send + 'static 
     /// Something has happened. It can't be refused any more.
     fn apply(&mut self, event: &Self::Event);
 
-    /// Reads an event of an earlier version, as it was written by postcard; `None` if nobody knows
-    /// that version any more.
-    #[must_use]
-    fn migrate(version: u32, event: &[u8]) -> Option<Self::Event> {
-        let _ = (version, event);
-        None
+    /// Converts an event of another [`VERSION`](Self::VERSION).
+    ///
+    /// # Errors
+    ///
+    /// Fails by default. The entity then does not load.
+    fn migrate(event: Stored<'_>) -> Result<Self::Event, CodecError> {
+        event.unsupported()
     }
 
-    /// Reads a state of an earlier version, as [`migrate`](Self::migrate) reads an event.
-    #[must_use]
-    fn migrate_state(version: u32, state: &[u8]) -> Option<Self> {
-        let _ = (version, state);
-        None
+    /// Converts a snapshot of another [`STATE_VERSION`](Self::STATE_VERSION).
+    ///
+    /// # Errors
+    ///
+    /// Fails by default. The entity then does not load.
+    fn migrate_state(state: Stored<'_>) -> Result<Self, CodecError> {
+        state.unsupported()
     }
 }
 
@@ -101,7 +105,7 @@ impl<S: EventSourced> Journaled<S> {
         let (mut state, kit) = (S::default(), Kit::default());
         let write = |event| {
             state.apply(&event);
-            record(S::VERSION, &event).expect("an event has a form")
+            Record(codec::encode(S::VERSION, &event).expect("cannot encode a given event"))
         };
         let events: Vec<_> = events.into_iter().map(write).collect();
         let count = events.len() as u64;
@@ -120,6 +124,15 @@ impl<S: EventSourced> Journaled<S> {
             holder,
             store,
         }
+    }
+
+    /// Returns a snapshot, unless it could not be read back: it replaces the events.
+    fn snapshot(&self) -> Option<Record> {
+        let snapshot = codec::encode(S::STATE_VERSION, &self.state);
+        if let Err(error) = &snapshot {
+            tracing::error!(entity = self.entity, %error, "snapshot failed; the events are kept");
+        }
+        snapshot.ok().map(Record)
     }
 
     fn holder(&self) -> Result<Epoch<u32>, EventError> {
@@ -143,7 +156,7 @@ impl<S: EventSourced> Journaled<S> {
         let story = self.store.load(&self.entity, self.holder()?).await?;
         self.events = story.len();
         self.before = story.before;
-        self.state = replay(&story)?;
+        self.state = replay(&story, &self.entity)?;
         self.is_loaded = true;
         Ok(())
     }
@@ -153,7 +166,7 @@ impl<S: EventSourced> Journaled<S> {
     /// # Errors
     ///
     /// [`EventError`]: it may be kept or not. Fail then, so that the next instance
-    /// [loads](Self::load) what is.
+    /// [loads](Self::load) what is. After [`EventError::Codec`] nothing has changed.
     ///
     /// # Cancel safety
     ///
@@ -172,21 +185,21 @@ impl<S: EventSourced> Journaled<S> {
     /// # Cancel safety
     ///
     /// As of [`append`](Self::append).
-    #[expect(clippy::missing_panics_doc, reason = "an event is written by serde")]
     pub async fn append_with(&mut self, event: S::Event, mail: Mail) -> Result<&S, EventError> {
+        let written = mail
+            .check()
+            .and_then(|()| codec::encode(S::VERSION, &event));
+        let written = Record(written.map_err(|error| in_event(error, self.events, &self.entity))?);
         if !std::mem::replace(&mut self.is_loaded, false) {
             return Err(EventError::Failed);
         }
         let holder = self.holder()?;
-        let written = record(S::VERSION, &event).expect("an event has a form");
         self.state.apply(&event);
         let is_time = (self.events + 1 - self.before).is_multiple_of(EVENTS);
-        let state = is_time
-            .then(|| record(S::STATE_VERSION, &self.state))
-            .flatten();
+        let state = is_time.then(|| self.snapshot()).flatten();
         let entry = Entry {
             after: self.events,
-            state: state.filter(|it| it.bytes.len() + written.bytes.len() <= STATE_MAX),
+            state: state.filter(|it| it.0.len() + written.0.len() <= STATE_MAX),
             events: vec![written],
             mail,
         };
@@ -224,32 +237,20 @@ impl<S: EventSourced> Journaled<S> {
     }
 }
 
-fn record(version: u32, content: &impl Serialize) -> Option<Record> {
-    Some(Record {
-        version,
-        bytes: postcard::to_allocvec(content).ok()?,
-    })
+fn in_event(error: CodecError, number: u64, entity: &str) -> CodecError {
+    error.in_record(format_args!("event {number} of entity {entity:?}"))
 }
 
-/// What came of a story.
-fn replay<S: EventSourced>(story: &Story) -> Result<S, EventError> {
-    let read_state = |Record { version, bytes }: &Record| match *version == S::STATE_VERSION {
-        true => read(bytes).ok_or(EventError::UnreadableState),
-        false => S::migrate_state(*version, bytes).ok_or(EventError::StateVersion(*version)),
+/// Rebuilds the state from the snapshot and the events after it.
+fn replay<S: EventSourced>(story: &Story, entity: &str) -> Result<S, CodecError> {
+    let mut state = match &story.state {
+        Some(Record(snapshot)) => codec::decode(snapshot, S::STATE_VERSION, S::migrate_state)
+            .map_err(|error| error.in_record(format_args!("snapshot of entity {entity:?}")))?,
+        None => S::default(),
     };
-    let mut state = story
-        .state
-        .as_ref()
-        .map_or_else(|| Ok(S::default()), read_state)?;
-    for (number, Record { version, bytes }) in (story.before..).zip(&story.events) {
-        let event = match *version == S::VERSION {
-            true => read(bytes).ok_or(EventError::Unreadable(number))?,
-            false => S::migrate(*version, bytes).ok_or(EventError::Version {
-                number,
-                version: *version,
-            })?,
-        };
-        state.apply(&event);
+    for (number, Record(event)) in (story.before..).zip(&story.events) {
+        let event = codec::decode(event, S::VERSION, S::migrate);
+        state.apply(&event.map_err(|error| in_event(error, number, entity))?);
     }
     Ok(state)
 }

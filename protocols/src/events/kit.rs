@@ -6,6 +6,7 @@ use std::mem;
 use std::sync::Arc;
 
 use futures::future::{BoxFuture, ready};
+use greenroom::codec;
 use greenroom_protocols_core::{Epoch, FenceGuard, Fenced};
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -30,7 +31,9 @@ impl<S: EventSourced> Kit<S> {
     #[must_use]
     pub fn happened(&self) -> Vec<S::Event> {
         let happened = mem::take(&mut self.notes.lock().happened);
-        let read = |record: Record| postcard::from_bytes(&record.bytes).expect("it was written");
+        let read = |record: Record| {
+            codec::decode(&record.0, S::VERSION, S::migrate).expect("it was written")
+        };
         happened.into_iter().map(read).collect()
     }
 
@@ -41,7 +44,7 @@ impl<S: EventSourced> Kit<S> {
     ///
     /// When something else was told.
     #[must_use]
-    pub fn told<T: DeserializeOwned>(&self) -> Vec<(String, String, T)> {
+    pub fn told<T: Serialize + DeserializeOwned>(&self) -> Vec<(String, String, T)> {
         let told = mem::take(&mut self.notes.lock().told);
         let read = |(kind, letter): (String, Letter)| {
             let content = letter.read().expect("it is what was told");
@@ -55,8 +58,9 @@ impl<S: EventSourced> Kit<S> {
     /// # Panics
     ///
     /// When the content can't be written by serde.
-    pub fn letter(&self, content: &impl Serialize) -> Letter {
+    pub fn letter(&self, content: &(impl Serialize + DeserializeOwned)) -> Letter {
         let mail = Mail::default().tell("", "", content);
+        mail.check().expect("cannot encode the content");
         let mut letters = mail.letters("", "", 0);
         letters.next().expect("there is one").1
     }

@@ -2,26 +2,27 @@
 
 use std::fmt;
 
-use greenroom::remote::Schema;
+use greenroom::codec::{self, CodecError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::store::{EventError, read};
+use super::store::EventError;
 
 /// Something that one entity has told another one: it is kept from the event that tells it until an
 /// event of the other one [comes of it](Mail::taking).
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, Schema)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Letter {
     /// What tells it apart.
     pub id: LetterId,
     /// The key of the entity that it is for.
     pub to: String,
-    /// What it says, as postcard has written it; [`read`](Self::read) reads that.
+    /// The content as a [`codec`] record; [`read`](Self::read) reads that.
+    #[serde(with = "serde_bytes")]
     pub content: Vec<u8>,
 }
 
 /// Which letter: a text that no other one has, by which those of one entity are in their order.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Schema)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LetterId(pub String);
 
 /// What goes with an event: all of it is kept together with the event, or nothing is.
@@ -29,7 +30,7 @@ pub struct LetterId(pub String);
 /// ```
 /// use greenroom_protocols::events::Mail;
 ///
-/// let bill = Mail::default().tell("accounts", "ann", &-5).tell("orders", &17, &"paid");
+/// let bill = Mail::default().tell("accounts", "ann", &-5).tell("orders", &17, &true);
 /// # let _ = bill;
 /// ```
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +39,9 @@ pub struct Mail {
     /// The letter that it comes of.
     pub takes: Option<LetterId>,
     tells: Vec<Told>,
+    /// Why a message could not be encoded.
+    #[serde(skip)]
+    error: Option<CodecError>,
 }
 
 /// A letter that is not written down yet.
@@ -45,6 +49,7 @@ pub struct Mail {
 struct Told {
     kind: String,
     to: String,
+    #[serde(with = "serde_bytes")]
     content: Vec<u8>,
 }
 
@@ -53,9 +58,11 @@ impl Letter {
     ///
     /// # Errors
     ///
-    /// [`EventError::Illegible`], if that was something else.
-    pub fn read<T: DeserializeOwned>(&self) -> Result<T, EventError> {
-        read(&self.content).ok_or_else(|| EventError::Illegible(self.id.clone()))
+    /// [`EventError::Codec`] if the content does not match `T`. After an incompatible change, read
+    /// it again as the former type.
+    pub fn read<T: Serialize + DeserializeOwned>(&self) -> Result<T, EventError> {
+        let content = codec::decode(&self.content, 1, |stored| stored.unsupported());
+        Ok(content.map_err(|error| error.in_record(format_args!("outbox message {}", self.id)))?)
     }
 }
 
@@ -64,28 +71,33 @@ impl Mail {
     pub fn taking(letter: &Letter) -> Self {
         Self {
             takes: Some(letter.id.clone()),
-            tells: Vec::new(),
+            ..Self::default()
         }
     }
 
     /// Tells something to the entity of this kind and key, which has its events in the same log,
     /// database or journals.
     ///
-    /// # Panics
-    ///
-    /// When the content can't be written by serde.
+    /// If `content` cannot be encoded and read back, appending the event fails.
     pub fn tell(
         mut self,
         kind: impl Into<String>,
         key: &(impl ToString + ?Sized),
-        content: &impl Serialize,
+        content: &(impl Serialize + DeserializeOwned),
     ) -> Self {
-        self.tells.push(Told {
-            kind: kind.into(),
-            to: key.to_string(),
-            content: postcard::to_allocvec(content).expect("it can be written"),
-        });
+        match codec::encode(1, content) {
+            Ok(content) => self.tells.push(Told {
+                kind: kind.into(),
+                to: key.to_string(),
+                content,
+            }),
+            Err(error) => self.error = Some(error),
+        }
         self
+    }
+
+    pub(super) fn check(&self) -> Result<(), CodecError> {
+        self.error.clone().map_or(Ok(()), Err)
     }
 
     /// The letters that it writes, each with the kind of who it is for: for who keeps them. They go

@@ -42,15 +42,16 @@ impl LocalEvents {
 
     /// What an entity is called in its journal, which has a hash of that as its number.
     fn name(&self, entity: &str) -> String {
-        format!("{}/{entity}", self.kind)
+        format!("greenroom/events/{}/{entity}", self.kind)
     }
 
     fn letters_to(&self, kind: &str) -> Journal {
-        self.journals.journal(hash_of(kind))
+        self.journals
+            .journal(format_args!("greenroom/outbox/{kind}"))
     }
 
     async fn read(&self, name: String) -> Result<Story, EventError> {
-        let journal = self.journals.journal(hash_of(&name));
+        let journal = self.journals.journal(&name);
         match &journal.read(KEY, ..).await?[..] {
             [] => return Ok(Story::default()),
             [(_, known)] if *known == name.as_bytes() => {}
@@ -59,13 +60,13 @@ impl LocalEvents {
         }
         let mut story = Story::default();
         for (before, state) in journal.read(STATE, ..).await? {
-            (story.before, story.state) = (before, Some(unpack(before, &state)?));
+            (story.before, story.state) = (before, Some(Record(state)));
         }
         for (number, event) in journal.read_all(EVENTS).await? {
             if number != story.len() {
                 return Err(EventError::Missing(story.len()));
             }
-            story.events.push(unpack(number, &event)?);
+            story.events.push(Record(event));
         }
         Ok(story)
     }
@@ -88,7 +89,7 @@ impl LocalEvents {
             batch.put(LETTERS, hash_of(&letter.id.0), written);
             batches.push((self.letters_to(&kind), batch));
         }
-        let journal = self.journals.journal(hash_of(&name));
+        let journal = self.journals.journal(&name);
         batches.push((journal, events(name, &entry)));
         Ok(self.journals.write(batches).await?)
     }
@@ -103,28 +104,14 @@ fn events(name: String, entry: &Entry) -> Batch {
     let after = entry.after + entry.events.len() as u64;
     if let Some(state) = &entry.state {
         batch.remove(STATE, ..);
-        batch.put(STATE, after, pack(state));
+        batch.put(STATE, after, state.0.clone());
         batch.remove(EVENTS, ..);
     } else {
         for (number, event) in (entry.after..).zip(&entry.events) {
-            batch.put(EVENTS, number, pack(event));
+            batch.put(EVENTS, number, event.0.clone());
         }
     }
     batch
-}
-
-fn pack(record: &Record) -> Vec<u8> {
-    [&record.version.to_le_bytes(), &record.bytes[..]].concat()
-}
-
-fn unpack(number: u64, packed: &[u8]) -> Result<Record, EventError> {
-    let (version, bytes) = packed
-        .split_first_chunk()
-        .ok_or(EventError::Unreadable(number))?;
-    Ok(Record {
-        version: u32::from_le_bytes(*version),
-        bytes: bytes.to_vec(),
-    })
 }
 
 impl EventStore for LocalEvents {

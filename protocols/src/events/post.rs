@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::letter::{Letter, LetterId};
 use super::store::EventStore;
-use crate::entities::Shards;
+use crate::entities::{Shards, parse_key};
 
 /// For new letters.
 const LOOK: Duration = Duration::from_millis(100);
@@ -107,7 +107,7 @@ where
             return;
         }
         let (id, to) = (letter.id.clone(), letter.to.clone());
-        let entity = to.parse::<K>().ok().map(|key| entities.get(&key));
+        let entity = parse_key::<K>(&to).map(|key| entities.get(&key));
         let rest = match entity {
             Some(Ok(entity)) if entity.try_tell(message(letter)).is_ok() => AGAIN,
             // There is no room, or the system is about to end.

@@ -4,14 +4,13 @@ use futures::future::BoxFuture;
 use greenroom::supervision::ChildKind;
 use greenroom::{ActorRef, AskError, SpawnError, System};
 use greenroom_protocols_core::{Epoch, Fenced};
-use tokio_postgres::Client;
 
 use super::clerk::{Clerk, ClerkCalls as _, ClerkMsg};
 use super::letter::{Letter, LetterId};
 use super::sql::TABLES;
 use super::store::{Entry, EventError, EventStore, Story};
 use crate::journal::{JournalError, StorageError};
-use crate::postgres::Server;
+use crate::postgres::Postgres;
 
 /// Events in a PostgreSQL database: they survive the loss of all nodes, and as much as the database
 /// does.
@@ -28,28 +27,13 @@ impl PostgresEvents {
     /// What makes its tables.
     pub const TABLES: &'static str = TABLES;
 
-    /// Those of entities of this kind, in a database that is reached so: by one connection, and
-    /// another one when that is lost. Who opens a connection, drives it.
-    ///
-    /// ```no_run
-    /// # use greenroom_protocols::events::PostgresEvents;
-    /// use tokio_postgres::NoTls;
-    ///
-    /// # async fn demo(system: &greenroom::System) -> Result<(), greenroom::SpawnError> {
-    /// let events = PostgresEvents::open(system, "accounts", async || {
-    ///     // A server that is gone without a word is noticed after half a minute.
-    ///     let address = "host=db user=bank keepalives_idle=10 tcp_user_timeout=30000";
-    ///     let (client, connection) = tokio_postgres::connect(address, NoTls).await?;
-    ///     tokio::spawn(connection);
-    ///     Ok(client)
-    /// });
-    /// # let _ = events.await?;
-    /// # Ok(()) }
-    /// ```
+    /// Opens the events of entities of `kind`, using one connection. The [`postgres`](crate::postgres)
+    /// module has an example.
     ///
     /// # Errors
     ///
-    /// [`SpawnError`]: they are open already at this node, or the system is shutting down.
+    /// [`SpawnError`] if the database cannot be reached, its tables have an older format, `kind` is
+    /// already open on this node, or the system is shutting down.
     ///
     /// # Cancel safety
     ///
@@ -58,15 +42,16 @@ impl PostgresEvents {
         clippy::missing_panics_doc,
         reason = "a temporary actor is started once"
     )]
-    pub async fn open<F>(
+    pub async fn open(
         system: &System,
         kind: &str,
-        connect: impl Fn() -> F + Send + Sync + 'static,
-    ) -> Result<Self, SpawnError>
-    where
-        F: Future<Output = Result<Client, tokio_postgres::Error>> + Send + 'static,
-    {
-        let mut clerk = Some(Clerk::new(kind, Server::new(connect)));
+        postgres: &Postgres,
+    ) -> Result<Self, SpawnError> {
+        let mut clerk = Some(
+            Clerk::open(kind, postgres)
+                .await
+                .map_err(|error| SpawnError::Failed(error.into()))?,
+        );
         let spawn = system.spawn(format!("events-of-{kind}"), move || {
             clerk.take().expect("it is started once")
         });

@@ -6,7 +6,7 @@ pub(super) const TABLES: &str = "
         kind bytea, shard bigint, epoch bigint NOT NULL, PRIMARY KEY (kind, shard)
     );
     CREATE TABLE IF NOT EXISTS greenroom_events (
-        kind bytea, entity bytea, events bigint, entry bytea NOT NULL,
+        kind bytea, entity bytea, events bigint, record bytea NOT NULL,
         PRIMARY KEY (kind, entity, events)
     );
     CREATE TABLE IF NOT EXISTS greenroom_letters (
@@ -21,7 +21,7 @@ pub(super) const HOLD: &str = "
         WHERE it.epoch <= excluded.epoch";
 
 pub(super) const LOAD: &str =
-    "SELECT entry FROM greenroom_events WHERE kind = $1 AND entity = $2 ORDER BY events";
+    "SELECT record FROM greenroom_events WHERE kind = $1 AND entity = $2 ORDER BY events";
 
 pub(super) const LETTERS: &str = "
     SELECT letter FROM greenroom_letters WHERE kind = $1 AND id > $2 ORDER BY id LIMIT $3";
@@ -65,3 +65,8 @@ pub(super) const APPEND: &str = "
     )
     SELECT (shard, epoch) IN (SELECT * FROM held), place IN (SELECT place FROM able),
         place IN (SELECT place FROM next) FROM wanted ORDER BY place";
+
+/// Finds the column that held positional values, before records named their format.
+pub(super) const OLD_FORMAT: &str = "
+    SELECT 1 FROM pg_attribute
+    WHERE attrelid = to_regclass('greenroom_events') AND attname = 'entry'";

@@ -3,8 +3,8 @@
 use std::fmt;
 
 use futures::future::BoxFuture;
+use greenroom::codec::CodecError;
 use greenroom_protocols_core::{Epoch, Fenced, NotAdmitted};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -35,14 +35,9 @@ pub trait EventStore: fmt::Debug + Send + Sync + 'static {
     fn letters(&self, after: Option<LetterId>) -> BoxFuture<'_, Result<Vec<Letter>, EventError>>;
 }
 
-/// An event or a state, as it was written.
+/// An event or a snapshot, as [`codec::encode`](greenroom::codec::encode) wrote it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Record {
-    /// The [version](super::EventSourced::VERSION) of who has written it.
-    pub version: u32,
-    /// What postcard has made of it.
-    pub bytes: Vec<u8>,
-}
+pub struct Record(#[serde(with = "serde_bytes")] pub Vec<u8>);
 
 /// What is kept of an entity.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,32 +74,15 @@ pub enum EventError {
     /// Somebody else has appended something: load it again.
     #[error("there are other events than this entity knows: load them")]
     Conflict,
-    /// An event is of a version that nobody here knows.
-    #[error("event {number} is of version {version}, from which `migrate` makes nothing")]
-    Version {
-        /// Its number, from 0.
-        number: u64,
-        /// Its version.
-        version: u32,
-    },
-    /// The state that was written down is of a version that nobody here knows.
-    #[error("the state is of version {0}, from which `migrate_state` makes nothing")]
-    StateVersion(u32),
-    /// The state that was written down can't be read, though its version is known.
-    #[error("the state can't be read: its type was changed without a new `STATE_VERSION`")]
-    UnreadableState,
-    /// An event can't be read, though its version is known.
-    #[error("event {0} can't be read: its type was changed without a new `VERSION`")]
-    Unreadable(u64),
+    /// An event, a snapshot or an outbox message cannot be encoded or decoded. Nothing was written.
+    #[error(transparent)]
+    Codec(#[from] CodecError),
     /// An event is not there, and later ones are.
     #[error("event {0} is missing")]
     Missing(u64),
     /// The letter that this comes of was taken before.
     #[error("the letter was taken before")]
     Taken,
-    /// A letter says something else than who reads it expects.
-    #[error("letter {0} can't be read: its type was changed")]
-    Illegible(LetterId),
     /// What had failed left open what is kept.
     #[error("an event before failed: load them again")]
     Failed,
@@ -114,12 +92,6 @@ pub enum EventError {
     /// The journal that keeps them does not work. They may be kept or not.
     #[error(transparent)]
     Journal(#[from] JournalError),
-}
-
-/// What all of these bytes say; `None` if they say something else.
-pub(super) fn read<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
-    let (content, rest) = postcard::take_from_bytes(bytes).ok()?;
-    rest.is_empty().then_some(content)
 }
 
 impl From<NotAdmitted<u32>> for EventError {

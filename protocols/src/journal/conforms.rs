@@ -1,7 +1,5 @@
 //! What each storage has to do.
 
-use std::ops::RangeInclusive;
-
 use super::storage::{Change, Place, Storage};
 
 const fn place(journal: u64, shelf: u8, index: u64) -> Place {
@@ -11,8 +9,6 @@ const fn place(journal: u64, shelf: u8, index: u64) -> Place {
         index,
     }
 }
-
-const ALL: RangeInclusive<Place> = place(0, 0, 0)..=place(u64::MAX, u8::MAX, u64::MAX);
 
 fn put(place: Place, record: &str) -> Change {
     Change::Put(place, record.into())
@@ -44,7 +40,9 @@ pub fn conforms<S: Storage>(mut open: impl FnMut() -> S) {
 }
 
 fn all(storage: &mut impl Storage) -> Vec<(Place, Vec<u8>)> {
-    storage.read(ALL, usize::MAX).expect("it can be read")
+    storage
+        .read(Place::ALL, usize::MAX)
+        .expect("it can be read")
 }
 
 fn write(storage: &mut impl Storage, changes: &[Change]) {
@@ -77,7 +75,7 @@ fn changes_are_made_in_their_order(storage: &mut impl Storage) {
 }
 
 fn records_are_read_by_their_places(storage: &mut impl Storage) {
-    write(storage, &[Change::Remove(ALL)]);
+    write(storage, &[Change::Remove(Place::ALL)]);
     let (most, far) = (u64::MAX, 1 << 63);
     let places = [
         place(0, 0, 0),
@@ -109,16 +107,16 @@ fn records_are_read_by_their_places(storage: &mut impl Storage) {
 }
 
 fn long_reads_come_in_parts(storage: &mut impl Storage) {
-    write(storage, &[Change::Remove(ALL)]);
+    write(storage, &[Change::Remove(Place::ALL)]);
     let long = vec![7; 3 << 20];
     let changes = (0..4).map(|index| Change::Put(place(1, 1, index), long.clone()));
     write(storage, &changes.collect::<Vec<_>>());
-    let read = storage.read(ALL, 1_000).expect("it can be read");
+    let read = storage.read(Place::ALL, 1_000).expect("it can be read");
     let is_first = read
         .first()
         .is_some_and(|first| *first == (place(1, 1, 0), long));
     assert!(is_first, "a long record is not read as it was written");
     assert!(read.len() < 4, "more is read at a time than was asked for");
-    let some = storage.read(ALL, 7 << 20).expect("it can be read");
+    let some = storage.read(Place::ALL, 7 << 20).expect("it can be read");
     assert_eq!(some.len(), 3, "less is read at a time than was asked for");
 }

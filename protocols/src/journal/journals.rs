@@ -1,14 +1,17 @@
 //! [`Journals`] and [`Journal`].
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
 use std::ops::{Bound, RangeBounds, RangeInclusive};
 use std::pin::Pin;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use greenroom::supervision::ChildKind;
 use greenroom::{Actor, ActorRef, SpawnError, System};
+use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::sync::oneshot;
 
@@ -16,8 +19,11 @@ use super::keeper::{Keeper, Task, Writer, Written};
 use super::record::{Damaged, seal, unseal};
 use super::storage::{Change, Place, Storage, StorageError};
 
-/// A disk that takes longer will not come back.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// How long a caller waits for the storage. It exceeds the time that PostgreSQL gets to come back.
+const PATIENCE: Duration = Duration::from_secs(11 * 60);
+
+/// The shelf that records the name and the owner of a journal.
+const OWNER: u8 = u8::MAX;
 
 /// What is read at a time, unless one record is longer.
 const PAGE: usize = 1 << 20;
@@ -26,13 +32,23 @@ const PAGE: usize = 1 << 20;
 ///
 /// What several of them write at the same time goes to the disk together.
 #[derive(Clone)]
-pub struct Journals(ActorRef<Task>);
+pub struct Journals {
+    keeper: ActorRef<Task>,
+    claims: Claims,
+}
+
+/// The owners of the journals that are claimed in this process.
+type Claims = Arc<Mutex<BTreeMap<u64, Weak<str>>>>;
 
 /// One journal: records on shelves, each by its number. Cheap to clone.
 #[derive(Clone)]
 pub struct Journal {
     keeper: ActorRef<Task>,
+    claims: Claims,
+    name: Arc<str>,
     number: u64,
+    /// Keeps the claim alive.
+    owner: Option<Arc<str>>,
 }
 
 /// Changes to a journal that are carried out together or not at all, in their order.
@@ -56,6 +72,19 @@ pub enum JournalError {
     /// A record is not what was written there.
     #[error(transparent)]
     Damaged(#[from] Damaged),
+    /// The journal belongs to another component, or is already open. Nothing was written.
+    #[error(
+        "{claimant} cannot use journal {journal:?}, which is claimed by {owner}; give each \
+         component its own journal name"
+    )]
+    Claimed {
+        /// The name of the journal.
+        journal: String,
+        /// The component that has it.
+        owner: String,
+        /// The component that was refused.
+        claimant: String,
+    },
     /// The actor that writes has ended. A write may have been carried out or not.
     #[error("the journal is closed")]
     Closed,
@@ -66,7 +95,7 @@ impl Journals {
     ///
     /// # Errors
     ///
-    /// [`SpawnError`], if its actor did not start.
+    /// [`SpawnError`] if `name` is taken, or the storage is unreadable or has an older format.
     ///
     /// # Cancel safety
     ///
@@ -87,14 +116,26 @@ impl Journals {
             true => system.spawn_blocking_actor(name, keeper),
             false => system.spawn(name, keeper),
         };
-        Ok(Self(spawn.kind(ChildKind::Temporary).await?))
+        let keeper = spawn.kind(ChildKind::Temporary).await?;
+        system.fail_with(&keeper);
+        Ok(Self {
+            keeper,
+            claims: Claims::default(),
+        })
     }
 
-    /// The journal of this number. One that was never written to is empty.
+    /// Returns the journal named `name`, which is empty until it is written. Names that start with
+    /// `greenroom/` are reserved.
     #[must_use]
-    pub fn journal(&self, number: u64) -> Journal {
-        let keeper = self.0.clone();
-        Journal { keeper, number }
+    pub fn journal(&self, name: impl fmt::Display) -> Journal {
+        let name: Arc<str> = name.to_string().into();
+        Journal {
+            keeper: self.keeper.clone(),
+            claims: Arc::clone(&self.claims),
+            number: Place::new(&name, 0, 0).journal,
+            name,
+            owner: None,
+        }
     }
 
     /// Writes to several journals, together or not at all; otherwise as [`Journal::write`].
@@ -103,7 +144,7 @@ impl Journals {
         let changes =
             batches.flat_map(|(journal, batch)| journal.changes(batch).collect::<Vec<_>>());
         let (done, written) = oneshot::channel();
-        begin(&self.0, changes.collect(), Writer::Task(done)).await?;
+        begin(&self.keeper, changes.collect(), Writer::Task(done)).await?;
         Writing(written).await
     }
 }
@@ -155,6 +196,61 @@ fn inclusive(indices: &impl RangeBounds<u64>) -> RangeInclusive<u64> {
 }
 
 impl Journal {
+    /// Claims the journal for `owner`, a description such as `table "north"`. Logs, sagas, tables and
+    /// coordinators call this when they open.
+    ///
+    /// The owner is recorded on shelf 255, so no other can claim the journal, even after a restart.
+    /// The same owner can claim it again once the returned handle and its clones are dropped.
+    ///
+    /// # Errors
+    ///
+    /// [`JournalError::Claimed`], or an error of the storage.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the claim is released, but the owner may have been recorded.
+    pub async fn claim(&self, owner: &str) -> Result<Self, JournalError> {
+        self.claim_from(owner, &[]).await
+    }
+
+    /// Like [`claim`](Self::claim), for an owner that had one of the `former` names.
+    pub(crate) async fn claim_from(
+        &self,
+        owner: &str,
+        former: &[String],
+    ) -> Result<Self, JournalError> {
+        let refused = |current: &str| JournalError::Claimed {
+            journal: self.name.to_string(),
+            owner: current.to_owned(),
+            claimant: owner.to_owned(),
+        };
+        let claim: Arc<str> = owner.into();
+        {
+            let mut claims = self.claims.lock();
+            claims.retain(|_, claim| claim.strong_count() > 0);
+            if let Some(current) = claims.get(&self.number).and_then(Weak::upgrade) {
+                return Err(refused(&current));
+            }
+            claims.insert(self.number, Arc::downgrade(&claim));
+        }
+        if let [(_, name), (_, current)] = &self.read(OWNER, ..2).await?[..] {
+            let current = String::from_utf8_lossy(current).into_owned();
+            // The names differ only if their hashes collide.
+            if name != self.name.as_bytes() || current != owner && !former.contains(&current) {
+                return Err(refused(&current));
+            }
+        }
+        // Written even if unchanged: on a shared storage, this fences the previous process.
+        let mut batch = Batch::default();
+        batch.put(OWNER, 0, self.name.as_bytes().to_vec());
+        batch.put(OWNER, 1, owner.as_bytes().to_vec());
+        self.write(batch).await?;
+        Ok(Self {
+            owner: Some(claim),
+            ..self.clone()
+        })
+    }
+
     /// Writes these changes, and waits until they are durable.
     ///
     /// # Errors
@@ -258,7 +354,7 @@ impl Journal {
         let records = records.map_err(|_| JournalError::Closed)??;
         let records = records.into_iter();
         records
-            .map(|(place, record)| Ok((place.index, unseal(place, record)?)))
+            .map(|(place, record)| Ok((place.index, unseal(&self.name, place, record)?)))
             .collect()
     }
 
@@ -308,14 +404,17 @@ impl Future for Writing {
 
 impl fmt::Debug for Journals {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Journals").field(&self.0.path()).finish()
+        f.debug_tuple("Journals")
+            .field(&self.keeper.path())
+            .finish()
     }
 }
 
 impl fmt::Debug for Journal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Journal")
-            .field("number", &self.number)
+            .field("name", &self.name)
+            .field("owner", &self.owner)
             .finish_non_exhaustive()
     }
 }

@@ -7,6 +7,8 @@ use futures::FutureExt;
 use greenroom::{Actor, ActorRef, ActorResult, Context, Reply, TrySendError};
 use tokio::sync::oneshot;
 
+use super::journals::JournalError;
+use super::record::check_format;
 use super::storage::{Change, Place, Storage, StorageError};
 
 /// With so many bytes waiting, they are written without looking for more.
@@ -76,7 +78,7 @@ impl<S: Storage> Keeper<S> {
         if self.failure.is_none() && !changes.is_empty() {
             self.failure = self.storage.write(changes).err();
             if let Some(error) = &self.failure {
-                tracing::error!(%error, "journals can't be written, and take nothing more");
+                ctx.system().fail(JournalError::from(error.clone()));
             }
         }
         let result = self.failure.clone().map_or(Ok(()), Err);
@@ -100,6 +102,10 @@ impl<S: Storage> Keeper<S> {
 
 impl<S: Storage> Actor for Keeper<S> {
     type Msg = Task;
+
+    async fn started(&mut self, _: &mut Context<Self>) -> ActorResult {
+        Ok(check_format(&self.storage.read(Place::ALL, 0)?)?)
+    }
 
     async fn handle(&mut self, task: Task, ctx: &mut Context<Self>) -> ActorResult {
         match task {
@@ -125,7 +131,11 @@ impl<S: Storage> Actor for Keeper<S> {
                 reply,
             } => {
                 self.sync(ctx)?;
-                reply.send(self.storage.read(places, bytes));
+                let records = self.storage.read(places, bytes);
+                if let Err(error) = &records {
+                    ctx.system().fail(JournalError::from(error.clone()));
+                }
+                reply.send(records);
             }
         }
         Ok(())

@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use tokio::runtime::Handle;
-use tokio_postgres::types::ToSql;
-use tokio_postgres::{Client, Row, Transaction};
+use tokio_postgres::types::{ToSql, Type};
+use tokio_postgres::{Client, Row};
 
 use super::storage::{Change, Place, Storage, StorageError};
-use crate::postgres::{make, prepare};
+use crate::postgres::{Pool, Postgres, PostgresError, retry};
 
 const TABLE: &str = "
     CREATE TABLE IF NOT EXISTS greenroom_journal (
@@ -26,61 +27,115 @@ const REMOVE: &str = "
     DELETE FROM greenroom_journal
         WHERE (journal, shelf, index) BETWEEN ($1, $2, $3) AND ($4, $5, $6)";
 
+/// Returns at most `$7` records, and stops after the one that exceeds `$8` bytes.
 const READ: &str = "
-    SELECT journal, shelf, index, record FROM greenroom_journal
+    SELECT journal, shelf, index, record FROM (
+        SELECT *, sum(length(record)) OVER (ORDER BY journal, shelf, index) AS total
+        FROM greenroom_journal
         WHERE (journal, shelf, index) BETWEEN ($1, $2, $3) AND ($4, $5, $6)
-        ORDER BY journal, shelf, index";
+        ORDER BY journal, shelf, index LIMIT $7
+    ) page WHERE total - length(record) <= $8 ORDER BY journal, shelf, index";
 
-/// Records in the table `greenroom_journal` of a PostgreSQL database, which is made if it is not
-/// there. Nodes can share one: each journal has one that reads and writes it.
+/// Waits for a write in flight, such as the last one of a process that has just died.
+const OBSERVE: &str = "SELECT epoch, sequence FROM greenroom_owners WHERE name = $1 FOR SHARE";
+
+/// Takes ownership of journals, locks them until the transaction ends, and counts the write.
+const ADVANCE: &str = "
+    INSERT INTO greenroom_owners AS it SELECT unnest($1::text[]), $2, 1
+    ON CONFLICT (name) DO UPDATE SET epoch = $2, sequence = it.sequence + 1
+    RETURNING name, sequence";
+
+/// Stores journals in the table `greenroom_journal`. Nodes can share a database if they use different
+/// journal names. See [`postgres`](crate::postgres) for outages, fencing and an example.
 #[derive(Debug)]
 pub struct PostgresStorage {
-    client: Client,
-    /// The journals that nobody else can write as long as the connection is there.
-    own: BTreeSet<u64>,
+    pool: Pool,
+    reconnect_timeout: Duration,
+    epoch: i64,
+    /// The number of writes that each journal has had, as far as this storage knows. A write succeeds
+    /// only if the database agrees, so it never builds on records that another owner has changed.
+    sequences: BTreeMap<String, i64>,
 }
 
 impl PostgresStorage {
-    /// Uses this connection from now on; who has opened it, drives it. `synchronous_commit` is set
-    /// to `on` if it was `off`, and `lock_timeout` to ten seconds if there was none: for so long
-    /// it waits for another connection that writes the same journal.
+    /// Connects, and creates the tables if they do not exist. Uses one connection.
     ///
     /// # Errors
     ///
-    /// [`StorageError`], if the table can't be made.
+    /// Fails if the database cannot be reached or the tables cannot be created.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, it has made the table or not.
-    pub async fn with(client: Client) -> Result<Self, StorageError> {
-        prepare(&client, "10s").await?;
-        make(&client, "greenroom_journal", TABLE).await?;
-        let own = BTreeSet::new();
-        Ok(Self { client, own })
+    /// If cancelled, the tables may have been created.
+    pub async fn open(postgres: &Postgres) -> Result<Self, PostgresError> {
+        let mut pool = Pool::open(postgres, 1, "10s").await?;
+        pool.on_begin("SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
+        pool.create_table("greenroom_journal", TABLE).await?;
+        Ok(Self {
+            epoch: pool.new_epoch().await?,
+            pool,
+            reconnect_timeout: postgres.reconnect_timeout,
+            sequences: BTreeMap::new(),
+        })
     }
 
-    /// Keeps other processes from writing a journal. The one before this may not have ended yet,
-    /// and is waited for.
-    async fn claim(&mut self, journal: u64) -> Result<(), StorageError> {
-        if self.own.contains(&journal) {
-            return Ok(());
+    /// Returns the epoch of a journal's owner, and the number of writes.
+    async fn observe(&self, journal: &str) -> Result<(i64, i64), PostgresError> {
+        let transaction = self.pool.begin().await?;
+        let row = transaction
+            .query_typed_opt(OBSERVE, &[(&journal, Type::TEXT)])
+            .await?;
+        transaction.end("ROLLBACK").await?;
+        row.map_or(Ok((0, 0)), |row| Ok((row.try_get(0)?, row.try_get(1)?)))
+    }
+
+    /// Notes the sequence of a journal before its first use, and returns its key in `greenroom_owners`.
+    async fn track(&mut self, journal: u64) -> Result<String, PostgresError> {
+        let name = format!("journal {journal:x}");
+        if !self.sequences.contains_key(&name) {
+            let (_, sequence) = retry(self.reconnect_timeout, || self.observe(&name)).await?;
+            self.sequences.insert(name.clone(), sequence);
         }
-        let claim = "SELECT pg_advisory_lock($1)";
-        let claimed = self.client.execute(claim, &[&signed(journal)]).await;
-        claimed.map_err(|error| {
-            let StorageError(why) = error.into();
-            StorageError(format!("journal {journal:x} can't be claimed: {why}"))
-        })?;
-        self.own.insert(journal);
-        Ok(())
+        Ok(name)
     }
 
     async fn change(&mut self, changes: &[Change]) -> Result<(), StorageError> {
-        for change in changes {
-            self.claim(change.journal()).await?;
+        let mut journals = Vec::new();
+        // Sorted, so that competing owners lock in the same order.
+        for journal in changes.iter().map(Change::journal).collect::<BTreeSet<_>>() {
+            journals.push(self.track(journal).await?);
         }
-        let transaction = self.client.transaction().await?;
-        // Those that follow each other without a removal, the last of each place.
+        retry(self.reconnect_timeout, || {
+            self.try_change(&journals, changes)
+        })
+        .await??;
+        for journal in journals {
+            *self.sequences.entry(journal).or_default() += 1;
+        }
+        Ok(())
+    }
+
+    /// The inner error means that this storage is fenced.
+    async fn try_change(
+        &self,
+        journals: &[String],
+        changes: &[Change],
+    ) -> Result<Result<(), StorageError>, PostgresError> {
+        let transaction = self.pool.begin().await?;
+        for row in transaction
+            .query_typed(
+                ADVANCE,
+                &[(&journals, Type::TEXT_ARRAY), (&self.epoch, Type::INT8)],
+            )
+            .await?
+        {
+            let (journal, sequence): (&str, i64) = (row.try_get(0)?, row.try_get(1)?);
+            if sequence != self.sequences[journal] + 1 {
+                transaction.end("ROLLBACK").await?;
+                return Ok(self.resolve_conflict(journal, self.observe(journal).await?));
+            }
+        }
+        // Consecutive puts are one statement, with the last record for each place.
         let mut records = BTreeMap::new();
         for change in changes {
             match change {
@@ -90,48 +145,69 @@ impl PostgresStorage {
                 Change::Remove(places) => {
                     put(&transaction, std::mem::take(&mut records)).await?;
                     let (a, b) = (columns(places.start()), columns(places.end()));
-                    transaction.execute(REMOVE, &range(&a, &b)).await?;
+                    transaction.execute_typed(REMOVE, &range(&a, &b)).await?;
                 }
             }
         }
         put(&transaction, records).await?;
-        Ok(transaction.commit().await?)
+        transaction.end("COMMIT").await?;
+        Ok(Ok(()))
+    }
+
+    fn resolve_conflict(
+        &self,
+        journal: &str,
+        (epoch, sequence): (i64, i64),
+    ) -> Result<(), StorageError> {
+        match sequence - self.sequences[journal] {
+            // An earlier attempt committed, but its response was lost.
+            1 if epoch == self.epoch => Ok(()),
+            missing @ ..=-1 => Err(StorageError(format!(
+                "PostgreSQL has lost {} acknowledged writes to {journal}; it was restored from a \
+                 backup, or failed over to an asynchronous replica",
+                -missing
+            ))),
+            _ => Err(StorageError(format!(
+                "this process (epoch {}) is fenced: another one (epoch {epoch}) has taken over \
+                 {journal}; run one process per journal name",
+                self.epoch
+            ))),
+        }
     }
 
     async fn find(
-        &mut self,
+        &self,
         places: &RangeInclusive<Place>,
-        mut bytes: usize,
-    ) -> Result<Vec<(Place, Vec<u8>)>, tokio_postgres::Error> {
-        let transaction = self.client.transaction().await?;
+        bytes: usize,
+    ) -> Result<Vec<(Place, Vec<u8>)>, PostgresError> {
         let (a, b) = (columns(places.start()), columns(places.end()));
-        let found = transaction.bind(READ, &range(&a, &b)).await?;
-        let (mut records, mut rows) = (Vec::new(), 16);
-        loop {
-            let some = transaction.query_portal(&found, rows).await?;
-            let is_end = some.len() < rows as usize;
-            for row in some {
-                let (place, record) = record(&row)?;
-                let left = bytes.checked_sub(record.len());
-                records.push((place, record));
-                match left {
-                    Some(left) => bytes = left,
-                    None => return Ok(records),
-                }
-            }
-            if is_end {
-                return Ok(records);
-            }
-            // They are small, or there would have been enough.
-            rows *= 4;
-        }
+        let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
+        // With its place and checksum, no record is shorter than 16 bytes.
+        let rows = bytes / 16 + 1;
+        let mut parameters = range(&a, &b).to_vec();
+        parameters.push((&rows, Type::INT8));
+        parameters.push((&bytes, Type::INT8));
+        let rows = self
+            .pool
+            .get()
+            .await?
+            .query_typed(READ, &parameters)
+            .await?;
+        Ok(rows.iter().map(record).collect::<Result<_, _>>()?)
     }
 }
 
 type Columns = (i64, i16, i64);
 
-fn range<'a>(from: &'a Columns, to: &'a Columns) -> [&'a (dyn ToSql + Sync); 6] {
-    [&from.0, &from.1, &from.2, &to.0, &to.1, &to.2]
+fn range<'a>(from: &'a Columns, to: &'a Columns) -> [(&'a (dyn ToSql + Sync), Type); 6] {
+    [
+        (&from.0, Type::INT8),
+        (&from.1, Type::INT2),
+        (&from.2, Type::INT8),
+        (&to.0, Type::INT8),
+        (&to.1, Type::INT2),
+        (&to.2, Type::INT8),
+    ]
 }
 
 fn record(row: &Row) -> Result<(Place, Vec<u8>), tokio_postgres::Error> {
@@ -144,7 +220,7 @@ fn record(row: &Row) -> Result<(Place, Vec<u8>), tokio_postgres::Error> {
 }
 
 async fn put(
-    transaction: &Transaction<'_>,
+    transaction: &Client,
     records: BTreeMap<Place, &[u8]>,
 ) -> Result<(), tokio_postgres::Error> {
     if records.is_empty() {
@@ -158,8 +234,18 @@ async fn put(
         indices.push(index);
         contents.push(record);
     }
-    let lists: [&(dyn ToSql + Sync); 4] = [&journals, &shelves, &indices, &contents];
-    transaction.execute(PUT, &lists).await.map(|_| ())
+    transaction
+        .execute_typed(
+            PUT,
+            &[
+                (&journals, Type::INT8_ARRAY),
+                (&shelves, Type::INT2_ARRAY),
+                (&indices, Type::INT8_ARRAY),
+                (&contents, Type::BYTEA_ARRAY),
+            ],
+        )
+        .await
+        .map(drop)
 }
 
 /// SQL has no numbers without a sign: with the first bit turned they have the same order.
@@ -179,12 +265,6 @@ const fn columns(place: &Place) -> Columns {
     )
 }
 
-impl From<tokio_postgres::Error> for StorageError {
-    fn from(error: tokio_postgres::Error) -> Self {
-        Self::of(&error)
-    }
-}
-
 impl Storage for PostgresStorage {
     const BLOCKS: bool = true;
 
@@ -197,13 +277,12 @@ impl Storage for PostgresStorage {
         places: RangeInclusive<Place>,
         bytes: usize,
     ) -> Result<Vec<(Place, Vec<u8>)>, StorageError> {
-        // What its last owner is about to write would be missed.
         let (first, last) = (places.start().journal, places.end().journal);
         Handle::current().block_on(async {
             if first == last {
-                self.claim(first).await?;
+                self.track(first).await?;
             }
-            Ok(self.find(&places, bytes).await?)
+            Ok(retry(self.reconnect_timeout, || self.find(&places, bytes)).await?)
         })
     }
 }

@@ -1,18 +1,24 @@
 //! How a record is kept: with its place and a checksum behind it, so that damage is found, and also
 //! what was written to the wrong place.
 
-use crc32c::crc32c;
+use crc32c::{crc32c, crc32c_append};
 use thiserror::Error;
 
-use super::storage::Place;
+use super::storage::{Place, StorageError};
 
 /// The place, and the checksum of all before that.
 const TAIL: usize = 21;
 
+/// Seeds the checksum in journal format 1. It differs from the seed of format 0 in many bits, so that
+/// a flipped bit does not turn a record of one format into the other.
+const FORMAT: u32 = u32::from_be_bytes(*b"grj1");
+
 /// A record that is not what was written there.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("{place} {damage}")]
+#[error("journal {journal:?}: {place} {damage}")]
 pub struct Damaged {
+    /// The name of the journal.
+    pub journal: String,
     /// Where it is.
     pub place: Place,
     /// What is wrong with it.
@@ -39,6 +45,21 @@ pub enum Damage {
     Misplaced(Place),
 }
 
+/// Refuses a storage whose `records` have format 0, which had numbered journals and positional
+/// values. It would otherwise look empty.
+pub(super) fn check_format(records: &[(Place, Vec<u8>)]) -> Result<(), StorageError> {
+    let mut records = records
+        .iter()
+        .filter_map(|(_, record)| record.split_last_chunk());
+    match records.any(|(rest, sum)| crc32c(rest) == u32::from_le_bytes(*sum)) {
+        true => Err(StorageError(String::from(
+            "the storage has journal format 0, but this release reads format 1; no record \
+             was changed: export the data with the release that wrote it, or use an empty storage",
+        ))),
+        false => Ok(()),
+    }
+}
+
 fn tail(place: Place) -> [u8; TAIL - 4] {
     let mut tail = [0; TAIL - 4];
     tail[..8].copy_from_slice(&place.journal.to_le_bytes());
@@ -50,18 +71,22 @@ fn tail(place: Place) -> [u8; TAIL - 4] {
 pub(super) fn seal(place: Place, mut record: Vec<u8>) -> Vec<u8> {
     record.reserve_exact(TAIL);
     record.extend_from_slice(&tail(place));
-    let sum = crc32c(&record);
+    let sum = crc32c_append(FORMAT, &record);
     record.extend_from_slice(&sum.to_le_bytes());
     record
 }
 
-pub(super) fn unseal(place: Place, mut record: Vec<u8>) -> Result<Vec<u8>, Damaged> {
-    let found = |damage| Damaged { place, damage };
+pub(super) fn unseal(journal: &str, place: Place, mut record: Vec<u8>) -> Result<Vec<u8>, Damaged> {
+    let found = |damage| Damaged {
+        journal: journal.to_owned(),
+        place,
+        damage,
+    };
     let Some(length) = record.len().checked_sub(TAIL) else {
         return Err(found(Damage::Short(record.len())));
     };
     let (rest, sum) = record.split_last_chunk().expect("a tail is longer");
-    let (sum, wanted) = (u32::from_le_bytes(*sum), crc32c(rest));
+    let (sum, wanted) = (u32::from_le_bytes(*sum), crc32c_append(FORMAT, rest));
     if sum != wanted {
         return Err(found(Damage::Sum { found: sum, wanted }));
     }
@@ -93,11 +118,14 @@ mod tests {
             index: 7,
         };
         let record = seal(place, b"some entries".to_vec());
-        assert_eq!(unseal(place, record.clone()), Ok(b"some entries".to_vec()));
+        assert_eq!(
+            unseal("orders", place, record.clone()),
+            Ok(b"some entries".to_vec())
+        );
         for bit in 0..record.len() * 8 {
             let mut record = record.clone();
             record[bit / 8] ^= 1 << (bit % 8);
-            let error = unseal(place, record).expect_err("it is damaged");
+            let error = unseal("orders", place, record).expect_err("it is damaged");
             assert!(matches!(error.damage, Damage::Sum { .. }), "{error}");
         }
     }

@@ -3,8 +3,9 @@
 use std::ops::RangeInclusive;
 use std::path::Path;
 
-use redb::{Database, ReadableDatabase, TableDefinition, WriteTransaction};
+use redb::{Database, ReadOnlyDatabase, ReadableDatabase, TableDefinition, WriteTransaction};
 
+use super::record::check_format;
 use super::storage::{Change, Place, Storage, StorageError};
 
 /// By journal, shelf and index.
@@ -23,8 +24,16 @@ impl RedbStorage {
     ///
     /// # Errors
     ///
-    /// [`StorageError`]: it can't be opened, another process has it open, or it is damaged.
+    /// [`StorageError`]: it can't be opened, another process has it open, it is damaged, or
+    /// it has an older format.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
+        // Opening for writing changes the file, so the format is checked first. If the file needs
+        // crash recovery, it cannot be read this way, and `Journals::open` refuses it instead.
+        if let Ok(database) = ReadOnlyDatabase::open(&path)
+            && let Ok(records) = read(&database, &Place::ALL, 0)
+        {
+            check_format(&records)?;
+        }
         Self::with(Database::create(path).map_err(failed)?)
     }
 
@@ -85,26 +94,34 @@ impl Storage for RedbStorage {
     fn read(
         &mut self,
         places: RangeInclusive<Place>,
-        mut bytes: usize,
+        bytes: usize,
     ) -> Result<Vec<(Place, Vec<u8>)>, StorageError> {
-        let begun = self.0.begin_read().map_err(failed)?;
-        let table = begun.open_table(RECORDS).map_err(failed)?;
-        let keys = key(places.start())..=key(places.end());
-        let mut records = Vec::new();
-        for record in table.range(keys).map_err(failed)? {
-            let (found, record) = record.map_err(failed)?;
-            let (journal, shelf, index) = found.value();
-            let place = Place {
-                journal,
-                shelf,
-                index,
-            };
-            records.push((place, record.value().to_vec()));
-            match bytes.checked_sub(record.value().len()) {
-                Some(left) => bytes = left,
-                None => break,
-            }
-        }
-        Ok(records)
+        read(&self.0, &places, bytes)
     }
+}
+
+fn read(
+    database: &impl ReadableDatabase,
+    places: &RangeInclusive<Place>,
+    mut bytes: usize,
+) -> Result<Vec<(Place, Vec<u8>)>, StorageError> {
+    let begun = database.begin_read().map_err(failed)?;
+    let table = begun.open_table(RECORDS).map_err(failed)?;
+    let keys = key(places.start())..=key(places.end());
+    let mut records = Vec::new();
+    for record in table.range(keys).map_err(failed)? {
+        let (found, record) = record.map_err(failed)?;
+        let (journal, shelf, index) = found.value();
+        let place = Place {
+            journal,
+            shelf,
+            index,
+        };
+        records.push((place, record.value().to_vec()));
+        match bytes.checked_sub(record.value().len()) {
+            Some(left) => bytes = left,
+            None => break,
+        }
+    }
+    Ok(records)
 }

@@ -3,17 +3,41 @@
 use std::fmt;
 use std::ops::RangeInclusive;
 
+use greenroom_protocols_core::placement::hash_of;
 use thiserror::Error;
 
 /// Where a record is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Place {
-    /// The number of its journal.
+    /// The hash of its journal's name.
     pub journal: u64,
     /// What kind of record it is, by a number that the owner of the journal has given to it.
     pub shelf: u8,
     /// Its number among its kind.
     pub index: u64,
+}
+
+impl Place {
+    /// Every place of a storage.
+    pub(super) const ALL: RangeInclusive<Self> = Self {
+        journal: 0,
+        shelf: 0,
+        index: 0,
+    }..=Self {
+        journal: u64::MAX,
+        shelf: u8::MAX,
+        index: u64::MAX,
+    };
+
+    /// Returns the place of a record in the journal named `journal`.
+    #[must_use]
+    pub fn new(journal: &str, shelf: u8, index: u64) -> Self {
+        Self {
+            journal: hash_of(journal),
+            shelf,
+            index,
+        }
+    }
 }
 
 /// A change of what is kept.

@@ -1,7 +1,11 @@
 //! [`Application`]: what a log is kept for.
 
+use bytes::Bytes;
+use greenroom::codec::{self, CodecError, Stored};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+
+use super::errors::ProposeError;
 
 /// What a log is kept for: a state, and commands that change it. Each replica carries out the same
 /// commands in the same order, and so comes to the same state.
@@ -22,6 +26,59 @@ pub trait Application: Default + Serialize + DeserializeOwned + Send + 'static {
     /// What comes of it for who wanted it.
     type Answer: Serialize + DeserializeOwned + Send + 'static;
 
+    /// The schema version of commands. Raise it for an [incompatible change](codec), and implement
+    /// [`migrate`](Self::migrate). Default: 1.
+    const VERSION: u32 = 1;
+
+    /// The schema version of the state and of answers, which sessions keep in it. Default: 1.
+    const STATE_VERSION: u32 = 1;
+
     /// Carries out a command.
     fn apply(&mut self, command: Self::Command) -> Self::Answer;
+
+    /// Converts a command of another [`VERSION`](Self::VERSION). It must be deterministic.
+    ///
+    /// # Errors
+    ///
+    /// Fails by default. A replica that cannot decode a committed command halts.
+    fn migrate(command: Stored<'_>) -> Result<Self::Command, CodecError> {
+        command.unsupported()
+    }
+
+    /// Converts a snapshot of another [`STATE_VERSION`](Self::STATE_VERSION).
+    ///
+    /// # Errors
+    ///
+    /// Fails by default. The replica then does not start, or halts.
+    fn migrate_state(state: Stored<'_>) -> Result<Self, CodecError> {
+        state.unsupported()
+    }
+
+    /// Converts an answer of another [`STATE_VERSION`](Self::STATE_VERSION).
+    ///
+    /// # Errors
+    ///
+    /// By default, fails if the answer does not decode as the current type.
+    fn migrate_answer(answer: Stored<'_>) -> Result<Self::Answer, CodecError> {
+        answer.decode()
+    }
+}
+
+pub(super) fn decode_command<A: Application>(record: &[u8]) -> Result<A::Command, CodecError> {
+    codec::decode(record, A::VERSION, A::migrate)
+}
+
+/// Decodes the snapshot taken at log index `index`.
+pub(super) fn decode_state<A: Application>(record: &[u8], index: u64) -> Result<A, CodecError> {
+    codec::decode(record, A::STATE_VERSION, A::migrate_state)
+        .map_err(|error| error.in_record(format_args!("snapshot at entry {index}")))
+}
+
+pub(super) fn encode_answer<A: Application>(answer: &A::Answer) -> Result<Bytes, ProposeError> {
+    let record = codec::encode_unverified(A::STATE_VERSION, answer);
+    record.map(Bytes::from).map_err(ProposeError::Answer)
+}
+
+pub(super) fn decode_answer<A: Application>(record: &[u8]) -> Result<A::Answer, ProposeError> {
+    codec::decode(record, A::STATE_VERSION, A::migrate_answer).map_err(ProposeError::Answer)
 }

@@ -106,6 +106,9 @@ impl<A: Application> LogBuilder<A> {
         self.settings.check().map_err(CannotOpen::from)?;
         let find = self.find();
         let node = self.ways.me();
+        let journal = journal
+            .claim(&format!("log {:?} on node {node}", self.name))
+            .await?;
         let journal = match ReplicaJournal::open(journal.clone(), &self.name, &node).await? {
             Some(journal) => journal,
             None => {
@@ -178,13 +181,9 @@ impl<A: Application> LogBuilder<A> {
         journal: ReplicaJournal,
         find: Find,
     ) -> Result<Log<A>, OpenError> {
-        let state = journal.state().await?;
-        let state = state.map(|state| postcard::from_bytes(&state)).transpose();
-        let application: A = state
-            .map_err(|error| OpenError::Foreign(error.to_string()))?
-            .unwrap_or_default();
+        let application: A = journal.application().await?;
         let began = Instant::now();
-        let lease = Lease::new(began);
+        let (lease, halted) = (Lease::new(began), Arc::default());
         let saved = journal.saved().clone();
         let log = saved.log;
         let applied = saved.snapshot.as_ref().map_or(0, |it| it.last.index);
@@ -210,6 +209,7 @@ impl<A: Application> LogBuilder<A> {
             application,
             events: events.clone(),
             lease: Arc::clone(&lease),
+            halted: Arc::clone(&halted),
             applied,
             kept: Kept::new(self.every, applied),
             clients: Clients::new(),
@@ -226,10 +226,12 @@ impl<A: Application> LogBuilder<A> {
             .spawn(title, driver)
             .mailbox(|it| it.capacity(PLACES));
         let driver = driver.kind(ChildKind::Temporary).await?;
+        system.fail_with(&driver);
         Ok(Log::on(Embedded {
             driver,
             events,
             lease,
+            halted,
         }))
     }
 }

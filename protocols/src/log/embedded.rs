@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Either, select};
+use greenroom::codec::CodecError;
 use greenroom::{ActorRef, AskError, Outcome, Reply, Topic};
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::raft::{Configuration, Duty, Event, Input, Raft, ReplicaId};
@@ -28,6 +29,7 @@ pub struct Embedded<A: Application> {
     pub(super) driver: ActorRef<Drive<Replica<A>>>,
     pub(super) events: Topic<Event>,
     pub(super) lease: Arc<Lease>,
+    pub(super) halted: Arc<OnceLock<CodecError>>,
 }
 
 /// What a replica knows of its log.
@@ -112,7 +114,10 @@ impl<A: Application> Embedded<A> {
         told: impl FnOnce(Reply<Result<R, ProposeError>>) -> Told<A>,
     ) -> Result<R, ProposeError> {
         let asked = self.driver.ask(|reply| Drive::Host(told(reply)));
-        asked.await.unwrap_or_else(|error| Err(unanswered(&error)))
+        asked.await.unwrap_or_else(|error| match self.halted.get() {
+            Some(cause) => Err(ProposeError::Halted(cause.clone())),
+            None => Err(unanswered(&error)),
+        })
     }
 }
 

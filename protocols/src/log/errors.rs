@@ -1,6 +1,6 @@
 //! What can go wrong with a log.
 
-use greenroom::remote::Schema;
+use greenroom::codec::CodecError;
 use greenroom::{SpawnError, TopicError};
 use greenroom_protocols_core::raft::{CannotOpen, InvalidConfiguration, Refusal};
 use serde::{Deserialize, Serialize};
@@ -9,7 +9,7 @@ use thiserror::Error;
 use crate::journal::JournalError;
 
 /// Why a command was not carried out, or may not have been.
-#[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize, Schema)]
+#[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ProposeError {
     /// It may have been carried out, or will be, or not: the leader was lost with it. Whoever can't
@@ -27,10 +27,16 @@ pub enum ProposeError {
         /// The limit.
         most: u64,
     },
-    /// The application can't read it: it was written by another version, or in a way that its
-    /// format can't have, such as with `#[serde(tag)]`. Nothing was done.
-    #[error("the application can't read this command: {0}")]
-    Unreadable(String),
+    /// The command cannot be encoded, or the leader cannot decode it. It was not applied.
+    #[error("the command was refused: {0}")]
+    Unreadable(CodecError),
+    /// The command was applied, but its answer could not be transferred. Do not repeat it.
+    #[error("the command was applied, but its answer is unavailable: {0}")]
+    Answer(CodecError),
+    /// This replica cannot decode a committed entry or a snapshot. Its journal is intact: restart it
+    /// with a release that can. Commands in flight may be applied by other replicas.
+    #[error("the replica has halted: {0}")]
+    Halted(CodecError),
     /// The members can't be these, or not now. Nothing was done.
     #[error("the members can't change so: {0}")]
     Members(String),
@@ -69,6 +75,9 @@ pub enum OpenError {
     /// Its journal can't be read or written.
     #[error(transparent)]
     Journal(#[from] JournalError),
+    /// The snapshot does not match the state type. The journal is intact.
+    #[error(transparent)]
+    Snapshot(#[from] CodecError),
     /// What the journal holds is not what this replica of this log has written.
     #[error("the journal is not that of this replica: {0}")]
     Foreign(String),

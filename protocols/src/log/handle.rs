@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use greenroom::codec;
 use greenroom::remote::Node;
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::raft::Duty;
@@ -64,11 +65,10 @@ impl<A: Application> Log<A> {
     /// # Cancel safety
     ///
     /// Dropped, it may be carried out or not.
-    #[expect(clippy::missing_panics_doc, reason = "a command is written by serde")]
     pub async fn propose(&self, command: &A::Command) -> Result<A::Answer, ProposeError> {
-        let command: Bytes = postcard::to_allocvec(command)
-            .expect("memory takes all, and a command has a form")
-            .into();
+        // The engine verifies that it decodes.
+        let command = codec::encode_unverified(A::VERSION, command);
+        let command = Bytes::from(command.map_err(ProposeError::Unreadable)?);
         patiently(|| self.0.propose(command.clone())).await
     }
 

@@ -15,6 +15,7 @@ use greenroom_protocols_core::raft::{
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::application::{Application, decode_state};
 use super::errors::OpenError;
 use crate::journal::{Batch, Journal, JournalError, Written};
 
@@ -316,12 +317,12 @@ impl ReplicaJournal {
         }
     }
 
-    /// What the application begins with; `None` for an empty log, and for a witness.
-    pub(super) async fn state(&self) -> Result<Option<Vec<u8>>, OpenError> {
+    /// Decodes the latest snapshot. Returns the default state for an empty log and for a witness.
+    pub(super) async fn application<A: Application>(&self) -> Result<A, OpenError> {
         let snapshot = self.saved.snapshot.as_ref();
         let Some((index, wanted)) = snapshot.and_then(|it| Some((it.last.index, it.content?)))
         else {
-            return Ok(None);
+            return Ok(A::default());
         };
         let (mut state, mut next) = (Vec::with_capacity(wanted.length as usize), place(index, 0));
         while (state.len() as u64) < wanted.length {
@@ -342,6 +343,6 @@ impl ReplicaJournal {
                 format!("of the snapshot with entry {index} is {found:?} there, not {wanted:?}");
             return Err(OpenError::Incomplete(text));
         }
-        Ok(Some(state))
+        Ok(decode_state(&state, index)?)
     }
 }

@@ -3,9 +3,11 @@
 use std::sync::{Arc, Weak};
 
 use greenroom::ActorResult;
+use greenroom::codec;
 use greenroom_protocols_core::raft::{Fetch, Input};
 
 use super::application::Application;
+use super::errors::OpenError;
 use super::replica::{OwnContext, Replica};
 use crate::driver::Drive;
 
@@ -24,8 +26,8 @@ pub(super) struct Kept {
     length: u64,
     /// How many the commands have that came since.
     pub(super) since: u64,
-    /// Whether what was written could be read again.
-    is_readable: bool,
+    /// The last entry at which a snapshot was attempted.
+    attempted: u64,
     /// Is there while it is being written. A second one would take the first off the disk.
     writing: Weak<()>,
 }
@@ -37,14 +39,14 @@ impl Kept {
             last,
             length: 0,
             since: 0,
-            is_readable: false,
+            attempted: last,
             writing: Weak::new(),
         }
     }
 
     /// Whether it is time to write it down again. A large one is not written for a few commands.
     pub(super) fn is_old(&self, applied: u64) -> bool {
-        let is_old = applied - self.last >= self.every || self.since >= self.length.max(BYTES);
+        let is_old = applied - self.attempted >= self.every || self.since >= self.length.max(BYTES);
         is_old && self.writing.strong_count() == 0
     }
 }
@@ -53,14 +55,21 @@ impl<A: Application> Replica<A> {
     /// Writes the application down.
     pub(super) fn keep(&mut self, ctx: &mut OwnContext<A>) -> ActorResult {
         let index = self.applied;
-        let state = postcard::to_allocvec(&self.application)?;
-        if !self.kept.is_readable {
-            // Before the log is cut: without it nobody could begin with this again.
-            let _: A = postcard::from_bytes(&state)?;
-        }
+        let state = match codec::encode(A::STATE_VERSION, &self.application) {
+            Ok(state) => state,
+            Err(error) => {
+                // Halting would stop every replica at the same entry. The entries still hold all data.
+                tracing::error!(
+                    replica = %ctx.myself().path(), index, %error,
+                    "snapshot failed; the log is not compacted and grows until one succeeds"
+                );
+                (self.kept.attempted, self.kept.since) = (index, 0);
+                return Ok(());
+            }
+        };
         let kept = Kept::new(self.kept.every, index);
         let before = std::mem::replace(&mut self.kept, kept);
-        (self.kept.length, self.kept.is_readable) = (state.len() as u64, true);
+        self.kept.length = state.len() as u64;
         let is_writing = Arc::new(());
         self.kept.writing = Arc::downgrade(&is_writing);
         let (content, writing) = self.journal.keep(index, before.last, state);
@@ -91,11 +100,10 @@ impl<A: Application> Replica<A> {
 
     /// Goes on from a snapshot that has come, whose last entry has this index.
     pub(super) async fn restore(&mut self, last: u64) -> ActorResult {
-        let state = self.journal.state().await?;
-        let state = state
-            .map(|state| postcard::from_bytes(&state))
-            .transpose()?;
-        self.application = state.unwrap_or_default();
+        self.application = match self.journal.application().await {
+            Err(OpenError::Snapshot(error)) => return Err(self.halt(error)),
+            other => other?,
+        };
         self.applied = last;
         self.kept = Kept::new(self.kept.every, last);
         self.clients.applied(self.applied, &self.application);

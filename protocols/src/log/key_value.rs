@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use greenroom::remote::Schema;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -26,28 +25,29 @@ pub struct KeyValue {
 }
 
 /// A value, and which one it is.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Schema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Versioned {
     /// The value.
+    #[serde(with = "serde_bytes")]
     pub value: Vec<u8>,
     /// Rises with each change of any key: no two values have the same.
     pub version: u64,
 }
 
 /// A change of one key.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Schema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Access {
     /// The key has this value from now on.
-    Put(String, Vec<u8>),
+    Put(String, #[serde(with = "serde_bytes")] Vec<u8>),
     /// The key has no value from now on.
     Delete(String),
     /// The key has this value from now on, or none, if its value is of this version still; 0 if it
     /// has to have none.
-    Swap(String, u64, Option<Vec<u8>>),
+    Swap(String, u64, #[serde(with = "serde_bytes")] Option<Vec<u8>>),
 }
 
 /// The key has a value of another version, or 0, if it has none: nothing was changed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Error, Serialize, Deserialize, Schema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[error("the value has version {0}, and another one was expected")]
 pub struct Conflict(pub u64);
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use greenroom::Reply;
-use greenroom::remote::{RemoteMessage, Schema};
+use greenroom::remote::RemoteMessage;
 use greenroom_protocols_core::raft::{
     Body, Configuration, Duty, LogId, Message, Promise, ReplicaId, Settings, Statement,
 };
@@ -17,12 +17,12 @@ use crate::sealed::Sealed;
 pub(super) const LARGEST: usize = 3 << 20;
 
 /// What a replica is told.
-#[derive(Debug, Serialize, Deserialize, Schema)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Letter {
     /// By another replica.
     Say(Sealed<Box<Message<Bytes>>>),
     /// To put a command into the log, since this replica leads, and to say what came of it.
-    Propose(Sealed<Bytes>, Reply<Result<Sealed<Bytes>, ProposeError>>),
+    Propose(Bytes, Reply<Result<Bytes, ProposeError>>),
     /// To say up to which index a reader has to have applied all.
     Barrier(Reply<Result<u64, ProposeError>>),
     /// To say who it is.
@@ -52,7 +52,7 @@ impl RemoteMessage for Letter {
 }
 
 /// What a replica knows of its log.
-#[derive(Debug, Clone, Serialize, Deserialize, Schema)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) enum Standing {
     /// Nothing: its journal is empty.
     New(Sealed<ReplicaId>),

@@ -24,7 +24,8 @@ use super::leadership::Lease;
 /// [`ProposeError::NoLeader`], and the log tries again.
 pub trait ReplicatedLog<A: Application>: Any + Debug + Send + Sync {
     /// Has a command carried out by all replicas, wherever the log is led, and says what came of
-    /// it. The command is as postcard has it.
+    /// it. The command is a [`codec`](greenroom::codec) record. The engine must refuse one that
+    /// does not decode, before it appends it.
     fn propose(&self, command: Bytes) -> BoxFuture<'_, Result<A::Answer, ProposeError>>;
 
     /// Looks at the application of this node once it has all that was committed before the call.

@@ -4,12 +4,11 @@ use bytes::Bytes;
 use greenroom::{Failure, Reply};
 use greenroom_protocols_core::raft::{Input, Raft};
 
-use super::application::Application;
+use super::application::{Application, decode_answer, decode_command, encode_answer};
 use super::clients::{Answer, Client};
 use super::errors::ProposeError;
 use super::letter::{LARGEST, Letter};
 use super::replica::{OwnContext, Replica};
-use crate::sealed::Sealed;
 
 impl<A: Application> Replica<A> {
     /// Lets whoever leads put a command into the log.
@@ -23,7 +22,8 @@ impl<A: Application> Replica<A> {
         let Some(leader) = raft.leader().filter(|_| !raft.is_leader()) else {
             return Ok(Some(self.lead(command, reply)));
         };
-        let letter = Letter::Propose(Sealed(command), reply.adapt(opened::<A>));
+        let reply = reply.adapt(|answer: Result<Bytes, _>| decode_answer::<A>(&answer?));
+        let letter = Letter::Propose(command, reply);
         if let Some(Letter::Propose(_, reply)) = self.send(&leader.node, letter, ctx)? {
             reply.send(Err(ProposeError::NoLeader));
         }
@@ -34,10 +34,13 @@ impl<A: Application> Replica<A> {
     pub(super) fn propose_for(
         &mut self,
         command: Bytes,
-        reply: Reply<Result<Sealed<Bytes>, ProposeError>>,
+        reply: Reply<Result<Bytes, ProposeError>>,
     ) -> Option<Input<Bytes>> {
         match check::<A>(&command) {
-            Ok(()) => Some(self.lead(command, reply.adapt(sealed::<A>))),
+            Ok(()) => {
+                let reply = reply.adapt(|answer: Result<_, _>| encode_answer::<A>(&answer?));
+                Some(self.lead(command, reply))
+            }
             Err(error) => {
                 reply.send(Err(error));
                 None
@@ -62,23 +65,6 @@ pub(super) fn check<A: Application>(command: &[u8]) -> Result<(), ProposeError> 
         let (bytes, most) = (command.len() as u64, LARGEST as u64);
         return Err(ProposeError::TooLarge { bytes, most });
     }
-    let read = postcard::from_bytes::<A::Command>(command);
-    read.map_err(|error| ProposeError::Unreadable(error.to_string()))?;
+    decode_command::<A>(command).map_err(ProposeError::Unreadable)?;
     Ok(())
-}
-
-/// An answer for another node.
-fn sealed<A: Application>(
-    answer: Result<A::Answer, ProposeError>,
-) -> Result<Sealed<Bytes>, ProposeError> {
-    let answer = postcard::to_allocvec(&answer?);
-    answer.map_or(Err(ProposeError::Unknown), |it| Ok(Sealed(it.into())))
-}
-
-/// An answer of another node. If its version is another one, the command was carried out, and
-/// nobody knows with what result.
-fn opened<A: Application>(
-    answer: Result<Sealed<Bytes>, ProposeError>,
-) -> Result<A::Answer, ProposeError> {
-    postcard::from_bytes(&answer?.0).map_err(|_| ProposeError::Unknown)
 }

@@ -3,17 +3,18 @@
 
 use std::collections::BTreeMap;
 use std::future::{Future, ready};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::Either;
+use greenroom::codec::CodecError;
 use greenroom::{ActorRef, ActorResult, Context, Failure, Reply, Topic};
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::raft::{Committed, Duty, Event, Input, Output, Payload, Raft, Write};
 
-use super::application::Application;
+use super::application::{Application, decode_command};
 use super::clients::{Answer, Client, Clients, Reader};
 use super::errors::{OpenError, ProposeError};
 use super::journal::ReplicaJournal;
@@ -42,6 +43,8 @@ pub(super) enum Told<A: Application> {
     Knock,
     /// What became of the search for another replica.
     Found(NodeName, Found),
+    /// The system has had a fatal error, so another node must lead.
+    SystemFailed,
 }
 
 /// Lets the other replicas find this one.
@@ -62,6 +65,7 @@ pub(super) struct Replica<A: Application> {
     pub(super) application: A,
     pub(super) events: Topic<Event>,
     pub(super) lease: Arc<Lease>,
+    pub(super) halted: Arc<OnceLock<CodecError>>,
     /// All up to here is applied.
     pub(super) applied: u64,
     pub(super) kept: Kept,
@@ -141,6 +145,11 @@ impl<A: Application> Replica<A> {
         Ok(())
     }
 
+    /// Records why the replica is about to fail, so that its clients get the cause.
+    pub(super) fn halt(&self, error: CodecError) -> Failure {
+        self.halted.get_or_init(|| error).clone().into()
+    }
+
     async fn persist(&mut self, write: Write<Bytes>) -> ActorResult {
         let writer = self.writer.clone().expect("it has started");
         self.disk.begun = write.number;
@@ -155,7 +164,10 @@ impl<A: Application> Replica<A> {
             let client = proposal.and_then(|(_, id)| self.clients.take(id));
             let answer = match &entry.payload {
                 Payload::Command(command) if self.seat.0 != Duty::Witness => {
-                    Some(self.application.apply(postcard::from_bytes(command)?))
+                    let command = decode_command::<A>(command).map_err(|error| {
+                        self.halt(error.in_record(format_args!("entry {index}")))
+                    })?;
+                    Some(self.application.apply(command))
                 }
                 _ => None,
             };
@@ -250,7 +262,7 @@ impl<A: Application> Replica<A> {
     fn read(&mut self, letter: Letter, raft: &Raft<Bytes>) -> Option<Input<Bytes>> {
         match letter {
             Letter::Say(message) => Some(Input::Received(*message.0)),
-            Letter::Propose(command, reply) => self.propose_for(command.0, reply),
+            Letter::Propose(command, reply) => self.propose_for(command, reply),
             Letter::Barrier(reply) => Some(Input::Read(self.clients.add(Client::Bars(reply)))),
             Letter::Introduce(reply) => {
                 let founders = self.journal.founders().clone();
@@ -278,6 +290,7 @@ impl<A: Application> Host for Replica<A> {
         let events = self.events.clone();
         let herald = ctx.spawn("herald", move || Herald(events.clone()));
         self.herald = Some(herald.await?);
+        ctx.pipe_to_self(ctx.system().failed(), |_| Drive::Host(Told::SystemFailed))?;
         self.seek(ctx)?;
         self.journal
             .watch(ctx, Drive::Input(Input::PersistFailed(0)));
@@ -313,6 +326,7 @@ impl<A: Application> Host for Replica<A> {
                 self.check_journal()?;
                 self.seek(ctx)?;
             }
+            Told::SystemFailed => ctx.stop(),
             Told::Knock if self.disk.hangs(raft.durable()) => {
                 return Ok(Some(Input::PersistFailed(raft.durable() + 1)));
             }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use greenroom::remote::Schema;
+use greenroom::codec::{CodecError, RawValue, Stored};
 use serde::{Deserialize, Serialize};
 
 use super::application::Application;
@@ -34,7 +34,7 @@ struct Client<R> {
 }
 
 /// A command of a client.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Schema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Numbered<C> {
     /// There is a new client.
     Begin,
@@ -51,7 +51,7 @@ pub enum Numbered<C> {
 }
 
 /// What comes of it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Schema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answered<R> {
     /// The number of the new client.
     Begun(u64),
@@ -93,6 +93,61 @@ impl<A: Application> Default for Sessions<A> {
 impl<A: Application<Answer: Clone>> Application for Sessions<A> {
     type Command = Numbered<A::Command>;
     type Answer = Answered<A::Answer>;
+
+    const VERSION: u32 = A::VERSION;
+    const STATE_VERSION: u32 = A::STATE_VERSION;
+
+    fn migrate(stored: Stored<'_>) -> Result<Self::Command, CodecError> {
+        Ok(match stored.decode::<Numbered<RawValue>>()? {
+            Numbered::Begin => Numbered::Begin,
+            Numbered::Do {
+                client,
+                number,
+                command,
+            } => Numbered::Do {
+                client,
+                number,
+                command: A::migrate(command.as_stored(stored.version()))?,
+            },
+        })
+    }
+
+    fn migrate_state(stored: Stored<'_>) -> Result<Self, CodecError> {
+        #[derive(Serialize, Deserialize)]
+        struct RawSessions {
+            application: RawValue,
+            clients: BTreeMap<u64, Client<RawValue>>,
+            order: BTreeMap<u64, u64>,
+            commands: u64,
+        }
+
+        let (raw, version) = (stored.decode::<RawSessions>()?, stored.version());
+        let mut clients = BTreeMap::new();
+        for (id, Client { last, heard }) in raw.clients {
+            let last = match last {
+                Some((number, answer)) => {
+                    Some((number, A::migrate_answer(answer.as_stored(version))?))
+                }
+                None => None,
+            };
+            clients.insert(id, Client { last, heard });
+        }
+        Ok(Self {
+            application: A::migrate_state(raw.application.as_stored(version))?,
+            clients,
+            order: raw.order,
+            commands: raw.commands,
+        })
+    }
+
+    fn migrate_answer(stored: Stored<'_>) -> Result<Self::Answer, CodecError> {
+        match stored.decode::<Answered<RawValue>>()? {
+            Answered::Done(answer) => {
+                A::migrate_answer(answer.as_stored(stored.version())).map(Answered::Done)
+            }
+            _ => stored.decode(),
+        }
+    }
 
     fn apply(&mut self, command: Self::Command) -> Self::Answer {
         self.commands += 1;

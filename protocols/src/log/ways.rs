@@ -40,11 +40,11 @@ pub(super) enum Ways {
 /// let names = ["ann", "bea", "cal"].map(|name| name.parse::<NodeName>().unwrap());
 /// let (neighbours, storage) = (Neighbours::default(), MemoryStorage::default());
 /// let journals = Journals::open(&system, "journals", storage).await?;
-/// let replicas = names.iter().zip(1..).map(|(name, number)| {
+/// let replicas = names.iter().map(|name| {
 ///     let log = Log::<KeyValue>::beside(&neighbours, name.clone(), "prices");
 ///     let members = names.iter().cloned();
 ///     let log = members.fold(log, |log, member| log.member(member, Duty::Voter, ""));
-///     log.start(&system, journals.journal(number))
+///     log.start(&system, journals.journal(name))
 /// });
 /// let replicas = futures::future::try_join_all(replicas).await?;
 /// replicas[0].propose(&Access::Put("apple".to_owned(), vec![3])).await?.unwrap();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use greenroom::prelude::*;
-use greenroom::remote::{Node, RemoteMessage, Schema};
+use greenroom::remote::{Node, RemoteMessage};
 use serde::{Deserialize, Serialize};
 
 /// The name under which nodes find each other's membership.
@@ -13,11 +13,12 @@ pub(super) const NAME: &str = "greenroom/membership";
 const IDLE: Duration = Duration::from_secs(60);
 
 /// What gossip travels in.
-#[derive(Debug, Serialize, Deserialize, Schema)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Letter {
     /// Where an answer reaches the sender.
     pub(super) from: String,
     /// An encoded message.
+    #[serde(with = "serde_bytes")]
     pub(super) message: Vec<u8>,
 }
 

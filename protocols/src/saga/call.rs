@@ -6,8 +6,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use greenroom::AskError;
+use greenroom::codec::{CodecError, Stored};
 use greenroom_protocols_core::saga::{Key, NotDone};
 use parking_lot::Mutex;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
@@ -16,11 +18,13 @@ use crate::journal::Batch;
 /// What a step is told.
 pub struct Call<I> {
     input: Arc<I>,
-    key: Arc<Key>,
+    pub(super) key: Arc<Key>,
     results: Arc<BTreeMap<String, Bytes>>,
     /// What the names of all steps of its part begin with.
     part: String,
     kept: Kept,
+    /// The schema version for the result of this step.
+    pub(super) version: u32,
 }
 
 /// What a step has to write down with its end.
@@ -62,6 +66,7 @@ impl<I> Call<I> {
         key: Arc<Key>,
         results: Arc<BTreeMap<String, Bytes>>,
         kept: Kept,
+        version: u32,
     ) -> Self {
         Self {
             input,
@@ -69,6 +74,7 @@ impl<I> Call<I> {
             results,
             part: String::new(),
             kept,
+            version,
         }
     }
 
@@ -80,6 +86,7 @@ impl<I> Call<I> {
             results: self.results,
             part: format!("{}{part}/", self.part),
             kept: self.kept,
+            version: self.version,
         }
     }
 
@@ -103,17 +110,56 @@ impl<I> Call<I> {
     ///
     /// # Panics
     ///
-    /// With a shelf below 16: there are the sagas.
+    /// Panics if `shelf` is below 16 or is 255; those are reserved.
     pub fn keep(&self, shelf: u8, index: u64, record: Vec<u8>) {
-        assert!(shelf >= OWN, "shelf {shelf} is one of the sagas");
+        assert!((OWN..u8::MAX).contains(&shelf), "shelf {shelf} is reserved");
         self.kept.lock().put(shelf, index, record);
     }
 
-    /// What an earlier step has come to; `None`, if there is no such step, or it is not done.
-    #[must_use]
-    pub fn result<R: DeserializeOwned>(&self, step: &str) -> Option<R> {
+    /// Returns the result of `step`, or `None` if there is no such step or it has not completed.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the result does not match `R`, or could not be stored. Return the error with `?`: a
+    /// compensation is then retried, and finally reported as stuck.
+    pub fn result<R: Serialize + DeserializeOwned>(
+        &self,
+        step: &str,
+    ) -> Result<Option<R>, CodecError> {
+        self.result_with(step, |stored| stored.decode())
+    }
+
+    /// Like [`result`](Self::result), with a migration hook that gets the result and the
+    /// [version](super::PlanBuilder::version) of the plan that stored it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `decode` does, or if the result could not be stored.
+    pub fn result_with<R>(
+        &self,
+        step: &str,
+        decode: impl FnOnce(Stored<'_>) -> Result<R, CodecError>,
+    ) -> Result<Option<R>, CodecError> {
         let step = format!("{}{step}", self.part);
-        postcard::from_bytes(self.results.get(&step)?).ok()
+        let result = self
+            .results
+            .get(&step)
+            .map(|record| match record.is_empty() {
+                true => Err(CodecError::new(
+                    "the step completed, but its result could not be stored",
+                )),
+                false => decode(Stored::parse(record)?),
+            });
+        result.transpose().map_err(|error| {
+            tracing::error!(key = %self.key, step, %error, "cannot read the result of a saga step");
+            error.in_record(format_args!("result of step {step:?}"))
+        })
+    }
+}
+
+impl From<CodecError> for StepError {
+    fn from(error: CodecError) -> Self {
+        Self::Unknown(error.to_string())
     }
 }
 

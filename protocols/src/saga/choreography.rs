@@ -12,8 +12,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::executor::Executor;
+use super::input::SagaInput;
 use super::plan::Plan;
-use super::sagas::{SagaError, written};
+use super::sagas::SagaError;
 use super::service::{Service, Told, found};
 use super::telling::News;
 use crate::journal::Journal;
@@ -44,7 +45,7 @@ use crate::journal::Journal;
 ///
 /// testkit::run(7, async |system| {
 ///     let journals = Journals::open(&system, "journals", MemoryStorage::default()).await.unwrap();
-///     let (one, other) = (journals.journal(1), journals.journal(2));
+///     let (one, other) = (journals.journal("hotel"), journals.journal("bank"));
 ///     let hotel = Choreography::join(&system, trip(), ["hotel"], one.clone()).await.unwrap();
 ///     let bank = Choreography::join(&system, trip(), ["payment"], other).await.unwrap();
 ///     assert_eq!(bank.run("ann's", 3).await.unwrap(), End::Completed);
@@ -55,6 +56,7 @@ use crate::journal::Journal;
 pub struct Choreography<I> {
     service: ActorRef<Told<I>>,
     topic: Topic<News>,
+    version: u32,
 }
 
 /// Where a saga stands, as far as a service knows.
@@ -101,11 +103,12 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Choreography<I> {
             })
         };
         let own: BTreeSet<usize> = steps.into_iter().map(place).collect::<Result<_, _>>()?;
+        let (name, version) = (plan.definition.name(), plan.version);
+        let journal = journal.claim(&format!("choreography {name:?}")).await?;
         let found = found(&journal, &plan.definition).await?;
         let next = found.last_key_value().map_or(0, |(number, _)| number + 1);
         let open = found.iter().filter(|(_, head)| !head.is_over);
         let open = open.map(|(number, _)| *number).collect();
-        let name = plan.definition.name();
         let executor = Executor::open(system, name, &journal, next, open).await?;
         let topic = system.topic(&format!("greenroom/saga/{}", plan.definition.name()))?;
         // There can be several in one system, each with steps of its own.
@@ -121,7 +124,11 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Choreography<I> {
         ));
         let service = system.spawn(name, move || service.take().expect("it is started once"));
         let service = service.kind(ChildKind::Temporary).await?;
-        Ok(Self { service, topic })
+        Ok(Self {
+            service,
+            topic,
+            version,
+        })
     }
 
     /// Begins a saga, and waits for its end. There is one of each id and input, wherever it was
@@ -136,10 +143,10 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Choreography<I> {
     /// Dropped, the saga goes on by itself.
     pub async fn run(&self, id: impl Into<String>, input: I) -> Result<End, SagaError> {
         let id = id.into();
-        let written = written(&input)?.into();
+        let (written, input) = SagaInput::encode(&id, self.version, &input)?;
         let run = self
             .service
-            .ask(|reply| Told::Run(id, input, written, reply));
+            .ask(|reply| Told::Run(id, input, written.into(), reply));
         let end = run.timeout(Duration::MAX).await;
         let end = end.map_err(|_| SagaError::Ended)?;
         end.ok_or(SagaError::Taken)
@@ -177,6 +184,7 @@ impl<I> Clone for Choreography<I> {
         Self {
             service: self.service.clone(),
             topic: self.topic.clone(),
+            version: self.version,
         }
     }
 }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use crc32c::crc32c;
 use greenroom::prelude::*;
 use greenroom::supervision::ChildKind;
 use greenroom_protocols_core::saga::{End, Input, Record, Saga};
@@ -16,6 +15,7 @@ use tokio::time::Instant;
 
 use super::executor::Executor;
 use super::history::{self, Event, Written};
+use super::input::SagaInput;
 use super::plan::Plan;
 use super::run::{Head, RECORDS, Run, SAGAS, owner, records};
 use super::sagas::SagaError;
@@ -30,7 +30,7 @@ const ENDED: usize = 10_000;
 pub(super) enum Told<I> {
     /// Somebody wants this saga to be run, and to know its end.
     /// Its input is there as it is written, too.
-    Run(String, I, Vec<u8>, Waiting),
+    Run(String, SagaInput<I>, Vec<u8>, Waiting),
     /// Something happens to a saga. The answer says whether it is open.
     Happens(String, Input<Bytes>, Reply<bool>),
     /// Somebody wants to know which have not ended.
@@ -77,8 +77,8 @@ struct Known<I: Send + Sync + 'static> {
     number: u64,
     /// None, if it had ended before its plan was given up.
     plan: Option<Arc<Plan<I>>>,
-    /// The checksum of its input.
-    input: u32,
+    /// The digest of its input. `None` if it has ended and the input no longer decodes.
+    input: Option<u64>,
     state: State<I>,
     waiting: Vec<Waiting>,
     stuck: BTreeSet<String>,
@@ -116,14 +116,13 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Desk<I> {
     async fn start(
         &mut self,
         (number, head, written): Found,
-        input: I,
+        input: SagaInput<I>,
         waiting: Vec<Waiting>,
         ctx: &mut Context<Self>,
     ) -> ActorResult {
         let age = Duration::from_millis(history::now().saturating_sub(head.began));
         let began = Instant::now();
         let began = began.checked_sub(age).unwrap_or(began);
-        let sum = crc32c(&head.input);
         let plan = self.plan(&head).expect("it was looked for");
         let id = head.id.clone();
         let mut run = Run {
@@ -133,7 +132,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Desk<I> {
             desk: ctx.myself(),
             number,
             head,
-            input: Arc::new(input),
+            input: Arc::new(input.value),
             // More than was written, however it was put together.
             next: written.len() as u64,
             results: Arc::default(),
@@ -150,7 +149,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Desk<I> {
         let known = Known {
             number,
             plan: Some(plan),
-            input: sum,
+            input: Some(input.digest),
             state: State::Runs(actor),
             waiting,
             stuck: BTreeSet::new(),
@@ -162,7 +161,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Desk<I> {
     async fn run(
         &mut self,
         id: String,
-        (input, written): (I, Vec<u8>),
+        (input, written): (SagaInput<I>, Vec<u8>),
         waiting: Waiting,
         ctx: &mut Context<Self>,
     ) -> ActorResult {
@@ -178,7 +177,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Desk<I> {
             return self.start(new, input, vec![waiting], ctx).await;
         };
         match known.state {
-            _ if known.input != crc32c(&written) => waiting.send(None),
+            _ if known.input != Some(input.digest) => waiting.send(None),
             State::Ended(end) => waiting.send(Some(end)),
             State::Runs(_) => known.waiting.push(waiting),
         }
@@ -238,12 +237,13 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Actor for Desk<I> 
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
         for found in std::mem::take(&mut self.found) {
             let (number, head, _) = &found;
+            let input = self.plans[0].decode_input(&head.id, &head.input);
             match head.end {
                 Some(end) => {
                     let known = Known {
                         number: *number,
                         plan: self.plan(head),
-                        input: crc32c(&head.input),
+                        input: input.ok().map(|input| input.digest),
                         state: State::Ended(end),
                         waiting: Vec::new(),
                         stuck: BTreeSet::new(),
@@ -252,8 +252,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Actor for Desk<I> 
                     self.sagas.insert(head.id.clone(), known);
                 }
                 None => {
-                    let input = postcard::from_bytes(&head.input)?;
-                    self.start(found, input, Vec::new(), ctx).await?;
+                    self.start(found, input?, Vec::new(), ctx).await?;
                 }
             }
         }

@@ -7,6 +7,7 @@ mod choreography;
 mod desk;
 mod executor;
 mod history;
+mod input;
 mod plan;
 mod run;
 mod sagas;

@@ -8,12 +8,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use greenroom::codec::{self, CodecError, Stored};
 use greenroom_protocols_core::saga::{
-    Definition, DefinitionBuilder, InvalidDefinition, Kind, Settings,
+    Definition, DefinitionBuilder, InvalidDefinition, Key, Kind, Settings,
 };
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::call::{Call, StepError};
+use super::input::{Migrate, SagaInput};
 
 pub(super) type Action<I, R> =
     Box<dyn Fn(Call<I>) -> BoxFuture<'static, Result<R, StepError>> + Send + Sync>;
@@ -30,6 +33,8 @@ pub(super) struct Actions<I> {
 pub struct Plan<I> {
     pub(super) definition: Arc<Definition>,
     pub(super) settings: Settings,
+    pub(super) version: u32,
+    migrate: Migrate<I>,
     pub(super) steps: Vec<Actions<I>>,
     /// Those with which older sagas were begun.
     pub(super) earlier: Vec<Self>,
@@ -40,6 +45,8 @@ pub struct Plan<I> {
 pub struct PlanBuilder<I> {
     definition: DefinitionBuilder,
     settings: Settings,
+    version: u32,
+    migrate: Migrate<I>,
     steps: Vec<Actions<I>>,
     /// The steps of each part.
     parts: BTreeMap<String, Vec<String>>,
@@ -47,7 +54,7 @@ pub struct PlanBuilder<I> {
 
 fn action<I, R, S, F>(
     act: impl Fn(Call<I>) -> F + Send + Sync + 'static,
-    written: fn(&R) -> Result<S, StepError>,
+    written: fn(&R, u32, &Key) -> S,
 ) -> Action<I, S>
 where
     I: Send + Sync + 'static,
@@ -59,14 +66,31 @@ where
     Box::new(move |call| {
         let act = Arc::clone(&act);
         // All of it within the task: it may panic.
-        async move { written(&act(call).await?) }.boxed()
+        async move {
+            let (version, key) = (call.version, Arc::clone(&call.key));
+            Ok(written(&act(call).await?, version, &key))
+        }
+        .boxed()
     })
 }
 
-fn written<R: Serialize>(result: &R) -> Result<Bytes, StepError> {
-    let bytes = postcard::to_allocvec(result);
-    // Done it is; what nobody can write down, nobody reads.
-    Ok(bytes.unwrap_or_default().into())
+/// Encodes the result of a step. The step has taken effect even if that fails, so it is then recorded
+/// as completed with an empty result, which [`Call::result`] reports as an error.
+fn written<R: Serialize + DeserializeOwned>(result: &R, version: u32, key: &Key) -> Bytes {
+    let record = codec::encode(version, result).inspect_err(|error| {
+        tracing::error!(%key, %error, "cannot store the result of a completed saga step");
+    });
+    record.unwrap_or_default().into()
+}
+
+impl<I: Serialize + DeserializeOwned> Plan<I> {
+    pub(super) fn decode_input(
+        &self,
+        saga: &str,
+        record: &[u8],
+    ) -> Result<SagaInput<I>, CodecError> {
+        SagaInput::decode(saga, record, self.version, self.migrate)
+    }
 }
 
 impl<I: Send + Sync + 'static> Plan<I> {
@@ -75,6 +99,8 @@ impl<I: Send + Sync + 'static> Plan<I> {
         PlanBuilder {
             definition: Definition::named(name),
             settings: Settings::default(),
+            version: 1,
+            migrate: |stored| stored.unsupported(),
             steps: Vec::new(),
             parts: BTreeMap::new(),
         }
@@ -101,6 +127,18 @@ impl<I: Send + Sync + 'static> Plan<I> {
 }
 
 impl<I: Send + Sync + 'static> PlanBuilder<I> {
+    /// Sets the schema version of the input and of step results, and the hook that converts inputs of
+    /// other versions. Raise it for an [incompatible change](codec). Steps convert results with
+    /// [`Call::result_with`]. Default: 1, with no migration.
+    pub fn version(
+        mut self,
+        version: u32,
+        migrate: fn(Stored<'_>) -> Result<I, CodecError>,
+    ) -> Self {
+        (self.version, self.migrate) = (version, migrate);
+        self
+    }
+
     /// Sets how often something is tried, and for how long.
     pub fn settings(mut self, settings: Settings) -> Self {
         self.settings = settings;
@@ -117,11 +155,11 @@ impl<I: Send + Sync + 'static> PlanBuilder<I> {
         undo: impl Fn(Call<I>) -> U + Send + Sync + 'static,
     ) -> Self
     where
-        R: Serialize + Send + 'static,
+        R: Serialize + DeserializeOwned + Send + 'static,
         F: Future<Output = Result<R, StepError>> + Send + 'static,
         U: Future<Output = Result<(), StepError>> + Send + 'static,
     {
-        let undo = action(undo, |()| Ok(()));
+        let undo = action(undo, |(), _, _| ());
         self.add(name, Kind::Compensatable, after, perform, never(), undo)
     }
 
@@ -136,7 +174,7 @@ impl<I: Send + Sync + 'static> PlanBuilder<I> {
         settle: impl Fn(Call<I>) -> G + Send + Sync + 'static,
     ) -> Self
     where
-        R: Serialize + Send + 'static,
+        R: Serialize + DeserializeOwned + Send + 'static,
         F: Future<Output = Result<R, StepError>> + Send + 'static,
         G: Future<Output = Result<R, StepError>> + Send + 'static,
     {
@@ -152,7 +190,7 @@ impl<I: Send + Sync + 'static> PlanBuilder<I> {
         perform: impl Fn(Call<I>) -> F + Send + Sync + 'static,
     ) -> Self
     where
-        R: Serialize + Send + 'static,
+        R: Serialize + DeserializeOwned + Send + 'static,
         F: Future<Output = Result<R, StepError>> + Send + 'static,
     {
         self.add(name, Kind::Retriable, after, perform, never(), never())
@@ -224,7 +262,7 @@ impl<I: Send + Sync + 'static> PlanBuilder<I> {
         undo: Action<I, ()>,
     ) -> Self
     where
-        R: Serialize + Send + 'static,
+        R: Serialize + DeserializeOwned + Send + 'static,
         F: Future<Output = Result<R, StepError>> + Send + 'static,
     {
         let after = self.steps_of(after);
@@ -247,6 +285,8 @@ impl<I: Send + Sync + 'static> PlanBuilder<I> {
         Ok(Plan {
             definition: Arc::new(self.definition.build()?),
             settings: self.settings,
+            version: self.version,
+            migrate: self.migrate,
             steps: self.steps,
             earlier: Vec::new(),
         })

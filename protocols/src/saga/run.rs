@@ -117,7 +117,7 @@ impl<I: Send + Sync + 'static> Run<I> {
         let name = self.plan.definition.name_of(step);
         let key = Arc::new(self.executor.key(self.number, name));
         let (input, results) = (Arc::clone(&self.input), Arc::clone(&self.results));
-        Call::new(input, key, results, Arc::clone(kept))
+        Call::new(input, key, results, Arc::clone(kept), self.plan.version)
     }
 
     /// What comes of a step is an input of the machine.

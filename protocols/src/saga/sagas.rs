@@ -5,6 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
+use greenroom::codec::CodecError;
 use greenroom::supervision::ChildKind;
 use greenroom::{ActorRef, SpawnError, System, TopicError};
 use greenroom_protocols_core::saga::{End, Input};
@@ -15,11 +16,15 @@ use thiserror::Error;
 use super::desk::{Desk, Open, Told, found};
 use super::executor::Executor;
 use super::history::Event;
+use super::input::SagaInput;
 use super::plan::Plan;
 use crate::journal::{Journal, JournalError};
 
 /// Runs sagas of one plan. Cheap to clone.
-pub struct Sagas<I>(ActorRef<Told<I>>);
+pub struct Sagas<I> {
+    orchestrator: ActorRef<Told<I>>,
+    version: u32,
+}
 
 /// Why sagas can't be run.
 #[derive(Debug, Error)]
@@ -40,10 +45,9 @@ pub enum SagaError {
         /// The plan.
         plan: String,
     },
-    /// The input has a form that can't be written down and read again, such as one of
-    /// `#[serde(untagged)]`.
-    #[error("the input can't be written down and read again: {0}")]
-    Input(postcard::Error),
+    /// An input cannot be encoded or decoded. No saga was started or resumed.
+    #[error(transparent)]
+    Input(#[from] CodecError),
     /// There is a saga of this id already, which was begun with another input.
     #[error("there is a saga of this id already, with another input")]
     Taken,
@@ -82,9 +86,15 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Sagas<I> {
         reason = "a temporary actor is started once"
     )]
     pub async fn open(system: &System, plan: Plan<I>, journal: Journal) -> Result<Self, SagaError> {
-        let found = found(&journal).await?;
+        let version = plan.version;
         let plan_name = plan.definition.name().to_owned();
         let plans = plan.all();
+        let owners = plans
+            .iter()
+            .map(|plan| format!("sagas {:?}", plan.definition.name()));
+        let owners: Vec<_> = owners.collect();
+        let journal = journal.claim_from(&owners[0], &owners).await?;
+        let found = found(&journal).await?;
         let known = plans.iter().map(|it| it.definition.fingerprint());
         let known: BTreeSet<_> = known.collect();
         let open = || found.iter().filter(|(_, head, _)| head.end.is_none());
@@ -94,13 +104,21 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Sagas<I> {
                 plan: plan_name,
             });
         }
+        // Before any saga resumes.
+        for (_, head, _) in open() {
+            plans[0].decode_input(&head.id, &head.input)?;
+        }
         let next = found.last().map_or(0, |(number, ..)| number + 1);
         let open = open().map(|(number, ..)| *number).collect();
         let executor = Executor::open(system, &plan_name, &journal, next, open).await?;
         let name = format!("sagas-{plan_name}");
         let mut desk = Some(Desk::new(plans, executor, journal, found));
         let desk = system.spawn(name, move || desk.take().expect("it is started once"));
-        Ok(Self(desk.kind(ChildKind::Temporary).await?))
+        let orchestrator = desk.kind(ChildKind::Temporary).await?;
+        Ok(Self {
+            orchestrator,
+            version,
+        })
     }
 
     /// Runs a saga, and waits for its end. There is one saga of each id: whoever asks for it again
@@ -116,8 +134,10 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Sagas<I> {
     /// Dropped, the saga goes on by itself.
     pub async fn run(&self, id: impl Into<String>, input: I) -> Result<End, SagaError> {
         let id = id.into();
-        let written = written(&input)?;
-        let run = self.0.ask(|reply| Told::Run(id, input, written, reply));
+        let (written, input) = SagaInput::encode(&id, self.version, &input)?;
+        let run = self
+            .orchestrator
+            .ask(|reply| Told::Run(id, input, written, reply));
         let end = run.timeout(Duration::MAX).await;
         let end = end.map_err(|_| SagaError::Ended)?;
         end.ok_or(SagaError::Taken)
@@ -133,16 +153,9 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Sagas<I> {
     ///
     /// Looking changes nothing.
     pub async fn in_flight(&self) -> Result<Vec<Open>, SagaError> {
-        let sagas = self.0.ask(Told::InFlight).await;
+        let sagas = self.orchestrator.ask(Told::InFlight).await;
         sagas.map_err(|_| SagaError::Ended)
     }
-}
-
-/// An input as it is written down, if it can be read again: after a crash it has to be.
-pub(super) fn written<I: Serialize + DeserializeOwned>(input: &I) -> Result<Vec<u8>, SagaError> {
-    let written = postcard::to_allocvec(input).map_err(SagaError::Input)?;
-    let _: I = postcard::from_bytes(&written).map_err(SagaError::Input)?;
-    Ok(written)
 }
 
 impl<I: Send + 'static> Sagas<I> {
@@ -175,7 +188,10 @@ impl<I: Send + 'static> Sagas<I> {
     }
 
     async fn happens(&self, id: String, input: Input<Bytes>) -> Result<bool, SagaError> {
-        let told = self.0.ask(|reply| Told::Happens(id, input, reply)).await;
+        let told = self
+            .orchestrator
+            .ask(|reply| Told::Happens(id, input, reply))
+            .await;
         told.map_err(|_| SagaError::Ended)
     }
 
@@ -191,14 +207,20 @@ impl<I: Send + 'static> Sagas<I> {
     /// Looking changes nothing.
     pub async fn history(&self, id: impl Into<String>) -> Result<Option<Vec<Event>>, SagaError> {
         let id = id.into();
-        let events = self.0.ask(|reply| Told::History(id, reply)).await;
+        let events = self
+            .orchestrator
+            .ask(|reply| Told::History(id, reply))
+            .await;
         events.map_err(|_| SagaError::Ended)
     }
 }
 
 impl<I> Clone for Sagas<I> {
     fn clone(&self) -> Self {
-        Self(self.0.clone())
+        Self {
+            orchestrator: self.orchestrator.clone(),
+            version: self.version,
+        }
     }
 }
 

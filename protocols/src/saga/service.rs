@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use crc32c::crc32c;
 use greenroom::prelude::*;
 use greenroom::{SlowSubscriber, Topic};
 use greenroom_machine::Timers;
@@ -17,6 +16,7 @@ use tokio::time::Instant;
 use super::call::{Kept, StepError};
 use super::choreography::Standing;
 use super::executor::Executor;
+use super::input::SagaInput;
 use super::plan::Plan;
 use super::sagas::SagaError;
 use super::telling::News;
@@ -34,7 +34,7 @@ const REMIND: Duration = Duration::from_secs(1);
 
 /// What a service is told.
 pub(super) enum Told<I> {
-    Run(String, I, Bytes, Reply<Option<End>>),
+    Run(String, SagaInput<I>, Bytes, Reply<Option<End>>),
     News(News),
     /// That there is this saga is durable.
     Begun(String),
@@ -66,6 +66,7 @@ pub(super) struct Head {
 pub(super) struct Known<I> {
     pub(super) number: u64,
     pub(super) input: Arc<I>,
+    digest: u64,
     pub(super) head: Head,
     /// The own steps that are under way.
     pub(super) busy: BTreeSet<usize>,
@@ -123,10 +124,11 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Service<I> {
         }
     }
 
-    fn add(&mut self, number: u64, head: Head, input: I, is_kept: bool) {
+    fn add(&mut self, number: u64, head: Head, input: SagaInput<I>, is_kept: bool) {
         let known = Known {
             number,
-            input: Arc::new(input),
+            input: Arc::new(input.value),
+            digest: input.digest,
             busy: BTreeSet::new(),
             attempts: 0,
             is_kept,
@@ -145,7 +147,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Service<I> {
         &mut self,
         id: &str,
         written: Bytes,
-        input: I,
+        input: SagaInput<I>,
         ctx: &mut Context<Self>,
     ) -> ActorResult {
         let head = Head {
@@ -159,6 +161,23 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Service<I> {
         batch.put(SAGAS, number, postcard::to_allocvec(&head)?);
         self.add(number, head, input, false);
         write(&self.journal, batch, Told::Begun(id.to_owned()), ctx)
+    }
+
+    /// Returns the id by which services know a saga, or `None` if `name` has another input. The id
+    /// includes the digest, so that concurrent starts with different inputs stay separate.
+    fn identity(&self, name: &str, digest: u64) -> Option<String> {
+        let prefix = format!("{name}#");
+        let sagas = self
+            .sagas
+            .range(prefix.clone()..)
+            .take_while(|(id, _)| id.starts_with(&prefix));
+        let mut same_name = sagas.filter(|(id, _)| name_of(id) == name).peekable();
+        if same_name.peek().is_none() {
+            return Some(format!("{prefix}{digest:016x}"));
+        }
+        same_name
+            .find(|(_, saga)| saga.digest == digest)
+            .map(|(id, _)| id.clone())
     }
 
     fn standings(&self) -> Vec<Standing> {
@@ -206,7 +225,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Actor for Service<
         for (number, head) in std::mem::take(&mut self.found) {
             let (id, is_over) = (head.id.clone(), head.is_over);
             let is_old = head.fingerprint != self.plan.definition.fingerprint();
-            let input = match postcard::from_bytes(&head.input) {
+            let input = match self.plan.decode_input(name_of(&id), &head.input) {
                 Ok(input) if !is_old => input,
                 Err(error) if !is_over => return Err(error.into()),
                 // It has ended with another plan, or another input: nobody asks for it any more.
@@ -232,14 +251,10 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Actor for Service<
     async fn handle(&mut self, told: Told<I>, ctx: &mut Context<Self>) -> ActorResult {
         match told {
             Told::Run(name, input, written, reply) => {
-                let id = identity(&name, &written);
-                let named = format!("{name}#");
-                let mut others = self.sagas.range(named.clone()..).map(|(it, _)| it);
-                let mut others = others.by_ref().take_while(|it| it.starts_with(&named));
-                if !self.sagas.contains_key(&id) && others.any(|it| name_of(it) == name) {
+                let Some(id) = self.identity(&name, input.digest) else {
                     reply.send(None);
                     return Ok(());
-                }
+                };
                 if !self.sagas.contains_key(&id) {
                     self.begin(&id, written, input, ctx)?;
                 }
@@ -300,11 +315,6 @@ pub(super) async fn forget(journal: &Journal, saga: u64) -> ActorResult {
     batch.remove(FACTS, saga << STEPS..(saga + 1) << STEPS);
     drop(journal.begin(batch).await?);
     Ok(())
-}
-
-/// What services call a saga: were it begun at two of them with different inputs, it would be two.
-fn identity(name: &str, input: &[u8]) -> String {
-    format!("{name}#{:08x}", crc32c(input))
 }
 
 /// The name that somebody gave it.

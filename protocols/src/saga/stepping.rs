@@ -118,6 +118,7 @@ fn act<I: Serialize + DeserializeOwned + Send + Sync + 'static>(
         Arc::new(key),
         results,
         Arc::clone(&kept),
+        plan.version,
     );
     let kind = plan.definition.kind_of(step);
     let actions = &plan.steps[step];

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use greenroom::prelude::*;
-use greenroom::remote::Schema;
 use greenroom_protocols_core::saga::Progress;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -21,7 +20,7 @@ const ENDED: usize = 10_000;
 const REMINDED: usize = 100;
 
 /// What one service knows of a saga, for all others.
-#[derive(Debug, Clone, Serialize, Deserialize, Schema)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct News(pub(super) Sealed<Arc<Word>>);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -73,7 +72,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Service<I> {
             return Ok(());
         }
         if is_unknown {
-            match postcard::from_bytes(&word.input) {
+            match self.plan.decode_input(&word.id, &word.input) {
                 Ok(input) => self.begin(&word.id, word.input.clone(), input, ctx)?,
                 Err(error) => {
                     tracing::error!(saga = word.id, %error, "its input can't be read here");

@@ -60,11 +60,6 @@ pub(super) fn of_journal(name: &str, journal: u64) -> Name {
     format!("{name}.{:08x}", journal as u32).into()
 }
 
-/// The journal belongs to somebody else.
-#[derive(Debug, Error)]
-#[error("it is the journal of the coordinator {0:?}")]
-struct Foreign(String);
-
 /// Another node has gone on with what this one has begun.
 #[derive(Debug, Error)]
 #[error("another node decides as {0:?} now")]
@@ -98,15 +93,12 @@ impl Book {
         let (number, epoch) = match &journal.read(HEAD, ..).await?[..] {
             [] => (new, 0),
             [(_, head), ..] => {
-                let (owner, number, epoch): (String, u64, u64) = postcard::from_bytes(head)?;
-                if owner != name {
-                    return Err(Foreign(owner).into());
-                }
+                let (number, epoch): (u64, u64) = postcard::from_bytes(head)?;
                 (number, epoch + 1)
             }
         };
         let mut batch = Batch::default();
-        batch.put(HEAD, 0, postcard::to_allocvec(&(name, number, epoch))?);
+        batch.put(HEAD, 0, postcard::to_allocvec(&(number, epoch))?);
         journal.write(batch).await?;
         let records = Chronicle::open(&journal, RECORDS, Ledger::apply).await?;
         let ledger = records.state().clone();

@@ -54,7 +54,9 @@ impl<O: Office + Sync> Caretaker<O> {
             party: None,
         };
         let caretaker = system.spawn(format!("two-phase-{name}"), caretaker);
-        caretaker.kind(ChildKind::Temporary).await
+        let caretaker = caretaker.kind(ChildKind::Temporary).await?;
+        system.fail_with(&caretaker);
+        Ok(caretaker)
     }
 
     async fn open(&mut self, ctx: &mut Context<Self>) -> ActorResult {
@@ -85,11 +87,20 @@ impl<O: Office + Sync> Actor for Caretaker<O> {
                 self.party = None;
                 if let Err(failure) = self.open(ctx).await {
                     // Such a journal will not work again, nor will such a log.
-                    let ended = failure.downcast_ref() == Some(&ProposeError::Ended);
+                    let ended = matches!(
+                        failure.downcast_ref(),
+                        Some(ProposeError::Ended | ProposeError::Halted(_))
+                    );
+                    #[cfg(feature = "postgres")]
+                    let ended = ended
+                        || matches!(
+                            failure.downcast_ref(),
+                            Some(super::DatabaseError::Fenced(_))
+                        );
                     if ended || failure.downcast_ref::<JournalError>().is_some() {
                         return Err(failure);
                     }
-                    tracing::error!(party = &*self.name, %failure, "it can't go on yet");
+                    tracing::error!(party = &*self.name, %failure, "two-phase commit recovery failed; retrying");
                     ctx.set_timer("open", PAUSE, Care::Open)?;
                 }
             }

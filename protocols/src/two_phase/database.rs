@@ -1,10 +1,12 @@
 //! [`Database`]: a PostgreSQL database that transactions change.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::marker::PhantomData;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use futures::FutureExt;
 use greenroom::{ActorResult, Failure};
@@ -13,19 +15,20 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
-use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio_postgres::error::SqlState;
-use tokio_postgres::types::ToSql;
-use tokio_postgres::{Client, Statement};
+use tokio::sync::OnceCell;
+use tokio::time::sleep;
+use tokio_postgres::Client;
+use tokio_postgres::types::Type;
 
 use super::port::Participant;
-use super::sql::{FORGET, KEPT, KNOWN, LOCKS, PREPARED, REMEMBER, TABLE, key, known, refusal};
+use super::sql::{
+    ANNOUNCE, CLAIM, FORGET, KEPT, KNOWN, LOCKS, PREPARED, REMEMBER, RUNNING, TABLE, known, refusal,
+};
 use super::{Entry, Saved, TransactionId, Vote, gid};
-use crate::postgres::{Server, make};
+use crate::journal::StorageError;
+use crate::postgres::{Pool, Postgres, PostgresError, Transaction};
 
-/// So many works are under way at a time, each on a connection of its own.
-const WORKS: usize = 16;
-/// And so many ends of others, for which works wait that need the same.
+/// Connections for phase two. They are separate because phase one may wait for the locks they release.
 const ENDS: usize = 4;
 
 /// For a lock that somebody else has.
@@ -49,208 +52,304 @@ pub trait SqlWork: Serialize + DeserializeOwned + Send + Sync + 'static {
 /// A PostgreSQL database that transactions change, by `PREPARE TRANSACTION`. What has become of
 /// them is in its table `greenroom_transactions`, which is made if it is not there.
 pub struct Database<W> {
-    server: Server,
-    works: Semaphore,
-    ends: Semaphore,
-    state: Mutex<State>,
-    of: PhantomData<fn(W)>,
+    postgres: Postgres,
+    /// Assigned once, so that a fenced process cannot take the participant back.
+    epoch: OnceCell<i64>,
+    session: Mutex<Option<Arc<Session>>>,
+    work: PhantomData<fn(W)>,
 }
 
-#[derive(Default)]
-struct State {
-    party: Arc<str>,
-    /// As long as it is there, nobody else goes by this name.
-    owner: Option<Arc<Client>>,
-    idle: Vec<Worker>,
-    /// What is prepared, as the database calls it.
-    prepared: BTreeMap<TransactionId, String>,
-    finished: u64,
+/// The state of a participant from one recovery to the next.
+struct Session {
+    party: String,
+    /// The fencing token that each transaction checks.
+    sequence: i64,
+    phase_one: Pool,
+    phase_two: Pool,
+    /// The global identifiers of prepared transactions.
+    prepared: Mutex<BTreeMap<TransactionId, String>>,
+    transactions: AtomicU64,
 }
 
-struct Worker {
-    client: Client,
-    remember: Statement,
-}
-
-/// Why a database can't take part in transactions.
+/// Why a database cannot take part in transactions.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum DatabaseError {
-    /// It prepares none.
+    /// The server does not allow prepared transactions.
     #[error(
-        "the database prepares no transactions: set `max_prepared_transactions` to as many as \
-         there can be at a time, and start it again"
+        "prepared transactions are disabled: set `max_prepared_transactions` and restart PostgreSQL"
     )]
     Unprepared,
-    /// The connection that keeps others from going by this name was cut.
-    #[error("the connection is lost by which this one was {0:?}")]
-    Lost(String),
-    /// Another process goes by this name, or did until now.
-    #[error("somebody else takes part as {0:?} in this database")]
-    Taken(String),
+    /// A setting makes `COMMIT PREPARED` unsafe, and a connection pooler prevents overriding it.
+    #[error(
+        "two-phase commit needs `{0}`, which cannot be set through this connection; run `ALTER \
+         ROLE .. SET {0}`, or connect without a pooler"
+    )]
+    UnsafeSetting(&'static str),
+    /// Another process has opened this participant. This one must not continue.
+    #[error("this process is fenced: another one has taken over participant {0:?}")]
+    Fenced(String),
+    /// [`SqlWork::perform`] ran `COMMIT` or `ROLLBACK`. What it committed cannot be undone.
+    #[error("the operation ended the transaction itself; remove its COMMIT or ROLLBACK")]
+    TransactionEnded,
 }
 
 impl<W: SqlWork> Database<W> {
-    /// A database that is reached so: up to 21 times at a time, and again whenever a connection is
-    /// lost. Who opens a connection, drives it.
+    /// Creates a participant, which connects when it is [opened](super::Party::open). See
+    /// [`postgres`](crate::postgres) for outages, fencing and connection poolers.
     ///
-    /// ```no_run
-    /// # use greenroom_protocols::two_phase::{Database, SqlWork};
-    /// use tokio_postgres::NoTls;
-    ///
-    /// # fn demo<Transfer: SqlWork>() -> Database<Transfer> {
-    /// Database::<Transfer>::new(async || {
-    ///     // A server that is gone without a word is noticed after half a minute.
-    ///     let address = "host=db user=shop keepalives_idle=10 tcp_user_timeout=30000";
-    ///     let (client, connection) = tokio_postgres::connect(address, NoTls).await?;
-    ///     tokio::spawn(connection);
-    ///     Ok(client)
-    /// })
-    /// # }
     /// ```
-    pub fn new<F>(connect: impl Fn() -> F + Send + Sync + 'static) -> Self
-    where
-        F: Future<Output = Result<Client, tokio_postgres::Error>> + Send + 'static,
-    {
+    /// # use greenroom_protocols::postgres::{Postgres, PostgresError};
+    /// # use greenroom_protocols::two_phase::{Database, SqlWork};
+    /// # fn demo<Transfer: SqlWork>() -> Result<(), PostgresError> {
+    /// let north = Database::<Transfer>::new(&Postgres::new("postgres://shop@db/north")?);
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn new(postgres: &Postgres) -> Self {
         Self {
-            server: Server::new(connect),
-            works: Semaphore::new(WORKS),
-            ends: Semaphore::new(ENDS),
-            state: Mutex::default(),
-            of: PhantomData,
+            postgres: postgres.clone(),
+            epoch: OnceCell::new(),
+            session: Mutex::default(),
+            work: PhantomData,
         }
     }
 
-    /// Keeps others from going by this name, and waits until nothing is under way of who did.
-    async fn own(&self, party: &str) -> Result<Client, Failure> {
-        let owner = self.server.connect(PATIENCE).await?;
-        let setting = owner
-            .query_one("SHOW max_prepared_transactions", &[])
-            .await?;
-        if setting.get::<_, &str>(0) == "0" {
+    fn session(&self) -> Result<Arc<Session>, Failure> {
+        self.session
+            .lock()
+            .clone()
+            .ok_or_else(|| Failure::message("the participant is not open"))
+    }
+}
+
+/// Opens connections on which `COMMIT PREPARED` waits for synchronous standbys.
+async fn open_phase_two(mut postgres: Postgres) -> Result<Pool, Failure> {
+    let mut pool = Pool::open(&postgres, ENDS, "10s").await?;
+    while let Some(setting) = missing_setting(&pool).await? {
+        postgres = postgres.with_setting(setting);
+        // A pooler either rejects or ignores the parameter.
+        pool = match Pool::open(&postgres, ENDS, "10s").await {
+            Ok(pool) if missing_setting(&pool).await? != Some(setting) => pool,
+            _ => return Err(DatabaseError::UnsafeSetting(setting).into()),
+        };
+    }
+    pool.on_begin("SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
+    Ok(pool)
+}
+
+async fn missing_setting(pool: &Pool) -> Result<Option<&'static str>, PostgresError> {
+    if pool.setting("statement_timeout").await? != "0" {
+        return Ok(Some("statement_timeout=0"));
+    }
+    // `COMMIT PREPARED` always flushes locally, so this matters only with standbys.
+    let skips_standby = pool.setting("synchronous_commit").await? == "off"
+        && !pool.setting("synchronous_standby_names").await?.is_empty();
+    Ok(skips_standby.then_some("synchronous_commit=on"))
+}
+
+/// Waits for the transactions that may have passed the fence before it was raised. Until they end,
+/// one of them can still become prepared, and recovery would miss it.
+async fn wait_for_running(client: &Client, party: &str) -> Result<(), tokio_postgres::Error> {
+    let mut earlier = running(client).await?;
+    for polls in 1_u64.. {
+        if earlier.is_empty() {
+            break;
+        }
+        if polls.is_multiple_of(250) {
+            tracing::warn!(
+                party,
+                ?earlier,
+                "recovery waits for transactions; see pg_locks"
+            );
+        }
+        sleep(Duration::from_millis(20)).await;
+        earlier = &earlier & &running(client).await?;
+    }
+    Ok(())
+}
+
+async fn running(client: &Client) -> Result<BTreeSet<String>, tokio_postgres::Error> {
+    let rows = client.query_typed(RUNNING, &[]).await?;
+    rows.iter().map(|row| row.try_get(0)).collect()
+}
+
+impl Session {
+    async fn open(
+        postgres: &Postgres,
+        epoch: &OnceCell<i64>,
+        party: &str,
+    ) -> Result<Self, Failure> {
+        let mut phase_one = Pool::open(postgres, postgres.max_connections, PATIENCE).await?;
+        if phase_one.setting("max_prepared_transactions").await? == "0" {
             return Err(DatabaseError::Unprepared.into());
         }
-        let claim = format!(
-            "SET lock_timeout = '5s'; SELECT pg_advisory_lock({}), pg_advisory_lock({works}),
-                pg_advisory_unlock({works}); RESET lock_timeout",
-            key(party, "owner"),
-            works = key(party, "works"),
-        );
-        if let Err(error) = owner.batch_execute(&claim).await {
-            return Err(match error.code() {
-                Some(&SqlState::LOCK_NOT_AVAILABLE) => {
-                    DatabaseError::Taken(party.to_owned()).into()
-                }
-                _ => error.into(),
-            });
-        }
-        make(&owner, "greenroom_transactions", TABLE).await?;
-        Ok(owner)
+        let mut phase_two = open_phase_two(postgres.clone()).await?;
+        phase_two
+            .create_table("greenroom_transactions", TABLE)
+            .await?;
+        let epoch = epoch.get_or_try_init(|| phase_two.new_epoch()).await?;
+        let transaction = phase_two.begin().await?;
+        let claimed = transaction
+            .query_typed_opt(CLAIM, &[(&party, Type::TEXT), (epoch, Type::INT8)])
+            .await?;
+        let claimed = claimed.ok_or_else(|| DatabaseError::Fenced(party.to_owned()))?;
+        transaction.end("COMMIT").await?;
+        phase_one.on_begin(ANNOUNCE);
+        phase_two.on_begin(ANNOUNCE);
+        Ok(Self {
+            party: party.to_owned(),
+            sequence: claimed.try_get(0)?,
+            phase_one,
+            phase_two,
+            prepared: Mutex::default(),
+            transactions: AtomicU64::new(0),
+        })
     }
 
-    /// A connection, once there is room.
-    async fn worker<'a>(
-        &self,
-        room: &'a Semaphore,
-    ) -> Result<(SemaphorePermit<'a>, Worker), Failure> {
-        let permit = room.acquire().await?;
-        let (idle, party) = {
-            let mut state = self.state.lock();
-            if state.owner.as_ref().is_none_or(|it| it.is_closed()) {
-                let party = state.party.to_string();
-                return Err(DatabaseError::Lost(party).into());
+    async fn recover(&self) -> Result<Saved, PostgresError> {
+        let client = self.phase_two.get().await?;
+        wait_for_running(&client, &self.party).await?;
+        // In this order, a transaction that the previous owner commits meanwhile is seen at least once.
+        let prepared = client
+            .query_typed(PREPARED, &[(&gid::beginning(&self.party), Type::TEXT)])
+            .await?;
+        let mut saved = Saved::default();
+        for row in client
+            .query_typed(KNOWN, &[(&self.party, Type::TEXT)])
+            .await?
+        {
+            known(&row, &mut saved)?;
+        }
+        for row in prepared {
+            let gid: String = row.try_get(0)?;
+            if let Some(entry) = gid::read(&self.party, &gid) {
+                saved.apply(&entry);
+                self.prepared.lock().insert(entry.id().clone(), gid);
             }
-            (state.idle.pop(), Arc::clone(&state.party))
-        };
-        if let Some(worker) = idle {
-            return Ok((permit, worker));
         }
-        let client = self.server.connect(PATIENCE).await?;
-        let claim = format!("SELECT pg_advisory_lock_shared({})", key(&party, "works"));
-        client.batch_execute(&claim).await?;
-        let remember = client.prepare(REMEMBER).await?;
-        Ok((permit, Worker { client, remember }))
+        Ok(saved)
     }
 
-    /// Writes down what becomes of a transaction; false if it has changed nothing.
+    /// Checks the fence and records the outcome. Returns `false` for a read-only transaction.
+    ///
+    /// This also fails in an aborted transaction, where `PREPARE TRANSACTION` would report success.
     async fn remember(
         &self,
-        worker: &Worker,
+        client: &Client,
         id: &TransactionId,
         mark: u64,
         end: End,
         is_forced: bool,
-    ) -> Result<bool, tokio_postgres::Error> {
+    ) -> Result<bool, Failure> {
         let outcome = match end {
             End::Decided(Decision::Commit) => "committed",
             End::Decided(Decision::Abort) => "aborted",
             End::ReadOnly => "read",
         };
-        let party = Arc::clone(&self.state.lock().party);
-        let (epoch, number) = (id.epoch.cast_signed(), id.number.cast_signed());
-        let mark = mark.cast_signed();
-        let (party, coordinator) = (&*party, &*id.coordinator);
-        let row: [&(dyn ToSql + Sync); 7] = [
-            &party,
-            &coordinator,
-            &epoch,
-            &number,
-            &mark,
-            &outcome,
-            &is_forced,
-        ];
-        Ok(worker.client.execute(&worker.remember, &row).await? > 0)
+        let row = client
+            .query_typed_one(
+                REMEMBER,
+                &[
+                    (&self.party, Type::TEXT),
+                    (&&*id.coordinator, Type::TEXT),
+                    (&id.epoch.cast_signed(), Type::INT8),
+                    (&id.number.cast_signed(), Type::INT8),
+                    (&mark.cast_signed(), Type::INT8),
+                    (&outcome, Type::TEXT),
+                    (&is_forced, Type::BOOL),
+                    (&self.sequence, Type::INT8),
+                ],
+            )
+            .await?;
+        match (row.try_get(0)?, row.try_get(1)?) {
+            (_, false) => Err(DatabaseError::Fenced(self.party.clone()).into()),
+            (false, _) => Err(DatabaseError::TransactionEnded.into()),
+            _ => Ok(row.try_get(2)?),
+        }
     }
 
-    /// Does the works, and prepares or commits them.
-    async fn attempt(&self, worker: &Worker, entry: &Entry, works: &[W]) -> Result<Vote, Failure> {
-        let database = &worker.client;
-        database.batch_execute("BEGIN").await?;
-        for work in works {
-            let done = AssertUnwindSafe(work.perform(database)).catch_unwind();
-            done.await
-                .unwrap_or_else(|_| Err(Failure::message("it has panicked")))?;
-        }
-        // It becomes visible with the works.
+    /// Runs the operations, and prepares or commits them.
+    async fn attempt(
+        &self,
+        transaction: Transaction,
+        entry: &Entry,
+        works: &[impl SqlWork],
+    ) -> Result<Vote, Failure> {
         let (id, end) = (entry.id(), End::Decided(Decision::Commit));
         let (mark, gid) = match entry {
-            Entry::Prepared(_, terms) => {
-                let gid = gid::write(&self.state.lock().party, id, terms);
-                (terms.mark, Some(gid))
-            }
+            Entry::Prepared(_, terms) => (terms.mark, Some(gid::write(&self.party, id, terms))),
             Entry::Finished(..) => (0, None),
         };
-        if !self.remember(worker, id, mark, end, false).await? {
-            database.batch_execute("ROLLBACK").await?;
-            return Ok(Vote::ReadOnly);
-        }
-        match gid {
-            Some(gid) => {
-                let prepare = format!("PREPARE TRANSACTION '{gid}'");
-                database.batch_execute(&prepare).await?;
-                self.state.lock().prepared.insert(id.clone(), gid);
+        let has_written = async {
+            for work in works {
+                let done = AssertUnwindSafe(work.perform(&transaction)).catch_unwind();
+                done.await
+                    .unwrap_or_else(|_| Err(Failure::message("the operation panicked")))?;
             }
-            None => database.batch_execute("COMMIT").await?,
+            // The outcome becomes visible together with the changes.
+            self.remember(&transaction, id, mark, end, false).await
+        };
+        let has_written = has_written.await;
+        match (has_written, gid) {
+            (Ok(true), Some(gid)) => {
+                transaction
+                    .end(&format!("PREPARE TRANSACTION '{gid}'"))
+                    .await?;
+                self.prepared.lock().insert(id.clone(), gid);
+            }
+            (Ok(true), None) => transaction.end("COMMIT").await?,
+            (result, _) => {
+                transaction.end("ROLLBACK").await?;
+                return result.map(|_| Vote::ReadOnly);
+            }
         }
         Ok(Vote::Yes)
     }
 
-    /// Gives a connection back, and now and then forgets old transactions by it.
-    async fn give_back(&self, worker: Worker) -> ActorResult {
-        let forgets = {
-            let mut state = self.state.lock();
-            state.finished += 1;
-            state
-                .finished
-                .is_multiple_of(PRUNE)
-                .then(|| Arc::clone(&state.party))
-        };
-        if let Some(party) = forgets {
-            let kept = KEPT.cast_signed();
-            worker.client.execute(FORGET, &[&&*party, &kept]).await?;
+    /// Any error leads to a recovery, which finds out whether the transaction is still prepared.
+    async fn finish(&self, id: &TransactionId, end: End, is_forced: bool) -> ActorResult {
+        let prepared = self.prepared.lock().get(id).cloned();
+        let is_committed = end == End::Decided(Decision::Commit);
+        if let Some(gid) = &prepared {
+            // Needs no fence: every owner applies the same decision.
+            let verb = if is_committed { "COMMIT" } else { "ROLLBACK" };
+            self.phase_two
+                .get()
+                .await?
+                .batch_execute(&format!("{verb} PREPARED '{gid}'"))
+                .await?;
+            self.prepared.lock().remove(id);
         }
-        self.state.lock().idle.push(worker);
+        // A committed transaction contains its own record.
+        if is_forced && !(is_committed && prepared.is_some()) {
+            let transaction = self.phase_two.begin().await?;
+            self.remember(&transaction, id, 0, end, true).await?;
+            transaction.end("COMMIT").await?;
+        }
+        Ok(self.prune().await?)
+    }
+
+    /// Deletes old outcomes once in [`PRUNE`] calls.
+    async fn prune(&self) -> Result<(), PostgresError> {
+        if self.transactions.fetch_add(1, Ordering::Relaxed) % PRUNE == PRUNE - 1 {
+            let client = self.phase_two.get().await?;
+            client
+                .execute_typed(
+                    FORGET,
+                    &[(&self.party, Type::TEXT), (&KEPT.cast_signed(), Type::INT8)],
+                )
+                .await?;
+        }
         Ok(())
+    }
+}
+
+/// Adds the server's message, which the `Display` of a tokio-postgres error omits.
+fn with_cause(failure: Failure) -> Failure {
+    match failure.downcast_ref::<tokio_postgres::Error>() {
+        Some(error) => StorageError::of(error).into(),
+        None => failure,
     }
 }
 
@@ -258,41 +357,23 @@ impl<W: SqlWork> Participant for Database<W> {
     type Work = W;
 
     async fn open(&self, name: &str) -> Result<Saved, Failure> {
-        // Those before hold what is claimed.
-        *self.state.lock() = State::default();
-        let owner = self.own(name).await?;
-        let mut saved = Saved::default();
-        for row in owner.query(KNOWN, &[&name]).await? {
-            known(&row, &mut saved)?;
-        }
-        let mut prepared = BTreeMap::new();
-        for row in owner.query(PREPARED, &[&gid::beginning(name)]).await? {
-            let label: String = row.try_get(0)?;
-            if let Some(entry) = gid::read(name, &label) {
-                saved.apply(&entry);
-                prepared.insert(entry.id().clone(), label);
-            }
-        }
-        *self.state.lock() = State {
-            party: name.into(),
-            owner: Some(Arc::new(owner)),
-            prepared,
-            ..State::default()
-        };
+        *self.session.lock() = None;
+        let session = Session::open(&self.postgres, &self.epoch, name)
+            .await
+            .map_err(with_cause)?;
+        let saved = session.recover().await?;
+        *self.session.lock() = Some(Arc::new(session));
         Ok(saved)
     }
 
     async fn prepare(self: Arc<Self>, entry: Entry, works: Vec<W>) -> Result<Vote, Failure> {
-        let (_permit, worker) = self.worker(&self.works).await?;
-        let vote = match self.attempt(&worker, &entry, &works).await {
+        let session = self.session()?;
+        let transaction = session.phase_one.begin().await?;
+        let vote = match session.attempt(transaction, &entry, &works).await {
             Ok(vote) => vote,
-            Err(failure) => {
-                let why = refusal(&failure).ok_or(failure)?;
-                worker.client.batch_execute("ROLLBACK").await?;
-                Vote::No(why)
-            }
+            Err(failure) => Vote::No(refusal(&failure).ok_or_else(|| with_cause(failure))?),
         };
-        self.give_back(worker).await?;
+        session.prune().await?;
         Ok(vote)
     }
 
@@ -300,39 +381,26 @@ impl<W: SqlWork> Participant for Database<W> {
         let Entry::Finished(id, end) = entry else {
             return Ok(());
         };
-        let (_permit, worker) = self.worker(&self.ends).await?;
-        let prepared = self.state.lock().prepared.get(&id).cloned();
-        let is_committed = end == End::Decided(Decision::Commit);
-        if let Some(gid) = &prepared {
-            let end = if is_committed { "COMMIT" } else { "ROLLBACK" };
-            let end = format!("{end} PREPARED '{gid}'");
-            worker.client.batch_execute(&end).await?;
-            self.state.lock().prepared.remove(&id);
-        }
-        // What is committed brings its own record.
-        if is_forced && !(is_committed && prepared.is_some()) {
-            self.remember(&worker, &id, 0, end, true).await?;
-        }
-        self.give_back(worker).await
+        self.session()?
+            .finish(&id, end, is_forced)
+            .await
+            .map_err(with_cause)
     }
 
     async fn locks(&self, id: &TransactionId) -> Vec<String> {
-        let (owner, gid) = {
-            let state = self.state.lock();
-            (state.owner.clone(), state.prepared.get(id).cloned())
+        let rows = async {
+            let session = self.session().ok()?;
+            let gid = session.prepared.lock().get(id).cloned()?;
+            let client = session.phase_two.get().await.ok()?;
+            client.query_typed(LOCKS, &[(&gid, Type::TEXT)]).await.ok()
         };
-        let (Some(owner), Some(gid)) = (owner, gid) else {
-            return Vec::new();
-        };
-        let rows = owner.query(LOCKS, &[&gid]).await.unwrap_or_default();
+        let rows = rows.await.unwrap_or_default();
         rows.iter().filter_map(|row| row.try_get(0).ok()).collect()
     }
 }
 
 impl<W> fmt::Debug for Database<W> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Database")
-            .field(&self.state.lock().party)
-            .finish()
+        f.debug_tuple("Database").field(&self.postgres).finish()
     }
 }

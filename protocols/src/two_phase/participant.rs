@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use greenroom::codec;
 use greenroom::{ActorResult, Context, Failure, Reply};
 use greenroom_protocols_core::two_phase::{Decision, Participant as Machine, Settings, Task, Told};
 use tokio::time::sleep;
@@ -81,16 +82,15 @@ impl<P: Participant> Member<P> {
         ctx: &mut Context<Driver<Self>>,
     ) -> ActorResult {
         let id = entry.id().clone();
-        let works = works.iter().map(|work| postcard::from_bytes(work));
+        let works = works
+            .iter()
+            .map(|work| codec::decode(work, 1, |stored| stored.unsupported()));
         let works: Result<Vec<P::Work>, _> = works.collect();
         let participant = Arc::clone(&self.participant);
         let prepare = async move {
             let vote = match works {
                 Ok(works) => participant.prepare(entry, works).await?,
-                Err(error) => {
-                    let why = format!("it can't be read, since it is of another type: {error}");
-                    Vote::No(Refusal::Declined(why))
-                }
+                Err(error) => Vote::No(Refusal::Declined(error.to_string())),
             };
             Ok(Some(Told::Prepared(id, vote)))
         };

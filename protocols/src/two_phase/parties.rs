@@ -7,7 +7,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use greenroom::remote::{Node, RemoteMessage, Schema, ShareError};
+use greenroom::remote::{Node, RemoteMessage, ShareError};
 use greenroom::{Actor, ActorRef, ActorResult, Context, Failure, Listing, ServiceKey, System};
 use greenroom_protocols_core::two_phase::Message;
 use serde::{Deserialize, Serialize};
@@ -104,7 +104,7 @@ pub(super) fn checked(name: &str) -> Result<Name, InvalidName> {
 }
 
 /// What two parties say to each other, and who says it.
-#[derive(Debug, Serialize, Deserialize, Schema)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Letter(Sealed<(Name, Talk)>);
 
 impl RemoteMessage for Letter {

@@ -7,7 +7,7 @@ use greenroom_protocols_core::two_phase::{Decision, End, Presumption, Terms};
 use tokio_postgres::Row;
 use tokio_postgres::error::{Severity, SqlState};
 
-use super::{Entry, Refusal, Saved, TransactionId};
+use super::{DatabaseError, Entry, Refusal, Saved, TransactionId};
 use crate::journal::StorageError;
 
 /// So many transactions of each coordinator are remembered at least.
@@ -19,12 +19,21 @@ pub(super) const TABLE: &str = "
         outcome text NOT NULL, PRIMARY KEY (party, coordinator, epoch, number)
     )";
 
-/// Writes down what becomes of a transaction, and nothing if this one has changed nothing and does
-/// not have to.
+/// Records the outcome, if the transaction has changed something or `$7` is set. Returns whether it
+/// is still the transaction that ran [`ANNOUNCE`], whether session `$8` still owns the participant,
+/// and whether a row was written.
 pub(super) const REMEMBER: &str = "
-    INSERT INTO greenroom_transactions
-        SELECT $1::text, $2::text, $3::bigint, $4::bigint, $5::bigint, $6::text
-        WHERE $7::boolean OR txid_current_if_assigned() IS NOT NULL";
+    WITH state AS (
+        SELECT (current_setting('greenroom.in_transaction', true) = 'on') IS TRUE AS is_open,
+        EXISTS (
+            SELECT FROM greenroom_owners WHERE name = 'participant ' || $1 AND sequence = $8
+        ) AS is_owner
+    ), written AS (
+        INSERT INTO greenroom_transactions SELECT $1, $2, $3, $4, $5, $6 FROM state
+        WHERE is_open AND is_owner AND ($7 OR txid_current_if_assigned() IS NOT NULL)
+        RETURNING 1
+    )
+    SELECT is_open, is_owner, EXISTS (SELECT FROM written) FROM state";
 
 pub(super) const KNOWN: &str = "
     SELECT coordinator, epoch, number, mark, outcome FROM greenroom_transactions
@@ -55,15 +64,30 @@ pub(super) const LOCKS: &str = "
         JOIN pg_locks it ON it.virtualtransaction = own.virtualtransaction AND it.pid IS NULL
         WHERE gid = $1 AND it.locktype = 'relation' ORDER BY 1";
 
-/// The number of a lock, in SQL.
-pub(super) fn key(party: &str, what: &str) -> String {
-    format!("hashtextextended('greenroom two-phase {what} {party}', 0)")
-}
+/// Starts a new session of a participant, unless a later process has taken over.
+pub(super) const CLAIM: &str = "
+    INSERT INTO greenroom_owners AS it VALUES ('participant ' || $1, $2, 1)
+    ON CONFLICT (name) DO UPDATE SET epoch = $2, sequence = it.sequence + 1 WHERE it.epoch <= $2
+    RETURNING sequence";
+
+/// Precedes the snapshot of each transaction. A row lock on the owner would not do: a prepared
+/// transaction would hold it and block its own recovery.
+pub(super) const ANNOUNCE: &str = "
+    LOCK TABLE greenroom_transactions IN ROW EXCLUSIVE MODE;
+    SET LOCAL greenroom.in_transaction = 'on'";
+
+/// Lists the transactions that have run [`ANNOUNCE`] and are neither prepared nor finished.
+pub(super) const RUNNING: &str = "
+    SELECT virtualtransaction FROM pg_locks
+    WHERE relation = 'greenroom_transactions'::regclass AND mode = 'RowExclusiveLock'
+      AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
+      AND pid IS NOT NULL";
 
 /// What the database says no to; `None` if what has become of it is not known.
 pub(super) fn refusal(failure: &Failure) -> Option<Refusal> {
     let Some(error) = failure.downcast_ref::<tokio_postgres::Error>() else {
-        return Some(Refusal::Declined(failure.to_string()));
+        let is_fenced = matches!(failure.downcast_ref(), Some(DatabaseError::Fenced(_)));
+        return (!is_fenced).then(|| Refusal::Declined(failure.to_string()));
     };
     let is_cut = error.is_closed() || error.source().is_some_and(|it| it.is::<std::io::Error>());
     let severity = error.as_db_error().and_then(|it| it.parsed_severity());

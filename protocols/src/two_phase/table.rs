@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use bytes::Bytes;
+use greenroom::codec::{self, CodecError, Stored};
 use greenroom::{ActorResult, Failure};
 use greenroom_protocols_core::two_phase::{Decision, End};
 use serde::de::DeserializeOwned;
@@ -34,6 +36,19 @@ pub trait Work: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// What the table keeps under each key.
     type Row: Serialize + DeserializeOwned + Clone + Send + Sync + 'static;
 
+    /// The schema version of rows. Raise it for an [incompatible change](codec), and implement
+    /// [`migrate_row`](Self::migrate_row). Default: 1.
+    const ROW_VERSION: u32 = 1;
+
+    /// Converts a row of another [`ROW_VERSION`](Self::ROW_VERSION).
+    ///
+    /// # Errors
+    ///
+    /// Fails by default. The table then does not open.
+    fn migrate_row(row: Stored<'_>) -> Result<Self::Row, CodecError> {
+        row.unsupported()
+    }
+
     /// Does it. It may be done again with other rows, and what it does may be lost: nothing but the
     /// rows is to change.
     ///
@@ -49,6 +64,8 @@ pub trait Work: Serialize + DeserializeOwned + Send + Sync + 'static {
 /// was.
 pub struct Table<W: Work> {
     journal: Journal,
+    /// The claim on the journal, and the participant that it is for.
+    claim: OnceLock<(Journal, String)>,
     state: Mutex<Option<State<W::Row>>>,
     /// Something was locked, and is not any more.
     released: Notify,
@@ -58,7 +75,7 @@ struct State<R> {
     /// Each with the number of its record.
     rows: Keyed<(u64, R)>,
     locks: Keyed<Holder>,
-    prepared: BTreeMap<TransactionId, (u64, Part<R>)>,
+    prepared: BTreeMap<TransactionId, (u64, Part)>,
     entries: Chronicle<Saved, Entry>,
     /// The number of the next record of a row, or of what is prepared.
     next: u64,
@@ -66,17 +83,34 @@ struct State<R> {
 
 /// What a transaction does here if it is committed.
 #[derive(Serialize, Deserialize)]
-struct Part<R> {
+struct Part {
     age: u32,
-    changes: Keyed<Option<R>>,
+    /// The encoded rows; `None` for a removal.
+    changes: Keyed<Option<Bytes>>,
     keys: Vec<String>,
 }
 
 /// What comes of the attempt to do something.
-enum Attempt<R> {
+enum Attempt {
     Vote(Vote),
     Blocked,
-    Done(Part<R>),
+    Done(Part),
+}
+
+fn encode_rows<W: Work>(rows: Keyed<Option<W::Row>>) -> Result<Keyed<Option<Bytes>>, CodecError> {
+    let encode = |(key, row): (String, Option<W::Row>)| {
+        let record = row
+            .map(|row| codec::encode(W::ROW_VERSION, &row))
+            .transpose();
+        let record = record.map_err(|error| error.in_record(format_args!("row {key:?}")))?;
+        Ok((key, record.map(Bytes::from)))
+    };
+    rows.into_iter().map(encode).collect()
+}
+
+fn decode_row<W: Work>(key: &str, record: &[u8]) -> Result<W::Row, CodecError> {
+    codec::decode(record, W::ROW_VERSION, W::migrate_row)
+        .map_err(|error| error.in_record(format_args!("row {key:?}")))
 }
 
 fn written<T: Serialize + ?Sized>(record: &T) -> Result<Vec<u8>, Failure> {
@@ -84,7 +118,7 @@ fn written<T: Serialize + ?Sized>(record: &T) -> Result<Vec<u8>, Failure> {
 }
 
 impl<R: Serialize + DeserializeOwned + Clone> State<R> {
-    async fn open(journal: &Journal) -> Result<Self, Failure> {
+    async fn open<W: Work<Row = R>>(journal: &Journal) -> Result<Self, Failure> {
         let mut state = Self {
             rows: BTreeMap::new(),
             locks: BTreeMap::new(),
@@ -93,12 +127,18 @@ impl<R: Serialize + DeserializeOwned + Clone> State<R> {
             next: 0,
         };
         for (number, row) in journal.read_all(ROWS).await? {
-            let (key, row) = postcard::from_bytes(&row)?;
+            let (key, row): (String, &[u8]) = postcard::from_bytes(&row)?;
+            let row = decode_row::<W>(&key, row)?;
             state.rows.insert(key, (number, row));
             state.next = number + 1;
         }
         for (number, part) in journal.read_all(PREPARED).await? {
-            let (id, part): (TransactionId, Part<R>) = postcard::from_bytes(&part)?;
+            let (id, part): (TransactionId, Part) = postcard::from_bytes(&part)?;
+            for (key, row) in &part.changes {
+                row.as_ref()
+                    .map(|row| decode_row::<W>(key, row))
+                    .transpose()?;
+            }
             state.lock(&id, &part);
             state.prepared.insert(id, (number, part));
             state.next = state.next.max(number + 1);
@@ -106,7 +146,7 @@ impl<R: Serialize + DeserializeOwned + Clone> State<R> {
         Ok(state)
     }
 
-    fn lock(&mut self, id: &TransactionId, part: &Part<R>) {
+    fn lock(&mut self, id: &TransactionId, part: &Part) {
         let age = part.age;
         for key in &part.keys {
             let id = id.clone();
@@ -119,7 +159,7 @@ impl<R: Serialize + DeserializeOwned + Clone> State<R> {
         self.next - 1
     }
 
-    fn attempt<W: Work<Row = R>>(&self, me: &Holder, works: &[W]) -> Attempt<R> {
+    fn attempt<W: Work<Row = R>>(&self, me: &Holder, works: &[W]) -> Attempt {
         let mut rows = Rows::new(&self.rows, &self.locks, me);
         let done = works.iter().try_for_each(|work| {
             // It sees only what it may change, and that is dropped.
@@ -131,21 +171,29 @@ impl<R: Serialize + DeserializeOwned + Clone> State<R> {
             (Some(false), _) => Attempt::Vote(Vote::No(Refusal::Conflict)),
             (None, Err(why)) => Attempt::Vote(Vote::No(Refusal::Declined(why.to_string()))),
             (None, Ok(())) if rows.changes.is_empty() => Attempt::Vote(Vote::ReadOnly),
-            (None, Ok(())) => Attempt::Done(Part {
-                age: me.age,
-                changes: rows.changes,
-                keys: rows.keys.into_iter().collect(),
-            }),
+            (None, Ok(())) => match encode_rows::<W>(rows.changes) {
+                Ok(changes) => Attempt::Done(Part {
+                    age: me.age,
+                    changes,
+                    keys: rows.keys.into_iter().collect(),
+                }),
+                Err(error) => Attempt::Vote(Vote::No(Refusal::Declined(error.to_string()))),
+            },
         }
     }
 
     /// Changes the rows.
-    fn apply(&mut self, changes: Keyed<Option<R>>, batch: &mut Batch) -> ActorResult {
+    fn apply<W: Work<Row = R>>(
+        &mut self,
+        changes: Keyed<Option<Bytes>>,
+        batch: &mut Batch,
+    ) -> ActorResult {
         for (key, change) in changes {
             let known = self.rows.get(&key).map(|(number, _)| *number);
             if let Some(row) = change {
                 let number = known.unwrap_or_else(|| self.number());
                 batch.put(ROWS, number, written(&(&key, &row))?);
+                let row = decode_row::<W>(&key, &row)?;
                 self.rows.insert(key, (number, row));
             } else if let Some(number) = known {
                 batch.remove(ROWS, number..=number);
@@ -162,6 +210,7 @@ impl<W: Work> Table<W> {
     pub fn new(journal: Journal) -> Self {
         Self {
             journal,
+            claim: OnceLock::new(),
             state: Mutex::new(None),
             released: Notify::new(),
         }
@@ -189,11 +238,21 @@ fn closed() -> Failure {
 impl<W: Work> Participant for Table<W> {
     type Work = W;
 
-    async fn open(&self, _: &str) -> Result<Saved, Failure> {
+    async fn open(&self, name: &str) -> Result<Saved, Failure> {
+        let owner = format!("table {name:?}");
+        if self
+            .claim
+            .get()
+            .is_none_or(|(_, current)| *current != owner)
+        {
+            let journal = self.journal.claim(&owner).await?;
+            // A second claim has failed above.
+            drop(self.claim.set((journal, owner)));
+        }
         // After a failure a journal may be read, and not written any more.
         self.journal.write(Batch::default()).await?;
         let mut place = self.state.lock().await;
-        let state = place.insert(State::open(&self.journal).await?);
+        let state = place.insert(State::open::<W>(&self.journal).await?);
         Ok(state.entries.state().clone())
     }
 
@@ -227,25 +286,13 @@ impl<W: Work> Participant for Table<W> {
             }
         };
         let state = place.as_mut().ok_or_else(closed)?;
-        // Better now than after a crash.
-        let prepared = postcard::to_allocvec(&(&me.id, &part)).and_then(|prepared| {
-            let _: (TransactionId, Part<W::Row>) = postcard::from_bytes(&prepared)?;
-            Ok(prepared)
-        });
-        let prepared = match prepared {
-            Ok(prepared) => prepared,
-            Err(error) => {
-                let why = format!("a row can't be written down and read again: {error}");
-                return Ok(Vote::No(Refusal::Declined(why)));
-            }
-        };
         let mut batch = Batch::default();
         state.entries.add(&entry, &mut batch);
         if matches!(entry, Entry::Finished(..)) {
-            state.apply(part.changes, &mut batch)?;
+            state.apply::<W>(part.changes, &mut batch)?;
         } else {
             let number = state.number();
-            batch.put(PREPARED, number, prepared);
+            batch.put(PREPARED, number, written(&(&me.id, &part))?);
             state.lock(&me.id, &part);
             state.prepared.insert(me.id, (number, part));
         }
@@ -268,7 +315,7 @@ impl<W: Work> Participant for Table<W> {
                 .iter()
                 .for_each(|key| drop(state.locks.remove(key)));
             if matches!(entry, Entry::Finished(_, End::Decided(Decision::Commit))) {
-                state.apply(part.changes, &mut batch)?;
+                state.apply::<W>(part.changes, &mut batch)?;
             }
         }
         let writing = self.journal.begin(batch).await?;

@@ -5,10 +5,12 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use greenroom::codec::{self, CodecError};
 use greenroom::supervision::Backoff;
 use greenroom::{ActorRef, AskError, Outcome, SpawnError, System};
 use greenroom_protocols_core::two_phase::{Aborted, Refusal, Settings};
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use thiserror::Error;
 use tokio::time::{Instant, sleep};
 
@@ -59,10 +61,9 @@ pub enum TransactionError {
     /// at all its participants, or at none.
     #[error("whether it was committed is not known: who decides is lost")]
     Unknown,
-    /// A work has a form that can't be written down, such as one of `#[serde(flatten)]`. Nobody
-    /// does anything.
-    #[error("a work can't be written down: {0}")]
-    Work(#[from] postcard::Error),
+    /// An operation cannot be encoded and read back. The transaction was not started.
+    #[error("the operation was refused: {0}")]
+    Work(#[from] CodecError),
     /// There can't be a participant of this name.
     #[error(transparent)]
     Name(#[from] InvalidName),
@@ -99,6 +100,9 @@ impl Transactions {
         journal: Journal,
         settings: Settings,
     ) -> Result<Self, SpawnError> {
+        checked(name).map_err(|error| SpawnError::Failed(error.into()))?;
+        let journal = journal.claim(&format!("coordinator {name:?}")).await;
+        let journal = journal.map_err(|error| SpawnError::Failed(error.into()))?;
         Self::at(system, name, Place::Journal(journal), settings).await
     }
 
@@ -174,13 +178,13 @@ pub struct Transaction<'a> {
     coordinator: &'a Transactions,
     works: BTreeMap<Name, Works>,
     /// Why one of them can't be asked for.
-    error: Option<postcard::Error>,
+    error: Option<CodecError>,
 }
 
 impl Transaction<'_> {
     /// Asks somebody to do this, after what it was asked for before.
-    pub fn ask<W: Serialize>(mut self, whom: &Party<W>, work: &W) -> Self {
-        match postcard::to_allocvec(work) {
+    pub fn ask<W: Serialize + DeserializeOwned>(mut self, whom: &Party<W>, work: &W) -> Self {
+        match codec::encode(1, work) {
             Ok(work) => {
                 let works = self.works.entry(whom.name().into()).or_default();
                 works.push(work.into());

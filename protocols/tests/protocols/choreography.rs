@@ -149,7 +149,8 @@ fn a_saga_has_the_same_end_wherever_it_was_begun_and_can_be_seen() {
 #[test]
 fn a_service_goes_on_with_no_other_plan_than_its_sagas_have() {
     testkit::run(1, async |system| {
-        let journals = Journals::open(&system, "journals", MemoryStorage::default()).await;
+        let disk = Disk::default();
+        let journals = Journals::open(&system, "journals", MemoryStorage::on(&disk)).await;
         let journal = journals.expect("it opens").journal(1);
         // Nobody does the other steps, so it stays open.
         let trips = Choreography::join(&system, trip(), ["hotel"], journal.clone()).await;
@@ -159,6 +160,8 @@ fn a_service_goes_on_with_no_other_plan_than_its_sagas_have() {
         let other = Plan::named("trip").compensatable("hotel", [], book, cancel);
         let other = other.build().expect("it can be");
         let system = System::new("next");
+        let journals = Journals::open(&system, "journals", MemoryStorage::on(&disk)).await;
+        let journal = journals.expect("it opens").journal(1);
         let changed = Choreography::join(&system, other, ["hotel"], journal).await;
         assert!(
             matches!(changed, Err(SagaError::Changed { .. })),

@@ -8,5 +8,8 @@ mod inspect;
 mod journal;
 mod log;
 mod membership;
+#[cfg(feature = "postgres")]
+mod postgres;
 mod saga;
 mod two_phase;
+mod values;

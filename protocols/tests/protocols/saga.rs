@@ -81,7 +81,7 @@ fn transfer(bank: &Bank) -> Plan<i64> {
     let to = move |call: Call<i64>| {
         let bank = give.clone();
         async move {
-            assert_eq!(call.result::<i64>("take"), Some(-call.input()));
+            assert_eq!(call.result::<i64>("take")?, Some(-call.input()));
             match *call.input() {
                 101.. => Err(StepError::Refused("that is too much".to_owned())),
                 amount => bank.change("bob", amount, &call.key().to_string()).await,
@@ -167,7 +167,7 @@ fn a_saga_goes_on_with_the_plan_with_which_it_has_begun_and_no_other() {
 
 #[test]
 fn sagas_end_with_their_journal_and_go_on_with_the_next() {
-    testkit::run(1, async |system| {
+    crate::fatal::run(1, async |system| {
         let (bank, disk) = (Bank::default(), Disk::default());
         bank.0.lock().balances.insert("ann", 100);
         let open = async |name: &str| {
@@ -275,7 +275,7 @@ fn a_part_is_done_and_undone_with_the_rest() {
         let seats = async |call: Call<usize>| {
             assert_eq!(
                 call.result::<()>("flight"),
-                Some(()),
+                Ok(Some(())),
                 "it is of the same part"
             );
             Ok(())

@@ -249,6 +249,7 @@ fn class_of(priority: u8) -> usize {
 }
 
 #[cfg(test)]
+#[cfg(not(greenroom_loom))]
 mod tests {
     use super::*;
 

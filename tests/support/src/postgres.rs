@@ -3,9 +3,11 @@
 use std::env;
 use std::ffi::OsStr;
 use std::fs;
-use std::os::unix::fs::MetadataExt;
+use std::io::{BufRead, BufReader};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
+use std::thread;
 
 use tempfile::TempDir;
 
@@ -70,6 +72,60 @@ impl Server {
         self.run("pg_ctl", &["-m", "immediate", "stop"]);
     }
 
+    /// Restarts the server with TLS. Both arguments are PEM.
+    pub fn enable_tls(&self, certificate: &str, key: &str) {
+        let data = self.folder.path().join("data");
+        let owner = fs::metadata(&data)
+            .expect("the server is initialized")
+            .uid();
+        for (name, content) in [
+            ("server.crt", certificate),
+            ("server.key", key),
+            ("postgresql.auto.conf", "ssl = on"),
+        ] {
+            let path = data.join(name);
+            fs::write(&path, content)
+                .and_then(|()| fs::set_permissions(&path, fs::Permissions::from_mode(0o600)))
+                .and_then(|()| chown(&path, Some(owner), None))
+                .expect(name);
+        }
+        self.kill();
+        self.begin();
+    }
+
+    /// Starts PgBouncer in transaction mode. It discards all session state after each transaction, so
+    /// code that relies on any fails every time.
+    pub fn pgbouncer(&self) -> PgBouncer {
+        let folder = self.folder.path().display();
+        let config = format!(
+            "[databases]\npostgres = host={folder} user=greenroom\n\
+             [pgbouncer]\nunix_socket_dir = {folder}\nauth_type = any\npool_mode = transaction\n\
+             server_reset_query_always = 1\nserver_login_retry = 0.1\n"
+        );
+        let path = self.folder.path().join("pgbouncer.ini");
+        fs::write(&path, config).expect("the folder is writable");
+        let debian = Some("/usr/sbin/pgbouncer").filter(|path| Path::new(path).exists());
+        let mut process = Command::new(debian.unwrap_or("pgbouncer"))
+            .args(is_root().then_some("--user=postgres"))
+            .arg(path)
+            .stderr(Stdio::piped())
+            .spawn()
+            .expect("PgBouncer is installed");
+        let mut log = BufReader::new(process.stderr.take().expect("it is piped"))
+            .lines()
+            .map_while(Result::ok);
+        let pooler = PgBouncer {
+            process,
+            address: format!("host={folder} port=6432 user=greenroom dbname=postgres"),
+        };
+        assert!(
+            log.any(|line| line.contains("process up")),
+            "PgBouncer did not start"
+        );
+        thread::spawn(move || log.for_each(drop));
+        pooler
+    }
+
     fn run(&self, program: &str, arguments: &[&str]) {
         let path = self.programs.join(program);
         // It refuses to run as root.
@@ -96,6 +152,19 @@ impl Drop for Server {
         if self.folder.path().join("data/postmaster.pid").exists() {
             self.kill();
         }
+    }
+}
+
+/// A PgBouncer process, which is killed on drop.
+pub struct PgBouncer {
+    process: Child,
+    pub address: String,
+}
+
+impl Drop for PgBouncer {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
     }
 }
 

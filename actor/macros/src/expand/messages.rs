@@ -16,17 +16,10 @@ pub(super) fn write(actor: &Actor) -> TokenStream {
     let doc = format!("The messages of `{}`.", readable(&actor.self_type));
     let variants = actor.messages.iter().map(|message| variant(actor, message));
     let phantom = phantom::variant(actor);
-    let derive_remote = settings.remote.is_some().then(|| {
-        quote! {
-            #[derive(
-                ::greenroom::remote::serde::Serialize,
-                ::greenroom::remote::serde::Deserialize,
-                ::greenroom::remote::Schema,
-            )]
-            #[serde(crate = "::greenroom::remote::serde")]
-            #[postcard(crate = ::greenroom::remote::postcard_schema)]
-        }
-    });
+    let serde = settings
+        .remote
+        .is_some()
+        .then(|| super::serde::write(actor));
     let (accepts, speaks) = (&settings.accepts, &settings.speaks);
     let versions = (!accepts.is_empty() || !speaks.is_empty()).then(|| {
         quote! {
@@ -48,10 +41,10 @@ pub(super) fn write(actor: &Actor) -> TokenStream {
     });
     quote_spanned! {actor.span()=>
         #remote
+        #serde
 
         #[doc = #doc]
         #derive
-        #derive_remote
         #visibility enum #name #generics #bounds {
             #(#variants,)*
             #phantom

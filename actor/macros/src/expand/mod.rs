@@ -4,6 +4,7 @@ mod actor;
 mod calls;
 mod messages;
 mod phantom;
+mod serde;
 #[cfg(test)]
 mod tests;
 

@@ -11,6 +11,7 @@ use bytes::{Buf, Bytes};
 use tokio::time::Instant;
 
 use super::after::After;
+use crate::codec::{self, CodecError};
 use crate::dead_letters::DeadLetterReason;
 use crate::mailbox::{Attachment, Envelope, Refusal, Refused, Ticket};
 use crate::refs::{ActorRef, Subject, Undelivered, WatcherId};
@@ -241,7 +242,7 @@ impl Inlet {
         &self,
         Packed { beside, body }: Packed<'_>,
         of: &Unread,
-        decode: &mut dyn FnMut(&[u8]) -> postcard::Result<()>,
+        decode: &mut dyn FnMut(&[u8]) -> Result<(), CodecError>,
     ) -> Option<Arc<dyn Attachment>> {
         let mut scope = Scope::new(&self.line);
         scope.asked = beside.and_then(|beside| beside.reply).map(NonZeroU64::get);
@@ -261,7 +262,6 @@ impl Inlet {
             Err(error) => {
                 let target = self.actor.subject().path();
                 tracing::error!(%target, %error, "a message from another node can't be read");
-                self.line.bury(&target);
                 None
             }
         }
@@ -378,10 +378,12 @@ impl<M: Message> Destination for ActorRef<M> {
     ) {
         let mut message = None;
         let attachment = inlet.read(packed, of, &mut |bytes| {
-            message = Some(postcard::from_bytes(bytes)?);
+            message = Some(codec::read(bytes)?);
             Ok(())
         });
         let Some(message) = message else {
+            let (letters, path) = (&inlet.line.environment.dead_letters, || self.path());
+            letters.bury::<M>(path, "", DeadLetterReason::Lost, None);
             return self.port().release(ticket);
         };
         let envelope = Envelope {

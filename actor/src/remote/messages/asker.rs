@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use super::message::Message;
+use super::scope;
 use crate::refs::AskError;
 use crate::refs::slot::ReplyPort;
 use crate::remote::line::Line;
@@ -70,7 +71,8 @@ impl Asker {
 
 impl<R: Message> ReplyPort<R> for Asker {
     fn hand_on(self: Box<Self>, answer: Result<R, AskError>) {
-        if self.is_there() {
+        let is_taken_back = answer.is_err() && scope::take_back(&self.line, self.number);
+        if self.is_there() && !is_taken_back {
             self.line.answer(self.number, answer);
         }
     }

@@ -5,7 +5,6 @@ use std::ptr::from_ref;
 use std::sync::Arc;
 
 use serde::de::{DeserializeOwned, Error as _};
-use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::answer::Await;
@@ -65,8 +64,9 @@ impl<'de, M: RemoteMessage> Deserialize<'de> for ActorRef<M> {
 
 impl<R: Message> Serialize for Reply<R> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let number = export_reply(self.slot().map(|slot| Arc::clone(slot) as _));
-        number.map_err(S::Error::custom)?.serialize(to)
+        scope::with_side_effects(to, || {
+            export_reply(self.slot().map(|slot| Arc::clone(slot) as _))
+        })
     }
 }
 

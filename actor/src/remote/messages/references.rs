@@ -3,7 +3,6 @@
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use postcard_schema::key::Key;
 use serde::{Deserialize, Serialize};
 
 use super::answer::Answer;
@@ -36,7 +35,7 @@ const TOO_DEEP: &str = "a reference to an actor whose path is longer than 4 KiB"
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::remote) enum Written {
     /// To an actor of who writes it, where it stands there, and the fingerprint of its messages.
-    Mine(Handle, String, Key),
+    Mine(Handle, String, u64),
     /// To an actor of who reads it.
     Yours(Handle),
 }
@@ -53,7 +52,7 @@ impl From<&Written> for Held {
 /// An actor, by which it is here, and what its messages are made of: one that takes several
 /// versions is written to as several.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::remote) struct Which(pub(in crate::remote) WatcherId, [u8; 8]);
+pub(in crate::remote) struct Which(pub(in crate::remote) WatcherId, u64);
 
 impl Line {
     /// What a reference is to the other node, which may write to its actor from now on.
@@ -63,10 +62,7 @@ impl Line {
     ) -> Result<Written, &'static str> {
         let port = actor.port();
         let fingerprint = fingerprint::<M>();
-        let id = Which(
-            WatcherId::new(port.environment(), port.id()),
-            fingerprint.to_bytes(),
-        );
+        let id = Which(WatcherId::new(port.environment(), port.id()), fingerprint);
         if let Some(handle) = self.met.lock().write(&id) {
             return Ok(Written::Yours(handle));
         }
@@ -101,7 +97,7 @@ impl Line {
         match written {
             Written::Mine(handle, path, found) => {
                 if found != fingerprint::<M>() {
-                    return Err("a reference to an actor whose messages have other content here");
+                    return Err("a reference to an actor whose message type has a different name");
                 }
                 if path.len() > PATH {
                     return Err(TOO_DEEP);
@@ -142,7 +138,7 @@ impl Line {
         self: &Arc<Self>,
         handle: Handle,
         path: &str,
-        fingerprint: Key,
+        fingerprint: u64,
     ) -> Arc<Abroad> {
         let actor = {
             let mut met = self.met.lock();
@@ -152,7 +148,7 @@ impl Line {
             let id = self.environment.next_id();
             let path = ActorPath::root(path.trim_start_matches('/'));
             let actor = Arc::new(Abroad::new(id, handle, path));
-            met.insert(Which(self.own(id), fingerprint.to_bytes()), &actor);
+            met.insert(Which(self.own(id), fingerprint), &actor);
             actor
         };
         // It may have ended since it was written.

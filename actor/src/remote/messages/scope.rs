@@ -5,6 +5,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::fmt::Display;
 use std::mem;
 use std::ops::Deref;
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use serde::ser::Error as _;
 use serde::{Serialize, Serializer};
 
 use super::references::Written;
+use crate::codec::{self, CodecError};
 use crate::failure::caught;
 use crate::mailbox::{Attachment, Trace};
 use crate::refs::AskError;
@@ -29,6 +31,9 @@ thread_local! {
 /// A buffer of at most so many bytes is used again: to copy a message out of it takes less than
 /// another one.
 const SHORT: usize = 4_096;
+
+/// Bounds the search for references that are read out of order.
+const MAX_REORDERED: usize = 256;
 
 /// The bytes of a message or an answer, as the thread has written them.
 pub(in crate::remote) struct Body(Vec<u8>);
@@ -101,14 +106,14 @@ impl Scope {
     pub(in crate::remote) fn write<M: Serialize>(
         self: Box<Self>,
         message: &M,
-    ) -> (postcard::Result<Body>, Box<Self>) {
-        self.write_with(&|body| postcard::to_io(message, body).map(drop))
+    ) -> (Result<Body, CodecError>, Box<Self>) {
+        self.write_with(&|body| codec::write(message, body))
     }
 
     fn write_with(
         self: Box<Self>,
-        encode: &dyn Fn(&mut Vec<u8>) -> postcard::Result<()>,
-    ) -> (postcard::Result<Body>, Box<Self>) {
+        encode: &dyn Fn(&mut Vec<u8>) -> Result<(), CodecError>,
+    ) -> (Result<Body, CodecError>, Box<Self>) {
         let mut body = Body(BUFFER.take());
         body.0.clear();
         // Most messages hold nothing, so theirs is the empty list.
@@ -116,13 +121,18 @@ impl Scope {
         let write = || encode(&mut body.0);
         // How a message is written can be the user's code.
         let (written, scope) = self.run(|| caught(write));
-        let written = written.unwrap_or(Err(postcard::Error::SerdeSerCustom));
+        let written = written.map_err(invalid).flatten();
         let body = written.and_then(|()| {
             if !scope.held.is_empty() {
-                body.0.splice(..1, postcard::to_stdvec(&scope.held)?);
+                body.0
+                    .splice(..1, postcard::to_stdvec(&scope.held).map_err(invalid)?);
             }
             match body.len() as u64 > scope.line.terms.body() {
-                true => Err(postcard::Error::SerializeBufferFull),
+                true => Err(invalid(format_args!(
+                    "the message has {} bytes, but the limit is {}",
+                    body.len(),
+                    scope.line.terms.body()
+                ))),
                 false => Ok(body),
             }
         });
@@ -131,13 +141,13 @@ impl Scope {
 
     /// Reads what was written so. What is in it and was not found, since it can't be read or is not
     /// read to its end, is given back.
-    pub(in crate::remote) fn read<M: DeserializeOwned>(
+    pub(in crate::remote) fn read<M: Serialize + DeserializeOwned>(
         self: Box<Self>,
         body: &[u8],
-    ) -> (postcard::Result<M>, Box<Self>) {
-        let mut message = Err(postcard::Error::SerdeDeCustom);
+    ) -> (Result<M, CodecError>, Box<Self>) {
+        let mut message = Err(CodecError::new(""));
         let (read, scope) = self.read_with(body, &mut |bytes| {
-            message = Ok(postcard::from_bytes(bytes)?);
+            message = Ok(codec::read(bytes)?);
             Ok(())
         });
         (read.and(message), scope)
@@ -147,14 +157,14 @@ impl Scope {
     pub(in crate::remote) fn read_with(
         mut self: Box<Self>,
         body: &[u8],
-        decode: &mut dyn FnMut(&[u8]) -> postcard::Result<()>,
-    ) -> (postcard::Result<()>, Box<Self>) {
+        decode: &mut dyn FnMut(&[u8]) -> Result<(), CodecError>,
+    ) -> (Result<(), CodecError>, Box<Self>) {
         let message = match self.read_held(body) {
             Ok(message) => message,
             Err(error) => return (Err(error), self),
         };
         let (read, mut scope) = self.run(|| caught(|| decode(message)));
-        let read = read.unwrap_or(Err(postcard::Error::SerdeDeCustom));
+        let read = read.map_err(invalid).flatten();
         if !scope.held.is_empty() || !scope.unread.is_empty() {
             let error = match &read {
                 Ok(()) => AskError::NoReply,
@@ -168,11 +178,11 @@ impl Scope {
 
     /// Reads the list of what is in a message, and gives the bytes after it.
     #[inline]
-    fn read_held<'a>(&mut self, body: &'a [u8]) -> postcard::Result<&'a [u8]> {
+    fn read_held<'a>(&mut self, body: &'a [u8]) -> Result<&'a [u8], CodecError> {
         if let [0, message @ ..] = body {
             return Ok(message);
         }
-        let (held, message) = postcard::take_from_bytes(body)?;
+        let (held, message) = postcard::take_from_bytes(body).map_err(invalid)?;
         self.held = held;
         if let Some(Held::Trace(trace)) = self.held.front() {
             self.trace = Some(*trace);
@@ -184,6 +194,14 @@ impl Scope {
     /// Whether the message was to hold that, as all that is read from one: in the order in which it
     /// was written. What is left out is not read.
     pub(in crate::remote) fn finds(&mut self, held: Held) -> bool {
+        // Serde reads flattened fields last, so a reference may have been passed over.
+        let mut skipped = self.unread.iter().enumerate().rev().take(MAX_REORDERED);
+        if self.held.front() != Some(&held)
+            && let Some((at, _)) = skipped.find(|(_, it)| **it == held)
+        {
+            self.unread.remove(at);
+            return true;
+        }
         while let Some(next) = self.held.pop_front() {
             if next == held {
                 return true;
@@ -222,27 +240,55 @@ pub(in crate::remote) fn held(body: &[u8]) -> Vec<Held> {
 /// Writes a reference into the message that is written.
 pub(in crate::remote) fn refer<S: Serializer>(
     to: S,
-    write: impl FnOnce(&Arc<Line>) -> Result<Written, &'static str>,
+    write: impl Fn(&Arc<Line>) -> Result<Written, &'static str>,
 ) -> Result<S::Ok, S::Error> {
-    let written = within(|scope| {
-        let written = write(&scope.line)?;
-        scope.held.push_back(Held::from(&written));
-        Ok(written)
-    });
-    written.map_err(S::Error::custom)?.serialize(to)
+    with_side_effects(to, || {
+        within(|scope| {
+            let written = write(&scope.line)?;
+            scope.held.push_back(Held::from(&written));
+            Ok(written)
+        })
+    })
+}
+
+/// Serializes the result of `export`. It is not called when the codec only inspects a message.
+pub(in crate::remote) fn with_side_effects<S: Serializer, T: Serialize>(
+    to: S,
+    export: impl Fn() -> Result<T, &'static str>,
+) -> Result<S::Ok, S::Error> {
+    struct Deferred<'a, T>(&'a dyn Fn() -> Result<T, &'static str>);
+
+    impl<T: Serialize> Serialize for Deferred<'_, T> {
+        fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+            (self.0)().map_err(S::Error::custom)?.serialize(to)
+        }
+    }
+
+    to.serialize_newtype_struct(codec::OPAQUE, &Deferred(&export))
 }
 
 /// Does something in the scope that this runs in, or says why not.
 pub(in crate::remote) fn within<T>(
     run: impl FnOnce(&mut Scope) -> Result<T, &'static str>,
 ) -> Result<T, &'static str> {
-    let result = with(run).ok_or(OUTSIDE)?;
-    // The codec keeps no texts.
-    result.inspect_err(log_refusal)
+    with(run).ok_or(OUTSIDE)?
 }
 
-fn log_refusal(why: &&str) {
-    tracing::error!("a message to or from another node is refused: {why}");
+fn invalid(cause: impl Display) -> CodecError {
+    CodecError::new(cause.to_string())
+}
+
+/// Takes back the reply of the message being read, which the decoder has dropped. Its sender is then
+/// told that the message was refused, not that its outcome is unknown. Returns `false` for any other.
+pub(in crate::remote) fn take_back(line: &Arc<Line>, reply: u64) -> bool {
+    let taken = SCOPE.try_with(|scope| match scope.try_borrow_mut().as_deref_mut() {
+        Ok(Some(scope)) if Arc::ptr_eq(&scope.line, line) && scope.asked == Some(reply) => {
+            scope.unread.push(Held::Reply(reply));
+            true
+        }
+        _ => false,
+    });
+    taken.unwrap_or(false)
 }
 
 /// Looks at the scope that this runs in; `None` outside of any.

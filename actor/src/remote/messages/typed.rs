@@ -2,28 +2,24 @@
 
 use std::fmt;
 
-use postcard_schema::Schema;
-use postcard_schema::key::Key;
-use postcard_schema::schema::{DataModelType, NamedType};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::versions::Versions;
-use crate::refs::{ActorRef, Reply};
 use crate::remote::node::ActorSpec;
 
 /// The messages of an actor that other nodes can write to.
 ///
 /// `#[actor(remote = "shop/counter@1")]` writes it, and what it needs, for the messages of an
-/// actor; by hand it is three derives and a name. Who derives them, also for a type within a
-/// message, has `serde` and `postcard-schema` (0.2) among the dependencies:
+/// actor. By hand it takes the serde derives and a name. Any type that the
+/// [codec](crate::codec) supports can be part of a message.
 ///
 /// ```
 /// use greenroom::Reply;
-/// use greenroom::remote::{RemoteMessage, Schema};
+/// use greenroom::remote::RemoteMessage;
 /// use serde::{Deserialize, Serialize};
 ///
-/// #[derive(Serialize, Deserialize, Schema)]
+/// #[derive(Serialize, Deserialize)]
 /// enum CounterMsg {
 ///     Add(u64),
 ///     Get(Reply<u64>),
@@ -33,28 +29,13 @@ use crate::remote::node::ActorSpec;
 ///     const NAME: &'static str = "shop/counter@1";
 /// }
 /// ```
-///
-/// By their schema two nodes find that they mean different things by a name. So all that is in a
-/// message has one, or it does not compile:
-///
-/// ```compile_fail,E0277
-/// # use greenroom::remote::{RemoteMessage, Schema};
-/// # use serde::{Deserialize, Serialize};
-/// #[derive(Serialize, Deserialize)]
-/// struct Amount(u64);
-///
-/// #[derive(Serialize, Deserialize, Schema)]
-/// enum CounterMsg {
-///     Add(Amount),
-/// }
-/// ```
 #[diagnostic::on_unimplemented(
     message = "`{Self}` has no name by which other nodes know it",
     label = "these messages can't be sent to another node",
     note = "give its actor one, as in `#[actor(remote = \"shop/counter@1\")]`, or implement \
             `RemoteMessage`"
 )]
-pub trait RemoteMessage: Serialize + DeserializeOwned + Schema + Send + 'static {
+pub trait RemoteMessage: Serialize + DeserializeOwned + Send + 'static {
     /// What it is called everywhere, whatever its type is named: a text of the program's own
     /// choice, the same in all nodes.
     const NAME: &'static str;
@@ -69,24 +50,22 @@ pub trait RemoteMessage: Serialize + DeserializeOwned + Schema + Send + 'static 
     }
 }
 
-/// Of the name of messages, and of all that can be in them.
-pub(in crate::remote) const fn fingerprint<M: RemoteMessage>() -> Key {
-    const { Key::for_path::<M>(M::NAME) }
+/// Returns the FNV-1a hash of the message type's name, which each reference carries.
+pub(in crate::remote) fn fingerprint<M: RemoteMessage>() -> u64 {
+    M::NAME.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
+        (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
+    })
 }
 
 /// What one node has to say of a type of messages for another to know whether it means the same.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::remote) struct Kind {
     pub(in crate::remote) name: String,
-    /// Of the name, and of all that can be in such a message.
-    fingerprint: Key,
 }
 
 impl fmt::Display for Kind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} ", self.name)?;
-        let mut bytes = self.fingerprint.to_bytes().into_iter();
-        bytes.try_for_each(|byte| write!(f, "{byte:02x}"))
+        f.write_str(&self.name)
     }
 }
 
@@ -94,7 +73,6 @@ impl Kind {
     pub(in crate::remote) fn of<M: RemoteMessage>() -> Self {
         Self {
             name: M::NAME.to_owned(),
-            fingerprint: fingerprint::<M>(),
         }
     }
 
@@ -102,25 +80,6 @@ impl Kind {
     pub(in crate::remote) fn of_spec<S: ActorSpec>() -> Self {
         Self {
             name: S::NAME.to_owned(),
-            fingerprint: Key::for_path::<S>(S::NAME),
         }
     }
-}
-
-/// Its messages are known by their name: they may hold such a reference themselves.
-impl<M: RemoteMessage> Schema for ActorRef<M> {
-    const SCHEMA: &'static NamedType = &NamedType {
-        name: "ActorRef",
-        ty: &DataModelType::NewtypeStruct(&NamedType {
-            name: M::NAME,
-            ty: &DataModelType::Unit,
-        }),
-    };
-}
-
-impl<R: Schema> Schema for Reply<R> {
-    const SCHEMA: &'static NamedType = &NamedType {
-        name: "Reply",
-        ty: &DataModelType::NewtypeStruct(R::SCHEMA),
-    };
 }

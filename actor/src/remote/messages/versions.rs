@@ -21,10 +21,10 @@ use crate::remote::node::{FindError, Peer};
 ///
 /// /// What nodes of the last release say.
 /// mod v1 {
-///     use greenroom::{Reply, remote::{RemoteMessage, Schema}};
+///     use greenroom::{Reply, remote::RemoteMessage};
 ///     use serde::{Deserialize, Serialize};
 ///
-///     #[derive(Serialize, Deserialize, Schema)]
+///     #[derive(Serialize, Deserialize)]
 ///     pub enum CounterMsg {
 ///         Add(u32, Reply<u32>),
 ///     }

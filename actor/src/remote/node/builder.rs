@@ -29,8 +29,8 @@ use crate::system::System;
 
 /// The versions of the protocol that this release speaks.
 const VERSIONS: Versions = Versions {
-    oldest: 1,
-    newest: 1,
+    oldest: 2,
+    newest: 2,
 };
 
 /// How long other nodes are waited for at a shutdown, to take what was written to them.

@@ -80,7 +80,7 @@ pub enum RemoteSpawnError {
         node: String,
     },
     /// That node does not start actors from such values, or the types differ.
-    #[error("the node {node} has not registered {spec:?}, or one of other content")]
+    #[error("the node {node} has not registered {spec:?}")]
     Unregistered {
         /// The node.
         node: String,
@@ -113,14 +113,14 @@ pub enum FindError {
     /// It takes other messages, or another version of the same.
     #[error(
         "the node {node} has published {name:?} for messages {published}, and this node means \
-         {wanted}: their names differ or, as the numbers after them say, their content"
+         {wanted}; declare one as a version of the other with `accepts` or `speaks`"
     )]
     OtherMessages {
         /// The node.
         node: String,
         /// The name.
         name: String,
-        /// What the messages are called there, and the fingerprint of their content.
+        /// What the messages are called there.
         published: String,
         /// What was looked for.
         wanted: String,

@@ -12,6 +12,7 @@ use super::directory::{NotFound, Question};
 use super::errors::{FindError, RemoteSpawnError};
 use super::spawning::{ActorSpec, NotSpawned, Trusted};
 use crate::behavior::Actor;
+use crate::codec;
 use crate::environment::Environment;
 use crate::refs::{ActorRef, AskError};
 use crate::remote::line::{Line, Terms};
@@ -254,8 +255,8 @@ impl Peer {
     ) -> Result<ActorRef<<S::Actor as Actor>::Msg>, RemoteSpawnError> {
         let directory: ActorRef<Question<ActorRef<_>>> = self.main.line.directory();
         let (kind, name) = (Kind::of_spec::<S>(), name.into());
-        let spec = postcard::to_stdvec(&spec)
-            .map_err(|error| RemoteSpawnError::Spec(error.to_string()))?;
+        let spec =
+            codec::encode(1, &spec).map_err(|error| RemoteSpawnError::Spec(error.to_string()))?;
         let spawned = directory.ask(|reply| Question::Spawn {
             name,
             kind,

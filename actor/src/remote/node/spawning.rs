@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use postcard_schema::Schema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::directory::Published;
 use crate::behavior::Actor;
+use crate::codec;
 use crate::remote::link::connection::Track;
 use crate::remote::messages::scope;
 use crate::remote::messages::typed::{Kind, RemoteMessage};
@@ -20,7 +20,7 @@ use crate::system::System;
 ///
 /// ```
 /// use greenroom::prelude::*;
-/// use greenroom::remote::{ActorSpec, Schema};
+/// use greenroom::remote::ActorSpec;
 /// use serde::{Deserialize, Serialize};
 ///
 /// struct Worker {
@@ -35,7 +35,7 @@ use crate::system::System;
 ///     }
 /// }
 ///
-/// #[derive(Serialize, Deserialize, Schema)]
+/// #[derive(Serialize, Deserialize)]
 /// struct WorkerSpec {
 ///     step: u64,
 /// }
@@ -49,7 +49,7 @@ use crate::system::System;
 ///     }
 /// }
 /// ```
-pub trait ActorSpec: Serialize + DeserializeOwned + Schema + Send + Sync + 'static {
+pub trait ActorSpec: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// What it is called everywhere, as [`RemoteMessage::NAME`].
     const NAME: &'static str;
 
@@ -85,8 +85,8 @@ async fn start<S: ActorSpec>(
     name: String,
     spec: Vec<u8>,
 ) -> Result<Published, NotSpawned> {
-    let spec: S =
-        postcard::from_bytes(&spec).map_err(|error| NotSpawned::Failed(error.to_string()))?;
+    let spec: S = codec::decode(&spec, 1, |stored| stored.unsupported())
+        .map_err(|error| NotSpawned::Failed(error.to_string()))?;
     let spawned = system.spawn(name, move || spec.make()).await;
     let actor = spawned.map_err(|error| NotSpawned::Failed(error.to_string()))?;
     Ok(Published::new(&actor, Track::Main))

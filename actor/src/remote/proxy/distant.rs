@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::abroad::Abroad;
 use super::outbox::Outgoing;
+use crate::codec::CodecError;
 use crate::environment::Environment;
 use crate::id::{ActorId, ActorPath};
 use crate::mailbox::{Attachment, Envelope, Refusal, Refused, Ticket};
@@ -59,7 +60,7 @@ impl Distant {
     /// Sends an encoded message, or releases its reservation if encoding failed.
     fn send(
         &self,
-        body: postcard::Result<Body>,
+        body: Result<Body, CodecError>,
         scope: &Scope,
         attachment: Option<&Arc<dyn Attachment>>,
     ) -> Result<(), Refusal> {

@@ -4,7 +4,7 @@ use super::*;
 use crate::remote::{ActorSpec, FindError, NodeEvent, RemoteSpawnError};
 use crate::{SlowSubscriber, StopReason};
 
-#[derive(Serialize, Deserialize, Schema)]
+#[derive(Serialize, Deserialize)]
 struct SumSpec {
     first: u64,
     fails: bool,

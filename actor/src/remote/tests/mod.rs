@@ -20,7 +20,7 @@ use std::time::Duration;
 use greenroom_resilience::deadline::Deadline;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{Node, Peer, PeerState, RemoteMessage, Schema};
+use super::{Node, Peer, PeerState, RemoteMessage};
 use crate::prelude::*;
 use crate::remote::session::Settings;
 use crate::remote::transport::memory::Network;
@@ -30,7 +30,7 @@ fn ms(millis: u64) -> Duration {
 }
 
 /// What the actor of these tests can be sent.
-#[derive(Serialize, Deserialize, Schema)]
+#[derive(Serialize, Deserialize)]
 enum Msg {
     Add(u64),
     Get(Reply<u64>),
@@ -69,7 +69,6 @@ impl RemoteMessage for Msg {
 }
 
 /// Panics when it is written, or read.
-#[derive(Schema)]
 struct Mischief(bool);
 
 impl Serialize for Mischief {

@@ -9,12 +9,12 @@ use crate::remote::{ConnectError, FindError, NodeError};
 
 #[tokio::test(start_paused = true)]
 async fn what_is_published_is_found_by_its_name_and_type() {
-    #[derive(Serialize, Deserialize, Schema)]
+    #[derive(Serialize, Deserialize)]
     enum Other {
         Add(u64),
     }
     impl RemoteMessage for Other {
-        const NAME: &'static str = Msg::NAME;
+        const NAME: &'static str = "test/other@1";
     }
     let pair = Pair::new().await;
     let nobody = pair.peer.lookup::<Msg>("sum").await;

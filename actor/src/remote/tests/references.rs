@@ -191,16 +191,16 @@ async fn a_reference_that_comes_again_goes_on_where_the_last_one_was() {
 mod changed {
     use super::*;
 
-    #[derive(Serialize, Deserialize, Schema)]
+    #[derive(Serialize, Deserialize)]
     pub(super) enum Inner {
         Text(String),
     }
 
     impl RemoteMessage for Inner {
-        const NAME: &'static str = "test/inner@1";
+        const NAME: &'static str = "test/inner@2";
     }
 
-    #[derive(Serialize, Deserialize, Schema)]
+    #[derive(Serialize, Deserialize)]
     pub(super) struct Outer(pub(super) ActorRef<Inner>);
 
     impl RemoteMessage for Outer {
@@ -208,7 +208,7 @@ mod changed {
     }
 }
 
-#[derive(Serialize, Deserialize, Schema)]
+#[derive(Serialize, Deserialize)]
 enum Inner {
     Number(u64),
 }
@@ -217,7 +217,7 @@ impl RemoteMessage for Inner {
     const NAME: &'static str = "test/inner@1";
 }
 
-#[derive(Serialize, Deserialize, Schema)]
+#[derive(Serialize, Deserialize)]
 struct Outer(ActorRef<Inner>);
 
 impl RemoteMessage for Outer {
@@ -246,7 +246,7 @@ async fn a_reference_to_an_actor_of_changed_messages_is_refused() {
     let pair = Pair::new().await;
     let outer = sink::<Outer>(&pair.there.system).await;
     pair.there.node.publish("outer", &outer);
-    // The names are the same, also of what is in it.
+    // Only the names of the inner message types differ.
     let changed: ActorRef<changed::Outer> = pair.peer.lookup("outer").await.expect("it is there");
     let same: ActorRef<Outer> = pair.peer.lookup("outer").await.expect("it is there");
     let inner = sink::<changed::Inner>(&pair.here.system).await;

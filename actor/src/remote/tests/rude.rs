@@ -27,8 +27,8 @@ async fn put(stream: &mut dyn Stream, bytes: &[u8]) -> std::io::Result<()> {
 
 fn hello(name: &str) -> Frame<Parcel> {
     let one = Versions {
-        oldest: 1,
-        newest: 1,
+        oldest: 2,
+        newest: 2,
     };
     Frame::Hello(Hello {
         who: Identity {

@@ -23,7 +23,7 @@ use crate::remote::{FindError, Versions};
 use crate::testkit::Golden;
 
 /// The messages of the last release.
-#[derive(Serialize, Deserialize, Schema)]
+#[derive(Serialize, Deserialize)]
 enum Old {
     Add(u32, Reply<u32>),
 }
@@ -32,7 +32,7 @@ impl RemoteMessage for Old {
     const NAME: &'static str = "test/tally@1";
 }
 
-#[derive(Serialize, Deserialize, Schema)]
+#[derive(Serialize, Deserialize)]
 enum New {
     Add(u64, Reply<u64>),
     Fail(Reply<u64>),
@@ -68,7 +68,7 @@ impl TryFrom<New> for Old {
 }
 
 /// Of a release that knows the first one, and not the one between.
-#[derive(Serialize, Deserialize, Schema)]
+#[derive(Serialize, Deserialize)]
 struct Other(u32, Reply<u32>);
 
 impl RemoteMessage for Other {
@@ -86,7 +86,7 @@ impl From<Other> for Old {
 }
 
 /// Of the next release, which knows two before it.
-#[derive(Serialize, Deserialize, Schema)]
+#[derive(Serialize, Deserialize)]
 struct Next(u64, Reply<u64>);
 
 impl RemoteMessage for Next {
@@ -307,7 +307,10 @@ async fn bodies_are_those_of_the_last_release() {
         StopReason::Abandoned,
         StopReason::NodeLost,
     ];
-    bodies.add("end", ends.map(End::from));
+    for end in ends {
+        let bytes = postcard::to_stdvec(&End::from(end)).expect("it is plain data");
+        bodies.text += &format!("end {bytes:02x?}\n");
+    }
     let handle = Handle {
         number: 3,
         key: 200,

@@ -13,9 +13,9 @@ use greenroom_protocols::events::{
 };
 use greenroom_protocols::journal::{Journals, MemoryStorage, RedbStorage, Storage};
 use greenroom_protocols::log::{Duty, Log, Neighbours, NodeName};
+use greenroom_protocols::postgres::Postgres;
 use greenroom_support::postgres::Server;
 use serde::{Deserialize, Serialize};
-use tokio_postgres::NoTls;
 
 #[derive(Default, Serialize, Deserialize)]
 struct Sum(u64);
@@ -113,14 +113,8 @@ pub async fn in_log(tasks: usize, time: Duration) -> Result<Figures, Fault> {
 pub async fn in_database(tasks: usize, time: Duration) -> Result<Figures, Fault> {
     let server = Server::start().ok_or("this needs a PostgreSQL server")?;
     let (system, address) = (System::new("bench"), server.address());
-    let store = PostgresEvents::open(&system, "accounts", move || {
-        let address = address.clone();
-        async move {
-            let (client, connection) = tokio_postgres::connect(&address, NoTls).await?;
-            tokio::spawn(connection);
-            Ok(client)
-        }
-    });
+    let postgres = Postgres::new(&address)?;
+    let store = PostgresEvents::open(&system, "accounts", &postgres);
     let accounts = accounts(&system, store.await?).await?;
     events(tasks, time, accounts).await
 }

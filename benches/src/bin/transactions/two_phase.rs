@@ -7,6 +7,7 @@ use std::time::Duration;
 use greenroom::{ActorResult, System};
 use greenroom_benches::Fault;
 use greenroom_protocols::journal::{Journal, Journals, MemoryStorage, RedbStorage};
+use greenroom_protocols::postgres::Postgres;
 use greenroom_protocols::two_phase::{
     Database, Party, Rows, Settings, SqlWork, Table, Transactions, Work,
 };
@@ -118,7 +119,7 @@ async fn databases() -> Result<(Server, [String; 2]), Fault> {
 pub async fn in_databases(tasks: usize, time: Duration) -> Result<Figures, Fault> {
     let (system, (_server, addresses)) = (System::new("bench"), databases().await?);
     for (name, address) in NAMES.into_iter().zip(addresses) {
-        let database = Database::<Add>::new(move || connect(address.clone()));
+        let database = Database::<Add>::new(&Postgres::new(&address)?);
         let party = Party::named(name);
         party
             .open(&system, Arc::new(database), Settings::default())

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use postcard_schema::Schema;
 use serde::{Deserialize, Serialize};
 
 /// That a node is there, and how far it is: said again and again to whoever leads.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize, Schema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Renewal {
     /// Its [settings](super::Settings), which all have to have alike.
     pub shards: u32,
@@ -23,7 +22,7 @@ pub struct Renewal {
 }
 
 /// The answer: the node may rely on what it knows for another while.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, Schema)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Grant<N> {
     /// The version of the table.
     pub version: u64,
@@ -36,7 +35,7 @@ pub struct Grant<N> {
 }
 
 /// Shards that are to have other owners.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, Schema)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Move {
     /// How far it is.
     pub step: Step,
@@ -45,9 +44,7 @@ pub struct Move {
 }
 
 /// A step of a move, which later ones are higher than.
-#[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Schema,
-)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Step {
     /// The number of the leader that has begun the move.
     pub leader: u64,
@@ -58,9 +55,7 @@ pub struct Step {
 }
 
 /// What the nodes have to do before a shard has another owner.
-#[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Schema,
-)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Stage {
     /// All keep what is to go there, and make sure that what they have sent has arrived.
     Hold,

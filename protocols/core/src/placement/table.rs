@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use postcard_schema::Schema;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -17,7 +16,7 @@ pub struct Table<N> {
 }
 
 /// Who has a shard.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, Schema)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Owner<N> {
     /// The node.
     pub node: N,

@@ -3,23 +3,11 @@
 use std::fmt;
 
 use greenroom_machine::NodeName;
-use postcard_schema::Schema;
 use serde::{Deserialize, Serialize};
 
 /// Which log is meant: a number that is drawn when the log is founded, and no other log has.
 #[derive(
-    Debug,
-    Clone,
-    Copy,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Hash,
-    Default,
-    Serialize,
-    Deserialize,
-    Schema,
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
 pub struct LogId(pub u64);
 

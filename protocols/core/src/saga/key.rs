@@ -2,12 +2,11 @@
 
 use std::fmt;
 
-use postcard_schema::Schema;
 use serde::{Deserialize, Serialize};
 
 /// Names a step of a saga: the same for each attempt at it, and no other step's. As a text it is
 /// what other services call an idempotency key.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, Schema)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Key {
     /// Who runs the saga.
     pub executor: String,

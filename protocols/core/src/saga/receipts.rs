@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use postcard_schema::Schema;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -50,7 +49,7 @@ struct Executor<R> {
 }
 
 /// Why a receiver has not done a step.
-#[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize, Schema)]
+#[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum NotDone {
     /// It refuses, and will for ever.
     #[error("{0}")]

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use crc32c::crc32c;
+use greenroom::codec;
 use greenroom::supervision::ChildKind;
 use greenroom::{Actor, ActorRef, ActorResult, Context, Failure, Reply, System};
 use openraft::storage::RaftStateMachine;
@@ -16,6 +17,7 @@ use openraft::{
 
 use super::types::{Applied, Place, Types};
 use crate::journal::{Batch, Journal, Writing};
+use crate::log::application::{decode_command, decode_state, encode_answer};
 use crate::log::{Application, OpenError};
 
 /// An [`Application`] for `openraft::Raft::new`. Cheap to clone.
@@ -24,13 +26,14 @@ use crate::log::{Application, OpenError};
 /// of a [`Journal`] that nothing else uses. What came later is carried out again after a restart,
 /// as soon as openraft knows that it was committed.
 pub struct StateMachine<A: Application, C: Types> {
-    keeper: ActorRef<Task<A>>,
+    pub(super) keeper: ActorRef<Task<A>>,
+    system: System,
     journal: Journal,
     place: Place<C>,
 }
 
 /// Does something with an application.
-type Task<A> = Box<dyn FnOnce(&mut A) + Send>;
+pub(super) type Task<A> = Box<dyn FnOnce(&mut A) + Send>;
 
 /// Has the application, so that none of its code runs under a lock.
 struct Keeper<A>(A);
@@ -63,31 +66,28 @@ impl<A: Application, C: Types> StateMachine<A, C> {
         name: impl Into<String>,
         journal: Journal,
     ) -> Result<Self, OpenError> {
-        let foreign = |error: postcard::Error| OpenError::Foreign(error.to_string());
+        let journal = journal.claim("openraft state machine").await?;
         let (place, application) = match kept::<C>(&journal).await? {
-            Some((place, state)) => (place, postcard::from_bytes(&state).map_err(foreign)?),
+            Some((place, state)) => {
+                let application = decode_state(&state, last_index::<C>(&place))?;
+                (place, application)
+            }
             None => Default::default(),
         };
         let mut keeper = Some(Keeper(application));
         let keeper = system.spawn(name, move || keeper.take().expect("it is started once"));
         Ok(Self {
             keeper: keeper.kind(ChildKind::Temporary).await?,
+            system: system.clone(),
             journal,
             place,
         })
     }
 
-    /// Does something with the application, after all that was begun before.
-    pub(super) async fn with<R: Send + 'static>(
-        &self,
-        task: impl FnOnce(&mut A) -> R + Send + 'static,
-    ) -> Result<R, Failure> {
-        /// An application that takes longer will not come back.
-        const PATIENCE: Duration = Duration::from_secs(60);
-        let task = |reply: Reply<R>| -> Task<A> {
-            Box::new(move |application| reply.send(task(application)))
-        };
-        Ok(self.keeper.ask(task).timeout(PATIENCE).await?)
+    /// Stops openraft, and reports the cause as a fatal error of the system.
+    fn halt(&self, failure: Failure) -> StorageError<C::NodeId> {
+        self.system.fail(failure.clone());
+        fatal::<C>(failure)
     }
 
     /// Begins to write a snapshot, in place of the one before.
@@ -100,7 +100,9 @@ impl<A: Application, C: Types> StateMachine<A, C> {
     }
 
     async fn snapshot(&self) -> Result<(Snapshot<C>, Writing), Failure> {
-        let state = self.with(|application| postcard::to_allocvec(application));
+        let state = with(&self.keeper, |application| {
+            codec::encode(A::STATE_VERSION, application)
+        });
         let state = state.await??;
         let mut place = self.place.clone();
         // Replicas that have come to the same may write it differently.
@@ -110,11 +112,23 @@ impl<A: Application, C: Types> StateMachine<A, C> {
     }
 
     async fn restore(&mut self, place: &Place<C>, state: Vec<u8>) -> Result<(), Failure> {
-        let restored: A = postcard::from_bytes(&state)?;
+        let restored: A = decode_state(&state, last_index::<C>(place))?;
         self.keep(place, &state).await?.await?;
         self.place = place.clone();
-        self.with(|application| *application = restored).await
+        with(&self.keeper, |application| *application = restored).await
     }
+}
+
+/// Does something with the application, after all that was begun before.
+pub(super) async fn with<A: Application, R: Send + 'static>(
+    keeper: &ActorRef<Task<A>>,
+    task: impl FnOnce(&mut A) -> R + Send + 'static,
+) -> Result<R, Failure> {
+    /// An application that takes longer will not come back.
+    const PATIENCE: Duration = Duration::from_secs(60);
+    let task =
+        |reply: Reply<R>| -> Task<A> { Box::new(move |application| reply.send(task(application))) };
+    Ok(keeper.ask(task).timeout(PATIENCE).await?)
 }
 
 /// The last snapshot that was written, if there is one.
@@ -137,8 +151,19 @@ fn fatal<C: Types>(why: impl fmt::Display) -> StorageError<C::NodeId> {
     StorageIOError::write_state_machine(AnyError::error(why)).into()
 }
 
-fn answer<A: Application>(application: &mut A, command: &[u8]) -> postcard::Result<Bytes> {
-    let answer = application.apply(postcard::from_bytes(command)?);
+fn last_index<C: Types>(meta: &Place<C>) -> u64 {
+    meta.last_log_id.as_ref().map_or(0, |id| id.index)
+}
+
+/// Applies the command at `index`. An answer that cannot be encoded fails only its client.
+fn answer<A: Application>(
+    application: &mut A,
+    index: u64,
+    command: &[u8],
+) -> Result<Bytes, Failure> {
+    let command = decode_command::<A>(command)
+        .map_err(|error| error.in_record(format_args!("entry {index}")))?;
+    let answer = encode_answer::<A>(&application.apply(command));
     Ok(postcard::to_allocvec(&answer)?.into())
 }
 
@@ -160,7 +185,7 @@ impl<A: Application, C: Types> RaftStateMachine<C> for StateMachine<A, C> {
             self.place.last_log_id = Some(log_id.clone());
             commands.push(match payload {
                 EntryPayload::Blank => None,
-                EntryPayload::Normal(command) => Some(command),
+                EntryPayload::Normal(command) => Some((log_id.index, command)),
                 EntryPayload::Membership(members) => {
                     self.place.last_membership = StoredMembership::new(Some(log_id), members);
                     None
@@ -170,18 +195,21 @@ impl<A: Application, C: Types> RaftStateMachine<C> for StateMachine<A, C> {
         let apply = |application: &mut A| {
             let commands = commands.into_iter();
             let answers = commands.map(|command| match command {
-                Some(command) => answer(application, &command),
+                Some((index, command)) => answer(application, index, &command),
                 None => Ok(Bytes::new()),
             });
-            answers.collect::<postcard::Result<_>>()
+            answers.collect::<Result<_, _>>()
         };
-        let answers = self.with(apply).await.map_err(fatal::<C>)?;
-        answers.map_err(fatal::<C>)
+        let answers = with(&self.keeper, apply).await;
+        answers.flatten().map_err(|failure| self.halt(failure))
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder<C> {
         // Written in its turn, so that it never replaces a later one.
-        Builder(Some(self.snapshot().await))
+        let snapshot = self.snapshot().await;
+        Builder(Some(
+            snapshot.inspect_err(|failure| self.system.fail(failure.clone())),
+        ))
     }
 
     async fn begin_receiving_snapshot(
@@ -196,7 +224,7 @@ impl<A: Application, C: Types> RaftStateMachine<C> for StateMachine<A, C> {
         snapshot: Box<Cursor<Vec<u8>>>,
     ) -> Result<(), StorageError<C::NodeId>> {
         let restored = self.restore(meta, snapshot.into_inner()).await;
-        restored.map_err(fatal::<C>)
+        restored.map_err(|failure| self.halt(failure))
     }
 
     async fn get_current_snapshot(
@@ -224,6 +252,7 @@ impl<A: Application, C: Types> Clone for StateMachine<A, C> {
     fn clone(&self) -> Self {
         Self {
             keeper: self.keeper.clone(),
+            system: self.system.clone(),
             journal: self.journal.clone(),
             place: self.place.clone(),
         }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
+use greenroom::ActorRef;
 use greenroom_machine::NodeName;
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::{ChangeMembers, LogIdOptionExt, Raft, RaftTypeConfig, ServerState};
@@ -15,8 +16,9 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 
 use super::lease::follow;
-use super::machine::StateMachine;
+use super::machine::{StateMachine, Task, with};
 use super::types::Types;
+use crate::log::application::decode_answer;
 use crate::log::proposing::check;
 use crate::log::{Application, Duty, Leader, Lease, LogId, Look, ProposeError, ReplicatedLog};
 
@@ -26,7 +28,8 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// A log that openraft keeps, at one node, for [`Log::on`](crate::log::Log::on). Cheap to clone.
 pub struct Openraft<A: Application, C: Types> {
     raft: Raft<C>,
-    machine: StateMachine<A, C>,
+    /// Not the state machine, whose claim on the journal must end when openraft does.
+    application: ActorRef<Task<A>>,
     forward: Arc<Forward<C>>,
     lease: Arc<Lease>,
 }
@@ -68,7 +71,7 @@ impl<A: Application, C: Types> Openraft<A, C> {
         tokio::spawn(follow(&raft, log, Arc::clone(&lease)));
         Self {
             raft,
-            machine,
+            application: machine.keeper,
             forward: Arc::new(move |leader, request| forward(leader, request).boxed()),
             lease,
         }
@@ -90,7 +93,9 @@ impl<A: Application, C: Types> Openraft<A, C> {
                 check::<A>(&command)?;
                 let led = self.leads();
                 match self.raft.client_write(command).await {
-                    Ok(written) => Ok(written.data),
+                    Ok(written) => {
+                        postcard::from_bytes(&written.data).unwrap_or(Err(ProposeError::Unknown))
+                    }
                     // It may be in the log of somebody who leads later.
                     Err(RaftError::APIError(_)) if led => Err(ProposeError::Unknown),
                     Err(error) => Err(refused(&error)),
@@ -133,7 +138,7 @@ impl<A: Application, C: Types> Openraft<A, C> {
         let applied =
             applied.applied_index_at_least(index, "all is there that a reader has to see");
         applied.await.map_err(|_| ProposeError::NoLeader)?;
-        let looked = self.machine.with(|application| look(application)).await;
+        let looked = with(&self.application, |application| look(application)).await;
         looked.map_err(|_| ProposeError::Ended)
     }
 
@@ -190,7 +195,7 @@ impl<A: Application, C: Types> ReplicatedLog<A> for Openraft<A, C> {
             // Here too: the way to the leader may not take so much.
             check::<A>(&command)?;
             let answer = self.ask(Request::Propose(command)).await?;
-            postcard::from_bytes(&answer).map_err(|_| ProposeError::Unknown)
+            decode_answer::<A>(&answer)
         }
         .boxed()
     }
@@ -232,7 +237,7 @@ impl<A: Application, C: Types> Clone for Openraft<A, C> {
     fn clone(&self) -> Self {
         Self {
             raft: self.raft.clone(),
-            machine: self.machine.clone(),
+            application: self.application.clone(),
             forward: Arc::clone(&self.forward),
             lease: Arc::clone(&self.lease),
         }

@@ -5,4 +5,5 @@ mod faults;
 mod members;
 mod moves;
 mod payments;
+mod storage_failure;
 mod storm;

@@ -76,7 +76,7 @@ fn what_is_sent_and_received_is_told_to_a_test() {
             events.told::<i64>(),
             [("accounts".to_owned(), "bea".to_owned(), 70)]
         );
-        let illegible = events.letter(&"a text");
+        let illegible = events.letter(&"a text".to_owned());
         assert!(account.receive(illegible).await.is_err());
     });
 }

@@ -8,6 +8,7 @@ mod postgres;
 use std::sync::Arc;
 
 use greenroom::System;
+use greenroom::codec::{CodecError, Stored};
 use greenroom::remote::NodeBuilder;
 use greenroom::testkit;
 use greenroom_protocols::events::{
@@ -40,8 +41,8 @@ impl EventSourced for Signed {
         self.0 += amount;
     }
 
-    fn migrate(_: u32, event: &[u8]) -> Option<(u64, String)> {
-        Some((postcard::from_bytes(event).ok()?, String::new()))
+    fn migrate(event: Stored<'_>) -> Result<(u64, String), CodecError> {
+        Ok((event.decode()?, String::new()))
     }
 }
 
@@ -68,15 +69,15 @@ impl EventSourced for Counted {
         self.count += 1;
     }
 
-    fn migrate(version: u32, event: &[u8]) -> Option<Given> {
-        let amount = postcard::from_bytes(event).ok().filter(|_| version == 1)?;
+    fn migrate(event: Stored<'_>) -> Result<Given, CodecError> {
+        let amount = event.decode()?;
         let by = "somebody".to_owned();
-        Some(Given { amount, by })
+        Ok(Given { amount, by })
     }
 
-    fn migrate_state(version: u32, state: &[u8]) -> Option<Self> {
-        let Sum(sum) = postcard::from_bytes(state).ok().filter(|_| version == 1)?;
-        Some(Self { sum, count: 100 })
+    fn migrate_state(state: Stored<'_>) -> Result<Self, CodecError> {
+        let Sum(sum) = state.decode()?;
+        Ok(Self { sum, count: 100 })
     }
 }
 
@@ -126,10 +127,17 @@ fn events_of_the_version_before_are_migrated_and_of_unknown_ones_an_error() {
         let mut sum = loaded::<Sum>(&store).await.expect("there is nothing yet");
         sum.append(2).await.expect("it is kept");
         let unknown = loaded::<New>(&store).await.map(drop);
-        let (number, version) = (0, 1);
-        assert_eq!(unknown, Err(EventError::Version { number, version }));
+        let error = unknown.unwrap_err().to_string();
+        assert!(
+            error.starts_with("event 0") && error.contains("from version 1"),
+            "{error}"
+        );
         let changed = loaded::<Text>(&store).await.map(drop);
-        assert_eq!(changed, Err(EventError::Unreadable(0)));
+        let error = changed.unwrap_err().to_string();
+        assert!(
+            error.starts_with("event 0") && error.contains("String`"),
+            "{error}"
+        );
 
         for _ in 1..130 {
             sum.append(2).await.expect("it is kept");
@@ -148,13 +156,17 @@ fn events_of_the_version_before_are_migrated_and_of_unknown_ones_an_error() {
             })
         );
         let unknown = loaded::<New>(&store).await.map(drop);
-        assert_eq!(unknown, Err(EventError::StateVersion(1)));
+        let error = unknown.unwrap_err().to_string();
+        assert!(
+            error.starts_with("snapshot") && error.contains("from version 1"),
+            "{error}"
+        );
     });
 }
 
 #[test]
 fn nothing_counts_that_was_not_kept() {
-    testkit::run(1, async |system| {
+    crate::fatal::run(1, async |system| {
         let disk = Disk::default();
         let store = store(&system, "journals", &disk).await;
         let mut sum = loaded::<Sum>(&store).await.expect("there is nothing yet");
@@ -233,7 +245,7 @@ fn an_event_that_is_missing_is_named() {
         for _ in 0..5 {
             sum.append(1).await.expect("it is kept");
         }
-        let journal = journals.journal(greenroom_protocols_core::placement::hash_of("sums/ann"));
+        let journal = journals.journal("greenroom/events/sums/ann");
         let mut batch = Batch::default();
         batch.remove(2, 3..4);
         journal.write(batch).await.expect("it is written");

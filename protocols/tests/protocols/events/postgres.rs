@@ -14,6 +14,7 @@ use greenroom_protocols::events::{
 };
 use greenroom_protocols::journal::{Journals, MemoryStorage};
 use greenroom_protocols::log::{Duty, Log};
+use greenroom_protocols::postgres::Postgres;
 use greenroom_protocols::{Epoch, Fenced};
 use greenroom_support::postgres::Server;
 use tokio_postgres::{Client, NoTls};
@@ -32,19 +33,14 @@ async fn open(server: &Server, node: &str) -> (System, Arc<PostgresEvents>) {
 
 async fn open_at(address: String, node: &str) -> (System, Arc<PostgresEvents>) {
     let system = System::new(node);
-    let events = PostgresEvents::open(&system, "accounts", move || {
-        let address = address.clone();
-        async move { connect(&address).await }
-    });
+    let postgres = Postgres::new(&address).expect("the URL is valid");
+    let events = PostgresEvents::open(&system, "accounts", &postgres);
     let events = events.await.expect("it opens");
     (system, Arc::new(events))
 }
 
 async fn append(store: &PostgresEvents, holder: Epoch<u32>, after: u64) -> Result<(), EventError> {
-    let event = Record {
-        version: 1,
-        bytes: holder.number().to_le_bytes().to_vec(),
-    };
+    let event = Record(holder.number().to_le_bytes().to_vec());
     let entry = Entry {
         after,
         events: vec![event],

@@ -5,12 +5,8 @@ use greenroom_protocols::journal::{
     Batch, Damage, Damaged, Disk, Journal, JournalError, Journals, MemoryStorage, Place,
 };
 
-const fn place(index: u64) -> Place {
-    Place {
-        journal: 5,
-        shelf: 2,
-        index,
-    }
+fn place(index: u64) -> Place {
+    Place::new("5", 2, index)
 }
 
 async fn write(journal: &Journal, index: u64) -> Result<(), JournalError> {
@@ -43,7 +39,7 @@ fn a_damaged_record_is_an_error_that_names_it() {
     );
     let text = error.to_string();
     assert!(
-        text.starts_with("record 2 of shelf 2 in journal 5 is damaged"),
+        text.starts_with(r#"journal "5": record 2 of shelf 2"#) && text.contains("is damaged"),
         "{text}"
     );
 }
@@ -52,13 +48,20 @@ fn a_damaged_record_is_an_error_that_names_it() {
 fn a_record_at_the_wrong_place_is_an_error_that_says_whose_it_is() {
     let error = read_after(|disk| assert!(disk.misplace(place(1), place(3))));
     let (place, damage) = (place(3), Damage::Misplaced(place(1)));
-    assert_eq!(error, Err(JournalError::Damaged(Damaged { place, damage })));
+    assert_eq!(
+        error,
+        Err(JournalError::Damaged(Damaged {
+            journal: "5".into(),
+            place,
+            damage
+        }))
+    );
 }
 
 #[test]
 fn after_a_failed_write_nothing_is_written_until_the_storage_was_opened_again() {
     for is_there in [false, true] {
-        testkit::run(1, async |system| {
+        crate::fatal::run(1, async |system| {
             let disk = Disk::default();
             let journals = Journals::open(&system, "first", MemoryStorage::on(&disk)).await;
             let journal = journals.expect("it opens").journal(5);

@@ -6,7 +6,10 @@ mod postgres;
 mod power;
 mod together;
 
-use greenroom_protocols::journal::{Disk, MemoryStorage, RedbStorage, conforms};
+use greenroom::testkit;
+use greenroom_protocols::journal::{
+    Disk, JournalError, Journals, MemoryStorage, RedbStorage, conforms,
+};
 
 #[test]
 fn memory_conforms() {
@@ -39,4 +42,21 @@ fn a_file_that_is_no_journal_or_open_already_is_refused() {
         .expect_err("it is open")
         .to_string();
     assert!(error.contains("already open"), "{error}");
+}
+
+#[test]
+fn a_journal_is_claimed_once_and_keeps_its_owner() {
+    testkit::run(1, async |system| {
+        let journals = Journals::open(&system, "journals", MemoryStorage::default())
+            .await
+            .unwrap();
+        let claim = async |owner| journals.journal("accounts").claim(owner).await;
+        let is_refused =
+            |result| matches!(result, Err(JournalError::Claimed { owner, .. }) if owner == "north");
+        let (first, concurrent) = futures::future::join(claim("north"), claim("south")).await;
+        assert!(is_refused(concurrent) && is_refused(claim("north").await));
+        drop(first.unwrap());
+        assert!(is_refused(claim("south").await));
+        claim("north").await.unwrap();
+    });
 }

@@ -2,20 +2,21 @@
 
 use std::sync::mpsc::channel;
 use std::thread;
+use std::time::Duration;
 
 use greenroom::System;
 use greenroom_protocols::journal::{
     Batch, Change, JournalError, Journals, Place, PostgresStorage, Storage as _, conforms,
 };
+use greenroom_protocols::postgres::Postgres;
 use greenroom_support::postgres::Server;
 use tokio::runtime::{Handle, Runtime};
-use tokio_postgres::{Client, NoTls};
 
-async fn connect(server: &Server) -> Client {
-    let connected = tokio_postgres::connect(&server.address(), NoTls).await;
-    let (client, connection) = connected.expect("it answers");
-    tokio::spawn(connection);
-    client
+/// Returns a connector for which any outage is fatal.
+fn postgres(server: &Server) -> Postgres {
+    Postgres::new(&server.address())
+        .expect("the URL is valid")
+        .reconnect_timeout(Duration::ZERO)
 }
 
 #[test]
@@ -30,7 +31,7 @@ fn a_database_conforms() {
 /// Within a runtime, as journals do it.
 fn open(server: &Server) -> PostgresStorage {
     Handle::current().block_on(async {
-        let storage = PostgresStorage::with(connect(server).await).await;
+        let storage = PostgresStorage::open(&postgres(server)).await;
         storage.expect("it can make its table")
     })
 }
@@ -99,7 +100,7 @@ async fn a_journal_has_one_writer_and_outlives_it() {
         journals.journal(1).write(batch).await
     };
     let open = async |name| {
-        let storage = PostgresStorage::with(connect(&server).await).await;
+        let storage = PostgresStorage::open(&postgres(&server)).await;
         let storage = storage.expect("it can make its table");
         let system = System::new(name);
         let journals = Journals::open(&system, "journals", storage).await;
@@ -108,10 +109,12 @@ async fn a_journal_has_one_writer_and_outlives_it() {
     let (first, journals) = open("first").await;
     write(&journals, 1).await.expect("it is written");
     let (_second, others) = open("second").await;
-    let error = write(&others, 2).await.expect_err("it is the first one's");
-    assert!(error.to_string().contains("can't be claimed"), "{error}");
-
-    first.shutdown().await.expect("it ends");
+    write(&others, 2)
+        .await
+        .expect("the later process takes over");
+    let error = write(&journals, 3).await.expect_err("the first is fenced");
+    assert!(error.to_string().contains("is fenced"), "{error}");
+    first.shutdown().await.expect_err("being fenced is fatal");
     let (_third, journals) = open("third").await;
     write(&journals, 2).await.expect("nobody else writes it");
     let records = journals.journal(1).read_all(0).await;

@@ -334,15 +334,15 @@ async fn bears_locks(three: &impl Three<Sessions<Locks>>) {
 
 /// Its commands can be written, and not be read again.
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct Tagged;
+struct WriteOnly;
 
 #[derive(Debug, Serialize, Deserialize)]
-#[serde(tag = "type")]
+#[serde(rename_all(serialize = "UPPERCASE"))]
 enum Change {
     Name { name: String },
 }
 
-impl Application for Tagged {
+impl Application for WriteOnly {
     type Command = Change;
     type Answer = ();
 
@@ -350,7 +350,7 @@ impl Application for Tagged {
 }
 
 /// In the log they would end each replica, also after each restart.
-async fn refuses_bad_commands(three: &impl Three<Tagged>) {
+async fn refuses_bad_commands(three: &impl Three<WriteOnly>) {
     for log in (0..3).map(|at| three.log(at)) {
         let propose = async |length| {
             let name = "a".repeat(length);

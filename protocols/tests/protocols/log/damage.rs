@@ -15,11 +15,7 @@ const fn aside(place: Place) -> Place {
 
 /// Takes the first part of each snapshot off a disk.
 fn lose_snapshots(disk: &Disk) -> Vec<Place> {
-    let parts = (1..1_000_u64).map(|entry| Place {
-        journal: 1,
-        shelf: 2,
-        index: entry << 20,
-    });
+    let parts = (1..1_000_u64).map(|entry| Place::new("1", 2, entry << 20));
     parts.filter(|it| disk.misplace(*it, aside(*it))).collect()
 }
 
@@ -53,6 +49,8 @@ fn a_leader_whose_snapshot_is_damaged_gives_way_to_another_one() {
             sleep(Duration::from_secs(1)).await;
             let ended = members.of(leader).propose(&Command::Add(1, 1)).await;
             assert_eq!(ended, Err(ProposeError::Ended));
+            // Its system has failed, and cannot shut down cleanly.
+            cluster.kill(leader);
         });
     }
 }

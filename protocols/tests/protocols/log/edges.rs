@@ -8,7 +8,7 @@ use greenroom::System;
 use greenroom::remote::Node;
 use greenroom::testkit::{self, Network, run_cluster};
 use greenroom_machine::NodeName;
-use greenroom_protocols::journal::{Disk, Journals, MemoryStorage, Place};
+use greenroom_protocols::journal::{Disk, JournalError, Journals, MemoryStorage, Place};
 use greenroom_protocols::log::{
     Access, Duty, KeyValue, Log, Neighbours, OpenError, ProposeError, Settings,
 };
@@ -135,11 +135,7 @@ fn begin_on(disk: &Disk, commands: u64) -> Result<(), OpenError> {
 
 #[test]
 fn a_journal_that_is_damaged_or_lacks_an_entry_is_not_opened() {
-    let entry = |index| Place {
-        journal: 1,
-        shelf: 1,
-        index,
-    };
+    let entry = |index| Place::new("1", 1, index);
     let aside = |place| Place { shelf: 9, ..place };
     let disk = Disk::default();
     begin_on(&disk, 5).expect("it is empty");
@@ -182,11 +178,7 @@ fn a_snapshot_that_is_cut_short_is_found_out() {
     let disk = Disk::default();
     begin_on(&disk, 40).expect("it is empty");
     // Whichever entry the last one was written with: its only part is gone.
-    let part = |entry: u64| Place {
-        journal: 1,
-        shelf: 2,
-        index: entry << 20,
-    };
+    let part = |entry: u64| Place::new("1", 2, entry << 20);
     let aside = |place| Place { shelf: 9, ..place };
     let gone = (1..100)
         .rev()
@@ -234,7 +226,10 @@ fn a_journal_is_that_of_one_replica_of_one_log() {
         start("ann", "prices").await.expect("the journal is empty");
         for (node, log) in [("ann", "stock"), ("bea", "prices")] {
             let error = start(node, log).await.expect_err("it is another one's");
-            assert!(matches!(error, OpenError::Foreign(_)), "{error}");
+            assert!(
+                matches!(error, OpenError::Journal(JournalError::Claimed { .. })),
+                "{error}"
+            );
         }
     });
 }
@@ -268,6 +263,8 @@ fn a_journal_of_another_cluster_ends_its_replica_and_no_others() {
         let add = async |name| members.of(name).propose(&Command::Add(1, 1)).await;
         assert_eq!(add("ann").await, Err(ProposeError::Ended));
         assert_eq!(add("bea").await, Ok(1));
+        // Its system has failed, and cannot shut down cleanly.
+        cluster.kill("ann");
     });
 }
 

@@ -80,13 +80,13 @@ async fn files_bear_a_log() {
 #[ignore = "requires PostgreSQL"]
 async fn a_database_bears_a_log() {
     use greenroom_protocols::journal::PostgresStorage;
+    use greenroom_protocols::postgres::Postgres;
 
     let server = greenroom_support::postgres::Server::start().expect("PostgreSQL is installed");
     bears_a_log(async |system, at| {
-        let connected = tokio_postgres::connect(&server.address(), tokio_postgres::NoTls).await;
-        let (client, connection) = connected.expect("it answers");
-        tokio::spawn(connection);
-        let storage = PostgresStorage::with(client).await;
+        let storage =
+            PostgresStorage::open(&Postgres::new(&server.address()).expect("the URL is valid"))
+                .await;
         let storage = storage.expect("it can make its table");
         let journals = Journals::open(system, "journals", storage).await;
         journals.expect("it opens").journal(at as u64)

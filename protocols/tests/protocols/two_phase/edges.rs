@@ -43,10 +43,7 @@ fn who_refuses_says_why() {
         // Nobody has told what it is to do to a text.
         let other: Party<String> = Party::named("north");
         let text = refused(bank.begin().ask(&other, &String::new())).await;
-        assert!(
-            text.starts_with("north refuses: it can't be read"),
-            "{text}"
-        );
+        assert!(text.starts_with("north refuses: cannot decode"), "{text}");
         assert_eq!(north.rows().await.len(), 0);
         let nobody = Party::named("nobody");
         let missing = bank
@@ -86,8 +83,11 @@ fn names_are_checked_and_journals_have_one_owner() {
         bank(&system, &journals).await;
         let settings = Settings::default();
         let other = Transactions::open(&system, "other", journals.journal(9), settings).await;
-        let said = "it did not start: it is the journal of the coordinator \"bank\"";
-        assert_eq!(other.map(drop).map_err(error), Err(said.to_owned()));
+        let error = other.unwrap_err().to_string();
+        assert!(
+            error.contains(r#"claimed by coordinator "bank""#),
+            "{error}"
+        );
     });
 }
 
@@ -111,15 +111,10 @@ fn a_damaged_journal_is_named_and_nothing_goes_on_with_it() {
         })
     };
     assert_eq!(open(false), Ok(()));
-    let (journal, shelf, index) = (1, 0, 0);
-    assert!(disk.rot(Place {
-        journal,
-        shelf,
-        index
-    }));
+    assert!(disk.rot(Place::new("1", 0, 0)));
     let error = open(true).expect_err("a row is damaged");
     assert!(
-        error.contains("record 0 of shelf 0 in journal 1 is damaged"),
+        error.contains(r#"journal "1": record 0 of shelf 0"#) && error.contains("is damaged"),
         "{error}"
     );
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use greenroom::{ActorResult, Failure, System};
 use greenroom_protocols::journal::{Disk, Journals, MemoryStorage};
+use greenroom_protocols::postgres::Postgres;
 use greenroom_protocols::two_phase::{
     Database, Party, Settings, SqlWork, TransactionError, Transactions, conforms,
 };
@@ -68,7 +69,7 @@ async fn database(server: &Server, name: &str) -> Database<Change> {
         .batch_execute(accounts)
         .await
         .expect("it can be made");
-    Database::new(move || connect(address.clone()))
+    Database::new(&Postgres::new(&address).expect("the URL is valid"))
 }
 
 #[cfg(feature = "redb")]

@@ -121,7 +121,7 @@ fn a_transfer_is_done_or_not_whichever_write_its_process_dies_with() {
     for (writes, is_durable) in (0..).flat_map(|it| [(it, false), (it, true)]) {
         let (disk, acknowledged) = (Disk::default(), Cell::new(0));
         let live = |writes| {
-            testkit::run(writes, async |system| {
+            crate::fatal::run(writes, async |system| {
                 let storage = MemoryStorage::on(&disk);
                 let dying = Dying {
                     storage,

@@ -22,8 +22,6 @@ pub struct Begun {
     /// Those of its logs.
     pub settings: Settings,
     journals: Journals,
-    /// How many of them are in use.
-    used: u64,
 }
 
 impl Begun {
@@ -55,13 +53,12 @@ impl Begun {
             node,
             settings: Settings::default(),
             journals,
-            used: 0,
         })
     }
 
     /// Opens its replica of a log that these keep.
     pub async fn log<A: Application>(
-        &mut self,
+        &self,
         members: impl IntoIterator<Item = String>,
         name: &str,
     ) -> Result<Log<A>, Box<dyn Error>> {
@@ -69,14 +66,12 @@ impl Begun {
         for name in members {
             log = log.member(name.parse()?, Duty::Voter, name);
         }
-        let journal = self.journal();
+        let journal = self.journal(name);
         Ok(log.start(&self.system, journal).await?)
     }
 
-    /// The next one that nobody uses: in each life the same, if they are asked for in one order.
-    pub fn journal(&mut self) -> Journal {
-        self.used += 1;
-        self.journals.journal(self.used)
+    pub fn journal(&self, name: &str) -> Journal {
+        self.journals.journal(name)
     }
 }
 
@@ -84,7 +79,7 @@ impl Begun {
 pub async fn replica<A: Application>(
     seat: &Seat,
 ) -> Result<(System, Node, Log<A>), Box<dyn Error>> {
-    let mut begun = Begun::at(seat).await?;
+    let begun = Begun::at(seat).await?;
     let log = begun.log(seat.all(), "example").await?;
     Ok((begun.system, begun.node, log))
 }

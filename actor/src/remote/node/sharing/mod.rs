@@ -7,8 +7,6 @@ mod topics;
 use std::future::Future;
 use std::sync::Arc;
 
-use postcard_schema::Schema;
-use postcard_schema::schema::NamedType;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::Node;
@@ -29,7 +27,7 @@ trait Common: Sized + Send + Sync + 'static {
     type Event: Send + 'static;
 
     /// What other nodes are told of that.
-    type News: Message + Schema + Clone;
+    type News: Message + Clone;
 
     /// Has that actor told what happens here.
     fn listen(&self, ctx: &mut Context<Outbox<Self>>) -> ActorResult;
@@ -48,24 +46,20 @@ trait Common: Sized + Send + Sync + 'static {
 }
 
 /// What such actors of different nodes say to each other.
-#[derive(Clone, Serialize, Deserialize, Schema)]
-#[serde(bound = "T: Message + Schema")]
-pub(in crate::remote) enum Said<T: Message + Schema> {
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(bound = "T: Message")]
+pub(in crate::remote) enum Said<T: Message> {
     Here(Sender, ActorRef<Self>),
     News(Sender, T),
 }
 
-impl<T: Message + Schema> RemoteMessage for Said<T> {
+impl<T: Message> RemoteMessage for Said<T> {
     const NAME: &'static str = "greenroom/sharing@1";
 }
 
 /// The node that says it. It is not written: who reads knows it, and nobody can say another one.
 #[derive(Clone, Default)]
 pub(in crate::remote) struct Sender(String);
-
-impl Schema for Sender {
-    const SCHEMA: &'static NamedType = <()>::SCHEMA;
-}
 
 impl Serialize for Sender {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {

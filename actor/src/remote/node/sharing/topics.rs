@@ -1,6 +1,5 @@
 //! Topics that several nodes have in common.
 
-use postcard_schema::Schema;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -29,7 +28,7 @@ impl Node {
         slow: SlowSubscriber,
     ) -> Result<(), ShareError>
     where
-        M: Serialize + DeserializeOwned + Schema + Clone + Send + 'static,
+        M: Serialize + DeserializeOwned + Clone + Send + 'static,
     {
         let name = format!("greenroom/topic/{}", topic.name());
         let common = Shared {
@@ -48,7 +47,7 @@ struct Shared<M> {
     sharer: Mutex<Option<WatcherId>>,
 }
 
-impl<M: Message + Schema + Clone> Common for Shared<M> {
+impl<M: Message + Clone> Common for Shared<M> {
     type Event = M;
     type News = M;
 

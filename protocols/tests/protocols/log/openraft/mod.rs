@@ -104,6 +104,8 @@ impl<A: Application> Three<A> for Replicas<A> {
         let id = at as u64 + 1;
         let (raft, _) = self.wires.of(id).reach(id).expect("it is there");
         raft.shutdown().await.expect("it ends");
+        // Its worker task drops the state machine, and with it the claim on the journal.
+        sleep(Duration::from_millis(1)).await;
         let kept = self.logs.borrow()[at].1.clone();
         let name = format!("replica-{id}-again");
         let log = self.begin(id, name, &kept).await;
@@ -152,7 +154,7 @@ fn a_witness_is_refused() {
 }
 
 fn add(index: u64, number: u64) -> Entry<Types> {
-    let command = postcard::to_allocvec(&Command::Add(1, number));
+    let command = greenroom::codec::encode(1, &Command::Add(1, number));
     Entry {
         log_id: testing::log_id(1, 1, index),
         payload: EntryPayload::Normal(command.expect("it has a form").into()),
@@ -171,12 +173,14 @@ fn a_state_machine_begins_with_its_last_snapshot() {
         snapshot.build_snapshot().await.expect("it is written");
         first.apply([add(2, 90)]).await.expect("it is applied");
 
+        drop(first);
         let second = StateMachine::open(&system, "second", journal).await;
         let mut second: Machine = second.expect("the journal is its own");
         let (last, _) = second.applied_state().await.expect("it is known");
         assert_eq!(last, Some(testing::log_id(1, 1, 1)));
         let answers = second.apply([add(2, 1)]).await.expect("it is applied");
-        assert_eq!(answers, [[8_u8].as_slice()]);
+        let answer: Result<&[u8], ProposeError> = postcard::from_bytes(&answers[0]).unwrap();
+        assert_eq!(answer.unwrap(), greenroom::codec::encode(1, &8).unwrap());
     });
 }
 

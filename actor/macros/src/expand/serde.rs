@@ -1,0 +1,79 @@
+//! Implements the serde traits for the messages of a remote actor.
+//!
+//! The enum has tuple variants, but is serialized with the names of the method arguments. Two
+//! releases that order the arguments differently then still agree.
+
+use proc_macro2::TokenStream;
+use quote::{format_ident, quote};
+use syn::ext::IdentExt;
+
+use crate::model::{Actor, Message};
+
+pub(super) fn write(actor: &Actor) -> TokenStream {
+    let name = &actor.settings.messages;
+    let (mut variants, mut reads, mut writes) = (Vec::new(), Vec::new(), Vec::new());
+    for (index, message) in (0_u32..).zip(&actor.messages) {
+        let Message { cfgs, variant, .. } = message;
+        let (keys, types): (Vec<_>, Vec<_>) = fields(message).into_iter().unzip();
+        let (count, label) = (keys.len(), variant.unraw().to_string());
+        let fields: Vec<_> = (0..count).map(|at| format_ident!("field{at}")).collect();
+        let tuple = (count > 0).then(|| quote!((#(#fields),*)));
+        variants.push(quote!(#(#cfgs)* #variant { #(#[serde(rename = #keys)] #fields: #types),* }));
+        reads.push(quote!(#(#cfgs)* __Named::#variant { #(#fields),* } => Self::#variant #tuple));
+        let borrowed = (count > 0).then(|| quote!((#(ref #fields),*)));
+        writes.push(quote! {
+            #(#cfgs)*
+            Self::#variant #borrowed => {
+                let mut to = to.serialize_struct_variant(NAME, #index, #label, #count)?;
+                #(to.serialize_field(#keys, #fields)?;)*
+                to.end()
+            }
+        });
+    }
+    let (serde, result) = (
+        quote!(::greenroom::remote::serde),
+        quote!(::core::result::Result),
+    );
+    quote! {
+        #[automatically_derived]
+        impl #serde::Serialize for #name {
+            fn serialize<__S: #serde::Serializer>(&self, to: __S) -> #result<__S::Ok, __S::Error> {
+                use #serde::ser::SerializeStructVariant as _;
+                const NAME: &str = ::core::stringify!(#name);
+                match *self { #(#writes)* }
+            }
+        }
+
+        #[automatically_derived]
+        impl<'de> #serde::Deserialize<'de> for #name {
+            fn deserialize<__D: #serde::Deserializer<'de>>(from: __D) -> #result<Self, __D::Error> {
+                #[derive(#serde::Deserialize)]
+                #[serde(crate = "::greenroom::remote::serde")]
+                enum __Named { #(#variants,)* }
+
+                <__Named as #serde::Deserialize>::deserialize(from)
+                    .map(|named| match named { #(#reads,)* })
+            }
+        }
+    }
+}
+
+/// Returns the serialized name and the type of each field of a variant.
+fn fields(message: &Message) -> Vec<(String, TokenStream)> {
+    let names: Vec<_> = message
+        .arguments()
+        .map(|it| it.name.unraw().to_string())
+        .collect();
+    let arguments = message.arguments().zip(&names).map(|(argument, name)| {
+        // Marking an argument as unused must not change the wire format.
+        let bare = name
+            .strip_prefix('_')
+            .filter(|bare| !names.iter().any(|it| it == bare));
+        let kind = &argument.kind;
+        (bare.unwrap_or(name).to_owned(), quote!(#kind))
+    });
+    let reply = message
+        .answer()
+        .map(|answer| ("$reply".to_owned(), quote!(::greenroom::Reply<#answer>)));
+    arguments.chain(reply).collect()
+}

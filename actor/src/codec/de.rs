@@ -1,0 +1,432 @@
+//! Maps minicbor's decoder to the serde data model, without lossy or positional conversions.
+
+use minicbor::Decoder;
+use minicbor::data::{IanaTag, Type};
+use serde::de::value::{BorrowedBytesDeserializer, BorrowedStrDeserializer};
+use serde::de::{self, DeserializeSeed, Deserializer as _, Visitor};
+
+use super::raw::RAW;
+use super::{Error, MAX_DEPTH, SOME, U8_ARRAY};
+
+type Result<T = ()> = std::result::Result<T, Error>;
+
+/// A CBOR encoding of every `u8`. Elements of a packed sequence are decoded from here, so they
+/// behave like any other integer, also inside a newtype or an `Option`.
+const UNPACKED: &[[u8; 2]; 256] = &{
+    let (mut table, mut byte) = ([[0x18, 0]; 256], 0);
+    while byte < 256 {
+        table[byte][1] = byte as u8;
+        byte += 1;
+    }
+    table
+};
+
+pub(super) struct Deserializer<'de> {
+    cbor: Decoder<'de>,
+    depth: usize,
+    /// Whether the type ignored a value, or buffered data and so could have ignored one unseen.
+    pub(super) may_have_lost_fields: bool,
+}
+
+impl<'de> Deserializer<'de> {
+    #[inline]
+    pub(super) fn new(input: &'de [u8]) -> Self {
+        Self {
+            cbor: Decoder::new(input),
+            depth: 0,
+            may_have_lost_fields: false,
+        }
+    }
+
+    pub(super) fn finish(&self) -> Result {
+        match self.remaining() {
+            0 => Ok(()),
+            bytes => Err(Error::new(&format_args!("{bytes} bytes follow the value"))),
+        }
+    }
+
+    fn remaining(&self) -> usize {
+        self.cbor.input().len().saturating_sub(self.cbor.position())
+    }
+
+    fn enter(&mut self) -> Result {
+        self.depth += 1;
+        match self.depth > MAX_DEPTH {
+            true => Err(Error::too_deep()),
+            false => Ok(()),
+        }
+    }
+
+    fn nested<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value> {
+        self.enter()?;
+        let value = seed.deserialize(&mut *self);
+        self.depth -= 1;
+        value
+    }
+
+    /// Consumes `None`, or the tag of a `Some` if it has one. Returns whether a value follows.
+    fn option(&mut self) -> Result<bool> {
+        match self.cbor.datatype()? {
+            Type::Null => return Ok(self.cbor.null().map(|()| false)?),
+            Type::Tag if self.cbor.probe().tag()? == SOME => _ = self.cbor.tag()?,
+            _ => {}
+        }
+        Ok(true)
+    }
+
+    /// Consumes a byte string or a packed sequence, if one is next.
+    fn bytes(&mut self) -> Result<Option<&'de [u8]>> {
+        match self.cbor.datatype()? {
+            Type::Bytes => {}
+            Type::Tag if self.cbor.probe().tag()? == U8_ARRAY => _ = self.cbor.tag()?,
+            _ => return Ok(None),
+        }
+        Ok(Some(self.cbor.bytes()?))
+    }
+
+    fn sequence(&mut self) -> Result<Items<'_, 'de>> {
+        let packed = self.bytes()?;
+        let len = match packed {
+            Some(bytes) => Some(bytes.len() as u64),
+            None => self.cbor.array()?,
+        };
+        Ok(Items {
+            deserializer: self,
+            len,
+            count: 0,
+            packed,
+            key: 0,
+        })
+    }
+
+    fn map(&mut self) -> Result<Items<'_, 'de>> {
+        Ok(Items {
+            len: self.cbor.map()?,
+            deserializer: self,
+            count: 0,
+            packed: None,
+            key: 0,
+        })
+    }
+
+    fn variant(&mut self) -> Result<Variant<'_, 'de>> {
+        let has_data = self.cbor.datatype()? == Type::Map;
+        if has_data && self.cbor.map()? != Some(1) {
+            return Err(Error::new(&"expected an enum, found a struct or a map"));
+        }
+        Ok(Variant {
+            name: self.cbor.str()?,
+            deserializer: self,
+            has_data,
+        })
+    }
+}
+
+macro_rules! scalars {
+    ($($method:ident: $decode:ident => $visit:ident,)*) => {$(
+        fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+            visitor.$visit(self.cbor.$decode()?)
+        }
+    )*};
+}
+
+impl<'de> de::Deserializer<'de> for &mut Deserializer<'de> {
+    type Error = Error;
+
+    scalars! {
+        deserialize_bool: bool => visit_bool,
+        deserialize_i8: i8 => visit_i8,
+        deserialize_i16: i16 => visit_i16,
+        deserialize_i32: i32 => visit_i32,
+        deserialize_i64: i64 => visit_i64,
+        deserialize_i128: i128 => visit_i128,
+        deserialize_u8: u8 => visit_u8,
+        deserialize_u16: u16 => visit_u16,
+        deserialize_u32: u32 => visit_u32,
+        deserialize_u64: u64 => visit_u64,
+        deserialize_u128: u128 => visit_u128,
+        deserialize_f32: f32 => visit_f32,
+        deserialize_f64: f64 => visit_f64,
+        deserialize_char: str => visit_borrowed_str,
+        deserialize_str: str => visit_borrowed_str,
+        deserialize_identifier: str => visit_borrowed_str,
+        deserialize_string: str => visit_borrowed_str,
+    }
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        self.may_have_lost_fields = true;
+        match self.cbor.datatype()? {
+            Type::Bool => self.deserialize_bool(visitor),
+            Type::Null => self.deserialize_unit(visitor),
+            Type::U8 | Type::U16 | Type::U32 | Type::U64 => self.deserialize_u64(visitor),
+            Type::I8 | Type::I16 | Type::I32 | Type::I64 => self.deserialize_i64(visitor),
+            Type::Int => self.deserialize_i128(visitor),
+            Type::F32 => self.deserialize_f32(visitor),
+            Type::F64 => self.deserialize_f64(visitor),
+            Type::String => self.deserialize_str(visitor),
+            Type::Bytes => self.deserialize_bytes(visitor),
+            Type::Array | Type::ArrayIndef => self.deserialize_seq(visitor),
+            Type::Map | Type::MapIndef => self.deserialize_map(visitor),
+            Type::Tag => match self.cbor.probe().tag()? {
+                SOME => self.deserialize_option(visitor),
+                U8_ARRAY => self.deserialize_seq(visitor),
+                tag if tag == IanaTag::PosBignum.tag() => self.deserialize_u128(visitor),
+                _ => self.deserialize_i128(visitor),
+            },
+            other => Err(minicbor::decode::Error::type_mismatch(other).into()),
+        }
+    }
+
+    fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        match self.bytes()? {
+            Some(bytes) => visitor.visit_borrowed_bytes(bytes),
+            None => self.deserialize_seq(visitor),
+        }
+    }
+
+    fn deserialize_byte_buf<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        self.deserialize_bytes(visitor)
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        if !self.option()? {
+            return visitor.visit_none();
+        }
+        self.enter()?;
+        let value = visitor.visit_some(&mut *self);
+        self.depth -= 1;
+        value
+    }
+
+    fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        self.cbor.null()?;
+        visitor.visit_unit()
+    }
+
+    fn deserialize_unit_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        visitor: V,
+    ) -> Result<V::Value> {
+        self.deserialize_unit(visitor)
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        visitor: V,
+    ) -> Result<V::Value> {
+        if name == RAW {
+            let start = self.cbor.position();
+            self.cbor.skip()?;
+            let raw = &self.cbor.input()[start..self.cbor.position()];
+            return visitor.visit_newtype_struct(BorrowedBytesDeserializer::new(raw));
+        }
+        self.enter()?;
+        let value = visitor.visit_newtype_struct(&mut *self);
+        self.depth -= 1;
+        value
+    }
+
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        let mut items = self.sequence()?;
+        let value = visitor.visit_seq(&mut items)?;
+        items.finish()?;
+        Ok(value)
+    }
+
+    fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value> {
+        self.deserialize_seq(visitor)
+    }
+
+    fn deserialize_tuple_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        _: usize,
+        visitor: V,
+    ) -> Result<V::Value> {
+        self.deserialize_seq(visitor)
+    }
+
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        let mut items = self.map()?;
+        let value = visitor.visit_map(&mut items)?;
+        items.finish()?;
+        Ok(value)
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        _: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value> {
+        self.deserialize_map(visitor)
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        _: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value> {
+        visitor.visit_enum(self.variant()?)
+    }
+
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        self.may_have_lost_fields = true;
+        self.cbor.skip()?;
+        visitor.visit_unit()
+    }
+}
+
+/// An array or a map that is being read.
+struct Items<'a, 'de> {
+    deserializer: &'a mut Deserializer<'de>,
+    /// `None` until the end of an indefinite-length collection.
+    len: Option<u64>,
+    count: usize,
+    packed: Option<&'de [u8]>,
+    /// The offset of the current key, for error messages.
+    key: usize,
+}
+
+impl Items<'_, '_> {
+    fn advance(&mut self) -> Result<bool> {
+        let cbor = &mut self.deserializer.cbor;
+        if self.len.is_none() && cbor.datatype()? == Type::Break {
+            cbor.set_position(cbor.position() + 1);
+            self.len = Some(self.count as u64);
+        }
+        let has_next = !matches!(self.len, Some(len) if len == self.count as u64);
+        self.count += usize::from(has_next);
+        self.key = cbor.position();
+        Ok(has_next)
+    }
+
+    fn finish(mut self) -> Result {
+        match self.advance()? {
+            true => Err(Error::new(&"the type has no such element").in_element(self.count - 1)),
+            false => Ok(()),
+        }
+    }
+
+    #[cold]
+    fn locate(&self, error: Error) -> Error {
+        match Decoder::new(&self.deserializer.cbor.input()[self.key..]).str() {
+            Ok(name) => error.in_field(name),
+            Err(_) => error.in_element(self.count - 1),
+        }
+    }
+}
+
+impl<'de> de::SeqAccess<'de> for Items<'_, 'de> {
+    type Error = Error;
+
+    fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>> {
+        if !self.advance()? {
+            return Ok(None);
+        }
+        let (index, mut unpacked) = (self.count - 1, None);
+        let source = match self.packed {
+            Some(bytes) => unpacked.insert(Deserializer::new(&UNPACKED[usize::from(bytes[index])])),
+            None => &mut *self.deserializer,
+        };
+        match source.nested(seed) {
+            Ok(value) => Ok(Some(value)),
+            Err(error) => Err(error.in_element(index)),
+        }
+    }
+
+    /// A corrupt length must not cause a large allocation.
+    fn size_hint(&self) -> Option<usize> {
+        let available = self
+            .packed
+            .map_or_else(|| self.deserializer.remaining(), <[u8]>::len);
+        Some((usize::try_from(self.len?).ok()? - self.count).min(available))
+    }
+}
+
+impl<'de> de::MapAccess<'de> for Items<'_, 'de> {
+    type Error = Error;
+
+    fn next_key_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>> {
+        match self.advance()? {
+            true => Ok(Some(self.deserializer.nested(seed)?)),
+            false => Ok(None),
+        }
+    }
+
+    fn next_value_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value> {
+        self.deserializer
+            .nested(seed)
+            .map_err(|error| self.locate(error))
+    }
+}
+
+struct Variant<'a, 'de> {
+    deserializer: &'a mut Deserializer<'de>,
+    name: &'de str,
+    has_data: bool,
+}
+
+impl Variant<'_, '_> {
+    fn expect_data(&self, expected: bool) -> Result {
+        match (self.has_data, expected) {
+            (true, false) => Err(Error::new(&"expected a unit variant").in_field(self.name)),
+            (false, true) => Err(Error::new(&"expected a variant with data").in_field(self.name)),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl<'de> de::EnumAccess<'de> for Variant<'_, 'de> {
+    type Error = Error;
+    type Variant = Self;
+
+    fn variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<(T::Value, Self)> {
+        Ok((
+            seed.deserialize(BorrowedStrDeserializer::<Error>::new(self.name))?,
+            self,
+        ))
+    }
+}
+
+impl<'de> de::VariantAccess<'de> for Variant<'_, 'de> {
+    type Error = Error;
+
+    fn unit_variant(self) -> Result {
+        self.expect_data(false)
+    }
+
+    fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value> {
+        self.expect_data(true)?;
+        self.deserializer
+            .nested(seed)
+            .map_err(|error| error.in_field(self.name))
+    }
+
+    fn tuple_variant<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value> {
+        self.expect_data(true)?;
+        self.deserializer
+            .deserialize_seq(visitor)
+            .map_err(|error| error.in_field(self.name))
+    }
+
+    fn struct_variant<V: Visitor<'de>>(
+        self,
+        _: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value> {
+        // A unit variant may have gained defaulted fields, so it reads as an empty map.
+        let mut empty = Deserializer::new(b"\xa0");
+        let source = if self.has_data {
+            self.deserializer
+        } else {
+            &mut empty
+        };
+        source
+            .deserialize_map(visitor)
+            .map_err(|error| error.in_field(self.name))
+    }
+}

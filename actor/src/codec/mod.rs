@@ -1,0 +1,178 @@
+//! Serialization of user values that are stored, replicated or sent to another node.
+//!
+#![doc = include_str!("../../docs/codec.md")]
+
+mod de;
+mod error;
+mod fields;
+mod raw;
+mod ser;
+
+use std::any::type_name;
+
+use minicbor::data::Tag;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use de::Deserializer;
+pub use error::CodecError;
+use error::Error;
+pub use raw::RawValue;
+use ser::{Mode, Serializer};
+
+/// The maximum nesting of a value. Each collection, struct, enum variant, newtype and `Some` is one
+/// level. The limit keeps recursive types from overflowing the stack.
+pub const MAX_DEPTH: usize = 256;
+
+/// The start of the CBOR array `["g1", version, value]`.
+const HEADER: &[u8] = b"\x83\x62g1";
+
+/// Distinguishes `Some(None)` and `Some(())` from `None`. Other CBOR decoders ignore this tag
+/// (RFC 8949, section 3.4.6).
+const SOME: Tag = Tag::new(55_799);
+
+/// A sequence of `u8`, packed into a byte string (RFC 8746).
+const U8_ARRAY: Tag = Tag::new(64);
+
+/// The name of a newtype whose serialization has side effects, such as exporting an actor
+/// reference. The check for lost fields does not serialize it.
+pub(crate) const OPAQUE: &str = "greenroom::Opaque";
+
+/// Encodes `value` as a record of schema version `version`, and verifies that it decodes.
+///
+/// # Errors
+///
+/// Fails if the value cannot be serialized, exceeds [`MAX_DEPTH`], or cannot be read back whole.
+pub fn encode<T: Serialize + DeserializeOwned>(
+    version: u32,
+    value: &T,
+) -> Result<Vec<u8>, CodecError> {
+    let record = encode_unverified(version, value)?;
+    Stored::parse(&record)?.decode::<T>()?;
+    Ok(record)
+}
+
+/// Like [`encode`], for callers that decode the record themselves before they rely on it.
+///
+/// # Errors
+///
+/// Fails if the value cannot be serialized or exceeds [`MAX_DEPTH`].
+pub fn encode_unverified<T: Serialize>(version: u32, value: &T) -> Result<Vec<u8>, CodecError> {
+    let mut record = Vec::with_capacity(64);
+    record.extend_from_slice(HEADER);
+    write(&version, &mut record)?;
+    write(value, &mut record)?;
+    Ok(record)
+}
+
+/// Decodes a record of schema version `version`. Passes a record of any other version to `migrate`.
+///
+/// # Errors
+///
+/// Fails if the record has an unknown format or does not match `T`, or if `migrate` fails.
+pub fn decode<T: Serialize + DeserializeOwned>(
+    record: &[u8],
+    version: u32,
+    migrate: impl FnOnce(Stored<'_>) -> Result<T, CodecError>,
+) -> Result<T, CodecError> {
+    let stored = Stored::parse(record)?;
+    match stored.version == version {
+        true => stored.decode(),
+        false => migrate(stored),
+    }
+}
+
+/// Returns bytes for comparing or hashing `value` that do not depend on the iteration order of its
+/// maps and hash sets.
+///
+/// # Errors
+///
+/// Fails if the value cannot be serialized or exceeds [`MAX_DEPTH`].
+pub fn canonical<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
+    let mut bytes = Vec::new();
+    serialize(value, Mode::Canonical, &mut bytes)?;
+    Ok(bytes)
+}
+
+/// An encoded value and its schema version: the input of a migration hook.
+#[derive(Debug, Clone, Copy)]
+pub struct Stored<'a> {
+    version: u32,
+    value: &'a [u8],
+}
+
+impl<'a> Stored<'a> {
+    /// Reads the header of a record that [`encode`] wrote.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the record has another format.
+    pub fn parse(record: &'a [u8]) -> Result<Self, CodecError> {
+        let rest = record.strip_prefix(HEADER).unwrap_or_default();
+        let mut header = minicbor::Decoder::new(rest);
+        let version = header.u32().map_err(|_| {
+            CodecError::new(
+                "unknown record format; read it with the release of Greenroom that wrote it",
+            )
+        })?;
+        let value = &rest[header.position()..];
+        Ok(Self { version, value })
+    }
+
+    /// Returns the schema version with which the value was written.
+    #[must_use]
+    pub const fn version(self) -> u32 {
+        self.version
+    }
+
+    /// Decodes the value as `T`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the value does not match `T`, or if `T` would lose one of its fields.
+    pub fn decode<T: Serialize + DeserializeOwned>(self) -> Result<T, CodecError> {
+        read(self.value)
+    }
+
+    /// Reports that there is no migration from this version to `T`.
+    ///
+    /// # Errors
+    ///
+    /// Always fails.
+    pub fn unsupported<T>(self) -> Result<T, CodecError> {
+        Err(CodecError::new(format!(
+            "cannot decode `{}`: no migration from version {}; add one, or run the release that \
+             wrote the record",
+            type_name::<T>(),
+            self.version
+        )))
+    }
+}
+
+/// Appends `value` to `output`, without a header.
+pub(crate) fn write<T: Serialize>(value: &T, output: &mut Vec<u8>) -> Result<(), CodecError> {
+    serialize(value, Mode::Plain, output)
+}
+
+fn serialize<T: Serialize>(value: &T, mode: Mode, output: &mut Vec<u8>) -> Result<(), CodecError> {
+    let result = value.serialize(&mut Serializer::new(output, mode));
+    result.map_err(|error| error.into_public("encode", type_name::<T>()))
+}
+
+/// Decodes what [`write`] wrote.
+pub(crate) fn read<T: Serialize + DeserializeOwned>(input: &[u8]) -> Result<T, CodecError> {
+    let public = |error: Error| error.into_public("decode", type_name::<T>());
+    let mut deserializer = Deserializer::new(input);
+    let value = T::deserialize(&mut deserializer).map_err(public)?;
+    deserializer.finish().map_err(public)?;
+    if deserializer.may_have_lost_fields {
+        let mut retained = Vec::with_capacity(input.len());
+        serialize(&value, Mode::WithoutOpaque, &mut retained)?;
+        fields::check_retained(input, &retained).map_err(public)?;
+    }
+    Ok(value)
+}
+
+#[cfg(test)]
+#[cfg(not(greenroom_loom))]
+mod tests;

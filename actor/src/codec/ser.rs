@@ -1,0 +1,386 @@
+//! Maps the serde data model to minicbor's encoder.
+
+use std::any::type_name;
+
+use minicbor::data::Type;
+use minicbor::{Decoder, Encoder};
+use serde::ser::{self, Serialize};
+
+use super::raw::RAW;
+use super::{Error, MAX_DEPTH, OPAQUE, SOME, U8_ARRAY};
+
+type Result<T = ()> = std::result::Result<T, Error>;
+
+/// Shorter sequences of `u8` gain little from packing.
+const MIN_PACKED: usize = 16;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    Plain,
+    /// Sorts maps and hash sets.
+    Canonical,
+    /// Writes `undefined` in place of [`OPAQUE`] values.
+    WithoutOpaque,
+}
+
+pub(super) struct Serializer<'o> {
+    cbor: Encoder<&'o mut Vec<u8>>,
+    mode: Mode,
+    depth: usize,
+}
+
+impl<'o> Serializer<'o> {
+    #[inline]
+    pub(super) fn new(output: &'o mut Vec<u8>, mode: Mode) -> Self {
+        Self {
+            cbor: Encoder::new(output),
+            mode,
+            depth: 0,
+        }
+    }
+
+    #[inline]
+    fn position(&self) -> usize {
+        self.cbor.writer().len()
+    }
+
+    fn nested<T: Serialize + ?Sized>(&mut self, value: &T) -> Result {
+        if self.depth == MAX_DEPTH {
+            return Err(Error::too_deep());
+        }
+        self.depth += 1;
+        let result = value.serialize(&mut *self);
+        self.depth -= 1;
+        result
+    }
+
+    fn begin_variant(&mut self, variant: &str) -> Result {
+        self.cbor.map(1)?.str(variant)?;
+        Ok(())
+    }
+
+    fn begin(&mut self, kind: Kind, len: Option<usize>) -> Result<Compound<'_, 'o>> {
+        let start = self.position();
+        match (kind, len) {
+            (Kind::Map, Some(len)) => self.cbor.map(len as u64)?,
+            (Kind::Map, None) => self.cbor.begin_map()?,
+            (_, Some(len)) => self.cbor.array(len as u64)?,
+            (_, None) => self.cbor.begin_array()?,
+        };
+        Ok(Compound {
+            body: self.position(),
+            serializer: self,
+            kind,
+            start,
+            len,
+            count: 0,
+        })
+    }
+
+    /// Tags the value at `start` if it would otherwise read back as `None`.
+    fn mark_some(&mut self, start: usize) -> Result {
+        let mut value = Decoder::new(&self.cbor.writer()[start..]);
+        let kind = value.datatype()?;
+        if kind == Type::Null || kind == Type::Tag && value.tag()? == SOME {
+            let value = self.cbor.writer_mut().split_off(start);
+            self.cbor.tag(SOME)?.writer_mut().extend(value);
+        }
+        Ok(())
+    }
+
+    /// Replaces the byte string at `start` with its content.
+    fn splice_raw(&mut self, start: usize) -> Result {
+        let string = self.cbor.writer_mut().split_off(start);
+        self.cbor
+            .writer_mut()
+            .extend(Decoder::new(&string).bytes()?);
+        Ok(())
+    }
+}
+
+macro_rules! scalars {
+    ($($method:ident($type:ty) => $encode:ident,)*) => {$(
+        fn $method(self, value: $type) -> Result {
+            self.cbor.$encode(value)?;
+            Ok(())
+        }
+    )*};
+}
+
+// `is_human_readable` stays true. Serde always reports true inside `tag`, `untagged` and `flatten`,
+// so the compact forms of types such as `IpAddr` would not decode there.
+impl<'s, 'o> ser::Serializer for &'s mut Serializer<'o> {
+    type Ok = ();
+    type Error = Error;
+    type SerializeSeq = Compound<'s, 'o>;
+    type SerializeTuple = Compound<'s, 'o>;
+    type SerializeTupleStruct = Compound<'s, 'o>;
+    type SerializeTupleVariant = Compound<'s, 'o>;
+    type SerializeMap = Compound<'s, 'o>;
+    type SerializeStruct = Compound<'s, 'o>;
+    type SerializeStructVariant = Compound<'s, 'o>;
+
+    scalars! {
+        serialize_bool(bool) => bool,
+        serialize_i8(i8) => i8,
+        serialize_i16(i16) => i16,
+        serialize_i32(i32) => i32,
+        serialize_i64(i64) => i64,
+        serialize_i128(i128) => i128,
+        serialize_u8(u8) => u8,
+        serialize_u16(u16) => u16,
+        serialize_u32(u32) => u32,
+        serialize_u64(u64) => u64,
+        serialize_u128(u128) => u128,
+        serialize_f32(f32) => f32,
+        serialize_f64(f64) => f64,
+        serialize_str(&str) => str,
+        serialize_bytes(&[u8]) => bytes,
+    }
+
+    fn serialize_char(self, value: char) -> Result {
+        self.serialize_str(value.encode_utf8(&mut [0; 4]))
+    }
+
+    fn serialize_unit(self) -> Result {
+        self.cbor.null()?;
+        Ok(())
+    }
+
+    fn serialize_none(self) -> Result {
+        self.serialize_unit()
+    }
+
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result {
+        let start = self.position();
+        self.nested(value)?;
+        self.mark_some(start)
+    }
+
+    fn serialize_unit_struct(self, _: &'static str) -> Result {
+        self.serialize_unit()
+    }
+
+    fn serialize_unit_variant(self, _: &'static str, _: u32, variant: &'static str) -> Result {
+        self.serialize_str(variant)
+    }
+
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(
+        self,
+        name: &'static str,
+        value: &T,
+    ) -> Result {
+        if name == OPAQUE && self.mode == Mode::WithoutOpaque {
+            self.cbor.undefined()?;
+            return Ok(());
+        }
+        let start = self.position();
+        self.nested(value)?;
+        match name {
+            RAW => self.splice_raw(start),
+            _ => Ok(()),
+        }
+    }
+
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        _: &'static str,
+        _: u32,
+        variant: &'static str,
+        value: &T,
+    ) -> Result {
+        self.begin_variant(variant)?;
+        self.nested(value).map_err(|error| error.in_field(variant))
+    }
+
+    fn serialize_seq(self, len: Option<usize>) -> Result<Compound<'s, 'o>> {
+        self.begin(Kind::Sequence, len)
+    }
+
+    fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Result {
+        let kind = match self.mode == Mode::Canonical && is_unordered(type_name::<I>()) {
+            true => Kind::Set,
+            false => Kind::Sequence,
+        };
+        let items = items.into_iter();
+        let (min, max) = items.size_hint();
+        let mut sequence = self.begin(kind, max.filter(|max| *max == min))?;
+        for item in items {
+            sequence.element(&item)?;
+        }
+        sequence.finish()
+    }
+
+    fn serialize_tuple(self, len: usize) -> Result<Compound<'s, 'o>> {
+        self.begin(Kind::Sequence, Some(len))
+    }
+
+    fn serialize_tuple_struct(self, _: &'static str, len: usize) -> Result<Compound<'s, 'o>> {
+        self.serialize_tuple(len)
+    }
+
+    fn serialize_tuple_variant(
+        self,
+        _: &'static str,
+        _: u32,
+        variant: &'static str,
+        len: usize,
+    ) -> Result<Compound<'s, 'o>> {
+        self.begin_variant(variant)?;
+        self.serialize_tuple(len)
+    }
+
+    fn serialize_map(self, len: Option<usize>) -> Result<Compound<'s, 'o>> {
+        self.begin(Kind::Map, len)
+    }
+
+    fn serialize_struct(self, _: &'static str, len: usize) -> Result<Compound<'s, 'o>> {
+        self.serialize_map(Some(len))
+    }
+
+    fn serialize_struct_variant(
+        self,
+        _: &'static str,
+        _: u32,
+        variant: &'static str,
+        len: usize,
+    ) -> Result<Compound<'s, 'o>> {
+        self.begin_variant(variant)?;
+        self.serialize_map(Some(len))
+    }
+}
+
+/// Serde has no notion of sets, so they are recognized by name. An unrecognized set can only make
+/// equal values compare as different, never the reverse.
+fn is_unordered(type_name: &str) -> bool {
+    let outer = type_name.split('<').next().unwrap_or_default();
+    !outer.contains(['[', '(']) && (outer.ends_with("::HashSet") || outer.ends_with("::BinaryHeap"))
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Sequence,
+    Set,
+    Map,
+}
+
+/// An array or a map that is being written.
+pub(super) struct Compound<'s, 'o> {
+    serializer: &'s mut Serializer<'o>,
+    kind: Kind,
+    /// The offsets of the header and of the first item.
+    start: usize,
+    body: usize,
+    len: Option<usize>,
+    count: usize,
+}
+
+impl Compound<'_, '_> {
+    fn element<T: Serialize + ?Sized>(&mut self, value: &T) -> Result {
+        self.count += 1;
+        self.serializer
+            .nested(value)
+            .map_err(|error| error.in_element(self.count - 1))
+    }
+
+    fn field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Result {
+        self.count += 1;
+        name.serialize(&mut *self.serializer)?;
+        self.serializer
+            .nested(value)
+            .map_err(|error| error.in_field(name))
+    }
+
+    fn finish(mut self) -> Result {
+        if self.serializer.mode == Mode::Canonical && self.kind != Kind::Sequence {
+            self.sort()?;
+        }
+        match self.len {
+            None => Ok(self.serializer.cbor.end()?.ok()?),
+            Some(len) if len != self.count => Err(Error::new(&format_args!(
+                "`Serialize` announced {len} items but wrote {}",
+                self.count
+            ))),
+            Some(MIN_PACKED..) if self.kind != Kind::Map => self.pack_bytes(),
+            Some(_) => Ok(()),
+        }
+    }
+
+    fn sort(&mut self) -> Result {
+        let output = self.serializer.cbor.writer_mut();
+        let body = output.split_off(self.body);
+        let (mut decoder, mut items) = (Decoder::new(&body), Vec::new());
+        for _ in 0..self.count {
+            let start = decoder.position();
+            decoder.skip()?;
+            if self.kind == Kind::Map {
+                decoder.skip()?;
+            }
+            items.push(&body[start..decoder.position()]);
+        }
+        items.sort_unstable();
+        output.extend(items.concat());
+        Ok(())
+    }
+
+    /// Serde writes `Vec<u8>` as integers, which would take up to two bytes each.
+    fn pack_bytes(self) -> Result {
+        let cbor = &mut self.serializer.cbor;
+        let (mut rest, mut bytes) = (&cbor.writer()[self.body..], Vec::new());
+        while let [byte @ 0..0x18, tail @ ..] | [0x18, byte, tail @ ..] = rest {
+            bytes.push(*byte);
+            rest = tail;
+        }
+        if rest.is_empty() {
+            cbor.writer_mut().truncate(self.start);
+            cbor.tag(U8_ARRAY)?.bytes(&bytes)?;
+        }
+        Ok(())
+    }
+}
+
+macro_rules! compounds {
+    ($($trait:ident::$method:ident($($name:ident)?) => $write:ident,)*) => {$(
+        impl ser::$trait for Compound<'_, '_> {
+            type Ok = ();
+            type Error = Error;
+
+            fn $method<T>(&mut self, $($name: &'static str,)? value: &T) -> Result
+            where
+                T: Serialize + ?Sized,
+            {
+                self.$write($($name,)? value)
+            }
+
+            fn end(self) -> Result {
+                self.finish()
+            }
+        }
+    )*};
+}
+
+compounds! {
+    SerializeSeq::serialize_element() => element,
+    SerializeTuple::serialize_element() => element,
+    SerializeTupleStruct::serialize_field() => element,
+    SerializeTupleVariant::serialize_field() => element,
+    SerializeStruct::serialize_field(name) => field,
+    SerializeStructVariant::serialize_field(name) => field,
+}
+
+impl ser::SerializeMap for Compound<'_, '_> {
+    type Ok = ();
+    type Error = Error;
+
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result {
+        self.serializer.nested(key)
+    }
+
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result {
+        self.element(value)
+    }
+
+    fn end(self) -> Result {
+        self.finish()
+    }
+}

@@ -1,0 +1,152 @@
+//! Edge cases of the codec. `greenroom-protocols` tests everyday types in every store.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::fmt::Debug;
+use std::net::SocketAddr;
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::*;
+
+macro_rules! types {
+    ($($item:item)*) => {$(#[derive(Debug, PartialEq, Serialize, Deserialize)] $item)*};
+}
+
+types! {
+    #[serde(tag = "type")]
+    enum Tagged<T> { Item { value: T } }
+    struct Flat<T> { #[serde(flatten)] inner: T }
+    #[serde(tag = "type")]
+    struct Labelled { id: u8 }
+    #[serde(untagged)]
+    enum Ambiguous { Short { x: u8 }, Long { x: u8, y: u8 } }
+    struct Note { note: Option<u8> }
+    struct Aliased { #[serde(alias = "memo")] note: Option<u8> }
+    enum Event { Opened { #[serde(default)] by: u8 } }
+    struct Chain(Option<Box<Self>>);
+    struct Byte(u8);
+}
+
+fn convert<T: Serialize + DeserializeOwned>(value: &impl Serialize) -> Result<T, CodecError> {
+    Stored::parse(&encode_unverified(1, value)?)?.decode()
+}
+
+#[track_caller]
+fn round_trips<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: T) {
+    assert_eq!(convert(&value).as_ref(), Ok(&value));
+    let tagged = Tagged::Item { value };
+    assert_eq!(convert(&tagged), Ok(tagged));
+}
+
+#[track_caller]
+fn refused<T: Serialize + DeserializeOwned + Debug>(value: &impl Serialize, expected: &str) {
+    let error = convert::<T>(value).unwrap_err().to_string();
+    assert!(error.contains(expected), "{error}");
+}
+
+#[test]
+fn values_round_trip_directly_and_through_serdes_buffer() {
+    round_trips([None, Some(None), Some(Some(None)), Some(Some(Some(())))]);
+    round_trips((Some(Value::Null), json!({"a": null, "b": []})));
+    round_trips("[fe80::1%3]:80".parse::<SocketAddr>().unwrap());
+    round_trips(('é', i64::MIN, u64::MAX, 0.1_f32, f64::INFINITY));
+    round_trips(BTreeMap::from([((1, 2), Labelled { id: 3 })]));
+    round_trips((0..=255).map(|byte| Some(Byte(byte))).collect::<Vec<_>>());
+    round_trips((
+        (0..300).collect::<Vec<i32>>(),
+        [200_u8; 32],
+        json!(vec![7; 20]),
+    ));
+    round_trips(
+        (0..50)
+            .map(|n| (n.to_string(), n))
+            .collect::<HashMap<_, _>>(),
+    );
+    assert_eq!(convert(&(u128::MAX, i128::MIN)), Ok((u128::MAX, i128::MIN)));
+}
+
+#[test]
+fn byte_vectors_take_one_byte_each() {
+    assert_eq!(encode(1, &vec![255_u8; 1_000]).unwrap().len(), 1_010);
+}
+
+#[test]
+fn lossy_and_positional_conversions_are_errors() {
+    refused::<i32>(&u32::MAX, "`i32`");
+    refused::<f32>(&16_777_217_f64, "`f32`");
+    refused::<Event>(&0, "Event`");
+    refused::<Note>(&(1,), "Note`");
+    refused::<(u8,)>(&(1, 2), "at `[1]`");
+    refused::<Vec<Event>>(&json!([{"Opened": {"by": -1}}]), "at `[0].Opened.by`");
+}
+
+#[test]
+fn losing_a_field_is_an_error() {
+    for old in [json!({"memo": 5}), json!({"memo": 0})] {
+        refused::<Note>(&old, "at `memo`");
+        refused::<Flat<Note>>(&old, "at `memo`");
+        refused::<Tagged<Vec<Note>>>(&Tagged::Item { value: [old] }, "at `value.memo`");
+    }
+    let error = encode(1, &Ambiguous::Long { x: 1, y: 2 }).unwrap_err();
+    assert!(error.to_string().contains("at `y`"), "{error}");
+}
+
+#[test]
+fn aliases_and_unset_fields_are_compatible() {
+    let inner = Aliased { note: Some(5) };
+    assert_eq!(convert(&json!({"memo": 5})), Ok(Flat { inner }));
+    let newer = json!({"note": 5, "a": null, "b": 0, "c": [], "d": false, "e": {"f": ""}});
+    assert_eq!(convert(&newer), Ok(Note { note: Some(5) }));
+    assert_eq!(convert(&"Opened"), Ok(Event::Opened { by: 0 }));
+}
+
+#[test]
+fn depth_is_limited_alike_in_both_directions() {
+    let nested = |depth| (0..depth).fold(json!(1), |inner, _| Value::Array(vec![inner]));
+    let deepest = encode(1, &nested(MAX_DEPTH)).unwrap();
+    refused::<Value>(&nested(MAX_DEPTH + 1), "cannot encode");
+    let deeper = [b"\x81", Stored::parse(&deepest).unwrap().value].concat();
+    assert!(read::<Value>(&deeper).is_err());
+    // This type recurses without consuming input.
+    refused::<Chain>(&1, "256 levels");
+}
+
+#[test]
+fn canonical_form_ignores_the_order_of_maps_and_sets_only() {
+    let build = || {
+        (0..30)
+            .map(|n| (n, (0..n).collect::<HashSet<_>>()))
+            .collect::<HashMap<_, _>>()
+    };
+    assert_eq!(canonical(&build()).unwrap(), canonical(&build()).unwrap());
+    let sets = |order: [u8; 2]| Box::<[_]>::from(order.map(|n| HashSet::from([n])));
+    assert_ne!(canonical(&sets([1, 2])), canonical(&sets([2, 1])));
+}
+
+#[test]
+fn damaged_records_never_panic() {
+    type Sample = (
+        Tagged<Value>,
+        Flat<Note>,
+        Vec<u8>,
+        Option<Option<u128>>,
+        RawValue,
+    );
+    let value = json!({"a": [1, null]});
+    let flat = Flat {
+        inner: Note { note: Some(1) },
+    };
+    let record = encode(1, &(Tagged::Item { value }, flat, [9; 20], Some(()), 7)).unwrap();
+    let decode = |record: &[u8]| decode::<Sample>(record, 1, |stored| stored.unsupported());
+    assert_eq!(decode(&record).unwrap().4.as_stored(1).decode(), Ok(7));
+    assert!(decode(&[&record[..], b"\0"].concat()).is_err());
+    for at in 0..record.len() {
+        assert!(decode(&record[..at]).is_err());
+        for byte in 0..=255 {
+            let mut damaged = record.clone();
+            damaged[at] = byte;
+            drop(decode(&damaged));
+        }
+    }
+}

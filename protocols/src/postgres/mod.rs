@@ -1,0 +1,137 @@
+//! Connections to PostgreSQL for journals, events and two-phase commit (feature `postgres`).
+//!
+#![doc = include_str!("../../docs/postgres.md")]
+
+mod pool;
+mod tls;
+mod url;
+
+use std::fmt;
+use std::time::Duration;
+
+use thiserror::Error;
+use tokio_postgres::Config;
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use crate::journal::StorageError;
+pub(crate) use pool::{Pool, Transaction, retry};
+
+/// Holds the fencing state of each journal and each two-phase commit participant.
+const OWNERS: &str = "
+    CREATE TABLE IF NOT EXISTS greenroom_owners (
+        name text PRIMARY KEY, epoch bigint NOT NULL, sequence bigint NOT NULL
+    )";
+
+/// The address, credentials and TLS settings of a database. The [module](self) has an example.
+#[derive(Clone)]
+pub struct Postgres {
+    config: Config,
+    tls: MakeRustlsConnect,
+    pub(crate) max_connections: usize,
+    pub(crate) reconnect_timeout: Duration,
+}
+
+/// An error in configuring or using a database.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum PostgresError {
+    /// The URL, a file that it names, or a setting of the server is unusable.
+    #[error("invalid PostgreSQL configuration: {0}")]
+    Config(String),
+    /// Connecting or a statement failed.
+    #[error("PostgreSQL request failed: {}", StorageError::of(.0))]
+    Request(#[from] tokio_postgres::Error),
+    /// No connection was established in time.
+    #[error("cannot connect to PostgreSQL: {0}")]
+    Unavailable(String),
+}
+
+impl PostgresError {
+    /// Returns whether a new connection may succeed later.
+    fn is_transient(&self) -> bool {
+        // Connection failures, conflicts, shutdowns, too many connections, lock timeouts, a primary
+        // that has become read-only, and an idle transaction that the server has ended.
+        const TRANSIENT: [&str; 7] = ["08", "40", "57", "53300", "55P03", "25006", "25P03"];
+        match self {
+            Self::Config(_) => false,
+            Self::Request(error) => error.code().is_none_or(|state| {
+                TRANSIENT
+                    .iter()
+                    .any(|prefix| state.code().starts_with(prefix))
+            }),
+            Self::Unavailable(_) => true,
+        }
+    }
+}
+
+impl From<PostgresError> for StorageError {
+    fn from(error: PostgresError) -> Self {
+        Self(error.to_string())
+    }
+}
+
+impl Postgres {
+    /// Parses a `postgres://` URL or a `key=value` connection string, and reads the certificate files
+    /// that it names. Does not connect.
+    ///
+    /// # Errors
+    ///
+    /// [`PostgresError::Config`] if a parameter is unknown or invalid, or a file cannot be read.
+    pub fn new(url: &str) -> Result<Self, PostgresError> {
+        let (mut config, options) = url::parse(url).map_err(PostgresError::Config)?;
+        let (mode, tls) = options.connector().map_err(PostgresError::Config)?;
+        config.ssl_mode(mode);
+        // The defaults would wait for hours on a server that has disappeared.
+        if config.get_connect_timeout().is_none() {
+            config.connect_timeout(Duration::from_secs(5));
+        }
+        if config.get_tcp_user_timeout().is_none() {
+            config.tcp_user_timeout(Duration::from_secs(30));
+        }
+        if config.get_keepalives_idle() == Config::new().get_keepalives_idle() {
+            config.keepalives_idle(Duration::from_secs(10));
+        }
+        if config.get_keepalives_interval().is_none() {
+            config.keepalives_interval(Duration::from_secs(5));
+        }
+        Ok(Self {
+            config,
+            tls,
+            max_connections: 16,
+            reconnect_timeout: Duration::from_secs(5 * 60),
+        })
+    }
+
+    /// Sets how many transactions a two-phase commit participant runs at once, from 1 to 10,000. It
+    /// uses up to four more connections to finish them. Default: 16.
+    #[must_use]
+    pub fn max_connections(mut self, connections: usize) -> Self {
+        self.max_connections = connections.clamp(1, 10_000);
+        self
+    }
+
+    /// Sets how long a journal waits for the database to come back before the outage becomes a fatal
+    /// storage error. At most 10 minutes. Default: 5 minutes, which outlasts a typical failover.
+    #[must_use]
+    pub fn reconnect_timeout(mut self, timeout: Duration) -> Self {
+        self.reconnect_timeout = timeout.min(Duration::from_secs(10 * 60));
+        self
+    }
+
+    /// Adds a setting to the startup parameters of each connection.
+    pub(crate) fn with_setting(mut self, setting: &str) -> Self {
+        let options = self.config.get_options().unwrap_or_default();
+        let options = format!("{options} -c {setting}");
+        self.config.options(options);
+        self
+    }
+}
+
+impl fmt::Debug for Postgres {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Postgres")
+            .field("hosts", &self.config.get_hosts())
+            .field("database", &self.config.get_dbname())
+            .finish_non_exhaustive()
+    }
+}

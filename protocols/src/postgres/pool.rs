@@ -1,0 +1,172 @@
+//! Pooled connections that keep no session state, so they also work behind a transaction pooler.
+//!
+//! Callers must use unnamed statements (`query_typed`) and `SET LOCAL`.
+
+use std::ops::Deref;
+use std::time::Duration;
+
+use deadpool_postgres::{Manager, Object, PoolError, Runtime};
+use greenroom::supervision::Backoff;
+use tokio::time::{Instant, sleep};
+use tokio_postgres::types::Type;
+use tokio_postgres::{Client, Error};
+
+use super::{Postgres, PostgresError};
+
+/// The connections of one component. Components do not share a pool, so that transactions waiting
+/// for locks cannot starve the journal write that would release them.
+#[derive(Debug)]
+pub(crate) struct Pool {
+    connections: deadpool_postgres::Pool,
+    /// `BEGIN`, and the settings of each transaction.
+    begin: String,
+}
+
+impl Pool {
+    /// Connects once. `lock_timeout` applies unless the user has configured one.
+    pub(crate) async fn open(
+        postgres: &Postgres,
+        size: usize,
+        lock_timeout: &str,
+    ) -> Result<Self, PostgresError> {
+        let config = &postgres.config;
+        // `connect_timeout` covers only TCP, for each host. This also bounds TLS and authentication.
+        let attempts = config.get_hosts().len() as u32 + 1;
+        let timeout = config
+            .get_connect_timeout()
+            .map(|each| each.saturating_mul(attempts));
+        let connections =
+            deadpool_postgres::Pool::builder(Manager::new(config.clone(), postgres.tls.clone()))
+                .max_size(size)
+                .runtime(Runtime::Tokio1)
+                .create_timeout(timeout)
+                .build()
+                .map_err(|error| PostgresError::Config(error.to_string()))?;
+        let mut pool = Self {
+            connections,
+            begin: "BEGIN".to_owned(),
+        };
+        for (name, unsafe_value, fallback) in [
+            ("synchronous_commit", "off", "on"),
+            ("lock_timeout", "0", lock_timeout),
+            // Releases the locks of a process that is frozen or gone.
+            ("idle_in_transaction_session_timeout", "0", "30s"),
+        ] {
+            let value = pool.setting(name).await?;
+            let value = if value == unsafe_value {
+                fallback
+            } else {
+                &value
+            };
+            pool.begin += &format!("; SET LOCAL {name} = '{value}'");
+        }
+        Ok(pool)
+    }
+
+    /// Returns a connection outside of any transaction.
+    pub(crate) async fn get(&self) -> Result<Object, PostgresError> {
+        self.connections.get().await.map_err(|error| match error {
+            PoolError::Backend(error) => error.into(),
+            error => PostgresError::Unavailable(error.to_string()),
+        })
+    }
+
+    pub(crate) async fn setting(&self, name: &str) -> Result<String, PostgresError> {
+        let client = self.get().await?;
+        let row = client.query_typed_one(&format!("SHOW {name}"), &[]).await?;
+        Ok(row.try_get(0)?)
+    }
+
+    /// Runs `statement` at the start of each later transaction.
+    pub(crate) fn on_begin(&mut self, statement: &str) {
+        self.begin += &format!("; {statement}");
+    }
+
+    pub(crate) async fn begin(&self) -> Result<Transaction, PostgresError> {
+        let transaction = Transaction(Some(self.get().await?));
+        transaction.batch_execute(&self.begin).await?;
+        Ok(transaction)
+    }
+
+    /// Runs `sql` unless `table` exists, so a role without `CREATE` can use existing tables.
+    pub(crate) async fn create_table(&self, table: &str, sql: &str) -> Result<(), PostgresError> {
+        let transaction = self.begin().await?;
+        let is_missing = transaction
+            .query_typed_one("SELECT to_regclass($1) IS NULL", &[(&table, Type::TEXT)])
+            .await?;
+        if is_missing.try_get(0)? {
+            // Concurrent `CREATE TABLE IF NOT EXISTS` statements can conflict.
+            let lock = "SELECT pg_advisory_xact_lock(hashtext('greenroom'))";
+            transaction.batch_execute(&format!("{lock}; {sql}")).await?;
+        }
+        Ok(transaction.end("COMMIT").await?)
+    }
+
+    /// Returns an owner epoch that is higher than all earlier ones in this database.
+    pub(crate) async fn new_epoch(&self) -> Result<i64, PostgresError> {
+        self.create_table("greenroom_owners", super::OWNERS).await?;
+        let next = "INSERT INTO greenroom_owners AS it VALUES ('last epoch', 1, 0)
+            ON CONFLICT (name) DO UPDATE SET epoch = it.epoch + 1 RETURNING epoch";
+        let transaction = self.begin().await?;
+        let epoch = transaction.query_typed_one(next, &[]).await?.try_get(0)?;
+        transaction.end("COMMIT").await?;
+        Ok(epoch)
+    }
+}
+
+/// An open transaction. Dropping it closes the connection, which rolls it back.
+pub(crate) struct Transaction(Option<Object>);
+
+impl Transaction {
+    /// Runs `COMMIT`, `ROLLBACK` or `PREPARE TRANSACTION`, and returns the connection to the pool.
+    pub(crate) async fn end(mut self, statement: &str) -> Result<(), Error> {
+        self.batch_execute(statement).await?;
+        self.0 = None;
+        Ok(())
+    }
+}
+
+impl Deref for Transaction {
+    type Target = Client;
+
+    fn deref(&self) -> &Client {
+        self.0
+            .as_ref()
+            .expect("only `end` and `drop` take the connection")
+    }
+}
+
+impl Drop for Transaction {
+    fn drop(&mut self) {
+        drop(self.0.take().map(Object::take));
+    }
+}
+
+/// Repeats an idempotent `operation` with backoff while it fails transiently, for up to `timeout`.
+pub(crate) async fn retry<T, F>(
+    timeout: Duration,
+    operation: impl Fn() -> F,
+) -> Result<T, PostgresError>
+where
+    F: Future<Output = Result<T, PostgresError>>,
+{
+    let backoff = Backoff::exponential(Duration::from_millis(50)..=Duration::from_secs(2));
+    let (started, mut attempts) = (Instant::now(), 0_u32);
+    loop {
+        match operation().await {
+            Err(error) if error.is_transient() && started.elapsed() < timeout => {
+                if attempts.is_multiple_of(10) {
+                    tracing::warn!(%error, attempts, "PostgreSQL is unavailable; retrying");
+                }
+                sleep(backoff.delay(attempts, None, 0.5)).await;
+                attempts += 1;
+            }
+            result => {
+                if attempts > 0 && result.is_ok() {
+                    tracing::info!(outage = ?started.elapsed(), "reconnected to PostgreSQL");
+                }
+                return result;
+            }
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! TLS with the semantics of libpq's `sslmode`.
+
+use std::sync::Arc;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::verify_server_cert_signed_by_trust_anchor;
+use rustls::crypto::{
+    WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature, verify_tls13_signature,
+};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use tokio_postgres::config::SslMode;
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+/// The values of `sslmode`, `sslrootcert`, `sslcert` and `sslkey`.
+#[derive(Debug, Default)]
+pub(super) struct TlsOptions {
+    pub(super) mode: Option<String>,
+    pub(super) root_certificate: Option<String>,
+    pub(super) certificate: Option<String>,
+    pub(super) key: Option<String>,
+}
+
+impl TlsOptions {
+    pub(super) fn connector(&self) -> Result<(SslMode, MakeRustlsConnect), String> {
+        let root = self.root_certificate.as_deref();
+        let default = if root == Some("system") {
+            "verify-full"
+        } else {
+            "prefer"
+        };
+        let name = self.mode.as_deref().unwrap_or(default);
+        let mode = match (name, root) {
+            ("verify-ca" | "verify-full", None) => {
+                return Err(format!(
+                    "sslmode={name} needs sslrootcert=FILE or sslrootcert=system"
+                ));
+            }
+            ("verify-full", _) => SslMode::Require,
+            // Public authorities issue certificates to anyone, so the name must be checked.
+            (_, Some("system")) => {
+                return Err("sslrootcert=system needs sslmode=verify-full".into());
+            }
+            ("require" | "verify-ca", _) => SslMode::Require,
+            ("allow" | "prefer", _) => SslMode::Prefer,
+            ("disable", _) => SslMode::Disable,
+            _ => {
+                return Err(format!(
+                    "unknown sslmode {name:?}; use disable, prefer, require, verify-ca or verify-full"
+                ));
+            }
+        };
+        let provider = Arc::new(aws_lc_rs::default_provider());
+        let algorithms = provider.signature_verification_algorithms;
+        let builder = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .map_err(|error| error.to_string())?;
+        let builder = match root.map(load_roots).transpose()? {
+            Some(roots) if name == "verify-full" => builder.with_root_certificates(roots),
+            roots => builder
+                .dangerous()
+                .with_custom_certificate_verifier(Arc::new(AnyHostName { roots, algorithms })),
+        };
+        let config = match (&self.certificate, &self.key) {
+            (None, None) => builder.with_no_client_auth(),
+            (Some(certificate), Some(path)) => {
+                let key = PrivateKeyDer::from_pem_file(path)
+                    .map_err(|error| format!("cannot read sslkey {path:?}: {error}"))?;
+                builder
+                    .with_client_auth_cert(load("sslcert", certificate)?, key)
+                    .map_err(|error| format!("cannot use sslcert with sslkey: {error}"))?
+            }
+            _ => return Err("sslcert and sslkey must be set together".into()),
+        };
+        Ok((mode, MakeRustlsConnect::new(config)))
+    }
+}
+
+fn load(parameter: &str, path: &str) -> Result<Vec<CertificateDer<'static>>, String> {
+    CertificateDer::pem_file_iter(path)
+        .and_then(Iterator::collect)
+        .map_err(|error| format!("cannot read {parameter} {path:?}: {error}"))
+}
+
+fn load_roots(source: &str) -> Result<RootCertStore, String> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(match source {
+        "system" => rustls_native_certs::load_native_certs().certs,
+        path => load("sslrootcert", path)?,
+    });
+    match roots.is_empty() {
+        true => Err(format!(
+            "sslrootcert {source:?} contains no usable PEM certificate"
+        )),
+        false => Ok(roots),
+    }
+}
+
+/// The verifier for modes below `verify-full`. As in libpq, it checks the chain only if there are
+/// `roots`, and never checks the host name.
+#[derive(Debug)]
+struct AnyHostName {
+    roots: Option<RootCertStore>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for AnyHostName {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        if let Some(roots) = &self.roots {
+            let (leaf, all) = (ParsedCertificate::try_from(leaf)?, self.algorithms.all);
+            verify_server_cert_signed_by_trust_anchor(&leaf, roots, intermediates, now, all)?;
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, leaf, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, leaf, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}

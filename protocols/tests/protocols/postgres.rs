@@ -1,0 +1,405 @@
+//! The PostgreSQL connector under restarts, TLS, PgBouncer and unusual server settings.
+
+use std::fs;
+use std::sync::Arc;
+use std::time::Duration;
+
+use greenroom::testkit::Authority;
+use greenroom::{ActorResult, Failure, System};
+use greenroom_protocols::events::{self, PostgresEvents};
+use greenroom_protocols::journal::{Batch, Journal, JournalError, Journals, PostgresStorage};
+use greenroom_protocols::postgres::Postgres;
+use greenroom_protocols::saga::{End, Plan, Sagas};
+use greenroom_protocols::two_phase::{
+    Database, Party, Seat, Settings, SqlWork, TransactionError, Transactions,
+};
+use greenroom_support::postgres::Server;
+use serde::{Deserialize, Serialize};
+use tokio::time::{sleep, timeout};
+use tokio_postgres::{Client, NoTls};
+
+const NORTH: Party<Sql> = Party::named("north");
+const SOUTH: Party<Sql> = Party::named("south");
+const PREPARED: &str = "SELECT count(*) FROM pg_prepared_xacts";
+const ITEMS: &str = "SELECT count(*) FROM items";
+
+/// Runs statements. Errors are swallowed if they contain `-- ignore`.
+#[derive(Serialize, Deserialize)]
+struct Sql(String);
+
+impl SqlWork for Sql {
+    async fn perform(&self, database: &Client) -> ActorResult {
+        let result = database.batch_execute(&self.0).await;
+        if self.0.contains("-- ignore") {
+            Ok(())
+        } else {
+            Ok(result?)
+        }
+    }
+}
+
+async fn connect(server: &Server) -> Result<Client, Failure> {
+    let (client, connection) = tokio_postgres::connect(&server.address(), NoTls).await?;
+    tokio::spawn(connection);
+    Ok(client)
+}
+
+async fn start(options: &str) -> Result<(Server, Client), Failure> {
+    let server = Server::with(&format!("-c max_prepared_transactions=50 {options}"))
+        .expect("PostgreSQL is installed");
+    let client = connect(&server).await?;
+    client.batch_execute("SET statement_timeout = 0").await?;
+    client
+        .batch_execute("CREATE TABLE items (id int UNIQUE DEFERRABLE INITIALLY DEFERRED)")
+        .await?;
+    Ok((server, client))
+}
+
+async fn wait_for_count(client: &Client, query: &str, expected: i64) -> ActorResult {
+    let poll = async {
+        while client.query_one(query, &[]).await?.get::<_, i64>(0) != expected {
+            sleep(Duration::from_millis(10)).await;
+        }
+        Ok(())
+    };
+    timeout(Duration::from_secs(30), poll).await.expect(query)
+}
+
+async fn journals(url: &str) -> Result<(System, Journals), Failure> {
+    let system = System::new("shop");
+    let storage = PostgresStorage::open(&Postgres::new(url)?).await?;
+    let journals = Journals::open(&system, "journals", storage).await?;
+    Ok((system, journals))
+}
+
+async fn put(journal: &Journal, index: u64, byte: u8) -> Result<(), JournalError> {
+    let mut batch = Batch::default();
+    batch.put(0, index, vec![byte]);
+    journal.write(batch).await
+}
+
+/// A process with a coordinator and two participants, all in one database.
+struct Shop {
+    system: System,
+    journals: Journals,
+    bank: Transactions,
+    north: Seat<Database<Sql>>,
+}
+
+impl Shop {
+    async fn open(url: &str, name: &str) -> Result<Self, Failure> {
+        let ((system, journals), postgres) = (journals(url).await?, Postgres::new(url)?);
+        let bank =
+            Transactions::open(&system, name, journals.journal(name), Settings::default()).await?;
+        let database = || Arc::new(Database::new(&postgres));
+        let north = NORTH.open(&system, database(), Settings::default()).await?;
+        SOUTH.open(&system, database(), Settings::default()).await?;
+        Ok(Self {
+            system,
+            journals,
+            bank,
+            north,
+        })
+    }
+
+    /// Inserts `id` through north and `-id` through south, which then runs `extra`.
+    async fn insert(&self, id: i32, extra: &str) -> Result<(), TransactionError> {
+        let insert = |id: i32| Sql(format!("INSERT INTO items VALUES ({id})"));
+        self.bank
+            .begin()
+            .ask(&NORTH, &insert(id))
+            .ask(&SOUTH, &insert(-id))
+            .ask(&SOUTH, &Sql(extra.into()))
+            .commit()
+            .await
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires PostgreSQL"]
+async fn sagas_and_coordinators_resume_after_a_crash_of_the_server() -> ActorResult {
+    let (server, _) = start("").await?;
+    let shop = Shop::open(&server.address(), "bank").await?;
+    let plan = Plan::<u32>::named("order")
+        .retriable("ship", [], async |_| Ok(()))
+        .build()?;
+    let sagas = Sagas::open(&shop.system, plan, shop.journals.journal("orders")).await?;
+    shop.insert(1, "").await?;
+    server.kill();
+    assert!(
+        timeout(Duration::from_millis(500), sagas.run("1", 1))
+            .await
+            .is_err()
+    );
+    server.begin();
+    assert_eq!(sagas.run("1", 1).await?, End::Completed);
+    shop.insert(2, "").await?;
+    wait_for_count(&connect(&server).await?, ITEMS, 4).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires PostgreSQL"]
+async fn a_journal_write_whose_response_is_lost_counts_once() -> ActorResult {
+    let (server, admin) = start("").await?;
+    let journal = journals(&server.address()).await?.1.journal("orders");
+    require_standby(&admin, "absent").await?;
+    // The commit is durable locally when its connection is cut.
+    let cut = "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity
+        WHERE wait_event = 'SyncRep' AND query = 'COMMIT'";
+    let (written, cut) = tokio::join!(put(&journal, 0, 1), wait_for_count(&admin, cut, 1));
+    cut.and(Ok(written?))?;
+    require_standby(&admin, "").await?;
+    put(&journal, 1, 1).await?;
+
+    admin
+        .batch_execute("UPDATE greenroom_owners SET sequence = sequence - 1")
+        .await?;
+    let error = put(&journal, 2, 1).await.unwrap_err();
+    assert!(error.to_string().contains("lost 1 acknowledged"), "{error}");
+    Ok(())
+}
+
+/// Makes commits wait for the standby `name`, or for none if it is empty.
+async fn require_standby(admin: &Client, name: &str) -> ActorResult {
+    admin
+        .batch_execute(&format!(
+            "ALTER SYSTEM SET synchronous_standby_names = '{name}'"
+        ))
+        .await?;
+    admin.batch_execute("SELECT pg_reload_conf()").await?;
+    let loaded =
+        format!("SELECT count(*) WHERE current_setting('synchronous_standby_names') = '{name}'");
+    wait_for_count(admin, &loaded, 1).await?;
+    // The checkpointer publishes this setting.
+    Ok(admin.batch_execute("CHECKPOINT").await?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires PostgreSQL and PgBouncer"]
+async fn behind_pgbouncer_a_second_owner_fences_the_first() -> ActorResult {
+    let (server, admin) = start("").await?;
+    let pooler = server.pgbouncer();
+    let (system, first) = journals(&pooler.address).await?;
+    let first = first.journal("orders").claim("test").await?;
+    put(&first, 0, 1).await?;
+    let second = journals(&pooler.address)
+        .await?
+        .1
+        .journal("orders")
+        .claim("test")
+        .await?;
+    put(&second, 1, 2).await?;
+    assert!(put(&first, 1, 1).await.is_err());
+    assert!(system.failed().await.to_string().contains("is fenced"));
+    assert_eq!(second.read_all(0).await?, [(0, vec![1]), (1, vec![2])]);
+
+    let first = Shop::open(&pooler.address, "first").await?;
+    first.insert(1, "").await?;
+    let second = Shop::open(&pooler.address, "second").await?;
+    assert!(first.insert(2, "").await.is_err());
+    assert!(
+        first
+            .system
+            .failed()
+            .await
+            .to_string()
+            .contains("is fenced")
+    );
+    second.insert(3, "").await?;
+    wait_for_count(&admin, ITEMS, 4).await?;
+    wait_for_count(
+        &admin,
+        "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'",
+        0,
+    )
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires PostgreSQL and PgBouncer"]
+async fn behind_pgbouncer_writes_are_durable_despite_asynchronous_commit() -> ActorResult {
+    let (server, _) = start("-c synchronous_commit=off -c wal_writer_delay=10s").await?;
+    let pooler = server.pgbouncer();
+    let postgres = Postgres::new(&pooler.address)?;
+    let open = async || {
+        Arc::new(
+            PostgresEvents::open(&System::new("shop"), "accounts", &postgres)
+                .await
+                .unwrap(),
+        )
+    };
+    events::conforms("accounts", open).await;
+    let journal = journals(&pooler.address).await?.1.journal("orders");
+    for index in 0..30 {
+        put(&journal, index, 1).await?;
+    }
+    server.kill();
+    server.begin();
+    assert_eq!(journal.read_all(0).await?.len(), 30);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires PostgreSQL and PgBouncer"]
+async fn statement_timeout_does_not_cut_phase_two_short() -> ActorResult {
+    let (server, admin) = start("-c statement_timeout=1s").await?;
+    let error = Shop::open(&server.pgbouncer().address, "bank")
+        .await
+        .map(drop)
+        .unwrap_err();
+    assert!(
+        error.to_string().contains("SET statement_timeout=0"),
+        "{error}"
+    );
+
+    admin
+        .batch_execute("BEGIN; INSERT INTO items VALUES (1)")
+        .await?;
+    admin
+        .batch_execute("PREPARE TRANSACTION 'greenroom/north/gone/1/0/0/a/'")
+        .await?;
+    let shop = Shop::open(&server.address(), "bank").await?;
+    require_standby(&admin, "absent").await?;
+    let id = shop.north.in_doubt().await?.remove(0).id;
+    shop.north
+        .resolve(id, greenroom_protocols::two_phase::Decision::Commit)
+        .await?;
+    let waiting = "SELECT count(*) FROM pg_stat_activity
+        WHERE wait_event = 'SyncRep' AND now() - query_start > '2s'";
+    wait_for_count(&admin, waiting, 1).await?;
+    require_standby(&admin, "").await?;
+    wait_for_count(&admin, ITEMS, 1).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires PostgreSQL"]
+async fn an_abort_or_a_recovery_that_overtakes_a_waiting_prepare_leaves_nothing() -> ActorResult {
+    let (server, admin) = start("").await?;
+    let (url, blocker) = (
+        server.address().replace("500ms", "60s"),
+        connect(&server).await?,
+    );
+    let waiting = "SELECT count(*) FROM pg_locks WHERE NOT granted";
+    let mut shop = Shop::open(&url, "bank").await?;
+    for restarts in [false, true] {
+        // North's PREPARE waits on the deferred constraint, while south refuses.
+        blocker
+            .batch_execute("BEGIN; INSERT INTO items VALUES (1)")
+            .await?;
+        assert!(shop.insert(1, "SELECT 1 / 0").await.is_err());
+        wait_for_count(&admin, waiting, 1).await?;
+        if restarts {
+            shop.system.shutdown().await?;
+            let mut next = Box::pin(Shop::open(&url, "bank"));
+            assert!(timeout(Duration::from_secs(1), &mut next).await.is_err());
+            blocker.batch_execute("ROLLBACK").await?;
+            shop = next.await?;
+        } else {
+            blocker.batch_execute("ROLLBACK").await?;
+        }
+        shop.north.settled().await?;
+        wait_for_count(&admin, PREPARED, 0).await?;
+        wait_for_count(&admin, ITEMS, 0).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires PostgreSQL"]
+async fn a_transaction_that_cannot_be_prepared_is_refused() -> ActorResult {
+    let (server, admin) = start("-c default_transaction_isolation='repeatable read'").await?;
+    let shop = Shop::open(&server.address(), "bank").await?;
+    for (sql, cause) in [
+        ("SELECT 1 / 0 -- ignore", "transaction is aborted"),
+        ("ROLLBACK", "ended the transaction"),
+        ("NOTIFY shop", "cannot PREPARE"),
+        ("CREATE TEMP TABLE scratch (id int)", "cannot PREPARE"),
+        ("INSERT INTO items VALUES (-1)", "duplicate key"),
+    ] {
+        let error = shop.insert(1, sql).await.unwrap_err();
+        assert!(error.to_string().contains(cause), "{sql}: {error}");
+    }
+    shop.insert(1, "").await?;
+    let serializable = Sql("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE".into());
+    shop.bank
+        .begin()
+        .ask(&NORTH, &serializable)
+        .commit()
+        .await?;
+    wait_for_count(&admin, PREPARED, 0).await?;
+    wait_for_count(&admin, ITEMS, 2).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires PostgreSQL"]
+async fn sslmode_checks_what_libpq_checks() -> ActorResult {
+    let port = std::net::TcpListener::bind("127.0.0.1:0")?
+        .local_addr()?
+        .port();
+    let server = Server::with(&format!("-h 127.0.0.1 -p {port}")).expect("PostgreSQL is installed");
+    let url = |host, query: &str| format!("postgres://greenroom@{host}:{port}/postgres?{query}");
+    assert!(
+        journals(&url("localhost", "sslmode=require"))
+            .await
+            .is_err()
+    );
+
+    let (own, foreign) = (
+        Authority::new()?.issue("localhost")?,
+        Authority::new()?.issue("localhost")?,
+    );
+    server.enable_tls(&own.certificate, &own.key);
+    journals(&url("localhost", "sslmode=require")).await?;
+    let file = tempfile::NamedTempFile::new()?;
+    for (host, mode, root, connects) in [
+        ("localhost", "verify-full", &own, true),
+        ("127.0.0.1", "verify-full", &own, false),
+        ("localhost", "verify-full", &foreign, false),
+        ("127.0.0.1", "verify-ca", &own, true),
+        ("localhost", "verify-ca", &foreign, false),
+        ("localhost", "require", &foreign, false),
+    ] {
+        fs::write(&file, &root.authority)?;
+        let url = url(
+            host,
+            &format!("sslmode={mode}&sslrootcert={}", file.path().display()),
+        );
+        match journals(&url).await {
+            Ok(_) => assert!(connects, "{url}"),
+            Err(error) => assert!(
+                !connects && error.to_string().contains("certificate"),
+                "{error}"
+            ),
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires PostgreSQL"]
+async fn opening_reports_the_cause_of_a_failure() -> ActorResult {
+    let (server, admin) = start("").await?;
+    let system = System::new("shop");
+    admin
+        .batch_execute("CREATE TABLE greenroom_events (entry bytea)")
+        .await?;
+    let error = PostgresEvents::open(&system, "accounts", &Postgres::new(&server.address())?)
+        .await
+        .unwrap_err();
+    assert!(error.to_string().contains("older format"), "{error}");
+
+    let postgres = Postgres::new(&server.address().replace("=postgres", "=typo"))?;
+    let error = NORTH
+        .open(
+            &system,
+            Arc::new(Database::new(&postgres)),
+            Settings::default(),
+        )
+        .await
+        .unwrap_err();
+    assert!(
+        error.to_string().contains(r#""typo" does not exist"#),
+        "{error}"
+    );
+    Ok(())
+}
