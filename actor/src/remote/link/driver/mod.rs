@@ -288,7 +288,8 @@ impl Link {
                 Output::Event(event) => {
                     let is_lost = event == Event::Lost;
                     self.note(event, directory);
-                    if is_lost && self.dial.is_none() {
+                    // A connection that is still open belongs to the lost peer's successor.
+                    if is_lost && self.dial.is_none() && self.connection.is_none() {
                         // If it comes back, it calls as if it had never been here.
                         return true;
                     }
