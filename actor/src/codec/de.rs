@@ -5,6 +5,7 @@ use minicbor::data::{IanaTag, Type};
 use serde::de::value::{BorrowedBytesDeserializer, BorrowedStrDeserializer};
 use serde::de::{self, DeserializeSeed, Deserializer as _, Visitor};
 
+use super::fields::{Mark, Marks};
 use super::raw::RAW;
 use super::{Error, MAX_DEPTH, SOME, U8_ARRAY};
 
@@ -24,8 +25,9 @@ const UNPACKED: &[[u8; 2]; 256] = &{
 pub(super) struct Deserializer<'de> {
     cbor: Decoder<'de>,
     depth: usize,
-    /// Whether the type ignored a value, or buffered data and so could have ignored one unseen.
-    pub(super) may_have_lost_fields: bool,
+    pub(super) marks: Marks,
+    /// Counts calls of `deserialize_any`, through which serde buffers values.
+    untyped_reads: usize,
 }
 
 impl<'de> Deserializer<'de> {
@@ -34,7 +36,8 @@ impl<'de> Deserializer<'de> {
         Self {
             cbor: Decoder::new(input),
             depth: 0,
-            may_have_lost_fields: false,
+            marks: Marks::new(),
+            untyped_reads: 0,
         }
     }
 
@@ -109,6 +112,26 @@ impl<'de> Deserializer<'de> {
         })
     }
 
+    fn address(&self) -> usize {
+        self.cbor.input().as_ptr().addr() + self.cbor.position()
+    }
+
+    /// Reads a map, or a struct with `fields` field names.
+    fn entries<V: Visitor<'de>>(&mut self, fields: Option<usize>, visitor: V) -> Result<V::Value> {
+        let (address, marks, reads) = (self.address(), self.marks.len(), self.untyped_reads);
+        let mut items = self.map()?;
+        let value = visitor.visit_map(&mut items)?;
+        items.finish()?;
+        match fields {
+            Some(fields) if self.marks.len() > marks => {
+                self.marks.insert(address, Mark::Struct(fields))
+            }
+            None if self.untyped_reads > reads => self.marks.insert(address, Mark::Buffered),
+            _ => None,
+        };
+        Ok(value)
+    }
+
     fn variant(&mut self) -> Result<Variant<'_, 'de>> {
         let has_data = self.cbor.datatype()? == Type::Map;
         if has_data && self.cbor.map()? != Some(1) {
@@ -154,7 +177,7 @@ impl<'de> de::Deserializer<'de> for &mut Deserializer<'de> {
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        self.may_have_lost_fields = true;
+        self.untyped_reads += 1;
         match self.cbor.datatype()? {
             Type::Bool => self.deserialize_bool(visitor),
             Type::Null => self.deserialize_unit(visitor),
@@ -249,19 +272,16 @@ impl<'de> de::Deserializer<'de> for &mut Deserializer<'de> {
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        let mut items = self.map()?;
-        let value = visitor.visit_map(&mut items)?;
-        items.finish()?;
-        Ok(value)
+        self.entries(None, visitor)
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
         self,
         _: &'static str,
-        _: &'static [&'static str],
+        fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value> {
-        self.deserialize_map(visitor)
+        self.entries(Some(fields.len()), visitor)
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
@@ -274,7 +294,7 @@ impl<'de> de::Deserializer<'de> for &mut Deserializer<'de> {
     }
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        self.may_have_lost_fields = true;
+        self.marks.insert(self.address(), Mark::Ignored);
         self.cbor.skip()?;
         visitor.visit_unit()
     }
@@ -327,9 +347,13 @@ impl<'de> de::SeqAccess<'de> for Items<'_, 'de> {
         if !self.advance()? {
             return Ok(None);
         }
-        let (index, mut unpacked) = (self.count - 1, None);
+        let mut unpacked;
+        let index = self.count - 1;
         let source = match self.packed {
-            Some(bytes) => unpacked.insert(Deserializer::new(&UNPACKED[usize::from(bytes[index])])),
+            Some(bytes) => {
+                unpacked = Deserializer::new(&UNPACKED[usize::from(bytes[index])]);
+                &mut unpacked
+            }
             None => &mut *self.deserializer,
         };
         match source.nested(seed) {
@@ -415,7 +439,7 @@ impl<'de> de::VariantAccess<'de> for Variant<'_, 'de> {
 
     fn struct_variant<V: Visitor<'de>>(
         self,
-        _: &'static [&'static str],
+        fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value> {
         // A unit variant may have gained defaulted fields, so it reads as an empty map.
@@ -426,7 +450,7 @@ impl<'de> de::VariantAccess<'de> for Variant<'_, 'de> {
             &mut empty
         };
         source
-            .deserialize_map(visitor)
+            .entries(Some(fields.len()), visitor)
             .map_err(|error| error.in_field(self.name))
     }
 }

@@ -1,165 +1,204 @@
 //! Detects fields that were in the input but are missing from the decoded value.
 //!
-//! Serde ignores unknown fields, so a renamed `Option` would silently read as `None`. Inside `tag`,
-//! `untagged` and `flatten` a deserializer cannot even observe that. The value is therefore encoded
-//! again, and both encodings are compared by field path. Paths omit array indices, because sets do
-//! not keep their order.
+//! Serde ignores unknown fields, so a renamed `Option` would silently read as `None`. The deserializer
+//! marks where that happened, or could have happened unseen. The value is then encoded again, and
+//! both encodings are compared at the marks.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use minicbor::Decoder;
 use minicbor::data::Type;
 
-use super::{Error, MAX_DEPTH};
+use super::{Error, SET};
 
-const LOST: &str = "the type does not keep this field; restore it, add `#[serde(alias)]`, or raise \
-                    the version and migrate";
+type Result<T = ()> = std::result::Result<T, Error>;
 
-/// Fails if `input` has a field with a value, and `retained` has neither that field nor an alias.
-pub(super) fn check_retained(input: &[u8], retained: &[u8]) -> Result<(), Error> {
-    if input == retained {
-        return Ok(());
-    }
-    let mut paths = Paths {
-        children: BTreeMap::new(),
-        summaries: vec![[None; 2]],
-    };
-    paths.scan(&mut Decoder::new(input), 0, 0, 0)?;
-    paths.scan(&mut Decoder::new(retained), 1, 0, 0)?;
-    paths.compare(0)
+const LOST: &str = "the type does not keep this field; restore it, add `#[serde(alias)]`, or \
+                    migrate from the former type";
+
+/// Bounds the search for the counterpart of an aliased field or of a set element.
+const MAX_CANDIDATES: usize = 64;
+
+/// What the deserializer observed, by the address of the item in the input.
+pub(super) type Marks = BTreeMap<usize, Mark>;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mark {
+    /// A value that the type skipped.
+    Ignored,
+    /// A map whose entries serde may have buffered, as it does for `tag`, `untagged` and `flatten`.
+    Buffered,
+    /// A struct with marks inside, and the number of its field names.
+    Struct(usize),
 }
 
-/// Describes the scalars at and below a path, independently of their order.
-#[derive(Clone, Copy, Default)]
-struct Summary {
-    /// Zero if there are none but nulls.
-    hash: u64,
-    /// How many differ from zero, `false` and the empty string.
-    nonzero: u64,
-    is_opaque: bool,
+#[derive(Clone, Copy)]
+pub(super) struct Comparison<'a> {
+    marks: &'a Marks,
+    /// Whether an unknown field may be zero, as when a newer release does not use it yet.
+    allows_zero: bool,
+    /// Whether all values must be equal. That is the only evidence of an alias in a buffered map.
+    is_exact: bool,
 }
 
-impl Summary {
-    fn of(scalar: &[u8]) -> Self {
-        let is_zero = match scalar {
-            [0x00 | 0x40 | 0x60 | 0xf4] => true,
-            [0xfa | 0xfb, float @ ..] => float.iter().all(|byte| *byte == 0),
-            _ => false,
-        };
-        let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(scalar);
+impl<'a> Comparison<'a> {
+    pub(super) fn new(marks: &'a Marks, allows_zero: bool) -> Self {
         Self {
-            hash,
-            nonzero: u64::from(!is_zero),
-            is_opaque: false,
+            marks,
+            allows_zero,
+            is_exact: false,
         }
     }
 
-    fn add(&mut self, other: Self) {
-        self.hash = self.hash.wrapping_add(other.hash);
-        self.nonzero += other.nonzero;
-    }
-}
-
-/// A trie of the field paths of both encodings. Node 0 is the root.
-struct Paths<'a> {
-    children: BTreeMap<(usize, &'a str), usize>,
-    /// For each node, what the input and the retained value have there.
-    summaries: Vec<[Option<Summary>; 2]>,
-}
-
-impl<'a> Paths<'a> {
-    fn summary(&mut self, node: usize, side: usize) -> &mut Summary {
-        self.summaries[node][side].get_or_insert_default()
+    fn mark(self, item: &[u8]) -> Option<Mark> {
+        self.marks.get(&item.as_ptr().addr()).copied()
     }
 
-    fn scan(
-        &mut self,
-        cbor: &mut Decoder<'a>,
-        side: usize,
-        node: usize,
-        depth: usize,
-    ) -> Result<Summary, Error> {
-        // A variant with fields is one level for serde and two in CBOR.
-        if depth > 2 * MAX_DEPTH + 1 {
-            return Err(Error::too_deep());
-        }
-        let (kind, start, mut total) = (cbor.datatype()?, cbor.position(), Summary::default());
-        let (len, is_map) = match kind {
-            Type::Map | Type::MapIndef => (cbor.map()?, true),
-            Type::Array | Type::ArrayIndef => (cbor.array()?, false),
-            _ => {
-                cbor.skip()?;
-                self.summary(node, side).is_opaque |= kind == Type::Undefined;
-                return Ok(match kind {
-                    Type::Null => total,
-                    _ => Summary::of(&cbor.input()[start..cbor.position()]),
-                });
-            }
-        };
-        for _ in 0..len.unwrap_or(u64::MAX) {
-            if len.is_none() && cbor.datatype()? == Type::Break {
-                cbor.set_position(cbor.position() + 1);
-                break;
-            }
-            let child = if is_map {
-                self.read_key(cbor, node)?
-            } else {
-                node
-            };
-            let item = self.scan(cbor, side, child, depth + 1)?;
-            if is_map {
-                self.summary(child, side).add(item);
-            }
-            total.add(item);
-        }
-        Ok(total)
-    }
-
-    /// Consumes a map key and returns its node. Keys that are not strings share one node.
-    fn read_key(&mut self, cbor: &mut Decoder<'a>, parent: usize) -> Result<usize, Error> {
-        let name = match cbor.datatype()? {
-            Type::String => cbor.str()?,
-            _ => cbor.skip().map(|()| "*")?,
-        };
-        Ok(*self.children.entry((parent, name)).or_insert_with(|| {
-            self.summaries.push([None; 2]);
-            self.summaries.len() - 1
-        }))
-    }
-
-    fn fields(&self, node: usize) -> impl Iterator<Item = (&'a str, usize)> {
-        let fields = self.children.range((node, "")..(node + 1, ""));
-        fields.map(|((_, name), child)| (*name, *child))
-    }
-
-    fn compare(&self, node: usize) -> Result<(), Error> {
-        if self.summaries[node][1].is_some_and(|retained| retained.is_opaque) {
+    /// Fails if `retained` lacks a field of `input`. It is empty if the counterpart is unknown.
+    pub(super) fn check(self, input: &[u8], retained: &[u8]) -> Result {
+        let start = input.as_ptr().addr();
+        let is_marked = self
+            .marks
+            .range(start..start + input.len())
+            .next()
+            .is_some();
+        if !is_marked && !self.is_exact || input == retained {
             return Ok(());
         }
-        let (mut added, mut largest_added) = (BTreeSet::new(), 0);
-        for (_, child) in self.fields(node) {
-            if let [None, Some(new)] = self.summaries[child] {
-                added.insert(new.hash);
-                largest_added = largest_added.max(new.nonzero);
+        match (parse(input)?, parse(retained)?) {
+            (_, Item::Opaque) => Ok(()),
+            (Item::Map(old), Item::Map(new)) => self.check_map(self.mark(input), &old, &new),
+            (Item::Array(old), Item::Set(new)) => self.check_set(&old, &new),
+            (Item::Array(old), Item::Array(new)) if old.len() == new.len() => {
+                let mut pairs = old.into_iter().zip(new).enumerate();
+                pairs.try_for_each(|(at, (old, new))| {
+                    self.check(old, new).map_err(|error| error.in_element(at))
+                })
+            }
+            _ if self.is_exact => Err(Error::new(&LOST)),
+            // A custom `Deserialize` has changed the shape, so only ignored values can be found.
+            (Item::Map(old), _) => self.check_map(None, &old, &Entries::new()),
+            (Item::Array(old), _) => old.into_iter().try_for_each(|old| self.check(old, &[])),
+            _ => Ok(()),
+        }
+    }
+
+    fn check_set(self, old: &[&[u8]], new: &BTreeSet<&[u8]>) -> Result {
+        let candidates: Vec<_> = new.iter().copied().collect();
+        old.iter()
+            .filter(|old| !new.contains(*old))
+            .try_for_each(|old| self.check_any(old, &candidates))
+    }
+
+    /// Compares `input` with each candidate that has the same CBOR major type.
+    fn check_any(self, input: &[u8], candidates: &[&[u8]]) -> Result {
+        let mut result = None;
+        if candidates.len() <= MAX_CANDIDATES {
+            for candidate in candidates.iter().filter(|it| it[0] >> 5 == input[0] >> 5) {
+                if result.insert(self.check(input, candidate)).is_ok() {
+                    break;
+                }
             }
         }
-        for (name, child) in self.fields(node) {
-            match self.summaries[child] {
-                [Some(_), Some(_)] => self.compare(child).map_err(|error| error.in_field(name))?,
-                [Some(old), None] => {
-                    // A newer release may write a field that it does not use yet.
-                    let is_unset = old.hash == 0 || old.nonzero == 0 && added.is_empty();
-                    // An aliased struct or variant may also have gained defaulted fields.
-                    let is_aliased = added.contains(&old.hash)
-                        || self.fields(child).next().is_some() && largest_added >= old.nonzero;
-                    if !is_unset && !is_aliased {
-                        return Err(Error::new(&LOST).in_field(name));
-                    }
+        result.unwrap_or_else(|| self.check(input, &[]))
+    }
+
+    fn check_map(self, mark: Option<Mark>, old: &Entries<'_>, new: &Entries<'_>) -> Result {
+        let is_ignored = |value: &[u8]| self.mark(value) == Some(Mark::Ignored);
+        let added = new.iter().filter(|(key, _)| !old.contains_key(*key));
+        let mut added: Vec<_> = added.map(|(_, value)| *value).collect();
+        // If the type has a field that the input lacks, an unknown field may be its former name.
+        let allows_zero = self.allows_zero
+            && match mark {
+                Some(Mark::Struct(names)) => {
+                    old.values().filter(|it| !is_ignored(it)).count() >= names
                 }
-                [None, _] => {}
-            }
+                _ => added.is_empty(),
+            };
+        let is_buffered = self.is_exact || mark == Some(Mark::Buffered);
+        for (key, value) in old {
+            let name = Decoder::new(key).str().ok();
+            let result = match new.get(key) {
+                // The type writes this field and never reads it, like the tag of a struct.
+                Some(_) if is_ignored(value) => Ok(()),
+                Some(retained) => self.check(value, retained),
+                None if is_empty(value) || allows_zero && is_zero(value) => Ok(()),
+                None if is_ignored(value) => Err(Error::new(&LOST)),
+                None if is_buffered && name.is_some() => self.take_alias(value, &mut added),
+                // The type has read it, and writes it under another name or not at all.
+                None => self.check_any(value, &added),
+            };
+            result.map_err(|error| error.in_field(name.unwrap_or("*")))?;
         }
         Ok(())
     }
+
+    fn take_alias(mut self, value: &[u8], added: &mut Vec<&[u8]>) -> Result {
+        self.is_exact = true;
+        let alias = added
+            .iter()
+            .take(MAX_CANDIDATES)
+            .position(|it| self.check(value, it).is_ok());
+        added.swap_remove(alias.ok_or_else(|| Error::new(&LOST))?);
+        Ok(())
+    }
+}
+
+/// Matches null, `[]` and `{}`.
+fn is_empty(item: &[u8]) -> bool {
+    matches!(item, [0xf6 | 0x80 | 0xa0])
+}
+
+/// Matches 0, empty strings, `false`, the decimal `"0"` and 0.0.
+fn is_zero(item: &[u8]) -> bool {
+    match item {
+        [0x00 | 0x40 | 0x60 | 0xf4] | [0x61, b'0'] => true,
+        [0xfa | 0xfb, float @ ..] => float.iter().all(|byte| *byte == 0),
+        _ => false,
+    }
+}
+
+type Entries<'a> = BTreeMap<&'a [u8], &'a [u8]>;
+
+/// The outermost level of a CBOR item.
+enum Item<'a> {
+    Map(Entries<'a>),
+    Array(Vec<&'a [u8]>),
+    Set(BTreeSet<&'a [u8]>),
+    Opaque,
+    Other,
+}
+
+fn parse(item: &[u8]) -> Result<Item<'_>> {
+    let mut cbor = Decoder::new(item);
+    Ok(match cbor.datatype() {
+        Ok(Type::Map | Type::MapIndef) => {
+            cbor.map()?;
+            Item::Map(
+                children(cbor)?
+                    .chunks_exact(2)
+                    .map(|entry| (entry[0], entry[1]))
+                    .collect(),
+            )
+        }
+        Ok(Type::Array | Type::ArrayIndef) => {
+            cbor.array()?;
+            Item::Array(children(cbor)?)
+        }
+        Ok(Type::Tag) if cbor.tag()? == SET && cbor.array().is_ok() => {
+            Item::Set(children(cbor)?.into_iter().collect())
+        }
+        Ok(Type::Undefined) => Item::Opaque,
+        _ => Item::Other,
+    })
+}
+
+fn children(mut cbor: Decoder<'_>) -> Result<Vec<&[u8]>> {
+    let mut items = Vec::new();
+    while cbor.datatype().is_ok_and(|kind| kind != Type::Break) {
+        let start = cbor.position();
+        cbor.skip()?;
+        items.push(&cbor.input()[start..cbor.position()]);
+    }
+    Ok(items)
 }

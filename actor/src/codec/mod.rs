@@ -34,6 +34,9 @@ const SOME: Tag = Tag::new(55_799);
 /// A sequence of `u8`, packed into a byte string (RFC 8746).
 const U8_ARRAY: Tag = Tag::new(64);
 
+/// Marks a set for the check for lost fields. It is never stored.
+const SET: Tag = Tag::new(258);
+
 /// The name of a newtype whose serialization has side effects, such as exporting an actor
 /// reference. The check for lost fields does not serialize it.
 pub(crate) const OPAQUE: &str = "greenroom::Opaque";
@@ -48,7 +51,8 @@ pub fn encode<T: Serialize + DeserializeOwned>(
     value: &T,
 ) -> Result<Vec<u8>, CodecError> {
     let record = encode_unverified(version, value)?;
-    Stored::parse(&record)?.decode::<T>()?;
+    // The same type wrote it, so not even a zero may be lost.
+    read_checked::<T>(Stored::parse(&record)?.value, false)?;
     Ok(record)
 }
 
@@ -161,14 +165,23 @@ fn serialize<T: Serialize>(value: &T, mode: Mode, output: &mut Vec<u8>) -> Resul
 
 /// Decodes what [`write`] wrote.
 pub(crate) fn read<T: Serialize + DeserializeOwned>(input: &[u8]) -> Result<T, CodecError> {
+    read_checked(input, true)
+}
+
+fn read_checked<T: Serialize + DeserializeOwned>(
+    input: &[u8],
+    allows_zero: bool,
+) -> Result<T, CodecError> {
     let public = |error: Error| error.into_public("decode", type_name::<T>());
     let mut deserializer = Deserializer::new(input);
     let value = T::deserialize(&mut deserializer).map_err(public)?;
     deserializer.finish().map_err(public)?;
-    if deserializer.may_have_lost_fields {
+    if !deserializer.marks.is_empty() {
         let mut retained = Vec::with_capacity(input.len());
-        serialize(&value, Mode::WithoutOpaque, &mut retained)?;
-        fields::check_retained(input, &retained).map_err(public)?;
+        serialize(&value, Mode::Inspect, &mut retained)?;
+        fields::Comparison::new(&deserializer.marks, allows_zero)
+            .check(input, &retained)
+            .map_err(public)?;
     }
     Ok(value)
 }

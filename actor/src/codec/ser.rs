@@ -7,7 +7,7 @@ use minicbor::{Decoder, Encoder};
 use serde::ser::{self, Serialize};
 
 use super::raw::RAW;
-use super::{Error, MAX_DEPTH, OPAQUE, SOME, U8_ARRAY};
+use super::{Error, MAX_DEPTH, OPAQUE, SET, SOME, U8_ARRAY};
 
 type Result<T = ()> = std::result::Result<T, Error>;
 
@@ -19,8 +19,8 @@ pub(super) enum Mode {
     Plain,
     /// Sorts maps and hash sets.
     Canonical,
-    /// Writes `undefined` in place of [`OPAQUE`] values.
-    WithoutOpaque,
+    /// Writes `undefined` in place of [`OPAQUE`] values, and tags sets.
+    Inspect,
 }
 
 pub(super) struct Serializer<'o> {
@@ -170,7 +170,7 @@ impl<'s, 'o> ser::Serializer for &'s mut Serializer<'o> {
         name: &'static str,
         value: &T,
     ) -> Result {
-        if name == OPAQUE && self.mode == Mode::WithoutOpaque {
+        if name == OPAQUE && self.mode == Mode::Inspect {
             self.cbor.undefined()?;
             return Ok(());
         }
@@ -198,10 +198,11 @@ impl<'s, 'o> ser::Serializer for &'s mut Serializer<'o> {
     }
 
     fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Result {
-        let kind = match self.mode == Mode::Canonical && is_unordered(type_name::<I>()) {
-            true => Kind::Set,
-            false => Kind::Sequence,
-        };
+        let is_set = self.mode != Mode::Plain && is_unordered(type_name::<I>());
+        if is_set && self.mode == Mode::Inspect {
+            self.cbor.tag(SET)?;
+        }
+        let kind = if is_set { Kind::Set } else { Kind::Sequence };
         let items = items.into_iter();
         let (min, max) = items.size_hint();
         let mut sequence = self.begin(kind, max.filter(|max| *max == min))?;
@@ -254,7 +255,10 @@ impl<'s, 'o> ser::Serializer for &'s mut Serializer<'o> {
 /// equal values compare as different, never the reverse.
 fn is_unordered(type_name: &str) -> bool {
     let outer = type_name.split('<').next().unwrap_or_default();
-    !outer.contains(['[', '(']) && (outer.ends_with("::HashSet") || outer.ends_with("::BinaryHeap"))
+    !outer.contains(['[', '('])
+        && ["::HashSet", "::BTreeSet", "::BinaryHeap"]
+            .iter()
+            .any(|name| outer.ends_with(name))
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -26,6 +26,12 @@ types! {
     enum Event { Opened { #[serde(default)] by: u8 } }
     struct Chain(Option<Box<Self>>);
     struct Byte(u8);
+    struct Sparse { #[serde(skip_serializing_if = "Option::is_none")] note: Option<u8> }
+    struct Wallet { #[serde(default = "no_money")] funds: Value }
+    enum Merged { #[serde(alias = "Old")] New(Value), #[serde(alias = "Paid")] Settled(Note) }
+    #[derive(Eq, Hash)]
+    #[serde(tag = "type")]
+    enum Shape { Circle { radius: u8 }, Square { side: u8 } }
 }
 
 fn convert<T: Serialize + DeserializeOwned>(value: &impl Serialize) -> Result<T, CodecError> {
@@ -86,9 +92,9 @@ fn losing_a_field_is_an_error() {
     for old in [json!({"memo": 5}), json!({"memo": 0})] {
         refused::<Note>(&old, "at `memo`");
         refused::<Flat<Note>>(&old, "at `memo`");
-        refused::<Tagged<Vec<Note>>>(&Tagged::Item { value: [old] }, "at `value.memo`");
+        refused::<Tagged<Vec<Note>>>(&Tagged::Item { value: [old] }, "at `value[0].memo`");
     }
-    let error = encode(1, &Ambiguous::Long { x: 1, y: 2 }).unwrap_err();
+    let error = encode(1, &Ambiguous::Long { x: 1, y: 0 }).unwrap_err();
     assert!(error.to_string().contains("at `y`"), "{error}");
 }
 
@@ -96,7 +102,7 @@ fn losing_a_field_is_an_error() {
 fn aliases_and_unset_fields_are_compatible() {
     let inner = Aliased { note: Some(5) };
     assert_eq!(convert(&json!({"memo": 5})), Ok(Flat { inner }));
-    let newer = json!({"note": 5, "a": null, "b": 0, "c": [], "d": false, "e": {"f": ""}});
+    let newer = json!({"note": 5, "a": null, "b": 0, "c": [], "d": false, "e": ""});
     assert_eq!(convert(&newer), Ok(Note { note: Some(5) }));
     assert_eq!(convert(&"Opened"), Ok(Event::Opened { by: 0 }));
 }
@@ -149,4 +155,30 @@ fn damaged_records_never_panic() {
             drop(decode(&damaged));
         }
     }
+}
+
+fn no_money() -> Value {
+    json!({"amount": "0"})
+}
+
+#[test]
+fn defaults_and_neighbours_do_not_hide_a_lost_field() {
+    let wallet = json!({"balance": {"amount": "500"}});
+    refused::<Wallet>(&wallet, "at `balance`");
+    refused::<Flat<Wallet>>(&wallet, "at `balance`");
+    refused::<Merged>(&json!({"Paid": {"memo": 7}}), "at `Paid.memo`");
+    refused::<Sparse>(&json!({"memo": 0}), "at `memo`");
+    refused::<Note>(&json!({"note": 1, "ids": [0]}), "at `ids`");
+    let value = json!([{"memo": 5}, {"memo": 5}]);
+    refused::<(Note, Value)>(&value, "at `[0].memo`");
+    refused::<Tagged<(Note, Value)>>(&Tagged::Item { value }, "at `value[0].memo`");
+}
+
+#[test]
+fn merged_variants_and_reordered_sets_lose_nothing() {
+    let value = json!([{"Old": {"a": 1}}, {"New": {"b": 2}}]);
+    convert::<Vec<Merged>>(&value).unwrap();
+    convert::<Tagged<Vec<Merged>>>(&Tagged::Item { value }).unwrap();
+    let shapes = (1..99).flat_map(|n| [Shape::Circle { radius: n }, Shape::Square { side: n }]);
+    round_trips(shapes.collect::<HashSet<_>>());
 }
