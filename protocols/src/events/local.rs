@@ -9,7 +9,7 @@ use greenroom_protocols_core::{Epoch, FenceGuard, Fenced};
 
 use super::letter::{Letter, LetterId};
 use super::store::{Entry, EventError, EventStore, Record, Story};
-use crate::journal::{Batch, Journal, JournalError, Journals, StorageError};
+use crate::journal::{Batch, Journal, JournalError, Journals, Place, StorageError};
 
 /// Of an entity's journal: its key, what came of the events that are not kept any more, and the
 /// others by their numbers.
@@ -90,8 +90,18 @@ impl LocalEvents {
             batches.push((self.letters_to(&kind), batch));
         }
         let journal = self.journals.journal(&name);
+        // Another handle to the same entity may have appended since this one loaded.
+        let from =
+            |shelf, index| Place::new(&name, shelf, index)..=Place::new(&name, shelf, u64::MAX);
+        let later = vec![
+            from(EVENTS, entry.after),
+            from(STATE, entry.after.saturating_add(1)),
+        ];
         batches.push((journal, events(name, &entry)));
-        Ok(self.journals.write(batches).await?)
+        match self.journals.write_if_vacant(later, batches).await? {
+            true => Ok(()),
+            false => Err(EventError::Conflict),
+        }
     }
 }
 

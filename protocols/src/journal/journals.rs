@@ -23,7 +23,7 @@ use super::storage::{Change, Place, Storage, StorageError};
 const PATIENCE: Duration = Duration::from_secs(11 * 60);
 
 /// The shelf that records the name and the owner of a journal.
-const OWNER: u8 = u8::MAX;
+pub(super) const OWNER: u8 = u8::MAX;
 
 /// What is read at a time, unless one record is longer.
 const PAGE: usize = 1 << 20;
@@ -138,29 +138,35 @@ impl Journals {
         }
     }
 
-    /// Writes to several journals, together or not at all; otherwise as [`Journal::write`].
-    pub(crate) async fn write(&self, batches: Vec<(Journal, Batch)>) -> Result<(), JournalError> {
+    /// Writes to several journals atomically, unless there is a record in one of the `vacant` ranges.
+    /// Returns whether it did.
+    pub(crate) async fn write_if_vacant(
+        &self,
+        vacant: Vec<RangeInclusive<Place>>,
+        batches: Vec<(Journal, Batch)>,
+    ) -> Result<bool, JournalError> {
         let batches = batches.into_iter();
         let changes =
             batches.flat_map(|(journal, batch)| journal.changes(batch).collect::<Vec<_>>());
         let (done, written) = oneshot::channel();
-        begin(&self.keeper, changes.collect(), Writer::Task(done)).await?;
-        Writing(written).await
+        let changes = changes.collect();
+        let check = self
+            .keeper
+            .ask(|reply| Task::WriteIfVacant(vacant, changes, Writer::Task(done), reply));
+        let is_vacant = check
+            .timeout(PATIENCE)
+            .await
+            .map_err(|_| JournalError::Closed)??;
+        if is_vacant {
+            Writing(written).await?;
+        }
+        Ok(is_vacant)
     }
 }
 
-async fn begin(
-    keeper: &ActorRef<Task>,
-    changes: Vec<Change>,
-    writer: Writer,
-) -> Result<(), JournalError> {
-    let told = keeper.tell(Task::Write(changes, writer));
-    let told = told.timeout(PATIENCE).await;
-    told.map_err(|_| JournalError::Closed)
-}
-
 impl Batch {
-    /// Puts a record onto a shelf, in place of the one that has this number.
+    /// Puts a record onto a shelf, in place of the one that has this number. Shelf 255 is
+    /// reserved for the [owner](Journal::claim).
     pub fn put(&mut self, shelf: u8, index: u64, record: Vec<u8>) {
         self.0.push(Edit::Put(shelf, index, record));
     }
@@ -292,7 +298,12 @@ impl Journal {
     }
 
     async fn begin_for(&self, writer: Writer, batch: Batch) -> Result<(), JournalError> {
-        begin(&self.keeper, self.changes(batch).collect(), writer).await
+        let write = Task::Write(self.changes(batch).collect(), writer);
+        self.keeper
+            .tell(write)
+            .timeout(PATIENCE)
+            .await
+            .map_err(|_| JournalError::Closed)
     }
 
     fn changes(&self, batch: Batch) -> impl Iterator<Item = Change> {

@@ -35,6 +35,13 @@ pub(crate) struct Written {
 #[derive(Debug)]
 pub(super) enum Task {
     Write(Vec<Change>, Writer),
+    /// Writes only if no record is in any of the ranges, and replies whether it does.
+    WriteIfVacant(
+        Vec<RangeInclusive<Place>>,
+        Vec<Change>,
+        Writer,
+        Reply<Result<bool, StorageError>>,
+    ),
     /// All that was told before is to be written.
     Sync,
     Read {
@@ -67,6 +74,36 @@ impl<S: Storage> Keeper<S> {
             will_sync: false,
             failure: None,
         }
+    }
+
+    fn write(
+        &mut self,
+        changes: Vec<Change>,
+        writer: Writer,
+        ctx: &mut Context<Self>,
+    ) -> ActorResult {
+        self.bytes += changes.iter().map(Change::size).sum::<usize>();
+        self.changes.extend(changes);
+        self.waiting.push(writer);
+        if !self.will_sync {
+            // Behind what others have told by now. Without room there is enough to write.
+            self.will_sync = ctx.myself().try_tell(Task::Sync).is_ok();
+        }
+        if !self.will_sync || self.bytes > MOST {
+            self.sync(ctx)?;
+        }
+        Ok(())
+    }
+
+    fn read(
+        &mut self,
+        places: RangeInclusive<Place>,
+        bytes: usize,
+        ctx: &Context<Self>,
+    ) -> Result<Records, StorageError> {
+        self.storage
+            .read(places, bytes)
+            .inspect_err(|error| ctx.system().fail(JournalError::from(error.clone())))
     }
 
     fn sync(&mut self, ctx: &mut Context<Self>) -> ActorResult {
@@ -109,17 +146,21 @@ impl<S: Storage> Actor for Keeper<S> {
 
     async fn handle(&mut self, task: Task, ctx: &mut Context<Self>) -> ActorResult {
         match task {
-            Task::Write(changes, writer) => {
-                self.bytes += changes.iter().map(Change::size).sum::<usize>();
-                self.changes.extend(changes);
-                self.waiting.push(writer);
-                if !self.will_sync {
-                    // Behind what others have told by now. Without room there is enough to write.
-                    self.will_sync = ctx.myself().try_tell(Task::Sync).is_ok();
-                }
-                if !self.will_sync || self.bytes > MOST {
+            Task::Write(changes, writer) => self.write(changes, writer, ctx)?,
+            Task::WriteIfVacant(ranges, changes, writer, reply) => {
+                // Syncing for every check would defeat group commit.
+                let is_checked =
+                    |journal| ranges.iter().any(|range| range.start().journal == journal);
+                if self.changes.iter().map(Change::journal).any(is_checked) {
                     self.sync(ctx)?;
                 }
+                let is_vacant = ranges.into_iter().try_fold(true, |is_vacant, range| {
+                    Ok(is_vacant && self.read(range, 0, ctx)?.is_empty())
+                });
+                if is_vacant == Ok(true) {
+                    self.write(changes, writer, ctx)?;
+                }
+                reply.send(is_vacant);
             }
             Task::Sync => {
                 self.will_sync = false;
@@ -131,11 +172,7 @@ impl<S: Storage> Actor for Keeper<S> {
                 reply,
             } => {
                 self.sync(ctx)?;
-                let records = self.storage.read(places, bytes);
-                if let Err(error) = &records {
-                    ctx.system().fail(JournalError::from(error.clone()));
-                }
-                reply.send(records);
+                reply.send(self.read(places, bytes, ctx));
             }
         }
         Ok(())

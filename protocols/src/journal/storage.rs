@@ -51,7 +51,6 @@ pub enum Change {
 
 impl Change {
     /// The journal that it is in.
-    #[cfg(feature = "postgres")]
     pub(super) const fn journal(&self) -> u64 {
         match self {
             Self::Put(place, _) => place.journal,

@@ -255,3 +255,16 @@ fn an_event_that_is_missing_is_named() {
         );
     });
 }
+
+#[test]
+fn a_stale_handle_cannot_overwrite_events_or_a_snapshot() {
+    testkit::run(1, async |system| {
+        let store = store(&system, "journals", &Disk::default()).await;
+        for sum in 0..102 {
+            let mut first = loaded::<Sum>(&store).await.unwrap();
+            let mut second = loaded::<Sum>(&store).await.unwrap();
+            let results = futures::future::join(first.append(1), second.append(7)).await;
+            assert_eq!(results, (Ok(&Sum(sum + 1)), Err(EventError::Conflict)));
+        }
+    });
+}
