@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom::prelude::*;
-use greenroom::remote::{FindError, RemoteMessage};
+use greenroom::remote::{FindError, PeerRef, RemoteMessage, ResolveError};
 use greenroom_resilience::deadline::Deadline;
 use tokio::time::{sleep, timeout};
 
@@ -41,14 +41,13 @@ impl<M: RemoteMessage> Envoy<M> {
         let found = if way.owner.node == self.view.me {
             (self.here)(&self.key)
         } else {
-            let mut peers = self.view.node.peers().into_iter();
-            let Some(peer) = peers.find(|peer| peer.name() == way.owner.node.name()) else {
-                return Ok(None);
-            };
-            match peer.lookup(&format!("{}/{}", self.kind, self.key)).await {
-                Ok(entity) => Some(entity),
-                Err(FindError::Unknown { .. } | FindError::Unanswered(_)) => None,
-                Err(error) => return Err(error),
+            let name = format!("{}/{}", self.kind, self.key);
+            let entity = PeerRef::new(&self.view.node, way.owner.node.name(), &name);
+            match entity.resolve().await {
+                Err(ResolveError::Find(error @ FindError::OtherMessages { .. })) => {
+                    return Err(error);
+                }
+                found => found.ok(),
             }
         };
         self.known = found.clone().map(|entity| (epoch, entity));

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use greenroom::prelude::*;
-use greenroom::remote::RemoteMessage;
+use greenroom::remote::{PeerState, RemoteMessage};
 use greenroom::supervision::ChildKind;
 use greenroom::{Actor, Entities, SlowSubscriber};
 use greenroom_protocols_core::placement::{self, Change, Grant, Settings, Table, favourites};
@@ -181,18 +181,23 @@ impl Muster {
 
     /// Connects this node with members that it may have something for.
     fn meet(&self, members: &[Arc<Member>], ctx: &mut Context<Self>) -> ActorResult {
-        let known = self.view.node.peers();
-        let is_known = |name: &str| known.iter().any(|peer| peer.name() == name);
-        let strangers = members.iter().filter(|member| {
-            let name = member.life.name.as_str();
-            name != self.view.me.name() && !is_known(name)
-        });
-        let addresses: Vec<_> = strangers.map(|member| member.address.clone()).collect();
-        if !addresses.is_empty() {
+        let mut others = members.to_vec();
+        others.retain(|member| member.life.name.as_str() != self.view.me.name());
+        for peer in self.view.node.peers() {
+            if peer.state() == PeerState::Connected {
+                others.retain(|member| member.life.name.as_str() != peer.name());
+            }
+        }
+        if !others.is_empty() {
             let node = self.view.node.clone();
             ctx.spawn_task(async move {
                 // Who is not there may be at the next look.
-                join_all(addresses.iter().map(|address| node.connect(address))).await;
+                join_all(
+                    others
+                        .iter()
+                        .map(|member| node.connect_to(member.life.name.as_str(), &member.address)),
+                )
+                .await;
             })?;
         }
         Ok(())

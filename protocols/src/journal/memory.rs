@@ -40,6 +40,18 @@ impl Disk {
         self.0.lock().records.clear();
     }
 
+    /// Replaces all records with those of `source`, to take or to restore a backup.
+    ///
+    /// ```
+    /// # use greenroom_protocols::journal::Disk;
+    /// let (disk, backup) = (Disk::default(), Disk::default());
+    /// backup.copy_from(&disk);
+    /// ```
+    pub fn copy_from(&self, source: &Self) {
+        let records = source.0.lock().records.clone();
+        self.0.lock().records = records;
+    }
+
     /// Changes a bit of a record, whichever comes first from this place on; false if there is none.
     #[must_use = "a record that is not there is not damaged"]
     pub fn rot(&self, from: Place) -> bool {

@@ -8,6 +8,7 @@ use tokio::runtime::Handle;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Row};
 
+use super::journals::OWNER;
 use super::storage::{Change, Place, Storage, StorageError};
 use crate::postgres::{Pool, Postgres, PostgresError, retry};
 
@@ -89,21 +90,54 @@ impl PostgresStorage {
         row.map_or(Ok((0, 0)), |row| Ok((row.try_get(0)?, row.try_get(1)?)))
     }
 
-    /// Notes the sequence of a journal before its first use, and returns its key in `greenroom_owners`.
-    async fn track(&mut self, journal: u64) -> Result<String, PostgresError> {
-        let name = format!("journal {journal:x}");
-        if !self.sequences.contains_key(&name) {
-            let (_, sequence) = retry(self.reconnect_timeout, || self.observe(&name)).await?;
-            self.sequences.insert(name.clone(), sequence);
+    /// Fences the current owner of a journal, even a busy one, and returns the new sequence.
+    async fn take_over(&self, journal: &str) -> Result<i64, PostgresError> {
+        let transaction = self.pool.begin().await?;
+        let row = transaction
+            .query_typed_one(
+                ADVANCE,
+                &[
+                    (&vec![journal], Type::TEXT_ARRAY),
+                    (&self.epoch, Type::INT8),
+                ],
+            )
+            .await?;
+        transaction.end("COMMIT").await?;
+        Ok(row.try_get(1)?)
+    }
+
+    /// Reads records, and notes the sequence that a later write to their journal builds on.
+    async fn read_tracked(
+        &mut self,
+        places: &RangeInclusive<Place>,
+        bytes: usize,
+    ) -> Result<Vec<(Place, Vec<u8>)>, PostgresError> {
+        let (start, mut observed) = (places.start(), None);
+        let name = owner_key(start.journal);
+        if start.journal == places.end().journal && !self.sequences.contains_key(&name) {
+            observed = Some(retry(self.reconnect_timeout, || self.observe(&name)).await?);
         }
-        Ok(name)
+        let records = retry(self.reconnect_timeout, || self.find(places, bytes)).await?;
+        // Ordinary writes do not change the recorded owner, so they must not defeat a claim.
+        let is_claim = start.shelf == OWNER && !records.is_empty();
+        if let Some((_, sequence)) = observed
+            && !is_claim
+        {
+            self.sequences.insert(name, sequence);
+        }
+        Ok(records)
     }
 
     async fn change(&mut self, changes: &[Change]) -> Result<(), StorageError> {
         let mut journals = Vec::new();
         // Sorted, so that competing owners lock in the same order.
         for journal in changes.iter().map(Change::journal).collect::<BTreeSet<_>>() {
-            journals.push(self.track(journal).await?);
+            let name = owner_key(journal);
+            if !self.sequences.contains_key(&name) {
+                let sequence = retry(self.reconnect_timeout, || self.take_over(&name)).await?;
+                self.sequences.insert(name.clone(), sequence);
+            }
+            journals.push(name);
         }
         retry(self.reconnect_timeout, || {
             self.try_change(&journals, changes)
@@ -187,14 +221,15 @@ impl PostgresStorage {
         let mut parameters = range(&a, &b).to_vec();
         parameters.push((&rows, Type::INT8));
         parameters.push((&bytes, Type::INT8));
-        let rows = self
-            .pool
-            .get()
-            .await?
-            .query_typed(READ, &parameters)
-            .await?;
+        let transaction = self.pool.begin().await?;
+        let rows = transaction.query_typed(READ, &parameters).await?;
+        transaction.end("ROLLBACK").await?;
         Ok(rows.iter().map(record).collect::<Result<_, _>>()?)
     }
+}
+
+fn owner_key(journal: u64) -> String {
+    format!("journal {journal:x}")
 }
 
 type Columns = (i64, i16, i64);
@@ -277,12 +312,6 @@ impl Storage for PostgresStorage {
         places: RangeInclusive<Place>,
         bytes: usize,
     ) -> Result<Vec<(Place, Vec<u8>)>, StorageError> {
-        let (first, last) = (places.start().journal, places.end().journal);
-        Handle::current().block_on(async {
-            if first == last {
-                self.track(first).await?;
-            }
-            Ok(retry(self.reconnect_timeout, || self.find(&places, bytes)).await?)
-        })
+        Ok(Handle::current().block_on(self.read_tracked(&places, bytes))?)
     }
 }

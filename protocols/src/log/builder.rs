@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
+use futures::future::{Either, select};
 use greenroom::System;
 use greenroom::supervision::ChildKind;
 use greenroom_machine::NodeName;
@@ -91,7 +93,8 @@ impl<A: Application> LogBuilder<A> {
     }
 
     /// Begins, with what is in the journal. The very first time it waits until all members are
-    /// there, later for nobody.
+    /// there, later for nobody. While it waits, it logs the missing members after
+    /// 5 s and then every 30 s.
     ///
     /// # Errors
     ///
@@ -170,7 +173,12 @@ impl<A: Application> LogBuilder<A> {
             .members
             .iter()
             .map(|(name, duty, _)| (name.clone(), *duty));
-        let saved = found(me, &members.collect(), find).await;
+        let members = members.collect();
+        let founding = pin!(found(&self.name, me, &members, find));
+        let saved = match select(pin!(system.failed()), founding).await {
+            Either::Left((failure, _)) => Err(OpenError::SystemFailed(failure)),
+            Either::Right((saved, _)) => saved,
+        };
         self.ways.withdraw(&self.name);
         saved
     }

@@ -1,7 +1,7 @@
 //! What can go wrong with a log.
 
 use greenroom::codec::CodecError;
-use greenroom::{SpawnError, TopicError};
+use greenroom::{Failure, SpawnError, TopicError};
 use greenroom_protocols_core::raft::{CannotOpen, InvalidConfiguration, Refusal};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -105,6 +105,9 @@ pub enum OpenError {
     /// Its topic of events can't be had.
     #[error(transparent)]
     Topic(#[from] TopicError),
+    /// The system had a [fatal error](greenroom::System::fail) while the log waited for its members.
+    #[error("the system has failed: {0}")]
+    SystemFailed(Failure),
     /// The node is none of the members with which the log is to begin.
     #[error("{0} is none of the members that were named")]
     Stranger(String),

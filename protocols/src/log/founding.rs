@@ -13,7 +13,7 @@ use futures::future::join_all;
 use greenroom::prelude::*;
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::raft::{Configuration, Duty, LogId, ReplicaId, Saved};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::errors::OpenError;
 use super::letter::{Letter, Standing};
@@ -22,6 +22,12 @@ use crate::sealed::Sealed;
 
 /// Between two rounds of questions.
 const PAUSE: Duration = Duration::from_millis(200);
+
+/// Members that are started together find each other within this time.
+const FIRST_WARNING: Duration = Duration::from_secs(5);
+
+/// The time between further warnings about missing members.
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A replica that has nothing yet, and says so.
 pub(super) struct Newcomer(pub(super) ReplicaId);
@@ -38,15 +44,15 @@ impl Actor for Newcomer {
     }
 }
 
-async fn introduced(find: &Find, name: NodeName) -> Option<(NodeName, Standing)> {
-    let way = find(name.clone()).await?;
-    let standing = way.letters.ask(Letter::Introduce).await.ok()?;
-    Some((name, standing))
+async fn introduced(find: &Find, name: NodeName) -> Result<Standing, Failure> {
+    let way = find(name).await?;
+    Ok(way.letters.ask(Letter::Introduce).await?)
 }
 
 /// What the journal of this replica begins with, as soon as that can be known; an error for who
 /// would begin a log with an even number of voters.
 pub(super) async fn found(
+    log: &str,
     me: ReplicaId,
     members: &BTreeMap<NodeName, Duty>,
     find: &Find,
@@ -56,14 +62,17 @@ pub(super) async fn found(
         .filter(|it| **it != me.node)
         .cloned()
         .collect();
+    let mut next_warning = Instant::now() + FIRST_WARNING;
     loop {
         let standings = others.iter().map(|name| introduced(find, name.clone()));
-        let standings = join_all(standings).await.into_iter().flatten();
+        let standings = join_all(standings).await;
+        let mut missing = Vec::new();
         let mut new = BTreeMap::from([(me.clone(), members[&me.node])]);
-        for (name, standing) in standings {
+        for (name, standing) in others.iter().zip(standings) {
             match standing {
-                Standing::New(replica) => drop(new.insert(replica.0, members[&name])),
-                Standing::Founded(log) => {
+                Err(error) => missing.push(format!("{name} ({error})")),
+                Ok(Standing::New(replica)) => drop(new.insert(replica.0, members[name])),
+                Ok(Standing::Founded(log)) => {
                     let (log, founders, _) = log.0;
                     return Ok(match founders.duty(&me) {
                         Some(_) => Saved::found(log, me, founders),
@@ -80,6 +89,20 @@ pub(super) async fn found(
             }
             let members = Configuration::new(new).expect("each name is there once, and it votes");
             return Ok(Saved::found(LogId(me.journal), me, members));
+        }
+        if Instant::now() >= next_warning {
+            next_warning = Instant::now() + WARNING_INTERVAL;
+            if missing.is_empty() {
+                missing.extend(
+                    others
+                        .first()
+                        .map(|first| format!("{first} (it creates the log; see its warnings)")),
+                );
+            }
+            tracing::warn!(
+                log, node = %me.node, waiting_for = missing.join(", "),
+                "log is waiting for members: all of them must be running for its first start"
+            );
         }
         sleep(PAUSE).await;
     }

@@ -10,7 +10,7 @@ use crc32c::crc32c;
 use greenroom::{Actor, ActorRef, Context};
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::raft::{
-    Configuration, Content, Entry, Fetch, ReplicaId, Saved, Write,
+    Configuration, Content, Entry, Failure, Fetch, ReplicaId, Saved, Write,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -27,6 +27,9 @@ const ENTRIES: u8 = 1;
 /// Parts of snapshots: those of the last one, of the one before, which may be on its way to
 /// somebody, and of one that comes.
 const SNAPSHOTS: u8 = 2;
+
+/// The record of [`HEAD`] that marks a journal as rolled back. It holds the index of a lost entry.
+const ROLLED_BACK: u64 = 4;
 
 /// How many bytes of a snapshot are in a record. All replicas of a log have the same, so that each
 /// part that one sends is a record for the other.
@@ -83,6 +86,10 @@ impl ReplicaJournal {
         let head = journal.read(HEAD, ..).await?;
         let (head, beginning, end) = match &head[..] {
             [] | [(2, _)] => return Ok(None),
+            [.., (ROLLED_BACK, index)] => {
+                let failure = Failure::RolledBack(read(index)?);
+                return Err(OpenError::Incomplete(format!("log {name:?}: {failure}")));
+            }
             [(0, head), (1, beginning), .., (3, end)] => (head, beginning, end),
             _ => return Err(OpenError::Incomplete("its head lacks a record".to_owned())),
         };
@@ -159,6 +166,13 @@ impl ReplicaJournal {
         own.put_end(&mut batch);
         own.journal.write(batch).await?;
         Ok(own)
+    }
+
+    /// Makes [`open`](Self::open) refuse this journal, so that a restart cannot let it vote.
+    pub(super) async fn mark_rolled_back(&self, index: u64) -> Result<(), JournalError> {
+        let mut batch = Batch::default();
+        batch.put(HEAD, ROLLED_BACK, written(&index));
+        self.journal.write(batch).await
     }
 
     pub(super) const fn saved(&self) -> &Saved<Bytes> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use greenroom::TrySendError;
+use greenroom::{Failure, TrySendError};
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::raft::LogId;
 use tokio::time::sleep;
@@ -14,7 +14,8 @@ use super::letter::{Letter, Standing, Times};
 use super::ways::Way;
 
 /// Finds the replica of a node, if it can be reached.
-pub(super) type Find = Arc<dyn Fn(NodeName) -> BoxFuture<'static, Option<Way>> + Send + Sync>;
+pub(super) type Find =
+    Arc<dyn Fn(NodeName) -> BoxFuture<'static, Result<Way, Failure>> + Send + Sync>;
 
 /// What became of the search for a replica.
 pub(super) enum Found {
@@ -105,7 +106,7 @@ impl Peers {
         let (log, times) = (self.log, self.times);
         let search = async move {
             let mut found = Found::Nowhere;
-            if let Some(way) = find(wanted).await
+            if let Ok(way) = find(wanted).await
                 // Who has yet to begin is somebody else then.
                 && let Ok(Standing::Founded(other)) = way.letters.ask(Letter::Introduce).await
             {

@@ -12,7 +12,9 @@ use futures::future::Either;
 use greenroom::codec::CodecError;
 use greenroom::{ActorRef, ActorResult, Context, Failure, Reply, Topic};
 use greenroom_machine::NodeName;
-use greenroom_protocols_core::raft::{Committed, Duty, Event, Input, Output, Payload, Raft, Write};
+use greenroom_protocols_core::raft::{
+    self, Committed, Duty, Event, Input, Output, Payload, Raft, Write,
+};
 
 use super::application::{Application, decode_command};
 use super::clients::{Answer, Client, Clients, Reader};
@@ -248,6 +250,9 @@ impl<A: Application> Replica<A> {
         }
         if let Event::Fenced(why) = &event {
             let why = why.clone();
+            if let raft::Failure::RolledBack(index) = why {
+                self.journal.mark_rolled_back(index).await?;
+            }
             self.events.publish(event).await;
             return Err(why.into());
         }

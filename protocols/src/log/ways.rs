@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use greenroom::ActorRef;
-use greenroom::remote::Node;
+use greenroom::remote::{Node, PeerRef};
+use greenroom::{ActorRef, Failure};
 use greenroom_machine::NodeName;
 use parking_lot::Mutex;
 
@@ -105,24 +105,25 @@ impl Ways {
         log: &str,
         wanted: &NodeName,
         address: Option<&str>,
-    ) -> Option<Way> {
+    ) -> Result<Way, Failure> {
         let node = match self {
             Self::Nodes(node) => node,
             Self::Process(_, neighbours) => {
                 let place = (wanted.clone(), log.to_owned());
-                let letters = neighbours.0.lock().get(&place).cloned()?;
+                let letters = neighbours.0.lock().get(&place).cloned();
+                let letters =
+                    letters.ok_or_else(|| Failure::message("the replica has not started"))?;
                 let urgent = letters.clone();
-                return Some(Way { letters, urgent });
+                return Ok(Way { letters, urgent });
             }
         };
-        let mut peers = node.peers().into_iter();
-        let peer = match (peers.find(|it| it.name() == wanted.as_str()), address) {
-            (Some(peer), _) => peer,
-            (None, address) => node.connect(address?).await.ok()?,
+        let actor = |name: String| {
+            let actor = PeerRef::<Letter>::new(node, wanted.as_str(), &name);
+            address.into_iter().fold(actor, PeerRef::address)
         };
-        Some(Way {
-            letters: peer.lookup(&published(log)).await.ok()?,
-            urgent: peer.lookup(&urgent(log)).await.ok()?,
+        Ok(Way {
+            letters: actor(published(log)).resolve().await?,
+            urgent: actor(urgent(log)).resolve().await?,
         })
     }
 }

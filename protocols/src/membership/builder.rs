@@ -72,6 +72,9 @@ impl MembershipBuilder {
 
     /// Sets where some members are, or will be; this node may be among them. The same few for all
     /// nodes are best.
+    ///
+    /// A DNS name stands for all of its records. It is resolved again, and each record is contacted,
+    /// at every [search](Settings::search) for other parts of the cluster.
     pub fn seeds<S: Into<String>>(mut self, seeds: impl IntoIterator<Item = S>) -> Self {
         self.seeds = seeds.into_iter().map(Into::into).collect();
         self

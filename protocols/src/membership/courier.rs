@@ -2,18 +2,24 @@
 
 use std::time::Duration;
 
+use futures::StreamExt;
 use greenroom::prelude::*;
-use greenroom::remote::{Node, RemoteMessage};
+use greenroom::remote::{FindError, Node, Peer, PeerState, RemoteMessage};
 use serde::{Deserialize, Serialize};
 
 /// The name under which nodes find each other's membership.
 pub(super) const NAME: &str = "greenroom/membership";
 
+/// The additional name that only the member advertising `address` publishes.
+pub(super) fn name_at(address: &str) -> String {
+    format!("{NAME}/{address}")
+}
+
 /// A courier with nothing to bring for so long is not needed.
 const IDLE: Duration = Duration::from_secs(60);
 
 /// What gossip travels in.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Letter {
     /// Where an answer reaches the sender.
     pub(super) from: String,
@@ -31,7 +37,9 @@ impl RemoteMessage for Letter {
 pub(super) struct Courier {
     node: Node,
     address: String,
-    there: Option<ActorRef<Letter>>,
+    /// The member that advertises the address. No other node is cached: a seed name or a stale DNS
+    /// record may lead elsewhere next time.
+    there: Option<(Peer, ActorRef<Letter>)>,
 }
 
 impl Courier {
@@ -43,15 +51,27 @@ impl Courier {
         }
     }
 
-    async fn find(&self) -> Option<ActorRef<Letter>> {
+    /// Sends `letter` to each node at the address, until one of them advertises that address.
+    async fn discover(&self, letter: Letter) -> Option<(Peer, ActorRef<Letter>)> {
         let address = &self.address;
-        let found = match self.node.connect(address).await {
-            Ok(peer) => peer.lookup(NAME).await.map_err(|error| error.to_string()),
-            Err(error) => Err(error.to_string()),
-        };
-        found
-            .inspect_err(|error| tracing::debug!(%address, error, "no gossip can be brought"))
-            .ok()
+        let mut peers = self.node.connect_all(address).await.ok()?;
+        while let Some(peer) = peers.next().await {
+            let Ok(peer) = peer else { continue };
+            let (found, is_owner) = match peer.lookup::<Letter>(&name_at(address)).await {
+                Err(FindError::Unknown { .. }) => (peer.lookup(NAME).await, false),
+                found => (found, true),
+            };
+            match found {
+                Ok(inbox) => {
+                    let _ = inbox.try_tell(letter.clone());
+                    if is_owner {
+                        return Some((peer, inbox));
+                    }
+                }
+                Err(error) => tracing::debug!(%address, %error, "gossip lookup failed"),
+            }
+        }
+        None
     }
 }
 
@@ -60,12 +80,12 @@ impl Courier {
     #[message]
     async fn bring(&mut self, letter: Letter, ctx: &mut Context<Self>) -> ActorResult {
         ctx.set_timer("idle", IDLE, CourierMsg::Rest)?;
-        if self.there.as_ref().is_none_or(ActorRef::is_stopped) {
-            self.there = self.find().await;
-        }
-        if let Some(there) = &self.there {
-            // It says more the next time.
-            let _ = there.try_tell(letter);
+        match &self.there {
+            Some((peer, inbox)) if peer.state() == PeerState::Connected && !inbox.is_stopped() => {
+                // Gossip tolerates lost messages.
+                let _ = inbox.try_tell(letter);
+            }
+            _ => self.there = self.discover(letter).await,
         }
         Ok(())
     }

@@ -1,19 +1,19 @@
 //! [`Cluster`]: what is around the gossip of a node.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom::prelude::*;
-use greenroom::remote::Node;
+use greenroom::remote::{ConnectError, Node};
 use greenroom::supervision::ChildKind;
 use greenroom::{Overflow, Topic};
 use greenroom_protocols_core::gossip::{
     Event as Change, Gossip, Input, Life, Message, Output, State,
 };
 
-use super::Event;
-use super::courier::{Courier, CourierMsg, Letter, NAME};
+use super::courier::{Courier, CourierMsg, Letter, NAME, name_at};
+use super::{Event, Member};
 use crate::driver::{Drive, Driver, Host};
 use crate::herald::Herald;
 
@@ -32,6 +32,12 @@ pub(super) struct Cluster {
     couriers: BTreeMap<String, ActorRef<CourierMsg>>,
     /// Counts couriers, for their names.
     sent: u64,
+}
+
+/// A member with this node's name and a later epoch.
+pub(super) struct Rival {
+    member: Arc<Member>,
+    is_running: bool,
 }
 
 impl Cluster {
@@ -89,6 +95,18 @@ impl Cluster {
         Ok(ctx.set_timer(timer, PARTING, part)?)
     }
 
+    /// Checks whether a rival is running. It may be this node's predecessor, on a host whose clock was
+    /// ahead.
+    fn probe(&self, member: Arc<Member>, ctx: &mut Context<Driver<Self>>) -> ActorResult {
+        let (node, address) = (self.node.clone(), member.address.clone());
+        let probe = async move { node.connect_to(node.name(), &address).await };
+        ctx.pipe_to_self(probe, move |result| {
+            let is_running = matches!(result, Ok(Err(ConnectError::Duplicate { .. })));
+            Drive::Host(Rival { member, is_running })
+        })?;
+        Ok(())
+    }
+
     fn tell(&self, event: Event, ctx: &mut Context<Driver<Self>>) -> ActorResult {
         match &event {
             Change::Down(members) => {
@@ -97,7 +115,8 @@ impl Cluster {
                 }
             }
             Change::Left(member) => self.part_with(member.life.clone(), ctx)?,
-            Change::Replaced(_) | Change::Departed => ctx.stop(),
+            Change::Replaced(member) => return self.probe(Arc::clone(member), ctx),
+            Change::Departed => ctx.stop(),
             _ => {}
         }
         if let Some(herald) = &self.herald {
@@ -110,7 +129,7 @@ impl Cluster {
 
 impl Host for Cluster {
     type Machine = Gossip<String>;
-    type Message = Infallible;
+    type Message = Rival;
 
     async fn started(&mut self, ctx: &mut Context<Driver<Self>>) -> ActorResult {
         let topic = self.topic.clone();
@@ -123,8 +142,31 @@ impl Host for Cluster {
                 Err(error) => Input::Malformed { from, error },
             })
         })?;
+        self.node.publish_control(name_at(&self.address), &inbox);
         self.node.publish_control(NAME, &inbox);
         Ok(())
+    }
+
+    async fn told(
+        &mut self,
+        Rival { member, is_running }: Rival,
+        _: &Gossip<String>,
+        ctx: &mut Context<Driver<Self>>,
+    ) -> Result<Option<Input<String>>, Failure> {
+        if !is_running {
+            return Ok(Some(Input::Reclaim(member.life.epoch)));
+        }
+        let failure = Failure::message(format!(
+            "duplicate node name {}: the process at {} has replaced this one at {}; give each \
+             process its own name",
+            member.life.name, member.address, self.address
+        ));
+        if let Some(herald) = &self.herald {
+            let _ = herald.try_tell(Change::Replaced(member));
+        }
+        ctx.system().fail(failure);
+        ctx.stop();
+        Ok(None)
     }
 
     async fn perform(

@@ -41,8 +41,8 @@ pub enum PostgresError {
     /// Connecting or a statement failed.
     #[error("PostgreSQL request failed: {}", StorageError::of(.0))]
     Request(#[from] tokio_postgres::Error),
-    /// No connection was established in time.
-    #[error("cannot connect to PostgreSQL: {0}")]
+    /// The server did not respond in time.
+    #[error("PostgreSQL is unavailable: {0}")]
     Unavailable(String),
 }
 

@@ -153,7 +153,17 @@ where
     let backoff = Backoff::exponential(Duration::from_millis(50)..=Duration::from_secs(2));
     let (started, mut attempts) = (Instant::now(), 0_u32);
     loop {
-        match operation().await {
+        // TCP keepalive does not detect a server that is reachable but hung.
+        let limit = timeout.clamp(Duration::from_secs(15), Duration::from_secs(60));
+        let hung = |_| {
+            Err(PostgresError::Unavailable(format!(
+                "no response within {limit:?}"
+            )))
+        };
+        match tokio::time::timeout(limit, operation())
+            .await
+            .unwrap_or_else(hung)
+        {
             Err(error) if error.is_transient() && started.elapsed() < timeout => {
                 if attempts.is_multiple_of(10) {
                     tracing::warn!(%error, attempts, "PostgreSQL is unavailable; retrying");
@@ -168,5 +178,18 @@ where
                 return result;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_hung_server_counts_as_an_outage() {
+        let error = retry::<(), _>(Duration::from_secs(300), std::future::pending)
+            .await
+            .unwrap_err();
+        assert!(error.to_string().contains("no response"), "{error}");
     }
 }

@@ -142,6 +142,7 @@ async fn sagas_and_coordinators_resume_after_a_crash_of_the_server() -> ActorRes
 async fn a_journal_write_whose_response_is_lost_counts_once() -> ActorResult {
     let (server, admin) = start("").await?;
     let journal = journals(&server.address()).await?.1.journal("orders");
+    put(&journal, 0, 0).await?;
     require_standby(&admin, "absent").await?;
     // The commit is durable locally when its connection is cut.
     let cut = "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity
@@ -182,12 +183,10 @@ async fn behind_pgbouncer_a_second_owner_fences_the_first() -> ActorResult {
     let (system, first) = journals(&pooler.address).await?;
     let first = first.journal("orders").claim("test").await?;
     put(&first, 0, 1).await?;
-    let second = journals(&pooler.address)
-        .await?
-        .1
-        .journal("orders")
-        .claim("test")
-        .await?;
+    let second = journals(&pooler.address).await?.1.journal("orders");
+    let busy = first.clone();
+    tokio::spawn(async move { while put(&busy, 0, 1).await.is_ok() {} });
+    let second = second.claim("test").await?;
     put(&second, 1, 2).await?;
     assert!(put(&first, 1, 1).await.is_err());
     assert!(system.failed().await.to_string().contains("is fenced"));
