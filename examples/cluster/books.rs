@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use greenroom::ActorRef;
+use greenroom::remote::PeerRef;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use crate::bank::BankCalls as _;
-use crate::desk::{DESK, DeskCalls as _, DeskMsg, Taken};
+use crate::desk::{DeskCalls as _, DeskMsg, Taken};
 use crate::fleet::{Fleet, PATIENCE};
 use crate::load::Done;
 use crate::till::CENTS;
@@ -65,7 +66,7 @@ impl Fleet {
     }
 
     async fn desks(&self) -> Result<Vec<ActorRef<DeskMsg>>, Box<dyn Error>> {
-        let desks = self.ways.iter().map(|way| way.find(DESK));
+        let desks = self.ways.iter().map(PeerRef::resolve);
         Ok(try_join_all(desks).await?)
     }
 

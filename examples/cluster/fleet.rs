@@ -5,10 +5,9 @@ use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom::remote::Node;
+use greenroom::remote::{Node, PeerRef};
 use greenroom::testkit::Authority;
 use greenroom::{ActorRef, System};
 use greenroom_protocols::saga::Receipts;
@@ -21,7 +20,6 @@ use crate::desk::{DESK, DeskCalls as _, DeskMsg};
 use crate::known::Known;
 use crate::node::{BANK, UPGRADED};
 use crate::trouble::{Kind, Trouble};
-use crate::way::Way;
 
 /// Longer than a start takes, or until all is well again, also on a machine that does something
 /// else.
@@ -30,7 +28,9 @@ pub const PATIENCE: Duration = Duration::from_secs(60);
 pub struct Fleet {
     pub nodes: Cluster<Known>,
     /// From outside, to each of them.
-    pub ways: Vec<Arc<Way>>,
+    pub ways: Vec<PeerRef<DeskMsg>>,
+    /// A random number that identifies this run.
+    pub run: u64,
     pub bank: ActorRef<BankMsg>,
     mood: watch::Sender<Mood>,
     /// What goes wrong now.
@@ -70,14 +70,12 @@ impl Fleet {
         nodes
             .until(PATIENCE, |it| are_whole(it).then_some(()))
             .await?;
-        let way = |node| {
-            Arc::new(Way {
-                node: outside.clone(),
-                address: nodes.address(node),
-            })
+        let way = |node: usize| {
+            PeerRef::new(&outside, &nodes.nodes()[node].name, DESK).address(&nodes.address(node))
         };
         Ok(Self {
             ways: (0..count).map(way).collect(),
+            run: outside.epoch().nonce(),
             nodes,
             bank,
             mood,
@@ -104,7 +102,7 @@ impl Fleet {
         }
         if let (Kind::Flood, Some(node)) = (trouble.kind, trouble.node) {
             let flood = async {
-                let desk = self.ways[node].find::<DeskMsg>(DESK).await?;
+                let desk = self.ways[node].resolve().await.map_err(io::Error::other)?;
                 desk.flood(begins).await.map_err(io::Error::other)
             };
             // Who does not answer asks nobody either.

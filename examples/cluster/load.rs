@@ -5,14 +5,14 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use greenroom::prelude::*;
+use greenroom::remote::PeerRef;
 use hdrhistogram::Histogram;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::desk::{DESK, DeskCalls as _, DeskMsg, Taken};
+use crate::desk::{DeskCalls as _, DeskMsg, Taken};
+use crate::fleet::Fleet;
 use crate::order::Order;
-use crate::way::Way;
 
 /// What has become of all orders.
 pub struct Done {
@@ -60,13 +60,14 @@ pub struct Load {
 impl Load {
     /// Brings these orders again and again, so many at a time to each node, and moves money between
     /// tills meanwhile.
-    pub fn start(orders: Vec<Order>, ways: Vec<Arc<Way>>, at_a_time: usize) -> Arc<Self> {
+    pub fn start(orders: Vec<Order>, fleet: &Fleet, at_a_time: usize) -> Arc<Self> {
+        let ways = fleet.ways.clone();
         let mut waiting: Vec<VecDeque<_>> = ways.iter().map(|_| VecDeque::new()).collect();
         for (nth, order) in orders.into_iter().enumerate() {
             waiting[nth % ways.len()].push_back(order);
         }
         // The nodes may know others from before.
-        let run = ways.first().map_or(0, |way| way.node.epoch().nonce() << 32);
+        let run = fleet.run << 32;
         let load = Arc::new(Self {
             waiting: waiting.into_iter().map(Mutex::new).collect(),
             next: AtomicU64::new(run),
@@ -86,7 +87,7 @@ impl Load {
         tokio::spawn(async move { own.transfer(&all).await });
         for (node, way) in ways.into_iter().enumerate() {
             for _ in 0..at_a_time {
-                let (load, way) = (Arc::clone(&load), Arc::clone(&way));
+                let (load, way) = (Arc::clone(&load), way.clone());
                 tokio::spawn(async move { load.bring(node, &way).await });
             }
         }
@@ -115,14 +116,14 @@ impl Load {
     }
 
     /// Moves a few cents from each till to the next but one, again and again.
-    async fn transfer(&self, ways: &[Arc<Way>]) {
+    async fn transfer(&self, ways: &[PeerRef<DeskMsg>]) {
         let mut is_open = self.is_open.subscribe();
         for nth in 0.. {
             if is_open.wait_for(|it| *it).await.is_err() {
                 return;
             }
             let to = format!("node-{}", (nth + 2) % ways.len() + 1);
-            if let Ok(desk) = ways[nth % ways.len()].find::<DeskMsg>(DESK).await {
+            if let Ok(desk) = ways[nth % ways.len()].resolve().await {
                 // Done or not, the sum is the same.
                 let is_moved = desk.transfer(to, 1 + nth as i64 % 9).await;
                 self.done().moved += u64::from(is_moved.unwrap_or_default());
@@ -140,9 +141,8 @@ impl Load {
         Some(order)
     }
 
-    async fn bring(&self, node: usize, way: &Way) {
+    async fn bring(&self, node: usize, way: &PeerRef<DeskMsg>) {
         let mut is_open = self.is_open.subscribe();
-        let mut desk = None;
         while is_open.wait_for(|it| *it).await.is_ok() {
             // Counted first: whoever closes it sees this one, or is seen.
             self.under_way.fetch_add(1, Ordering::SeqCst);
@@ -155,7 +155,7 @@ impl Load {
                 continue;
             };
             let begun = Instant::now();
-            let is_sent = ask(&order, way, &mut desk).await;
+            let is_sent = ask(&order, way).await;
             let mut done = self.done();
             done.brought[node] = done.brought[node].max(Some(begun));
             let took = begun.elapsed().as_micros() as u64;
@@ -176,17 +176,11 @@ impl Load {
 }
 
 /// Asks until there is an answer: nobody knows what became of an order without one.
-async fn ask(order: &Order, way: &Way, known: &mut Option<ActorRef<DeskMsg>>) -> bool {
+async fn ask(order: &Order, way: &PeerRef<DeskMsg>) -> bool {
     loop {
-        let desk = match known.take().filter(|it| !it.is_stopped()) {
-            Some(desk) => Some(desk),
-            None => way.find(DESK).await.ok(),
-        };
-        if let Some(desk) = desk {
+        if let Ok(desk) = way.resolve().await {
             let answer = desk.order(order.clone()).timeout(Duration::from_secs(5));
-            let answer = answer.await;
-            *known = Some(desk);
-            if let Ok(is_sent) = answer {
+            if let Ok(is_sent) = answer.await {
                 return is_sent;
             }
         }

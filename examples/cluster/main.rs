@@ -47,7 +47,6 @@ mod till;
 mod times;
 mod trial;
 mod trouble;
-mod way;
 
 use std::error::Error;
 use std::fs;
@@ -149,7 +148,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let took = began.elapsed().as_secs_f64();
     println!("all {nodes} nodes were there after {took:.1} s");
 
-    let load = Load::start(orders, fleet.ways.clone(), args.load.into());
+    let load = Load::start(orders, &fleet, args.load.into());
     let mut trial = Trial::begin(fleet, load, page).await?;
     let begun = Instant::now();
     let unless_set = match (args.headless, &chaos) {

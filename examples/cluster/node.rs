@@ -9,7 +9,7 @@ use std::time::Duration;
 use axum::routing::get;
 use greenroom::Entities;
 use greenroom::prelude::*;
-use greenroom::remote::Identity;
+use greenroom::remote::{Identity, PeerRef};
 use greenroom_protocols::entities::Shards;
 use greenroom_protocols::events::{Journaled, ReplicatedEvents, Stories};
 use greenroom_protocols::inspect::Inspector;
@@ -29,7 +29,6 @@ use crate::known::Watch;
 use crate::plan::{plan, policies};
 use crate::supply::{Supply, SupplyMsg};
 use crate::till;
-use crate::way::Way;
 
 /// What a customer has at first, in cents, and what the shop has of an article.
 const MONEY: u64 = 5_000_000;
@@ -62,10 +61,7 @@ pub async fn run(seat: &Seat) -> Result<(), Box<dyn Error>> {
     let customers = supplies(&shards, &events, "customers", MONEY).await?;
 
     let policies = policies()?;
-    let bank = Way {
-        node: node.clone(),
-        address: fs::read_to_string(BANK)?,
-    };
+    let bank = PeerRef::new(&node, "outside", BANK).address(&fs::read_to_string(BANK)?);
     let is_upgraded = fs::exists(format!("{name}.{UPGRADED}"))?;
     let plan = plan(is_upgraded, &articles, &customers, &bank, &policies)?;
     let journal = begun.journal("orders");

@@ -6,15 +6,14 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use greenroom::Entities;
+use greenroom::remote::PeerRef;
 use greenroom_protocols::saga::{Call, InvalidDefinition, Plan, Settings, StepError};
 use greenroom_resilience::pipeline::PipelineError;
 use greenroom_resilience::{Breaker, Pipeline, Retry};
 
 use crate::bank::{BankCalls as _, BankMsg};
-use crate::node::BANK;
 use crate::order::Order;
 use crate::supply::{SupplyCalls as _, SupplyMsg};
-use crate::way::Way;
 
 /// On this shelf each order that was sent leaves a slip.
 pub const SLIPS: u8 = 16;
@@ -80,7 +79,7 @@ pub fn plan(
     is_next: bool,
     articles: &Supplies,
     customers: &Supplies,
-    bank: &Way,
+    bank: &PeerRef<BankMsg>,
     policies: &Pipeline,
 ) -> Result<Plan<Order>, InvalidDefinition> {
     let before_money = is_next.then_some("pieces");
@@ -95,7 +94,7 @@ pub fn plan(
     let calls = {
         let (bank, policies) = (bank.clone(), policies.clone());
         async move || {
-            let bank = bank.find::<BankMsg>(BANK).await.map_err(unknown)?;
+            let bank = bank.resolve().await.map_err(unknown)?;
             Ok::<_, StepError>(bank.guarded(&policies))
         }
     };

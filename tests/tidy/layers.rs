@@ -30,6 +30,7 @@ pub(crate) const LAYERS: &[&str] = &[
     "entities",
     "groups",
     "inspect",
+    "codec",
     "remote",
     "testkit",
     "guide",

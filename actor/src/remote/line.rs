@@ -12,6 +12,7 @@ use super::landing::lent::{Lent, Loan};
 use super::link::connection::Track;
 use super::link::flow;
 use super::link::happens::Happens;
+use super::link::instance::Instance;
 use super::messages::answer::{Answer, End};
 use super::messages::asker::Askers;
 use super::messages::awaited::Awaited;
@@ -68,6 +69,8 @@ pub(super) struct Line {
     /// To who drives the session. What waits there is bounded by the places that the other node has
     /// granted, and by the asks that wait there for answers.
     link: UnboundedSender<Happens>,
+    /// The process with which the session was last established.
+    pub(super) instance: Mutex<Option<Instance>>,
     pub(super) lent: Mutex<Lent>,
     pub(super) awaited: Awaited,
     pub(super) askers: Askers,
@@ -94,6 +97,7 @@ impl Line {
             environment: Arc::clone(environment),
             terms,
             link,
+            instance: Mutex::default(),
             lent: Mutex::new(Lent::new(seed)),
             awaited: Awaited::new(environment.random()),
             askers: Askers::default(),

@@ -19,8 +19,8 @@ mod wire;
 pub use messages::typed::RemoteMessage;
 pub use messages::versions::Versions;
 pub use node::{
-    ActorSpec, ConnectError, FindError, Node, NodeBuilder, NodeError, NodeEvent, Peer, PeerState,
-    RemoteSpawnError, ShareError,
+    ActorSpec, ConnectError, FindError, Node, NodeBuilder, NodeError, NodeEvent, Peer, PeerRef,
+    PeerState, RemoteSpawnError, ResolveError, ShareError,
 };
 pub use transport::{Identity, IdentityError};
 

@@ -4,10 +4,12 @@ mod choreography;
 mod disk;
 mod entities;
 mod events;
+mod fatal;
 mod inspect;
 mod journal;
 mod log;
 mod membership;
+mod operations;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod saga;

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf, split};
 use tokio_util::codec::{Decoder, LengthDelimitedCodec};
 
+use super::instance::Instance;
 use super::long::PART;
 use crate::remote::session::{Frame, Refusal};
 use crate::remote::wire::{self, Parcel};
@@ -31,7 +32,7 @@ const RECORD: usize = 16 << 10;
 const LENGTH: usize = 4;
 
 /// The most bytes of the name of a node with what follows it, before which nothing else is taken.
-const NAME: usize = 253 + CONTROL.len();
+const NAME: usize = 512;
 
 /// Which of the two connections of a pair of nodes it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -54,6 +55,8 @@ pub(in crate::remote) struct Connection {
     outgoing: BytesMut,
     /// Whether something may be on its way that the stream keeps back.
     is_writing: bool,
+    /// The process at the other end.
+    pub(in crate::remote) instance: Instance,
 }
 
 impl Connection {
@@ -61,7 +64,9 @@ impl Connection {
     /// said so.
     pub(in crate::remote) async fn open(
         stream: Box<dyn Stream>,
+        remote: &str,
         me: &NodeName,
+        instance: &Instance,
         track: Track,
     ) -> io::Result<(Self, NodeName, Track)> {
         let (reader, writer) = split(stream);
@@ -74,15 +79,21 @@ impl Connection {
             incoming: BytesMut::new(),
             outgoing: BytesMut::new(),
             is_writing: false,
+            // Replaced below, once the other side has identified itself.
+            instance: instance.clone(),
         };
         let suffix = match track {
             Track::Main => "",
             Track::Control => CONTROL,
         };
-        let me = format!("{me}{suffix}");
+        let me = format!("{me}{suffix} {instance}");
         connection.put(|to| to.extend_from_slice(me.as_bytes()))?;
         let other = connection.bytes(false).await?.unwrap_or_default();
         let other = from_utf8(&other).map_err(io::Error::other)?;
+        let (other, instance) = other.split_once(' ').unwrap_or_default();
+        connection.instance = Instance::parse(instance, remote).ok_or_else(|| {
+            io::Error::other("invalid preamble: the peer must speak protocol version 2 or later")
+        })?;
         let (other, track) = match other.strip_suffix(CONTROL) {
             Some(other) => (other, Track::Control),
             None => (other, Track::Main),

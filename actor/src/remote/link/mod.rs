@@ -5,4 +5,5 @@ pub(in crate::remote) mod driver;
 pub(in crate::remote) mod flow;
 mod gather;
 pub(in crate::remote) mod happens;
+pub(super) mod instance;
 pub(in crate::remote) mod long;

@@ -17,6 +17,7 @@ use super::errors::NodeError;
 use super::listening::listen;
 use super::{Node, NodeEvent, Peers, Shared, Trust};
 use crate::groups::Topic;
+use crate::remote::link::instance::Instance;
 use crate::remote::messages::trace::Traces;
 use crate::remote::session::{Identity as Introduction, Settings, Versions};
 #[cfg(any(test, feature = "testkit"))]
@@ -171,6 +172,14 @@ impl NodeBuilder {
     pub async fn start(self, system: &System) -> Result<Node, NodeError> {
         let name: NodeName = self.name.parse()?;
         self.settings.check().map_err(NodeError::Times)?;
+        if let Some(identity) = &self.identity {
+            identity
+                .validate(&name)
+                .map_err(|error| NodeError::Certificate {
+                    node: name.to_string(),
+                    error,
+                })?;
+        }
         let wiring = self.wire().await?;
         start(system, name, self, wiring).await
     }
@@ -263,6 +272,14 @@ async fn start(
     };
     let shared = Arc::new(Shared {
         system: system.clone(),
+        instance: Instance {
+            epoch: me.epoch,
+            address: match wiring.address.port() {
+                // An in-memory network has no ports.
+                0 => builder.address,
+                _ => wiring.address.to_string(),
+            },
+        },
         me,
         settings: builder.settings,
         transport: wiring.transport,
@@ -273,6 +290,7 @@ async fn start(
         events,
         tell,
         peers: Mutex::new(Peers::default()),
+        warnings: Mutex::default(),
     });
     let listening = system.spawn_task(listen(Arc::downgrade(&shared), wiring.listener));
     shared.peers.lock().listening = Some(listening.abort_handle());

@@ -38,6 +38,8 @@ pub(in crate::remote) enum Question<R> {
         trusted: Trusted,
         reply: Reply<Result<R, NotSpawned>>,
     },
+    /// Answered with `false` if the node is shutting down.
+    IsRunning(Reply<bool>),
 }
 
 /// Why an actor was not found.
@@ -108,6 +110,7 @@ impl Actor for Directory {
 
     async fn handle(&mut self, question: Self::Msg, ctx: &mut Context<Self>) -> ActorResult {
         match question {
+            Question::IsRunning(reply) => reply.send(ctx.system().is_running()),
             Question::Find {
                 name,
                 kind,

@@ -30,6 +30,18 @@ pub enum NodeError {
          give the node a `tls` identity, or say `insecure`"
     )]
     Insecure(String),
+    /// Peers would reject this node's certificate.
+    #[error(
+        "the certificate of node {node} is unusable: {error}; it must be within its validity period, \
+         list {node} as a DNS name, allow serverAuth and clientAuth, and be followed by all \
+         intermediates up to the cluster's authority"
+    )]
+    Certificate {
+        /// The name of this node.
+        node: String,
+        /// The check that failed.
+        error: io::Error,
+    },
     /// The times that were set can't work together.
     #[error("{0}")]
     Times(String),
@@ -52,6 +64,30 @@ pub enum ConnectError {
         address: String,
         /// Why not.
         error: io::Error,
+    },
+    /// The address leads to a different node, typically because it was reused.
+    #[error(
+        "expected node {expected} at {address}, but found {found}: check the address and its DNS records"
+    )]
+    WrongNode {
+        /// The address that was dialed.
+        address: String,
+        /// The node that was requested.
+        expected: String,
+        /// The node that answered.
+        found: String,
+    },
+    /// The process at the address has the name of this node or of a connected peer.
+    #[error(
+        "duplicate node name {node}: processes at {known} and {found} both use it; give each process its own name"
+    )]
+    Duplicate {
+        /// The name.
+        node: String,
+        /// The address of this node, or of the connected peer.
+        known: String,
+        /// The address of the process that answered.
+        found: String,
     },
     /// One of the two does not want to talk to the other.
     #[error("the node {node} is not for this one: {reason}")]

@@ -1,32 +1,35 @@
 //! [`Node`]: a system that other nodes can reach.
 
 mod builder;
+mod dialing;
 pub(super) mod directory;
+mod duplicates;
 mod errors;
 mod listening;
 mod peer;
+mod peer_ref;
 mod peers;
 mod sharing;
 pub(super) mod spawning;
+mod warnings;
 
 use std::collections::btree_map::Entry;
 use std::fmt;
-use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures::future::{BoxFuture, join_all, select};
+use futures::future::{join_all, select};
 use greenroom_machine::{NodeEpoch, NodeName};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::task::AbortHandle;
-use tokio::time::timeout;
 
 pub use builder::NodeBuilder;
 pub use errors::{ConnectError, FindError, NodeError, RemoteSpawnError};
 pub(super) use peer::Report;
 pub use peer::{NodeEvent, Peer, PeerState};
+pub use peer_ref::{PeerRef, ResolveError};
 pub use sharing::ShareError;
 #[cfg(test)]
 pub(super) use sharing::{Said, Sender};
@@ -34,21 +37,24 @@ pub use spawning::ActorSpec;
 
 use super::landing::unfinished::Unfinished;
 use super::line::{Line, Terms};
-use super::link::connection::{Connection, Track};
+use super::link::connection::Track;
 use super::link::driver::Link;
-use super::link::happens::{Dial, Happens};
+use super::link::happens::Happens;
+use super::link::instance::Instance;
 use super::messages::trace::Traces;
 use super::messages::typed::RemoteMessage;
 use super::session::{Identity, Settings};
-use super::transport::{Opened, Transport};
+use super::transport::Transport;
 use crate::groups::Topic;
 use crate::refs::ActorRef;
 use crate::sync::Mutex;
 use crate::system::System;
+use dialing::Target;
 use directory::{Finder, Names, Published, Question};
 use peer::Way;
 use peers::Peers;
 use spawning::Spawner;
+use warnings::Warnings;
 
 /// How long the other side may take to say who it is: more than any round trip and handshake.
 const GREETING: Duration = Duration::from_secs(5);
@@ -67,6 +73,7 @@ pub struct Node {
 struct Shared {
     system: System,
     me: Identity,
+    instance: Instance,
     settings: Settings,
     transport: Box<dyn Transport>,
     directory: ActorRef<Question<Published>>,
@@ -77,6 +84,7 @@ struct Shared {
     events: Topic<NodeEvent>,
     tell: UnboundedSender<NodeEvent>,
     peers: Mutex<Peers>,
+    warnings: Mutex<Warnings>,
 }
 
 type Trust = Box<dyn Fn(&str) -> bool + Send + Sync>;
@@ -167,44 +175,6 @@ impl Node {
         drop(before);
     }
 
-    /// The node at an address. The connection is kept, and opened again when it is lost; nodes that
-    /// are connected already stay so, and are no further ones.
-    ///
-    /// # Errors
-    ///
-    /// [`ConnectError`]: nobody answers there within 5 s, or it is no node for this one.
-    ///
-    /// # Cancel safety
-    ///
-    /// Dropped, the connection may stay, as if the other node had opened it.
-    pub async fn connect(&self, address: impl ToString) -> Result<Peer, ConnectError> {
-        let address = address.to_string();
-        let opened = timeout(GREETING, self.shared.dial(&address, Track::Main)).await;
-        let opened = opened.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-        let (connection, name) = match opened {
-            Ok(opened) => opened,
-            Err(error) => return Err(ConnectError::Unreachable { address, error }),
-        };
-        let dialled = Happens::Dialled(Box::new(connection));
-        let mut peer = self
-            .shared
-            .join(&name, Track::Main, Some(&address), dialled)?;
-        let settled = peer.main.state.wait_for(PeerState::is_settled);
-        // Whoever leaves meanwhile is no more there than who does not answer.
-        let _ = timeout(GREETING, settled).await;
-        match peer.state() {
-            PeerState::Connected => return Ok(peer),
-            PeerState::Refused(reason) => {
-                let node = name.to_string();
-                return Err(ConnectError::Refused { node, reason });
-            }
-            PeerState::Connecting => peer.main.give_up(),
-            PeerState::Disconnected | PeerState::Lost | PeerState::Left => {}
-        }
-        let error = io::ErrorKind::TimedOut.into();
-        Err(ConnectError::Unreachable { address, error })
-    }
-
     /// All other nodes that this one knows, by name.
     #[must_use]
     pub fn peers(&self) -> Vec<Peer> {
@@ -237,31 +207,9 @@ impl Node {
 }
 
 impl Shared {
-    /// Opens a connection, and finds out whose it is.
-    async fn dial(&self, address: &str, track: Track) -> io::Result<(Connection, NodeName)> {
-        let Opened { stream, vouches } = self.transport.dial(address).await?;
-        let (connection, name, _) = Connection::open(stream, &self.me.name, track).await?;
-        vouches(&name)?;
-        match name == self.me.name {
-            true => Err(io::Error::other("it has the name of this node")),
-            false => Ok((connection, name)),
-        }
-    }
-
-    /// Opens further connections to the same node.
-    fn dial_again(self: &Arc<Self>, address: &str, name: &NodeName, track: Track) -> Dial {
-        let (node, address, name) = (Arc::downgrade(self), address.to_owned(), name.clone());
-        Box::new(move || {
-            let (node, address, name) = (Weak::clone(&node), address.clone(), name.clone());
-            Box::pin(async move {
-                let node = node.upgrade().ok_or(io::ErrorKind::NotConnected)?;
-                let (connection, found) = node.dial(&address, track).await?;
-                match found == name {
-                    true => Ok(connection),
-                    false => Err(io::Error::other(format!("{address} is {found} now"))),
-                }
-            }) as BoxFuture<'static, _>
-        })
+    fn peer(&self, name: &str) -> Option<Peer> {
+        let name: NodeName = name.parse().ok()?;
+        self.peers.lock().known().get(&name).cloned()
     }
 
     /// Takes a connection of the node of that name, which may have others.
@@ -269,7 +217,7 @@ impl Shared {
         self: &Arc<Self>,
         name: &NodeName,
         track: Track,
-        address: Option<&str>,
+        address: Option<&Target>,
         connection: Happens,
     ) -> Result<Peer, ConnectError> {
         // The user's code, which may ask for the peers.
@@ -310,7 +258,7 @@ impl Shared {
     }
 
     /// Begins the links to a node that was not known.
-    fn meet(self: &Arc<Self>, name: &NodeName, is_trusted: bool, address: Option<&str>) -> Peer {
+    fn meet(self: &Arc<Self>, name: &NodeName, is_trusted: bool, address: Option<&Target>) -> Peer {
         let (control, link) = self.begin(name, Track::Control, is_trusted, address);
         let control_link = self.system.spawn_task(link);
         let (main, link) = self.begin(name, Track::Main, is_trusted, address);
@@ -342,7 +290,7 @@ impl Shared {
         name: &NodeName,
         track: Track,
         is_trusted: bool,
-        address: Option<&str>,
+        address: Option<&Target>,
     ) -> (Way, impl Future<Output = ()> + Send + use<>) {
         let terms = Terms {
             name: name.clone(),
@@ -351,7 +299,7 @@ impl Shared {
             traces: self.traces.clone(),
         };
         let events = (track == Track::Main).then(|| self.tell.clone());
-        let (way, happens, report) = Way::new(self.system.environment(), terms, events);
+        let (way, happens, report) = Way::new(self, terms, events);
         let dial = address.map(|address| self.dial_again(address, name, track));
         let (settings, me) = (self.settings.clone(), self.me.clone());
         let link = Link::new(&way.line, happens, settings, me, dial, report);

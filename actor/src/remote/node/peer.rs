@@ -1,25 +1,26 @@
 //! [`Peer`]: another node, as this one knows it.
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use greenroom_machine::NodeName;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::timeout;
 
-use super::GREETING;
+use super::dialing::Cause;
 use super::directory::{NotFound, Question};
 use super::errors::{FindError, RemoteSpawnError};
 use super::spawning::{ActorSpec, NotSpawned, Trusted};
+use super::{GREETING, Shared};
 use crate::behavior::Actor;
 use crate::codec;
-use crate::environment::Environment;
 use crate::refs::{ActorRef, AskError};
 use crate::remote::line::{Line, Terms};
 use crate::remote::link::connection::Track;
 use crate::remote::link::happens::{Dial, Happens};
 use crate::remote::messages::typed::{Kind, RemoteMessage};
 use crate::remote::messages::versions::Versions;
+use crate::remote::session::Refusal;
 use crate::watch;
 
 /// What is known of another node.
@@ -67,15 +68,36 @@ pub struct NodeEvent {
 
 /// Tells what is known of another node.
 pub(in crate::remote) struct Report {
+    shared: Weak<Shared>,
     node: NodeName,
     state: watch::Sender<PeerState>,
     events: Option<UnboundedSender<NodeEvent>>,
 }
 
 impl Report {
+    /// Handles the peer's verdict that this process is a duplicate.
+    pub(in crate::remote) fn refused(&self, refusal: &Refusal, track: Track) {
+        if let Refusal::Duplicate(duplicate) = refusal
+            && let Some(shared) = self.shared.upgrade()
+        {
+            shared.refused_as_duplicate(duplicate);
+            // Only a new main link opens another control link.
+            if track == Track::Control
+                && let Some(peer) = shared.peer(self.node.as_str())
+            {
+                peer.give_up();
+            }
+        }
+    }
+
     pub(in crate::remote) fn say(&self, state: PeerState) {
         if self.state.value() == state {
             return;
+        }
+        if let PeerState::Refused(reason) = &state
+            && let Some(shared) = self.shared.upgrade()
+        {
+            shared.warn(self.node.as_str(), Cause::Refused, reason);
         }
         self.state.replace(state.clone());
         let (node, events) = (self.node.to_string(), self.events.as_ref());
@@ -104,19 +126,20 @@ pub(in crate::remote) struct Way {
 impl Way {
     /// A way, with who is told by `happens` what is to go over it, and reports what becomes of it.
     pub(super) fn new(
-        environment: &Arc<Environment>,
+        shared: &Arc<Shared>,
         terms: Terms,
         events: Option<UnboundedSender<NodeEvent>>,
     ) -> (Self, UnboundedReceiver<Happens>, Report) {
         let (told, happens) = unbounded_channel();
         let (state, changes) = watch::channel(PeerState::Connecting);
         let report = Report {
+            shared: Arc::downgrade(shared),
             node: terms.name.clone(),
             state,
             events,
         };
         let way = Self {
-            line: Line::new(environment, terms, told),
+            line: Line::new(shared.system.environment(), terms, told),
             state: changes,
         };
         (way, happens, report)

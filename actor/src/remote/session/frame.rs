@@ -4,6 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use greenroom_machine::{NodeEpoch, NodeName};
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
 
 /// What travels over a connection, whatever its bytes are.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -108,6 +110,22 @@ pub(in crate::remote) enum Refusal {
     Unproven(NodeName),
     /// It is connected to as many nodes as it may be.
     Full,
+    /// Another running process has the caller's name.
+    Duplicate(Box<Duplicate>),
+}
+
+/// Two running processes with one node name.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, Error)]
+#[error(
+    "duplicate node name {name}: the process at {refused} was refused because the one at {holder} \
+     is running; give each process its own name"
+)]
+pub(in crate::remote) struct Duplicate {
+    pub(in crate::remote) name: String,
+    pub(in crate::remote) holder: String,
+    pub(in crate::remote) refused: String,
+    /// Whether the holder started later than the refused process.
+    pub(in crate::remote) is_superseded: bool,
 }
 
 impl fmt::Display for Refusal {
@@ -123,6 +141,7 @@ impl fmt::Display for Refusal {
             }
             Self::Name(name) => write!(f, "both are named {name}: each node needs its own name"),
             Self::Unproven(name) => write!(f, "the certificate shown is not one of {name}"),
+            Self::Duplicate(duplicate) => write!(f, "{duplicate}"),
             Self::Full => f.write_str("it is connected to as many nodes as it may be"),
         }
     }

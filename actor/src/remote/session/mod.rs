@@ -9,7 +9,7 @@ mod settings;
 
 use events::Peer;
 pub(super) use events::{Event, Fate, Input, Output};
-pub(super) use frame::{Frame, Hello, Identity, Parcel, Refusal, Resume, Versions};
+pub(super) use frame::{Duplicate, Frame, Hello, Identity, Parcel, Refusal, Resume, Versions};
 use ledger::Ledger;
 pub(super) use machine::Session;
 pub(super) use settings::Settings;

@@ -1,7 +1,9 @@
 //! Actors of one system, written to from another one over a connection of bytes.
 
+mod addresses;
 mod alike;
 mod cuts;
+mod duplicates;
 mod grants;
 mod home;
 mod hops;
@@ -173,6 +175,15 @@ async fn side_with(network: &Network, name: &str, cluster: &str, settings: Setti
     node.settings = settings;
     let node = node.trust(|name| name == "here").start(&system);
     let node = node.await.expect("it starts");
+    Side { system, node }
+}
+
+/// Starts a node that publishes a `Sum` as "sum".
+async fn side_at(network: &Network, name: &str, address: &str) -> Side {
+    let system = System::new(name);
+    let node = Node::bind(name, address).cluster("shop").over(network);
+    let node = node.start(&system).await.expect("the node starts");
+    node.publish("sum", &sum(&system, "sum", 4).await);
     Side { system, node }
 }
 

@@ -79,7 +79,9 @@ impl Rude {
 
 /// Says who it is, and begins.
 pub(super) async fn greet(stream: &mut dyn Stream, says: &str, name: &str) {
-    put(stream, says.as_bytes()).await.expect("it listens");
+    put(stream, format!("{says} 1 1 x").as_bytes())
+        .await
+        .expect("it listens");
     let mut bytes = BytesMut::new();
     encode(&hello(name), &mut bytes);
     put(stream, &bytes).await.expect("it listens");
@@ -200,19 +202,28 @@ async fn a_stranger_who_says_nothing_of_use_is_not_listened_to_for_long() {
         (b"\0\0", 6_000),
         (b"GET / HTTP/1.1\r\n\r\n", 0),
         (b"\xff\xff\xff\xff", 0),
+        // The preamble of protocol version 1.
+        (b"\0\0\0\x04rude", 0),
         // Longer than a name, and than a frame.
         (b"\0\0\x10\0", 0),
-        (b"\0\0\0\x04rude\0\x02\0\0", 0),
-        (b"\0\0\0\x04rude\0\0\0\x03abc", 0),
-        (b"\0\0\0\x04rude\0\0\0\x01\x04", 0),
+        (b"\0\0\0\x0arude 1 1 x\0\x02\0\0", 0),
+        (b"\0\0\0\x0arude 1 1 x\0\0\0\x03abc", 0),
+        (b"\0\0\0\x0arude 1 1 x\0\0\0\x01\x04", 0),
     ] {
         let mut stream = stranger(&network).await;
         stream.write_all(says).await.expect("it listens");
         let before = began.elapsed();
         let mut answer = Vec::new();
-        // Its name is all that it says.
+        // The node sends only its preamble.
         stream.read_to_end(&mut answer).await.expect("it hangs up");
-        assert_eq!(answer, b"\0\0\0\x05there", "{says:?}");
+        let epoch = there.node.epoch();
+        let preamble = format!("there {} {} there", epoch.life(), epoch.nonce());
+        let length = [0, 0, 0, preamble.len() as u8];
+        assert_eq!(
+            answer,
+            [&length[..], preamble.as_bytes()].concat(),
+            "{says:?}"
+        );
         assert!(began.elapsed() - before <= ms(within), "{says:?}");
     }
     assert!(there.node.peers().is_empty());

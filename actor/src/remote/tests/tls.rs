@@ -19,11 +19,65 @@ fn identity(authority: &Authority, name: &str, until: i32) -> Identity {
     issued.expect("a name").identity()
 }
 
+/// Starts with a valid certificate and then switches to `identity`, which may be invalid.
 async fn node(name: &str, identity: Identity) -> Side {
+    let spare = self::identity(&authority(), name, 4000);
+    spare.renew(&identity);
+    identity.renew(&self::identity(&authority(), name, 4000));
     let system = System::new(name);
-    let node = Node::bind(name, "127.0.0.1:0").tls(identity);
+    let node = Node::bind(name, "127.0.0.1:0").tls(identity.clone());
     let node = node.start(&system).await.expect("it starts");
+    identity.renew(&spare);
     Side { system, node }
+}
+
+#[tokio::test]
+async fn own_certificate_is_validated_at_start() {
+    use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+    use rcgen::{
+        BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd,
+    };
+
+    let ca = |name: &str| {
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.distinguished_name.push(DnType::CommonName, name);
+        params
+    };
+    let key = || KeyPair::generate().unwrap();
+    let root = CertifiedIssuer::self_signed(ca("root"), key()).unwrap();
+    let issuer = CertifiedIssuer::signed_by(ca("intermediate"), key(), &root).unwrap();
+    for (case, cause) in [
+        ("valid", None),
+        ("expired", Some("expired")),
+        ("future", Some("not valid yet")),
+        ("server only", Some("client authentication")),
+        ("client only", Some("server authentication")),
+        ("no name", Some("not valid for name")),
+        ("no intermediate", Some("UnknownIssuer")),
+    ] {
+        let mut params = CertificateParams::new(["here".to_owned()]).unwrap();
+        let (key, mut intermediate) = (key(), issuer.pem());
+        match case {
+            "expired" => params.not_after = date_time_ymd(2000, 1, 1),
+            "future" => params.not_before = date_time_ymd(3000, 1, 1),
+            "server only" => params.extended_key_usages = vec![ServerAuth],
+            "client only" => params.extended_key_usages = vec![ClientAuth],
+            "no name" => params.subject_alt_names.clear(),
+            "no intermediate" => intermediate.clear(),
+            _ => {}
+        }
+        let chain = params.signed_by(&key, &issuer).unwrap().pem() + &intermediate;
+        let identity = Identity::from_pem(chain, key.serialize_pem(), root.pem()).unwrap();
+        let node = Node::bind("here", "127.0.0.1:0").tls(identity);
+        match (node.start(&System::new("here")).await, cause) {
+            (Ok(_), None) => {}
+            (Err(NodeError::Certificate { error, .. }), Some(cause)) => {
+                assert!(error.to_string().contains(cause), "{case}: {error}");
+            }
+            (result, _) => panic!("{case}: {result:?}"),
+        }
+    }
 }
 
 #[tokio::test]

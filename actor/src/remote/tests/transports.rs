@@ -16,7 +16,7 @@ async fn open(
     address: &str,
 ) -> [Box<dyn Stream>; 2] {
     let accept = async {
-        let handshake = listener.accept().await.expect("somebody calls");
+        let (handshake, _) = listener.accept().await.expect("somebody calls");
         handshake.await.expect("they fit")
     };
     let (called, accepted) = tokio::join!(transport.dial(address), accept);

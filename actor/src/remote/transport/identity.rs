@@ -5,6 +5,7 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+use greenroom_machine::NodeName;
 use thiserror::Error;
 use tokio_rustls::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
@@ -13,6 +14,7 @@ use tokio_rustls::rustls::client::{verify_server_cert_signed_by_trust_anchor, ve
 use tokio_rustls::rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls13_signature};
 use tokio_rustls::rustls::pki_types::pem::{self, PemObject as _};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::server::{ParsedCertificate, VerifierBuilderError, WebPkiClientVerifier};
 use tokio_rustls::rustls::version::TLS13;
 use tokio_rustls::rustls::{
@@ -29,6 +31,9 @@ use crate::sync::Mutex;
 /// A node is who its certificate says: the node's name has to be among the names in it. Others are
 /// refused, whoever has issued theirs, and so is a certificate that is out of date. Connections are
 /// TLS 1.3.
+///
+/// A node validates its own certificate when it starts. The certificate needs the node's name as a DNS
+/// subject alternative name and, if it restricts extended key usage, both `serverAuth` and `clientAuth`.
 ///
 /// Clones are one identity: to [renew](Self::renew) one renews all, while nodes run.
 ///
@@ -59,6 +64,9 @@ pub struct Identity(Arc<Mutex<Configs>>);
 struct Configs {
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
+    chain: Vec<CertificateDer<'static>>,
+    server_verifier: Arc<OfCluster>,
+    client_verifier: Arc<dyn ClientCertVerifier>,
 }
 
 /// What is wrong with an [`Identity`].
@@ -107,25 +115,29 @@ impl Identity {
         let (roots, provider) = (Arc::new(roots), Arc::new(aws_lc_rs::default_provider()));
         let clients =
             WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider));
+        let client_verifier = clients.build()?;
         let mut server = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&[&TLS13])?
-            .with_client_cert_verifier(clients.build()?)
+            .with_client_cert_verifier(Arc::clone(&client_verifier))
             .with_single_cert(chain.clone(), key.clone_key())?;
         // Who comes back shows its certificate again, which may be out of date by then.
         server.send_tls13_tickets = 0;
-        let servers = OfCluster {
+        let server_verifier = Arc::new(OfCluster {
             roots,
             provider: Arc::clone(&provider),
-        };
+        });
         let mut client = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(servers))
-            .with_client_auth_cert(chain, key)?;
+            .with_custom_certificate_verifier(server_verifier.clone())
+            .with_client_auth_cert(chain.clone(), key)?;
         client.enable_sni = false;
         Ok(Self(Arc::new(Mutex::new(Configs {
             server: Arc::new(server),
             client: Arc::new(client),
+            chain,
+            server_verifier,
+            client_verifier,
         }))))
     }
 
@@ -138,6 +150,22 @@ impl Identity {
         let configs = by.0.lock().clone();
         let before = std::mem::replace(&mut *self.0.lock(), configs);
         drop(before);
+    }
+
+    /// Checks the certificate as the peers of the node `name` will, in both TLS roles.
+    pub(in crate::remote) fn validate(&self, name: &NodeName) -> io::Result<()> {
+        let configs = self.0.lock().clone();
+        let (leaf, intermediates) = (&configs.chain[0], &configs.chain[1..]);
+        let now = UnixTime::now();
+        configs
+            .server_verifier
+            .verify_server_cert(leaf, intermediates, &self.somebody(), &[], now)
+            .map_err(io::Error::other)?;
+        configs
+            .client_verifier
+            .verify_client_cert(leaf, intermediates, now)
+            .map_err(io::Error::other)?;
+        Self::vouches(Some(&configs.chain))(name)
     }
 
     pub(super) fn server(&self) -> Arc<ServerConfig> {

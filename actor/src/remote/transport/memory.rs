@@ -65,12 +65,25 @@ struct Plain;
 
 #[derive(Default)]
 struct State {
-    nodes: BTreeMap<String, UnboundedSender<Opened>>,
+    nodes: BTreeMap<String, UnboundedSender<(Opened, String)>>,
+    /// Simulated DNS records.
+    records: BTreeMap<String, Vec<String>>,
+    /// The host of each reassigned address. Faults apply to hosts.
+    hosts: BTreeMap<String, String>,
     /// How many lives of nodes have begun.
     lives: u64,
     streams: JoinSet<()>,
     /// How often no stream can be had.
     unreachable: u32,
+}
+
+impl State {
+    fn host(&self, address: &str) -> String {
+        self.hosts
+            .get(address)
+            .map_or(address, String::as_str)
+            .to_owned()
+    }
 }
 
 /// The bytes that are under way in one direction, at each end.
@@ -83,6 +96,16 @@ impl Network {
             wires,
             ..Self::default()
         }
+    }
+
+    /// Assigns `address` to `host`, and makes the host's name resolve to it.
+    #[cfg(feature = "testkit")]
+    pub(crate) fn assign(&self, host: &str, address: &str) {
+        self.set_dns(host, &[address]);
+        self.state
+            .lock()
+            .hosts
+            .insert(address.to_owned(), host.to_owned());
     }
 
     /// The same network, as the node at that address sees it.
@@ -107,6 +130,16 @@ impl Network {
         state.lives
     }
 
+    /// Makes `name` resolve to `addresses`, in this order. By default a name resolves to itself.
+    ///
+    /// ```
+    /// greenroom::testkit::Network::default().set_dns("seeds", &["shop-1", "shop-2"]);
+    /// ```
+    pub fn set_dns(&self, name: &str, addresses: &[&str]) {
+        let addresses = addresses.iter().copied().map(str::to_owned).collect();
+        self.state.lock().records.insert(name.to_owned(), addresses);
+    }
+
     /// Ends all connections, with what is under way.
     pub fn cut(&self) {
         self.state.lock().streams.abort_all();
@@ -129,12 +162,16 @@ impl Network {
         let state = &mut *self.state.lock();
         let (ours, near) = duplex(BUFFER);
         let (far, theirs) = duplex(BUFFER);
-        let called = state.nodes.get(address).map(|it| it.send(opened(theirs)));
+        let called = state
+            .nodes
+            .get(address)
+            .map(|it| it.send((opened(theirs), self.here.as_ref().to_owned())));
         let Some(Ok(())) = called else {
             return Err(io::ErrorKind::ConnectionRefused.into());
         };
         while state.streams.try_join_next().is_some() {}
-        let joined = self.wires.join(&self.here, address, [near, far]);
+        let (from, to) = (state.host(&self.here), state.host(address));
+        let joined = self.wires.join(&from, &to, [near, far]);
         state.streams.spawn(joined);
         Ok(opened(ours))
     }
@@ -169,17 +206,25 @@ impl Wires for Plain {
 }
 
 impl Transport for Network {
+    fn resolve(&self, address: &str) -> BoxFuture<'static, io::Result<Vec<String>>> {
+        let records = self.state.lock().records.get(address).cloned();
+        Box::pin(ready(Ok(
+            records.unwrap_or_else(|| vec![address.to_owned()])
+        )))
+    }
+
     fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<Opened>> {
         let (network, address) = (self.clone(), address.to_owned());
         Box::pin(async move {
-            {
+            let (from, to) = {
                 let mut state = network.state.lock();
                 if state.unreachable > 0 {
                     state.unreachable -= 1;
                     return Err(io::ErrorKind::TimedOut.into());
                 }
-            }
-            network.wires.reach(&network.here, &address).await;
+                (state.host(&network.here), state.host(&address))
+            };
+            network.wires.reach(&from, &to).await;
             network.open(&address)
         })
     }
@@ -193,14 +238,14 @@ fn opened(stream: impl Stream + 'static) -> Opened {
 }
 
 /// An address that is listened at.
-pub(in crate::remote) struct Bound(UnboundedReceiver<Opened>);
+pub(in crate::remote) struct Bound(UnboundedReceiver<(Opened, String)>);
 
 impl Listener for Bound {
-    fn accept(&mut self) -> BoxFuture<'_, io::Result<Handshake>> {
+    fn accept(&mut self) -> BoxFuture<'_, io::Result<(Handshake, String)>> {
         Box::pin(async {
             let opened = self.0.recv().await;
-            let opened = opened.ok_or(io::ErrorKind::AddrNotAvailable)?;
-            Ok(Box::pin(ready(Ok(opened))) as Handshake)
+            let (opened, host) = opened.ok_or(io::ErrorKind::AddrNotAvailable)?;
+            Ok((Box::pin(ready(Ok(opened))) as Handshake, host))
         })
     }
 }

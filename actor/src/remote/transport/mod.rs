@@ -20,13 +20,18 @@ use super::link::connection::Stream;
 
 /// Opens streams of bytes to other nodes.
 pub(super) trait Transport: Send + Sync {
+    /// Returns the endpoints that `address` currently resolves to.
+    fn resolve(&self, address: &str) -> BoxFuture<'static, io::Result<Vec<String>>>;
+
+    /// Opens a stream to one resolved endpoint.
     fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<Opened>>;
 }
 
 /// Takes the streams that other nodes open.
 pub(super) trait Listener: Send {
     /// The next one, whose handshake is still to be done: that can take the other side long.
-    fn accept(&mut self) -> BoxFuture<'_, io::Result<Handshake>>;
+    /// Also returns the remote host.
+    fn accept(&mut self) -> BoxFuture<'_, io::Result<(Handshake, String)>>;
 }
 
 pub(super) type Handshake = BoxFuture<'static, io::Result<Opened>>;

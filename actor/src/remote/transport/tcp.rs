@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::{Handshake, Identity, Listener, Opened, Transport};
@@ -25,8 +25,16 @@ pub(in crate::remote) struct Tcp {
 }
 
 impl Transport for Tcp {
+    fn resolve(&self, address: &str) -> BoxFuture<'static, io::Result<Vec<String>>> {
+        let address = (self.route)(address);
+        Box::pin(async move {
+            let endpoints = lookup_host(address).await?;
+            Ok(endpoints.map(|endpoint| endpoint.to_string()).collect())
+        })
+    }
+
     fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<Opened>> {
-        let (identity, address) = (self.identity.clone(), (self.route)(address));
+        let (identity, address) = (self.identity.clone(), address.to_owned());
         let is_insecure = self.is_insecure;
         Box::pin(async move {
             let stream = TcpStream::connect(address).await?;
@@ -66,11 +74,11 @@ impl Port {
 }
 
 impl Listener for Port {
-    fn accept(&mut self) -> BoxFuture<'_, io::Result<Handshake>> {
+    fn accept(&mut self) -> BoxFuture<'_, io::Result<(Handshake, String)>> {
         Box::pin(async {
-            let (stream, _) = self.listener.accept().await?;
+            let (stream, remote) = self.listener.accept().await?;
             let identity = self.identity.clone();
-            Ok(Box::pin(async move {
+            let handshake: Handshake = Box::pin(async move {
                 stream.set_nodelay(true)?;
                 let Some(identity) = identity else {
                     return Ok(plain(stream));
@@ -81,7 +89,8 @@ impl Listener for Port {
                     vouches: Identity::vouches(certificates),
                     stream: Box::new(stream),
                 })
-            }) as Handshake)
+            });
+            Ok((handshake, remote.ip().to_string()))
         })
     }
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::parcel::{Head, Parcel};
-use crate::remote::session::{Frame, Hello, Identity, Refusal, Resume, Versions};
+use crate::remote::session::{Duplicate, Frame, Hello, Identity, Refusal, Resume, Versions};
 
 /// Bytes that are no frame.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -52,6 +52,7 @@ enum WrittenRefusal<'a> {
     Name(&'a str),
     Unproven(&'a str),
     Full,
+    Duplicate(Box<Duplicate>),
 }
 
 /// Writes a frame, without its length.
@@ -144,6 +145,7 @@ impl<'a> From<&'a Refusal> for WrittenRefusal<'a> {
             Refusal::Name(name) => Self::Name(name.as_str()),
             Refusal::Unproven(name) => Self::Unproven(name.as_str()),
             Refusal::Full => Self::Full,
+            Refusal::Duplicate(duplicate) => Self::Duplicate(duplicate.clone()),
         }
     }
 }
@@ -160,6 +162,7 @@ impl TryFrom<WrittenRefusal<'_>> for Refusal {
                 Self::Unproven(name.parse().map_err(Malformed::Name)?)
             }
             WrittenRefusal::Full => Self::Full,
+            WrittenRefusal::Duplicate(duplicate) => Self::Duplicate(duplicate),
         })
     }
 }

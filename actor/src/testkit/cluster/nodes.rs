@@ -83,6 +83,8 @@ type SetUp = Rc<dyn Fn(System, NodeBuilder) -> LocalBoxFuture<'static, ()>>;
 
 /// Where a node is, or was.
 struct Place {
+    node: String,
+    address: String,
     set_up: SetUp,
     life: Option<Life>,
 }
@@ -123,6 +125,32 @@ impl Cluster {
         name: &str,
         set_up: impl AsyncFn(System, NodeBuilder) -> T + 'static,
     ) -> T {
+        self.start_as(name, name, set_up).await
+    }
+
+    /// Like [`start`](Self::start), but the process uses the node name `node`, which may be a
+    /// duplicate. `name` is its address, and identifies it in the other methods of the cluster.
+    ///
+    /// # Panics
+    ///
+    /// As [`start`](Self::start).
+    ///
+    /// # Cancel safety
+    ///
+    /// As [`start`](Self::start).
+    ///
+    /// ```
+    /// # async fn demo(cluster: &greenroom::testkit::Cluster) {
+    /// let twin = cluster.start_as("twin", "shop", async |system, node| node.start(&system).await);
+    /// assert_eq!(twin.await.unwrap().name(), "shop");
+    /// # }
+    /// ```
+    pub async fn start_as<T>(
+        &self,
+        name: &str,
+        node: &str,
+        set_up: impl AsyncFn(System, NodeBuilder) -> T + 'static,
+    ) -> T {
         let set_up = Rc::new(set_up);
         let first = Rc::clone(&set_up);
         let again: SetUp = Rc::new(move |system, node| {
@@ -130,6 +158,8 @@ impl Cluster {
             Box::pin(async move { drop(set_up(system, node).await) })
         });
         let place = Place {
+            node: node.to_owned(),
+            address: name.to_owned(),
             set_up: again,
             life: None,
         };
@@ -156,6 +186,32 @@ impl Cluster {
         let set_up = self.at(name, |place| Rc::clone(&place.set_up));
         self.begin(name, async |system, node| set_up(system, node).await)
             .await;
+    }
+
+    /// [Restarts](Self::restart) a node on another address, and makes its name resolve to that address.
+    ///
+    /// A node's first address is its name. To simulate address reuse, pass the address of a killed
+    /// node: both names resolve to it until that node is moved too.
+    ///
+    /// # Panics
+    ///
+    /// Panics if there is no node `name`.
+    ///
+    /// # Cancel safety
+    ///
+    /// As [`start`](Self::start).
+    ///
+    /// ```
+    /// # async fn demo(cluster: &greenroom::testkit::Cluster) {
+    /// cluster.kill("shop-2");
+    /// cluster.restart_at("shop-1", "shop-2").await;
+    /// cluster.restart_at("shop-2", "spare").await;
+    /// # }
+    /// ```
+    pub async fn restart_at(&self, name: &str, address: &str) {
+        self.at(name, |place| place.address = address.to_owned());
+        self.network.assign(name, address);
+        self.restart(name).await;
     }
 
     /// Ends a node as SIGKILL ends a process: no hook runs, and nobody is told. Others find their
@@ -200,6 +256,11 @@ impl Cluster {
         }
     }
 
+    /// Makes `name` resolve to `addresses`; see [`Network::set_dns`].
+    pub fn set_dns(&self, name: &str, addresses: &[&str]) {
+        self.network.set_dns(name, addresses);
+    }
+
     /// Sets the link from one node to another, for that direction alone: a
     /// [stream](Link::stream) with its delay, and how often and long it [stalls](Link::stalls).
     /// Unless set, it takes 1 to 5 ms, and never stalls.
@@ -225,6 +286,21 @@ impl Cluster {
     pub fn partition(&self, a: &str, b: &str) {
         self.cables.block(a, b);
         self.cables.block(b, a);
+    }
+
+    /// [Partitions](Self::partition) the nodes of `group` from all other nodes.
+    ///
+    /// ```
+    /// # fn demo(cluster: &greenroom::testkit::Cluster) {
+    /// cluster.isolate(&["shop-1", "shop-2"]);
+    /// # }
+    /// ```
+    pub fn isolate(&self, group: &[&str]) {
+        for other in self.names() {
+            if !group.contains(&other.as_str()) {
+                group.iter().for_each(|name| self.partition(name, &other));
+            }
+        }
     }
 
     /// Ends all connections between two nodes, with what is under way. They can open others at
@@ -296,7 +372,8 @@ impl Cluster {
             system: system.clone(),
         };
         self.at(name, |place| place.life = Some(life));
-        let node = Node::bind(name, name).over(&self.network);
+        let node = self.at(name, |place| Node::bind(&place.node, &place.address));
+        let node = node.over(&self.network);
         process.hold(set_up(system, node)).await
     }
 

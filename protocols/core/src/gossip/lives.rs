@@ -40,6 +40,13 @@ impl<A: Clone + Eq> Gossip<A> {
         }
     }
 
+    pub(super) fn reclaim(&mut self, now: Duration, after: NodeEpoch) {
+        if self.phase == Phase::Over && self.table.me().state() != State::Left {
+            self.phase = Phase::Member;
+            self.renew(now, after);
+        }
+    }
+
     /// What was said of this node does not hold any more.
     fn contradict(&mut self, now: Duration, what: u32) {
         match what.checked_add(1) {

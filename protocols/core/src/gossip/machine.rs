@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom_machine::{Machine, NodeName, Timers};
+use greenroom_machine::{Machine, NodeEpoch, NodeName, Timers};
 use rand_chacha::ChaCha8Rng;
 use rand_core::Rng;
 
@@ -48,6 +48,9 @@ pub enum Input<A> {
     Broadcast(Notice),
     /// The node takes its leave.
     Leave,
+    /// The member of this epoch that [replaced](Event::Replaced) this node is not running, so this node
+    /// rejoins with a later epoch. Ignored unless the node was replaced.
+    Reclaim(NodeEpoch),
 }
 
 /// What a [`Gossip`] wants done or known.
@@ -359,7 +362,7 @@ impl<A: Clone + Eq> Machine for Gossip<A> {
     type Output = Output<A>;
 
     fn handle(&mut self, now: Duration, input: Input<A>) {
-        if self.phase == Phase::Over {
+        if self.phase == Phase::Over && !matches!(input, Input::Reclaim(_)) {
             return;
         }
         match input {
@@ -378,6 +381,7 @@ impl<A: Clone + Eq> Machine for Gossip<A> {
             Input::Describe(profile) => self.describe(now, profile),
             Input::Broadcast(body) => self.broadcast(now, body),
             Input::Leave => self.leave(now),
+            Input::Reclaim(epoch) => self.reclaim(now, epoch),
         }
         self.settle(now);
     }

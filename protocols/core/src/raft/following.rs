@@ -67,15 +67,26 @@ impl<C> Raft<C> {
         self.outbox.promise(self.ballot.term, &from, promise);
     }
 
+    /// Returns whether the log lacks the last entry that this replica acknowledged to the leader. An
+    /// old copy of the log can be long enough and yet hold uncommitted entries of an earlier term.
+    fn has_lost_entries(&self, heartbeat: &Heartbeat) -> bool {
+        let terms = self.log.term(heartbeat.matched).zip(heartbeat.matched_term);
+        heartbeat.matched > self.log.last().index
+            || terms.is_some_and(|(own, leader)| own != leader)
+    }
+
     /// The leader leads still.
     pub(super) fn heartbeat(&mut self, now: Duration, from: &ReplicaId, heartbeat: &Heartbeat) {
         if !self.follow(now, from) {
             return;
         }
-        // What the leader knows to be in this journal was received, if in an earlier life.
-        self.received = self
-            .received
-            .max(heartbeat.matched.min(self.log.last().index));
+        if self.has_lost_entries(heartbeat) {
+            return self.fence(Failure::RolledBack(heartbeat.matched));
+        }
+        // Entries acknowledged before a restart count only if their term could be verified.
+        if heartbeat.matched_term.is_some() {
+            self.received = self.received.max(heartbeat.matched);
+        }
         let (round, received) = (heartbeat.round, self.received);
         self.revoked = self.revoked.max(Some(heartbeat.revoked));
         self.commit = self.commit.max(heartbeat.commit.min(received));

@@ -115,6 +115,7 @@ impl<C> Raft<C> {
                 round,
                 commit: self.commit,
                 matched: progress.matched,
+                matched_term: self.log.term(progress.matched),
                 revoked: self.revoked.unwrap_or_default(),
             });
             self.outbox.say(self.ballot.term, peer, heartbeat);

@@ -115,6 +115,8 @@ pub struct Heartbeat {
     pub commit: u64,
     /// Up to here the receiver is known to have all. If it has more, its word on that was lost.
     pub matched: u64,
+    /// The term of the entry at `matched`, unless the leader has compacted it.
+    pub matched_term: Option<u64>,
     /// The last transfer that nobody may go on with.
     pub revoked: u64,
 }

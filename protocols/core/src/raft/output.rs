@@ -119,4 +119,11 @@ pub enum Failure {
     /// they have promised.
     #[error("{0} contradicts what was committed, or another leader of its term")]
     Contradiction(ReplicaId),
+    /// The journal lacks the entry at this index, which the replica has acknowledged. It may have
+    /// lost votes too, so it must not be used again.
+    #[error(
+        "the journal has lost acknowledged entry {0}: it was restored from an old copy, or the disk \
+         dropped synced writes; start this node with an empty journal to rejoin the log"
+    )]
+    RolledBack(u64),
 }

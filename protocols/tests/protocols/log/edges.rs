@@ -161,11 +161,7 @@ fn a_journal_that_is_damaged_or_lacks_an_entry_is_not_opened() {
     ] {
         let disk = Disk::default();
         begin_on(&disk, 40).expect("it is empty");
-        assert!(disk.rot(Place {
-            journal: 1,
-            shelf,
-            index
-        }));
+        assert!(disk.rot(Place::new("1", shelf, index)));
         let error = begin_on(&disk, 40)
             .expect_err("a record is damaged")
             .to_string();

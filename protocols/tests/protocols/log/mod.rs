@@ -4,7 +4,7 @@ mod conforms;
 mod damage;
 mod edges;
 mod journals;
-mod members;
+pub(crate) mod members;
 #[cfg(feature = "openraft")]
 mod openraft;
 mod power;

@@ -304,6 +304,7 @@ impl Link {
         let state = match event {
             Event::Up { peer, .. } => {
                 self.epoch = Some(peer.epoch);
+                *self.line.instance.lock() = self.connection.as_ref().map(|it| it.instance.clone());
                 PeerState::Connected
             }
             Event::Down => PeerState::Disconnected,
@@ -314,7 +315,10 @@ impl Link {
                 others.into_iter().for_each(|it| self.told(Some(it)));
                 PeerState::Lost
             }
-            Event::Refused(refusal) => PeerState::Refused(refusal.to_string()),
+            Event::Refused(refusal) => {
+                self.report.refused(&refusal, self.line.terms.track);
+                PeerState::Refused(refusal.to_string())
+            }
             Event::Broken(how) => PeerState::Refused(format!("it broke the protocol: {how}")),
             Event::Ended => return,
         };

@@ -52,7 +52,10 @@ fn any_chunk() -> impl Strategy<Value = Chunk> {
 }
 
 fn any_statement() -> impl Strategy<Value = Statement<char>> {
-    let heartbeat = [any_number(), any_number(), any_number(), any_number()];
+    // Most arbitrary positions halt the replica, which would cut the run short.
+    let matched =
+        prop_oneof![4 => Just((0, Some(0))), 1 => (any_number(), prop::option::of(any_number()))];
+    let heartbeat = ([any_number(), any_number(), any_number()], matched);
     prop_oneof![
         (any_number(), any_position()).prop_map(|(ask, last)| Statement::PreVote { ask, last }),
         any_number().prop_map(Statement::PreVoteGranted),
@@ -65,11 +68,12 @@ fn any_statement() -> impl Strategy<Value = Statement<char>> {
         }),
         (any_position(), any_position())
             .prop_map(|(prev, hint)| Statement::Conflict { prev, hint }),
-        heartbeat.prop_map(|[round, commit, matched, revoked]| {
+        heartbeat.prop_map(|([round, commit, revoked], (matched, matched_term))| {
             Statement::Heartbeat(Heartbeat {
                 round,
                 commit,
                 matched,
+                matched_term,
                 revoked,
             })
         }),

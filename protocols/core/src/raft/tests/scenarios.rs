@@ -15,6 +15,7 @@ fn heartbeat_commits_nothing_that_the_leader_has_not_sent() {
             round: 1,
             commit,
             matched: 0,
+            matched_term: Some(0),
             revoked: 0,
         })
     };
@@ -226,6 +227,7 @@ fn who_has_just_begun_votes_for_nobody_and_goes_along_with_no_transfer() {
         round: 1,
         commit: 0,
         matched: 0,
+        matched_term: Some(0),
         revoked: 0,
     });
     let vote = |transfer| Promise::RequestVote {
@@ -261,6 +263,7 @@ fn transfer_that_was_given_up_disturbs_nobody() {
             round: 1,
             commit: 0,
             matched: 0,
+            matched_term: Some(0),
             revoked,
         })
     };
@@ -321,4 +324,29 @@ fn entries_do_not_follow_one_of_another_term() {
     assert_eq!(follower.raft.last(), at(1, 2));
     follower.append(2, 3, at(1, 1), "xy");
     assert_eq!(follower.raft.last(), at(3, 3));
+}
+
+#[test]
+fn follower_halts_if_it_lacks_an_entry_that_it_acknowledged() {
+    for (matched, matched_term, halts, commit) in [
+        (3, Some(1), false, 3),
+        (4, Some(2), true, 0),
+        (4, None, true, 0),
+        (3, Some(2), true, 0),
+        (3, None, false, 0),
+    ] {
+        let mut node = Driven::among(3);
+        node.append(1, 1, at(0, 0), "xyz");
+        let heartbeat = Heartbeat {
+            round: 1,
+            commit: matched,
+            matched,
+            matched_term,
+            revoked: 0,
+        };
+        node.say(2, 2, Statement::Heartbeat(heartbeat));
+        let halted = Output::Event(Event::Fenced(Failure::RolledBack(matched)));
+        assert_eq!(node.outputs().contains(&halted), halts, "{heartbeat:?}");
+        assert_eq!(node.raft.commit, commit, "{heartbeat:?}");
+    }
 }

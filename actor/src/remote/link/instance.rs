@@ -1,0 +1,66 @@
+//! [`Instance`]: which process is behind a node name.
+
+use std::fmt;
+use std::net::SocketAddr;
+
+use greenroom_machine::NodeEpoch;
+
+/// One process that runs a node.
+#[derive(Clone)]
+pub(in crate::remote) struct Instance {
+    pub(in crate::remote) epoch: NodeEpoch,
+    /// The address that it listens on. Used only in messages to the operator.
+    pub(in crate::remote) address: String,
+}
+
+impl Instance {
+    /// Parses the `Display` form, and ignores further fields. A wildcard IP address is replaced with
+    /// that of `remote`, the other end of the connection.
+    pub(super) fn parse(text: &str, remote: &str) -> Option<Self> {
+        let mut fields = text.split(' ');
+        let life: u64 = fields.next()?.parse().ok()?;
+        let epoch = NodeEpoch::begin(life, life.saturating_sub(1), fields.next()?.parse().ok()?);
+        let address = fields.next()?;
+        let ip = remote
+            .parse::<SocketAddr>()
+            .map(|remote| remote.ip())
+            .or_else(|_| remote.parse());
+        let address = match (address.parse::<SocketAddr>(), ip) {
+            (Ok(bound), Ok(ip)) if bound.ip().is_unspecified() => {
+                SocketAddr::new(ip, bound.port()).to_string()
+            }
+            _ => address.escape_debug().to_string(),
+        };
+        Some(Self { epoch, address })
+    }
+
+    /// Compares start times, breaking ties in the same way on every node.
+    pub(in crate::remote) fn is_newer_than(&self, other: &Self) -> bool {
+        (self.epoch.life(), self.epoch.nonce()) > (other.epoch.life(), other.epoch.nonce())
+    }
+}
+
+impl fmt::Display for Instance {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{} {} {}",
+            self.epoch.life(),
+            self.epoch.nonce(),
+            self.address
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wildcard_address_is_replaced_with_the_observed_one() {
+        for remote in ["10.0.0.4", "10.0.0.4:9"] {
+            let instance = Instance::parse("5 7 0.0.0.0:7401 more", remote).unwrap();
+            assert_eq!(instance.to_string(), "5 7 10.0.0.4:7401");
+        }
+    }
+}

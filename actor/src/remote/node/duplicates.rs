@@ -1,0 +1,154 @@
+//! Telling two processes with one name from a restart, and deciding which of them stops.
+//!
+//! A process is a duplicate only if the known holder of the name answers a probe that is sent after
+//! the other process has connected. Addresses and clocks are no evidence.
+
+use std::io;
+use std::time::Duration;
+
+use greenroom_machine::NodeName;
+use tokio::task::AbortHandle;
+
+use super::dialing::Cause;
+use super::directory::{Published, Question};
+use super::{ConnectError, PeerState, Shared};
+use crate::remote::link::connection::Connection;
+use crate::remote::link::instance::Instance;
+use crate::remote::session::{Duplicate, Frame, Hello, Refusal};
+use crate::system::System;
+
+/// How long a silent predecessor delays a restarted node. It must fit in the handshake timeout.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Shared {
+    /// Returns the process other than `candidate` that is running as the peer `name`, if any.
+    async fn running_holder(&self, name: &NodeName, candidate: &Instance) -> Option<Instance> {
+        let mut way = self.peer(name.as_str())?.main;
+        let line = way.line;
+        let holder = || {
+            line.instance
+                .lock()
+                .clone()
+                .filter(|known| known.epoch != candidate.epoch)
+        };
+        holder()?;
+        let probe = async {
+            let directory = line.directory::<Question<Published>>();
+            directory
+                .ask(Question::IsRunning)
+                .timeout(PROBE_TIMEOUT)
+                .await
+        };
+        let is_running = tokio::select! {
+            biased;
+            _ = way.state.wait_for(|state| *state != PeerState::Connected) => false,
+            answer = probe => answer.unwrap_or(false),
+        };
+        // The candidate itself may have taken over the session and answered.
+        holder().filter(|_| is_running)
+    }
+
+    /// Fails if a dialed process has the name of another running peer.
+    pub(super) async fn check_outbound(
+        &self,
+        name: &NodeName,
+        found: &Instance,
+    ) -> Result<(), ConnectError> {
+        let Some(known) = self.running_holder(name, found).await else {
+            return Ok(());
+        };
+        let error = duplicate_error(name, &known, found);
+        self.warn(name.as_str(), Cause::Refused, &error);
+        Err(error)
+    }
+
+    /// Returns the refusal for a caller that has the name of this node or of another running peer.
+    pub(super) async fn check_inbound(
+        &self,
+        name: &NodeName,
+        caller: &Instance,
+        hello: &Hello,
+    ) -> Option<Refusal> {
+        let is_own_name = *name == self.me.name;
+        let holder = match is_own_name {
+            true => self.instance.clone(),
+            false => self.running_holder(name, caller).await?,
+        };
+        let is_superseded = holder.is_newer_than(caller);
+        Some(match hello.who.refuses(&self.me) {
+            // Names are unique only within a cluster.
+            Some(refusal @ (Refusal::Versions(..) | Refusal::Clusters(_))) => refusal,
+            // Only a third node can attest that the newer process has been admitted.
+            _ if is_own_name && is_superseded => Refusal::Name(name.clone()),
+            _ => Refusal::Duplicate(Box::new(Duplicate {
+                name: name.to_string(),
+                holder: holder.address,
+                refused: caller.address.clone(),
+                is_superseded,
+            })),
+        })
+    }
+
+    /// Completes the handshake with another process that has this node's name, to get its verdict.
+    pub(super) async fn handshake_with_duplicate(
+        &self,
+        mut connection: Connection,
+    ) -> io::Result<ConnectError> {
+        connection.write(&Frame::Hello(Hello {
+            who: self.me.clone(),
+            association: 0,
+            resume: None,
+        }))?;
+        match connection.next(false).await? {
+            Some(Frame::Refused(Refusal::Duplicate(duplicate))) => {
+                self.refused_as_duplicate(&duplicate)
+            }
+            Some(Frame::Refused(Refusal::Name(_))) => {}
+            Some(Frame::Refused(refusal)) => return Err(io::Error::other(refusal.to_string())),
+            _ => return Err(io::Error::other("unexpected frame during the handshake")),
+        }
+        Ok(duplicate_error(
+            &self.me.name,
+            &self.instance,
+            &connection.instance,
+        ))
+    }
+
+    /// Stops this process, unless it is the newer one and another node has admitted it. That node
+    /// stops the older process, so peers that disagree do not stop both.
+    pub(super) fn refused_as_duplicate(&self, duplicate: &Duplicate) {
+        let (known, listening) = {
+            let mut peers = self.peers.lock();
+            let is_admitted = peers
+                .known()
+                .values()
+                .any(|peer| peer.state() == PeerState::Connected);
+            if is_admitted && !duplicate.is_superseded {
+                return;
+            }
+            (peers.leave(), peers.listening.take())
+        };
+        // Disconnect now, so that no other node admits this process while it shuts down.
+        listening.inspect(AbortHandle::abort);
+        known.for_each(|peer| peer.give_up());
+        if self.system.is_running() {
+            self.system.fail(duplicate.clone());
+        }
+    }
+}
+
+fn duplicate_error(name: &NodeName, known: &Instance, found: &Instance) -> ConnectError {
+    ConnectError::Duplicate {
+        node: name.to_string(),
+        known: known.address.clone(),
+        found: found.address.clone(),
+    }
+}
+
+impl System {
+    /// Returns `false` once the system has failed or has begun to shut down.
+    pub(super) fn is_running(&self) -> bool {
+        let environment = self.environment();
+        environment.fatal.value().is_none() && environment.shutdown.lock().result.is_none()
+    }
+}

@@ -1,0 +1,97 @@
+//! What is logged when a cluster cannot form.
+
+use std::fmt::Debug;
+use std::sync::Arc;
+
+use futures::future::join_all;
+use greenroom::System;
+use greenroom::remote::Node;
+use greenroom::testkit::{Authority, run_cluster};
+use parking_lot::Mutex;
+use tokio::time::timeout;
+use tracing::field::Field;
+use tracing::span::{Attributes, Id, Record};
+use tracing::{Dispatch, Event, Level, Metadata, Subscriber};
+
+use super::deployment::{Deployment, SECOND};
+use crate::log::members::NODES;
+
+#[derive(Clone, Default)]
+struct Warnings(Arc<Mutex<Vec<String>>>);
+
+impl Warnings {
+    /// Records the warnings of this thread until the result is dropped.
+    fn capture(&self) -> impl Sized {
+        // With only one dispatcher, `tracing` lets tests on other threads disable a call site.
+        let second = Dispatch::new(Self::default());
+        (second, tracing::subscriber::set_default(self.clone()))
+    }
+
+    #[track_caller]
+    fn assert_count(&self, parts: &[&str], count: usize) {
+        let lines = self.0.lock();
+        let matching = lines
+            .iter()
+            .filter(|line| parts.iter().all(|part| line.contains(part)));
+        assert_eq!(matching.count(), count, "{parts:?} in {lines:#?}");
+    }
+}
+
+impl Subscriber for Warnings {
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        *metadata.level() == Level::WARN
+    }
+
+    fn event(&self, event: &Event<'_>) {
+        let mut fields = Vec::new();
+        event.record(&mut |field: &Field, value: &dyn Debug| {
+            fields.push(format!("{field}={value:?}"))
+        });
+        self.0.lock().push(fields.join(" "));
+    }
+
+    fn new_span(&self, _: &Attributes<'_>) -> Id {
+        Id::from_u64(1)
+    }
+
+    fn record(&self, _: &Id, _: &Record<'_>) {}
+    fn record_follows_from(&self, _: &Id, _: &Id) {}
+    fn enter(&self, _: &Id) {}
+    fn exit(&self, _: &Id) {}
+}
+
+#[test]
+fn bootstrap_names_the_missing_member_and_the_cause() {
+    let warnings = Warnings::default();
+    let _guard = warnings.capture();
+    run_cluster(1, async |cluster| {
+        let nodes = Deployment::new(&NODES);
+        let starts = ["ann", "bea"].map(|name| cluster.start(name, nodes.program(name)));
+        timeout(40 * SECOND, join_all(starts)).await.unwrap_err();
+        for node in ["node=ann", "node=bea"] {
+            warnings.assert_count(&[node, "counter", "waiting_for=\"cal", "refused"], 2);
+            warnings.assert_count(&[node, "connection failed"], 2);
+        }
+    });
+}
+
+#[tokio::test]
+async fn repeated_handshake_failures_are_logged_once_on_each_side() {
+    let warnings = Warnings::default();
+    let _guard = warnings.capture();
+    let system = System::new("test");
+    let start = async |name: &str| {
+        let identity = Authority::new().unwrap().issue(name).unwrap().identity();
+        Node::bind(name, "127.0.0.1:0")
+            .tls(identity)
+            .start(&system)
+            .await
+            .unwrap()
+    };
+    let (client, server) = (start("client").await, start("server").await);
+    for _ in 0..10 {
+        client.connect(server.address()).await.unwrap_err();
+    }
+    warnings.assert_count(&["node=client", "invalid peer certificate"], 1);
+    warnings.assert_count(&["node=server", "127.0.0.1", "alert"], 1);
+}
