@@ -31,7 +31,9 @@ fn one_value_is_chosen_whatever_goes_wrong() {
             .with(6, |draw| Fault::TornWrite(draw.node()))
             .with(3, |draw| Fault::Partition(draw.side()));
         let counts = for_schedules(0..seeds, &mix, |seed, faults| trouble(seed, faults, nodes));
-        counts.require([("crash", 4 * seeds), ("partition", seeds / 2)]);
+        // `GREENROOM_SEEDS` overrides `seeds`.
+        let runs = counts["run"];
+        counts.require([("crash", 4 * runs), ("partition", runs / 2)]);
     }
 }
 

@@ -107,13 +107,14 @@ fn nothing_that_was_committed_is_lost_whatever_goes_wrong() {
             cluster.leases = None;
             trouble(seed, faults, cluster, |_, _| {})
         });
+        let runs = counts["run"];
         counts.require([
-            ("answered", 50 * seeds),
-            ("unknown", seeds),
-            ("snapshot", seeds / 4),
-            ("idle", seeds / 2),
-            ("burst", seeds / 2),
-            ("cut", seeds / 4),
+            ("answered", 50 * runs),
+            ("unknown", runs),
+            ("snapshot", runs / 4),
+            ("idle", runs / 2),
+            ("burst", runs / 2),
+            ("cut", runs / 4),
         ]);
     }
 }
