@@ -66,6 +66,10 @@ class MutationRunner(unittest.TestCase):
         self.expect("refresh tie_loses=no_tie", 0)
         self.expect("run", 0)
 
+    def test_rejects_duplicate_names(self):
+        self.write("other/mutations/half.patch", (self.root / "quorum/mutations/half.patch").read_text())
+        self.expect("check", 1, "duplicate mutation name")
+
     def test_refresh_follows_renamed_moved_and_reformatted_code(self):
         self.record("second")
         self.write("quorum/src/lib.rs", "pub mod count;\n")
