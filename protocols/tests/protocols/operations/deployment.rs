@@ -6,12 +6,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::join_all;
-use greenroom::remote::NodeBuilder;
+use futures::future::{join_all, try_join};
+use greenroom::remote::{Node, NodeBuilder};
 use greenroom::testkit::Cluster;
 use greenroom::{Failure, System};
+use greenroom_protocols::entities::Shards;
 use greenroom_protocols::journal::{Disk, Journals, MemoryStorage};
-use greenroom_protocols::log::{self, Duty, Log};
+use greenroom_protocols::log::{self, Application, Duty, Log, LogBuilder};
 use greenroom_protocols::membership::{self, Membership};
 use tokio::time::{Instant, sleep};
 
@@ -24,7 +25,7 @@ pub(super) const SECOND: Duration = Duration::from_secs(1);
 pub(super) struct Host {
     pub(super) disk: Disk,
     pub(super) system: Option<System>,
-    pub(super) services: Option<(Membership, Log<Registers>)>,
+    pub(super) services: Option<(Membership, Log<Registers>, Shards)>,
 }
 
 /// Nodes that find each other by host name.
@@ -74,7 +75,7 @@ impl Deployment {
         host: &'static str,
         system: &System,
         node: NodeBuilder,
-    ) -> Result<(Membership, Log<Registers>), Failure> {
+    ) -> Result<(Membership, Log<Registers>, Shards), Failure> {
         let node = node.lost_after(Duration::MAX).start(system).await?;
         let membership = Membership::of(&node)
             .address(host)
@@ -87,17 +88,25 @@ impl Deployment {
             .await?;
         let storage = MemoryStorage::on(&self.host(host).disk);
         let journals = Journals::open(system, "journals", storage).await?;
-        let mut log = Log::of(&node, "counter").settings(log::Settings {
+        let counter = self.configure_log(&node, "counter");
+        let table = self.configure_log(&node, "shards");
+        let (counter, table) = try_join(
+            counter.start(system, journals.journal("counter")),
+            table.start(system, journals.journal("shards")),
+        )
+        .await?;
+        let shards = Shards::of(&node, "shards").log(&table);
+        Ok((membership, counter, shards.start(system).await?))
+    }
+
+    fn configure_log<A: Application>(&self, node: &Node, name: &str) -> LogBuilder<A> {
+        let log = Log::of(node, name).settings(log::Settings {
             heartbeat: SECOND / 10,
             ..Default::default()
         });
-        for name in self.names {
-            log = log.member(name.parse()?, Duty::Voter, *name);
-        }
-        Ok((
-            membership,
-            log.start(system, journals.journal("counter")).await?,
-        ))
+        self.names.iter().fold(log, |log, name| {
+            log.member(name.parse().unwrap(), Duty::Voter, *name)
+        })
     }
 
     pub(super) fn host(&self, host: &'static str) -> Host {
@@ -122,13 +131,13 @@ impl Deployment {
     }
 
     pub(super) async fn increment(&self, host: &'static str) -> Option<u64> {
-        let (_, log) = self.host(host).services?;
+        let (_, log, _) = self.host(host).services?;
         log.propose(&Command::Add(0, 1)).await.ok()
     }
 
     /// Returns whether the host serves reads, votes, and sees all of `hosts` as members.
     pub(super) async fn is_healthy(&self, host: &'static str, hosts: &[&str]) -> bool {
-        let Some((membership, log)) = self.host(host).services else {
+        let Some((membership, log, shards)) = self.host(host).services else {
             return false;
         };
         let members = membership.members().await.unwrap_or_default();
@@ -136,6 +145,7 @@ impl Deployment {
         hosts
             .iter()
             .all(|host| members.iter().any(|member| member.address == *host))
+            && shards.owners().iter().all(Option::is_some)
             && log.read(|_| ()).await.is_ok()
             && raft.status().await.is_ok_and(|status| {
                 status
@@ -154,5 +164,15 @@ impl Deployment {
                 sleep(SECOND / 5).await;
             }
         }
+        while !self.has_one_owner_per_key(hosts) {
+            assert!(Instant::now() < deadline, "some shards have no owner");
+            sleep(SECOND / 5).await;
+        }
+    }
+
+    fn has_one_owner_per_key(&self, hosts: &[&'static str]) -> bool {
+        let services = hosts.iter().filter_map(|host| self.host(host).services);
+        let shards: Vec<_> = services.map(|(.., shards)| shards).collect();
+        (0..100).all(|key| shards.iter().filter(|shards| shards.has(&key)).count() == 1)
     }
 }

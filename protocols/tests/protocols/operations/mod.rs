@@ -1,4 +1,4 @@
-//! Operator events in a cluster that runs gossip and a replicated log.
+//! Operator events in a cluster that runs gossip, replicated logs and shards.
 
 mod addresses;
 mod backups;

@@ -1,8 +1,9 @@
-//! Operator events that overlap with a 2/3 partition, a crash and link faults, under load.
+//! Operator events that overlap with each other, a 2/3 partition, a crash and link faults, under load.
 
 use std::cell::Cell;
+use std::time::Duration;
 
-use futures::future::join;
+use futures::future::{join, join_all};
 use greenroom::testkit::{Cluster, for_seeds, run_cluster};
 use greenroom_protocols::journal::Disk;
 use rand_chacha::ChaCha8Rng;
@@ -27,26 +28,33 @@ fn shuffled(rng: &mut ChaCha8Rng) -> [&'static str; 5] {
     names
 }
 
-/// Injects the faults, and returns the hosts that are expected to recover, the victim first.
+/// Returns a time of less than six seconds.
+fn draw_time(rng: &mut ChaCha8Rng) -> Duration {
+    SECOND * (rng.next_u32() % 6_000) / 1_000
+}
+
+/// Injects each fault on a host of its own, and returns the hosts that are expected to recover.
 async fn inject(
     cluster: &Cluster,
     nodes: &Deployment,
-    fault: Fault,
+    faults: &[Fault],
     seed: u64,
 ) -> [&'static str; 5] {
-    let mut rng = ChaCha8Rng::seed_from_u64(seed * 4 + fault as u64);
-    let (mut hosts, sides) = (shuffled(&mut rng), shuffled(&mut rng));
-    let [victim, neighbor, crashed, ..] = hosts;
-    let [delay, length] = [(); 2].map(|()| SECOND * (rng.next_u32() % 6_000) / 1_000);
-    let (disk, backup) = (nodes.host(victim).disk, Disk::default());
-    if fault == Fault::OldCopy {
+    let mut rng = ChaCha8Rng::seed_from_u64(seed * 4 + faults[0] as u64);
+    let (hosts, sides) = (shuffled(&mut rng), shuffled(&mut rng));
+    let (neighbor, crashed) = (hosts[4], hosts[faults.len()]);
+    let victims = || faults.iter().copied().zip(hosts);
+    if let Some((_, victim)) = victims().find(|(fault, _)| *fault == Fault::OldCopy) {
+        let (disk, backup) = (nodes.host(victim).disk, Disk::default());
         backup.copy_from(&disk);
         sleep(SECOND).await;
         cluster.kill(victim);
         // Raft survives a rollback only if a majority still has every committed entry.
-        nodes.assert_recovers(&hosts[1..]).await;
+        let others: Vec<_> = hosts.into_iter().filter(|host| *host != victim).collect();
+        nodes.assert_recovers(&others).await;
         disk.copy_from(&backup);
     }
+    let [delay, length] = [(); 2].map(|()| draw_time(&mut rng));
     let network = async {
         cluster.isolate(&sides[..2]);
         sleep(delay + length / 2).await;
@@ -55,8 +63,8 @@ async fn inject(
         cluster.heal_all();
         cluster.storm(3 * SECOND, &[]).await;
     };
-    let operator = async {
-        sleep(delay).await;
+    let operate = async |fault, victim, jitter: Duration| {
+        sleep(delay + jitter / 4).await;
         match fault {
             Fault::AddressReuse => {
                 cluster.kill(victim);
@@ -70,23 +78,36 @@ async fn inject(
                     .start_as("twin", victim, nodes.program("twin"))
                     .await
             }
-            Fault::FullDisk => disk.fail(false),
+            Fault::FullDisk => nodes.host(victim).disk.fail(false),
         }
     };
-    join(network, operator).await;
+    let events = victims().map(|(fault, victim)| operate(fault, victim, draw_time(&mut rng)));
+    let repairs = victims().map(|(fault, victim)| repair(cluster, nodes, fault, victim));
+    join(network, join_all(events)).await;
+    let mut survivors = join_all(repairs).await;
+    survivors.extend(&hosts[faults.len()..]);
+    survivors.try_into().unwrap()
+}
 
-    // Repair the victim as the operations guide says.
+/// Repairs a victim as the operations guide says, and returns the host that runs its node then.
+async fn repair(
+    cluster: &Cluster,
+    nodes: &Deployment,
+    fault: Fault,
+    victim: &'static str,
+) -> &'static str {
     let deadline = Instant::now() + 30 * SECOND;
     let (failed, failure) = loop {
-        let mut suspects = [victim, "twin"].into_iter();
+        let twin = (fault == Fault::DuplicateName).then_some("twin");
+        let mut suspects = [victim].into_iter().chain(twin);
         if let Some(found) = suspects.find_map(|host| Some((host, nodes.failure(host)?))) {
             break found;
         }
         // Under a new leader, a restored follower catches up instead of halting.
         if matches!(fault, Fault::AddressReuse | Fault::OldCopy)
-            && nodes.is_healthy(victim, &hosts).await
+            && nodes.is_healthy(victim, &[victim]).await
         {
-            return hosts;
+            return victim;
         }
         assert!(Instant::now() < deadline, "{fault:?} went unnoticed");
         sleep(SECOND / 5).await;
@@ -94,19 +115,19 @@ async fn inject(
     cluster.kill(failed);
     match fault {
         Fault::OldCopy if failure.contains("old copy") => {
-            disk.wipe();
+            nodes.host(victim).disk.wipe();
             cluster.restart(victim).await;
         }
         Fault::DuplicateName if failure.contains("duplicate node name") => {
-            hosts[0] = if failed == victim { "twin" } else { victim };
+            return if failed == victim { "twin" } else { victim };
         }
         Fault::FullDisk if failure.contains("the disk fails") => cluster.restart(victim).await,
         _ => panic!("{fault:?} caused: {failure}"),
     }
-    hosts
+    victim
 }
 
-fn assert_survives(fault: Fault) {
+fn assert_survives(faults: &[Fault]) {
     for_seeds(0..2, |seed| {
         run_cluster(seed, async |cluster| {
             let nodes = Deployment::start(cluster, &NODES).await;
@@ -123,7 +144,7 @@ fn assert_survives(fault: Fault) {
             let hosts = tokio::select! {
                 biased;
                 () = client => unreachable!("the client never stops"),
-                hosts = inject(cluster, &nodes, fault, seed) => hosts,
+                hosts = inject(cluster, &nodes, faults, seed) => hosts,
             };
             nodes.assert_recovers(&hosts).await;
             assert!(acknowledged.get() > 0, "no write succeeded");
@@ -141,20 +162,30 @@ fn assert_survives(fault: Fault) {
 
 #[test]
 fn cluster_survives_address_reuse() {
-    assert_survives(Fault::AddressReuse);
+    assert_survives(&[Fault::AddressReuse]);
 }
 
 #[test]
 fn cluster_survives_a_restore_from_an_old_copy() {
-    assert_survives(Fault::OldCopy);
+    assert_survives(&[Fault::OldCopy]);
 }
 
 #[test]
 fn cluster_survives_a_duplicate_name() {
-    assert_survives(Fault::DuplicateName);
+    assert_survives(&[Fault::DuplicateName]);
 }
 
 #[test]
 fn cluster_survives_a_full_disk() {
-    assert_survives(Fault::FullDisk);
+    assert_survives(&[Fault::FullDisk]);
+}
+
+#[test]
+fn cluster_survives_all_operator_events_at_once() {
+    assert_survives(&[
+        Fault::AddressReuse,
+        Fault::OldCopy,
+        Fault::DuplicateName,
+        Fault::FullDisk,
+    ]);
 }
