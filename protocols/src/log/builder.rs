@@ -31,6 +31,7 @@ use super::leadership::Lease;
 use super::leading::Only;
 use super::letter::{LARGEST, Times};
 use super::peers::{Find, Peers};
+use super::replacement::Replacement;
 use super::replica::{Disk, Replica};
 use super::ways::Ways;
 use crate::driver::Driver;
@@ -224,6 +225,7 @@ impl<A: Application> LogBuilder<A> {
             readers: Vec::new(),
             is_asking: false,
             disk: Disk::default(),
+            replacement: Replacement::default(),
             herald: None,
         });
         let driver = move || {

@@ -22,6 +22,7 @@ mod peers;
 mod port;
 mod proposing;
 mod reading;
+mod replacement;
 mod replica;
 mod sessions;
 mod ways;

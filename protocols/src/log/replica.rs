@@ -24,6 +24,7 @@ use super::keeping::Kept;
 use super::leadership::Lease;
 use super::letter::{Letter, Standing};
 use super::peers::{Found, Peers};
+use super::replacement::Replacement;
 use crate::driver::{Drive, Driver, Host};
 use crate::herald::Herald;
 use crate::journal::Written;
@@ -76,6 +77,7 @@ pub(super) struct Replica<A: Application> {
     pub(super) readers: Vec<Reader<A>>,
     pub(super) is_asking: bool,
     pub(super) disk: Disk,
+    pub(super) replacement: Replacement,
     pub(super) herald: Option<ActorRef<Event>>,
 }
 
@@ -266,7 +268,12 @@ impl<A: Application> Replica<A> {
     /// Another replica has written something.
     fn read(&mut self, letter: Letter, raft: &Raft<Bytes>) -> Option<Input<Bytes>> {
         match letter {
-            Letter::Say(message) => Some(Input::Received(*message.0)),
+            Letter::Say(message) => {
+                if message.0.log == self.journal.saved().log {
+                    self.replacement.observe(&message.0, raft);
+                }
+                Some(Input::Received(*message.0))
+            }
             Letter::Propose(command, reply) => self.propose_for(command, reply),
             Letter::Barrier(reply) => Some(Input::Read(self.clients.add(Client::Bars(reply)))),
             Letter::Introduce(reply) => {
@@ -333,9 +340,11 @@ impl<A: Application> Host for Replica<A> {
             }
             Told::SystemFailed => ctx.stop(),
             Told::Knock if self.disk.hangs(raft.durable()) => {
+                tracing::error!("the journal has completed no write for 10 s: check its storage");
                 return Ok(Some(Input::PersistFailed(raft.durable() + 1)));
             }
             Told::Knock => {
+                self.replacement.check(raft)?;
                 // A leader may not know where this one is, and an election needs all ways at once.
                 let members = raft.configuration().members().map(|(it, _)| &it.node);
                 for other in members.filter(|node| **node != raft.id().node) {

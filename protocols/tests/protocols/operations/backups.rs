@@ -37,6 +37,38 @@ fn restored_follower_halts_until_its_journal_is_emptied() {
 }
 
 #[test]
+fn journal_that_was_replaced_by_an_empty_one_halts_when_it_is_restored() {
+    for changes_leader in [false, true] {
+        run_cluster(1, async |cluster| {
+            let nodes = Deployment::start(cluster, &NODES).await;
+            let [leader, restored, _] = nodes.by_role();
+            let (disk, backup) = (nodes.host(restored).disk, Disk::default());
+            backup.copy_from(&disk);
+            cluster.kill(restored);
+            disk.wipe();
+            cluster.restart(restored).await;
+            sleep(5 * SECOND).await;
+            nodes.assert_recovers(&NODES).await;
+
+            cluster.kill(restored);
+            disk.copy_from(&backup);
+            if changes_leader {
+                cluster.restart(leader).await;
+            }
+            cluster.restart(restored).await;
+            sleep(10 * SECOND).await;
+            let failure = nodes.failure(restored).expect("the old copy is detected");
+            assert!(failure.contains("expects a different journal"), "{failure}");
+
+            cluster.kill(restored);
+            disk.wipe();
+            cluster.restart(restored).await;
+            nodes.assert_recovers(&NODES).await;
+        });
+    }
+}
+
+#[test]
 fn whole_cluster_is_restored_from_one_backup() {
     run_cluster(1, async |cluster| {
         let nodes = Deployment::start(cluster, &NODES).await;
