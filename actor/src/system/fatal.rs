@@ -10,7 +10,7 @@ use crate::signal::StopReason;
 impl System {
     /// Reports a fatal error, such as a full disk. Only the first one is kept and logged.
     ///
-    /// The node gives up its shards and its leadership. Unless
+    /// The node gives up its shards and its leadership, and leaves its cluster. Unless
     /// [disabled](crate::SystemBuilder::shutdown_on_fatal_error), the system then shuts down, and
     /// [`shutdown_on_signal`](Self::shutdown_on_signal) returns the error.
     ///

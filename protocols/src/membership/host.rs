@@ -144,6 +144,8 @@ impl Host for Cluster {
         })?;
         self.node.publish_control(name_at(&self.address), &inbox);
         self.node.publish_control(NAME, &inbox);
+        // Entities without a log stay on a node for as long as it is a member.
+        ctx.pipe_to_self(ctx.system().failed(), |_| Drive::Input(Input::Leave))?;
         Ok(())
     }
 

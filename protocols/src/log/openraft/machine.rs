@@ -27,7 +27,7 @@ use crate::log::{Application, OpenError};
 /// as soon as openraft knows that it was committed.
 pub struct StateMachine<A: Application, C: Types> {
     pub(super) keeper: ActorRef<Task<A>>,
-    system: System,
+    pub(super) system: System,
     journal: Journal,
     place: Place<C>,
 }

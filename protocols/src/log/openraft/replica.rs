@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
-use futures::future::{BoxFuture, ready};
+use futures::future::{BoxFuture, Either, ready, select};
 use greenroom::ActorRef;
 use greenroom_machine::NodeName;
 use openraft::error::{ClientWriteError, RaftError};
@@ -27,7 +28,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 
 /// A log that openraft keeps, at one node, for [`Log::on`](crate::log::Log::on). Cheap to clone.
 pub struct Openraft<A: Application, C: Types> {
-    raft: Raft<C>,
+    raft: Arc<Raft<C>>,
     /// Not the state machine, whose claim on the journal must end when openraft does.
     application: ActorRef<Task<A>>,
     forward: Arc<Forward<C>>,
@@ -55,6 +56,8 @@ impl<A: Application, C: Types> Openraft<A, C> {
     /// [`serve`](Self::serve) there. If it can't be reached, that is [`ProposeError::NoLeader`]; if
     /// it does not answer, [`ProposeError::Unknown`].
     ///
+    /// A [fatal error](greenroom::System::fail) of the state machine's system shuts `raft` down.
+    ///
     /// # Panics
     ///
     /// Outside of a tokio runtime.
@@ -68,7 +71,18 @@ impl<A: Application, C: Types> Openraft<A, C> {
         F: Future<Output = Result<Bytes, ProposeError>> + Send + 'static,
     {
         let lease = Lease::new(Instant::now());
-        tokio::spawn(follow(&raft, log, Arc::clone(&lease)));
+        let following = tokio::spawn(follow(&raft, log, Arc::clone(&lease)));
+        let (raft, failed) = (Arc::new(raft), machine.system.failed());
+        // Weak, so that openraft still ends when its last handle is dropped.
+        let weak = Arc::downgrade(&raft);
+        tokio::spawn(async move {
+            if let Either::Right(_) = select(following, pin!(failed)).await
+                && let Some(raft) = weak.upgrade()
+            {
+                // An error means that it has ended already.
+                let _ = raft.shutdown().await;
+            }
+        });
         Self {
             raft,
             application: machine.keeper,
@@ -236,7 +250,7 @@ impl<A: Application, C: Types> ReplicatedLog<A> for Openraft<A, C> {
 impl<A: Application, C: Types> Clone for Openraft<A, C> {
     fn clone(&self) -> Self {
         Self {
-            raft: self.raft.clone(),
+            raft: Arc::clone(&self.raft),
             application: self.application.clone(),
             forward: Arc::clone(&self.forward),
             lease: Arc::clone(&self.lease),

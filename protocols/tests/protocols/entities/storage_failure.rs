@@ -10,6 +10,7 @@ use greenroom::{Failure, System};
 use greenroom_protocols::entities::Shards;
 use greenroom_protocols::journal::{Batch, Disk, Journals, MemoryStorage};
 use greenroom_protocols::log::{Duty, Log};
+use greenroom_protocols::membership::Membership;
 use tokio::time::sleep;
 
 use super::bank::NODES;
@@ -59,4 +60,29 @@ fn a_node_with_a_failed_disk_hands_everything_over() {
         })
         .unwrap();
     }
+}
+
+#[test]
+fn a_failed_node_leaves_the_cluster_even_if_it_keeps_running() {
+    testkit::run(1, async |_| {
+        let network = Network::default();
+        let start = async |name: &str| {
+            let system = System::builder(name)
+                .seed([name.as_bytes()[0]; 32])
+                .shutdown_on_fatal_error(false)
+                .build();
+            let node = Node::bind(name, name).over(&network).start(&system).await?;
+            let membership = Membership::of(&node).address(name).seeds(NODES);
+            Ok::<_, Failure>((membership.start(&system).await?, system))
+        };
+        let nodes = try_join_all(NODES.map(&start)).await?;
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!(nodes[0].0.members().await?.len(), NODES.len());
+
+        nodes[1].1.fail(Failure::message("the disk is full"));
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!(nodes[0].0.members().await?.len(), NODES.len() - 1);
+        Ok::<_, Failure>(())
+    })
+    .unwrap();
 }

@@ -153,6 +153,19 @@ fn a_witness_is_refused() {
     });
 }
 
+#[test]
+fn a_fatal_error_ends_the_leadership() {
+    crate::fatal::run(1, async |system| {
+        let replicas: Replicas<Registers> = Replicas::start(&system).await;
+        let has_leader = || (0..3).any(|at| replicas.log(at).leadership().is_some());
+        sleep(Duration::from_secs(3)).await;
+        assert!(has_leader());
+        system.fail(greenroom::Failure::message("the disk is full"));
+        sleep(Duration::from_secs(3)).await;
+        assert!(!has_leader());
+    });
+}
+
 fn add(index: u64, number: u64) -> Entry<Types> {
     let command = greenroom::codec::encode(1, &Command::Add(1, number));
     Entry {
