@@ -7,7 +7,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use greenroom_machine::NodeName;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf, split};
-use tokio_util::codec::{Decoder, LengthDelimitedCodec};
+use tokio_util::codec::{Decoder, LengthDelimitedCodec, LengthDelimitedCodecError};
 
 use super::instance::Instance;
 use super::long::PART;
@@ -88,7 +88,8 @@ impl Connection {
         };
         let me = format!("{me}{suffix} {instance}");
         connection.put(|to| to.extend_from_slice(me.as_bytes()))?;
-        let other = connection.bytes(false).await?.unwrap_or_default();
+        let other = connection.bytes(false).await.map_err(explain_preamble)?;
+        let other = other.unwrap_or_default();
         let other = from_utf8(&other).map_err(io::Error::other)?;
         let (other, instance) = other.split_once(' ').unwrap_or_default();
         connection.instance = Instance::parse(instance, remote).ok_or_else(|| {
@@ -184,6 +185,16 @@ impl Connection {
                 }
             }
         }
+    }
+}
+
+/// The first bytes of another protocol, such as TLS, read as the length of a huge preamble.
+fn explain_preamble(error: io::Error) -> io::Error {
+    match error.get_ref() {
+        Some(cause) if cause.is::<LengthDelimitedCodecError>() => io::Error::other(
+            "the peer speaks another protocol: check the port, and that either all nodes use TLS or none",
+        ),
+        _ => error,
     }
 }
 

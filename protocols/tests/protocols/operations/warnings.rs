@@ -76,6 +76,17 @@ fn bootstrap_names_the_missing_member_and_the_cause() {
 }
 
 #[tokio::test]
+async fn node_without_tls_is_told_that_its_peer_may_use_it() {
+    let system = System::new("test");
+    let identity = Authority::new().unwrap().issue("secure").unwrap();
+    let secure = Node::bind("secure", "127.0.0.1:0").tls(identity.identity());
+    let secure = secure.start(&system).await.unwrap();
+    let plain = Node::bind("plain", "127.0.0.1:0").start(&system).await;
+    let error = plain.unwrap().connect(secure.address()).await.unwrap_err();
+    assert!(error.to_string().contains("all nodes use TLS"), "{error}");
+}
+
+#[tokio::test]
 async fn repeated_handshake_failures_are_logged_once_on_each_side() {
     let warnings = Warnings::default();
     let _guard = warnings.capture();
