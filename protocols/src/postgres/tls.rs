@@ -5,10 +5,13 @@ use std::sync::Arc;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::{
-    WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature, verify_tls13_signature,
+    WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature,
+    verify_tls13_signature_with_raw_key,
 };
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::pki_types::{
+    CertificateDer, PrivateKeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime,
+};
 use rustls::server::ParsedCertificate;
 use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use tokio_postgres::config::SslMode;
@@ -63,7 +66,7 @@ impl TlsOptions {
                 .dangerous()
                 .with_custom_certificate_verifier(Arc::new(AnyHostName { roots, algorithms })),
         };
-        let config = match (&self.certificate, &self.key) {
+        let mut config = match (&self.certificate, &self.key) {
             (None, None) => builder.with_no_client_auth(),
             (Some(certificate), Some(path)) => {
                 let key = PrivateKeyDer::from_pem_file(path)
@@ -74,6 +77,8 @@ impl TlsOptions {
             }
             _ => return Err("sslcert and sslkey must be set together".into()),
         };
+        // Required by `sslnegotiation=direct`.
+        config.alpn_protocols = vec![b"postgresql".to_vec()];
         Ok((mode, MakeRustlsConnect::new(config)))
     }
 }
@@ -96,6 +101,21 @@ fn load_roots(source: &str) -> Result<RootCertStore, String> {
         )),
         false => Ok(roots),
     }
+}
+
+/// Extracts the key of a certificate. The commands in the PostgreSQL manual can produce X.509
+/// version 1, which rustls parses only as a trust anchor.
+fn public_key(leaf: &CertificateDer<'_>) -> Result<SubjectPublicKeyInfoDer<'static>, Error> {
+    let mut store = RootCertStore::empty();
+    store.add(leaf.clone())?;
+    let key = &*store.roots[0].subject_public_key_info;
+    // An anchor omits the header of the DER sequence. Lengths must use the shortest form.
+    let header = match key.len().to_be_bytes() {
+        [.., 0, length @ ..0x80] => vec![0x30, length],
+        [.., 0, length] => vec![0x30, 0x81, length],
+        [.., high, low] => vec![0x30, 0x82, high, low],
+    };
+    Ok([&header, key].concat().into())
 }
 
 /// The verifier for modes below `verify-full`. As in libpq, it checks the chain only if there are
@@ -137,7 +157,12 @@ impl ServerCertVerifier for AnyHostName {
         leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, leaf, signature, &self.algorithms)
+        verify_tls13_signature_with_raw_key(
+            message,
+            &public_key(leaf)?,
+            signature,
+            &self.algorithms,
+        )
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

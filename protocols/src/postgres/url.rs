@@ -8,8 +8,12 @@ use crate::journal::StorageError;
 
 /// Errors never quote `url`, which may contain a password.
 pub(super) fn parse(url: &str) -> Result<(Config, TlsOptions), String> {
-    let is_url = url.starts_with("postgres://") || url.starts_with("postgresql://");
-    let (base, query) = url.split_once('?').unwrap_or((url, ""));
+    let trimmed = url.trim();
+    let is_url = trimmed.starts_with("postgres://") || trimmed.starts_with("postgresql://");
+    if !is_url && url.split('=').next().is_some_and(|key| key.contains(':')) {
+        return Err("the URL must start with postgres:// or postgresql://".into());
+    }
+    let (base, query) = split_query(trimmed);
     let parameters = if is_url {
         query_parameters(query)
     } else {
@@ -17,7 +21,8 @@ pub(super) fn parse(url: &str) -> Result<(Config, TlsOptions), String> {
     };
     let (mut tls, mut rest) = (TlsOptions::default(), Vec::new());
     for (text, value) in parameters {
-        match text.split('=').next().unwrap_or_default().trim() {
+        let key = text.split('=').next().unwrap_or_default().trim();
+        match &*percent_decode_str(key).decode_utf8_lossy() {
             "sslmode" => tls.mode = Some(value),
             "sslrootcert" => tls.root_certificate = Some(value),
             "sslcert" => tls.certificate = Some(value),
@@ -29,13 +34,34 @@ pub(super) fn parse(url: &str) -> Result<(Config, TlsOptions), String> {
         }
     }
     let rest = match is_url {
-        true => format!("{base}?{}", rest.join("&")),
+        // tokio-postgres takes everything before an `@` for credentials, even in the query.
+        true => format!("{base}?{}", rest.join("&").replace('@', "%40")),
         false => rest.join(" "),
     };
-    let config = rest
+    let mut config = rest
         .parse::<Config>()
         .map_err(|error| StorageError::of(&error).0)?;
+    // tokio-postgres refuses TLS without a host name, even if the name is not checked.
+    if config.get_hosts().is_empty() {
+        let addresses = config.get_hostaddrs().to_vec();
+        for address in addresses {
+            config.host(address.to_string());
+        }
+    }
     Ok((config, tls))
+}
+
+/// Splits a URL before its query. As in libpq, the credentials may contain a `?`.
+fn split_query(url: &str) -> (&str, &str) {
+    let (_, rest) = url.split_once("://").unwrap_or_default();
+    let rest = match rest.split_once('@') {
+        Some((credentials, rest)) if !credentials.contains('/') => rest,
+        _ => rest,
+    };
+    match rest.split_once('?') {
+        Some((_, query)) => (&url[..url.len() - query.len() - 1], query),
+        None => (url, ""),
+    }
 }
 
 /// Returns the text and the decoded value of each parameter in `a=1&b=2`.
@@ -90,6 +116,34 @@ mod tests {
             assert_eq!(tls.mode.as_deref(), Some("verify-full"));
             assert_eq!(tls.root_certificate.as_deref(), Some("my ca.pem"));
         }
+    }
+
+    #[test]
+    fn unusual_urls_keep_their_host_and_sslmode() {
+        for (url, user) in [
+            ("postgres://ann:a?b@db/shop?sslmode=require", "ann"),
+            (
+                "postgres://db/shop?user=ann@corp&sslmode=require",
+                "ann@corp",
+            ),
+            ("postgres://ann@db/shop?ssl%6Dode=require", "ann"),
+            (" postgres://ann@db/shop?sslmode=require\n", "ann"),
+        ] {
+            let (config, tls) = parse(url).unwrap();
+            assert_eq!(config.get_user(), Some(user), "{url}");
+            assert_eq!(
+                config.get_hosts(),
+                Config::new().host("db").get_hosts(),
+                "{url}"
+            );
+            assert_eq!(tls.mode.as_deref(), Some("require"), "{url}");
+        }
+    }
+
+    #[test]
+    fn another_scheme_is_refused_without_quoting_the_password() {
+        let error = parse("postgresql+asyncpg://ann:secret@db?sslmode=require").unwrap_err();
+        assert!(!error.contains("secret"), "{error}");
     }
 
     #[test]
