@@ -14,7 +14,7 @@ use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 
 use super::letter::{Letter, LetterId};
-use super::sql::{APPEND, HOLD, LETTERS, LOAD, OLD_FORMAT, TABLES};
+use super::sql::{APPEND, HOLD, LETTERS, LOAD, LOCK_SHARDS, OLD_FORMAT, TABLES};
 use super::store::{Entry, EventError, PAGE, Story};
 use crate::journal::{JournalError, StorageError};
 use crate::postgres::{Pool, Postgres, PostgresError, Transaction, retry};
@@ -217,13 +217,20 @@ impl Clerk {
         let kinds: Vec<_> = letters().map(|(_, (kind, _))| kind.as_bytes()).collect();
         let ids: Vec<_> = letters().map(|(_, (_, it))| it.id.0.as_bytes()).collect();
         let contents: Vec<_> = letters().map(|(_, (_, it))| pack(it)).collect();
+        let shards = of(|it| (*it.holder.scope()).into());
+        transaction
+            .execute_typed(
+                LOCK_SHARDS,
+                &[(&kind, Type::BYTEA), (&shards, Type::INT8_ARRAY)],
+            )
+            .await?;
         let rows = transaction
             .query_typed(
                 APPEND,
                 &[
                     (&kind, Type::BYTEA),
                     (&entities, Type::BYTEA_ARRAY),
-                    (&of(|it| (*it.holder.scope()).into()), Type::INT8_ARRAY),
+                    (&shards, Type::INT8_ARRAY),
                     (&of(|it| it.holder.number()), Type::INT8_ARRAY),
                     (&of(|it| it.entry.after), Type::INT8_ARRAY),
                     (

@@ -26,6 +26,11 @@ pub(super) const LOAD: &str =
 pub(super) const LETTERS: &str = "
     SELECT letter FROM greenroom_letters WHERE kind = $1 AND id > $2 ORDER BY id LIMIT $3";
 
+/// Precedes [`APPEND`], so that its snapshot includes the appends of another process with the same
+/// epoch. All processes have the same one for local entities.
+pub(super) const LOCK_SHARDS: &str = "
+    SELECT FROM greenroom_holders WHERE kind = $1 AND shard = ANY ($2) ORDER BY shard FOR UPDATE";
+
 /// Adds entries whose shards are held by who wants it, and which come next: `after` so many events
 /// there are `events`. One that is `whole` takes the place of all before it. A letter that it
 /// `takes` has to be there, and is gone then; those that it writes are added. A later holder of a

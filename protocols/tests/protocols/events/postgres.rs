@@ -107,6 +107,39 @@ async fn the_next_holder_waits_for_what_is_being_written() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires PostgreSQL"]
+async fn of_two_concurrent_appends_with_one_epoch_only_one_succeeds() {
+    let server = Server::start().expect("PostgreSQL is installed");
+    let address = server.address().replace("500ms", "60s");
+    let (_one, first) = open_at(address.clone(), "first").await;
+    let (_other, second) = open_at(address, "second").await;
+    let holder = Epoch::first(1);
+    first.load("account", holder).await.expect("it is there");
+    // Keeps each append open until the other has started.
+    let slow = "CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql
+            AS 'BEGIN PERFORM pg_sleep(0.5); RETURN NEW; END';
+        CREATE TRIGGER slow AFTER INSERT ON greenroom_events EXECUTE FUNCTION slow()";
+    let client = connect(&server.address()).await.expect("it answers");
+    client.batch_execute(slow).await.expect("it may");
+    let append = async |store: &PostgresEvents, events| {
+        let entry = Entry {
+            after: 0,
+            events: vec![Record(vec![1]); events],
+            state: None,
+            mail: Mail::default(),
+        };
+        store.append("account", Fenced::new(holder, entry)).await
+    };
+    let kept = match join(append(&first, 1), append(&second, 2)).await {
+        (Ok(()), Err(EventError::Conflict)) => 1,
+        (Err(EventError::Conflict), Ok(())) => 2,
+        results => panic!("{results:?}"),
+    };
+    let story = first.load("account", holder).await;
+    assert_eq!(story.map(|it| it.len()), Ok(kept));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires PostgreSQL"]
 async fn a_lost_connection_is_told_and_replaced() {
     let server = Server::start().expect("PostgreSQL is installed");
     let (_system, store) = open(&server, "node").await;
