@@ -2,13 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::pin::pin;
 use std::time::Duration;
 
+use futures::future::{Either, select};
 use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Row};
 
 use super::journals::OWNER;
+use super::record::unseal;
 use super::storage::{Change, Place, Storage, StorageError};
 use crate::postgres::{Pool, Postgres, PostgresError, retry};
 
@@ -24,18 +28,27 @@ const PUT: &str = "
         SELECT * FROM unnest($1::bigint[], $2::smallint[], $3::bigint[], $4::bytea[])
         ON CONFLICT (journal, shelf, index) DO UPDATE SET record = excluded.record";
 
-const REMOVE: &str = "
-    DELETE FROM greenroom_journal
-        WHERE (journal, shelf, index) BETWEEN ($1, $2, $3) AND ($4, $5, $6)";
+/// Returns the condition that selects `places`, given the parameters of [`range`].
+fn condition(places: &RangeInclusive<Place>) -> &'static str {
+    let (start, end) = (places.start(), places.end());
+    if (start.journal, start.shelf) == (end.journal, end.shelf) {
+        // With a row comparison, PostgreSQL scans to the end of the journal.
+        "journal = $1 AND shelf = $2 AND index BETWEEN $3 AND $6"
+    } else {
+        "(journal, shelf, index) BETWEEN ($1, $2, $3) AND ($4, $5, $6)"
+    }
+}
 
-/// Returns at most `$7` records, and stops after the one that exceeds `$8` bytes.
-const READ: &str = "
-    SELECT journal, shelf, index, record FROM (
-        SELECT *, sum(length(record)) OVER (ORDER BY journal, shelf, index) AS total
-        FROM greenroom_journal
-        WHERE (journal, shelf, index) BETWEEN ($1, $2, $3) AND ($4, $5, $6)
-        ORDER BY journal, shelf, index LIMIT $7
-    ) page WHERE total - length(record) <= $8 ORDER BY journal, shelf, index";
+/// Returns a query for at most `$7` records, which stops after the one that exceeds `$8` bytes.
+fn read_query(places: &RangeInclusive<Place>) -> String {
+    format!(
+        "SELECT journal, shelf, index, record FROM (
+            SELECT *, sum(length(record)) OVER (ORDER BY journal, shelf, index) AS total
+            FROM greenroom_journal WHERE {} ORDER BY journal, shelf, index LIMIT $7
+        ) page WHERE total - length(record) <= $8 ORDER BY journal, shelf, index",
+        condition(places)
+    )
+}
 
 /// Waits for a write in flight, such as the last one of a process that has just died.
 const OBSERVE: &str = "SELECT epoch, sequence FROM greenroom_owners WHERE name = $1 FOR SHARE";
@@ -56,6 +69,8 @@ pub struct PostgresStorage {
     /// The number of writes that each journal has had, as far as this storage knows. A write succeeds
     /// only if the database agrees, so it never builds on records that another owner has changed.
     sequences: BTreeMap<String, i64>,
+    /// The journals in `sequences` that this storage has read but never written.
+    unwritten: BTreeSet<String>,
 }
 
 impl PostgresStorage {
@@ -77,6 +92,7 @@ impl PostgresStorage {
             pool,
             reconnect_timeout: postgres.reconnect_timeout,
             sequences: BTreeMap::new(),
+            unwritten: BTreeSet::new(),
         })
     }
 
@@ -86,7 +102,9 @@ impl PostgresStorage {
         let row = transaction
             .query_typed_opt(OBSERVE, &[(&journal, Type::TEXT)])
             .await?;
-        transaction.end("ROLLBACK").await?;
+        // The observed write may have lost its connection before it reached the synchronous standbys.
+        // Committing the row lock waits for them.
+        transaction.end("COMMIT").await?;
         row.map_or(Ok((0, 0)), |row| Ok((row.try_get(0)?, row.try_get(1)?)))
     }
 
@@ -120,9 +138,12 @@ impl PostgresStorage {
         let records = retry(self.reconnect_timeout, || self.find(places, bytes)).await?;
         // Ordinary writes do not change the recorded owner, so they must not defeat a claim.
         let is_claim = start.shelf == OWNER && !records.is_empty();
-        if let Some((_, sequence)) = observed
-            && !is_claim
-        {
+        if is_claim {
+            if self.unwritten.remove(&name) {
+                self.sequences.remove(&name);
+            }
+        } else if let Some((_, sequence)) = observed {
+            self.unwritten.insert(name.clone());
             self.sequences.insert(name, sequence);
         }
         Ok(records)
@@ -137,6 +158,7 @@ impl PostgresStorage {
                 let sequence = retry(self.reconnect_timeout, || self.take_over(&name)).await?;
                 self.sequences.insert(name.clone(), sequence);
             }
+            self.unwritten.remove(&name);
             journals.push(name);
         }
         retry(self.reconnect_timeout, || {
@@ -166,7 +188,9 @@ impl PostgresStorage {
             let (journal, sequence): (&str, i64) = (row.try_get(0)?, row.try_get(1)?);
             if sequence != self.sequences[journal] + 1 {
                 transaction.end("ROLLBACK").await?;
-                return Ok(self.resolve_conflict(journal, self.observe(journal).await?));
+                let observed = self.observe(journal).await?;
+                let label = self.label(journal, changes).await?;
+                return Ok(self.resolve_conflict(journal, &label, observed));
             }
         }
         // Consecutive puts are one statement, with the last record for each place.
@@ -179,7 +203,9 @@ impl PostgresStorage {
                 Change::Remove(places) => {
                     put(&transaction, std::mem::take(&mut records)).await?;
                     let (a, b) = (columns(places.start()), columns(places.end()));
-                    transaction.execute_typed(REMOVE, &range(&a, &b)).await?;
+                    let remove =
+                        format!("DELETE FROM greenroom_journal WHERE {}", condition(places));
+                    transaction.execute_typed(&remove, &range(&a, &b)).await?;
                 }
             }
         }
@@ -188,22 +214,41 @@ impl PostgresStorage {
         Ok(Ok(()))
     }
 
+    /// Names a journal in an error. Only a claimed journal has a recorded name; others get their `key`.
+    async fn label(&self, key: &str, changes: &[Change]) -> Result<String, PostgresError> {
+        let mut journals = changes.iter().map(Change::journal);
+        let place = Place {
+            journal: journals
+                .find(|it| owner_key(*it) == key)
+                .unwrap_or_default(),
+            shelf: OWNER,
+            index: 0,
+        };
+        let record = self.find(&(place..=place), 0).await?.pop();
+        let name = record.and_then(|(_, record)| unseal(key, place, record).ok());
+        Ok(name.map_or_else(
+            || key.to_owned(),
+            |name| format!("journal {:?}", String::from_utf8_lossy(&name)),
+        ))
+    }
+
     fn resolve_conflict(
         &self,
         journal: &str,
+        label: &str,
         (epoch, sequence): (i64, i64),
     ) -> Result<(), StorageError> {
         match sequence - self.sequences[journal] {
             // An earlier attempt committed, but its response was lost.
             1 if epoch == self.epoch => Ok(()),
             missing @ ..=-1 => Err(StorageError(format!(
-                "PostgreSQL has lost {} acknowledged writes to {journal}; it was restored from a \
+                "PostgreSQL has lost {} acknowledged writes to {label}; it was restored from a \
                  backup, or failed over to an asynchronous replica",
                 -missing
             ))),
             _ => Err(StorageError(format!(
                 "this process (epoch {}) is fenced: another one (epoch {epoch}) has taken over \
-                 {journal}; run one process per journal name",
+                 {label}; run one process per journal name",
                 self.epoch
             ))),
         }
@@ -222,7 +267,9 @@ impl PostgresStorage {
         parameters.push((&rows, Type::INT8));
         parameters.push((&bytes, Type::INT8));
         let transaction = self.pool.begin().await?;
-        let rows = transaction.query_typed(READ, &parameters).await?;
+        let rows = transaction
+            .query_typed(&read_query(places), &parameters)
+            .await?;
         transaction.end("ROLLBACK").await?;
         Ok(rows.iter().map(record).collect::<Result<_, _>>()?)
     }
@@ -300,11 +347,26 @@ const fn columns(place: &Place) -> Columns {
     )
 }
 
+/// Waits for `operation`, unless the runtime shuts down first. A system that stops during an outage
+/// leaves this thread waiting, and polling a timer after the shutdown would panic.
+fn block_on<T>(operation: impl Future<Output = T>) -> Result<T, StorageError> {
+    let runtime = Handle::current();
+    let (_waiting, finished) = oneshot::channel::<()>();
+    // The runtime cancels its tasks before it stops its timers.
+    let cancelled = runtime.spawn(finished);
+    match runtime.block_on(select(cancelled, pin!(operation))) {
+        Either::Left(_) => Err(StorageError(
+            "the Tokio runtime shut down before PostgreSQL responded".to_owned(),
+        )),
+        Either::Right((output, _)) => Ok(output),
+    }
+}
+
 impl Storage for PostgresStorage {
     const BLOCKS: bool = true;
 
     fn write(&mut self, changes: Vec<Change>) -> Result<(), StorageError> {
-        Handle::current().block_on(self.change(&changes))
+        block_on(self.change(&changes))?
     }
 
     fn read(
@@ -312,6 +374,6 @@ impl Storage for PostgresStorage {
         places: RangeInclusive<Place>,
         bytes: usize,
     ) -> Result<Vec<(Place, Vec<u8>)>, StorageError> {
-        Ok(Handle::current().block_on(self.read_tracked(&places, bytes))?)
+        Ok(block_on(self.read_tracked(&places, bytes))??)
     }
 }

@@ -90,6 +90,27 @@ fn what_was_acknowledged_survives_a_server_that_is_killed_and_a_batch_is_never_t
     }
 }
 
+#[test]
+#[ignore = "requires PostgreSQL"]
+fn a_read_during_an_outage_fails_when_the_runtime_shuts_down() {
+    let server = Server::start().expect("PostgreSQL is installed");
+    let runtime = Runtime::new().expect("a runtime");
+    let postgres = Postgres::new(&server.address()).expect("the URL is valid");
+    let storage = runtime.block_on(PostgresStorage::open(&postgres));
+    let (mut storage, handle) = (storage.expect("it opens"), runtime.handle().clone());
+    server.kill();
+    let reader = thread::spawn(move || {
+        let _inside = handle.enter();
+        let place = Place::new("orders", 0, 0);
+        storage.read(place..=place, 0)
+    });
+    // Usually lets the read reach its backoff. The result is the same if it does not.
+    runtime.block_on(async { tokio::time::sleep(Duration::from_millis(200)).await });
+    drop(runtime);
+    let error = reader.join().expect("it does not panic").unwrap_err();
+    assert!(error.to_string().contains("shut down"), "{error}");
+}
+
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
 async fn a_journal_has_one_writer_and_outlives_it() {
