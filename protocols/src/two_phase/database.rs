@@ -18,6 +18,7 @@ use thiserror::Error;
 use tokio::sync::OnceCell;
 use tokio::time::sleep;
 use tokio_postgres::Client;
+use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;
 
 use super::port::Participant;
@@ -124,15 +125,19 @@ impl<W: SqlWork> Database<W> {
 }
 
 /// Opens connections on which `COMMIT PREPARED` waits for synchronous standbys.
-async fn open_phase_two(mut postgres: Postgres) -> Result<Pool, Failure> {
-    let mut pool = Pool::open(&postgres, ENDS, "10s").await?;
-    while let Some(setting) = missing_setting(&pool).await? {
-        postgres = postgres.with_setting(setting);
-        // A pooler either rejects or ignores the parameter.
-        pool = match Pool::open(&postgres, ENDS, "10s").await {
-            Ok(pool) if missing_setting(&pool).await? != Some(setting) => pool,
-            _ => return Err(DatabaseError::UnsafeSetting(setting).into()),
-        };
+async fn open_phase_two(postgres: &Postgres) -> Result<Pool, Failure> {
+    let plain = Pool::open(postgres, ENDS, "10s").await?;
+    let current = plain.setting("synchronous_commit").await?;
+    let commit = if current == "off" { "on" } else { &current };
+    // Set even if the current values are safe: a configuration reload cannot override these.
+    let pinned = postgres
+        .clone()
+        .with_setting("statement_timeout=0")
+        .with_setting(&format!("synchronous_commit={commit}"));
+    // A pooler either rejects or ignores the parameters.
+    let mut pool = Pool::open(&pinned, ENDS, "10s").await.unwrap_or(plain);
+    if let Some(setting) = missing_setting(&pool).await? {
+        return Err(DatabaseError::UnsafeSetting(setting).into());
     }
     pool.on_begin("SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
     Ok(pool)
@@ -184,7 +189,7 @@ impl Session {
         if phase_one.setting("max_prepared_transactions").await? == "0" {
             return Err(DatabaseError::Unprepared.into());
         }
-        let mut phase_two = open_phase_two(postgres.clone()).await?;
+        let mut phase_two = open_phase_two(postgres).await?;
         phase_two
             .create_table("greenroom_transactions", TABLE)
             .await?;
@@ -208,8 +213,10 @@ impl Session {
     }
 
     async fn recover(&self) -> Result<Saved, PostgresError> {
-        let client = self.phase_two.get().await?;
-        wait_for_running(&client, &self.party).await?;
+        wait_for_running(&*self.phase_two.get().await?, &self.party).await?;
+        // Not the default isolation level: after a crash, a prepared serializable transaction makes
+        // serializable reads of its tables fail until it is resolved.
+        let client = self.phase_two.begin().await?;
         // In this order, a transaction that the previous owner commits meanwhile is seen at least once.
         let prepared = client
             .query_typed(PREPARED, &[(&gid::beginning(&self.party), Type::TEXT)])
@@ -221,6 +228,7 @@ impl Session {
         {
             known(&row, &mut saved)?;
         }
+        client.end("ROLLBACK").await?;
         for row in prepared {
             let gid: String = row.try_get(0)?;
             if let Some(entry) = gid::read(&self.party, &gid) {
@@ -299,6 +307,8 @@ impl Session {
                 self.prepared.lock().insert(id.clone(), gid);
             }
             (Ok(true), None) => transaction.end("COMMIT").await?,
+            // Dropping the transaction closes its connection, so the next one can find a new primary.
+            (Err(failure), _) if is_read_only(&failure) => return Err(failure),
             (result, _) => {
                 transaction.end("ROLLBACK").await?;
                 return result.map(|_| Vote::ReadOnly);
@@ -333,16 +343,22 @@ impl Session {
     /// Deletes old outcomes once in [`PRUNE`] calls.
     async fn prune(&self) -> Result<(), PostgresError> {
         if self.transactions.fetch_add(1, Ordering::Relaxed) % PRUNE == PRUNE - 1 {
-            let client = self.phase_two.get().await?;
-            client
+            let transaction = self.phase_two.begin().await?;
+            transaction
                 .execute_typed(
                     FORGET,
                     &[(&self.party, Type::TEXT), (&KEPT.cast_signed(), Type::INT8)],
                 )
                 .await?;
+            transaction.end("COMMIT").await?;
         }
         Ok(())
     }
+}
+
+fn is_read_only(failure: &Failure) -> bool {
+    let error = failure.downcast_ref::<tokio_postgres::Error>();
+    error.and_then(|error| error.code()) == Some(&SqlState::READ_ONLY_SQL_TRANSACTION)
 }
 
 /// Adds the server's message, which the `Display` of a tokio-postgres error omits.
