@@ -147,9 +147,14 @@ async fn a_journal_write_whose_response_is_lost_counts_once() -> ActorResult {
     // The commit is durable locally when its connection is cut.
     let cut = "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity
         WHERE wait_event = 'SyncRep' AND query = 'COMMIT'";
-    let (written, cut) = tokio::join!(put(&journal, 0, 1), wait_for_count(&admin, cut, 1));
-    cut.and(Ok(written?))?;
+    let mut batch = Batch::default();
+    batch.put(0, 0, vec![1]);
+    let mut written = journal.begin(batch).await?;
+    wait_for_count(&admin, cut, 1).await?;
+    let early = timeout(Duration::from_secs(1), &mut written).await;
+    assert!(early.is_err(), "acknowledged without the standby");
     require_standby(&admin, "").await?;
+    written.await?;
     put(&journal, 1, 1).await?;
 
     admin
@@ -157,6 +162,51 @@ async fn a_journal_write_whose_response_is_lost_counts_once() -> ActorResult {
         .await?;
     let error = put(&journal, 2, 1).await.unwrap_err();
     assert!(error.to_string().contains("lost 1 acknowledged"), "{error}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires PostgreSQL"]
+async fn a_process_that_has_read_a_journal_can_take_it_over() -> ActorResult {
+    let (server, _) = start("").await?;
+    let active = journals(&server.address()).await?.1.journal("orders");
+    let active = active.claim("test").await?;
+    let standby = journals(&server.address()).await?.1.journal("orders");
+    standby.read_all(0).await?;
+    put(&active, 0, 1).await?;
+    put(&standby.claim("test").await?, 1, 2).await?;
+    // Reading the owner does not lift the fence.
+    active.read_all(u8::MAX).await?;
+    assert!(put(&active, 1, 1).await.is_err());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires PostgreSQL"]
+async fn a_small_range_does_not_scan_the_whole_journal() -> ActorResult {
+    let (server, admin) = start("").await?;
+    let (system, all) = journals(&server.address()).await?;
+    let (journal, mut batch) = (all.journal("orders"), Batch::default());
+    (0..20_000).for_each(|index| batch.put(0, index, vec![1]));
+    journal.write(batch).await?;
+    admin.batch_execute("ANALYZE greenroom_journal").await?;
+    for index in 0..50 {
+        assert_eq!(journal.read(0, index..=index).await?.len(), 1);
+        let mut batch = Batch::default();
+        batch.remove(0, index..=index);
+        journal.write(batch).await?;
+    }
+    // A backend publishes its statistics when it exits.
+    system.shutdown().await?;
+    let table = "relname = 'greenroom_journal'";
+    let deleted = format!("SELECT n_tup_del FROM pg_stat_user_tables WHERE {table}");
+    wait_for_count(&admin, &deleted, 50).await?;
+    let scanned = format!(
+        "SELECT seq_tup_read + idx_blks_hit FROM pg_stat_user_tables
+            JOIN pg_statio_user_tables USING (relname) WHERE {table}"
+    );
+    let scanned: i64 = admin.query_one(&scanned, &[]).await?.get(0);
+    assert!(scanned < 200_000, "{scanned}");
     Ok(())
 }
 
@@ -189,7 +239,8 @@ async fn behind_pgbouncer_a_second_owner_fences_the_first() -> ActorResult {
     let second = second.claim("test").await?;
     put(&second, 1, 2).await?;
     assert!(put(&first, 1, 1).await.is_err());
-    assert!(system.failed().await.to_string().contains("is fenced"));
+    let error = system.failed().await.to_string();
+    assert!(error.contains(r#"taken over journal "orders""#), "{error}");
     assert_eq!(second.read_all(0).await?, [(0, vec![1]), (1, vec![2])]);
 
     let first = Shop::open(&pooler.address, "first").await?;
@@ -251,23 +302,76 @@ async fn statement_timeout_does_not_cut_phase_two_short() -> ActorResult {
         "{error}"
     );
 
+    prepare_orphan(&admin).await?;
+    let shop = Shop::open(&server.address(), "bank").await?;
+    assert_commit_waits_for_standby(&shop, &admin).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires PostgreSQL"]
+async fn settings_changed_after_the_start_do_not_cut_phase_two_short() -> ActorResult {
+    let (server, admin) = start("").await?;
+    prepare_orphan(&admin).await?;
+    let shop = Shop::open(&server.address(), "bank").await?;
+    for setting in ["statement_timeout = '1s'", "synchronous_commit = off"] {
+        let alter = format!("ALTER SYSTEM SET {setting}");
+        admin.batch_execute(&alter).await?;
+    }
+    assert_commit_waits_for_standby(&shop, &admin).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires PostgreSQL"]
+async fn a_serializable_transaction_is_recovered_after_a_crash() -> ActorResult {
+    let (server, admin) = start("-c default_transaction_isolation=serializable").await?;
+    let shop = Shop::open(&server.address(), "bank").await?;
+    shop.system.shutdown().await?;
+    let outcome = "BEGIN;
+        INSERT INTO greenroom_transactions VALUES ('north', 'gone', 1, 0, 0, 'committed')";
+    admin.batch_execute(outcome).await?;
+    prepare_orphan(&admin).await?;
+    server.kill();
+    server.begin();
+    let shop = Shop::open(&server.address(), "bank").await?;
+    assert_eq!(shop.north.in_doubt().await?.len(), 1);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires PostgreSQL"]
+async fn a_participant_replaces_connections_that_have_become_read_only() -> ActorResult {
+    let (server, admin) = start("").await?;
+    let shop = Shop::open(&server.address(), "bank").await?;
+    // Like a connection to a primary that was demoted without a restart.
+    shop.insert(1, "SET default_transaction_read_only = on")
+        .await?;
+    let error = shop.insert(2, "").await.unwrap_err();
+    assert!(error.to_string().contains("read-only"), "{error}");
+    shop.insert(3, "").await?;
+    wait_for_count(&admin, ITEMS, 4).await
+}
+
+/// Leaves north a prepared transaction whose coordinator is gone.
+async fn prepare_orphan(admin: &Client) -> ActorResult {
     admin
         .batch_execute("BEGIN; INSERT INTO items VALUES (1)")
         .await?;
-    admin
+    Ok(admin
         .batch_execute("PREPARE TRANSACTION 'greenroom/north/gone/1/0/0/a/'")
-        .await?;
-    let shop = Shop::open(&server.address(), "bank").await?;
-    require_standby(&admin, "absent").await?;
+        .await?)
+}
+
+async fn assert_commit_waits_for_standby(shop: &Shop, admin: &Client) -> ActorResult {
+    require_standby(admin, "absent").await?;
     let id = shop.north.in_doubt().await?.remove(0).id;
     shop.north
         .resolve(id, greenroom_protocols::two_phase::Decision::Commit)
         .await?;
     let waiting = "SELECT count(*) FROM pg_stat_activity
         WHERE wait_event = 'SyncRep' AND now() - query_start > '2s'";
-    wait_for_count(&admin, waiting, 1).await?;
-    require_standby(&admin, "").await?;
-    wait_for_count(&admin, ITEMS, 1).await
+    wait_for_count(admin, waiting, 1).await?;
+    require_standby(admin, "").await?;
+    wait_for_count(admin, ITEMS, 1).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -349,6 +453,10 @@ async fn sslmode_checks_what_libpq_checks() -> ActorResult {
     );
     server.enable_tls(&own.certificate, &own.key);
     journals(&url("localhost", "sslmode=require")).await?;
+    journals(&format!(
+        "hostaddr=127.0.0.1 port={port} user=greenroom dbname=postgres"
+    ))
+    .await?;
     let file = tempfile::NamedTempFile::new()?;
     for (host, mode, root, connects) in [
         ("localhost", "verify-full", &own, true),
@@ -371,6 +479,23 @@ async fn sslmode_checks_what_libpq_checks() -> ActorResult {
             ),
         }
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires PostgreSQL"]
+async fn sslmode_require_accepts_a_version_1_certificate() -> ActorResult {
+    let port = std::net::TcpListener::bind("127.0.0.1:0")?
+        .local_addr()?
+        .port();
+    let server = Server::with(&format!("-h 127.0.0.1 -p {port}")).expect("PostgreSQL is installed");
+    // A test certificate with its RSA key, from `openssl x509 -req` without extensions.
+    let pem = include_str!("postgres_x509_v1.pem");
+    server.enable_tls(pem, pem);
+    journals(&format!(
+        "postgres://greenroom@localhost:{port}/postgres?sslmode=require"
+    ))
+    .await?;
     Ok(())
 }
 
