@@ -5,7 +5,7 @@ use minicbor::data::{IanaTag, Type};
 use serde::de::value::{BorrowedBytesDeserializer, BorrowedStrDeserializer};
 use serde::de::{self, DeserializeSeed, Deserializer as _, Visitor};
 
-use super::fields::{Mark, Marks};
+use super::fields::{Mark, Marks, check_unset};
 use super::raw::RAW;
 use super::{Error, MAX_DEPTH, SOME, U8_ARRAY};
 
@@ -65,6 +65,13 @@ impl<'de> Deserializer<'de> {
         let value = seed.deserialize(&mut *self);
         self.depth -= 1;
         value
+    }
+
+    /// Consumes the next item, and returns its encoding.
+    fn skip(&mut self) -> Result<&'de [u8]> {
+        let start = self.cbor.position();
+        self.cbor.skip()?;
+        Ok(&self.cbor.input()[start..self.cbor.position()])
     }
 
     /// Consumes `None`, or the tag of a `Some` if it has one. Returns whether a value follows.
@@ -240,10 +247,7 @@ impl<'de> de::Deserializer<'de> for &mut Deserializer<'de> {
         visitor: V,
     ) -> Result<V::Value> {
         if name == RAW {
-            let start = self.cbor.position();
-            self.cbor.skip()?;
-            let raw = &self.cbor.input()[start..self.cbor.position()];
-            return visitor.visit_newtype_struct(BorrowedBytesDeserializer::new(raw));
+            return visitor.visit_newtype_struct(BorrowedBytesDeserializer::new(self.skip()?));
         }
         self.enter()?;
         let value = visitor.visit_newtype_struct(&mut *self);
@@ -395,11 +399,10 @@ struct Variant<'a, 'de> {
 }
 
 impl Variant<'_, '_> {
-    fn expect_data(&self, expected: bool) -> Result {
-        match (self.has_data, expected) {
-            (true, false) => Err(Error::new(&"expected a unit variant").in_field(self.name)),
-            (false, true) => Err(Error::new(&"expected a variant with data").in_field(self.name)),
-            _ => Ok(()),
+    fn expect_data(&self) -> Result {
+        match self.has_data {
+            true => Ok(()),
+            false => Err(Error::new(&"expected a variant with data").in_field(self.name)),
         }
     }
 }
@@ -420,18 +423,22 @@ impl<'de> de::VariantAccess<'de> for Variant<'_, 'de> {
     type Error = Error;
 
     fn unit_variant(self) -> Result {
-        self.expect_data(false)
+        if !self.has_data {
+            return Ok(());
+        }
+        // A newer release may have added fields to this variant.
+        check_unset(self.deserializer.skip()?).map_err(|error| error.in_field(self.name))
     }
 
     fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value> {
-        self.expect_data(true)?;
+        self.expect_data()?;
         self.deserializer
             .nested(seed)
             .map_err(|error| error.in_field(self.name))
     }
 
     fn tuple_variant<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value> {
-        self.expect_data(true)?;
+        self.expect_data()?;
         self.deserializer
             .deserialize_seq(visitor)
             .map_err(|error| error.in_field(self.name))

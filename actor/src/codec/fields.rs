@@ -16,6 +16,8 @@ type Result<T = ()> = std::result::Result<T, Error>;
 const LOST: &str = "the type does not keep this field; restore it, add `#[serde(alias)]`, or \
                     migrate from the former type";
 
+const NULL: &[u8] = &[0xf6];
+
 /// Bounds the search for the counterpart of an aliased field or of a set element.
 const MAX_CANDIDATES: usize = 64;
 
@@ -35,7 +37,7 @@ pub(super) enum Mark {
 #[derive(Clone, Copy)]
 pub(super) struct Comparison<'a> {
     marks: &'a Marks,
-    /// Whether an unknown field may be zero, as when a newer release does not use it yet.
+    /// Whether an unknown field may be zero or empty, as when a newer release does not use it yet.
     allows_zero: bool,
     /// Whether all values must be equal. That is the only evidence of an alias in a buffered map.
     is_exact: bool,
@@ -90,11 +92,18 @@ impl<'a> Comparison<'a> {
             .try_for_each(|old| self.check_any(old, &candidates))
     }
 
-    /// Compares `input` with each candidate that has the same CBOR major type.
+    /// Compares `input` with each candidate of the same enum variant or, if there is none, of the
+    /// same CBOR major type.
     fn check_any(self, input: &[u8], candidates: &[&[u8]]) -> Result {
         let mut result = None;
         if candidates.len() <= MAX_CANDIDATES {
-            for candidate in candidates.iter().filter(|it| it[0] >> 5 == input[0] >> 5) {
+            let name =
+                variant(input).filter(|name| candidates.iter().any(|it| variant(it) == Some(name)));
+            let is_similar = |it: &[u8]| match name {
+                Some(_) => variant(it) == name,
+                None => it[0] >> 5 == input[0] >> 5,
+            };
+            for candidate in candidates.iter().filter(|it| is_similar(it)) {
                 if result.insert(self.check(input, candidate)).is_ok() {
                     break;
                 }
@@ -106,23 +115,34 @@ impl<'a> Comparison<'a> {
     fn check_map(self, mark: Option<Mark>, old: &Entries<'_>, new: &Entries<'_>) -> Result {
         let is_ignored = |value: &[u8]| self.mark(value) == Some(Mark::Ignored);
         let added = new.iter().filter(|(key, _)| !old.contains_key(*key));
-        let mut added: Vec<_> = added.map(|(_, value)| *value).collect();
+        let (added_keys, mut added): (Vec<_>, Vec<_>) =
+            added.map(|(key, value)| (*key, *value)).unzip();
         // If the type has a field that the input lacks, an unknown field may be its former name.
-        let allows_zero = self.allows_zero
-            && match mark {
-                Some(Mark::Struct(names)) => {
-                    old.values().filter(|it| !is_ignored(it)).count() >= names
-                }
-                _ => added.is_empty(),
-            };
+        let is_complete = match mark {
+            Some(Mark::Struct(names)) => old.values().filter(|it| !is_ignored(it)).count() >= names,
+            _ => added.is_empty(),
+        };
+        let defaults = defaults(old, new, &added);
+        let is_unset = |value: &[u8]| {
+            let is_replaced = || defaults.iter().any(|default| replaces(default, value));
+            match is_complete {
+                true => is_empty(value) || is_zero(value),
+                false => is_empty(value) && !is_replaced(),
+            }
+        };
         let is_buffered = self.is_exact || mark == Some(Mark::Buffered);
         for (key, value) in old {
             let name = Decoder::new(key).str().ok();
+            if name.is_none() && !new.contains_key(key) {
+                // Keys that lose a field can become equal, and then replace each other's entries.
+                self.check_any(key, &added_keys)
+                    .map_err(|error| error.in_field("<key>"))?;
+            }
             let result = match new.get(key) {
                 // The type writes this field and never reads it, like the tag of a struct.
                 Some(_) if is_ignored(value) => Ok(()),
                 Some(retained) => self.check(value, retained),
-                None if is_empty(value) || allows_zero && is_zero(value) => Ok(()),
+                None if self.allows_zero && is_unset(value) => Ok(()),
                 None if is_ignored(value) => Err(Error::new(&LOST)),
                 None if is_buffered && name.is_some() => self.take_alias(value, &mut added),
                 // The type has read it, and writes it under another name or not at all.
@@ -142,6 +162,44 @@ impl<'a> Comparison<'a> {
         added.swap_remove(alias.ok_or_else(|| Error::new(&LOST))?);
         Ok(())
     }
+}
+
+/// Returns the values of `added` that the input does not have under a former name.
+fn defaults<'a>(old: &Entries<'_>, new: &Entries<'_>, added: &[&'a [u8]]) -> Vec<&'a [u8]> {
+    if added.is_empty() {
+        return Vec::new();
+    }
+    let removed = old.iter().filter(|(key, _)| !new.contains_key(*key));
+    let removed: BTreeSet<_> = removed.map(|(_, value)| *value).collect();
+    let defaults = added.iter().copied().filter(|it| !removed.contains(it));
+    defaults.take(MAX_CANDIDATES).collect()
+}
+
+/// Returns whether `default` could be what an `empty` field reads as after a rename: a custom
+/// default, or `None` in place of `Some` with an empty collection.
+fn replaces(default: &[u8], empty: &[u8]) -> bool {
+    match default {
+        NULL => empty != NULL,
+        _ => !is_empty(default) && !is_zero(default),
+    }
+}
+
+/// Fails unless `item` is a map of unset fields, which a unit variant can drop.
+pub(super) fn check_unset(item: &[u8]) -> Result {
+    let Item::Map(fields) = parse(item)? else {
+        return Err(Error::new(&"expected a unit variant"));
+    };
+    fields
+        .into_iter()
+        .try_for_each(|(key, value)| match Decoder::new(key).str() {
+            Ok(_) if is_empty(value) || is_zero(value) => Ok(()),
+            name => Err(Error::new(&LOST).in_field(name.unwrap_or("*"))),
+        })
+}
+
+/// Returns the only key of a map, which for an enum is the name of the variant.
+fn variant(item: &[u8]) -> Option<&str> {
+    Decoder::new(item.strip_prefix(b"\xa1")?).str().ok()
 }
 
 /// Matches null, `[]` and `{}`.

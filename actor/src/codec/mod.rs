@@ -21,7 +21,7 @@ pub use raw::RawValue;
 use ser::{Mode, Serializer};
 
 /// The maximum nesting of a value. Each collection, struct, enum variant, newtype and `Some` is one
-/// level. The limit keeps recursive types from overflowing the stack.
+/// level. The limit bounds the stack that a recursive type needs.
 pub const MAX_DEPTH: usize = 256;
 
 /// The start of the CBOR array `["g1", version, value]`.
@@ -50,13 +50,25 @@ pub fn encode<T: Serialize + DeserializeOwned>(
     version: u32,
     value: &T,
 ) -> Result<Vec<u8>, CodecError> {
-    let record = encode_unverified(version, value)?;
-    // The same type wrote it, so not even a zero may be lost.
-    read_checked::<T>(Stored::parse(&record)?.value, false)?;
-    Ok(record)
+    round_trip(version, value).map(|(record, _)| record)
 }
 
-/// Like [`encode`], for callers that decode the record themselves before they rely on it.
+/// Like [`encode`], and also returns the value as it will be read after a restart.
+///
+/// # Errors
+///
+/// Fails if [`encode`] does.
+pub fn round_trip<T: Serialize + DeserializeOwned>(
+    version: u32,
+    value: &T,
+) -> Result<(Vec<u8>, T), CodecError> {
+    let record = encode_unverified(version, value)?;
+    // The same type wrote it, so not even an unset field may be lost.
+    let value = read_checked(Stored::parse(&record)?.value, false)?;
+    Ok((record, value))
+}
+
+/// Like [`encode`], without verifying the record. Do not use it for values that are stored.
 ///
 /// # Errors
 ///

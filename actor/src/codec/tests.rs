@@ -32,6 +32,17 @@ types! {
     #[derive(Eq, Hash)]
     #[serde(tag = "type")]
     enum Shape { Circle { radius: u8 }, Square { side: u8 } }
+    #[derive(Eq, Hash)]
+    struct Account { region: u8, id: u8 }
+    #[derive(Eq, Hash)]
+    struct Id { id: u8 }
+    #[derive(Eq, Hash)]
+    struct Sharded { id: u8, #[serde(default)] shard: u8 }
+    #[derive(Eq, Hash)]
+    enum Owner<T> { User(T), Team(Account) }
+    #[serde(untagged)]
+    enum Batch { One { id: u8 }, Many { id: u8, more: Vec<u8> } }
+    enum Bare { Opened }
 }
 
 fn convert<T: Serialize + DeserializeOwned>(value: &impl Serialize) -> Result<T, CodecError> {
@@ -181,4 +192,45 @@ fn merged_variants_and_reordered_sets_lose_nothing() {
     convert::<Tagged<Vec<Merged>>>(&Tagged::Item { value }).unwrap();
     let shapes = (1..99).flat_map(|n| [Shape::Circle { radius: n }, Shape::Square { side: n }]);
     round_trips(shapes.collect::<HashSet<_>>());
+}
+
+#[test]
+fn map_keys_cannot_lose_a_field() {
+    let account = |id| Account { region: 1, id };
+    for count in [2, 100] {
+        let balances: HashMap<_, _> = (0..count).map(|id| (account(id), 0)).collect();
+        refused::<HashMap<Id, u8>>(&balances, "at `<key>.region`");
+        let ids: HashMap<_, _> = (0..count).map(|id| (Id { id }, id)).collect();
+        let sharded: HashMap<Sharded, u8> = convert(&ids).unwrap();
+        assert_eq!(sharded.len(), ids.len());
+    }
+    let value = HashMap::from([(account(1), 5)]);
+    refused::<Tagged<HashMap<Id, u8>>>(&Tagged::Item { value }, "<key>.region`");
+    let owners = HashSet::from([Owner::User(account(1)), Owner::Team(account(2))]);
+    refused::<HashSet<Owner<Id>>>(&owners, "at `User.region`");
+}
+
+#[test]
+fn an_empty_field_does_not_become_a_default_after_a_rename() {
+    refused::<Wallet>(&json!({"balance": null}), "at `balance`");
+    refused::<Flat<Wallet>>(&json!({"balance": null}), "at `balance`");
+    refused::<Note>(&json!({"allowed": []}), "at `allowed`");
+    assert_eq!(convert(&json!({"memo": null})), Ok(Note { note: None }));
+    let aliased = json!({"memo": 5, "removed": null});
+    assert_eq!(convert(&aliased), Ok(Aliased { note: Some(5) }));
+}
+
+#[test]
+fn a_value_that_loses_an_empty_field_is_not_stored() {
+    let more = Vec::new();
+    let error = encode(1, &Batch::Many { id: 1, more }).unwrap_err();
+    assert!(error.to_string().contains("at `more`"), "{error}");
+}
+
+#[test]
+fn a_unit_variant_accepts_the_unset_fields_of_a_newer_release() {
+    assert_eq!(convert(&Event::Opened { by: 0 }), Ok(Bare::Opened));
+    assert_eq!(convert(&json!({"Opened": {"by": null}})), Ok(Bare::Opened));
+    refused::<Bare>(&Event::Opened { by: 1 }, "at `Opened.by`");
+    refused::<Bare>(&json!({"Opened": 0}), "expected a unit variant");
 }
