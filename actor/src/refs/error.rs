@@ -215,7 +215,7 @@ pub enum AskError {
     Expired,
     /// Refused: something on its way could not deal with it, such as a closure that panicked. It,
     /// or its answer, may be too long for another node. The log has the reason.
-    #[error("it can't be taken as it is: the log has the reason")]
+    #[error("it can't be taken as it is: the log of the sending or receiving node has the reason")]
     Policy,
     /// Refused: a time-out of zero can't be kept.
     #[error("a time-out of zero")]

@@ -20,8 +20,9 @@ use crate::system::System;
 const VARIABLE: &str = "GREENROOM_GOLDEN";
 
 /// Compares messages with the bytes that the last release has written, in a file that is kept in
-/// the repository. A difference means that nodes of the two releases would not understand each
-/// other.
+/// the repository. A difference means that nodes of the two releases may not understand each
+/// other; the [codec](crate::codec) lists the compatible changes. The types of answers are not
+/// compared.
 ///
 /// The file is written by the same test with the variable `GREENROOM_GOLDEN=write`, and belongs to
 /// one version of the messages: when they change, they get another version, the former type stays

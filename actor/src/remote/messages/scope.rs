@@ -78,6 +78,8 @@ pub(in crate::remote) struct Scope {
     pub(in crate::remote) trace: Option<Trace>,
     /// What travels beside an ask; read, it is found with the reply.
     pub(in crate::remote) attachment: Option<Arc<dyn Attachment>>,
+    /// Whether the message is being read. The codec then serializes it only to inspect it.
+    is_reading: bool,
 }
 
 /// What anybody else is told who writes a reference: a log, a file.
@@ -98,6 +100,7 @@ impl Scope {
             losses: line.askers.losses(),
             trace: None,
             attachment: None,
+            is_reading: false,
         })
     }
 
@@ -163,6 +166,7 @@ impl Scope {
             Ok(message) => message,
             Err(error) => return (Err(error), self),
         };
+        self.is_reading = true;
         let (read, mut scope) = self.run(|| caught(|| decode(message)));
         let read = read.map_err(invalid).flatten();
         if !scope.held.is_empty() || !scope.unread.is_empty() {
@@ -260,6 +264,10 @@ pub(in crate::remote) fn with_side_effects<S: Serializer, T: Serialize>(
 
     impl<T: Serialize> Serialize for Deferred<'_, T> {
         fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+            // Serde buffers some enum variants before the codec can skip them.
+            if with(|scope| scope.is_reading) == Some(true) {
+                return to.serialize_unit();
+            }
             (self.0)().map_err(S::Error::custom)?.serialize(to)
         }
     }

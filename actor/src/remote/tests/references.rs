@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::StopReason;
+use crate::remote::messages::scope::Scope;
 
 #[tokio::test(start_paused = true)]
 async fn references_travel_and_are_local_again_at_home() {
@@ -310,4 +311,27 @@ async fn a_reference_goes_on_to_a_third_node() {
     // These two nodes know nothing of each other: all goes over the one between them.
     let answer = there.ask(|reply| Msg::PassOn(far.clone(), reply)).await;
     assert_eq!(answer.expect("an answer"), 7);
+}
+
+#[tokio::test(start_paused = true)]
+async fn reading_a_flattened_enum_does_not_export_its_references() {
+    #[derive(Serialize, Deserialize)]
+    struct Request {
+        #[serde(flatten)]
+        operation: Operation,
+    }
+
+    #[derive(Serialize, Deserialize)]
+    enum Operation {
+        Subscribe { subscriber: ActorRef<Msg> },
+    }
+
+    let pair = Pair::new().await;
+    let subscriber = sum(&pair.here.system, "subscriber", 4).await;
+    let operation = Operation::Subscribe { subscriber };
+    let (body, _) = Scope::new(&pair.peer.main.line).write(&Request { operation });
+    let body = body.expect("the request encodes");
+    let (request, scope) = Scope::new(&pair.back().main.line).read::<Request>(&body);
+    request.expect("the request decodes");
+    assert_eq!(scope.unread, []);
 }
