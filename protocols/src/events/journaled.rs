@@ -104,8 +104,10 @@ impl<S: EventSourced> Journaled<S> {
     pub fn given(events: impl IntoIterator<Item = S::Event>) -> (Self, Kit<S>) {
         let (mut state, kit) = (S::default(), Kit::default());
         let write = |event| {
+            let (record, event) =
+                codec::round_trip(S::VERSION, &event).expect("cannot encode a given event");
             state.apply(&event);
-            Record(codec::encode(S::VERSION, &event).expect("cannot encode a given event"))
+            Record(record)
         };
         let events: Vec<_> = events.into_iter().map(write).collect();
         let count = events.len() as u64;
@@ -163,6 +165,9 @@ impl<S: EventSourced> Journaled<S> {
 
     /// Lets something happen: once it is kept, it is part of the state.
     ///
+    /// The event is applied as it reads back, so the state is the same after a restart. For example,
+    /// a field with `#[serde(skip)]` has its default.
+    ///
     /// # Errors
     ///
     /// [`EventError`]: it may be kept or not. Fail then, so that the next instance
@@ -188,8 +193,10 @@ impl<S: EventSourced> Journaled<S> {
     pub async fn append_with(&mut self, event: S::Event, mail: Mail) -> Result<&S, EventError> {
         let written = mail
             .check()
-            .and_then(|()| codec::encode(S::VERSION, &event));
-        let written = Record(written.map_err(|error| in_event(error, self.events, &self.entity))?);
+            .and_then(|()| codec::round_trip(S::VERSION, &event));
+        let (written, event) =
+            written.map_err(|error| in_event(error, self.events, &self.entity))?;
+        let written = Record(written);
         if !std::mem::replace(&mut self.is_loaded, false) {
             return Err(EventError::Failed);
         }

@@ -66,8 +66,7 @@ impl<A: Application> Log<A> {
     ///
     /// Dropped, it may be carried out or not.
     pub async fn propose(&self, command: &A::Command) -> Result<A::Answer, ProposeError> {
-        // The engine verifies that it decodes.
-        let command = codec::encode_unverified(A::VERSION, command);
+        let command = codec::encode(A::VERSION, command);
         let command = Bytes::from(command.map_err(ProposeError::Unreadable)?);
         patiently(|| self.0.propose(command.clone())).await
     }

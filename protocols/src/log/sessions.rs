@@ -226,6 +226,9 @@ impl<A: Application<Answer: Clone>> Log<Sessions<A>> {
                 Err(ProposeError::Unknown) => may_be_done = true,
                 // That this attempt was refused says nothing of the one before.
                 Err(ProposeError::NoLeader | ProposeError::Busy) if may_be_done => {}
+                Err(error @ (ProposeError::Answer(_) | ProposeError::Halted(_))) => {
+                    return Err(error);
+                }
                 Err(_) if may_be_done => break,
                 answered => return answered,
             }

@@ -118,6 +118,9 @@ impl<I> Call<I> {
 
     /// Returns the result of `step`, or `None` if there is no such step or it has not completed.
     ///
+    /// It decodes a result of any [version](super::PlanBuilder::version) as `R`. If the meaning of the
+    /// result has changed, use [`result_with`](Self::result_with).
+    ///
     /// # Errors
     ///
     /// Fails if the result does not match `R`, or could not be stored. Return the error with `?`: a

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::executor::Executor;
 use super::history::{self, Event, Written};
-use super::input::SagaInput;
+use super::input::{SagaInput, warn_unreadable};
 use super::plan::Plan;
 use super::run::{Head, RECORDS, Run, SAGAS, owner, records};
 use super::sagas::SagaError;
@@ -243,7 +243,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Actor for Desk<I> 
                     let known = Known {
                         number: *number,
                         plan: self.plan(head),
-                        input: input.ok().map(|input| input.digest),
+                        input: input.inspect_err(warn_unreadable).ok().map(|it| it.digest),
                         state: State::Ended(end),
                         waiting: Vec::new(),
                         stuck: BTreeSet::new(),

@@ -22,10 +22,9 @@ impl<I: Serialize + DeserializeOwned> SagaInput<I> {
         version: u32,
         input: &I,
     ) -> Result<(Vec<u8>, Self), CodecError> {
-        let record =
-            codec::encode_unverified(version, input).map_err(|error| in_saga(error, saga))?;
-        let input = Self::decode(saga, &record, version, |stored| stored.unsupported())?;
-        Ok((record, input))
+        let (record, value) =
+            codec::round_trip(version, input).map_err(|error| in_saga(error, saga))?;
+        Ok((record, Self::new(value)?))
     }
 
     pub(super) fn decode(
@@ -36,9 +35,22 @@ impl<I: Serialize + DeserializeOwned> SagaInput<I> {
     ) -> Result<Self, CodecError> {
         let value =
             codec::decode(record, version, migrate).map_err(|error| in_saga(error, saga))?;
+        Self::new(value)
+    }
+
+    fn new(value: I) -> Result<Self, CodecError> {
         let digest = SipHasher13::new().hash(&codec::canonical(&value)?);
         Ok(Self { value, digest })
     }
+}
+
+/// Logs that the input of an ended saga no longer decodes.
+pub(super) fn warn_unreadable(error: &CodecError) {
+    tracing::warn!(
+        %error,
+        "an ended saga has an unreadable input, so requests for its id are refused; \
+         add a migration with `PlanBuilder::version`"
+    );
 }
 
 fn in_saga(error: CodecError, saga: &str) -> CodecError {

@@ -129,7 +129,8 @@ impl<I: Send + Sync + 'static> Plan<I> {
 impl<I: Send + Sync + 'static> PlanBuilder<I> {
     /// Sets the schema version of the input and of step results, and the hook that converts inputs of
     /// other versions. Raise it for an [incompatible change](codec). Steps convert results with
-    /// [`Call::result_with`]. Default: 1, with no migration.
+    /// [`Call::result_with`]. A plan that is used as a [`part`](Self::part) has the version of the
+    /// enclosing plan. Default: 1, with no migration.
     pub fn version(
         mut self,
         version: u32,

@@ -48,7 +48,8 @@ pub enum SagaError {
     /// An input cannot be encoded or decoded. No saga was started or resumed.
     #[error(transparent)]
     Input(#[from] CodecError),
-    /// There is a saga of this id already, which was begun with another input.
+    /// There is a saga of this id already, which was begun with another input, or has ended and has an
+    /// input that no longer decodes.
     #[error("there is a saga of this id already, with another input")]
     Taken,
     /// The plan has no such step.

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::call::{Kept, StepError};
 use super::choreography::Standing;
 use super::executor::Executor;
-use super::input::SagaInput;
+use super::input::{SagaInput, warn_unreadable};
 use super::plan::Plan;
 use super::sagas::SagaError;
 use super::telling::News;
@@ -91,6 +91,8 @@ pub(super) struct Service<I: Send + Sync + 'static> {
     pub(super) found: BTreeMap<u64, Head>,
     pub(super) sagas: BTreeMap<String, Known<I>>,
     pub(super) ended: VecDeque<String>,
+    /// The names of ended sagas whose input no longer decodes. They must not run again.
+    unreadable: BTreeSet<String>,
     /// How many steps are under way, and when which are tried again.
     pub(super) busy: usize,
     pub(super) again: Timers<(String, usize)>,
@@ -117,6 +119,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Service<I> {
             found,
             sagas: BTreeMap::new(),
             ended: VecDeque::new(),
+            unreadable: BTreeSet::new(),
             busy: 0,
             again: Timers::new(),
             began: Instant::now(),
@@ -166,6 +169,9 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Service<I> {
     /// Returns the id by which services know a saga, or `None` if `name` has another input. The id
     /// includes the digest, so that concurrent starts with different inputs stay separate.
     fn identity(&self, name: &str, digest: u64) -> Option<String> {
+        if self.unreadable.contains(name) {
+            return None;
+        }
         let prefix = format!("{name}#");
         let sagas = self
             .sagas
@@ -228,7 +234,12 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Actor for Service<
             let input = match self.plan.decode_input(name_of(&id), &head.input) {
                 Ok(input) if !is_old => input,
                 Err(error) if !is_over => return Err(error.into()),
-                // It has ended with another plan, or another input: nobody asks for it any more.
+                Err(error) if !is_old => {
+                    warn_unreadable(&error);
+                    self.unreadable.insert(name_of(&id).to_owned());
+                    continue;
+                }
+                // It has ended with another plan: nobody asks for it any more.
                 _ if self.executor.is_last(number) => continue,
                 _ => {
                     forget(&self.journal, number).await?;

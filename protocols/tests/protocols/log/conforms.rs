@@ -332,14 +332,15 @@ async fn bears_locks(three: &impl Three<Sessions<Locks>>) {
     assert_eq!(turns.len(), 3 * 3 * 5);
 }
 
-/// Its commands can be written, and not be read again.
+/// One of its commands can be written, and not be read again.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct WriteOnly;
 
 #[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all(serialize = "UPPERCASE"))]
 enum Change {
-    Name { name: String },
+    #[serde(rename(serialize = "NAME"))]
+    Name(String),
+    Readable(String),
 }
 
 impl Application for WriteOnly {
@@ -352,11 +353,8 @@ impl Application for WriteOnly {
 /// In the log they would end each replica, also after each restart.
 async fn refuses_bad_commands(three: &impl Three<WriteOnly>) {
     for log in (0..3).map(|at| three.log(at)) {
-        let propose = async |length| {
-            let name = "a".repeat(length);
-            log.propose(&Change::Name { name }).await
-        };
-        let (short, long) = (propose(1).await, propose(5 << 20).await);
+        let short = log.propose(&Change::Name("a".to_owned())).await;
+        let long = log.propose(&Change::Readable("a".repeat(5 << 20))).await;
         assert!(
             matches!(short, Err(ProposeError::Unreadable(_))),
             "{short:?}"

@@ -1,6 +1,6 @@
 //! Everyday types and everyday edits, as two releases of a program declare them.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -22,7 +22,12 @@ types! {
     #[serde(tag = "type", content = "data")]
     pub(super) enum Adjacent { Cash(u32) }
     #[serde(untagged)]
-    pub(super) enum Untagged { Number(u32), Text(String) }
+    pub(super) enum Untagged { Number(u32), Text(String), Point { x: u32 }, Pair { x: u32, y: u32 } }
+
+    #[derive(PartialEq, Eq, PartialOrd, Ord)]
+    pub(super) struct OldKey { region: u8, id: u8 }
+    #[derive(PartialEq, Eq, PartialOrd, Ord)]
+    pub(super) struct NewKey { id: u8 }
 
     pub(super) enum Plain {
         #[serde(skip)]
@@ -46,6 +51,7 @@ types! {
             #[serde(skip_deserializing)] id: u32,
             cents: u32,
         },
+        Ambiguous(Untagged),
         WriteOnly { #[serde(rename(serialize = "sum"))] total: u32 },
     }
 
@@ -60,6 +66,7 @@ types! {
         Wider { cents: u32 },
         Swapped { from: u32, to: u32 },
         Retired,
+        Keyed(BTreeMap<OldKey, u32>),
     }
 
     pub(super) enum New {
@@ -73,6 +80,7 @@ types! {
         Signed { cents: i32 },
         Wider { cents: u64 },
         Swapped { to: u32, from: u32 },
+        Keyed(BTreeMap<NewKey, u32>),
     }
 }
 
@@ -112,6 +120,7 @@ pub(super) fn cases() -> Vec<(Old, Result<New, &'static str>)> {
         cents: 5,
     };
     let cents = 101;
+    let balances = [1, 2].map(|region| (OldKey { region, id: 7 }, cents));
     let edits = [
         (Old::Same(transient(77)), Ok(New::Same(transient(0)))),
         (Old::Withdrawn(5), Ok(New::Withdrawn(5))),
@@ -130,6 +139,7 @@ pub(super) fn cases() -> Vec<(Old, Result<New, &'static str>)> {
         (Old::Renamed { note: Some(1) }, Err("Renamed.note`")),
         (Old::Signed { cents: u32::MAX }, Err("Signed.cents`")),
         (Old::Retired, Err("unknown variant `Retired`")),
+        (Old::Keyed(balances.into()), Err("<key>.region`")),
     ];
     let unchanged = types.map(|value| (Old::Same(value.clone()), Ok(New::Same(value))));
     unchanged.into_iter().chain(edits).collect()

@@ -9,7 +9,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cases::{New, Old, Plain, cases, unstorable};
+use cases::{New, Old, Plain, Untagged, cases, unstorable};
 use greenroom::codec::{CodecError, Stored};
 use greenroom_protocols::events::{EventSourced, Journaled, LocalEvents};
 use greenroom_protocols::journal::Disk;
@@ -60,7 +60,12 @@ fn every_type_and_edit_reads_back_or_fails_clearly_in_every_store() {
 #[test]
 fn unreadable_values_are_refused_before_they_are_stored() {
     for (store, _) in STORES {
-        for (value, cause) in unstorable() {
+        // Only the writer can tell this from a newer release's unset field.
+        let ambiguous = Old::Same(Plain::Ambiguous(Untagged::Pair { x: 1, y: 0 }));
+        for (value, cause) in unstorable()
+            .into_iter()
+            .chain([(ambiguous, "Ambiguous.y`")])
+        {
             let disk = Disk::default();
             let error = store.run(&disk, Some(value)).unwrap_err().to_string();
             let stored = store.run::<Old>(&disk, None);
@@ -76,6 +81,19 @@ fn unreadable_values_are_refused_before_they_are_stored() {
             }
         }
     }
+}
+
+#[test]
+fn an_event_has_the_same_effect_before_and_after_a_restart() {
+    let disk = Disk::default();
+    let event = Old::Same(Plain::Transient {
+        _cache: 1,
+        id: 2,
+        cents: 3,
+    });
+    let live = Store::Event.run(&disk, Some(event)).unwrap();
+    let replayed = Store::Event.run::<Old>(&disk, None).unwrap();
+    assert_eq!(format!("{live:?}"), format!("{replayed:?}"));
 }
 
 #[test]
@@ -186,5 +204,40 @@ fn equal_hash_maps_are_the_same_saga_input() {
             Ok(())
         })
         .unwrap();
+    }
+}
+
+#[test]
+fn an_ended_saga_does_not_run_again_after_an_incompatible_change() {
+    fn run<I: Payload>(disk: &Disk, input: I) -> [Result<End, SagaError>; 2] {
+        let plan = || {
+            Plan::named("order")
+                .retriable("ship", [], async |_| Ok(()))
+                .build()
+        };
+        on_disk(disk, async |system, journals| {
+            let sagas = Sagas::open(system, plan()?, journals.journal("sagas")).await?;
+            let service =
+                Choreography::join(system, plan()?, ["ship"], journals.journal("service")).await?;
+            Ok([
+                sagas.run("1", input.clone()).await,
+                service.run("1", input).await,
+            ])
+        })
+        .unwrap()
+    }
+
+    let disk = Disk::default();
+    for _release in 0..2 {
+        let old = run(&disk, Old::Required { cents: 5 });
+        assert!(
+            matches!(old, [Ok(End::Completed), Ok(End::Completed)]),
+            "{old:?}"
+        );
+        let new = run(&disk, New::Required { fee: 0, cents: 5 });
+        assert!(
+            matches!(new, [Err(SagaError::Taken), Err(SagaError::Taken)]),
+            "{new:?}"
+        );
     }
 }
