@@ -32,9 +32,9 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::{Request, Response, StatusCode, header};
 use axum::routing::get;
-use greenroom_resilience::http::{ByStatus, answer};
-use greenroom_resilience::{Breaker, Bulkhead, Pipeline, Retry};
-use greenroom_support::script::Script;
+use greenroom_resilience::http::{StatusClassifier, rejection_response};
+use greenroom_resilience::{BulkheadConfig, CircuitBreakerConfig, Pipeline, RetryConfig};
+use greenroom_support::script::ScenarioRunner;
 use http_body_util::Full;
 use hyper_util::client::legacy;
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -49,8 +49,8 @@ type Client = legacy::Client<HttpConnector, Body>;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let mut script = Script::parse();
-    while script.goes_on() {
+    let mut script = ScenarioRunner::from_args();
+    while script.next_round() {
         scenario().await?;
     }
     Ok(())
@@ -58,21 +58,21 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
 /// What the shop depends on.
 struct Warehouse {
-    burns: AtomicBool,
+    is_failing: AtomicBool,
     calls: AtomicU32,
     /// Nobody is served before they are open.
-    doors: watch::Sender<bool>,
+    ready: watch::Sender<bool>,
 }
 
 async fn stock(State(warehouse): State<Arc<Warehouse>>) -> Result<&'static str, StatusCode> {
     warehouse.calls.fetch_add(1, Ordering::Relaxed);
-    let opened = warehouse
-        .doors
+    let is_ready = warehouse
+        .ready
         .subscribe()
-        .wait_for(|open| *open)
+        .wait_for(|ready| *ready)
         .await
         .is_ok();
-    if warehouse.burns.load(Ordering::Relaxed) || !opened {
+    if warehouse.is_failing.load(Ordering::Relaxed) || !is_ready {
         return Err(StatusCode::INTERNAL_SERVER_ERROR);
     }
     Ok("7 of sku-1")
@@ -81,11 +81,17 @@ async fn stock(State(warehouse): State<Arc<Warehouse>>) -> Result<&'static str, 
 /// A server with a pipeline around its route.
 async fn serve(warehouse: Arc<Warehouse>) -> Result<SocketAddr, Box<dyn Error>> {
     let pipeline = Pipeline::builder("stock")
-        .bulkhead(Bulkhead::concurrent(3))
-        .circuit_breaker(Breaker::consecutive(3).open_for(Duration::from_millis(500)))
+        .bulkhead(BulkheadConfig::max_concurrent_calls(3))
+        .circuit_breaker(
+            CircuitBreakerConfig::consecutive_failures(3).open_duration(Duration::from_millis(500)),
+        )
         .build()?;
     // A handler's request is not cloned; its service never fails, so rejections are responses.
-    let layer = pipeline.layer().once().classify(ByStatus).rejected(answer);
+    let layer = pipeline
+        .layer()
+        .once()
+        .classify(StatusClassifier)
+        .on_rejection(rejection_response);
     let router = Router::new().route("/stock", get(stock)).layer(layer);
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?;
@@ -105,44 +111,47 @@ fn request(server: SocketAddr) -> Request<Body> {
 }
 
 /// The status, and when to come again.
-fn told<B>(response: &Response<B>) -> String {
+fn describe<B>(response: &Response<B>) -> String {
     let status = response.status().as_u16();
     match response.headers().get(header::RETRY_AFTER) {
-        Some(after) => format!(
+        Some(retry_after) => format!(
             "{status}, come again in {} s",
-            after.to_str().unwrap_or("?")
+            retry_after.to_str().unwrap_or("?")
         ),
         None => status.to_string(),
     }
 }
 
-async fn ask(server: SocketAddr) -> Result<String, legacy::Error> {
+async fn get_stock(server: SocketAddr) -> Result<String, legacy::Error> {
     let response = client().request(request(server)).await?;
-    Ok(told(&response))
+    Ok(describe(&response))
 }
 
 async fn scenario() -> Result<(), Box<dyn Error>> {
     let warehouse = Arc::new(Warehouse {
-        burns: AtomicBool::new(false),
+        is_failing: AtomicBool::new(false),
         calls: AtomicU32::new(0),
-        doors: watch::Sender::new(false),
+        ready: watch::Sender::new(false),
     });
     let server = serve(Arc::clone(&warehouse)).await?;
-    crowd(server, &warehouse).await?;
-    fire(server, &warehouse).await?;
-    recovery(server, &warehouse).await
+    bulkhead_rejects_excess(server, &warehouse).await?;
+    breaker_opens(server, &warehouse).await?;
+    client_retries(server, &warehouse).await
 }
 
-async fn crowd(server: SocketAddr, warehouse: &Warehouse) -> Result<(), Box<dyn Error>> {
-    let mut clients: JoinSet<_> = (0..8).map(|_| ask(server)).collect();
+async fn bulkhead_rejects_excess(
+    server: SocketAddr,
+    warehouse: &Warehouse,
+) -> Result<(), Box<dyn Error>> {
+    let mut clients: JoinSet<_> = (0..8).map(|_| get_stock(server)).collect();
     let mut rejected = Vec::new();
     while clients.len() > 3 {
         rejected.push(clients.join_next().await.ok_or("they are eight")???);
     }
-    warehouse.doors.send_replace(true);
+    warehouse.ready.send_replace(true);
     let mut served = Vec::new();
-    while let Some(answer) = clients.join_next().await {
-        served.push(answer??);
+    while let Some(status) = clients.join_next().await {
+        served.push(status??);
     }
     println!(
         "eight clients at once, three places: {} are served, {} are told {}",
@@ -150,43 +159,53 @@ async fn crowd(server: SocketAddr, warehouse: &Warehouse) -> Result<(), Box<dyn 
         rejected.len(),
         rejected[0],
     );
-    assert!(served.iter().all(|answer| answer == "200"), "{served:?}");
-    let all_told = rejected
+    assert!(served.iter().all(|status| status == "200"), "{served:?}");
+    let all_unavailable = rejected
         .iter()
-        .all(|answer| answer == "503, come again in 1 s");
-    assert!(all_told, "{rejected:?}");
+        .all(|status| status == "503, come again in 1 s");
+    assert!(all_unavailable, "{rejected:?}");
     Ok(())
 }
 
-async fn fire(server: SocketAddr, warehouse: &Warehouse) -> Result<(), Box<dyn Error>> {
-    warehouse.burns.store(true, Ordering::Relaxed);
+async fn breaker_opens(server: SocketAddr, warehouse: &Warehouse) -> Result<(), Box<dyn Error>> {
+    warehouse.is_failing.store(true, Ordering::Relaxed);
     warehouse.calls.store(0, Ordering::Relaxed);
-    let burnt = [ask(server).await?, ask(server).await?, ask(server).await?].join(" ");
-    let turned_away = ask(server).await?;
-    println!("the warehouse burns: {burnt}, and then: {turned_away}");
-    assert_eq!(burnt, "500 500 500");
-    assert_eq!(turned_away, "503, come again in 1 s");
+    let failures = [
+        get_stock(server).await?,
+        get_stock(server).await?,
+        get_stock(server).await?,
+    ]
+    .join(" ");
+    let rejection = get_stock(server).await?;
+    println!("the warehouse burns: {failures}, and then: {rejection}");
+    assert_eq!(failures, "500 500 500");
+    assert_eq!(rejection, "503, come again in 1 s");
     let calls = warehouse.calls.load(Ordering::Relaxed);
     println!("it was called {calls} times while it burned");
     assert_eq!(calls, 3);
     Ok(())
 }
 
-async fn recovery(server: SocketAddr, warehouse: &Warehouse) -> Result<(), Box<dyn Error>> {
-    warehouse.burns.store(false, Ordering::Relaxed);
-    let pause = Duration::from_millis(50)..=Duration::from_secs(1);
-    let patient = Pipeline::builder("warehouse")
+async fn client_retries(server: SocketAddr, warehouse: &Warehouse) -> Result<(), Box<dyn Error>> {
+    warehouse.is_failing.store(false, Ordering::Relaxed);
+    let backoff = Duration::from_millis(50)..=Duration::from_secs(1);
+    let pipeline = Pipeline::builder("warehouse")
         .timeout(Duration::from_secs(10))
-        .retry(Retry::exponential(pause).attempts(4))
+        .retry(RetryConfig::exponential(backoff).max_attempts(4))
         .build()?;
     // A request of no or a whole body can be cloned, so it can be repeated.
-    let layer = patient
+    let layer = pipeline
         .layer()
-        .classify(ByStatus.refused(legacy::Error::is_connect));
+        .classify(StatusClassifier.refused_if(legacy::Error::is_connect));
     let client = ServiceBuilder::new().layer(layer).service(client());
-    let answer = told(&client.oneshot(request(server)).await?);
-    let after = [ask(server).await?, ask(server).await?].join(" ");
-    println!("a client that waits and repeats: {answer}; the breaker is closed again: {after}");
-    assert_eq!((answer.as_str(), after.as_str()), ("200", "200 200"));
+    let status = describe(&client.oneshot(request(server)).await?);
+    let later_statuses = [get_stock(server).await?, get_stock(server).await?].join(" ");
+    println!(
+        "a client that waits and repeats: {status}; the breaker is closed again: {later_statuses}"
+    );
+    assert_eq!(
+        (status.as_str(), later_statuses.as_str()),
+        ("200", "200 200")
+    );
     Ok(())
 }

@@ -32,32 +32,32 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use greenroom::prelude::*;
-use greenroom_support::script::Script;
+use greenroom_support::script::ScenarioRunner;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, sleep};
 
-const PLACES: usize = 8;
+const MAILBOX_CAPACITY: usize = 8;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let mut script = Script::parse();
-    while script.goes_on() {
+    let mut script = ScenarioRunner::from_args();
+    while script.next_round() {
         scenario().await?;
     }
     Ok(())
 }
 
 async fn scenario() -> Result<(), Box<dyn Error>> {
-    slowed_producer().await?;
-    policies().await
+    producer_is_throttled().await?;
+    overflow_policies().await
 }
 
 /// Takes a millisecond for each message.
-struct Slow {
+struct SlowConsumer {
     handled: Arc<AtomicU64>,
 }
 
-impl Actor for Slow {
+impl Actor for SlowConsumer {
     type Msg = u64;
 
     async fn handle(&mut self, _number: u64, _ctx: &mut Context<Self>) -> ActorResult {
@@ -67,71 +67,71 @@ impl Actor for Slow {
     }
 }
 
-async fn slowed_producer() -> Result<(), Box<dyn Error>> {
+async fn producer_is_throttled() -> Result<(), Box<dyn Error>> {
     const MESSAGES: u64 = 200;
     let system = System::new("backpressure");
     let handled = Arc::new(AtomicU64::new(0));
     let counter = Arc::clone(&handled);
     let slow = system
-        .spawn("slow", move || Slow {
+        .spawn("slow", move || SlowConsumer {
             handled: Arc::clone(&counter),
         })
-        .mailbox(|mailbox| mailbox.capacity(PLACES))
+        .mailbox(|mailbox| mailbox.capacity(MAILBOX_CAPACITY))
         .await?;
 
-    let begun = Instant::now();
-    let mut furthest = 0;
+    let start = Instant::now();
+    let mut max_lead = 0;
     for number in 1..=MESSAGES {
         slow.tell(number).await?;
-        furthest = furthest.max(number - handled.load(Ordering::Relaxed));
+        max_lead = max_lead.max(number - handled.load(Ordering::Relaxed));
     }
-    let took = begun.elapsed();
+    let elapsed = start.elapsed();
     // Stops the actor after what is queued, and waits for that.
     slow.stop();
     slow.terminated().await;
     let handled = handled.load(Ordering::Relaxed);
 
-    println!("a producer without a pause, a consumer that takes 1 ms, {PLACES} places");
-    println!("  {handled} of {MESSAGES} messages handled; the producer needed {took:.0?}");
-    println!("  it was at most {furthest} messages ahead");
+    println!("a producer without a pause, a consumer that takes 1 ms, {MAILBOX_CAPACITY} places");
+    println!("  {handled} of {MESSAGES} messages handled; the producer needed {elapsed:.0?}");
+    println!("  it was at most {max_lead} messages ahead");
     assert_eq!(handled, MESSAGES);
-    assert!(took >= Duration::from_millis(MESSAGES - 2 * PLACES as u64 - 1));
+    assert!(elapsed >= Duration::from_millis(MESSAGES - 2 * MAILBOX_CAPACITY as u64 - 1));
     // In the mailbox, and taken out of it but not handled yet.
-    assert!(furthest <= 2 * PLACES as u64 + 1);
+    assert!(max_lead <= 2 * MAILBOX_CAPACITY as u64 + 1);
     system.shutdown().await?;
     Ok(())
 }
 
 /// Notes the numbers that it is sent, once its gate is open.
-struct Gated {
+struct GatedConsumer {
     gate: Arc<Semaphore>,
     numbers: Arc<Mutex<Vec<u64>>>,
 }
 
-enum GatedMsg {
+enum GatedConsumerMsg {
     /// Answers that it is busy now, and is until the gate opens.
     WaitAtGate(Reply<()>),
     Number(u64),
 }
 
-impl Actor for Gated {
-    type Msg = GatedMsg;
+impl Actor for GatedConsumer {
+    type Msg = GatedConsumerMsg;
 
-    async fn handle(&mut self, msg: GatedMsg, _ctx: &mut Context<Self>) -> ActorResult {
+    async fn handle(&mut self, msg: GatedConsumerMsg, _ctx: &mut Context<Self>) -> ActorResult {
         match msg {
-            GatedMsg::WaitAtGate(reply) => {
+            GatedConsumerMsg::WaitAtGate(reply) => {
                 reply.send(());
                 self.gate.acquire().await?.forget();
             }
-            GatedMsg::Number(number) => self.numbers.lock().await.push(number),
+            GatedConsumerMsg::Number(number) => self.numbers.lock().await.push(number),
         }
         Ok(())
     }
 }
 
-async fn policies() -> Result<(), Box<dyn Error>> {
+async fn overflow_policies() -> Result<(), Box<dyn Error>> {
     const MESSAGES: u64 = 20;
-    println!("{MESSAGES} messages for a busy consumer with {PLACES} places");
+    println!("{MESSAGES} messages for a busy consumer with {MAILBOX_CAPACITY} places");
     println!("  policy      queued  refused  dropped  handled");
     let policies = [
         (Overflow::Wait, 20, 0, 0, 1..=20),
@@ -143,29 +143,29 @@ async fn policies() -> Result<(), Box<dyn Error>> {
         let system = System::new("policies");
         let gate = Arc::new(Semaphore::new(0));
         let numbers = Arc::new(Mutex::new(Vec::new()));
-        let (its_gate, its_numbers) = (Arc::clone(&gate), Arc::clone(&numbers));
+        let (actor_gate, actor_numbers) = (Arc::clone(&gate), Arc::clone(&numbers));
         let gated = system
-            .spawn("gated", move || Gated {
-                gate: Arc::clone(&its_gate),
-                numbers: Arc::clone(&its_numbers),
+            .spawn("gated", move || GatedConsumer {
+                gate: Arc::clone(&actor_gate),
+                numbers: Arc::clone(&actor_numbers),
             })
-            .mailbox(move |mailbox| mailbox.capacity(PLACES).overflow(policy))
+            .mailbox(move |mailbox| mailbox.capacity(MAILBOX_CAPACITY).overflow(policy))
             .await?;
-        gated.ask(GatedMsg::WaitAtGate).await?;
+        gated.ask(GatedConsumerMsg::WaitAtGate).await?;
 
         // The gate opens once all are sent, or the sender waits for room.
         let sender = async {
-            let mut told = Vec::new();
+            let mut results = Vec::new();
             for number in 1..=MESSAGES {
-                told.push(gated.tell(GatedMsg::Number(number)).await);
+                results.push(gated.tell(GatedConsumerMsg::Number(number)).await);
             }
-            told
+            results
         };
-        let (told, ()) = tokio::join!(sender, async { gate.add_permits(1) });
-        let ok = told.iter().filter(|told| told.is_ok()).count();
-        let full = told
+        let (results, ()) = tokio::join!(sender, async { gate.add_permits(1) });
+        let ok = results.iter().filter(|result| result.is_ok()).count();
+        let full = results
             .iter()
-            .filter(|told| matches!(told, Err(SendError::Full(_))))
+            .filter(|result| matches!(result, Err(SendError::Full(_))))
             .count();
         gated.stop();
         gated.terminated().await;

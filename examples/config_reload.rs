@@ -43,30 +43,30 @@ use std::time::Duration;
 
 use greenroom_resilience::Registry;
 use greenroom_resilience::pipeline::{CallError, Pipeline, Rejected};
-use greenroom_resilience::registry::config::{Changes, ConfigError};
-use greenroom_support::script::Script;
+use greenroom_resilience::registry::config::{ConfigChanges, ConfigError};
+use greenroom_support::script::ScenarioRunner;
 use tokio::time::{sleep, timeout};
 
-const FIRST: &str = r#"[instances.inventory]
+const INITIAL_CONFIG: &str = r#"[instances.inventory]
 timeout = "2s"
 circuit_breaker = { consecutive = 3, open_for = "30s" }
 "#;
 
-const EDITED: &str = r#"[instances.inventory]
+const EDITED_CONFIG: &str = r#"[instances.inventory]
 timeout = "300ms"
 circuit_breaker = { consecutive = 3, open_for = "10s" }
 bulkhead = { concurrent = 2 }
 "#;
 
-const MISTAKEN: &str = r#"[instances.inventory]
+const INVALID_CONFIG: &str = r#"[instances.inventory]
 timeout = 300
 circuit_breaker = { consecutive =  0, open_for = "10s" }
 bulkhead = { concurent = 3, concurrent = 3 }
 "#;
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let mut script = Script::parse();
-    while script.goes_on() {
+    let mut script = ScenarioRunner::from_args();
+    while script.next_round() {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = runtime.enable_all().start_paused(true).build()?;
         runtime.block_on(scenario())?;
@@ -75,9 +75,9 @@ fn main() -> Result<(), Box<dyn Error>> {
 }
 
 async fn scenario() -> Result<(), Box<dyn Error>> {
-    let folder = tempfile::tempdir()?;
-    let path = folder.path().join("pipelines.toml");
-    save(&path, FIRST)?;
+    let dir = tempfile::tempdir()?;
+    let path = dir.path().join("pipelines.toml");
+    write_atomically(&path, INITIAL_CONFIG)?;
 
     let registry = Registry::new();
     let loaded = registry.load(&path)?;
@@ -86,57 +86,57 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
     let inventory = registry.get("inventory").ok_or("the file has it")?;
 
     for _ in 0..3 {
-        let down = ask(&inventory, Err("down"), Duration::ZERO).await;
+        let down = call_service(&inventory, Err("down"), Duration::ZERO).await;
         assert!(matches!(down, Err(CallError::Inner("down", _))));
     }
-    let rejected = rejection(&inventory).await;
+    let rejected = expect_rejection(&inventory).await;
     let reason = rejected.reason;
     println!(
         "three calls failed, the fourth was rejected: {reason}; {} to go",
-        left(&rejected)
+        format_retry_after(&rejected)
     );
-    assert_eq!(left(&rejected), "30s");
+    assert_eq!(format_retry_after(&rejected), "30s");
 
     // A service would do this in a task of its own, for as long as it runs.
-    let mut watch = registry.watch(&path);
+    let mut watcher = registry.watch(&path);
     sleep(Duration::from_secs(2)).await;
-    save(&path, EDITED)?;
-    let changes = watch.changed().await?;
+    write_atomically(&path, EDITED_CONFIG)?;
+    let changes = watcher.changed().await?;
     println!("edited:\n{}", indented(&changes));
-    assert_eq!(changes.list().len(), 4);
+    assert_eq!(changes.as_slice().len(), 4);
     sleep(Duration::from_secs(2)).await;
-    let rejected = rejection(&inventory).await;
+    let rejected = expect_rejection(&inventory).await;
     println!(
         "the breaker that was open still is; {} to go",
-        left(&rejected)
+        format_retry_after(&rejected)
     );
 
-    save(&path, MISTAKEN)?;
-    let Err(ConfigError::Mistakes(mistakes)) = watch.changed().await else {
+    write_atomically(&path, INVALID_CONFIG)?;
+    let Err(ConfigError::Invalid(diagnostics)) = watcher.changed().await else {
         return Err("it was loaded with its mistakes".into());
     };
     println!("refused, and nothing changed:");
-    for mistake in &mistakes.list {
-        println!("  line {}: {}", mistake.line, mistake.path);
-        match &mistake.found {
-            Some(found) => println!("    {}, found {found}", mistake.problem),
-            None => println!("    {}", mistake.problem),
+    for diagnostic in &diagnostics.list {
+        println!("  line {}: {}", diagnostic.line, diagnostic.path);
+        match &diagnostic.found {
+            Some(found) => println!("    {}, found {found}", diagnostic.message),
+            None => println!("    {}", diagnostic.message),
         }
     }
-    assert_eq!(mistakes.list.len(), 3);
+    assert_eq!(diagnostics.list.len(), 3);
     // As somebody would put it right again.
-    save(&path, EDITED)?;
+    write_atomically(&path, EDITED_CONFIG)?;
     assert!(
-        timeout(Duration::from_secs(5), watch.changed())
+        timeout(Duration::from_secs(5), watcher.changed())
             .await
             .is_err()
     );
 
-    let to_go = rejection(&inventory).await.retry_after;
-    sleep(to_go.ok_or("it is open for a time")?).await;
-    let stock = ask(&inventory, Ok(7), Duration::ZERO).await?;
+    let retry_after = expect_rejection(&inventory).await.retry_after;
+    sleep(retry_after.ok_or("it is open for a time")?).await;
+    let stock = call_service(&inventory, Ok(7), Duration::ZERO).await?;
     println!("30s after it opened the service works again: {stock} in stock");
-    let slow = ask(&inventory, Ok(7), Duration::from_millis(500)).await;
+    let slow = call_service(&inventory, Ok(7), Duration::from_millis(500)).await;
     let Err(CallError::Rejected(rejected)) = slow else {
         return Err("it had all the time it wanted".into());
     };
@@ -145,43 +145,43 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
 }
 
 /// Asks a service that answers this, after this time.
-async fn ask(
+async fn call_service(
     inventory: &Pipeline,
-    answer: Result<u32, &'static str>,
-    after: Duration,
+    result: Result<u32, &'static str>,
+    latency: Duration,
 ) -> Result<u32, CallError<&'static str>> {
     let attempt = || async {
-        sleep(after).await;
-        answer
+        sleep(latency).await;
+        result
     };
     inventory.call(attempt).await
 }
 
 /// What the breaker says to a call that would succeed.
-async fn rejection(inventory: &Pipeline) -> Rejected {
-    match ask(inventory, Ok(7), Duration::ZERO).await {
+async fn expect_rejection(inventory: &Pipeline) -> Rejected {
+    match call_service(inventory, Ok(7), Duration::ZERO).await {
         Err(CallError::Rejected(rejected)) => rejected,
         other => panic!("the breaker is open, and yet: {other:?}"),
     }
 }
 
 /// How long it stays open, in seconds.
-fn left(rejected: &Rejected) -> String {
-    let left = rejected.retry_after.unwrap_or_default();
-    format!("{:.0}s", left.as_secs_f64())
+fn format_retry_after(rejected: &Rejected) -> String {
+    let remaining = rejected.retry_after.unwrap_or_default();
+    format!("{:.0}s", remaining.as_secs_f64())
 }
 
 /// Writes beside it and renames, so that nobody reads half a file.
-fn save(path: &Path, text: &str) -> std::io::Result<()> {
-    let new = path.with_extension("new");
-    fs::write(&new, text)?;
-    fs::rename(new, path)
+fn write_atomically(path: &Path, text: &str) -> std::io::Result<()> {
+    let temp_path = path.with_extension("new");
+    fs::write(&temp_path, text)?;
+    fs::rename(temp_path, path)
 }
 
 /// Two columns to the right.
-fn indented(changes: &Changes) -> String {
+fn indented(changes: &ConfigChanges) -> String {
     let lines: Vec<_> = changes
-        .list()
+        .as_slice()
         .iter()
         .map(|change| format!("  {change}"))
         .collect();

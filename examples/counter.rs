@@ -17,7 +17,7 @@
 //! ```
 
 use greenroom::prelude::*;
-use greenroom_support::script::Script;
+use greenroom_support::script::ScenarioRunner;
 
 #[derive(Default)]
 struct Counter {
@@ -44,8 +44,8 @@ impl Actor for Counter {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let mut script = Script::parse();
-    while script.goes_on() {
+    let mut script = ScenarioRunner::from_args();
+    while script.next_round() {
         scenario().await?;
     }
     Ok(())
@@ -84,8 +84,8 @@ async fn scenario() -> Result<(), Box<dyn std::error::Error>> {
     println!("ten tasks added 1,000 each: the count is {count}");
     assert_eq!(count, 10_006);
 
-    let taken = system.spawn("counter", Counter::default).await;
-    let error = taken.expect_err("siblings have different names");
+    let duplicate = system.spawn("counter", Counter::default).await;
+    let error = duplicate.expect_err("siblings have different names");
     println!("a taken name is an error: {error}");
 
     // Ends every actor, each after what it has queued.
@@ -95,7 +95,7 @@ async fn scenario() -> Result<(), Box<dyn std::error::Error>> {
     println!("after the shutdown: {error}; the message came back");
     assert!(matches!(error, SendError::Stopped(CounterMsg::Add(1))));
 
-    with_the_macro().await
+    macro_counter().await
 }
 
 /// The same counter again. `#[actor]` writes the enum of messages (`TallyMsg`), the `impl Actor`,
@@ -120,7 +120,7 @@ impl Tally {
     }
 }
 
-async fn with_the_macro() -> Result<(), Box<dyn std::error::Error>> {
+async fn macro_counter() -> Result<(), Box<dyn std::error::Error>> {
     let system = System::new("tally");
     let tally = system.spawn("tally", Tally::default).await?;
     for n in [1, 2, 3] {

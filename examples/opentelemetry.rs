@@ -47,17 +47,17 @@ struct Stock(u32);
 #[actor]
 impl Stock {
     #[message]
-    fn take(&mut self, pieces: u32) -> Result<(), String> {
-        self.0 = self.0.checked_sub(pieces).ok_or("there is not so much")?;
+    fn reserve(&mut self, quantity: u32) -> Result<(), String> {
+        self.0 = self.0.checked_sub(quantity).ok_or("there is not so much")?;
         Ok(())
     }
 }
 
 #[derive(Default)]
-struct Till(u32);
+struct Payments(u32);
 
 #[actor(remote = "shop/till@1")]
-impl Till {
+impl Payments {
     #[message]
     fn pay(&mut self, cents: u32) {
         self.0 += cents;
@@ -66,16 +66,16 @@ impl Till {
 
 struct Shop {
     stock: ActorRef<StockMsg>,
-    till: ActorRef<TillMsg>,
+    payments: ActorRef<PaymentsMsg>,
 }
 
 #[actor]
 impl Shop {
     #[message]
-    async fn buy(&mut self, pieces: u32) -> Result<(), String> {
-        let taken = self.stock.take(pieces).await;
-        taken.map_err(|error| error.to_string())??;
-        let paid = self.till.pay(pieces * 250).await;
+    async fn buy(&mut self, quantity: u32) -> Result<(), String> {
+        let reserved = self.stock.reserve(quantity).await;
+        reserved.map_err(|error| error.to_string())??;
+        let paid = self.payments.pay(quantity * 250).await;
         paid.map_err(|error| error.to_string())
     }
 }
@@ -101,14 +101,21 @@ async fn main() -> Result<(), BoxError> {
     let system = System::new("shop");
     let stock = system.spawn("stock", || Stock(10)).trace_messages().await?;
     let bank = System::new("bank");
-    let till = bank.spawn("till", Till::default).trace_messages().await?;
-    let there = traced("bank").start(&bank).await?;
-    there.publish("till", &till);
-    let here = traced("shop").start(&system).await?;
-    let till: ActorRef<TillMsg> = here.connect(there.address()).await?.lookup("till").await?;
+    let payments = bank
+        .spawn("till", Payments::default)
+        .trace_messages()
+        .await?;
+    let bank_node = traced_node("bank").start(&bank).await?;
+    bank_node.publish("till", &payments);
+    let shop_node = traced_node("shop").start(&system).await?;
+    let payments: ActorRef<PaymentsMsg> = shop_node
+        .connect(bank_node.address())
+        .await?
+        .lookup("till")
+        .await?;
     let shop = move || Shop {
         stock: stock.clone(),
-        till: till.clone(),
+        payments: payments.clone(),
     };
     let shop = system.spawn("shop", shop).trace_messages().await?;
     shop.buy(3).instrument(info_span!("buyer")).await??;
@@ -125,19 +132,19 @@ async fn main() -> Result<(), BoxError> {
 }
 
 /// A node that tells others in which span a message is sent, and hears that from them.
-fn traced(name: &str) -> NodeBuilder {
+fn traced_node(name: &str) -> NodeBuilder {
     const PARENT: &str = "traceparent";
-    let write = |span: &Span| {
+    let inject = |span: &Span| {
         let mut headers = HashMap::new();
         TraceContextPropagator::new().inject_context(&span.context(), &mut headers);
         headers.remove(PARENT)
     };
-    let read = |span: &Span, parent: &str| {
+    let extract = |span: &Span, parent: &str| {
         let headers = HashMap::from([(PARENT.to_owned(), parent.to_owned())]);
-        let sent_in = TraceContextPropagator::new().extract(&headers);
-        span.add_link(sent_in.span().span_context().clone());
+        let sender_context = TraceContextPropagator::new().extract(&headers);
+        span.add_link(sender_context.span().span_context().clone());
     };
-    Node::bind(name, "127.0.0.1:0").traces(write, read)
+    Node::builder(name, "127.0.0.1:0").trace_propagation(inject, extract)
 }
 
 /// Takes spans as a collector does; says where.
@@ -145,12 +152,12 @@ async fn collector() -> Result<(String, mpsc::UnboundedReceiver<Value>), BoxErro
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = format!("http://{}/v1/traces", listener.local_addr()?);
     let (sender, received) = mpsc::unbounded_channel();
-    let take = async move |Json(spans)| {
+    let handler = async move |Json(spans)| {
         // Nobody may wait for them any more.
         let _ = sender.send(spans);
         Json(Value::Object(Default::default()))
     };
-    let routes = Router::new().route("/v1/traces", post(take));
+    let routes = Router::new().route("/v1/traces", post(handler));
     tokio::spawn(async move { axum::serve(listener, routes).await });
     Ok((address, received))
 }
@@ -159,14 +166,14 @@ async fn collector() -> Result<(String, mpsc::UnboundedReceiver<Value>), BoxErro
 fn check(mut received: mpsc::UnboundedReceiver<Value>) -> Result<(), BoxError> {
     let mut spans = BTreeMap::new();
     while let Ok(batch) = received.try_recv() {
-        let all = batch["resourceSpans"][0]["scopeSpans"][0]["spans"].clone();
-        for span in all.as_array().into_iter().flatten() {
+        let batch_spans = batch["resourceSpans"][0]["scopeSpans"][0]["spans"].clone();
+        for span in batch_spans.as_array().into_iter().flatten() {
             spans.insert(span["spanId"].to_string(), span.clone());
         }
     }
     let attribute = |span: &Value, name: &str| {
-        let all = span["attributes"].as_array()?;
-        let found = all.iter().find(|it| it["key"] == name)?;
+        let attributes = span["attributes"].as_array()?;
+        let found = attributes.iter().find(|entry| entry["key"] == name)?;
         Some(found["value"]["stringValue"].as_str()?.to_owned())
     };
     let mut lines = Vec::new();

@@ -34,14 +34,14 @@ use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
 use greenroom::prelude::*;
-use greenroom_support::script::Script;
+use greenroom_support::script::ScenarioRunner;
 use tokio::time::{Instant, sleep};
 
 struct Worker;
 
 struct Job {
     customer: u64,
-    takes: Duration,
+    duration: Duration,
     fails: bool,
     /// Is told the name of the worker.
     reply: Reply<String>,
@@ -51,7 +51,7 @@ impl Actor for Worker {
     type Msg = Job;
 
     async fn handle(&mut self, job: Job, ctx: &mut Context<Self>) -> ActorResult {
-        sleep(job.takes).await;
+        sleep(job.duration).await;
         if job.fails {
             return Err(Failure::message("this job can't be done"));
         }
@@ -61,12 +61,12 @@ impl Actor for Worker {
 }
 
 /// One job for one of seven customers; every fourth takes long. Answers the name of the worker.
-async fn job(pool: &Pool<Job>, number: u64, fails: bool) -> Result<String, AskError> {
-    let takes = Duration::from_millis(if number.is_multiple_of(4) { 20 } else { 1 });
+async fn submit_job(pool: &Pool<Job>, number: u64, fails: bool) -> Result<String, AskError> {
+    let duration = Duration::from_millis(if number.is_multiple_of(4) { 20 } else { 1 });
     let customer = number % 7;
     pool.ask(move |reply| Job {
         customer,
-        takes,
+        duration,
         fails,
         reply,
     })
@@ -74,20 +74,20 @@ async fn job(pool: &Pool<Job>, number: u64, fails: bool) -> Result<String, AskEr
 }
 
 /// Asks for a job every millisecond and waits for all answers.
-async fn work(pool: &Pool<Job>, jobs: u64) -> Result<(Vec<String>, Duration), AskError> {
-    let begun = Instant::now();
-    let asked = (0..jobs).map(|number| async move {
+async fn run_jobs(pool: &Pool<Job>, jobs: u64) -> Result<(Vec<String>, Duration), AskError> {
+    let start = Instant::now();
+    let requests = (0..jobs).map(|number| async move {
         sleep(Duration::from_millis(number)).await;
-        job(pool, number, false).await
+        submit_job(pool, number, false).await
     });
-    let workers = try_join_all(asked).await?;
-    Ok((workers, begun.elapsed()))
+    let workers = try_join_all(requests).await?;
+    Ok((workers, start.elapsed()))
 }
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let mut script = Script::parse();
-    while script.goes_on() {
+    let mut script = ScenarioRunner::from_args();
+    while script.next_round() {
         scenario().await?;
     }
     Ok(())
@@ -111,18 +111,18 @@ async fn routing(system: &System) -> Result<(), Box<dyn Error>> {
         ("by-key", Routing::by_key(|job: &Job| job.customer)),
     ] {
         let pool = system.pool(name, 4, || Worker).routing(routing).await?;
-        let (workers, took) = work(&pool, 40).await?;
+        let (workers, elapsed) = run_jobs(&pool, 40).await?;
         let mut jobs = BTreeMap::new();
         for worker in &workers {
             *jobs.entry(worker).or_insert(0) += 1;
         }
-        println!("  {name}: {took:.0?}; {jobs:?}");
+        println!("  {name}: {elapsed:.0?}; {jobs:?}");
         if name == "by-key" {
-            let kept = (0..40).all(|job| workers[job] == workers[job % 7]);
-            println!("  each customer's jobs went to one worker: {kept}");
-            assert!(kept);
+            let is_sticky = (0..40).all(|job| workers[job] == workers[job % 7]);
+            println!("  each customer's jobs went to one worker: {is_sticky}");
+            assert!(is_sticky);
         }
-        times.push(took);
+        times.push(elapsed);
         pool.stop();
         pool.terminated().await;
     }
@@ -138,20 +138,20 @@ async fn resizing(system: &System) -> Result<(), Box<dyn Error>> {
         .pool("elastic", 2, || Worker)
         .routing(Routing::least_loaded())
         .await?;
-    let (first, grown) = tokio::join!(work(&pool, 40), pool.resize(6));
+    let (first, grown) = tokio::join!(run_jobs(&pool, 40), pool.resize(6));
     grown?;
-    let (workers, took) = first?;
+    let (workers, elapsed) = first?;
     println!(
-        "  two workers, then {}: {} jobs in {took:.0?}",
+        "  two workers, then {}: {} jobs in {elapsed:.0?}",
         pool.size(),
         workers.len()
     );
     assert_eq!((workers.len(), pool.size()), (40, 6));
-    let (second, shrunk) = tokio::join!(work(&pool, 40), pool.resize(1));
+    let (second, shrunk) = tokio::join!(run_jobs(&pool, 40), pool.resize(1));
     shrunk?;
-    let (workers, took) = second?;
+    let (workers, elapsed) = second?;
     println!(
-        "  six workers, then {}: {} jobs in {took:.0?}",
+        "  six workers, then {}: {} jobs in {elapsed:.0?}",
         pool.size(),
         workers.len()
     );
@@ -162,17 +162,17 @@ async fn resizing(system: &System) -> Result<(), Box<dyn Error>> {
 async fn failing(system: &System) -> Result<(), Box<dyn Error>> {
     println!("3. workers that fail");
     let pool = system.pool("brave", 3, || Worker).await?;
-    let answers = join_all((0..30).map(|number| job(&pool, number, number % 10 == 9))).await;
-    let failed = answers
+    let results = join_all((0..30).map(|number| submit_job(&pool, number, number % 10 == 9))).await;
+    let failed = results
         .iter()
-        .filter(|answer| matches!(answer, Err(AskError::Failed(_))));
+        .filter(|result| matches!(result, Err(AskError::Failed(_))));
     let failed = failed.count();
-    let done = answers.iter().filter(|answer| answer.is_ok()).count();
+    let done = results.iter().filter(|result| result.is_ok()).count();
     println!(
         "  {done} jobs done, {failed} failed; the pool has {} workers",
         pool.size()
     );
-    if let Some(Err(error)) = answers.into_iter().find(Result::is_err) {
+    if let Some(Err(error)) = results.into_iter().find(Result::is_err) {
         println!("  an asker is told: {error}");
     }
     assert_eq!((done, failed, pool.size()), (27, 3, 3));

@@ -60,7 +60,7 @@ struct Room(BTreeMap<String, ActorRef<ScreenMsg>>);
 #[actor(remote = "chat/room@1")]
 impl Room {
     #[message]
-    fn enter(
+    fn join(
         &mut self,
         name: String,
         screen: ActorRef<ScreenMsg>,
@@ -69,31 +69,31 @@ impl Room {
         if self.0.contains_key(&name) {
             return Err(format!("there is a {name} here already"));
         }
-        ctx.watch_with(&screen, RoomMsg::Left(name.clone()));
+        ctx.watch_with(&screen, RoomMsg::GuestLeft(name.clone()));
         self.0.insert(name.clone(), screen);
-        self.tell_all(&format!("* {name} has come"));
+        self.broadcast(&format!("* {name} has come"));
         Ok(())
     }
 
     #[message]
     fn say(&mut self, name: String, text: String) {
-        self.tell_all(&format!("{name}: {text}"));
+        self.broadcast(&format!("{name}: {text}"));
     }
 
     #[message]
-    fn guests(&mut self) -> u64 {
+    fn guest_count(&mut self) -> u64 {
         self.0.len() as u64
     }
 
     #[message]
-    fn left(&mut self, name: String) {
+    fn guest_left(&mut self, name: String) {
         self.0.remove(&name);
-        self.tell_all(&format!("* {name} has left"));
+        self.broadcast(&format!("* {name} has left"));
     }
 }
 
 impl Room {
-    fn tell_all(&self, line: &str) {
+    fn broadcast(&self, line: &str) {
         for screen in self.0.values() {
             // Who reads too slowly misses a line, and holds up nobody.
             let _ = screen.try_tell(ScreenMsg::Show(line.to_owned()));
@@ -108,16 +108,16 @@ async fn main() -> Result<(), Box<dyn Error>> {
         args.room = "127.0.0.1:0".to_owned();
     }
     let system = System::new(args.name.clone());
-    let (room, address) = room(&system, &args).await?;
+    let (room, address) = open_or_find_room(&system, &args).await?;
     let screen = system.spawn("screen", || Screen).await?;
-    room.enter(args.name.clone(), screen).await??;
+    room.join(args.name.clone(), screen).await??;
     if args.headless {
-        visit(&address)?;
-        while room.guests().await? > 1 {
+        run_guest_process(&address)?;
+        while room.guest_count().await? > 1 {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     } else {
-        let mut lines = lines();
+        let mut lines = stdin_lines();
         while let Some(line) = lines.recv().await {
             room.say(args.name.clone(), line).await?;
         }
@@ -126,16 +126,21 @@ async fn main() -> Result<(), Box<dyn Error>> {
 }
 
 /// The room at that address; opened, if nobody else has done so.
-async fn room(system: &System, args: &Args) -> Result<(ActorRef<RoomMsg>, String), Box<dyn Error>> {
-    match Node::bind(&args.name, &args.room).start(system).await {
+async fn open_or_find_room(
+    system: &System,
+    args: &Args,
+) -> Result<(ActorRef<RoomMsg>, String), Box<dyn Error>> {
+    match Node::builder(&args.name, &args.room).start(system).await {
         Ok(node) => {
             let room = system.spawn("room", Room::default).await?;
             node.publish("room", &room);
             println!("the room is open at {}", node.address());
             Ok((room, node.address().to_string()))
         }
-        Err(NodeError::Address { .. }) => {
-            let node = Node::bind(&args.name, "127.0.0.1:0").start(system).await?;
+        Err(NodeError::Bind { .. }) => {
+            let node = Node::builder(&args.name, "127.0.0.1:0")
+                .start(system)
+                .await?;
             let host = node.connect(&args.room).await?;
             Ok((host.lookup("room").await?, args.room.clone()))
         }
@@ -144,7 +149,7 @@ async fn room(system: &System, args: &Args) -> Result<(ActorRef<RoomMsg>, String
 }
 
 /// What is typed, until that ends. It is read by a thread of its own, since nothing interrupts it.
-fn lines() -> mpsc::Receiver<String> {
+fn stdin_lines() -> mpsc::Receiver<String> {
     let (sender, lines) = mpsc::channel(1);
     std::thread::spawn(move || {
         for line in std::io::stdin().lock().lines().map_while(Result::ok) {
@@ -157,15 +162,15 @@ fn lines() -> mpsc::Receiver<String> {
 }
 
 /// Has a guest come from another process, say something and leave.
-fn visit(room: &str) -> Result<(), Box<dyn Error>> {
+fn run_guest_process(room: &str) -> Result<(), Box<dyn Error>> {
     let mut guest = Command::new(std::env::current_exe()?)
         .args(["bob", "--room", room])
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .spawn()?;
-    let mut types = guest.stdin.take().ok_or("it can't be typed to")?;
-    writeln!(types, "is anybody here?")?;
-    drop(types);
+    let mut guest_stdin = guest.stdin.take().ok_or("it can't be typed to")?;
+    writeln!(guest_stdin, "is anybody here?")?;
+    drop(guest_stdin);
     match guest.wait()?.success() {
         true => Ok(()),
         false => Err("the guest failed".into()),

@@ -42,7 +42,7 @@ impl Account {
 }
 
 /// Knows nothing of nodes.
-async fn pay_in(account: &ActorRef<AccountMsg>) -> Result<u64, BoxError> {
+async fn deposit_and_get_balance(account: &ActorRef<AccountMsg>) -> Result<u64, BoxError> {
     account.deposit(100).await?;
     Ok(account.balance().await?)
 }
@@ -50,19 +50,21 @@ async fn pay_in(account: &ActorRef<AccountMsg>) -> Result<u64, BoxError> {
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
     match std::env::args().nth(1).as_deref() {
-        Some("--second") => second().await,
-        _ => first().await,
+        Some("--second") => run_child().await,
+        _ => run_parent().await,
     }
 }
 
-async fn second() -> Result<(), BoxError> {
+async fn run_child() -> Result<(), BoxError> {
     let system = System::new("second");
     let account = system.spawn("account-7", Account::default).await?;
     println!(
         "bank-2 pays into its own account: {}",
-        pay_in(&account).await?
+        deposit_and_get_balance(&account).await?
     );
-    let node = Node::bind("bank-2", "127.0.0.1:0").start(&system).await?;
+    let node = Node::builder("bank-2", "127.0.0.1:0")
+        .start(&system)
+        .await?;
     node.publish("account-7", &account);
     println!("{}", node.address());
     // Until the first one is gone, should it fail before it has killed this one.
@@ -70,30 +72,30 @@ async fn second() -> Result<(), BoxError> {
     Ok(())
 }
 
-async fn first() -> Result<(), BoxError> {
-    let mut second = Command::new(std::env::current_exe()?)
+async fn run_parent() -> Result<(), BoxError> {
+    let mut child = Command::new(std::env::current_exe()?)
         .arg("--second")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()?;
-    let mut lines = BufReader::new(second.stdout.take().ok_or("it has no output")?).lines();
+    let mut lines = BufReader::new(child.stdout.take().ok_or("it has no output")?).lines();
     println!("{}", lines.next().ok_or("it says nothing")??);
     let address = lines.next().ok_or("it listens nowhere")??;
 
     let system = System::new("first");
-    let node = Node::bind("bank-1", "127.0.0.1:0")
-        .lost_after(Duration::from_secs(1))
+    let node = Node::builder("bank-1", "127.0.0.1:0")
+        .down_after(Duration::from_secs(1))
         .start(&system)
         .await?;
-    let other = node.connect(address).await?;
-    let account = other.lookup("account-7").await?;
+    let peer = node.connect(address).await?;
+    let account = peer.lookup("account-7").await?;
     println!(
         "bank-1 pays into that of bank-2: {}",
-        pay_in(&account).await?
+        deposit_and_get_balance(&account).await?
     );
 
-    second.kill()?;
-    second.wait()?;
+    child.kill()?;
+    child.wait()?;
     let reason = account.terminated().await;
     println!("bank-2 was killed: the account is gone, as {reason}");
     system.shutdown().await?;

@@ -45,10 +45,10 @@ use axum::extract::State;
 use axum::http::{Request, StatusCode};
 use axum::routing::get;
 use greenroom_resilience::breaker::{HalfOpen, Window};
-use greenroom_resilience::http::ByStatus;
+use greenroom_resilience::http::StatusClassifier;
 use greenroom_resilience::pipeline::{CallError, EventKind, Events, Snapshot};
-use greenroom_resilience::{Breaker, Bulkhead, Pipeline, Retry};
-use greenroom_support::script::Script;
+use greenroom_resilience::{BulkheadConfig, CircuitBreakerConfig, Pipeline, RetryConfig};
+use greenroom_support::script::ScenarioRunner;
 use http_body_util::Full;
 use hyper_util::client::legacy;
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -70,23 +70,23 @@ fn ms(millis: u64) -> Duration {
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
-    let mut script = Script::parse();
-    while script.goes_on() {
-        scenario(script.is_watched()).await?;
+    let mut script = ScenarioRunner::from_args();
+    while script.next_round() {
+        scenario(script.is_interactive()).await?;
     }
     Ok(())
 }
 
 fn pipeline() -> Result<Pipeline, BoxError> {
-    let breaker = Breaker::rate(0.5)
+    let breaker = CircuitBreakerConfig::failure_rate(0.5)
         .window(Window::calls(20))
-        .open_for(ms(1_000))
+        .open_duration(ms(1_000))
         .half_open(HalfOpen::Calls(3));
     let pipeline = Pipeline::builder("stock")
         .timeout(ms(900))
-        .retry(Retry::exponential(ms(20)..=ms(200)).retry_after_max(ms(50)))
+        .retry(RetryConfig::exponential(ms(20)..=ms(200)).max_retry_after(ms(50)))
         .circuit_breaker(breaker)
-        .bulkhead(Bulkhead::concurrent(CALLERS))
+        .bulkhead(BulkheadConfig::max_concurrent_calls(CALLERS))
         .attempt_timeout(ms(250))
         .idempotent()
         .build()?;
@@ -94,25 +94,25 @@ fn pipeline() -> Result<Pipeline, BoxError> {
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum Mood {
-    Well,
+enum ServerMode {
+    Healthy,
     Slow,
     Failing,
 }
 
 /// What is behind the client.
 struct Server {
-    mood: watch::Sender<Mood>,
+    mode: watch::Sender<ServerMode>,
     calls: AtomicU64,
 }
 
 async fn stock(State(server): State<Arc<Server>>) -> Result<&'static str, StatusCode> {
     server.calls.fetch_add(1, Ordering::Relaxed);
-    let mood = *server.mood.borrow();
-    match mood {
-        Mood::Well => {}
-        Mood::Slow => sleep(ms(5_000)).await,
-        Mood::Failing => return Err(StatusCode::INTERNAL_SERVER_ERROR),
+    let mode = *server.mode.borrow();
+    match mode {
+        ServerMode::Healthy => {}
+        ServerMode::Slow => sleep(ms(5_000)).await,
+        ServerMode::Failing => return Err(StatusCode::INTERNAL_SERVER_ERROR),
     }
     Ok("7 of sku-1")
 }
@@ -126,18 +126,18 @@ async fn serve(server: Arc<Server>) -> Result<SocketAddr, BoxError> {
 }
 
 /// The client with its pipeline, and what the view shows of its calls.
-struct Shop {
+struct StockClient {
     pipeline: Pipeline,
     client: Client,
     server: SocketAddr,
     calls: AtomicU64,
     /// How long the last call took, in milliseconds.
-    latency: AtomicU64,
+    latency_ms: AtomicU64,
 }
 
-impl Shop {
+impl StockClient {
     /// The call itself: any closure that makes a future can stand here.
-    async fn ask(&self) -> Result<StatusCode, CallError<legacy::Error>> {
+    async fn get_stock(&self) -> Result<StatusCode, CallError<legacy::Error>> {
         let request = || {
             let request = Request::get(format!("http://{}/stock", self.server));
             self.client
@@ -145,112 +145,116 @@ impl Shop {
         };
         let response = self
             .pipeline
-            .with()
-            .classify(ByStatus)
+            .call_builder()
+            .classify(StatusClassifier)
             .call(request)
             .await?;
         Ok(response.status())
     }
 
-    async fn ask_for_ever(&self) {
+    async fn run_caller(&self) {
         loop {
-            let began = Instant::now();
-            let _ = self.ask().await;
-            self.latency
-                .store(began.elapsed().as_millis() as u64, Ordering::Relaxed);
+            let start = Instant::now();
+            let _ = self.get_stock().await;
+            self.latency_ms
+                .store(start.elapsed().as_millis() as u64, Ordering::Relaxed);
             self.calls.fetch_add(1, Ordering::Relaxed);
             sleep(ms(5)).await;
         }
     }
 
-    async fn is_well(&self) -> Result<(), BoxError> {
+    async fn assert_healthy(&self) -> Result<(), BoxError> {
         for _ in 0..20 {
-            assert_eq!(self.ask().await?, StatusCode::OK);
+            assert_eq!(self.get_stock().await?, StatusCode::OK);
         }
         Ok(())
     }
 }
 
-async fn scenario(watched: bool) -> Result<(), BoxError> {
+async fn scenario(interactive: bool) -> Result<(), BoxError> {
     let server = Arc::new(Server {
-        mood: watch::Sender::new(Mood::Well),
+        mode: watch::Sender::new(ServerMode::Healthy),
         calls: AtomicU64::new(0),
     });
-    let shop = Arc::new(Shop {
+    let client = Arc::new(StockClient {
         pipeline: pipeline()?,
         client: legacy::Client::builder(TokioExecutor::new()).build_http(),
         server: serve(Arc::clone(&server)).await?,
         calls: AtomicU64::new(0),
-        latency: AtomicU64::new(0),
+        latency_ms: AtomicU64::new(0),
     });
-    let view = Arc::new(View::new(watched)?);
+    let view = Arc::new(StatusView::new(interactive)?);
     // All of them end with it. The story itself is the last of the callers, so that there is a
     // place for each.
-    let mut crowd = JoinSet::new();
+    let mut tasks = JoinSet::new();
     for _ in 1..CALLERS {
-        let shop = Arc::clone(&shop);
-        crowd.spawn(async move { shop.ask_for_ever().await });
+        let client = Arc::clone(&client);
+        tasks.spawn(async move { client.run_caller().await });
     }
-    let (drawn, shown) = (Arc::clone(&view), Arc::clone(&shop));
-    crowd.spawn(async move { drawn.follow(&shown).await });
-    timeout(ms(60_000), story(&server, &shop, &view)).await?
+    let (task_view, task_client) = (Arc::clone(&view), Arc::clone(&client));
+    tasks.spawn(async move { task_view.run_refresh_loop(&task_client).await });
+    timeout(ms(60_000), run_phases(&server, &client, &view)).await?
 }
 
-async fn story(server: &Server, shop: &Shop, view: &View) -> Result<(), BoxError> {
-    let mut events = shop.pipeline.subscribe();
-    shop.is_well().await?;
-    view.say("the server is well: every call is answered");
+async fn run_phases(
+    server: &Server,
+    client: &StockClient,
+    view: &StatusView,
+) -> Result<(), BoxError> {
+    let mut events = client.pipeline.subscribe();
+    client.assert_healthy().await?;
+    view.print("the server is well: every call is answered");
     view.pause().await;
 
-    view.say("the server turns slow");
-    server.mood.send_replace(Mood::Slow);
-    view.until(&mut events, |kind| {
+    view.print("the server turns slow");
+    server.mode.send_replace(ServerMode::Slow);
+    view.wait_for_event(&mut events, |kind| {
         matches!(kind, EventKind::BreakerOpened { .. })
     })
     .await?;
-    let Err(CallError::Rejected(rejected)) = shop.ask().await else {
+    let Err(CallError::Rejected(rejected)) = client.get_stock().await else {
         return Err("the breaker let a call through".into());
     };
-    view.say(format!("  callers are told at once: {}", rejected.reason));
+    view.print(format!("  callers are told at once: {}", rejected.reason));
 
-    view.say("the server fails");
-    server.mood.send_replace(Mood::Failing);
-    let before = [&shop.calls, &server.calls].map(|calls| calls.load(Ordering::Relaxed));
-    view.until(&mut events, |kind| {
+    view.print("the server fails");
+    server.mode.send_replace(ServerMode::Failing);
+    let before = [&client.calls, &server.calls].map(|calls| calls.load(Ordering::Relaxed));
+    view.wait_for_event(&mut events, |kind| {
         matches!(kind, EventKind::BreakerOpened { .. })
     })
     .await?;
-    let after = [&shop.calls, &server.calls].map(|calls| calls.load(Ordering::Relaxed));
-    let (made, came) = (after[0] - before[0], after[1] - before[1]);
-    view.say(format!(
-        "  of {made} calls meanwhile {came} came to the server"
+    let after = [&client.calls, &server.calls].map(|calls| calls.load(Ordering::Relaxed));
+    let (attempted, received) = (after[0] - before[0], after[1] - before[1]);
+    view.print(format!(
+        "  of {attempted} calls meanwhile {received} came to the server"
     ));
     // It tries with three; as many as there are callers may have been on their way.
-    assert!(came <= 3 + CALLERS as u64 && came < made);
+    assert!(received <= 3 + CALLERS as u64 && received < attempted);
 
     view.pause().await;
-    view.say("the server is well again");
-    server.mood.send_replace(Mood::Well);
-    view.until(&mut events, |kind| matches!(kind, EventKind::BreakerClosed))
+    view.print("the server is well again");
+    server.mode.send_replace(ServerMode::Healthy);
+    view.wait_for_event(&mut events, |kind| matches!(kind, EventKind::BreakerClosed))
         .await?;
-    shop.is_well().await?;
-    view.say("  every call is answered");
+    client.assert_healthy().await?;
+    view.print("  every call is answered");
     view.pause().await;
     Ok(())
 }
 
 /// Three lines that are drawn again and again, below what is said.
-struct View {
+struct StatusView {
     screen: MultiProgress,
     breaker: ProgressBar,
-    running: ProgressBar,
+    in_flight: ProgressBar,
     latency: ProgressBar,
-    watched: bool,
+    interactive: bool,
 }
 
-impl View {
-    fn new(watched: bool) -> Result<Self, BoxError> {
-        let target = match watched {
+impl StatusView {
+    fn new(interactive: bool) -> Result<Self, BoxError> {
+        let target = match interactive {
             // Not drawn either where this is no terminal.
             true => ProgressDrawTarget::stderr(),
             false => ProgressDrawTarget::hidden(),
@@ -263,29 +267,29 @@ impl View {
         };
         Ok(Self {
             breaker: line("breaker  {msg}")?,
-            running: line("running  {bar:16} {pos} of {len}")?,
+            in_flight: line("running  {bar:16} {pos} of {len}")?,
             latency: line("latency  {msg}")?,
             screen,
-            watched,
+            interactive,
         })
     }
 
-    fn say(&self, text: impl std::fmt::Display) {
+    fn print(&self, text: impl std::fmt::Display) {
         self.screen.suspend(|| println!("{text}"));
     }
 
     /// Gives who looks on the time to.
     async fn pause(&self) {
-        if self.watched {
+        if self.interactive {
             sleep(ms(2_000)).await;
         }
     }
 
     /// Says what becomes of the breaker, until that has happened.
-    async fn until(
+    async fn wait_for_event(
         &self,
         events: &mut Events,
-        happened: impl Fn(EventKind) -> bool,
+        predicate: impl Fn(EventKind) -> bool,
     ) -> Result<(), BoxError> {
         loop {
             let event = events.recv().await.ok_or("the pipeline is gone")?;
@@ -293,41 +297,41 @@ impl View {
             | EventKind::BreakerHalfOpened
             | EventKind::BreakerClosed = event.kind
             {
-                self.say(format!("  {event}"));
+                self.print(format!("  {event}"));
             }
-            if happened(event.kind) {
+            if predicate(event.kind) {
                 return Ok(());
             }
         }
     }
 
-    async fn follow(&self, shop: &Shop) {
-        let mut every = interval(ms(100));
+    async fn run_refresh_loop(&self, client: &StockClient) {
+        let mut ticks = interval(ms(100));
         let mut latencies = VecDeque::from([0; 32]);
         loop {
-            every.tick().await;
-            self.draw(&shop.pipeline.snapshot());
+            ticks.tick().await;
+            self.draw(&client.pipeline.snapshot());
             latencies.pop_front();
-            latencies.push_back(shop.latency.load(Ordering::Relaxed));
+            latencies.push_back(client.latency_ms.load(Ordering::Relaxed));
             let heights = latencies
                 .iter()
-                .map(|millis| HEIGHTS[(*millis as usize / 35).min(7)]);
-            let (curve, last) = (heights.collect::<String>(), latencies[31]);
-            self.latency.set_message(format!("{curve} {last} ms"));
+                .map(|millis| SPARKLINE_BARS[(*millis as usize / 35).min(7)]);
+            let (sparkline, last) = (heights.collect::<String>(), latencies[31]);
+            self.latency.set_message(format!("{sparkline} {last} ms"));
         }
     }
 
-    fn draw(&self, now: &Snapshot) {
-        if let Some(breaker) = &now.breaker {
+    fn draw(&self, snapshot: &Snapshot) {
+        if let Some(breaker) = &snapshot.breaker {
             let (state, calls) = (breaker.state, breaker.window.calls);
             let percent = breaker.window.failure_rate() * 100.0;
             let text = format!("{state}, {percent:.0} % of {calls} calls failed");
             self.breaker.set_message(text);
         }
-        if let Some(bulkhead) = &now.bulkhead {
-            self.running.set_position(bulkhead.in_use as u64);
+        if let Some(bulkhead) = &snapshot.bulkhead {
+            self.in_flight.set_position(bulkhead.in_use as u64);
         }
     }
 }
 
-const HEIGHTS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
+const SPARKLINE_BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];

@@ -24,60 +24,71 @@ use std::time::Duration;
 
 use greenroom_machine::Machine;
 use greenroom_sim::{
-    Boot, Counts, Effect, Fault, Link, Mix, Node, NodeId, Received, Schedule, World, for_schedules,
+    Boot, Coverage, Effect, Fault, FaultMix, Link, Node, NodeId, Received, Schedule, World,
+    for_schedules,
 };
-use greenroom_support::script::Script;
+use greenroom_support::script::ScenarioRunner;
 
 /// For how long the lock is lent.
-const LEASE: Duration = Duration::from_secs(1);
+const LEASE_DURATION: Duration = Duration::from_secs(1);
 
 /// How often somebody asks who does not have it.
-const RETRY: Duration = Duration::from_millis(150);
+const RETRY_INTERVAL: Duration = Duration::from_millis(150);
 
 /// The first node of each world.
-const LENDER: NodeId = NodeId(0);
+const SERVER: NodeId = NodeId(0);
 
 /// Both carry the time at which the borrower asked, by its own clock.
 #[derive(Debug, Clone, Copy, PartialEq, Hash)]
 enum Message {
-    Ask(Duration),
-    Lent(Duration),
+    Acquire(Duration),
+    Granted(Duration),
 }
 
 /// A party to the protocol. All it wants done is to send one message at a time.
-struct Party {
+struct LockNode {
     role: Role,
-    to_send: Option<(NodeId, Message)>,
+    outgoing: Option<(NodeId, Message)>,
 }
 
 enum Role {
-    Lender { to: NodeId, until: Duration },
-    Borrower { until: Duration, asks_at: Duration },
+    Server {
+        holder: NodeId,
+        expires_at: Duration,
+    },
+    Client {
+        expires_at: Duration,
+        next_request_at: Duration,
+    },
 }
 
-impl Party {
+impl LockNode {
     /// The lender lends nothing before this time.
-    fn lender(opens: Duration) -> Self {
-        let (to, until) = (LENDER, opens);
-        Self::new(Role::Lender { to, until })
+    fn server(available_at: Duration) -> Self {
+        let (holder, expires_at) = (SERVER, available_at);
+        Self::new(Role::Server { holder, expires_at })
     }
 
-    fn borrower(boot: &Boot<()>) -> Self {
-        let (until, asks_at) = (Duration::ZERO, boot.now + RETRY * boot.node.0);
-        Self::new(Role::Borrower { until, asks_at })
+    fn client(boot: &Boot<()>) -> Self {
+        let (expires_at, next_request_at) =
+            (Duration::ZERO, boot.now + RETRY_INTERVAL * boot.node.0);
+        Self::new(Role::Client {
+            expires_at,
+            next_request_at,
+        })
     }
 
     fn new(role: Role) -> Self {
-        let to_send = None;
-        Self { role, to_send }
+        let outgoing = None;
+        Self { role, outgoing }
     }
 
     fn has_lock(&self, now: Duration) -> bool {
-        matches!(self.role, Role::Borrower { until, .. } if now < until)
+        matches!(self.role, Role::Client { expires_at, .. } if now < expires_at)
     }
 }
 
-impl Machine for Party {
+impl Machine for LockNode {
     type Input = Received<Message>;
     type Output = (NodeId, Message);
 
@@ -86,41 +97,59 @@ impl Machine for Party {
             return;
         };
         match (&mut self.role, message) {
-            (Role::Lender { to, until }, Message::Ask(asked)) if now >= *until || *to == from => {
-                (*to, *until) = (from, now + LEASE);
-                self.to_send = Some((from, Message::Lent(asked)));
+            (
+                Role::Server {
+                    holder,
+                    expires_at: until,
+                },
+                Message::Acquire(requested_at),
+            ) if now >= *until || *holder == from => {
+                (*holder, *until) = (from, now + LEASE_DURATION);
+                self.outgoing = Some((from, Message::Granted(requested_at)));
             }
-            (Role::Borrower { until, asks_at }, Message::Lent(asked)) => {
-                *until = asked + LEASE;
+            (
+                Role::Client {
+                    expires_at: until,
+                    next_request_at: asks_at,
+                },
+                Message::Granted(requested_at),
+            ) => {
+                *until = requested_at + LEASE_DURATION;
                 // Others want it too.
-                *asks_at = *until + 3 * RETRY;
+                *asks_at = *until + 3 * RETRY_INTERVAL;
             }
             _ => {}
         }
     }
 
     fn handle_timeout(&mut self, now: Duration) {
-        if let Role::Borrower { asks_at, .. } = &mut self.role
+        if let Role::Client {
+            next_request_at: asks_at,
+            ..
+        } = &mut self.role
             && now >= *asks_at
         {
-            *asks_at = now + RETRY;
-            self.to_send = Some((LENDER, Message::Ask(now)));
+            *asks_at = now + RETRY_INTERVAL;
+            self.outgoing = Some((SERVER, Message::Acquire(now)));
         }
     }
 
     fn poll_output(&mut self) -> Option<(NodeId, Message)> {
-        self.to_send.take()
+        self.outgoing.take()
     }
 
-    fn next_deadline(&self) -> Option<Duration> {
+    fn poll_timeout(&self) -> Option<Duration> {
         match self.role {
-            Role::Borrower { asks_at, .. } => Some(asks_at),
-            Role::Lender { .. } => None,
+            Role::Client {
+                next_request_at: asks_at,
+                ..
+            } => Some(asks_at),
+            Role::Server { .. } => None,
         }
     }
 }
 
-impl Node for Party {
+impl Node for LockNode {
     type Message = Message;
     type Event = ();
     type Record = ();
@@ -135,55 +164,59 @@ impl Node for Party {
 }
 
 /// One run: three borrowers, ten seconds of faults, and ten without.
-fn run(seed: u64, faults: &Schedule, lender: fn(&Boot<()>) -> Party) -> Counts {
+fn run(seed: u64, faults: &Schedule, new_server: fn(&Boot<()>) -> LockNode) -> Coverage {
     let delay = Duration::from_millis(1)..Duration::from_millis(100);
     let mut world = World::new(seed, Link::datagram(delay).loss(0.05).duplicates(0.05));
-    world.add(move |boot| lender(&boot));
+    world.add(move |boot| new_server(&boot));
     for _ in 0..3 {
-        world.add(|boot| Party::borrower(&boot));
+        world.add(|boot| LockNode::client(&boot));
     }
-    world.follow(faults);
-    let mut lent = 0;
+    world.apply_schedule(faults);
+    let mut grants = 0;
     for _ in 0..2 {
-        let (before, mut holder) = (lent, None);
-        world.watch(Duration::from_secs(10), |world, _| {
+        let (before, mut holder) = (grants, None);
+        world.run_with_check(Duration::from_secs(10), |world, _| {
             let now = world.now();
-            let mut holders = world.nodes().filter(|(_, party)| party.has_lock(now));
+            let mut holders = world
+                .nodes()
+                .filter(|(_, lock_node)| lock_node.has_lock(now));
             let first = holders.next().map(|(node, _)| node);
             if let (Some(first), Some((second, _))) = (first, holders.next()) {
                 panic!("at {now:?} {first} and {second} have the lock");
             }
-            lent += u64::from(first.is_some() && first != holder);
+            grants += u64::from(first.is_some() && first != holder);
             holder = first;
         });
-        assert!(lent > before, "nobody gets the lock any more");
+        assert!(grants > before, "nobody gets the lock any more");
     }
-    let mut counts = world.counts();
-    counts.add("lock lent", lent);
-    counts
+    let mut coverage = world.coverage();
+    coverage.add("lock lent", grants);
+    coverage
 }
 
 fn main() {
-    let mut script = Script::parse();
-    while script.goes_on() {
+    let mut script = ScenarioRunner::from_args();
+    while script.next_round() {
         let mix = || {
-            Mix::new(4, Duration::from_secs(10))
-                .with(3, |draw| Fault::Crash(draw.node()))
-                .with(3, |draw| Fault::Pause(draw.node()))
-                .with(3, |draw| Fault::Partition(draw.side()))
+            FaultMix::new(4, Duration::from_secs(10))
+                .with(3, |sampler| Fault::Crash(sampler.node()))
+                .with(3, |sampler| Fault::Pause(sampler.node()))
+                .with(3, |sampler| Fault::Partition(sampler.partition_side()))
         };
-        let forgetful = |_: &Boot<()>| Party::lender(Duration::ZERO);
-        let found = catch_unwind(|| {
+        let buggy_server = |_: &Boot<()>| LockNode::server(Duration::ZERO);
+        let result = catch_unwind(|| {
             for_schedules(0..1_000, &mix(), |seed, faults| {
-                run(seed, faults, forgetful)
+                run(seed, faults, buggy_server)
             })
         });
-        assert!(found.is_err(), "the lender that forgets gets away with it");
+        assert!(result.is_err(), "the lender that forgets gets away with it");
 
         // Whatever was lent in an earlier life is back after that time.
-        let careful = |boot: &Boot<()>| Party::lender(boot.now + LEASE);
-        let counts = for_schedules(0..1_000, &mix(), |seed, faults| run(seed, faults, careful));
-        counts.require([("crash", 1_000), ("pause", 1_000), ("lock lent", 10_000)]);
-        println!("the careful lender passes 1000 seeds:\n{counts}");
+        let fixed_server = |boot: &Boot<()>| LockNode::server(boot.now + LEASE_DURATION);
+        let coverage = for_schedules(0..1_000, &mix(), |seed, faults| {
+            run(seed, faults, fixed_server)
+        });
+        coverage.require([("crash", 1_000), ("pause", 1_000), ("lock lent", 10_000)]);
+        println!("the careful lender passes 1000 seeds:\n{coverage}");
     }
 }

@@ -31,13 +31,13 @@ use std::time::Duration;
 use futures::future::join_all;
 use greenroom::StashFull;
 use greenroom::prelude::*;
-use greenroom_support::script::Script;
+use greenroom_support::script::ScenarioRunner;
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(50);
-const HEARTBEAT: Duration = Duration::from_millis(10);
-const STASH: usize = 4;
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(10);
+const STASH_CAPACITY: usize = 4;
 
 /// Why a request was not served.
 #[derive(Debug, PartialEq)]
@@ -51,15 +51,15 @@ impl fmt::Display for Busy {
 
 /// Stands for a socket.
 struct Connection {
-    number: u32,
+    id: u32,
 }
 
 impl Connection {
     /// The first attempt hangs, the others take 20 ms.
-    async fn open(number: u32) -> Self {
-        let takes = if number == 1 { 60_000 } else { 20 };
-        sleep(Duration::from_millis(takes)).await;
-        Self { number }
+    async fn open(id: u32) -> Self {
+        let delay_ms = if id == 1 { 60_000 } else { 20 };
+        sleep(Duration::from_millis(delay_ms)).await;
+        Self { id }
     }
 }
 
@@ -76,9 +76,9 @@ enum GatewayMsg {
     Request(u32, Reply<Result<String, Busy>>),
     Status(Reply<Status>),
     /// The connection breaks.
-    Break,
+    Disconnect,
     // What the gateway tells itself:
-    Opened(Result<Connection, Failure>),
+    Connected(Result<Connection, Failure>),
     ConnectTimedOut,
     Heartbeat,
 }
@@ -106,18 +106,18 @@ impl Gateway {
         self.connection = None;
         self.attempts += 1;
         let open = Connection::open(self.attempts);
-        self.attempt = Some(ctx.pipe_to_self(open, GatewayMsg::Opened)?);
+        self.attempt = Some(ctx.pipe_to_self(open, GatewayMsg::Connected)?);
         ctx.set_timer("connect", CONNECT_TIMEOUT, GatewayMsg::ConnectTimedOut)?;
         Ok(())
     }
 
-    fn opened(&mut self, connection: Connection, ctx: &mut Context<Self>) -> ActorResult {
+    fn on_connected(&mut self, connection: Connection, ctx: &mut Context<Self>) -> ActorResult {
         // The result of an attempt that was given up may have been on its way already.
-        if connection.number != self.attempts {
+        if connection.id != self.attempts {
             return Ok(());
         }
         ctx.cancel_timer("connect");
-        ctx.set_interval("heartbeat", HEARTBEAT, || GatewayMsg::Heartbeat)?;
+        ctx.set_interval("heartbeat", HEARTBEAT_INTERVAL, || GatewayMsg::Heartbeat)?;
         self.connection = Some(connection);
         // Handled next, before what came into the mailbox later.
         ctx.unstash_all();
@@ -129,15 +129,17 @@ impl Actor for Gateway {
     type Msg = GatewayMsg;
 
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
-        ctx.stash_capacity(STASH);
+        ctx.set_stash_capacity(STASH_CAPACITY);
         self.connect(ctx)
     }
 
     async fn handle(&mut self, msg: GatewayMsg, ctx: &mut Context<Self>) -> ActorResult {
         match msg {
             GatewayMsg::Request(number, reply) => match &self.connection {
-                Some(Connection { number: through }) => {
-                    reply.send(Ok(format!("request {number} through connection {through}")));
+                Some(Connection { id: connection_id }) => {
+                    reply.send(Ok(format!(
+                        "request {number} through connection {connection_id}"
+                    )));
                 }
                 None => {
                     let stashed = ctx.stash(GatewayMsg::Request(number, reply));
@@ -149,16 +151,16 @@ impl Actor for Gateway {
             },
             GatewayMsg::Status(reply) => reply.send(Status {
                 attempts: self.attempts,
-                stashed: ctx.stashed(),
+                stashed: ctx.stash_len(),
                 heartbeats: self.heartbeats,
                 is_connected: self.connection.is_some(),
             }),
-            GatewayMsg::Break => {
+            GatewayMsg::Disconnect => {
                 ctx.cancel_timer("heartbeat");
                 self.connect(ctx)?;
             }
             // The task panicked: a failure of this actor, too.
-            GatewayMsg::Opened(connection) => self.opened(connection?, ctx)?,
+            GatewayMsg::Connected(connection) => self.on_connected(connection?, ctx)?,
             GatewayMsg::ConnectTimedOut => {
                 if let Some(attempt) = self.attempt.take() {
                     attempt.abort();
@@ -173,8 +175,8 @@ impl Actor for Gateway {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let mut script = Script::parse();
-    while script.goes_on() {
+    let mut script = ScenarioRunner::from_args();
+    while script.next_round() {
         scenario().await?;
     }
     Ok(())
@@ -187,12 +189,15 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
     // Nothing is connected yet, and the first attempt will hang.
     let requests =
         join_all((1..=6).map(|n| gateway.ask(move |reply| GatewayMsg::Request(n, reply))));
-    let (answers, status) = tokio::join!(requests, gateway.ask(GatewayMsg::Status));
+    let (responses, status) = tokio::join!(requests, gateway.ask(GatewayMsg::Status));
     let status = status?;
     println!("while it connects: {status:?}");
-    assert_eq!((status.stashed, status.is_connected), (STASH, false));
-    for (n, answer) in (1..).zip(answers) {
-        match answer? {
+    assert_eq!(
+        (status.stashed, status.is_connected),
+        (STASH_CAPACITY, false)
+    );
+    for (n, response) in (1..).zip(responses) {
+        match response? {
             Ok(text) => println!("  {text}"),
             Err(busy) => println!("  request {n}: {busy}"),
         }
@@ -205,9 +210,9 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
     );
     assert_eq!((status.attempts, status.stashed), (2, 0));
 
-    gateway.tell(GatewayMsg::Break).await?;
-    let answer = gateway.ask(|reply| GatewayMsg::Request(7, reply)).await?;
-    let text = answer.map_err(|busy| busy.to_string())?;
+    gateway.tell(GatewayMsg::Disconnect).await?;
+    let response = gateway.ask(|reply| GatewayMsg::Request(7, reply)).await?;
+    let text = response.map_err(|busy| busy.to_string())?;
     println!("the connection broke, and the next request waited for a new one:\n  {text}");
     assert_eq!(text, "request 7 through connection 3");
     system.shutdown().await?;
@@ -217,15 +222,15 @@ async fn scenario() -> Result<(), Box<dyn Error>> {
 /// Asks again and again until the status is as wanted; five seconds are far more than it takes.
 async fn wait_for(
     gateway: &ActorRef<GatewayMsg>,
-    is_wanted: impl Fn(&Status) -> bool,
+    predicate: impl Fn(&Status) -> bool,
 ) -> Result<Status, Box<dyn Error>> {
     let poll = async {
         loop {
             let status = gateway.ask(GatewayMsg::Status).await?;
-            if is_wanted(&status) {
+            if predicate(&status) {
                 return Ok::<_, AskError>(status);
             }
-            sleep(HEARTBEAT / 2).await;
+            sleep(HEARTBEAT_INTERVAL / 2).await;
         }
     };
     Ok(tokio::time::timeout(Duration::from_secs(5), poll).await??)

@@ -55,16 +55,16 @@ use std::time::Duration;
 
 use greenroom::prelude::*;
 use greenroom::supervision::{Backoff, Jitter, Strategy};
-use greenroom_support::script::Script;
+use greenroom_support::script::ScenarioRunner;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
 /// Where actors report that they start, so that this program can check the order.
-type Starts = mpsc::UnboundedSender<String>;
+type StartSender = mpsc::UnboundedSender<String>;
 
 /// Counts what it has handled, and fails when it is told to.
 struct Worker {
-    starts: Starts,
+    starts: StartSender,
     handled: u64,
 }
 
@@ -75,7 +75,7 @@ enum WorkerMsg {
 
 impl Worker {
     /// What makes a worker, at first and at each restart.
-    fn factory(starts: &Starts) -> impl FnMut() -> Self + Send + 'static {
+    fn factory(starts: &StartSender) -> impl FnMut() -> Self + Send + 'static {
         let starts = starts.clone();
         move || Self {
             starts: starts.clone(),
@@ -107,7 +107,7 @@ impl Actor for Worker {
 
 /// Has three workers as children, under a strategy of the caller's choice.
 struct Supervisor {
-    starts: Starts,
+    starts: StartSender,
     strategy: Strategy,
     children: Vec<ActorRef<WorkerMsg>>,
 }
@@ -117,7 +117,7 @@ enum SupervisorMsg {
 }
 
 impl Supervisor {
-    fn factory(strategy: Strategy, starts: &Starts) -> impl FnMut() -> Self + Send + 'static {
+    fn factory(strategy: Strategy, starts: &StartSender) -> impl FnMut() -> Self + Send + 'static {
         let starts = starts.clone();
         move || Self {
             starts: starts.clone(),
@@ -149,7 +149,7 @@ impl Actor for Supervisor {
 }
 
 /// Waits for the starts that are expected, and prints them.
-async fn expect(
+async fn expect_starts(
     starts: &mut mpsc::UnboundedReceiver<String>,
     expected: &[&str],
 ) -> Result<(), Box<dyn Error>> {
@@ -163,8 +163,8 @@ async fn expect(
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let mut script = Script::parse();
-    while script.goes_on() {
+    let mut script = ScenarioRunner::from_args();
+    while script.next_round() {
         scenario().await?;
     }
     Ok(())
@@ -172,7 +172,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
 async fn scenario() -> Result<(), Box<dyn Error>> {
     flaky_worker().await?;
-    chain().await?;
+    rest_for_one().await?;
     escalation().await
 }
 
@@ -189,27 +189,27 @@ async fn flaky_worker() -> Result<(), Box<dyn Error>> {
     let fetcher = system.spawn("fetcher", Worker::factory(&starts)).await?;
     assert_eq!(fetcher.ask(WorkerMsg::Work).await?, 1);
 
-    let begun = Instant::now();
+    let start = Instant::now();
     for _ in 0..3 {
         fetcher.tell(WorkerMsg::Fail).await?;
     }
     // Queued behind the failures: it waits in the mailbox until an instance comes to it.
     let handled = fetcher.ask(WorkerMsg::Work).await?;
-    let took = begun.elapsed();
-    expect(&mut started, &["/user/fetcher"; 4]).await?;
+    let elapsed = start.elapsed();
+    expect_starts(&mut started, &["/user/fetcher"; 4]).await?;
     println!("  the fourth instance, with a state of its own, has handled {handled}");
     assert_eq!(handled, 1);
     // 20, 40 and 80 ms.
     println!(
         "  it came after 140 ms of backoff: {}",
-        took.as_millis() >= 140
+        elapsed.as_millis() >= 140
     );
-    assert!(took >= Duration::from_millis(140));
+    assert!(elapsed >= Duration::from_millis(140));
     system.shutdown().await?;
     Ok(())
 }
 
-async fn chain() -> Result<(), Box<dyn Error>> {
+async fn rest_for_one() -> Result<(), Box<dyn Error>> {
     println!("2. a chain, rest for one");
     let system = System::new("chain");
     let (starts, mut started) = mpsc::unbounded_channel();
@@ -221,14 +221,14 @@ async fn chain() -> Result<(), Box<dyn Error>> {
         "/user/pipeline/decoder",
         "/user/pipeline/writer",
     ];
-    expect(&mut started, &paths).await?;
+    expect_starts(&mut started, &paths).await?;
     let children = pipeline.ask(SupervisorMsg::Children).await?;
     for child in &children {
         assert_eq!(child.ask(WorkerMsg::Work).await?, 1);
     }
     println!("  the decoder is told to fail");
     children[1].tell(WorkerMsg::Fail).await?;
-    expect(&mut started, &paths[2..]).await?;
+    expect_starts(&mut started, &paths[2..]).await?;
     let mut handled = Vec::new();
     for child in &children {
         handled.push(child.ask(WorkerMsg::Work).await?);
@@ -243,8 +243,10 @@ async fn escalation() -> Result<(), Box<dyn Error>> {
     println!("3. escalation");
     // The top tolerates one restart of the tenant, the tenant two restarts of a child.
     let window = Duration::from_secs(10);
-    let top = Strategy::one_for_one().intensity(1, window);
-    let system = System::builder("escalation").supervision(top).build();
+    let root_strategy = Strategy::one_for_one().intensity(1, window);
+    let system = System::builder("escalation")
+        .supervision(root_strategy)
+        .build();
     let (starts, mut started) = mpsc::unbounded_channel();
     let factory = Supervisor::factory(Strategy::one_for_one().intensity(2, window), &starts);
     let tenant = system.spawn("tenant", factory).await?;
@@ -255,13 +257,13 @@ async fn escalation() -> Result<(), Box<dyn Error>> {
         "/user/tenant/writer",
     ];
     for round in 1..=2 {
-        expect(&mut started, &paths).await?;
+        expect_starts(&mut started, &paths).await?;
         let children = tenant.ask(SupervisorMsg::Children).await?;
         println!("  round {round}: the decoder is told to fail three times");
         for _ in 0..3 {
             children[1].tell(WorkerMsg::Fail).await?;
         }
-        expect(&mut started, &["/user/tenant/decoder"; 2]).await?;
+        expect_starts(&mut started, &["/user/tenant/decoder"; 2]).await?;
         let reason = children[1].terminated().await;
         println!("  that decoder has {reason}");
         // Its siblings end with it: they belong to the instance of the tenant that failed.

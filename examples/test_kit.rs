@@ -27,44 +27,44 @@
 use std::time::Duration;
 
 use greenroom::prelude::*;
-use greenroom::testkit::{self, Faults, LetterBox, Probe};
-use greenroom_support::script::Script;
+use greenroom::testkit::{self, DeadLetterProbe, Faults, Probe};
+use greenroom_support::script::ScenarioRunner;
 use tokio::time::Instant;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
 fn main() {
-    let mut script = Script::parse();
-    while script.goes_on() {
-        a_session_reminds_and_ends();
-        a_message_fails();
-        the_same_seed_gives_the_same_run();
+    let mut script = ScenarioRunner::from_args();
+    while script.next_round() {
+        idle_session_reminds_then_expires();
+        injected_fault_restarts_actor();
+        same_seed_gives_same_run();
     }
 }
 
 /// What a session tells its user.
 #[derive(Debug, PartialEq)]
-enum Notice {
-    StillThere,
-    Ended { clicks: u32 },
+enum Notification {
+    IdleReminder,
+    Expired { clicks: u32 },
 }
 
 /// Ends an hour after the last click, and asks ten minutes after it.
 struct Session {
-    user: ActorRef<Notice>,
+    user: ActorRef<Notification>,
     clicks: u32,
 }
 
 enum SessionMsg {
     Click,
     Remind,
-    End,
+    Expire,
 }
 
 impl Session {
-    fn wait(ctx: &mut Context<Self>) -> ActorResult {
+    fn reset_timers(ctx: &mut Context<Self>) -> ActorResult {
         ctx.set_timer("remind", 10 * MINUTE, SessionMsg::Remind)?;
-        ctx.set_timer("end", 60 * MINUTE, SessionMsg::End)?;
+        ctx.set_timer("end", 60 * MINUTE, SessionMsg::Expire)?;
         Ok(())
     }
 }
@@ -73,19 +73,19 @@ impl Actor for Session {
     type Msg = SessionMsg;
 
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
-        Self::wait(ctx)
+        Self::reset_timers(ctx)
     }
 
     async fn handle(&mut self, msg: SessionMsg, ctx: &mut Context<Self>) -> ActorResult {
         match msg {
             SessionMsg::Click => {
                 self.clicks += 1;
-                Self::wait(ctx)?;
+                Self::reset_timers(ctx)?;
             }
-            SessionMsg::Remind => self.user.tell(Notice::StillThere).await?,
-            SessionMsg::End => {
+            SessionMsg::Remind => self.user.tell(Notification::IdleReminder).await?,
+            SessionMsg::Expire => {
                 let clicks = self.clicks;
-                self.user.tell(Notice::Ended { clicks }).await?;
+                self.user.tell(Notification::Expired { clicks }).await?;
                 ctx.stop();
             }
         }
@@ -93,7 +93,7 @@ impl Actor for Session {
     }
 }
 
-async fn session(system: &System, user: &Probe<Notice>) -> ActorRef<SessionMsg> {
+async fn spawn_session(system: &System, user: &Probe<Notification>) -> ActorRef<SessionMsg> {
     let user = user.actor_ref();
     let factory = move || Session {
         user: user.clone(),
@@ -105,47 +105,50 @@ async fn session(system: &System, user: &Probe<Notice>) -> ActorRef<SessionMsg> 
         .expect("the name is free")
 }
 
-fn a_session_reminds_and_ends() {
+fn idle_session_reminds_then_expires() {
     testkit::run(1, async |system| {
-        let begun = Instant::now();
+        let start = Instant::now();
         let user = Probe::start(&system, "user").await;
-        let session = session(&system, &user).await;
+        let session = spawn_session(&system, &user).await;
 
         user.expect_nothing(9 * MINUTE).await;
         session.tell(SessionMsg::Click).await.expect("it runs");
         // The click has set both timers again.
         user.expect_nothing(9 * MINUTE).await;
-        assert_eq!(user.expect_within(2 * MINUTE).await, Notice::StillThere);
+        assert_eq!(
+            user.expect_within(2 * MINUTE).await,
+            Notification::IdleReminder
+        );
         assert_eq!(
             user.expect_within(60 * MINUTE).await,
-            Notice::Ended { clicks: 1 }
+            Notification::Expired { clicks: 1 }
         );
         session.terminated().await;
-        let minutes = begun.elapsed().as_secs() / 60;
+        let minutes = start.elapsed().as_secs() / 60;
         println!("the session ended after {minutes} minutes of virtual time");
         assert_eq!(minutes, 69);
     });
 }
 
-fn a_message_fails() {
+fn injected_fault_restarts_actor() {
     testkit::run(2, async |system| {
         let user = Probe::start(&system, "user").await;
-        let session = session(&system, &user).await;
-        let mut letters = LetterBox::open(&system);
-        let (faulty, faults) = Faults::on(&session);
+        let session = spawn_session(&system, &user).await;
+        let mut dead_letters = DeadLetterProbe::new(&system);
+        let (faulty, faults) = Faults::wrap(&session);
         faults.fail(3);
         for _ in 0..5 {
             faulty.tell(SessionMsg::Click).await.expect("it runs");
         }
-        let letter = letters.expect().await;
-        println!("the third click: {}", letter.reason);
+        let dead_letter = dead_letters.expect().await;
+        println!("the third click: {}", dead_letter.reason);
         // The two clicks before the failure were the first instance's; two are the second's.
-        let notice = user.expect_within(11 * MINUTE).await;
-        assert_eq!(notice, Notice::StillThere);
-        let notice = user.expect_within(60 * MINUTE).await;
-        println!("the instance that came after: {notice:?}");
-        assert_eq!(notice, Notice::Ended { clicks: 2 });
-        letters.expect_none(MINUTE).await;
+        let notification = user.expect_within(11 * MINUTE).await;
+        assert_eq!(notification, Notification::IdleReminder);
+        let notification = user.expect_within(60 * MINUTE).await;
+        println!("the instance that came after: {notification:?}");
+        assert_eq!(notification, Notification::Expired { clicks: 2 });
+        dead_letters.expect_none(MINUTE).await;
     });
 }
 
@@ -161,7 +164,7 @@ impl Actor for Worker {
     }
 }
 
-fn the_same_seed_gives_the_same_run() {
+fn same_seed_gives_same_run() {
     let run = |seed| {
         testkit::run(seed, async |system| {
             let pool = system.pool("pool", 5, || Worker).routing(Routing::random());

@@ -10,40 +10,40 @@ use rand_core::{Rng, SeedableRng};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
-use crate::dead_letters::Hub;
-use crate::failure::{Failure, caught};
+use crate::dead_letters::DeadLetterSink;
+use crate::failure::{Failure, catch_panic};
 use crate::id::{ActorId, ActorPath};
-use crate::process::Process;
-use crate::shutdown::Shutdown;
-use crate::store::Store;
+use crate::process::TaskSpawner;
+use crate::registry::ServiceRegistry;
+use crate::shutdown::ShutdownState;
 use crate::sync::Mutex;
-use crate::time::Alarms;
+use crate::time::TimerDriver;
 use crate::watch;
 
 /// One system's surroundings. Nothing in it is shared between systems.
 pub(crate) struct Environment {
     pub(crate) name: String,
-    pub(crate) alarms: Arc<Alarms>,
-    pub(crate) dead_letters: Hub,
+    pub(crate) timer_driver: Arc<TimerDriver>,
+    pub(crate) dead_letters: DeadLetterSink,
     /// How long a graceful stop may take before it becomes a kill.
     pub(crate) stop_grace: Duration,
     /// How long a killed actor may take to reach its next await before it is abandoned.
     pub(crate) kill_grace: Duration,
     /// What is published in this system, by type and name.
-    pub(crate) services: Store,
+    pub(crate) services: ServiceRegistry,
     pub(crate) origin: Instant,
     rng: Mutex<ChaCha12Rng>,
     next_id: AtomicU64,
     runtime: OnceLock<Handle>,
-    pub(crate) process: Process,
+    pub(crate) spawner: TaskSpawner,
     /// What is to be started once there is a runtime.
-    boot: Mutex<Option<Boot>>,
+    on_runtime_ready: Mutex<Option<RuntimeReadyHook>>,
     /// Actors that could not be ended, and whose tasks still run.
     pub(crate) abandoned: Mutex<Vec<(ActorId, ActorPath)>>,
-    pub(crate) shutdown: Mutex<Shutdown>,
+    pub(crate) shutdown: Mutex<ShutdownState>,
     /// The first fatal error.
     pub(crate) fatal: watch::Sender<Option<Failure>>,
-    pub(crate) shuts_down_on_fatal: bool,
+    pub(crate) shutdown_on_fatal_error: bool,
     pub(crate) totals: Totals,
 }
 
@@ -56,7 +56,7 @@ pub(crate) struct Totals {
     pub(crate) restarts: AtomicU64,
 }
 
-type Boot = Box<dyn FnOnce(&Handle) + Send>;
+type RuntimeReadyHook = Box<dyn FnOnce(&Handle) + Send>;
 
 impl Environment {
     pub(crate) fn new(
@@ -64,26 +64,26 @@ impl Environment {
         seed: [u8; 32],
         stop_grace: Duration,
         kill_grace: Duration,
-        process: Process,
+        spawner: TaskSpawner,
     ) -> Self {
         let origin = Instant::now();
         Self {
             name,
-            alarms: Arc::new(Alarms::new(origin)),
-            dead_letters: Hub::default(),
+            timer_driver: Arc::new(TimerDriver::new(origin)),
+            dead_letters: DeadLetterSink::default(),
             stop_grace,
             kill_grace,
-            services: Store::default(),
+            services: ServiceRegistry::default(),
             origin,
             rng: Mutex::new(ChaCha12Rng::from_seed(seed)),
             next_id: AtomicU64::new(0),
             runtime: OnceLock::new(),
-            process,
-            boot: Mutex::new(None),
+            spawner,
+            on_runtime_ready: Mutex::new(None),
             abandoned: Mutex::new(Vec::new()),
-            shutdown: Mutex::new(Shutdown::default()),
+            shutdown: Mutex::new(ShutdownState::default()),
             fatal: watch::channel(None).0,
-            shuts_down_on_fatal: true,
+            shutdown_on_fatal_error: true,
             totals: Totals::default(),
         }
     }
@@ -93,12 +93,12 @@ impl Environment {
         if self.runtime.get().is_none() {
             let handle = Handle::try_current().ok()?;
             // Only a timer tells whether a runtime has them: without, it panics.
-            caught(|| drop(sleep(Duration::ZERO))).ok()?;
+            catch_panic(|| drop(sleep(Duration::ZERO))).ok()?;
             if self.runtime.set(handle.clone()).is_ok() {
-                self.alarms.start(&handle);
-                let boot = self.boot.lock().take();
-                if let Some(boot) = boot {
-                    boot(&handle);
+                self.timer_driver.start(&handle);
+                let hook = self.on_runtime_ready.lock().take();
+                if let Some(hook) = hook {
+                    hook(&handle);
                 }
             }
         }
@@ -106,8 +106,8 @@ impl Environment {
     }
 
     /// Sets what is started once there is a runtime.
-    pub(crate) fn boot_with(&self, boot: impl FnOnce(&Handle) + Send + 'static) {
-        *self.boot.lock() = Some(Box::new(boot));
+    pub(crate) fn set_on_runtime_ready(&self, hook: impl FnOnce(&Handle) + Send + 'static) {
+        *self.on_runtime_ready.lock() = Some(Box::new(hook));
     }
 
     pub(crate) fn next_id(&self) -> ActorId {
@@ -124,7 +124,7 @@ impl Environment {
     }
 
     /// Time since the system began.
-    pub(crate) fn now(&self) -> Duration {
+    pub(crate) fn uptime(&self) -> Duration {
         self.origin.elapsed()
     }
 }

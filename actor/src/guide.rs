@@ -18,7 +18,7 @@ pub mod guarded {}
 pub mod supervision {}
 
 #[doc = include_str!("../docs/guide/around.md")]
-pub mod around {}
+pub mod context {}
 
 #[doc = include_str!("../docs/guide/groups.md")]
 pub mod groups {}

@@ -11,13 +11,13 @@ use std::sync::Arc;
 pub struct ActorId(u64);
 
 impl ActorId {
-    pub(crate) const fn new(number: u64) -> Self {
-        Self(number)
+    pub(crate) const fn new(id: u64) -> Self {
+        Self(id)
     }
 
     /// The number behind the id.
     #[must_use]
-    pub const fn number(self) -> u64 {
+    pub const fn as_u64(self) -> u64 {
         self.0
     }
 }
@@ -56,10 +56,10 @@ impl ActorPath {
     }
 
     /// The path of these names, from the root down.
-    pub(crate) fn of(names: &[&str]) -> Self {
-        let length = names.iter().map(|name| name.len() + 1).sum();
+    pub(crate) fn from_segments(segments: &[&str]) -> Self {
+        let length = segments.iter().map(|name| name.len() + 1).sum();
         let mut path = String::with_capacity(length);
-        for name in names {
+        for name in segments {
             path.push('/');
             path.push_str(name);
         }

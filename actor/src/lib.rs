@@ -7,10 +7,10 @@ mod behavior;
 #[cfg(feature = "remote")]
 pub mod codec;
 mod dead_letters;
+mod discovery;
 mod entities;
 mod environment;
 mod failure;
-mod groups;
 pub mod guide;
 mod id;
 mod inspect;
@@ -19,12 +19,12 @@ mod mailbox;
 mod pool;
 mod process;
 mod refs;
+mod registry;
 #[cfg(feature = "remote")]
 pub mod remote;
 mod runtime;
 mod shutdown;
 mod signal;
-mod store;
 pub mod supervision;
 mod sync;
 mod system;
@@ -38,6 +38,10 @@ pub use behavior::{
     Actor, AdapterError, Context, StashFull, StreamEvent, TimerError, TooManyTasks,
 };
 pub use dead_letters::{DeadLetter, DeadLetterCounts, DeadLetterReason, DeadLetters};
+pub use discovery::{
+    Listing, LookupError, PublishReport, Receptionist, ServiceKey, SlowSubscriber, Topic,
+    TopicError,
+};
 pub use entities::{Entities, EntityError, SpawnEntities};
 pub use failure::{ActorResult, Failure, panic};
 #[doc = include_str!("../docs/macro.md")]
@@ -46,23 +50,20 @@ pub use greenroom_macros::actor;
 #[doc(inline)]
 pub use greenroom_macros::{message, signal, started, stopped, supervision};
 pub use greenroom_resilience::Outcome;
-pub use groups::{
-    Listing, LookupError, Published, Receptionist, ServiceKey, SlowSubscriber, Topic, TopicError,
-};
 pub use id::{ActorId, ActorPath};
 pub use inspect::{ActorInfo, Snapshot};
 pub use key::Key;
-pub use mailbox::{MailboxError, MailboxSettings, Overflow};
-pub use pool::{Broadcast, Elastic, ElasticError, Pool, PoolError, Routing, SpawnPool};
+pub use mailbox::{MailboxConfig, MailboxConfigError, Overflow};
+pub use pool::{Autoscale, AutoscaleError, BroadcastReport, Pool, PoolError, Routing, SpawnPool};
 pub use refs::{
-    ActorRef, ActorSink, Ask, AskError, ClassifyAnswer, DEFAULT_TIMEOUT, Guarded, GuardedAsk,
-    GuardedCause, GuardedError, GuardedTell, MakeMessage, Reply, SendError, Target, Tell,
+    ActorRef, ActorSink, Ask, AskError, ClassifyReply, DEFAULT_TIMEOUT, GuardedAsk, GuardedCause,
+    GuardedError, GuardedRef, GuardedTell, MakeMessage, Reply, SendError, Target, Tell,
     TrySendError,
 };
 #[cfg(feature = "tower")]
 pub use refs::{ActorService, ServiceAsk};
 pub use runtime::{Spawn, SpawnError};
-pub use shutdown::{Phase, ShutdownError};
+pub use shutdown::{ShutdownError, ShutdownPhase};
 pub use signal::{Signal, StopReason, Terminated};
 pub use system::{System, SystemBuilder};
 pub use tree::ActorState;

@@ -12,13 +12,13 @@ use tokio::time::timeout;
 
 use crate::failure::Failure;
 use crate::id::ActorPath;
-use crate::process::Process;
+use crate::process::TaskSpawner;
 use crate::watch;
 
 /// When in a shutdown a hook runs. The phases follow each other; hooks of one run side by side.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
-pub enum Phase {
+pub enum ShutdownPhase {
     /// First: tell others that this service goes, so that they send nothing more.
     Announce,
     /// Then: take nothing new from outside, and finish what is under way.
@@ -38,7 +38,7 @@ pub struct ShutdownError {
     /// `spawn_blocking_actor`.
     pub abandoned: Vec<ActorPath>,
     /// These hooks did not end within their time-outs, or panicked.
-    pub hooks: Vec<String>,
+    pub failed_hooks: Vec<String>,
 }
 
 impl fmt::Display for ShutdownError {
@@ -54,26 +54,26 @@ impl fmt::Display for ShutdownError {
                 "abandoned, since their handlers did not yield: {paths}"
             ));
         }
-        if !self.hooks.is_empty() {
-            let hooks = self.hooks.join(", ");
+        if !self.failed_hooks.is_empty() {
+            let hooks = self.failed_hooks.join(", ");
             parts.push(format!("hooks that did not end well: {hooks}"));
         }
         f.write_str(&parts.join("; "))
     }
 }
 
-type Run = Box<dyn FnOnce() -> Pin<Box<dyn Future<Output = ()> + Send>> + Send>;
+type HookFn = Box<dyn FnOnce() -> Pin<Box<dyn Future<Output = ()> + Send>> + Send>;
 
 /// One hook.
-pub(crate) struct Hook {
-    phase: Phase,
+pub(crate) struct ShutdownHook {
+    phase: ShutdownPhase,
     name: String,
-    within: Duration,
-    run: Run,
+    timeout: Duration,
+    run: HookFn,
 }
 
-impl Hook {
-    pub(crate) fn new<F, T>(phase: Phase, name: String, within: Duration, hook: F) -> Self
+impl ShutdownHook {
+    pub(crate) fn new<F, T>(phase: ShutdownPhase, name: String, timeout: Duration, hook: F) -> Self
     where
         F: FnOnce() -> T + Send + 'static,
         T: Future<Output = ()> + Send + 'static,
@@ -81,7 +81,7 @@ impl Hook {
         Self {
             phase,
             name,
-            within,
+            timeout,
             run: Box::new(move || Box::pin(hook()) as _),
         }
     }
@@ -89,12 +89,12 @@ impl Hook {
 
 /// The hooks of a system, and its shutdown once one is under way.
 #[derive(Default)]
-pub(crate) struct Shutdown {
-    pub(crate) hooks: Vec<Hook>,
+pub(crate) struct ShutdownState {
+    pub(crate) hooks: Vec<ShutdownHook>,
     pub(crate) result: Option<watch::Receiver<Option<Result<(), ShutdownError>>>>,
 }
 
-impl fmt::Debug for Shutdown {
+impl fmt::Debug for ShutdownState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Shutdown")
             .field("hooks", &self.hooks.len())
@@ -104,23 +104,26 @@ impl fmt::Debug for Shutdown {
 
 /// Runs the hooks of a phase side by side; the names of those that did not end well.
 pub(crate) async fn run_phase(
-    phase: Phase,
-    hooks: &mut Vec<Hook>,
-    process: &Process,
+    phase: ShutdownPhase,
+    hooks: &mut Vec<ShutdownHook>,
+    spawner: &TaskSpawner,
 ) -> Vec<String> {
-    let (now, later) = std::mem::take(hooks)
+    let (current, remaining) = std::mem::take(hooks)
         .into_iter()
         .partition(|hook| hook.phase == phase);
-    *hooks = later;
-    let now: Vec<Hook> = now;
-    let runs = now.into_iter().map(
-        async |Hook {
-                   name, within, run, ..
+    *hooks = remaining;
+    let current: Vec<ShutdownHook> = current;
+    let futures = current.into_iter().map(
+        async |ShutdownHook {
+                   name,
+                   timeout: hook_timeout,
+                   run,
+                   ..
                }| {
             // A task of its own, so that a panic in it is its own.
             let run = async move { run().await };
-            let mut task = process.spawn(&Handle::current(), Box::pin(run));
-            match timeout(within, &mut task).await {
+            let mut task = spawner.spawn(&Handle::current(), Box::pin(run));
+            match timeout(hook_timeout, &mut task).await {
                 Ok(Ok(())) => None,
                 Ok(Err(error)) => {
                     tracing::error!(hook = name, %error, "a shutdown hook failed");
@@ -128,11 +131,11 @@ pub(crate) async fn run_phase(
                 }
                 Err(_) => {
                     task.abort();
-                    tracing::error!(hook = name, ?within, "a shutdown hook took too long");
+                    tracing::error!(hook = name, ?hook_timeout, "a shutdown hook took too long");
                     Some(name)
                 }
             }
         },
     );
-    join_all(runs).await.into_iter().flatten().collect()
+    join_all(futures).await.into_iter().flatten().collect()
 }

@@ -87,7 +87,7 @@ pub enum Signal {
         /// Its last failure.
         failure: Failure,
         /// How often since it was last told.
-        times: u32,
+        count: u32,
     },
     /// A child has ended and will not come back. It may overtake messages that the child had sent
     /// before: watch the child where the order matters.

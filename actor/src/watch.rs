@@ -16,7 +16,7 @@ pub(crate) struct Sender<T>(Arc<Shared<T>>);
 pub(crate) struct Receiver<T> {
     shared: Arc<Shared<T>>,
     /// The version of the last value that it has seen.
-    seen: u64,
+    seen_version: u64,
 }
 
 struct Shared<T> {
@@ -28,18 +28,18 @@ struct State<T> {
     value: T,
     /// How often it has changed.
     version: u64,
-    is_final: bool,
+    is_closed: bool,
 }
 
 /// There is nobody any more who would change it.
 #[derive(Debug)]
-pub(crate) struct Final;
+pub(crate) struct Closed;
 
 pub(crate) fn channel<T: Clone>(value: T) -> (Sender<T>, Receiver<T>) {
     let state = State {
         value,
         version: 0,
-        is_final: false,
+        is_closed: false,
     };
     let sender = Sender(Arc::new(Shared {
         state: Mutex::new(state),
@@ -50,25 +50,25 @@ pub(crate) fn channel<T: Clone>(value: T) -> (Sender<T>, Receiver<T>) {
 }
 
 impl<T: Clone> Sender<T> {
-    pub(crate) fn value(&self) -> T {
+    pub(crate) fn get(&self) -> T {
         self.0.state.lock().value.clone()
     }
 
     /// Sets it, and hands out the one before.
     pub(crate) fn replace(&self, value: T) -> T {
-        let before = {
+        let previous = {
             let mut state = self.0.state.lock();
             state.version += 1;
             std::mem::replace(&mut state.value, value)
         };
         self.0.changed.notify_waiters();
-        before
+        previous
     }
 
     /// Someone who has seen the value of now.
     pub(crate) fn subscribe(&self) -> Receiver<T> {
         Receiver {
-            seen: self.0.state.lock().version,
+            seen_version: self.0.state.lock().version,
             shared: Arc::clone(&self.0),
         }
     }
@@ -76,46 +76,46 @@ impl<T: Clone> Sender<T> {
 
 impl<T> Drop for Sender<T> {
     fn drop(&mut self) {
-        self.0.state.lock().is_final = true;
+        self.0.state.lock().is_closed = true;
         self.0.changed.notify_waiters();
     }
 }
 
 impl<T: Clone> Receiver<T> {
-    pub(crate) fn value(&self) -> T {
+    pub(crate) fn get(&self) -> T {
         self.shared.state.lock().value.clone()
     }
 
     /// The value, for which it waits no more.
-    pub(crate) fn update(&mut self) -> T {
+    pub(crate) fn get_and_mark_seen(&mut self) -> T {
         let state = self.shared.state.lock();
-        self.seen = state.version;
+        self.seen_version = state.version;
         state.value.clone()
     }
 
     /// Waits for a value that it has not seen. Dropped, it has missed nothing.
-    pub(crate) async fn changed(&mut self) -> Result<(), Final> {
-        let seen = self.seen;
-        self.until(|state| state.version != seen).await
+    pub(crate) async fn changed(&mut self) -> Result<(), Closed> {
+        let seen_version = self.seen_version;
+        self.wait_until(|state| state.version != seen_version).await
     }
 
     /// Waits for such a value.
-    pub(crate) async fn wait_for(&mut self, is_it: impl Fn(&T) -> bool) -> Result<(), Final> {
-        self.until(|state| is_it(&state.value)).await
+    pub(crate) async fn wait_for(&mut self, predicate: impl Fn(&T) -> bool) -> Result<(), Closed> {
+        self.wait_until(|state| predicate(&state.value)).await
     }
 
-    async fn until(&mut self, is_it: impl Fn(&State<T>) -> bool) -> Result<(), Final> {
+    async fn wait_until(&mut self, predicate: impl Fn(&State<T>) -> bool) -> Result<(), Closed> {
         loop {
             // Made before the look, so that no change slips between.
             let changed = self.shared.changed.notified();
             {
                 let state = self.shared.state.lock();
-                if is_it(&state) {
-                    self.seen = state.version;
+                if predicate(&state) {
+                    self.seen_version = state.version;
                     return Ok(());
                 }
-                if state.is_final {
-                    return Err(Final);
+                if state.is_closed {
+                    return Err(Closed);
                 }
             }
             changed.await;
@@ -127,7 +127,7 @@ impl<T> Clone for Receiver<T> {
     fn clone(&self) -> Self {
         Self {
             shared: Arc::clone(&self.shared),
-            seen: self.seen,
+            seen_version: self.seen_version,
         }
     }
 }
@@ -137,26 +137,26 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn those_who_wait_are_woken_in_their_order_and_miss_no_last_value() {
+    async fn receivers_wake_in_fifo_order_and_see_the_last_value() {
         let (sender, receiver) = channel(0);
         let woken = Arc::new(Mutex::new(Vec::new()));
-        let waiting = (0..32).map(|number| {
+        let waiters = (0..32).map(|index| {
             let (mut receiver, woken) = (receiver.clone(), Arc::clone(&woken));
             tokio::spawn(async move {
                 while receiver.changed().await.is_ok() {
-                    woken.lock().push((number, receiver.value()));
+                    woken.lock().push((index, receiver.get()));
                 }
             })
         });
-        let waiting: Vec<_> = waiting.collect();
+        let waiters: Vec<_> = waiters.collect();
         tokio::task::yield_now().await;
         sender.replace(1);
         assert_eq!(sender.replace(2), 1);
         drop(sender);
-        for task in waiting {
+        for task in waiters {
             task.await.expect("no panic");
         }
-        let in_order: Vec<_> = (0..32).map(|number| (number, 2)).collect();
-        assert_eq!(*woken.lock(), in_order);
+        let expected: Vec<_> = (0..32).map(|index| (index, 2)).collect();
+        assert_eq!(*woken.lock(), expected);
     }
 }

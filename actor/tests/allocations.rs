@@ -25,7 +25,7 @@ impl Actor for Sum {
 }
 
 #[test]
-fn a_tell_allocates_nothing_and_an_ask_the_place_of_its_answer() {
+fn tell_allocates_nothing_and_ask_only_its_reply_slot() {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .build();
@@ -39,7 +39,7 @@ fn a_tell_allocates_nothing_and_an_ask_the_place_of_its_answer() {
             sum.tell(Msg::Add(1)).await.expect("there is room");
         }
         // Until all are handled.
-        while sum.mailbox_fill() > 0.0 {
+        while sum.mailbox_utilization() > 0.0 {
             tokio::task::yield_now().await;
         }
     };
@@ -47,8 +47,8 @@ fn a_tell_allocates_nothing_and_an_ask_the_place_of_its_answer() {
         tell().await;
         ask().await;
     });
-    let told = measure(|| runtime.block_on(tell()));
-    let asked = measure(|| {
+    let tell_stats = measure(|| runtime.block_on(tell()));
+    let ask_stats = measure(|| {
         runtime.block_on(async {
             for _ in 0..MESSAGES {
                 ask().await;
@@ -56,7 +56,7 @@ fn a_tell_allocates_nothing_and_an_ask_the_place_of_its_answer() {
         });
     });
     // The queue may grow once or twice, and the runtime has a little of its own.
-    let some = MESSAGES / 10;
-    assert!(told.count_total < some, "{told:?}");
-    assert!(asked.count_total < MESSAGES + some, "{asked:?}");
+    let slack = MESSAGES / 10;
+    assert!(tell_stats.count_total < slack, "{tell_stats:?}");
+    assert!(ask_stats.count_total < MESSAGES + slack, "{ask_stats:?}");
 }

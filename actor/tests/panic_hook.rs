@@ -6,26 +6,26 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use greenroom::prelude::*;
 
 /// Panics, or fails after a panic that it caught itself.
-struct Clumsy;
+struct Panicker;
 
-enum Task {
+enum Msg {
     Panic(Reply<()>),
     Fail(Reply<()>),
-    PanicAgain(Reply<()>),
+    ResumeUnwind(Reply<()>),
 }
 
-impl Actor for Clumsy {
-    type Msg = Task;
+impl Actor for Panicker {
+    type Msg = Msg;
 
-    async fn handle(&mut self, task: Task, _ctx: &mut Context<Self>) -> ActorResult {
-        match task {
-            Task::Panic(_reply) => panic!("on purpose"),
-            Task::Fail(_reply) => {
+    async fn handle(&mut self, message: Msg, _ctx: &mut Context<Self>) -> ActorResult {
+        match message {
+            Msg::Panic(_reply) => panic!("on purpose"),
+            Msg::Fail(_reply) => {
                 let caught = std::panic::catch_unwind(|| panic!("caught"));
                 assert!(caught.is_err());
                 Err(Failure::message("told to"))
             }
-            Task::PanicAgain(_reply) => {
+            Msg::ResumeUnwind(_reply) => {
                 let caught = std::panic::catch_unwind(|| panic!("caught"));
                 assert!(caught.is_err());
                 std::panic::resume_unwind(Box::new("from elsewhere"))
@@ -34,40 +34,43 @@ impl Actor for Clumsy {
     }
 }
 
-async fn failure(clumsy: &ActorRef<Task>, task: fn(Reply<()>) -> Task) -> Failure {
-    match clumsy.ask(task).await {
+async fn ask_for_failure(actor: &ActorRef<Msg>, make_message: fn(Reply<()>) -> Msg) -> Failure {
+    match actor.ask(make_message).await {
         Err(AskError::Failed(failure)) => failure,
         other => panic!("{other:?}"),
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn failures_have_the_place_of_their_panic_once_the_hook_is_installed() {
+async fn failures_include_panic_location_once_hook_is_installed() {
     let calls = Arc::new(AtomicU32::new(0));
-    let of_hook = Arc::clone(&calls);
+    let calls_clone = Arc::clone(&calls);
     std::panic::set_hook(Box::new(move |_| {
-        of_hook.fetch_add(1, Ordering::SeqCst);
+        calls_clone.fetch_add(1, Ordering::SeqCst);
     }));
     let system = System::new("hook");
-    let clumsy = system.spawn("clumsy", || Clumsy).await.expect("it starts");
-    let before = failure(&clumsy, Task::Panic).await;
+    let actor = system
+        .spawn("clumsy", || Panicker)
+        .await
+        .expect("it starts");
+    let before = ask_for_failure(&actor, Msg::Panic).await;
     assert_eq!(before.location(), None);
     assert_eq!(calls.load(Ordering::SeqCst), 1);
 
     greenroom::panic::install_hook();
-    let panic = failure(&clumsy, Task::Panic).await;
+    let panic = ask_for_failure(&actor, Msg::Panic).await;
     assert!(panic.is_panic());
-    let place = panic.location().expect("the hook noted it");
-    assert!(place.starts_with(file!()), "{place}");
+    let location = panic.location().expect("the hook noted it");
+    assert!(location.starts_with(file!()), "{location}");
     assert_eq!(
         panic.to_string(),
-        format!("panicked at {place}: on purpose")
+        format!("panicked at {location}: on purpose")
     );
     assert_eq!(calls.load(Ordering::SeqCst), 2, "the hook before is called");
 
-    let error = failure(&clumsy, Task::Fail).await;
+    let error = ask_for_failure(&actor, Msg::Fail).await;
     assert_eq!((error.is_panic(), error.location()), (false, None));
 
-    let again = failure(&clumsy, Task::PanicAgain).await;
-    assert_eq!(again.to_string(), "panicked: from elsewhere");
+    let resumed = ask_for_failure(&actor, Msg::ResumeUnwind).await;
+    assert_eq!(resumed.to_string(), "panicked: from elsewhere");
 }

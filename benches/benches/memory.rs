@@ -9,18 +9,18 @@ use std::time::Duration;
 use criterion::measurement::{Measurement, ValueFormatter};
 use criterion::{Criterion, SamplingMode, Throughput};
 use greenroom::prelude::*;
-use greenroom_benches::{Count, Counter, CounterMsg, Fault, Workers, resident};
+use greenroom_benches::{BenchRuntime, BoxError, Count, Counter, CounterMsg, rss};
 
 fn main() {
     let mut criterion = Criterion::default()
-        .with_measurement(Resident)
+        .with_measurement(RssMeasurement)
         .configure_from_args();
     bench(&mut criterion);
     criterion.final_summary();
 }
 
-fn bench(criterion: &mut Criterion<Resident>) {
-    let workers = Workers::start();
+fn bench(criterion: &mut Criterion<RssMeasurement>) {
+    let runtime = BenchRuntime::new();
     let system = System::new("memory");
     let mut group = criterion.benchmark_group("memory");
     // As short as it gives a few hundred thousand actors, which all are there at the end.
@@ -34,44 +34,44 @@ fn bench(criterion: &mut Criterion<Resident>) {
         bencher.iter_custom(|actors| {
             let numbers = next..next + actors;
             next = numbers.end;
-            workers.run(grown(system.clone(), numbers))
+            runtime.run(measure_rss_growth(system.clone(), numbers))
         });
     });
     group.finish();
 }
 
 /// By how much the process grows with so many actors.
-async fn grown(system: System, numbers: Range<u64>) -> Result<u64, Fault> {
-    let expected = Count::of(numbers.clone());
-    let before = resident::bytes()?;
+async fn measure_rss_growth(system: System, numbers: Range<u64>) -> Result<u64, BoxError> {
+    let expected = Count::from_range(numbers.clone());
+    let before = rss::bytes()?;
     let mut count = Count::default();
     for number in numbers {
-        let newcomer = move || Counter::starting_with(Count::of(number..number + 1));
-        let actor = system.spawn(format!("actor-{number}"), newcomer).await?;
-        count = count.and(actor.ask(CounterMsg::Take).await?);
+        let factory = move || Counter::with_count(Count::from_range(number..number + 1));
+        let actor = system.spawn(format!("actor-{number}"), factory).await?;
+        count = count.merge(actor.ask(CounterMsg::Take).await?);
     }
-    let after = resident::bytes()?;
-    count.check(expected)?;
+    let after = rss::bytes()?;
+    count.verify(expected)?;
     Ok(after.saturating_sub(before))
 }
 
 /// Measures bytes instead of time; where criterion says `time`, they are meant.
-struct Resident;
+struct RssMeasurement;
 
-impl Measurement for Resident {
+impl Measurement for RssMeasurement {
     type Intermediate = u64;
     type Value = u64;
 
     fn start(&self) -> u64 {
-        resident::bytes().expect("the process has a resident set")
+        rss::bytes().expect("the process has a resident set")
     }
 
     fn end(&self, before: u64) -> u64 {
         self.start().saturating_sub(before)
     }
 
-    fn add(&self, one: &u64, other: &u64) -> u64 {
-        one + other
+    fn add(&self, a: &u64, b: &u64) -> u64 {
+        a + b
     }
 
     fn zero(&self) -> u64 {
@@ -83,13 +83,13 @@ impl Measurement for Resident {
     }
 
     fn formatter(&self) -> &dyn ValueFormatter {
-        &Bytes
+        &BytesFormatter
     }
 }
 
-struct Bytes;
+struct BytesFormatter;
 
-impl ValueFormatter for Bytes {
+impl ValueFormatter for BytesFormatter {
     fn scale_values(&self, _typical: f64, _values: &mut [f64]) -> &'static str {
         "B"
     }

@@ -8,10 +8,10 @@ use greenroom_machine::Machine;
 use greenroom_sim::{Effect, Link, Node, NodeId, Received, World};
 
 /// Messages under way at once, for each node.
-const TOKENS: u32 = 4;
+const MESSAGES_PER_NODE: u32 = 4;
 
 /// Longer than a message takes, so that a step moves the deadline and few are reached.
-const IDLE: Duration = Duration::from_millis(20);
+const IDLE_TIMEOUT: Duration = Duration::from_millis(20);
 
 fn main() {
     let mut criterion = Criterion::default().configure_from_args();
@@ -33,31 +33,31 @@ fn run(nodes: u32, steps: u64) -> Duration {
     for _ in 0..nodes {
         world.add(move |boot| Relay {
             nodes,
-            state: boot.seed,
-            deadline: boot.now + IDLE,
+            rng_state: boot.seed,
+            deadline: boot.now + IDLE_TIMEOUT,
             to_send: None,
         });
     }
-    for node in 0..nodes * TOKENS {
+    for node in 0..nodes * MESSAGES_PER_NODE {
         let token = Received::Message {
             from: NodeId(0),
             message: [0; 4],
         };
         world.input(NodeId(node % nodes), token);
     }
-    let begun = clock::now();
-    while world.counts()["step"] < steps {
+    let started = clock::now();
+    while world.coverage()["step"] < steps {
         world.run(Duration::from_millis(100));
     }
-    let elapsed = clock::now().duration_since(begun);
-    let made = world.counts()["step"];
-    elapsed.mul_f64(steps as f64 / made as f64)
+    let elapsed = clock::now().duration_since(started);
+    let steps_run = world.coverage()["step"];
+    elapsed.mul_f64(steps as f64 / steps_run as f64)
 }
 
 /// Sends each message on to a node that it picks, and has a deadline that moves with each of them.
 struct Relay {
     nodes: u32,
-    state: u64,
+    rng_state: u64,
     deadline: Duration,
     to_send: Option<(NodeId, [u64; 4])>,
 }
@@ -70,22 +70,22 @@ impl Machine for Relay {
         if let Received::Message { mut message, .. } = input {
             message[0] += 1;
             // Knuth's generator; its high bits are good enough.
-            self.state = self.state.wrapping_mul(6_364_136_223_846_793_005) + 1;
-            let to = (self.state >> 33) as u32 % self.nodes;
+            self.rng_state = self.rng_state.wrapping_mul(6_364_136_223_846_793_005) + 1;
+            let to = (self.rng_state >> 33) as u32 % self.nodes;
             self.to_send = Some((NodeId(to), message));
-            self.deadline = now + IDLE;
+            self.deadline = now + IDLE_TIMEOUT;
         }
     }
 
     fn handle_timeout(&mut self, now: Duration) {
-        self.deadline = now + IDLE;
+        self.deadline = now + IDLE_TIMEOUT;
     }
 
     fn poll_output(&mut self) -> Option<(NodeId, [u64; 4])> {
         self.to_send.take()
     }
 
-    fn next_deadline(&self) -> Option<Duration> {
+    fn poll_timeout(&self) -> Option<Duration> {
         Some(self.deadline)
     }
 }

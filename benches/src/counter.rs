@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use greenroom::prelude::*;
 
-use crate::check::{Fault, check};
+use crate::check::{BoxError, check_eq};
 
 /// How many numbers there were, and what they add up to.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -15,7 +15,7 @@ pub struct Count {
 
 impl Count {
     /// Counts each of these numbers once.
-    pub fn of(numbers: Range<u64>) -> Self {
+    pub fn from_range(numbers: Range<u64>) -> Self {
         let mut count = Self::default();
         numbers.for_each(|number| count.add(number));
         count
@@ -30,7 +30,7 @@ impl Count {
 
     /// Adds what others have counted.
     #[must_use]
-    pub fn and(self, other: Self) -> Self {
+    pub fn merge(self, other: Self) -> Self {
         Self {
             messages: self.messages + other.messages,
             sum: self.sum.wrapping_add(other.sum),
@@ -47,9 +47,9 @@ impl Count {
     /// # Errors
     ///
     /// They are not.
-    pub fn check(self, expected: Self) -> Result<(), Fault> {
-        check("handled messages", self.messages, expected.messages)?;
-        check("the sum of the messages", self.sum, expected.sum)
+    pub fn verify(self, expected: Self) -> Result<(), BoxError> {
+        check_eq("handled messages", self.messages, expected.messages)?;
+        check_eq("the sum of the messages", self.sum, expected.sum)
     }
 }
 
@@ -69,7 +69,7 @@ pub struct Counter(Count);
 
 impl Counter {
     /// One that has counted something already.
-    pub fn starting_with(count: Count) -> Self {
+    pub fn with_count(count: Count) -> Self {
         Self(count)
     }
 }
@@ -91,16 +91,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_count_is_right_only_if_all_of_it_is() {
-        let right = Count::of(0..10);
-        assert!(Count::of(0..4).and(Count::of(4..10)).check(right).is_ok());
-        assert!(Count::of(0..9).check(right).is_err(), "one is lost");
+    fn verify_detects_lost_duplicated_and_altered_messages() {
+        let expected = Count::from_range(0..10);
         assert!(
-            right.and(Count::of(0..1)).check(right).is_err(),
+            Count::from_range(0..4)
+                .merge(Count::from_range(4..10))
+                .verify(expected)
+                .is_ok()
+        );
+        assert!(
+            Count::from_range(0..9).verify(expected).is_err(),
+            "one is lost"
+        );
+        assert!(
+            expected
+                .merge(Count::from_range(0..1))
+                .verify(expected)
+                .is_err(),
             "one came twice"
         );
         assert!(
-            Count::of(1..11).check(right).is_err(),
+            Count::from_range(1..11).verify(expected).is_err(),
             "as many, but others"
         );
     }

@@ -6,10 +6,10 @@ pub mod cases;
 mod check;
 pub mod clock;
 mod counter;
-pub mod drawing;
-pub mod resident;
+pub mod rss;
+pub mod svg;
 mod workers;
 
-pub use check::{Fault, check};
+pub use check::{BoxError, check_eq};
 pub use counter::{Count, Counter, CounterMsg};
-pub use workers::Workers;
+pub use workers::BenchRuntime;

@@ -4,19 +4,19 @@ use std::future::Future;
 
 use tokio::runtime::{Builder, Runtime};
 
-use crate::check::Fault;
+use crate::check::BoxError;
 
 /// A tokio runtime with two worker threads, as in `compare`.
 #[derive(Debug)]
-pub struct Workers(Runtime);
+pub struct BenchRuntime(Runtime);
 
-impl Workers {
+impl BenchRuntime {
     /// Starts the threads.
     ///
     /// # Panics
     ///
     /// The operating system gives no threads.
-    pub fn start() -> Self {
+    pub fn new() -> Self {
         let runtime = Builder::new_multi_thread()
             .worker_threads(2)
             .enable_all()
@@ -34,11 +34,11 @@ impl Workers {
     pub fn run<T, F>(&self, work: F) -> T
     where
         T: Send + 'static,
-        F: Future<Output = Result<T, Fault>> + Send + 'static,
+        F: Future<Output = Result<T, BoxError>> + Send + 'static,
     {
         match self.0.block_on(self.0.spawn(work)) {
-            Ok(Ok(outcome)) => outcome,
-            Ok(Err(fault)) => panic!("the work came out wrong: {fault}"),
+            Ok(Ok(value)) => value,
+            Ok(Err(error)) => panic!("the work came out wrong: {error}"),
             Err(error) => panic!("the work did not end: {error}"),
         }
     }

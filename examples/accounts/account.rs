@@ -1,7 +1,7 @@
 //! [`Account`]: money that outlives the node that has it.
 
 use greenroom::prelude::*;
-use greenroom_protocols::events::{EventSourced, Journaled, Letter, Mail};
+use greenroom_protocols::event_sourcing::{EventSourced, Journaled, OutboxBatch, OutboxMessage};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
@@ -41,8 +41,8 @@ pub struct Account {
 #[actor(pub, remote = "example/account@1")]
 impl Account {
     #[started]
-    async fn load(&mut self) -> ActorResult {
-        Ok(self.balance.load().await?)
+    async fn recover(&mut self) -> ActorResult {
+        Ok(self.balance.recover().await?)
     }
 
     #[message]
@@ -61,19 +61,24 @@ impl Account {
     /// Sends money to another account, if there is so much. It arrives once, whatever fails.
     #[message]
     async fn transfer(&mut self, to: String, cents: u64, reply: Reply<bool>) -> ActorResult {
-        let is_enough = self.balance.state()?.cents >= cents;
-        if is_enough {
-            let mail = Mail::default().tell("accounts", &to, &cents);
-            self.balance.append_with(Event::Sent(cents), mail).await?;
+        let has_funds = self.balance.state()?.cents >= cents;
+        if has_funds {
+            let outbox = OutboxBatch::default().send("accounts", &to, &cents);
+            self.balance
+                .append_with_outbox(Event::Sent(cents), outbox)
+                .await?;
         }
-        reply.send(is_enough);
+        reply.send(has_funds);
         Ok(())
     }
 
     #[message]
-    async fn receive(&mut self, letter: Letter) -> ActorResult {
-        let (event, mail) = (Event::Received(letter.read()?), Mail::taking(&letter));
-        self.balance.append_with(event, mail).await?;
+    async fn receive(&mut self, message: OutboxMessage) -> ActorResult {
+        let (event, outbox) = (
+            Event::Received(message.decode()?),
+            OutboxBatch::consuming(&message),
+        );
+        self.balance.append_with_outbox(event, outbox).await?;
         Ok(())
     }
 }

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::account::{AccountCalls as _, AccountMsg, Balance};
 
 type Accounts = Entities<String, AccountMsg>;
-type Answer = Result<Json<Value>, Problem>;
+type ApiResult = Result<Json<Value>, ApiError>;
 
 pub fn routes(accounts: Accounts) -> Router {
     Router::new()
@@ -24,9 +24,9 @@ pub fn routes(accounts: Accounts) -> Router {
 }
 
 /// An answer that is none.
-struct Problem(StatusCode, String);
+struct ApiError(StatusCode, String);
 
-impl From<AskError> for Problem {
+impl From<AskError> for ApiError {
     fn from(error: AskError) -> Self {
         match error.outcome() {
             Outcome::Refused => Self(
@@ -41,53 +41,53 @@ impl From<AskError> for Problem {
     }
 }
 
-impl IntoResponse for Problem {
+impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         (self.0, Json(json!({ "error": self.1 }))).into_response()
     }
 }
 
 #[derive(Deserialize)]
-struct Deposit {
+struct DepositRequest {
     amount: u32,
 }
 
 #[derive(Deserialize)]
-struct Transfer {
+struct TransferRequest {
     to: String,
     amount: u32,
 }
 
-fn account(accounts: &Accounts, name: &String) -> Result<ActorRef<AccountMsg>, Problem> {
-    let found = accounts.get(name);
-    found.map_err(|error| Problem(StatusCode::BAD_REQUEST, error.to_string()))
+fn account(accounts: &Accounts, name: &String) -> Result<ActorRef<AccountMsg>, ApiError> {
+    let entity = accounts.get(name);
+    entity.map_err(|error| ApiError(StatusCode::BAD_REQUEST, error.to_string()))
 }
 
-fn answer(Balance { cents, deposited }: Balance) -> Answer {
+fn balance_response(Balance { cents, deposited }: Balance) -> ApiResult {
     Ok(Json(json!({ "balance": cents, "deposited": deposited })))
 }
 
-async fn balance(State(accounts): State<Accounts>, Path(name): Path<String>) -> Answer {
-    answer(account(&accounts, &name)?.balance().await?)
+async fn balance(State(accounts): State<Accounts>, Path(name): Path<String>) -> ApiResult {
+    balance_response(account(&accounts, &name)?.balance().await?)
 }
 
 async fn deposit(
     State(accounts): State<Accounts>,
     Path(name): Path<String>,
-    Json(Deposit { amount }): Json<Deposit>,
-) -> Answer {
-    answer(account(&accounts, &name)?.deposit(amount.into()).await?)
+    Json(DepositRequest { amount }): Json<DepositRequest>,
+) -> ApiResult {
+    balance_response(account(&accounts, &name)?.deposit(amount.into()).await?)
 }
 
 async fn transfer(
     State(accounts): State<Accounts>,
     Path(name): Path<String>,
-    Json(Transfer { to, amount }): Json<Transfer>,
-) -> Answer {
+    Json(TransferRequest { to, amount }): Json<TransferRequest>,
+) -> ApiResult {
     let from = account(&accounts, &name)?;
     match from.transfer(to, amount.into()).await? {
-        true => answer(from.balance().await?),
-        false => Err(Problem(
+        true => balance_response(from.balance().await?),
+        false => Err(ApiError(
             StatusCode::CONFLICT,
             "there is not enough on the account".to_owned(),
         )),

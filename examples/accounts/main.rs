@@ -32,7 +32,7 @@
 
 mod account;
 mod http;
-mod member;
+mod node;
 
 use std::error::Error;
 use std::hash::{BuildHasher, RandomState};
@@ -41,8 +41,8 @@ use std::time::Duration;
 
 use clap::Parser;
 use greenroom_support::http::Client;
-use greenroom_support::processes::{Cluster, Net, Seat, View};
-use member::Known;
+use greenroom_support::processes::{Net, NodeSpec, ProcessCluster, View};
+use node::NodeStatus;
 use ratatui::widgets::Cell;
 use tokio::time::Instant;
 
@@ -59,7 +59,7 @@ struct Args {
     pauses: u32,
     /// How often a node is cut off from the others.
     #[arg(long, default_value_t = 1)]
-    cuts: u32,
+    partitions: u32,
 }
 
 const NODES: usize = 3;
@@ -67,83 +67,105 @@ pub const ACCOUNTS: usize = 30;
 
 /// The accounts of a node that was killed answer again after a lease, an election if it has led the
 /// log, and what a busy machine takes for all that.
-const BOUND: Duration = Duration::from_secs(10);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Longer than any of this takes, also on a machine that does something else.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    if let Some(seat) = Seat::taken() {
-        return member::run(&seat).await;
+    if let Some(node_args) = NodeSpec::from_env() {
+        return node::run(&node_args).await;
     }
     let args = Args::parse();
     if !args.headless {
-        return watch(&mut Cluster::start(NODES).await?).await;
+        return run_tui(&mut ProcessCluster::start(NODES).await?).await;
     }
-    let mut cluster = Cluster::prepare(NODES, Net::relays(NODES).await?, None)?;
-    cluster.run(0).await?;
-    cluster.run(1).await?;
-    let mut chart = Chart::default();
+    let mut cluster = ProcessCluster::new(NODES, Net::with_relays(NODES).await?, None)?;
+    cluster.start_node(0).await?;
+    cluster.start_node(1).await?;
+    let mut timeline = ShardTimeline::default();
     let mut acknowledged = 0;
-    let two = |it: &Cluster<Known>| have_some(it, &['1', '2']);
-    chart.until(&mut cluster, PATIENCE, two).await?;
+    let two_nodes_balanced =
+        |nodes: &ProcessCluster<NodeStatus>| is_balanced_across(nodes, &['1', '2']);
+    timeline
+        .wait_until(&mut cluster, WAIT_TIMEOUT, two_nodes_balanced)
+        .await?;
     println!("node-3 comes");
-    cluster.run(2).await?;
-    chart.until(&mut cluster, PATIENCE, all_have_some).await?;
-    let troubles = [
+    cluster.start_node(2).await?;
+    timeline
+        .wait_until(&mut cluster, WAIT_TIMEOUT, is_balanced)
+        .await?;
+    let faults = [
         ('k', "killed", args.kills),
         ('p', "paused", args.pauses),
-        ('c', "cut off", args.cuts),
+        ('c', "cut off", args.partitions),
     ];
-    let troubles = troubles
+    let faults = faults
         .iter()
-        .flat_map(|it| iter::repeat_n(it, it.2 as usize));
-    for (key, trouble, _) in troubles {
+        .flat_map(|entry| iter::repeat_n(entry, entry.2 as usize));
+    for (key, fault, _) in faults {
         let node = RandomState::new().hash_one(0) as usize % NODES;
-        let before = deposited(&cluster);
+        let before = max_deposited(&cluster);
         // What it was told in a life that ends now; but not since it has said so last.
-        let ends = cluster.known(node).filter(|_| *key == 'k');
-        acknowledged += ends.map_or(0, |known| known.acknowledged);
-        cluster.disturb(node, *key).await?;
-        let begun = Instant::now();
-        let again =
-            |it: &Cluster<Known>| deposited(it).iter().zip(&before).all(|(now, it)| now > it);
-        chart.until(&mut cluster, BOUND, again).await?;
-        let took = begun.elapsed().as_secs_f64();
+        let killed_status = cluster.status(node).filter(|_| *key == 'k');
+        acknowledged += killed_status.map_or(0, |status| status.acknowledged);
+        cluster.toggle_fault(node, *key).await?;
+        let start = Instant::now();
+        let all_progressed = |nodes: &ProcessCluster<NodeStatus>| {
+            max_deposited(nodes)
+                .iter()
+                .zip(&before)
+                .all(|(current, previous)| current > previous)
+        };
+        timeline
+            .wait_until(&mut cluster, RECOVERY_TIMEOUT, all_progressed)
+            .await?;
+        let elapsed = start.elapsed().as_secs_f64();
         println!(
-            "node-{} was {trouble}: all accounts answer again after {took:.1} s",
+            "node-{} was {fault}: all accounts answer again after {elapsed:.1} s",
             node + 1
         );
-        cluster.disturb(node, *key).await?;
-        chart.until(&mut cluster, PATIENCE, all_have_some).await?;
+        cluster.toggle_fault(node, *key).await?;
+        timeline
+            .wait_until(&mut cluster, WAIT_TIMEOUT, is_balanced)
+            .await?;
     }
-    let known = (0..NODES).filter_map(|node| cluster.known(node));
-    acknowledged += known.map(|known| known.acknowledged).sum::<u64>();
-    let sum = |it: &Cluster<Known>| deposited(it).iter().sum::<u64>() >= acknowledged;
-    let none_lost = chart.until(&mut cluster, BOUND, sum).await;
+    let statuses = (0..NODES).filter_map(|node| cluster.status(node));
+    acknowledged += statuses.map(|status| status.acknowledged).sum::<u64>();
+    let all_deposits_present = |nodes: &ProcessCluster<NodeStatus>| {
+        max_deposited(nodes).iter().sum::<u64>() >= acknowledged
+    };
+    let none_lost = timeline
+        .wait_until(&mut cluster, RECOVERY_TIMEOUT, all_deposits_present)
+        .await;
     none_lost.map_err(|_| format!("of {acknowledged} deposits some are lost"))?;
-    let known = (0..NODES).filter_map(|node| cluster.known(node));
-    if known.into_iter().any(|it| it.has_lost) {
+    let statuses = (0..NODES).filter_map(|node| cluster.status(node));
+    if statuses
+        .into_iter()
+        .any(|node_status| node_status.has_lost_deposit)
+    {
         return Err("a deposit was acknowledged, and then forgotten".into());
     }
     println!("{acknowledged} deposits were acknowledged, and none is lost");
-    balance(&mut cluster).await
+    check_total_balance(&mut cluster).await
 }
 
 /// Lets all rest, and asks each account by HTTP: what was sent has to arrive.
-async fn balance(cluster: &mut Cluster<Known>) -> Result<(), Box<dyn Error>> {
+async fn check_total_balance(
+    cluster: &mut ProcessCluster<NodeStatus>,
+) -> Result<(), Box<dyn Error>> {
     for node in 0..NODES {
-        cluster.tell(node, "rest").await?;
+        cluster.send_line(node, "rest").await?;
     }
-    let known = cluster.known(0).ok_or("node-1 says nothing")?;
-    let client = Client::new(known.http.parse()?);
-    let begun = Instant::now();
+    let status = cluster.status(0).ok_or("node-1 says nothing")?;
+    let client = Client::new(status.http_address.parse()?);
+    let start = Instant::now();
     loop {
         let (mut cents, mut deposited) = (0, 0);
         for account in 0..ACCOUNTS {
-            let answer = client.request(&format!("/accounts/{account}"), None).await;
-            let body = answer.map_err(|error| error.to_string())?.body;
+            let response = client.request(&format!("/accounts/{account}"), None).await;
+            let body = response.map_err(|error| error.to_string())?.body;
             cents += body["balance"].as_u64().unwrap_or_default();
             deposited += body["deposited"].as_u64().unwrap_or_default();
         }
@@ -151,71 +173,77 @@ async fn balance(cluster: &mut Cluster<Known>) -> Result<(), Box<dyn Error>> {
             println!("all that accounts have sent each other has arrived: {cents} cents are there");
             return Ok(());
         }
-        if begun.elapsed() > BOUND {
+        if start.elapsed() > RECOVERY_TIMEOUT {
             return Err(format!("{deposited} were paid in, and there are {cents}").into());
         }
     }
 }
 
 /// The most that any node knows to have been paid into each account.
-fn deposited(cluster: &Cluster<Known>) -> Vec<u64> {
-    let known = |account: usize| {
-        let known = (0..NODES).filter_map(|node| cluster.known(node));
-        known
-            .map(|it| it.deposited[account])
+fn max_deposited(cluster: &ProcessCluster<NodeStatus>) -> Vec<u64> {
+    let max_for_account = |account: usize| {
+        let statuses = (0..NODES).filter_map(|node| cluster.status(node));
+        statuses
+            .map(|status| status.deposited[account])
             .max()
             .unwrap_or_default()
     };
-    (0..ACCOUNTS).map(known).collect()
+    (0..ACCOUNTS).map(max_for_account).collect()
 }
 
-fn all_have_some(cluster: &Cluster<Known>) -> bool {
-    have_some(cluster, &['1', '2', '3'])
+fn is_balanced(cluster: &ProcessCluster<NodeStatus>) -> bool {
+    is_balanced_across(cluster, &['1', '2', '3'])
 }
 
 /// Whether these nodes have about their shares and vote, as all that are there know.
-fn have_some(cluster: &Cluster<Known>, names: &[char]) -> bool {
-    let known: Vec<_> = (0..NODES).filter_map(|node| cluster.known(node)).collect();
-    let has = |known: &Known, name: &char| {
-        known.owners.matches(*name).count() > known.owners.len() / (names.len() + 1)
+fn is_balanced_across(cluster: &ProcessCluster<NodeStatus>, names: &[char]) -> bool {
+    let statuses: Vec<_> = (0..NODES).filter_map(|node| cluster.status(node)).collect();
+    let has_fair_share = |status: &NodeStatus, name: &char| {
+        status.owners.matches(*name).count() > status.owners.len() / (names.len() + 1)
     };
-    let is_so = |it: &&Known| it.voters == names.len() && names.iter().all(|name| has(it, name));
-    known.len() == names.len() && known.iter().all(is_so)
+    let is_ready = |node_status: &&NodeStatus| {
+        node_status.voters == names.len()
+            && names.iter().all(|name| has_fair_share(node_status, name))
+    };
+    statuses.len() == names.len() && statuses.iter().all(is_ready)
 }
 
 /// Who has had which shard.
-struct Chart {
-    began: Instant,
-    last: String,
+struct ShardTimeline {
+    started_at: Instant,
+    last_owners: String,
 }
 
-impl Default for Chart {
+impl Default for ShardTimeline {
     fn default() -> Self {
         Self {
-            began: Instant::now(),
-            last: String::new(),
+            started_at: Instant::now(),
+            last_owners: String::new(),
         }
     }
 }
 
-impl Chart {
+impl ShardTimeline {
     /// Listens until something is so, and prints what changes.
-    async fn until(
+    async fn wait_until(
         &mut self,
-        cluster: &mut Cluster<Known>,
-        patience: Duration,
-        is_so: impl Fn(&Cluster<Known>) -> bool,
+        cluster: &mut ProcessCluster<NodeStatus>,
+        timeout: Duration,
+        condition: impl Fn(&ProcessCluster<NodeStatus>) -> bool,
     ) -> Result<(), Box<dyn Error>> {
-        let begun = Instant::now();
-        while !is_so(cluster) {
-            if begun.elapsed() > patience {
-                return Err(format!("that did not come true within {patience:?}").into());
+        let start = Instant::now();
+        while !condition(cluster) {
+            if start.elapsed() > timeout {
+                return Err(format!("that did not come true within {timeout:?}").into());
             }
-            cluster.listen(patience).await;
-            let owners = agreed(cluster);
-            if owners != self.last && !owners.contains('.') && !owners.is_empty() {
-                println!("{:5.1} s  {owners}", self.began.elapsed().as_secs_f64());
-                self.last = owners;
+            cluster.recv_status(timeout).await;
+            let owners = majority_owners(cluster);
+            if owners != self.last_owners && !owners.contains('.') && !owners.is_empty() {
+                println!(
+                    "{:5.1} s  {owners}",
+                    self.started_at.elapsed().as_secs_f64()
+                );
+                self.last_owners = owners;
             }
         }
         Ok(())
@@ -224,35 +252,36 @@ impl Chart {
 
 /// Who has which shard, as most nodes know: one that is cut off does not hear of changes. Of four
 /// shards one is shown, so that they fit into a line.
-fn agreed(cluster: &Cluster<Known>) -> String {
-    let owners = (0..NODES).filter_map(|node| Some(&cluster.known(node)?.owners));
+fn majority_owners(cluster: &ProcessCluster<NodeStatus>) -> String {
+    let owners = (0..NODES).filter_map(|node| Some(&cluster.status(node)?.owners));
     let owners: Vec<_> = owners.collect();
-    let is_agreed = |it: &&&String| owners.iter().filter(|other| other == it).count() > NODES / 2;
-    let agreed = owners.iter().find(is_agreed);
-    agreed.map_or(String::new(), |it| it.chars().step_by(4).collect())
+    let has_majority =
+        |candidate: &&&String| owners.iter().filter(|other| other == candidate).count() > NODES / 2;
+    let majority = owners.iter().find(has_majority);
+    majority.map_or(String::new(), |view| view.chars().step_by(4).collect())
 }
 
-async fn watch(cluster: &mut Cluster<Known>) -> Result<(), Box<dyn Error>> {
-    let title = |cluster: &Cluster<Known>| {
-        let sum: u64 = deposited(cluster).iter().sum();
-        format!(" {sum} are on {ACCOUNTS} accounts ")
+async fn run_tui(cluster: &mut ProcessCluster<NodeStatus>) -> Result<(), Box<dyn Error>> {
+    let title = |cluster: &ProcessCluster<NodeStatus>| {
+        let total: u64 = max_deposited(cluster).iter().sum();
+        format!(" {total} are on {ACCOUNTS} accounts ")
     };
     let view = View {
         title: &title,
         columns: ["shards", "deposits", "requests at"]
             .map(str::to_owned)
             .to_vec(),
-        cells: &|_, place| {
-            let Some(known) = &place.known else {
+        cells: &|_, process| {
+            let Some(status) = &process.status else {
                 return Vec::new();
             };
-            let own = place.name.chars().last().unwrap_or_default();
-            let shards = known.owners.matches(own).count();
-            let numbers = [shards as u64, known.acknowledged].map(|it| it.to_string());
-            let cells = numbers.into_iter().chain([known.http.clone()]);
+            let node_digit = process.name.chars().last().unwrap_or_default();
+            let shards = status.owners.matches(node_digit).count();
+            let numbers = [shards as u64, status.acknowledged].map(|number| number.to_string());
+            let cells = numbers.into_iter().chain([status.http_address.clone()]);
             cells.map(Cell::new).collect()
         },
-        told: "nothing",
+        send_key_help: "nothing",
     };
-    greenroom_support::processes::show(cluster, view).await
+    greenroom_support::processes::run_tui(cluster, view).await
 }

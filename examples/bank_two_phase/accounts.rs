@@ -4,35 +4,38 @@ use std::error::Error;
 use std::sync::Arc;
 
 use greenroom::prelude::*;
-use greenroom_protocols::journal::Journals;
+use greenroom_protocols::journal::JournalStore;
 use greenroom_protocols::postgres::Postgres;
-use greenroom_protocols::two_phase::{Database, Party, Rows, Seat, Settings, SqlWork, Table, Work};
+use greenroom_protocols::two_phase::{
+    Participant, ParticipantKey, PostgresResource, SqlOperation, TableOperation, TableTransaction,
+    TransactionalTable, TwoPhaseConfig,
+};
 use serde::{Deserialize, Serialize};
 use tokio_postgres::{Client, NoTls};
 
 /// Changes the one account that there is by so many cents.
 #[derive(Serialize, Deserialize)]
-pub struct Change(pub i64);
+pub struct AdjustBalance(pub i64);
 
-const SHORT: &str = "there is not so much money";
+const INSUFFICIENT_FUNDS: &str = "there is not so much money";
 
-impl Work for Change {
+impl TableOperation for AdjustBalance {
     type Row = i64;
 
-    fn perform(&self, accounts: &mut Rows<'_, i64>) -> ActorResult {
+    fn execute(&self, accounts: &mut TableTransaction<'_, i64>) -> ActorResult {
         let cents = accounts.get("shop")?.unwrap_or_default() + self.0;
         match cents {
-            ..0 => Err(Failure::message(SHORT)),
+            ..0 => Err(Failure::message(INSUFFICIENT_FUNDS)),
             _ => Ok(accounts.put("shop", cents)?),
         }
     }
 }
 
-impl SqlWork for Change {
-    async fn perform(&self, database: &Client) -> ActorResult {
-        let change = "UPDATE accounts SET cents = cents + $1 WHERE cents + $1 >= 0";
-        match database.execute(change, &[&self.0]).await? {
-            0 => Err(Failure::message(SHORT)),
+impl SqlOperation for AdjustBalance {
+    async fn execute(&self, database: &Client) -> ActorResult {
+        let sql = "UPDATE accounts SET cents = cents + $1 WHERE cents + $1 >= 0";
+        match database.execute(sql, &[&self.0]).await? {
+            0 => Err(Failure::message(INSUFFICIENT_FUNDS)),
             _ => Ok(()),
         }
     }
@@ -40,28 +43,31 @@ impl SqlWork for Change {
 
 /// Money in one place.
 pub enum Accounts {
-    File(Arc<Table<Change>>, Seat<Table<Change>>),
-    Postgres(Client, Seat<Database<Change>>),
+    File(
+        Arc<TransactionalTable<AdjustBalance>>,
+        Participant<TransactionalTable<AdjustBalance>>,
+    ),
+    Postgres(Client, Participant<PostgresResource<AdjustBalance>>),
 }
 
 impl Accounts {
-    pub async fn in_file(
+    pub async fn open_file(
         system: &System,
-        party: &Party<Change>,
-        journals: &Journals,
+        key: &ParticipantKey<AdjustBalance>,
+        journal_store: &JournalStore,
     ) -> Result<Self, Box<dyn Error>> {
-        let table = Arc::new(Table::new(journals.journal(party.name())));
-        let settings = Settings::default();
-        let seat = party.open(system, Arc::clone(&table), settings).await?;
-        Ok(Self::File(table, seat))
+        let table = Arc::new(TransactionalTable::new(journal_store.journal(key.name())));
+        let config = TwoPhaseConfig::default();
+        let participant = key.open(system, Arc::clone(&table), config).await?;
+        Ok(Self::File(table, participant))
     }
 
-    pub async fn in_database(
+    pub async fn open_postgres(
         system: &System,
-        party: &Party<Change>,
+        key: &ParticipantKey<AdjustBalance>,
         server: &str,
     ) -> Result<Self, Box<dyn Error>> {
-        let name = party.name();
+        let name = key.name();
         let create = format!("CREATE DATABASE {name}");
         let created = connect(server.to_owned())
             .await?
@@ -72,23 +78,25 @@ impl Accounts {
         let address = server.replace("dbname=postgres", &format!("dbname={name}"));
         let client = connect(address.clone()).await?;
         if is_new {
-            let account = "CREATE TABLE accounts (cents bigint); INSERT INTO accounts VALUES (0)";
-            client.batch_execute(account).await?;
+            let schema = "CREATE TABLE accounts (cents bigint); INSERT INTO accounts VALUES (0)";
+            client.batch_execute(schema).await?;
         }
-        let database = Arc::new(Database::new(&Postgres::new(&address)?));
-        let seat = party.open(system, database, Settings::default()).await?;
-        Ok(Self::Postgres(client, seat))
+        let database = Arc::new(PostgresResource::new(&Postgres::new(&address)?));
+        let participant = key
+            .open(system, database, TwoPhaseConfig::default())
+            .await?;
+        Ok(Self::Postgres(client, participant))
     }
 
     /// What is there, once nobody is in doubt any more.
-    pub async fn cents(&self) -> Result<i64, Box<dyn Error>> {
+    pub async fn balance(&self) -> Result<i64, Box<dyn Error>> {
         match self {
-            Self::File(table, seat) => {
-                seat.settled().await?;
+            Self::File(table, participant) => {
+                participant.wait_idle().await?;
                 Ok(table.rows().await.get("shop").copied().unwrap_or_default())
             }
-            Self::Postgres(client, seat) => {
-                seat.settled().await?;
+            Self::Postgres(client, participant) => {
+                participant.wait_idle().await?;
                 let row = client.query_one("SELECT cents FROM accounts", &[]).await?;
                 Ok(row.get(0))
             }

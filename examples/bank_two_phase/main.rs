@@ -23,14 +23,14 @@
 //! ```
 
 mod accounts;
-mod teller;
+mod worker;
 
 use std::error::Error;
 
 use clap::Parser;
 use greenroom_support::postgres::Server;
-use greenroom_support::processes::{job, moment};
-use teller::{Balances, Job};
+use greenroom_support::processes::{current_job, describe_crash_point};
+use worker::{Balances, Job};
 
 /// Each point at which the process can die, one after the other.
 #[derive(Parser)]
@@ -48,19 +48,19 @@ struct Args {
 
 const CENTS: i64 = 7;
 
-fn print(when: &str, balances: &Balances) {
+fn print_balances(label: &str, balances: &Balances) {
     let Balances { north, south } = balances;
-    let all = north + south;
-    println!("{when:<24}  north {north:>5}   south {south:>5}   in all {all}");
+    let total = north + south;
+    println!("{label:<24}  north {north:>5}   south {south:>5}   in all {total}");
 }
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    if let Some(job) = job() {
-        return teller::run(&job).await;
+    if let Some(job) = current_job() {
+        return worker::run(&job).await;
     }
     let args = Args::parse();
-    let folder = tempfile::tempdir()?;
+    let dir = tempfile::tempdir()?;
     let server = if args.files { None } else { Server::start() };
     println!(
         "{}",
@@ -70,27 +70,27 @@ async fn main() -> Result<(), Box<dyn Error>> {
         }
     );
     let job = Job {
-        folder: folder.path().to_owned(),
-        postgres: server.as_ref().map(Server::address),
+        dir: dir.path().to_owned(),
+        postgres: server.as_ref().map(Server::connection_string),
         deposit: 0,
         transfer: 0,
-        death: None,
+        crash_point: None,
     };
-    let found = Job {
+    let initial = Job {
         deposit: 1_000,
         ..job.clone()
     }
     .run()
     .await?;
-    let mut before = found.balances.ok_or("the first process has died")?;
-    print("at first", &before);
+    let mut before = initial.balances.ok_or("the first process has died")?;
+    print_balances("at first", &before);
     for point in args.kill.unwrap_or_default().. {
         let transfer = Job {
             transfer: CENTS,
-            death: Some(point),
+            crash_point: Some(point),
             ..job.clone()
         };
-        let died = transfer.run().await?;
+        let output = transfer.run().await?;
         // The next one finds out what became of it.
         let after = job
             .run()
@@ -101,15 +101,15 @@ async fn main() -> Result<(), Box<dyn Error>> {
         if after.north + after.south != 2_000 || ![0, CENTS].contains(&moved) {
             return Err(format!("{before:?} has become {after:?}").into());
         }
-        if died.is_acknowledged && moved != CENTS {
+        if output.is_acknowledged && moved != CENTS {
             return Err("what was acknowledged is not there".into());
         }
-        if died.balances.is_some() {
-            print("nothing left to kill", &after);
+        if output.balances.is_some() {
+            print_balances("nothing left to kill", &after);
             println!("it was killed at each of {point} points, and no cent was made or lost");
             return Ok(());
         }
-        print(&format!("killed {}", moment(point)), &after);
+        print_balances(&format!("killed {}", describe_crash_point(point)), &after);
         if args.kill.is_some() {
             return Ok(());
         }

@@ -13,12 +13,12 @@ const EIGHTHS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇'
 const ROWS: u32 = 5;
 
 /// A column a second, so high as the value is beside `top`.
-pub fn bars(series: &Series, top: u32) -> String {
+pub fn bar_chart(series: &Series, y_max: u32) -> String {
     let mut text = format!("{}\n", series.name);
     for row in (0..ROWS).rev() {
-        let label = top * (row + 1) / ROWS;
+        let label = y_max * (row + 1) / ROWS;
         let bars = series.values.iter().map(|value| {
-            let eighths = (value * ROWS * 8).div_ceil(top).saturating_sub(row * 8);
+            let eighths = (value * ROWS * 8).div_ceil(y_max).saturating_sub(row * 8);
             EIGHTHS[eighths.min(8) as usize]
         });
         let bars: String = bars.collect();
@@ -34,7 +34,7 @@ pub fn bars(series: &Series, top: u32) -> String {
 }
 
 /// All of them in one picture.
-pub fn svg(series: &[Series], top: u32) -> String {
+pub fn svg(series: &[Series], y_max: u32) -> String {
     const WIDTH: f64 = 720.0;
     const HEIGHT: f64 = 300.0;
     let mut text = format!(
@@ -47,7 +47,7 @@ pub fn svg(series: &[Series], top: u32) -> String {
         let last = line.values.len().saturating_sub(1).max(1) as f64;
         let points = line.values.iter().enumerate().map(|(second, value)| {
             let x = 50.0 + WIDTH * second as f64 / last;
-            let y = 20.0 + HEIGHT * (1.0 - f64::from(*value) / f64::from(top));
+            let y = 20.0 + HEIGHT * (1.0 - f64::from(*value) / f64::from(y_max));
             format!("{x:.1},{y:.1}")
         });
         let points = points.collect::<Vec<_>>().join(" ");

@@ -32,8 +32,8 @@ use greenroom::prelude::*;
 use greenroom_resilience::Criticality;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use chart::{Series, bars, svg};
-use services::{Next, PATIENCE, ShopMsg};
+use chart::{Series, bar_chart, svg};
+use services::{Downstream, REQUEST_TIMEOUT, ShopMsg};
 
 #[derive(Parser)]
 struct Args {
@@ -50,32 +50,33 @@ struct Args {
 
 const SECONDS: usize = 60;
 const OVERLOAD: Range<usize> = 10..20;
-const CHECKOUTS: u32 = 50;
+const CHECKOUT_RATE: u32 = 50;
 /// The top of the charts.
-const TOP: u32 = 250;
+const CHART_Y_MAX: u32 = 250;
 
-fn browsers(second: usize) -> u32 {
+fn browse_rate(second: usize) -> u32 {
     if OVERLOAD.contains(&second) { 200 } else { 40 }
 }
 
 /// How many requests were served in time, of those that came in each second.
 #[derive(Clone)]
-struct Served {
+struct Goodput {
     checkouts: Vec<u32>,
-    browsers: Vec<u32>,
+    browses: Vec<u32>,
 }
 
-impl Served {
-    fn note(&mut self, class: Criticality, second: usize) {
-        match class {
+impl Goodput {
+    fn record(&mut self, criticality: Criticality, second: usize) {
+        match criticality {
             Criticality::Critical => self.checkouts[second] += 1,
-            _ => self.browsers[second] += 1,
+            _ => self.browses[second] += 1,
         }
     }
 
-    fn in_all(&self) -> Vec<u32> {
-        let both = self.checkouts.iter().zip(&self.browsers);
-        both.map(|(checkouts, browsers)| checkouts + browsers)
+    fn total(&self) -> Vec<u32> {
+        let pairs = self.checkouts.iter().zip(&self.browses);
+        pairs
+            .map(|(checkouts, browses)| checkouts + browses)
             .collect()
     }
 }
@@ -88,79 +89,92 @@ async fn main() -> Result<(), Box<dyn Error>> {
         clippy::disallowed_methods,
         reason = "the runtime's time is virtual here, that of `--seconds` is not"
     )]
-    let begun = std::time::Instant::now();
-    while rounds == 0 || begun.elapsed() < Duration::from_secs(args.seconds) {
+    let start = std::time::Instant::now();
+    while rounds == 0 || start.elapsed() < Duration::from_secs(args.seconds) {
         rounds += 1;
-        let without = run(false).await?;
-        let with = run(true).await?;
+        let unprotected = run(false).await?;
+        let protected = run(true).await?;
         if rounds == 1 {
-            show(&args, &without, &with)?;
+            render_charts(&args, &unprotected, &protected)?;
         }
-        check(&without, &with)?;
+        check(&unprotected, &protected)?;
     }
     Ok(())
 }
 
 /// A minute of load on three new services.
-async fn run(with_policies: bool) -> Result<Served, Box<dyn Error>> {
+async fn run(with_policies: bool) -> Result<Goodput, Box<dyn Error>> {
     let system = System::builder("cascade").seed([7; 32]).build();
     let shop = services::spawn(&system, with_policies).await?;
-    let shop = Arc::new(Next::new(&shop, with_policies)?);
-    let served = Arc::new(Mutex::new(Served {
+    let shop = Arc::new(Downstream::new(&shop, with_policies)?);
+    let goodput = Arc::new(Mutex::new(Goodput {
         checkouts: vec![0; SECONDS],
-        browsers: vec![0; SECONDS],
+        browses: vec![0; SECONDS],
     }));
     let start = Instant::now();
-    let classes = [Criticality::Critical, Criticality::Sheddable];
-    let clients = classes.map(|class| clients(&shop, &served, class, start));
+    let criticalities = [Criticality::Critical, Criticality::Sheddable];
+    let clients =
+        criticalities.map(|criticality| generate_load(&shop, &goodput, criticality, start));
     futures::future::join_all(clients).await;
-    sleep(4 * PATIENCE).await;
+    sleep(4 * REQUEST_TIMEOUT).await;
     system.shutdown().await?;
-    let served = served.lock().map_err(|_| "a client panicked")?;
-    Ok(served.clone())
+    let goodput = goodput.lock().map_err(|_| "a client panicked")?;
+    Ok(goodput.clone())
 }
 
 /// Clients of one class, who come whether others are served or not.
-async fn clients(
-    shop: &Arc<Next<ShopMsg>>,
-    served: &Arc<Mutex<Served>>,
-    class: Criticality,
+async fn generate_load(
+    shop: &Arc<Downstream<ShopMsg>>,
+    goodput: &Arc<Mutex<Goodput>>,
+    criticality: Criticality,
     start: Instant,
 ) {
     for second in 0..SECONDS {
-        let rate = match class {
-            Criticality::Critical => CHECKOUTS,
-            _ => browsers(second),
+        let rate = match criticality {
+            Criticality::Critical => CHECKOUT_RATE,
+            _ => browse_rate(second),
         };
-        let from = start + Duration::from_secs(second as u64);
+        let second_start = start + Duration::from_secs(second as u64);
         for number in 0..rate {
-            sleep_until(from + Duration::from_secs(1) * number / rate).await;
-            let (shop, served) = (Arc::clone(shop), Arc::clone(served));
+            sleep_until(second_start + Duration::from_secs(1) * number / rate).await;
+            let (shop, goodput) = (Arc::clone(shop), Arc::clone(goodput));
             tokio::spawn(async move {
-                let began = Instant::now();
-                let answer = shop.call(class, ShopMsg::Visit).await;
-                if answer.is_ok() && began.elapsed() <= PATIENCE {
-                    served
+                let sent_at = Instant::now();
+                let result = shop.call(criticality, ShopMsg::Request).await;
+                if result.is_ok() && sent_at.elapsed() <= REQUEST_TIMEOUT {
+                    goodput
                         .lock()
                         .expect("nobody panics with it")
-                        .note(class, second);
+                        .record(criticality, second);
                 }
             });
         }
     }
 }
 
-fn show(args: &Args, without: &Served, with: &Served) -> Result<(), Box<dyn Error>> {
-    let came = (0..SECONDS).map(|second| CHECKOUTS + browsers(second));
+fn render_charts(
+    args: &Args,
+    unprotected: &Goodput,
+    protected: &Goodput,
+) -> Result<(), Box<dyn Error>> {
+    let offered = (0..SECONDS).map(|second| CHECKOUT_RATE + browse_rate(second));
     let series = [
-        ("requests that come", "#888888", came.collect()),
+        ("requests that come", "#888888", offered.collect()),
         (
             "served in time, without policies",
             "#cc3311",
-            without.in_all(),
+            unprotected.total(),
         ),
-        ("served in time, with policies", "#0077bb", with.in_all()),
-        ("of these, checkouts", "#009988", with.checkouts.clone()),
+        (
+            "served in time, with policies",
+            "#0077bb",
+            protected.total(),
+        ),
+        (
+            "of these, checkouts",
+            "#009988",
+            protected.checkouts.clone(),
+        ),
     ];
     let series = series.map(|(name, color, values)| Series {
         name,
@@ -168,54 +182,60 @@ fn show(args: &Args, without: &Served, with: &Served) -> Result<(), Box<dyn Erro
         values,
     });
     for line in series.iter().filter(|_| !args.headless) {
-        println!("{}", bars(line, TOP));
+        println!("{}", bar_chart(line, CHART_Y_MAX));
     }
     if let Some(file) = &args.svg {
-        std::fs::write(file, svg(&series, TOP))?;
+        std::fs::write(file, svg(&series, CHART_Y_MAX))?;
         println!("wrote {}", file.display());
     }
     Ok(())
 }
 
 /// The share of what came in these seconds that was served in time, in percent.
-fn share(served: &[u32], seconds: Range<usize>, rate: impl Fn(usize) -> u32) -> u32 {
-    let came: u32 = seconds.clone().map(rate).sum();
-    served[seconds].iter().sum::<u32>() * 100 / came
+fn goodput_percent(goodput: &[u32], seconds: Range<usize>, rate: impl Fn(usize) -> u32) -> u32 {
+    let offered: u32 = seconds.clone().map(rate).sum();
+    goodput[seconds].iter().sum::<u32>() * 100 / offered
 }
 
-fn check(without: &Served, with: &Served) -> Result<(), Box<dyn Error>> {
-    let all = |second| CHECKOUTS + browsers(second);
+fn check(unprotected: &Goodput, protected: &Goodput) -> Result<(), Box<dyn Error>> {
+    let total_rate = |second| CHECKOUT_RATE + browse_rate(second);
     let (before, after) = (0..OVERLOAD.start, OVERLOAD.end..OVERLOAD.end + 4);
-    for (name, served) in [("without", without), ("with", with)] {
-        let sum = served.in_all();
+    for (name, goodput) in [("without", unprotected), ("with", protected)] {
+        let total = goodput.total();
         println!(
             "{name} policies: {} % before the overload; in it {} % of all, {} % of the checkouts; \
              {} % in the four seconds after it",
-            share(&sum, before.clone(), all),
-            share(&sum, OVERLOAD, all),
-            share(&served.checkouts, OVERLOAD, |_| CHECKOUTS),
-            share(&sum, after.clone(), all),
+            goodput_percent(&total, before.clone(), total_rate),
+            goodput_percent(&total, OVERLOAD, total_rate),
+            goodput_percent(&goodput.checkouts, OVERLOAD, |_| CHECKOUT_RATE),
+            goodput_percent(&total, after.clone(), total_rate),
         );
     }
-    let (bad, good) = (without.in_all(), with.in_all());
+    let (unprotected_total, protected_total) = (unprotected.total(), protected.total());
     let claims = [
         (
             "both serve all before",
-            share(&bad, before.clone(), all) >= 99,
+            goodput_percent(&unprotected_total, before.clone(), total_rate) >= 99,
         ),
-        ("both serve all before", share(&good, before, all) >= 99),
-        ("without, few are served", share(&bad, OVERLOAD, all) < 20),
+        (
+            "both serve all before",
+            goodput_percent(&protected_total, before, total_rate) >= 99,
+        ),
+        (
+            "without, few are served",
+            goodput_percent(&unprotected_total, OVERLOAD, total_rate) < 20,
+        ),
         (
             "without, it outlasts the overload",
-            share(&bad, after.clone(), all) < 50,
+            goodput_percent(&unprotected_total, after.clone(), total_rate) < 50,
         ),
         (
             "with, checkouts are served",
-            share(&with.checkouts, OVERLOAD, |_| CHECKOUTS) >= 90,
+            goodput_percent(&protected.checkouts, OVERLOAD, |_| CHECKOUT_RATE) >= 90,
         ),
         (
             "with, all are served again at once",
-            share(&good, after, all) >= 95,
+            goodput_percent(&protected_total, after, total_rate) >= 95,
         ),
     ];
     match claims.into_iter().find(|(_, holds)| !holds) {

@@ -7,88 +7,92 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng, SeedableRng};
 use serde::Deserialize;
 use serde::de::IntoDeserializer;
-use serde::de::value::Error as Unknown;
+use serde::de::value::Error as DeError;
 
-use crate::trouble::{Kind, Trouble};
+use crate::fault::{Fault, FaultKind};
 
 /// A trouble, and for how long it lasts.
 #[derive(Debug, Clone, Copy)]
-pub struct Step {
-    pub trouble: Trouble,
-    pub lasts: Duration,
+pub struct ScheduledFault {
+    pub fault: Fault,
+    pub duration: Duration,
 }
 
-pub enum Chaos {
+pub enum FaultSchedule {
     /// Whatever the seed has.
-    Drawn(Box<ChaCha8Rng>),
+    Random(Box<ChaCha8Rng>),
     /// What somebody has written down, the last first.
-    Written(Vec<Step>),
+    Scripted(Vec<ScheduledFault>),
 }
 
 /// What is drawn: nodes are killed most often.
-const DRAWN: [Kind; 12] = [
-    Kind::Kill,
-    Kind::Kill,
-    Kind::Kill,
-    Kind::Upgrade,
-    Kind::Pause,
-    Kind::Cut,
-    Kind::Part,
-    Kind::Slow,
-    Kind::Flood,
-    Kind::Blackout,
-    Kind::SlowBank,
-    Kind::NoBank,
+const WEIGHTED_KINDS: [FaultKind; 12] = [
+    FaultKind::Kill,
+    FaultKind::Kill,
+    FaultKind::Kill,
+    FaultKind::Upgrade,
+    FaultKind::Pause,
+    FaultKind::Isolate,
+    FaultKind::Partition,
+    FaultKind::Slow,
+    FaultKind::Flood,
+    FaultKind::PowerLoss,
+    FaultKind::SlowBank,
+    FaultKind::BankDown,
 ];
 
-impl Chaos {
-    pub fn seed(seed: u64) -> Self {
-        Self::Drawn(Box::new(ChaCha8Rng::seed_from_u64(seed)))
+impl FaultSchedule {
+    pub fn from_seed(seed: u64) -> Self {
+        Self::Random(Box::new(ChaCha8Rng::seed_from_u64(seed)))
     }
 
     /// Reads a script: a line for each trouble, as `kill 3 10` for the third node and ten seconds,
     /// or `nobank 5`.
-    pub fn script(text: &str, nodes: usize) -> Result<Self, Box<dyn Error>> {
+    pub fn from_script(text: &str, node_count: usize) -> Result<Self, Box<dyn Error>> {
         let lines = (1..).zip(text.lines().map(str::trim));
         let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
-        let step = |(number, line): (u32, &str)| {
-            parse(line, nodes).map_err(|why| format!("line {number}, {line:?}: {why}"))
+        let parse_line = |(line_number, line): (u32, &str)| {
+            parse(line, node_count)
+                .map_err(|error| format!("line {line_number}, {line:?}: {error}"))
         };
-        let mut steps: Vec<_> = lines.map(step).collect::<Result<_, _>>()?;
-        steps.reverse();
-        Ok(Self::Written(steps))
+        let mut faults: Vec<_> = lines.map(parse_line).collect::<Result<_, _>>()?;
+        faults.reverse();
+        Ok(Self::Scripted(faults))
     }
 
     /// What comes next, if anything does.
-    pub fn next(&mut self, nodes: usize) -> Option<Step> {
+    pub fn next(&mut self, node_count: usize) -> Option<ScheduledFault> {
         match self {
-            Self::Written(steps) => steps.pop(),
-            Self::Drawn(rng) => {
-                let mut draw = |of: usize| rng.next_u32() as usize % of;
-                let (kind, node) = (DRAWN[draw(DRAWN.len())], draw(nodes));
-                let node = kind.has_node().then_some(node);
-                Some(Step {
-                    trouble: Trouble { kind, node },
-                    lasts: Duration::from_millis(3_000 + draw(9_000) as u64),
+            Self::Scripted(faults) => faults.pop(),
+            Self::Random(rng) => {
+                let mut sample = |bound: usize| rng.next_u32() as usize % bound;
+                let (kind, node) = (
+                    WEIGHTED_KINDS[sample(WEIGHTED_KINDS.len())],
+                    sample(node_count),
+                );
+                let node = kind.targets_node().then_some(node);
+                Some(ScheduledFault {
+                    fault: Fault { kind, node },
+                    duration: Duration::from_millis(3_000 + sample(9_000) as u64),
                 })
             }
         }
     }
 }
 
-fn parse(line: &str, nodes: usize) -> Result<Step, Box<dyn Error>> {
+fn parse(line: &str, node_count: usize) -> Result<ScheduledFault, Box<dyn Error>> {
     let words: Vec<_> = line.split_whitespace().collect();
     let (name, node, seconds) = match words[..] {
         [name, seconds] => (name, None, seconds),
         [name, node, seconds] => (name, Some(node.parse()?), seconds),
         _ => return Err("it is no `TROUBLE NODE SECONDS`".into()),
     };
-    let kind = Kind::deserialize(name.into_deserializer());
-    let kind = kind.map_err(|why: Unknown| why.to_string())?;
-    let lasts = seconds.parse().ok();
-    let lasts = lasts.and_then(|it| Duration::try_from_secs_f64(it).ok());
-    Ok(Step {
-        trouble: Trouble::of(kind, node, nodes)?,
-        lasts: lasts.ok_or("it has to say for how many seconds")?,
+    let kind = FaultKind::deserialize(name.into_deserializer());
+    let kind = kind.map_err(|error: DeError| error.to_string())?;
+    let duration = seconds.parse().ok();
+    let duration = duration.and_then(|secs| Duration::try_from_secs_f64(secs).ok());
+    Ok(ScheduledFault {
+        fault: Fault::new(kind, node, node_count)?,
+        duration: duration.ok_or("it has to say for how many seconds")?,
     })
 }

@@ -32,21 +32,21 @@
 )]
 
 mod bank;
-mod books;
 mod chaos;
-mod desk;
-mod fleet;
-mod known;
+mod dashboard;
+mod deployment;
+mod experiment;
+mod fault;
+mod gateway;
+mod inventory;
 mod load;
 mod node;
 mod order;
-mod page;
-mod plan;
-mod supply;
-mod till;
-mod times;
-mod trial;
-mod trouble;
+mod recovery;
+mod saga;
+mod status;
+mod totals;
+mod wallet;
 
 use std::error::Error;
 use std::fs;
@@ -54,20 +54,20 @@ use std::io::{BufReader, stdout};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use chaos::Chaos;
+use chaos::FaultSchedule;
 use clap::Parser;
 use clap::builder::NonEmptyStringValueParser;
-use fleet::Fleet;
-use greenroom_support::processes::{Net, Seat, told_to_end};
-use load::Load;
+use dashboard::Dashboard;
+use deployment::Deployment;
+use experiment::Experiment;
+use greenroom_support::processes::{Net, NodeSpec, wait_for_shutdown_signal};
+use load::LoadGenerator;
 use order::Order;
-use page::Page;
 use tokio::time::Instant;
-use trial::Trial;
 
-fn odd(text: &str) -> Result<u8, &'static str> {
+fn parse_node_count(text: &str) -> Result<u8, &'static str> {
     let number = text.parse().ok();
-    let number = number.filter(|it| matches!(it, 3 | 5 | 7 | 9));
+    let number = number.filter(|count| matches!(count, 3 | 5 | 7 | 9));
     number.ok_or("it can be 3, 5, 7 or 9")
 }
 
@@ -75,7 +75,7 @@ fn odd(text: &str) -> Result<u8, &'static str> {
 struct Args {
     /// How many nodes there are: 3, 5, 7 or 9, since of an even number no more may be missing than
     /// of one less.
-    #[arg(long, default_value_t = 5, value_parser = odd)]
+    #[arg(long, default_value_t = 5, value_parser = parse_node_count)]
     nodes: u8,
     /// How many orders are brought to each node at a time.
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u16).range(1..))]
@@ -102,7 +102,7 @@ struct Args {
     /// Gives each node a host of its own, a network namespace, so that what is sent to one that is
     /// cut off is lost without a word. Takes Linux, root, and the program `ip`.
     #[arg(long)]
-    hosts: bool,
+    netns: bool,
     /// Where the page is, on this machine.
     #[arg(long, default_value_t = 8080)]
     port: u16,
@@ -120,77 +120,80 @@ struct Args {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    if let Some(seat) = Seat::taken() {
-        return node::run(&seat).await;
+    if let Some(node_args) = NodeSpec::from_env() {
+        return node::run(&node_args).await;
     }
     let args = Args::parse();
     if args.generate {
         return Ok(order::generate(stdout().lock())?);
     }
     let nodes = args.nodes.into();
-    let orders = orders(args.orders)?;
-    let mut chaos = match (args.script, args.chaos) {
-        (Some(file), _) => Some(Chaos::script(&fs::read_to_string(file)?, nodes)?),
-        (None, seed) => seed.map(Chaos::seed),
+    let orders = load_orders(args.orders)?;
+    let mut schedule = match (args.script, args.chaos) {
+        (Some(file), _) => Some(FaultSchedule::from_script(
+            &fs::read_to_string(file)?,
+            nodes,
+        )?),
+        (None, seed) => seed.map(FaultSchedule::from_seed),
     };
-    let page = match args.headless {
+    let dashboard = match args.headless {
         true => None,
-        false => Some(Page::open(args.port, args.token).await?),
+        false => Some(Dashboard::start(args.port, args.token).await?),
     };
-    let has_page = page.is_some();
+    let has_dashboard = dashboard.is_some();
 
-    let began = Instant::now();
-    let net = match args.hosts {
-        true => Net::hosts(nodes)?,
-        false => Net::relays(nodes).await?,
+    let boot_start = Instant::now();
+    let net = match args.netns {
+        true => Net::with_namespaces(nodes)?,
+        false => Net::with_relays(nodes).await?,
     };
-    let fleet = Fleet::start(nodes, net, args.data).await?;
-    let took = began.elapsed().as_secs_f64();
-    println!("all {nodes} nodes were there after {took:.1} s");
+    let deployment = Deployment::start(nodes, net, args.data).await?;
+    let boot_secs = boot_start.elapsed().as_secs_f64();
+    println!("all {nodes} nodes were there after {boot_secs:.1} s");
 
-    let load = Load::start(orders, &fleet, args.load.into());
-    let mut trial = Trial::begin(fleet, load, page).await?;
-    let begun = Instant::now();
-    let unless_set = match (args.headless, &chaos) {
+    let load = LoadGenerator::start(orders, &deployment, args.load.into());
+    let mut experiment = Experiment::start(deployment, load, dashboard).await?;
+    let start = Instant::now();
+    let default_seconds = match (args.headless, &schedule) {
         (false, _) => u64::from(u32::MAX),
-        (true, Some(Chaos::Written(_))) => 0,
+        (true, Some(FaultSchedule::Scripted(_))) => 0,
         (true, _) => 10,
     };
-    let time = Duration::from_secs(args.seconds.unwrap_or(unless_set));
-    let mut ended = tokio::select! {
+    let duration = Duration::from_secs(args.seconds.unwrap_or(default_seconds));
+    let mut result = tokio::select! {
         biased;
-        told = told_to_end() => Ok(told?),
-        ended = go_on(&mut trial, chaos.as_mut(), time) => ended,
+        signal = wait_for_shutdown_signal() => Ok(signal?),
+        result = run_schedule(&mut experiment, schedule.as_mut(), duration) => result,
     };
-    let took = begun.elapsed().as_secs_f64();
-    if ended.is_ok() {
-        ended = tokio::select! {
+    let elapsed_secs = start.elapsed().as_secs_f64();
+    if result.is_ok() {
+        result = tokio::select! {
             biased;
-            _ = told_to_end() => return Err("it was ended at once".into()),
-            ended = trial.end() => ended,
+            _ = wait_for_shutdown_signal() => return Err("it was ended at once".into()),
+            result = experiment.finish() => result,
         };
     }
-    report(&trial, took);
-    if let Err(why) = &ended {
-        trial.tell(&format!("✗ {why}"));
-        trial.show();
-        if has_page {
+    report(&experiment, elapsed_secs);
+    if let Err(error) = &result {
+        experiment.log_event(&format!("✗ {error}"));
+        experiment.refresh_dashboard();
+        if has_dashboard {
             println!("the page shows it until ctrl-c");
-            told_to_end().await?;
+            wait_for_shutdown_signal().await?;
         }
     } else {
         println!("all pieces and cents are accounted for");
     }
-    ended
+    result
 }
 
 /// Those of a file, or those that come with it.
-fn orders(file: Option<PathBuf>) -> Result<Vec<Order>, Box<dyn Error>> {
-    let (orders, problems) = match file {
+fn load_orders(file: Option<PathBuf>) -> Result<Vec<Order>, Box<dyn Error>> {
+    let (orders, errors) = match file {
         Some(file) => order::read(BufReader::new(fs::File::open(file)?))?,
         None => order::read(&include_bytes!("orders.csv")[..])?,
     };
-    problems.iter().for_each(|problem| eprintln!("{problem}"));
+    errors.iter().for_each(|error| eprintln!("{error}"));
     match orders.is_empty() {
         true => Err("there is no order in that file".into()),
         false => Ok(orders),
@@ -198,40 +201,43 @@ fn orders(file: Option<PathBuf>) -> Result<Vec<Order>, Box<dyn Error>> {
 }
 
 /// Lets everything go wrong that is to, and then time pass.
-async fn go_on(
-    trial: &mut Trial,
-    mut chaos: Option<&mut Chaos>,
-    time: Duration,
+async fn run_schedule(
+    experiment: &mut Experiment,
+    mut schedule: Option<&mut FaultSchedule>,
+    duration: Duration,
 ) -> Result<(), Box<dyn Error>> {
-    let begun = Instant::now();
+    let start = Instant::now();
     // A script comes to its end, however long that takes.
-    while let Some(chaos) = &mut chaos
-        && (begun.elapsed() < time || matches!(chaos, Chaos::Written(_)))
-        && let Some(step) = chaos.next(trial.nodes())
+    while let Some(schedule) = &mut schedule
+        && (start.elapsed() < duration || matches!(schedule, FaultSchedule::Scripted(_)))
+        && let Some(fault) = schedule.next(experiment.node_count())
     {
-        trial.suffer(step).await?;
+        experiment.run_fault(fault).await?;
     }
-    trial.pass(time.saturating_sub(begun.elapsed())).await
+    experiment
+        .run_for(duration.saturating_sub(start.elapsed()))
+        .await
 }
 
 /// Says what has become of all orders, and what all of it took.
-fn report(trial: &Trial, seconds: f64) {
-    if !trial.times.is_empty() {
-        println!("{}", trial.times);
+fn report(experiment: &Experiment, seconds: f64) {
+    if !experiment.recovery_times.is_empty() {
+        println!("{}", experiment.recovery_times);
     }
-    if trial.upgraded() > 0 {
-        println!("{} nodes run the next release", trial.upgraded());
+    if experiment.upgraded_count() > 0 {
+        println!("{} nodes run the next release", experiment.upgraded_count());
     }
-    let memory = trial.memory();
-    if let (Some(least), Some(most)) = (memory.iter().min(), memory.iter().max()) {
-        println!("a node occupies {least} to {most} MB");
+    let rss_mb = experiment.rss_mb();
+    if let (Some(min), Some(max)) = (rss_mb.iter().min(), rss_mb.iter().max()) {
+        println!("a node occupies {min} to {max} MB");
     }
-    let done = trial.load.done();
-    let rate = (done.sent + done.refused) as f64 / seconds;
+    let stats = experiment.load.stats();
+    let rate = (stats.completed + stats.compensated) as f64 / seconds;
     println!(
         "{} orders were sent, {} refused: {rate:.0} a second; money was moved {} times",
-        done.sent, done.refused, done.moved
+        stats.completed, stats.compensated, stats.transfers
     );
-    let [half, most] = [0.5, 0.99].map(|part| done.took.value_at_quantile(part) as f64 / 1e3);
-    println!("half of them took {half:.0} ms at most, and 99 of 100 took {most:.0} ms");
+    let [p50, p99] =
+        [0.5, 0.99].map(|quantile| stats.latency.value_at_quantile(quantile) as f64 / 1e3);
+    println!("half of them took {p50:.0} ms at most, and 99 of 100 took {p99:.0} ms");
 }

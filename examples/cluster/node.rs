@@ -9,30 +9,32 @@ use std::time::Duration;
 use axum::routing::get;
 use greenroom::Entities;
 use greenroom::prelude::*;
-use greenroom::remote::{Identity, PeerRef};
-use greenroom_protocols::entities::Shards;
-use greenroom_protocols::events::{Journaled, ReplicatedEvents, Stories};
+use greenroom::remote::{PeerRef, TlsIdentity};
+use greenroom_protocols::event_sourcing::{EventStoreState, Journaled, ReplicatedEventStore};
 use greenroom_protocols::inspect::Inspector;
-use greenroom_protocols::log::Log;
 use greenroom_protocols::membership::Membership;
-use greenroom_protocols::saga::Sagas;
-use greenroom_protocols::two_phase::{self, Decisions, Settings, Table, Transactions, stand_in};
+use greenroom_protocols::replicated_log::ReplicatedLog;
+use greenroom_protocols::saga::Orchestrator;
+use greenroom_protocols::sharding::Sharding;
+use greenroom_protocols::two_phase::{
+    self, Coordinator, DecisionLog, TransactionalTable, TwoPhaseConfig, run_coordinator_failover,
+};
 use greenroom_resilience::Pipeline;
-use greenroom_support::processes::{Begun, Seat};
+use greenroom_support::processes::{NodeSpec, RunningNode};
 use metrics_exporter_prometheus::PrometheusBuilder;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::time::interval;
 
-use crate::desk::{DESK, Desk};
-use crate::known::Watch;
-use crate::plan::{plan, policies};
-use crate::supply::{Supply, SupplyMsg};
-use crate::till;
+use crate::gateway::{GATEWAY, Gateway};
+use crate::inventory::{Inventory, InventoryMsg};
+use crate::saga::{bank_pipeline, order_saga};
+use crate::status::StatusReporter;
+use crate::wallet;
 
 /// What a customer has at first, in cents, and what the shop has of an article.
-const MONEY: u64 = 5_000_000;
-const PIECES: u64 = 3_000;
+const INITIAL_CUSTOMER_CENTS: u64 = 5_000_000;
+const INITIAL_STOCK: u64 = 3_000;
 
 /// What the bank is published as, and the file with its address.
 pub const BANK: &str = "bank";
@@ -40,117 +42,136 @@ pub const BANK: &str = "bank";
 /// The file of a node that runs the next release.
 pub const UPGRADED: &str = "upgraded";
 
-pub async fn run(seat: &Seat) -> Result<(), Box<dyn Error>> {
-    let name = seat.name();
-    let pem = |what: &str| fs::read(format!("{name}.{what}"));
-    let identity = Identity::from_pem(pem("certificate")?, pem("key")?, pem("authority")?)?;
+pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
+    let name = node_args.name();
+    let pem = |extension: &str| fs::read(format!("{name}.{extension}"));
+    let identity = TlsIdentity::from_pem(pem("certificate")?, pem("key")?, pem("authority")?)?;
     // Who is lost, the members find out together.
-    let node = seat.bind().tls(identity).lost_after(Duration::MAX);
-    let mut begun = Begun::with(seat, node).await?;
-    let (system, node) = (begun.system.clone(), begun.node.clone());
-    let membership = Membership::of(&node).address(&name);
-    let membership = membership.seeds(seat.all().take(2)).start(&system).await?;
+    let node = node_args
+        .node_builder()
+        .tls(identity)
+        .down_after(Duration::MAX);
+    let mut runtime = RunningNode::start_with(node_args, node).await?;
+    let (system, node) = (runtime.system.clone(), runtime.node.clone());
+    let membership = Membership::builder(&node).advertise_address(&name);
+    let membership = membership
+        .seeds(node_args.node_names().take(2))
+        .start(&system)
+        .await?;
 
     // Five processes share two cores: one that has to wait for its turn is not gone.
-    begun.settings.election_min = Duration::from_secs(1);
-    begun.settings.election_max = Duration::from_secs(2);
-    let table = begun.log(seat.all(), "shards").await?;
-    let events = begun.log(seat.all(), "events").await?;
-    let shards = Shards::of(&node, "shop").log(&table).start(&system).await?;
-    let articles = supplies(&shards, &events, "articles", PIECES).await?;
-    let customers = supplies(&shards, &events, "customers", MONEY).await?;
+    runtime.raft_config.election_timeout_min = Duration::from_secs(1);
+    runtime.raft_config.election_timeout_max = Duration::from_secs(2);
+    let shard_log = runtime.open_log(node_args.node_names(), "shards").await?;
+    let event_log = runtime.open_log(node_args.node_names(), "events").await?;
+    let sharding = Sharding::builder(&node, "shop")
+        .coordinator_log(&shard_log)
+        .start(&system)
+        .await?;
+    let articles = spawn_inventories(&sharding, &event_log, "articles", INITIAL_STOCK).await?;
+    let customers =
+        spawn_inventories(&sharding, &event_log, "customers", INITIAL_CUSTOMER_CENTS).await?;
 
-    let policies = policies()?;
+    let pipeline = bank_pipeline()?;
     let bank = PeerRef::new(&node, "outside", BANK).address(&fs::read_to_string(BANK)?);
     let is_upgraded = fs::exists(format!("{name}.{UPGRADED}"))?;
-    let plan = plan(is_upgraded, &articles, &customers, &bank, &policies)?;
-    let journal = begun.journal("orders");
-    let orders = Sagas::open(&system, plan, journal.clone()).await?;
+    let saga = order_saga(is_upgraded, &articles, &customers, &bank, &pipeline)?;
+    let journal = runtime.journal("orders");
+    let orders = Orchestrator::open(&system, saga, journal.clone()).await?;
 
-    two_phase::share(&node).await?;
-    let decisions = begun.log(seat.all(), "decisions").await?;
-    let till = Arc::new(Table::new(begun.journal("till")));
-    let party = till::of(&name);
-    let party = party.open(&system, Arc::clone(&till), Settings::default());
-    let party = party.await?;
-    let bank = transactions(&system, &name, decisions.clone()).await?;
+    two_phase::enable_discovery(&node).await?;
+    let decision_log = runtime
+        .open_log(node_args.node_names(), "decisions")
+        .await?;
+    let wallet = Arc::new(TransactionalTable::new(runtime.journal("till")));
+    let wallet_key = wallet::participant_key(&name);
+    let opening = wallet_key.open(&system, Arc::clone(&wallet), TwoPhaseConfig::default());
+    let participant = opening.await?;
+    let coordinator = start_coordinator(&system, &name, decision_log.clone()).await?;
 
-    let desk = Desk {
+    let gateway = Gateway {
         name,
         orders: orders.clone(),
         articles,
         customers,
-        bank,
-        till,
+        coordinator,
+        wallet,
         journal,
         is_flooding: watch::Sender::new(false),
     };
-    node.publish(DESK, &system.spawn("desk", move || desk.clone()).await?);
+    node.publish(
+        GATEWAY,
+        &system.spawn("desk", move || gateway.clone()).await?,
+    );
     let inspector = Inspector::default()
         .membership(&membership)
-        .log("shards", &table)
-        .log("events", &events)
-        .log("decisions", &decisions)
-        .shards("shop", &shards)
+        .log("shards", &shard_log)
+        .log("events", &event_log)
+        .log("decisions", &decision_log)
+        .sharding("shop", &sharding)
         .sagas("orders", &orders)
-        .seat("till", &party)
-        .pipeline(&policies);
-    let http = serve(&system, node.address().ip(), &inspector, &policies).await?;
-    let watch = Watch {
+        .participant("till", &participant)
+        .pipeline(&pipeline);
+    let http_address = serve_http(&system, node.address().ip(), &inspector, &pipeline).await?;
+    let reporter = StatusReporter {
         inspector,
-        http,
+        http_address,
         is_upgraded,
     };
-    watch.tell().await?;
+    reporter.run().await?;
     // Gives its entities to others, and takes leave of them.
     Ok(system.shutdown().await?)
 }
 
-async fn supplies(
-    shards: &Shards,
-    events: &Log<Stories>,
-    kind: &str,
-    whole: u64,
-) -> Result<Entities<u32, SupplyMsg>, SpawnError> {
-    let store = Arc::new(ReplicatedEvents::new(events, kind));
-    let supply = move |number: &u32, seat| Supply {
-        whole,
-        taken: Journaled::new(&store, number, seat),
+async fn spawn_inventories(
+    sharding: &Sharding,
+    event_log: &ReplicatedLog<EventStoreState>,
+    entity_type: &str,
+    initial_amount: u64,
+) -> Result<Entities<u32, InventoryMsg>, SpawnError> {
+    let store = Arc::new(ReplicatedEventStore::new(event_log, entity_type));
+    let factory = move |id: &u32, lease| Inventory {
+        initial_amount,
+        state: Journaled::new(&store, id, lease),
     };
-    shards.entities(kind, supply).await
+    sharding.entities(entity_type, factory).await
 }
 
 /// Decides about transactions, also about those of a node that is gone.
-async fn transactions(
+async fn start_coordinator(
     system: &System,
     name: &str,
-    decisions: Log<Decisions>,
-) -> Result<Transactions, SpawnError> {
-    let own = system.clone();
-    let bank = Transactions::on(system, name, &decisions, Settings::default()).await?;
-    tokio::spawn(async move { stand_in(&own, &decisions, Settings::default()).await });
-    Ok(bank)
+    decision_log: ReplicatedLog<DecisionLog>,
+) -> Result<Coordinator, SpawnError> {
+    let task_system = system.clone();
+    let coordinator =
+        Coordinator::open_replicated(system, name, &decision_log, TwoPhaseConfig::default())
+            .await?;
+    tokio::spawn(async move {
+        run_coordinator_failover(&task_system, &decision_log, TwoPhaseConfig::default()).await
+    });
+    Ok(coordinator)
 }
 
 /// Shows the actors of this node, what it knows of the cluster, and its metrics as Prometheus reads
 /// them; says where.
-async fn serve(
+async fn serve_http(
     system: &System,
     host: IpAddr,
     inspector: &Inspector,
-    policies: &Pipeline,
+    pipeline: &Pipeline,
 ) -> Result<String, Box<dyn Error>> {
     let metrics = PrometheusBuilder::new().install_recorder()?;
-    let policies = policies.clone();
+    let pipeline = pipeline.clone();
     tokio::spawn(async move {
         let mut ticks = interval(Duration::from_secs(1));
         loop {
             ticks.tick().await;
-            policies.report_metrics();
+            pipeline.report_metrics();
         }
     });
-    let own = system.clone();
-    tokio::spawn(async move { own.report_metrics(Duration::from_secs(1)).await });
+    let task_system = system.clone();
+    tokio::spawn(async move { task_system.report_metrics(Duration::from_secs(1)).await });
     let routes = system.routes().merge(inspector.routes());
     let routes = routes.route("/metrics", get(async move || metrics.render()));
     let listener = TcpListener::bind((host, 0)).await?;

@@ -22,7 +22,7 @@ pub struct Order {
     pub id: u64,
     pub customer: u32,
     pub article: u32,
-    pub pieces: u64,
+    pub quantity: u64,
     /// For all of them.
     pub cents: u64,
 }
@@ -31,9 +31,9 @@ const HEADER: &str = "id,customer,article,pieces,cents";
 
 /// Reads orders, and says of each row that is none which one it is, and why.
 pub fn read(file: impl BufRead) -> io::Result<(Vec<Order>, Vec<String>)> {
-    let (mut orders, mut problems) = (Vec::new(), Vec::new());
-    let mut known = BTreeSet::new();
-    for (number, line) in (1..).zip(file.split(b'\n')) {
+    let (mut orders, mut errors) = (Vec::new(), Vec::new());
+    let mut seen_ids = BTreeSet::new();
+    for (line_number, line) in (1..).zip(file.split(b'\n')) {
         let line = line?;
         // What is no text is no number either.
         let line = String::from_utf8_lossy(&line);
@@ -42,63 +42,66 @@ pub fn read(file: impl BufRead) -> io::Result<(Vec<Order>, Vec<String>)> {
             continue;
         }
         match parse(line) {
-            Ok(order) if known.insert(order.id) => orders.push(order),
-            Ok(order) => problems.push(format!(
-                "line {number}: there is an order {} already",
+            Ok(order) if seen_ids.insert(order.id) => orders.push(order),
+            Ok(order) => errors.push(format!(
+                "line {line_number}: there is an order {} already",
                 order.id
             )),
-            Err(why) => problems.push(format!("line {number} is no order: {why}")),
+            Err(error) => errors.push(format!("line {line_number} is no order: {error}")),
         }
     }
-    Ok((orders, problems))
+    Ok((orders, errors))
 }
 
 fn parse(line: &str) -> Result<Order, Box<dyn Error>> {
     let fields: Vec<_> = line.split(',').map(str::trim).collect();
-    let [id, customer, article, pieces, cents] = fields[..] else {
+    let [id, customer, article, quantity, cents] = fields[..] else {
         return Err(format!("it has {} fields, and {HEADER} are five", fields.len()).into());
     };
-    let number = |name: &str, text: &str, most: u64| {
-        let number = text.parse().ok().filter(|it| (1..=most).contains(it));
-        number.ok_or_else(|| format!("{name} is {text:?}, not a number from 1 to {most}"))
+    let parse_field = |name: &str, text: &str, max: u64| {
+        let value = text
+            .parse()
+            .ok()
+            .filter(|parsed| (1..=max).contains(parsed));
+        value.ok_or_else(|| format!("{name} is {text:?}, not a number from 1 to {max}"))
     };
     Ok(Order {
-        id: number("id", id, u32::MAX.into())?,
-        customer: number("customer", customer, CUSTOMERS.into())? as u32,
-        article: number("article", article, ARTICLES.into())? as u32,
-        pieces: number("pieces", pieces, 1_000)?,
-        cents: number("cents", cents, 100_000_000)?,
+        id: parse_field("id", id, u32::MAX.into())?,
+        customer: parse_field("customer", customer, CUSTOMERS.into())? as u32,
+        article: parse_field("article", article, ARTICLES.into())? as u32,
+        quantity: parse_field("pieces", quantity, 1_000)?,
+        cents: parse_field("cents", cents, 100_000_000)?,
     })
 }
 
 /// Writes the file that comes with the example: the same one each time.
 pub fn generate(mut file: impl Write) -> io::Result<()> {
     let mut rng = ChaCha8Rng::seed_from_u64(1);
-    let (customers, articles) = (popularity(CUSTOMERS), popularity(ARTICLES));
+    let (customers, articles) = (zipf_cdf(CUSTOMERS), zipf_cdf(ARTICLES));
     writeln!(file, "{HEADER}")?;
     for id in 1..=ORDERS {
-        let customer = draw(&customers, &mut rng);
-        let article = draw(&articles, &mut rng);
-        let pieces = 1 + u64::from(rng.next_u32() % 4);
+        let customer = sample(&customers, &mut rng);
+        let article = sample(&articles, &mut rng);
+        let quantity = 1 + u64::from(rng.next_u32() % 4);
         // Each has its price.
-        let cents = pieces * (100 + article as u64 * 37 % 4_900);
-        writeln!(file, "{id},{customer},{article},{pieces},{cents}")?;
+        let cents = quantity * (100 + article as u64 * 37 % 4_900);
+        writeln!(file, "{id},{customer},{article},{quantity},{cents}")?;
     }
     Ok(())
 }
 
 /// For each place the sum of all shares up to it.
-fn popularity(places: u32) -> Vec<f64> {
-    let shares = (1..=places).map(|place| 1.0 / f64::from(place));
-    let sums = shares.scan(0.0, |sum, share| {
-        *sum += share;
+fn zipf_cdf(count: u32) -> Vec<f64> {
+    let weights = (1..=count).map(|rank| 1.0 / f64::from(rank));
+    let cumulative = weights.scan(0.0, |sum, weight| {
+        *sum += weight;
         Some(*sum)
     });
-    sums.collect()
+    cumulative.collect()
 }
 
-fn draw(popularity: &[f64], rng: &mut impl Rng) -> usize {
-    let all = popularity.last().copied().unwrap_or_default();
-    let drawn = f64::from(rng.next_u32()) / f64::from(u32::MAX) * all;
-    1 + popularity.partition_point(|sum| *sum < drawn)
+fn sample(cdf: &[f64], rng: &mut impl Rng) -> usize {
+    let total = cdf.last().copied().unwrap_or_default();
+    let target = f64::from(rng.next_u32()) / f64::from(u32::MAX) * total;
+    1 + cdf.partition_point(|sum| *sum < target)
 }

@@ -30,21 +30,21 @@ use std::time::Duration;
 
 use greenroom::prelude::*;
 use greenroom::remote::Node;
-use greenroom_support::processes::{Cluster, Seat};
+use greenroom_support::processes::{NodeSpec, ProcessCluster};
 use store::{Store, StoreCalls as _, StoreMsg};
-use writer::Order;
+use writer::WriteRequest;
 
 /// Longer than any of this takes, also on a machine that does something else.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    if let Some(seat) = Seat::taken() {
-        return writer::run(&seat).await;
+    if let Some(node_args) = NodeSpec::from_env() {
+        return writer::run(&node_args).await;
     }
     let system = System::new("store");
-    let node = Node::bind("store", "127.0.0.1:0").start(&system).await?;
-    let mut cluster = Cluster::start(3).await?;
+    let node = Node::builder("store", "127.0.0.1:0").start(&system).await?;
+    let mut cluster = ProcessCluster::start(3).await?;
     for (title, is_fenced, expected) in [
         ("without a fence", false, "the prices of yesterday"),
         ("with a fence", true, "the prices of today"),
@@ -54,8 +54,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
             .spawn(title.replace(' ', "-"), Store::default)
             .await?;
         node.publish("store", &store);
-        tell_story(&mut cluster, &node, &store, is_fenced).await?;
-        let content = store.content(2).await?;
+        run_scenario(&mut cluster, &node, &store, is_fenced).await?;
+        let content = store.read_after(2).await?;
         println!("  the store has {content:?}");
         if content != expected {
             return Err(format!("it should have {expected:?}").into());
@@ -64,39 +64,42 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-async fn tell_story(
-    cluster: &mut Cluster<String>,
+async fn run_scenario(
+    cluster: &mut ProcessCluster<String>,
     node: &Node,
     store: &ActorRef<StoreMsg>,
     is_fenced: bool,
 ) -> Result<(), Box<dyn Error>> {
-    let order = |text: &str, stands_still| Order {
-        store: node.address().to_string(),
+    let request = |text: &str, pause_before_write| WriteRequest {
+        store_address: node.address().to_string(),
         text: text.to_owned(),
         is_fenced,
-        stands_still,
+        pause_before_write,
     };
-    let first = serde_json::to_string(&order("the prices of yesterday", true))?;
-    let second = serde_json::to_string(&order("the prices of today", false))?;
-    cluster.tell(0, &first).await?;
-    hear(cluster, 0).await?;
-    cluster.tell(1, &second).await?;
-    hear(cluster, 1).await?;
+    let first = serde_json::to_string(&request("the prices of yesterday", true))?;
+    let second = serde_json::to_string(&request("the prices of today", false))?;
+    cluster.send_line(0, &first).await?;
+    print_next_report(cluster, 0).await?;
+    cluster.send_line(1, &second).await?;
+    print_next_report(cluster, 1).await?;
     // It says so just before it does it.
-    store.content(1).await?;
-    cluster.pause(0, false)?;
-    hear(cluster, 0).await
+    store.read_after(1).await?;
+    cluster.set_paused(0, false)?;
+    print_next_report(cluster, 0).await
 }
 
 /// Waits for the next thing that a node says.
-async fn hear(cluster: &mut Cluster<String>, node: usize) -> Result<(), Box<dyn Error>> {
+async fn print_next_report(
+    cluster: &mut ProcessCluster<String>,
+    node: usize,
+) -> Result<(), Box<dyn Error>> {
     while cluster
-        .listen(PATIENCE)
+        .recv_status(WAIT_TIMEOUT)
         .await
         .ok_or("nobody says anything")?
         != node
     {}
-    let said = cluster.known(node).ok_or("it has ended")?;
-    println!("  {} {said}", cluster.nodes()[node].name);
+    let report = cluster.status(node).ok_or("it has ended")?;
+    println!("  {} {report}", cluster.nodes()[node].name);
     Ok(())
 }

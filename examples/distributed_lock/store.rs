@@ -9,7 +9,7 @@ pub struct Store {
     guard: FenceGuard<String>,
     writes: u32,
     /// Who wants to know the text after so many writes.
-    reader: Option<(u32, Reply<String>)>,
+    pending_read: Option<(u32, Reply<String>)>,
 }
 
 impl Default for Store {
@@ -18,7 +18,7 @@ impl Default for Store {
             text: String::new(),
             guard: FenceGuard::new("prices".to_owned(), 0),
             writes: 0,
-            reader: None,
+            pending_read: None,
         }
     }
 }
@@ -29,7 +29,7 @@ impl Store {
     #[message]
     fn write(&mut self, text: String) {
         self.text = text;
-        self.written();
+        self.record_write();
     }
 
     /// Writes what the last holder of the lock wants, and nobody before it.
@@ -37,27 +37,30 @@ impl Store {
     fn write_fenced(&mut self, text: Fenced<String, String>) {
         match self.guard.admit(text) {
             Ok(text) => self.text = text,
-            Err(why) => println!("  the store refuses that: {why}"),
+            Err(error) => println!("  the store refuses that: {error}"),
         }
-        self.written();
+        self.record_write();
     }
 
     /// The text after so many writes.
     #[message]
-    fn content(&mut self, writes: u32, reply: Reply<String>) {
-        self.reader = Some((writes, reply));
-        self.answer();
+    fn read_after(&mut self, writes: u32, reply: Reply<String>) {
+        self.pending_read = Some((writes, reply));
+        self.complete_pending_read();
     }
 }
 
 impl Store {
-    fn written(&mut self) {
+    fn record_write(&mut self) {
         self.writes += 1;
-        self.answer();
+        self.complete_pending_read();
     }
 
-    fn answer(&mut self) {
-        if let Some((_, reply)) = self.reader.take_if(|(writes, _)| *writes <= self.writes) {
+    fn complete_pending_read(&mut self) {
+        if let Some((_, reply)) = self
+            .pending_read
+            .take_if(|(writes, _)| *writes <= self.writes)
+        {
             reply.send(self.text.clone());
         }
     }

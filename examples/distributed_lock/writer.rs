@@ -5,68 +5,68 @@ use std::time::Duration;
 
 use greenroom::prelude::*;
 use greenroom::remote::Node;
-use greenroom_protocols::lock::{self, Held, Locks};
-use greenroom_protocols::log::Sessions;
-use greenroom_support::processes::{Seat, replica, stand_still};
+use greenroom_protocols::lock::{self, LockLease, Locks};
+use greenroom_protocols::replicated_log::Sessions;
+use greenroom_support::processes::{NodeSpec, pause_self, start_replica};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 
 use crate::store::StoreMsg;
 
 /// After so long another one gets the lock, if the holder says nothing.
-const TIME: Duration = Duration::from_secs(2);
+const LOCK_TTL: Duration = Duration::from_secs(2);
 
 /// What a node is to write, and where.
 #[derive(Serialize, Deserialize)]
-pub struct Order {
-    pub store: String,
+pub struct WriteRequest {
+    pub store_address: String,
     pub text: String,
     pub is_fenced: bool,
     /// Whether it is stopped just before it writes.
-    pub stands_still: bool,
+    pub pause_before_write: bool,
 }
 
-pub async fn run(seat: &Seat) -> Result<(), Box<dyn Error>> {
-    let (_system, node, locks) = replica::<Sessions<Locks>>(seat).await?;
+pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
+    let (_system, node, locks) = start_replica::<Sessions<Locks>>(node_args).await?;
     let mut lines = BufReader::new(stdin()).lines();
     while let Some(line) = lines.next_line().await? {
-        let order: Order = serde_json::from_str(&line)?;
-        let store = find(&node, &order.store).await?;
-        let write = async |held| write(&store, &order, &held).await;
+        let request: WriteRequest = serde_json::from_str(&line)?;
+        let store = lookup_store(&node, &request.store_address).await?;
+        let write = async |lease| write(&store, &request, &lease).await;
         // That the lock is lost meanwhile is the point of it all.
-        let _ = lock::hold(&locks, "prices", TIME, write).await;
+        let _ = lock::with_lock(&locks, "prices", LOCK_TTL, write).await;
     }
     Ok(())
 }
 
-async fn find(node: &Node, address: &str) -> Result<ActorRef<StoreMsg>, Box<dyn Error>> {
+async fn lookup_store(node: &Node, address: &str) -> Result<ActorRef<StoreMsg>, Box<dyn Error>> {
     Ok(node.connect(address).await?.lookup("store").await?)
 }
 
 async fn write(
     store: &ActorRef<StoreMsg>,
-    order: &Order,
-    held: &Held,
+    request: &WriteRequest,
+    lease: &LockLease,
 ) -> Result<(), SendError<StoreMsg>> {
     // This is the moment in which it is sure to have the lock.
-    let Some(fenced) = held.fence(order.text.clone()) else {
+    let Some(fenced) = lease.fence(request.text.clone()) else {
         return Ok(());
     };
-    if order.stands_still {
-        say("has the lock, and stands still");
-        stand_still().expect("it can be stopped");
-        say(&format!("wakes up, and writes {:?}", order.text));
+    if request.pause_before_write {
+        report("has the lock, and stands still");
+        pause_self().expect("it can be stopped");
+        report(&format!("wakes up, and writes {:?}", request.text));
     } else {
-        say(&format!("has the lock, and writes {:?}", order.text));
+        report(&format!("has the lock, and writes {:?}", request.text));
     }
     store
-        .tell(match order.is_fenced {
+        .tell(match request.is_fenced {
             true => StoreMsg::WriteFenced(fenced),
-            false => StoreMsg::Write(order.text.clone()),
+            false => StoreMsg::Write(request.text.clone()),
         })
         .await
 }
 
-fn say(what: &str) {
-    println!("{}", serde_json::json!(what));
+fn report(message: &str) {
+    println!("{}", serde_json::json!(message));
 }

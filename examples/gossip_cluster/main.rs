@@ -19,17 +19,17 @@
 //!   7.11 s  it goes on, in another life
 //! ```
 
-mod member;
+mod node;
 mod views;
 
 use std::error::Error;
 use std::time::Duration;
 
 use clap::Parser;
-use greenroom_support::processes::{Cluster, Seat, View};
-use member::Members;
+use greenroom_support::processes::{NodeSpec, ProcessCluster, View};
+use node::Members;
 use tokio::time::Instant;
-use views::{agree, have_heard, life};
+use views::{all_received, generation, views_agree};
 
 #[derive(Parser)]
 struct Args {
@@ -43,65 +43,76 @@ struct Args {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    if let Some(seat) = Seat::taken() {
-        return member::run(&seat).await;
+    if let Some(node_args) = NodeSpec::from_env() {
+        return node::run(&node_args).await;
     }
     let args = Args::parse();
-    let mut cluster = Cluster::start(args.nodes.into()).await?;
+    let mut cluster = ProcessCluster::start(args.nodes.into()).await?;
     if args.headless {
         return check(&mut cluster).await;
     }
     let columns = cluster.nodes().iter();
     let view = View {
         title: &|_| " who is there? ".to_owned(),
-        columns: columns.map(|by| format!("{} knows", by.name)).collect(),
+        columns: columns
+            .map(|observer| format!("{} knows", observer.name))
+            .collect(),
         cells: &views::row,
-        told: "let it tell all a word",
+        send_key_help: "let it tell all a word",
     };
-    greenroom_support::processes::show(&mut cluster, view).await
+    greenroom_support::processes::run_tui(&mut cluster, view).await
 }
 
 /// Longer than any of this takes, also on a machine that does something else.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-async fn check(cluster: &mut Cluster<Members>) -> Result<(), Box<dyn Error>> {
-    let began = Instant::now();
-    let say = |what: &str| println!("{:6.2} s  {what}", began.elapsed().as_secs_f64());
+async fn check(cluster: &mut ProcessCluster<Members>) -> Result<(), Box<dyn Error>> {
+    let start = Instant::now();
+    let log = |message: &str| println!("{:6.2} s  {message}", start.elapsed().as_secs_f64());
     let all: Vec<_> = (0..cluster.nodes().len()).collect();
-    let but = |gone: &[usize]| -> Vec<_> {
-        let rest = all.iter().filter(|node| !gone.contains(node));
-        rest.copied().collect()
+    let all_except = |excluded: &[usize]| -> Vec<_> {
+        let remaining = all.iter().filter(|node| !excluded.contains(node));
+        remaining.copied().collect()
     };
-    let (rest, fewer) = (but(&[2]), but(&[2, 3]));
-    let until = async |cluster: &mut Cluster<Members>,
-                       is_so: &dyn Fn(&Cluster<Members>) -> bool| {
-        cluster.until(PATIENCE, |it| is_so(it).then_some(())).await
-    };
-    until(cluster, &|it| agree(it, &all)).await?;
-    say(&format!("all {} know each other", all.len()));
+    let (survivors, connected) = (all_except(&[2]), all_except(&[2, 3]));
+    let wait_until =
+        async |cluster: &mut ProcessCluster<Members>,
+               condition: &dyn Fn(&ProcessCluster<Members>) -> bool| {
+            cluster
+                .wait_until(WAIT_TIMEOUT, |nodes| condition(nodes).then_some(()))
+                .await
+        };
+    wait_until(cluster, &|nodes| views_agree(nodes, &all)).await?;
+    log(&format!("all {} know each other", all.len()));
 
-    cluster.tell(1, "hello").await?;
-    until(cluster, &|it| have_heard(it, &all, 1, "hello")).await?;
-    say("all know the word that node-2 told");
+    cluster.send_line(1, "hello").await?;
+    wait_until(cluster, &|nodes| all_received(nodes, &all, 1, "hello")).await?;
+    log("all know the word that node-2 told");
 
     cluster.kill(2).await?;
-    until(cluster, &|it| agree(it, &rest)).await?;
-    say("node-3 was killed, and all others know");
+    wait_until(cluster, &|nodes| views_agree(nodes, &survivors)).await?;
+    log("node-3 was killed, and all others know");
 
-    let before = life(cluster, 0, 3);
-    cluster.cut(3, true)?;
-    until(cluster, &|it| agree(it, &fewer)).await?;
-    say("node-4 was cut off, and is lost to all others");
-    cluster.cut(3, false)?;
-    until(cluster, &|it| agree(it, &rest) && life(it, 0, 3) > before).await?;
-    say("it is back, in another life");
+    let old_generation = generation(cluster, 0, 3);
+    cluster.set_isolated(3, true)?;
+    wait_until(cluster, &|nodes| views_agree(nodes, &connected)).await?;
+    log("node-4 was cut off, and is lost to all others");
+    cluster.set_isolated(3, false)?;
+    wait_until(cluster, &|nodes| {
+        views_agree(nodes, &survivors) && generation(nodes, 0, 3) > old_generation
+    })
+    .await?;
+    log("it is back, in another life");
 
-    let before = life(cluster, 0, 3);
-    cluster.pause(3, true)?;
-    until(cluster, &|it| agree(it, &fewer)).await?;
-    say("it stands still, and is lost again");
-    cluster.pause(3, false)?;
-    until(cluster, &|it| agree(it, &rest) && life(it, 0, 3) > before).await?;
-    say("it goes on, in another life");
+    let old_generation = generation(cluster, 0, 3);
+    cluster.set_paused(3, true)?;
+    wait_until(cluster, &|nodes| views_agree(nodes, &connected)).await?;
+    log("it stands still, and is lost again");
+    cluster.set_paused(3, false)?;
+    wait_until(cluster, &|nodes| {
+        views_agree(nodes, &survivors) && generation(nodes, 0, 3) > old_generation
+    })
+    .await?;
+    log("it goes on, in another life");
     Ok(())
 }

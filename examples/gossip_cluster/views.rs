@@ -5,62 +5,81 @@ use std::collections::BTreeSet;
 use ratatui::style::Color;
 use ratatui::widgets::Cell;
 
-use crate::member::{Known, Members};
-use greenroom_support::processes::{Cluster, Place};
+use crate::node::{MemberView, Members};
+use greenroom_support::processes::{NodeHandle, ProcessCluster};
 
-fn known(cluster: &Cluster<Members>, by: usize, of: usize) -> Option<&Known> {
-    cluster.known(by)?.get(&cluster.nodes()[of].name)
+fn member_view(
+    cluster: &ProcessCluster<Members>,
+    observer: usize,
+    subject: usize,
+) -> Option<&MemberView> {
+    cluster
+        .status(observer)?
+        .get(&cluster.nodes()[subject].name)
 }
 
 /// Whether each of these nodes has heard this word of another one.
-pub fn have_heard(cluster: &Cluster<Members>, nodes: &[usize], of: usize, word: &str) -> bool {
-    let knows = |by| known(cluster, by, of).is_some_and(|it| it.word == word);
-    nodes.iter().copied().all(knows)
+pub fn all_received(
+    cluster: &ProcessCluster<Members>,
+    nodes: &[usize],
+    subject: usize,
+    message: &str,
+) -> bool {
+    let has_received = |observer| {
+        member_view(cluster, observer, subject).is_some_and(|view| view.message == message)
+    };
+    nodes.iter().copied().all(has_received)
 }
 
 /// In which life one node knows another.
-pub fn life(cluster: &Cluster<Members>, by: usize, of: usize) -> Option<u64> {
-    Some(known(cluster, by, of)?.began)
+pub fn generation(
+    cluster: &ProcessCluster<Members>,
+    observer: usize,
+    subject: usize,
+) -> Option<u64> {
+    Some(member_view(cluster, observer, subject)?.generation)
 }
 
 /// Whether each of these nodes knows all of them, in the same lives, and nobody else.
-pub fn agree(cluster: &Cluster<Members>, nodes: &[usize]) -> bool {
+pub fn views_agree(cluster: &ProcessCluster<Members>, nodes: &[usize]) -> bool {
     let names = nodes.iter().map(|node| &cluster.nodes()[*node].name);
     let names: BTreeSet<_> = names.collect();
-    let known = nodes.iter().map(|node| cluster.known(*node));
-    let views: BTreeSet<Vec<_>> = known
-        .map(|known| {
-            known
+    let reports = nodes.iter().map(|node| cluster.status(*node));
+    let views: BTreeSet<Vec<_>> = reports
+        .map(|members| {
+            members
                 .into_iter()
                 .flatten()
-                .map(|(name, it)| (name, it.began))
+                .map(|(name, view)| (name, view.generation))
                 .collect()
         })
         .collect();
-    let known: BTreeSet<_> = views.iter().flatten().map(|(name, _)| *name).collect();
-    views.len() == 1 && known == names
+    let seen: BTreeSet<_> = views.iter().flatten().map(|(name, _)| *name).collect();
+    views.len() == 1 && seen == names
 }
 
 /// What each node knows of one of them.
-pub fn row(cluster: &Cluster<Members>, of: &Place<Members>) -> Vec<Cell<'static>> {
-    let by = cluster.nodes().iter();
-    by.map(|by| {
-        by.known
-            .as_ref()
-            .map_or_else(Cell::default, |known| cell(known.get(&of.name)))
-    })
-    .collect()
+pub fn row(cluster: &ProcessCluster<Members>, subject: &NodeHandle<Members>) -> Vec<Cell<'static>> {
+    let observers = cluster.nodes().iter();
+    observers
+        .map(|observer| {
+            observer
+                .status
+                .as_ref()
+                .map_or_else(Cell::default, |members| cell(members.get(&subject.name)))
+        })
+        .collect()
 }
 
 /// In words and colours that can be told apart without each other.
-fn cell(known: Option<&Known>) -> Cell<'static> {
-    let Some(known) = known else {
+fn cell(view: Option<&MemberView>) -> Cell<'static> {
+    let Some(view) = view else {
         return Cell::new("× gone").style(Color::Red);
     };
-    let (sign, colour) = match known.is_suspect {
+    let (label, colour) = match view.is_suspect {
         true => ("? suspect", Color::Yellow),
         false => ("● there", Color::Green),
     };
-    let (incarnation, phi, word) = (known.incarnation, known.phi, &known.word);
-    Cell::new(format!("{sign} {incarnation}\nphi {phi:.1}\n{word}")).style(colour)
+    let (incarnation, phi, message) = (view.incarnation, view.phi, &view.message);
+    Cell::new(format!("{label} {incarnation}\nphi {phi:.1}\n{message}")).style(colour)
 }

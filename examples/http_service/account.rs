@@ -4,39 +4,39 @@ use std::sync::Arc;
 
 use greenroom::prelude::*;
 
-use crate::store::{Account, Cents, Change, Name, Store, StoreError, Transfer};
+use crate::store::{Account, AccountChange, AccountName, Cents, Store, StoreError, Transfer};
 
 /// What may be on an account by deposits: far below where adding could overflow.
-pub const BALANCE_MAX: Cents = 1_000_000_000_000_000;
+pub const MAX_BALANCE: Cents = 1_000_000_000_000_000;
 
 pub enum AccountMsg {
     /// `None`: nothing was ever paid in.
     Balance(Reply<Option<Cents>>),
     /// Answered with the new balance, once it is durable.
-    Deposit(Cents, Reply<Result<Cents, Refused>>),
+    Deposit(Cents, Reply<Result<Cents, AccountError>>),
     /// Answered once the money has left durably: then the transfer is on its way.
-    Send(Name, Cents, Reply<Result<Transfer, Refused>>),
+    Send(AccountName, Cents, Reply<Result<Transfer, AccountError>>),
     /// Takes a transfer in, once however often it comes.
     Receive(Transfer, Reply<()>),
 }
 
 /// A request that the account's state does not allow.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub enum Refused {
-    NotEnough,
-    TooMuch,
-    Unknown,
+pub enum AccountError {
+    InsufficientFunds,
+    BalanceLimitExceeded,
+    NotFound,
 }
 
 pub struct AccountActor {
-    name: Name,
+    name: AccountName,
     store: Arc<dyn Store>,
     /// What is durable; `None` as long as there is no such account.
     account: Option<Account>,
 }
 
 impl AccountActor {
-    pub fn new(name: Name, store: Arc<dyn Store>) -> Self {
+    pub fn new(name: AccountName, store: Arc<dyn Store>) -> Self {
         Self {
             name,
             store,
@@ -49,26 +49,26 @@ impl AccountActor {
     async fn commit(
         &mut self,
         account: Account,
-        sends: Option<Transfer>,
-        receives: Option<String>,
+        outgoing: Option<Transfer>,
+        incoming: Option<String>,
     ) -> Result<bool, Failure> {
-        let change = Change {
+        let change = AccountChange {
             name: self.name.clone(),
             account,
-            sends,
-            receives,
+            outgoing,
+            incoming,
         };
-        let is_done = self.store.commit(change).await.map_err(store_failed)?;
-        if is_done {
+        let is_applied = self.store.commit(change).await.map_err(store_failure)?;
+        if is_applied {
             self.account = Some(account);
         }
-        Ok(is_done)
+        Ok(is_applied)
     }
 
-    async fn deposit(&mut self, amount: Cents) -> Result<Result<Cents, Refused>, Failure> {
+    async fn deposit(&mut self, amount: Cents) -> Result<Result<Cents, AccountError>, Failure> {
         let mut account = self.account.unwrap_or_default();
-        if account.balance + amount > BALANCE_MAX {
-            return Ok(Err(Refused::TooMuch));
+        if account.balance + amount > MAX_BALANCE {
+            return Ok(Err(AccountError::BalanceLimitExceeded));
         }
         account.balance += amount;
         self.commit(account, None, None).await?;
@@ -77,19 +77,19 @@ impl AccountActor {
 
     async fn send(
         &mut self,
-        to: Name,
+        to: AccountName,
         amount: Cents,
-    ) -> Result<Result<Transfer, Refused>, Failure> {
+    ) -> Result<Result<Transfer, AccountError>, Failure> {
         let Some(mut account) = self.account else {
-            return Ok(Err(Refused::Unknown));
+            return Ok(Err(AccountError::NotFound));
         };
-        let Some(rest) = account.balance.checked_sub(amount) else {
-            return Ok(Err(Refused::NotEnough));
+        let Some(remaining) = account.balance.checked_sub(amount) else {
+            return Ok(Err(AccountError::InsufficientFunds));
         };
-        let id = format!("{}:{}", self.name, account.sent);
+        let id = format!("{}:{}", self.name, account.transfers_sent);
         let transfer = Transfer { id, to, amount };
-        account.balance = rest;
-        account.sent += 1;
+        account.balance = remaining;
+        account.transfers_sent += 1;
         self.commit(account, Some(transfer.clone()), None).await?;
         Ok(Ok(transfer))
     }
@@ -104,7 +104,7 @@ impl AccountActor {
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "what `map_err` calls")]
-fn store_failed(error: StoreError) -> Failure {
+fn store_failure(error: StoreError) -> Failure {
     Failure::message(format!("store: {error}"))
 }
 
@@ -112,7 +112,7 @@ impl Actor for AccountActor {
     type Msg = AccountMsg;
 
     async fn started(&mut self, _ctx: &mut Context<Self>) -> ActorResult {
-        self.account = self.store.load(&self.name).await.map_err(store_failed)?;
+        self.account = self.store.load(&self.name).await.map_err(store_failure)?;
         Ok(())
     }
 

@@ -7,35 +7,39 @@ use greenroom::Entities;
 use greenroom::prelude::*;
 
 use crate::account::{AccountActor, AccountMsg};
-use crate::store::{Name, Store, Transfer};
+use crate::store::{AccountName, Store, Transfer};
 
 /// How accounts are run.
-pub struct Settings {
+pub struct AccountsConfig {
     pub store: Arc<dyn Store>,
     /// When an account without requests goes from memory.
-    pub idle_after: Duration,
+    pub passivate_after: Duration,
     /// How many requests may wait for one account.
-    pub mailbox: usize,
+    pub mailbox_capacity: usize,
 }
 
 /// How the rest of the program reaches accounts.
 #[derive(Clone)]
-pub struct Accounts(Entities<Name, AccountMsg>);
+pub struct Accounts(Entities<AccountName, AccountMsg>);
 
 impl Accounts {
-    pub async fn start(system: &System, settings: Settings) -> Result<Self, SpawnError> {
-        let Settings { store, mailbox, .. } = settings;
-        let its_store = Arc::clone(&store);
+    pub async fn start(system: &System, config: AccountsConfig) -> Result<Self, SpawnError> {
+        let AccountsConfig {
+            store,
+            mailbox_capacity: mailbox,
+            ..
+        } = config;
+        let entity_store = Arc::clone(&store);
         let entities = system
-            .entities("accounts", move |name: &Name| {
-                AccountActor::new(name.clone(), Arc::clone(&its_store))
+            .entities("accounts", move |name: &AccountName| {
+                AccountActor::new(name.clone(), Arc::clone(&entity_store))
             })
-            .idle(settings.idle_after)
+            .passivate_after(config.passivate_after)
             .mailbox(move |m| m.capacity(mailbox).overflow(Overflow::Reject));
         let accounts = Self(entities.await?);
-        let courier = accounts.clone();
-        let factory = move || Courier {
-            accounts: courier.clone(),
+        let relay_accounts = accounts.clone();
+        let factory = move || TransferRelay {
+            accounts: relay_accounts.clone(),
             store: Arc::clone(&store),
         };
         system.spawn("courier", factory).await?;
@@ -44,12 +48,12 @@ impl Accounts {
 
     pub async fn ask<R: Send + 'static>(
         &self,
-        name: &Name,
-        make: impl FnOnce(Reply<R>) -> AccountMsg,
+        name: &AccountName,
+        make_message: impl FnOnce(Reply<R>) -> AccountMsg,
     ) -> Result<R, AskError> {
         // Each name is a key, so none is refused before the system ends.
         let account = self.0.get(name).map_err(|_| AskError::Stopped)?;
-        account.ask(make).await
+        account.ask(make_message).await
     }
 
     /// Brings a transfer to its receiver. When that fails the courier tries again later.
@@ -61,23 +65,23 @@ impl Accounts {
 
 /// Brings transfers to their receivers that were left on their way: by a crash in between, or since
 /// the receiver had no room.
-struct Courier {
+struct TransferRelay {
     accounts: Accounts,
     store: Arc<dyn Store>,
 }
 
-struct Round;
+struct Tick;
 
-impl Actor for Courier {
-    type Msg = Round;
+impl Actor for TransferRelay {
+    type Msg = Tick;
 
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
-        ctx.set_timer("first", Duration::ZERO, Round)?;
-        ctx.set_interval("next", Duration::from_secs(1), || Round)?;
+        ctx.set_timer("first", Duration::ZERO, Tick)?;
+        ctx.set_interval("next", Duration::from_secs(1), || Tick)?;
         Ok(())
     }
 
-    async fn handle(&mut self, _round: Round, _ctx: &mut Context<Self>) -> ActorResult {
+    async fn handle(&mut self, _tick: Tick, _ctx: &mut Context<Self>) -> ActorResult {
         let pending = self.store.pending(1_000).await;
         for transfer in pending.unwrap_or_default() {
             // What fails now is still pending in the next round.

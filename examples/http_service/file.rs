@@ -12,22 +12,22 @@ use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition, WriteTran
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 
-use crate::store::{Account, Change, Name, Store, StoreError, Transfer};
+use crate::store::{Account, AccountChange, AccountName, Store, StoreError, Transfer};
 
 const ACCOUNTS: TableDefinition<'_, &str, (u64, u64)> = TableDefinition::new("accounts");
 const TRANSFERS: TableDefinition<'_, &str, (&str, u64)> = TableDefinition::new("transfers");
 
 /// The most changes of one transaction.
-const GROUP_MAX: usize = 256;
+const MAX_BATCH_SIZE: usize = 256;
 
-type Request = (Change, oneshot::Sender<Result<bool, String>>);
+type CommitRequest = (AccountChange, oneshot::Sender<Result<bool, String>>);
 
-pub struct File {
+pub struct FileStore {
     database: Arc<Database>,
-    changes: mpsc::Sender<Request>,
+    changes: mpsc::Sender<CommitRequest>,
 }
 
-impl File {
+impl FileStore {
     /// Opens the file, or makes a new one.
     pub fn open(path: &Path) -> Result<Self, StoreError> {
         let database = Arc::new(Database::create(path)?);
@@ -35,29 +35,29 @@ impl File {
         transaction.open_table(ACCOUNTS)?;
         transaction.open_table(TRANSFERS)?;
         transaction.commit()?;
-        let (changes, requests) = mpsc::channel(GROUP_MAX);
-        let writes = Arc::clone(&database);
+        let (changes, requests) = mpsc::channel(MAX_BATCH_SIZE);
+        let writer_database = Arc::clone(&database);
         std::thread::Builder::new()
             .name("store".to_owned())
-            .spawn(move || write_groups(&writes, requests))?;
+            .spawn(move || run_writer(&writer_database, requests))?;
         Ok(Self { database, changes })
     }
 }
 
 /// Writes what was asked for, group by group, until the store is dropped.
-fn write_groups(database: &Database, mut requests: mpsc::Receiver<Request>) {
-    let mut group = Vec::new();
+fn run_writer(database: &Database, mut requests: mpsc::Receiver<CommitRequest>) {
+    let mut batch = Vec::new();
     while let Some(first) = requests.blocking_recv() {
-        group.push(first);
-        while group.len() < GROUP_MAX
-            && let Ok(more) = requests.try_recv()
+        batch.push(first);
+        while batch.len() < MAX_BATCH_SIZE
+            && let Ok(request) = requests.try_recv()
         {
-            group.push(more);
+            batch.push(request);
         }
-        let written = write_group(database, &group);
-        for (at, (_, reply)) in group.drain(..).enumerate() {
+        let written = write_batch(database, &batch);
+        for (index, (_, reply)) in batch.drain(..).enumerate() {
             let result = match &written {
-                Ok(done) => Ok(done[at]),
+                Ok(applied) => Ok(applied[index]),
                 Err(error) => Err(error.to_string()),
             };
             // Who has gone needs no answer.
@@ -66,53 +66,64 @@ fn write_groups(database: &Database, mut requests: mpsc::Receiver<Request>) {
     }
 }
 
-fn write_group(database: &Database, group: &[Request]) -> Result<Vec<bool>, StoreError> {
+fn write_batch(database: &Database, batch: &[CommitRequest]) -> Result<Vec<bool>, StoreError> {
     // Its durability is `Immediate` by default: `commit` returns once the disk has it.
     let transaction = database.begin_write()?;
-    let changes = group.iter().map(|(change, _)| write(&transaction, change));
-    let done = changes.collect::<Result<_, _>>()?;
+    let changes = batch
+        .iter()
+        .map(|(change, _)| apply_change(&transaction, change));
+    let applied = changes.collect::<Result<_, _>>()?;
     transaction.commit()?;
-    Ok(done)
+    Ok(applied)
 }
 
-fn write(transaction: &WriteTransaction, change: &Change) -> Result<bool, StoreError> {
+fn apply_change(
+    transaction: &WriteTransaction,
+    change: &AccountChange,
+) -> Result<bool, StoreError> {
     let mut transfers = transaction.open_table(TRANSFERS)?;
-    if let Some(id) = &change.receives
+    if let Some(id) = &change.incoming
         && transfers.remove(id.as_str())?.is_none()
     {
         return Ok(false);
     }
-    if let Some(Transfer { id, to, amount }) = &change.sends {
+    if let Some(Transfer { id, to, amount }) = &change.outgoing {
         transfers.insert(id.as_str(), (to.as_str(), *amount))?;
     }
-    let Account { balance, sent } = change.account;
+    let Account {
+        balance,
+        transfers_sent: sent,
+    } = change.account;
     let mut accounts = transaction.open_table(ACCOUNTS)?;
     accounts.insert(change.name.as_str(), (balance, sent))?;
     Ok(true)
 }
 
 #[async_trait]
-impl Store for File {
-    async fn load(&self, name: &Name) -> Result<Option<Account>, StoreError> {
+impl Store for FileStore {
+    async fn load(&self, name: &AccountName) -> Result<Option<Account>, StoreError> {
         let (database, name) = (Arc::clone(&self.database), name.clone());
         spawn_blocking(move || {
             let accounts = database.begin_read()?.open_table(ACCOUNTS)?;
             let row = accounts.get(name.as_str())?;
             Ok(row.map(|row| {
-                let (balance, sent) = row.value();
-                Account { balance, sent }
+                let (balance, transfers_sent) = row.value();
+                Account {
+                    balance,
+                    transfers_sent,
+                }
             }))
         })
         .await?
     }
 
-    async fn commit(&self, change: Change) -> Result<bool, StoreError> {
-        let (reply, answer) = oneshot::channel();
+    async fn commit(&self, change: AccountChange) -> Result<bool, StoreError> {
+        let (reply, response) = oneshot::channel();
         self.changes
             .send((change, reply))
             .await
             .map_err(|_| "the store's thread has ended")?;
-        Ok(answer.await??)
+        Ok(response.await??)
     }
 
     async fn pending(&self, limit: usize) -> Result<Vec<Transfer>, StoreError> {

@@ -57,17 +57,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Parser;
-use greenroom::{Phase, System};
+use greenroom::{ShutdownPhase, System};
 use greenroom_support::http::BoxError;
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
 
-use bank::{Accounts, Settings};
-use file::File;
-use store::{InMemory, Store};
+use bank::{Accounts, AccountsConfig};
+use file::FileStore;
+use store::{MemoryStore, Store};
 
 /// How long requests may take that are under way at a shutdown.
-const DRAIN: Duration = Duration::from_secs(10);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An account service over HTTP, with an actor for each account.
 #[derive(Parser, Clone)]
@@ -81,7 +81,7 @@ struct Args {
     #[arg(long, default_value_t = 60_000, value_parser = clap::value_parser!(u64).range(1..))]
     idle_ms: u64,
     /// How many requests may wait for one account.
-    #[arg(long, default_value_t = 16, value_parser = mailbox)]
+    #[arg(long, default_value_t = 16, value_parser = parse_mailbox_capacity)]
     mailbox: usize,
     /// Runs the demo and checks its sums.
     #[arg(long)]
@@ -91,10 +91,10 @@ struct Args {
     seconds: u64,
 }
 
-fn mailbox(text: &str) -> Result<usize, String> {
-    let places = text.parse().map_err(|error| format!("{error}"))?;
-    if (1..=100_000).contains(&places) {
-        Ok(places)
+fn parse_mailbox_capacity(text: &str) -> Result<usize, String> {
+    let capacity = text.parse().map_err(|error| format!("{error}"))?;
+    if (1..=100_000).contains(&capacity) {
+        Ok(capacity)
     } else {
         Err("a mailbox has 1 to 100000 places".to_owned())
     }
@@ -129,35 +129,40 @@ async fn serve(args: &Args) -> Result<(), BoxError> {
 }
 
 /// A service that runs; shutting its system down ends it.
-struct Running {
+struct RunningService {
     address: SocketAddr,
     system: System,
 }
 
-async fn start(args: &Args) -> Result<Running, BoxError> {
+async fn start(args: &Args) -> Result<RunningService, BoxError> {
     let store: Arc<dyn Store> = match &args.data {
-        Some(path) => Arc::new(File::open(path)?),
-        None => Arc::new(InMemory::default()),
+        Some(path) => Arc::new(FileStore::open(path)?),
+        None => Arc::new(MemoryStore::default()),
     };
     let system = System::new("accounts");
-    let settings = Settings {
+    let config = AccountsConfig {
         store: Arc::clone(&store),
-        idle_after: Duration::from_millis(args.idle_ms),
-        mailbox: args.mailbox,
+        passivate_after: Duration::from_millis(args.idle_ms),
+        mailbox_capacity: args.mailbox,
     };
-    let accounts = Accounts::start(&system, settings).await?;
+    let accounts = Accounts::start(&system, config).await?;
     let listener = TcpListener::bind(args.listen).await?;
     let address = listener.local_addr()?;
 
-    let closing = Arc::new(Notify::new());
-    let told = Arc::clone(&closing);
+    let shutdown = Arc::new(Notify::new());
+    let shutdown_signal = Arc::clone(&shutdown);
     let server = axum::serve(listener, routes::routes(accounts, store))
-        .with_graceful_shutdown(async move { told.notified().await });
+        .with_graceful_shutdown(async move { shutdown_signal.notified().await });
     let server = tokio::spawn(server.into_future());
-    system.on_shutdown(Phase::Drain, "http", DRAIN, move || async move {
-        closing.notify_one();
-        // It ends when the last request is answered.
-        let _ = server.await;
-    });
-    Ok(Running { address, system })
+    system.on_shutdown(
+        ShutdownPhase::Drain,
+        "http",
+        DRAIN_TIMEOUT,
+        move || async move {
+            shutdown.notify_one();
+            // It ends when the last request is answered.
+            let _ = server.await;
+        },
+    );
+    Ok(RunningService { address, system })
 }

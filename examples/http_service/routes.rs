@@ -12,15 +12,15 @@ use greenroom::{AskError, Outcome};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::account::{AccountMsg, Refused};
+use crate::account::{AccountError, AccountMsg};
 use crate::bank::Accounts;
-use crate::store::{Cents, Name, Store};
+use crate::store::{AccountName, Cents, Store};
 
 /// The most that one request may move.
-const AMOUNT_MAX: Cents = 1_000_000_000_000;
+const MAX_AMOUNT: Cents = 1_000_000_000_000;
 
 #[derive(Clone)]
-struct Service {
+struct AppState {
     accounts: Accounts,
     store: Arc<dyn Store>,
 }
@@ -32,61 +32,61 @@ pub fn routes(accounts: Accounts, store: Arc<dyn Store>) -> Router {
         .route("/accounts/{name}/transfers", post(transfer))
         .route("/transfers", get(pending))
         .layer(DefaultBodyLimit::max(16 * 1024))
-        .with_state(Service { accounts, store })
+        .with_state(AppState { accounts, store })
 }
 
 /// What goes wrong in a request, as its answer.
-enum Problem {
+enum ApiError {
     /// The request itself is wrong.
-    Bad(String),
+    BadRequest(String),
     /// The account's state does not allow it.
-    Refused(Refused),
+    Account(AccountError),
     /// It could not be handled, or it is not known whether it was.
     Ask(AskError),
     Internal(String),
 }
 
-impl From<AskError> for Problem {
+impl From<AskError> for ApiError {
     fn from(error: AskError) -> Self {
         Self::Ask(error)
     }
 }
 
-impl From<Refused> for Problem {
-    fn from(refused: Refused) -> Self {
-        Self::Refused(refused)
+impl From<AccountError> for ApiError {
+    fn from(error: AccountError) -> Self {
+        Self::Account(error)
     }
 }
 
-impl From<JsonRejection> for Problem {
+impl From<JsonRejection> for ApiError {
     fn from(rejection: JsonRejection) -> Self {
-        Self::Bad(rejection.body_text())
+        Self::BadRequest(rejection.body_text())
     }
 }
 
-impl IntoResponse for Problem {
+impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let (status, text) = match self {
-            Self::Bad(text) => (StatusCode::BAD_REQUEST, text),
-            Self::Refused(Refused::Unknown) => {
+            Self::BadRequest(text) => (StatusCode::BAD_REQUEST, text),
+            Self::Account(AccountError::NotFound) => {
                 (StatusCode::NOT_FOUND, "there is no such account".to_owned())
             }
-            Self::Refused(Refused::NotEnough) => (
+            Self::Account(AccountError::InsufficientFunds) => (
                 StatusCode::CONFLICT,
                 "there is not enough on the account".to_owned(),
             ),
-            Self::Refused(Refused::TooMuch) => (
+            Self::Account(AccountError::BalanceLimitExceeded) => (
                 StatusCode::CONFLICT,
                 "there would be too much on the account".to_owned(),
             ),
             // Certainly not handled: asking again is safe, a little later.
             Self::Ask(error) if error.outcome() == Outcome::Refused => {
                 let text = format!("not done, ask again: {error}");
-                let answer = (
+                let response = (
                     StatusCode::SERVICE_UNAVAILABLE,
                     Json(json!({ "error": text })),
                 );
-                return ([(header::RETRY_AFTER, "1")], answer).into_response();
+                return ([(header::RETRY_AFTER, "1")], response).into_response();
             }
             Self::Ask(error) => {
                 let text = format!("look at the balance before you ask again: {error}");
@@ -98,24 +98,26 @@ impl IntoResponse for Problem {
     }
 }
 
-type Answer = Result<(StatusCode, Json<Value>), Problem>;
+type ApiResult = Result<(StatusCode, Json<Value>), ApiError>;
 
-fn name(text: &str) -> Result<Name, Problem> {
-    text.parse().map_err(Problem::Bad)
+fn parse_name(text: &str) -> Result<AccountName, ApiError> {
+    text.parse().map_err(ApiError::BadRequest)
 }
 
-fn amount(amount: Cents) -> Result<Cents, Problem> {
-    if (1..=AMOUNT_MAX).contains(&amount) {
+fn validate_amount(amount: Cents) -> Result<Cents, ApiError> {
+    if (1..=MAX_AMOUNT).contains(&amount) {
         Ok(amount)
     } else {
-        Err(Problem::Bad(format!("an amount is 1 to {AMOUNT_MAX}")))
+        Err(ApiError::BadRequest(format!(
+            "an amount is 1 to {MAX_AMOUNT}"
+        )))
     }
 }
 
-async fn balance(State(service): State<Service>, Path(account): Path<String>) -> Answer {
-    let name = name(&account)?;
-    let balance = service.accounts.ask(&name, AccountMsg::Balance).await?;
-    let balance = balance.ok_or(Refused::Unknown)?;
+async fn balance(State(app): State<AppState>, Path(account): Path<String>) -> ApiResult {
+    let name = parse_name(&account)?;
+    let balance = app.accounts.ask(&name, AccountMsg::Balance).await?;
+    let balance = balance.ok_or(AccountError::NotFound)?;
     Ok((
         StatusCode::OK,
         Json(json!({ "name": name, "balance": balance })),
@@ -124,43 +126,45 @@ async fn balance(State(service): State<Service>, Path(account): Path<String>) ->
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Deposit {
+struct DepositRequest {
     amount: Cents,
 }
 
 async fn deposit(
-    State(service): State<Service>,
+    State(app): State<AppState>,
     Path(account): Path<String>,
-    body: Result<Json<Deposit>, JsonRejection>,
-) -> Answer {
-    let (name, Json(Deposit { amount: cents })) = (name(&account)?, body?);
-    let cents = amount(cents)?;
+    body: Result<Json<DepositRequest>, JsonRejection>,
+) -> ApiResult {
+    let (name, Json(DepositRequest { amount: cents })) = (parse_name(&account)?, body?);
+    let cents = validate_amount(cents)?;
     let deposit = |reply| AccountMsg::Deposit(cents, reply);
-    let balance = service.accounts.ask(&name, deposit).await??;
+    let balance = app.accounts.ask(&name, deposit).await??;
     Ok((StatusCode::OK, Json(json!({ "balance": balance }))))
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct SendMoney {
+struct TransferRequest {
     to: String,
     amount: Cents,
 }
 
 /// 200 once the receiver has the money, 202 when it is durable but still on its way.
 async fn transfer(
-    State(service): State<Service>,
+    State(app): State<AppState>,
     Path(account): Path<String>,
-    body: Result<Json<SendMoney>, JsonRejection>,
-) -> Answer {
-    let (from, Json(SendMoney { to, amount: cents })) = (name(&account)?, body?);
-    let (to, cents) = (name(&to)?, amount(cents)?);
+    body: Result<Json<TransferRequest>, JsonRejection>,
+) -> ApiResult {
+    let (from, Json(TransferRequest { to, amount: cents })) = (parse_name(&account)?, body?);
+    let (to, cents) = (parse_name(&to)?, validate_amount(cents)?);
     if from == to {
-        return Err(Problem::Bad("a transfer needs two accounts".to_owned()));
+        return Err(ApiError::BadRequest(
+            "a transfer needs two accounts".to_owned(),
+        ));
     }
     let send = |reply| AccountMsg::Send(to.clone(), cents, reply);
-    let transfer = service.accounts.ask(&from, send).await??;
-    let delivered = service.accounts.deliver(&transfer).await;
+    let transfer = app.accounts.ask(&from, send).await??;
+    let delivered = app.accounts.deliver(&transfer).await;
     let (status, text) = match delivered {
         Ok(()) => (StatusCode::OK, "done"),
         Err(_) => (StatusCode::ACCEPTED, "on its way"),
@@ -169,8 +173,8 @@ async fn transfer(
 }
 
 /// How many transfers are on their way.
-async fn pending(State(service): State<Service>) -> Answer {
-    let pending = service.store.pending(1_000).await;
-    let pending = pending.map_err(|error| Problem::Internal(error.to_string()))?;
+async fn pending(State(app): State<AppState>) -> ApiResult {
+    let pending = app.store.pending(1_000).await;
+    let pending = pending.map_err(|error| ApiError::Internal(error.to_string()))?;
     Ok((StatusCode::OK, Json(json!({ "pending": pending.len() }))))
 }

@@ -13,21 +13,21 @@ pub type Cents = u64;
 
 /// The name of an account: 1 to 32 of `a` to `z`, `0` to `9` and `-`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub struct Name(String);
+pub struct AccountName(String);
 
-impl Name {
+impl AccountName {
     pub fn as_str(&self) -> &str {
         &self.0
     }
 }
 
-impl fmt::Display for Name {
+impl fmt::Display for AccountName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-impl FromStr for Name {
+impl FromStr for AccountName {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -45,24 +45,24 @@ impl FromStr for Name {
 pub struct Account {
     pub balance: Cents,
     /// How many transfers it has sent; the next one gets its name from this number.
-    pub sent: u64,
+    pub transfers_sent: u64,
 }
 
 /// Money between two accounts: the sender has paid it, the receiver does not have it yet.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Transfer {
     pub id: String,
-    pub to: Name,
+    pub to: AccountName,
     pub amount: Cents,
 }
 
 /// A change of one account, and of the transfer that it belongs to.
-pub struct Change {
-    pub name: Name,
+pub struct AccountChange {
+    pub name: AccountName,
     pub account: Account,
-    pub sends: Option<Transfer>,
+    pub outgoing: Option<Transfer>,
     /// The transfer that this change takes in.
-    pub receives: Option<String>,
+    pub incoming: Option<String>,
 }
 
 /// What went wrong in a store. Whether the change is durable all the same is not known.
@@ -71,11 +71,11 @@ pub type StoreError = Box<dyn std::error::Error + Send + Sync>;
 /// Keeps accounts and the transfers between them.
 #[async_trait]
 pub trait Store: Send + Sync + 'static {
-    async fn load(&self, name: &Name) -> Result<Option<Account>, StoreError>;
+    async fn load(&self, name: &AccountName) -> Result<Option<Account>, StoreError>;
 
     /// Makes a change durable, as a whole or not at all. `false` when the transfer that it takes in
     /// is not on its way any more: then it was taken in before, and nothing is changed.
-    async fn commit(&self, change: Change) -> Result<bool, StoreError>;
+    async fn commit(&self, change: AccountChange) -> Result<bool, StoreError>;
 
     /// The first transfers that are on their way, at most `limit`.
     async fn pending(&self, limit: usize) -> Result<Vec<Transfer>, StoreError>;
@@ -83,36 +83,36 @@ pub trait Store: Send + Sync + 'static {
 
 /// Keeps everything in memory, until the process ends.
 #[derive(Default)]
-pub struct InMemory {
+pub struct MemoryStore {
     tables: Mutex<Tables>,
 }
 
 #[derive(Default)]
 struct Tables {
-    accounts: BTreeMap<Name, Account>,
+    accounts: BTreeMap<AccountName, Account>,
     transfers: BTreeMap<String, Transfer>,
 }
 
-impl InMemory {
+impl MemoryStore {
     fn tables(&self) -> std::sync::MutexGuard<'_, Tables> {
         self.tables.lock().expect("nobody panics with the lock")
     }
 }
 
 #[async_trait]
-impl Store for InMemory {
-    async fn load(&self, name: &Name) -> Result<Option<Account>, StoreError> {
+impl Store for MemoryStore {
+    async fn load(&self, name: &AccountName) -> Result<Option<Account>, StoreError> {
         Ok(self.tables().accounts.get(name).copied())
     }
 
-    async fn commit(&self, change: Change) -> Result<bool, StoreError> {
+    async fn commit(&self, change: AccountChange) -> Result<bool, StoreError> {
         let mut tables = self.tables();
-        if let Some(id) = &change.receives
+        if let Some(id) = &change.incoming
             && tables.transfers.remove(id).is_none()
         {
             return Ok(false);
         }
-        if let Some(transfer) = change.sends {
+        if let Some(transfer) = change.outgoing {
             tables.transfers.insert(transfer.id.clone(), transfer);
         }
         tables.accounts.insert(change.name, change.account);

@@ -18,7 +18,7 @@
 //! 412 were counted, and no count is lost
 //! ```
 
-mod member;
+mod node;
 
 use std::cell::Cell;
 use std::error::Error;
@@ -26,8 +26,8 @@ use std::time::Duration;
 
 use clap::Parser;
 use greenroom_protocols::FenceGuard;
-use greenroom_support::processes::{Cluster, Place, Seat, View};
-use member::Known;
+use greenroom_support::processes::{NodeHandle, NodeSpec, ProcessCluster, View};
+use node::NodeStatus;
 use ratatui::widgets::Cell as Text;
 use tokio::time::{Instant, timeout};
 
@@ -41,154 +41,168 @@ struct Args {
 const NODES: usize = 5;
 
 /// Longer than any of this takes, also on a machine that does something else.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    if let Some(seat) = Seat::taken() {
-        return member::run(&seat).await;
+    if let Some(node_args) = NodeSpec::from_env() {
+        return node::run(&node_args).await;
     }
     let args = Args::parse();
-    let mut cluster = Cluster::start(NODES).await?;
+    let mut cluster = ProcessCluster::start(NODES).await?;
     match args.headless {
         true => check(&mut cluster).await,
-        false => watch(&mut cluster).await,
+        false => run_tui(&mut cluster).await,
     }
 }
 
 /// Who leads, and since which epoch. Who stands still may believe so too, but not of the last one.
-fn leader(cluster: &Cluster<Known>) -> Option<(u64, usize)> {
-    let orders = (0..NODES).filter_map(|node| {
-        let order = cluster.known(node)?.order.as_ref()?;
-        Some((order.epoch().number(), node))
+fn leader(cluster: &ProcessCluster<NodeStatus>) -> Option<(u64, usize)> {
+    let claims = (0..NODES).filter_map(|node| {
+        let token = cluster.status(node)?.fencing_token.as_ref()?;
+        Some((token.epoch().number(), node))
     });
-    orders.max()
+    claims.max()
 }
 
-fn count(cluster: &Cluster<Known>) -> u64 {
-    let known = (0..NODES).filter_map(|node| cluster.known(node));
-    known.map(|it| it.count).max().unwrap_or_default()
+fn max_count(cluster: &ProcessCluster<NodeStatus>) -> u64 {
+    let statuses = (0..NODES).filter_map(|node| cluster.status(node));
+    statuses
+        .map(|status| status.count)
+        .max()
+        .unwrap_or_default()
 }
 
-async fn check(cluster: &mut Cluster<Known>) -> Result<(), Box<dyn Error>> {
-    let (mut epoch, mut leads) = cluster.until(PATIENCE, leader).await?;
-    println!("node-{} leads", leads + 1);
-    let mut counted = 0;
-    for (key, trouble) in [('k', "killed"), ('p', "paused"), ('c', "cut off")] {
-        go_on_counting(cluster).await?;
+async fn check(cluster: &mut ProcessCluster<NodeStatus>) -> Result<(), Box<dyn Error>> {
+    let (mut epoch, mut leader_index) = cluster.wait_until(WAIT_TIMEOUT, leader).await?;
+    println!("node-{} leads", leader_index + 1);
+    let mut acknowledged = 0;
+    for (key, fault) in [('k', "killed"), ('p', "paused"), ('c', "cut off")] {
+        wait_for_progress(cluster).await?;
         // In a life that ends now.
-        counted += cluster
-            .known(leads)
+        acknowledged += cluster
+            .status(leader_index)
             .filter(|_| key == 'k')
-            .map_or(0, |it| it.counted);
-        cluster.disturb(leads, key).await?;
-        let before = leads;
-        let took = next_leader(cluster, &mut epoch, &mut leads).await?;
+            .map_or(0, |status| status.acknowledged);
+        cluster.toggle_fault(leader_index, key).await?;
+        let old_leader = leader_index;
+        let elapsed = wait_for_new_leader(cluster, &mut epoch, &mut leader_index).await?;
         println!(
-            "node-{} was {trouble}: node-{} leads after {took:.2} s",
-            before + 1,
-            leads + 1
+            "node-{} was {fault}: node-{} leads after {elapsed:.2} s",
+            old_leader + 1,
+            leader_index + 1
         );
-        cluster.disturb(before, key).await?;
+        cluster.toggle_fault(old_leader, key).await?;
     }
 
-    go_on_counting(cluster).await?;
+    wait_for_progress(cluster).await?;
 
     // What a leader wants done is done here, by who knows the highest epoch.
-    let late = leads;
-    cluster.tell(late, "stand still").await?;
-    let took = next_leader(cluster, &mut epoch, &mut leads).await?;
+    let stale_leader = leader_index;
+    cluster.send_line(stale_leader, "stand still").await?;
+    let elapsed = wait_for_new_leader(cluster, &mut epoch, &mut leader_index).await?;
     println!(
-        "node-{} stood still just before it did something: node-{} leads after {took:.2} s",
-        late + 1,
-        leads + 1
+        "node-{} stood still just before it did something: node-{} leads after {elapsed:.2} s",
+        stale_leader + 1,
+        leader_index + 1
     );
-    let order = |cluster: &Cluster<Known>, node| cluster.known(node)?.order.clone();
-    let next = order(cluster, leads).ok_or("it leads no more")?;
-    let mut guard = FenceGuard::new(*next.epoch().scope(), 0);
-    guard.admit(next)?;
-    cluster.pause(late, false)?;
-    let wakes_up = async { while cluster.listen(PATIENCE).await != Some(late) {} };
-    let awake = timeout(PATIENCE, wakes_up).await;
-    awake.map_err(|_| format!("node-{} says nothing any more", late + 1))?;
-    let refused = order(cluster, late).map(|order| guard.admit(order));
-    let why = refused
+    let token_of =
+        |cluster: &ProcessCluster<NodeStatus>, node| cluster.status(node)?.fencing_token.clone();
+    let new_token = token_of(cluster, leader_index).ok_or("it leads no more")?;
+    let mut guard = FenceGuard::new(*new_token.epoch().scope(), 0);
+    guard.admit(new_token)?;
+    cluster.set_paused(stale_leader, false)?;
+    let resume = async { while cluster.recv_status(WAIT_TIMEOUT).await != Some(stale_leader) {} };
+    let resumed = timeout(WAIT_TIMEOUT, resume).await;
+    resumed.map_err(|_| format!("node-{} says nothing any more", stale_leader + 1))?;
+    let admission = token_of(cluster, stale_leader).map(|token| guard.admit(token));
+    let error = admission
         .and_then(Result::err)
         .ok_or("it did something, and led no more")?;
     println!(
-        "node-{} wakes up, and does it: refused, since {why}",
-        late + 1
+        "node-{} wakes up, and does it: refused, since {error}",
+        stale_leader + 1
     );
 
     // Somebody else's counts would take the place of those that are lost.
     for node in 0..NODES {
-        cluster.tell(node, "stop counting").await?;
+        cluster.send_line(node, "stop counting").await?;
     }
-    let are_done = |it: &Cluster<Known>| {
-        let mut all = (0..NODES).map(|node| it.known(node));
-        all.all(|it| it.is_some_and(|it| it.is_done)).then_some(())
+    let all_done = |nodes: &ProcessCluster<NodeStatus>| {
+        let mut statuses = (0..NODES).map(|node| nodes.status(node));
+        statuses
+            .all(|entry| entry.is_some_and(|node_status| node_status.is_done))
+            .then_some(())
     };
-    cluster.until(PATIENCE, are_done).await?;
-    let all = (0..NODES).filter_map(|node| cluster.known(node));
-    counted += all.map(|it| it.counted).sum::<u64>();
-    let sum = count(cluster);
-    if sum < counted {
-        return Err(format!("of {counted} counts {} are lost", counted - sum).into());
+    cluster.wait_until(WAIT_TIMEOUT, all_done).await?;
+    let statuses = (0..NODES).filter_map(|node| cluster.status(node));
+    acknowledged += statuses.map(|status| status.acknowledged).sum::<u64>();
+    let total = max_count(cluster);
+    if total < acknowledged {
+        return Err(format!("of {acknowledged} counts {} are lost", acknowledged - total).into());
     }
-    println!("{sum} were counted, and no count is lost");
+    println!("{total} were counted, and no count is lost");
     Ok(())
 }
 
-async fn go_on_counting(cluster: &mut Cluster<Known>) -> Result<(), Box<dyn Error>> {
-    let before = count(cluster);
-    let goes_on = |it: &Cluster<Known>| (count(it) > before + 100).then_some(());
-    cluster.until(PATIENCE, goes_on).await
+async fn wait_for_progress(cluster: &mut ProcessCluster<NodeStatus>) -> Result<(), Box<dyn Error>> {
+    let before = max_count(cluster);
+    let has_progressed =
+        |nodes: &ProcessCluster<NodeStatus>| (max_count(nodes) > before + 100).then_some(());
+    cluster.wait_until(WAIT_TIMEOUT, has_progressed).await
 }
 
 /// Waits until somebody else leads, and tells after how many seconds.
-async fn next_leader(
-    cluster: &mut Cluster<Known>,
+async fn wait_for_new_leader(
+    cluster: &mut ProcessCluster<NodeStatus>,
     epoch: &mut u64,
-    leads: &mut usize,
+    leader_index: &mut usize,
 ) -> Result<f64, Box<dyn Error>> {
-    let begun = Instant::now();
-    let later = |it: &Cluster<Known>| leader(it).filter(|(later, _)| later > epoch);
-    (*epoch, *leads) = cluster.until(PATIENCE, later).await?;
-    Ok(begun.elapsed().as_secs_f64())
+    let start = Instant::now();
+    let newer_leader = |nodes: &ProcessCluster<NodeStatus>| {
+        leader(nodes).filter(|(new_epoch, _)| new_epoch > epoch)
+    };
+    (*epoch, *leader_index) = cluster.wait_until(WAIT_TIMEOUT, newer_leader).await?;
+    Ok(start.elapsed().as_secs_f64())
 }
 
-async fn watch(cluster: &mut Cluster<Known>) -> Result<(), Box<dyn Error>> {
-    let (counted, since, pause) = (Cell::new(0), Cell::new(Instant::now()), Cell::new(0.0));
-    let title = |cluster: &Cluster<Known>| {
-        let count = count(cluster);
-        if count > counted.replace(count) {
-            let waited = since.replace(Instant::now()).elapsed().as_secs_f64();
+async fn run_tui(cluster: &mut ProcessCluster<NodeStatus>) -> Result<(), Box<dyn Error>> {
+    let (last_count, last_progress, downtime) =
+        (Cell::new(0), Cell::new(Instant::now()), Cell::new(0.0));
+    let title = |cluster: &ProcessCluster<NodeStatus>| {
+        let count = max_count(cluster);
+        if count > last_count.replace(count) {
+            let waited = last_progress
+                .replace(Instant::now())
+                .elapsed()
+                .as_secs_f64();
             if waited > 0.3 {
-                pause.set(waited);
+                downtime.set(waited);
             }
         }
-        let pause = pause.get();
-        format!(" {count} were counted; the last time without a leader took {pause:.1} s ")
+        let downtime = downtime.get();
+        format!(" {count} were counted; the last time without a leader took {downtime:.1} s ")
     };
     let columns = ["", "term", "last entry", "committed"];
     let view = View {
         title: &title,
         columns: columns.map(str::to_owned).to_vec(),
-        cells: &|_, place| row(place),
-        told: "let it stand still just before it does something; p, p lets it go on",
+        cells: &|_, process| row(process),
+        send_key_help: "let it stand still just before it does something; p, p lets it go on",
     };
-    greenroom_support::processes::show(cluster, view).await
+    greenroom_support::processes::run_tui(cluster, view).await
 }
 
-fn row(place: &Place<Known>) -> Vec<Text<'static>> {
-    let Some(known) = &place.known else {
+fn row(process: &NodeHandle<NodeStatus>) -> Vec<Text<'static>> {
+    let Some(status) = &process.status else {
         return Vec::new();
     };
-    let part = match (&known.order, &known.leader) {
+    let role = match (&status.fencing_token, &status.leader) {
         (Some(_), _) => "★ leads".to_owned(),
         (None, Some(leader)) => format!("follows {leader}"),
         (None, None) => "? nobody leads".to_owned(),
     };
-    let numbers = [known.term, known.last, known.committed].map(|it| it.to_string());
-    [part].into_iter().chain(numbers).map(Text::new).collect()
+    let numbers =
+        [status.term, status.last_index, status.commit_index].map(|number| number.to_string());
+    [role].into_iter().chain(numbers).map(Text::new).collect()
 }

@@ -5,94 +5,99 @@ use std::time::Duration;
 
 use greenroom::prelude::*;
 use greenroom::remote::Node;
-use greenroom_protocols::log::{Access, Answered, Conflict, Numbered, ProposeError, Versioned};
-use greenroom_protocols::store::{StoreCalls as _, StoreMsg};
+use greenroom_protocols::replicated_log::{
+    KvCommand, ProposeError, SessionRequest, SessionResponse, VersionConflict, Versioned,
+};
+use greenroom_protocols::store::{KvActorCalls as _, KvActorMsg};
 use tokio::time::sleep;
 
 /// Of a client's changes each is made once: it has a number, by which the log knows it again.
 pub struct Client {
     node: Node,
     addresses: Vec<String>,
-    store: Option<ActorRef<StoreMsg>>,
-    id: u64,
-    changes: u64,
+    store: Option<ActorRef<KvActorMsg>>,
+    client_id: u64,
+    last_seq: u64,
 }
 
 /// How often another node is asked, and after which time.
-const ATTEMPTS: usize = 60;
-const PAUSE: Duration = Duration::from_millis(100);
+const MAX_ATTEMPTS: usize = 60;
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 impl Client {
-    pub async fn new(addresses: Vec<String>) -> Result<Self, Box<dyn Error>> {
-        let node = Node::bind("client", "127.0.0.1:0").lost_after(Duration::from_secs(1));
+    pub async fn connect(addresses: Vec<String>) -> Result<Self, Box<dyn Error>> {
+        let node = Node::builder("client", "127.0.0.1:0").down_after(Duration::from_secs(1));
         let mut client = Self {
             node: node.start(&System::new("client")).await?,
             addresses,
             store: None,
-            id: 0,
-            changes: 0,
+            client_id: 0,
+            last_seq: 0,
         };
         match client
-            .ask(async |store| store.change(Numbered::Begin).await)
+            .ask_with_retry(async |store| store.propose(SessionRequest::RegisterClient).await)
             .await?
         {
-            Answered::Begun(id) => Ok(Self { id, ..client }),
-            answer => Err(format!("it has not begun: {answer:?}").into()),
+            SessionResponse::Registered(client_id) => Ok(Self {
+                client_id,
+                ..client
+            }),
+            response => Err(format!("it has not begun: {response:?}").into()),
         }
     }
 
     /// Has something changed exactly once.
-    pub async fn change(
+    pub async fn execute(
         &mut self,
-        change: Access,
-    ) -> Result<Result<u64, Conflict>, Box<dyn Error>> {
-        self.changes += 1;
-        let (client, number) = (self.id, self.changes);
-        let change = Numbered::Do {
+        command: KvCommand,
+    ) -> Result<Result<u64, VersionConflict>, Box<dyn Error>> {
+        self.last_seq += 1;
+        let (client, seq) = (self.client_id, self.last_seq);
+        let request = SessionRequest::Command {
             client,
-            number,
-            command: change,
+            seq,
+            command,
         };
         match self
-            .ask(async |store| store.change(change.clone()).await)
+            .ask_with_retry(async |store| store.propose(request.clone()).await)
             .await?
         {
-            Answered::Done(version) => Ok(version),
-            answer => Err(format!("it was not done: {answer:?}").into()),
+            SessionResponse::Applied(version) => Ok(version),
+            response => Err(format!("it was not done: {response:?}").into()),
         }
     }
 
     pub async fn get(&mut self, key: &str) -> Result<Option<Versioned>, Box<dyn Error>> {
-        self.ask(async |store| store.get(key.to_owned()).await)
+        self.ask_with_retry(async |store| store.get(key.to_owned()).await)
             .await
     }
 
-    pub async fn list(&mut self, beginning: &str) -> Result<Vec<String>, Box<dyn Error>> {
-        self.ask(async |store| store.list(beginning.to_owned()).await)
+    pub async fn list(&mut self, prefix: &str) -> Result<Vec<String>, Box<dyn Error>> {
+        self.ask_with_retry(async |store| store.list(prefix.to_owned()).await)
             .await
     }
 
     /// Asks until somebody answers. Whether one who did not has done it does not matter.
-    async fn ask<R>(
+    async fn ask_with_retry<R>(
         &mut self,
-        question: impl AsyncFn(&ActorRef<StoreMsg>) -> Result<Result<R, ProposeError>, AskError>,
+        request: impl AsyncFn(&ActorRef<KvActorMsg>) -> Result<Result<R, ProposeError>, AskError>,
     ) -> Result<R, Box<dyn Error>> {
-        for address in self.addresses.clone().iter().cycle().take(ATTEMPTS) {
+        for address in self.addresses.clone().iter().cycle().take(MAX_ATTEMPTS) {
             if self.store.is_none() {
-                self.store = self.find(address).await;
+                self.store = self.lookup_store(address).await;
             }
             if let Some(store) = &self.store
-                && let Ok(Ok(answer)) = question(store).await
+                && let Ok(Ok(response)) = request(store).await
             {
-                return Ok(answer);
+                return Ok(response);
             }
             self.store = None;
-            sleep(PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
         Err("nobody answers".into())
     }
 
-    async fn find(&self, address: &str) -> Option<ActorRef<StoreMsg>> {
+    async fn lookup_store(&self, address: &str) -> Option<ActorRef<KvActorMsg>> {
         let peer = self.node.connect(address).await.ok()?;
         peer.lookup("store").await.ok()
     }

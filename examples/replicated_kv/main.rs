@@ -23,9 +23,9 @@ use std::io::Write;
 
 use clap::Parser;
 use client::Client;
-use greenroom_protocols::log::Access;
-use greenroom_protocols::store::Store;
-use greenroom_support::processes::{Cluster, Seat, replica};
+use greenroom_protocols::replicated_log::KvCommand;
+use greenroom_protocols::store::KvActor;
+use greenroom_support::processes::{NodeSpec, ProcessCluster, start_replica};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 
 const HELP: &str = "\
@@ -41,12 +41,12 @@ struct Args {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    if let Some(seat) = Seat::taken() {
-        return run(&seat).await;
+    if let Some(node_args) = NodeSpec::from_env() {
+        return run_node(&node_args).await;
     }
     let args = Args::parse();
-    let mut cluster = Cluster::start(3).await?;
-    let mut client = Client::new((0..3).map(|node| cluster.address(node)).collect()).await?;
+    let mut cluster = ProcessCluster::start(3).await?;
+    let mut client = Client::connect((0..3).map(|node| cluster.address(node)).collect()).await?;
     if args.headless {
         return check(&mut cluster, &mut client).await;
     }
@@ -57,8 +57,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
         std::io::stdout().flush()?;
         match lines.next_line().await?.as_deref() {
             None | Some("quit") => return Ok(()),
-            Some(line) => match obey(&mut cluster, &mut client, line).await {
-                Ok(answer) => println!("{answer}"),
+            Some(line) => match run_command(&mut cluster, &mut client, line).await {
+                Ok(output) => println!("{output}"),
                 Err(error) => println!("{error}"),
             },
         }
@@ -66,17 +66,17 @@ async fn main() -> Result<(), Box<dyn Error>> {
 }
 
 /// A node that keeps them.
-async fn run(seat: &Seat) -> Result<(), Box<dyn Error>> {
-    let (system, node, log) = replica(seat).await?;
-    let store = system.spawn("store", move || Store::new(log.clone()));
+async fn run_node(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
+    let (system, node, log) = start_replica(node_args).await?;
+    let store = system.spawn("store", move || KvActor::new(log.clone()));
     node.publish("store", &store.await?);
     system.terminated().await;
     Ok(())
 }
 
 /// Does what a line says.
-async fn obey(
-    cluster: &mut Cluster<()>,
+async fn run_command(
+    cluster: &mut ProcessCluster<()>,
     client: &mut Client,
     line: &str,
 ) -> Result<String, Box<dyn Error>> {
@@ -87,35 +87,38 @@ async fn obey(
     };
     Ok(match words[..] {
         ["put", key, value] => {
-            let put = Access::Put(key.to_owned(), value.into());
-            format!("version {}", client.change(put).await??)
+            let put = KvCommand::Put(key.to_owned(), value.into());
+            format!("version {}", client.execute(put).await??)
         }
         ["delete", key] => {
-            client.change(Access::Delete(key.to_owned())).await??;
+            client.execute(KvCommand::Delete(key.to_owned())).await??;
             "it is gone".to_owned()
         }
         ["get", key] => match client.get(key).await? {
-            Some(found) => {
-                let value = String::from_utf8_lossy(&found.value);
-                format!("{value}, version {}", found.version)
+            Some(entry) => {
+                let value = String::from_utf8_lossy(&entry.value);
+                format!("{value}, version {}", entry.version)
             }
             None => "there is none".to_owned(),
         },
         ["list"] => client.list("").await?.join("\n"),
-        ["list", beginning] => client.list(beginning).await?.join("\n"),
+        ["list", prefix] => client.list(prefix).await?.join("\n"),
         ["kill", number] => {
             cluster.kill(node(number)?).await?;
             String::new()
         }
         ["start", number] => {
-            cluster.run(node(number)?).await?;
+            cluster.start_node(node(number)?).await?;
             String::new()
         }
         _ => HELP.to_owned(),
     })
 }
 
-async fn check(cluster: &mut Cluster<()>, client: &mut Client) -> Result<(), Box<dyn Error>> {
+async fn check(
+    cluster: &mut ProcessCluster<()>,
+    client: &mut Client,
+) -> Result<(), Box<dyn Error>> {
     let mut lines = vec![("put apple 3".to_owned(), "version 1".to_owned())];
     for (node, version) in (1..=3).zip(2..) {
         lines.extend([
@@ -133,9 +136,9 @@ async fn check(cluster: &mut Cluster<()>, client: &mut Client) -> Result<(), Box
     }
     lines.push(("list a".to_owned(), "apple".to_owned()));
     for (line, expected) in lines {
-        let answer = obey(cluster, client, &line).await?;
-        println!("> {line}\n{answer}");
-        if answer != expected {
+        let output = run_command(cluster, client, &line).await?;
+        println!("> {line}\n{output}");
+        if output != expected {
             return Err(format!("{line:?} is to be answered by {expected:?}").into());
         }
     }

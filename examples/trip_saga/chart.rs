@@ -7,61 +7,61 @@ const COLUMNS: f64 = 60.0;
 
 /// What a service did.
 #[derive(Clone)]
-pub struct Diary {
+pub struct Timeline {
     pub name: &'static str,
     pub spans: Vec<Span>,
 }
 
 #[derive(Clone)]
 pub struct Span {
-    pub began: Instant,
-    pub ended: Instant,
-    pub what: &'static str,
+    pub start: Instant,
+    pub end: Instant,
+    pub action: &'static str,
 }
 
-impl Diary {
+impl Timeline {
     /// Checks that it did its part of the trip once, or has undone it.
     pub fn check(&self, is_booked: bool) -> Result<(), String> {
-        let did: Vec<_> = self.spans.iter().map(|it| it.what).collect();
-        let is_right = match is_booked {
-            true => did == ["reserved"],
-            false => [&[][..], &["refused"], &["reserved", "cancelled"]].contains(&&did[..]),
+        let actions: Vec<_> = self.spans.iter().map(|entry| entry.action).collect();
+        let is_valid = match is_booked {
+            true => actions == ["reserved"],
+            false => [&[][..], &["refused"], &["reserved", "cancelled"]].contains(&&actions[..]),
         };
-        match is_right {
+        match is_valid {
             true => Ok(()),
-            false => Err(format!("{} did this: {did:?}", self.name)),
+            false => Err(format!("{} did this: {actions:?}", self.name)),
         }
     }
 }
 
-pub fn print(diaries: &[Diary]) {
-    let spans = || diaries.iter().flat_map(|it| &it.spans);
-    let (Some(began), Some(ended)) = (
-        spans().map(|it| it.began).min(),
-        spans().map(|it| it.ended).max(),
+pub fn print(timelines: &[Timeline]) {
+    let spans = || timelines.iter().flat_map(|entry| &entry.spans);
+    let (Some(start), Some(end)) = (
+        spans().map(|entry| entry.start).min(),
+        spans().map(|entry| entry.end).max(),
     ) else {
         return;
     };
     let column = |time: Instant| {
-        let part = (time - began).as_secs_f64() / (ended - began).as_secs_f64();
-        (part * COLUMNS).round() as usize
+        let fraction = (time - start).as_secs_f64() / (end - start).as_secs_f64();
+        (fraction * COLUMNS).round() as usize
     };
-    for Diary { name, spans } in diaries {
+    for Timeline { name, spans } in timelines {
         let mut bar = String::new();
         for span in spans {
-            let sign = if span.what == "cancelled" {
+            let symbol = if span.action == "cancelled" {
                 "░"
             } else {
                 "█"
             };
-            let gap = column(span.began).saturating_sub(bar.chars().count());
+            let gap = column(span.start).saturating_sub(bar.chars().count());
             bar += &" ".repeat(gap);
-            bar += &sign.repeat((column(span.ended) - column(span.began)).max(1));
+            bar += &symbol.repeat((column(span.end) - column(span.start)).max(1));
         }
-        let did: Vec<_> = spans.iter().map(|it| it.what).collect();
+        let actions: Vec<_> = spans.iter().map(|entry| entry.action).collect();
         println!(
             "  {name:<8} {bar:<width$}  {}",
-            did.join(", "),
+            actions.join(", "),
             width = COLUMNS as usize
         );
     }

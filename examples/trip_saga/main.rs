@@ -20,23 +20,23 @@
 //! and another process goes on.
 
 mod chart;
-mod planner;
+mod orchestrator;
 mod service;
 
 use std::collections::BTreeMap;
 use std::error::Error;
 
 use clap::Parser;
-use greenroom_support::processes::{job, moment};
-use planner::Job;
-use service::{Fault, Place};
+use greenroom_support::processes::{current_job, describe_crash_point};
+use orchestrator::Job;
+use service::{Fault, ServiceNode};
 
 /// Books a trip, with these faults.
 #[derive(Parser)]
 struct Args {
     /// What a service does wrong: `SERVICE=refuses`, `=slow`, or `=silent`, if its first answer is
     /// lost.
-    #[arg(long = "fault", value_name = "SERVICE=FAULT", value_parser = service::fault)]
+    #[arg(long = "fault", value_name = "SERVICE=FAULT", value_parser = service::parse_fault)]
     faults: Vec<(String, Fault)>,
     /// As every example has it: there is nothing here that waits for people.
     #[arg(long)]
@@ -49,43 +49,53 @@ type Faults = BTreeMap<String, Fault>;
 
 /// Books a trip, by a process that is killed at this point, if it gets there, and another one that
 /// goes on for it. False if nothing was killed.
-async fn book(title: &str, faults: &Faults, death: Option<u64>) -> Result<bool, Box<dyn Error>> {
-    let folder = tempfile::tempdir()?;
-    let mut places = Vec::new();
+async fn book(
+    title: &str,
+    faults: &Faults,
+    crash_point: Option<u64>,
+) -> Result<bool, Box<dyn Error>> {
+    let dir = tempfile::tempdir()?;
+    let mut nodes = Vec::new();
     for name in SERVICES {
-        places.push(Place::open(name, faults.get(name).copied()).await?);
+        nodes.push(ServiceNode::start(name, faults.get(name).copied()).await?);
     }
     let job = Job {
-        folder: folder.path().to_owned(),
-        services: places.iter().map(Place::address).collect(),
-        death,
+        dir: dir.path().to_owned(),
+        services: nodes.iter().map(ServiceNode::name_and_address).collect(),
+        crash_point,
     };
-    let first = job.run().await?;
-    let end = match &first {
-        Some(end) => end.clone(),
+    let first_outcome = job.run().await?;
+    let outcome = match &first_outcome {
+        Some(outcome) => outcome.clone(),
         None => {
-            let next = Job { death: None, ..job };
-            next.run().await?.ok_or("a process has died by itself")?
+            let recovery_job = Job {
+                crash_point: None,
+                ..job
+            };
+            recovery_job
+                .run()
+                .await?
+                .ok_or("a process has died by itself")?
         }
     };
-    let was_killed = first.is_none();
-    if was_killed || death.is_none() {
-        println!("{title}: {end}");
+    let was_killed = first_outcome.is_none();
+    if was_killed || crash_point.is_none() {
+        println!("{title}: {outcome}");
     }
-    let diaries: Vec<_> = places.iter().map(Place::diary).collect();
-    if death.is_none() {
-        chart::print(&diaries);
+    let timelines: Vec<_> = nodes.iter().map(ServiceNode::timeline).collect();
+    if crash_point.is_none() {
+        chart::print(&timelines);
     }
-    for diary in &diaries {
-        diary.check(end == "completed")?;
+    for timeline in &timelines {
+        timeline.check(outcome == "completed")?;
     }
     Ok(was_killed)
 }
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    if let Some(job) = job() {
-        return planner::run(&job).await;
+    if let Some(job) = current_job() {
+        return orchestrator::run(&job).await;
     }
     let args = Args::parse();
     if !args.faults.is_empty() {
@@ -93,14 +103,17 @@ async fn main() -> Result<(), Box<dyn Error>> {
         return book("a trip", &faults, None).await.map(drop);
     }
     book("a trip", &Faults::new(), None).await?;
-    let refused = Faults::from([("payment".to_owned(), Fault::Refuses)]);
+    let refused = Faults::from([("payment".to_owned(), Fault::Refuse)]);
     book("a trip, and the payment refuses", &refused, None).await?;
     for (title, faults) in [
         ("a trip", &Faults::new()),
         ("one that is refused", &refused),
     ] {
         for point in 0.. {
-            let title = format!("{title}, its planner killed {}", moment(point));
+            let title = format!(
+                "{title}, its planner killed {}",
+                describe_crash_point(point)
+            );
             if !book(&title, faults, Some(point)).await? {
                 println!("it was killed at each of {point} points");
                 break;

@@ -6,30 +6,30 @@ use std::time::Duration;
 
 use greenroom::prelude::*;
 use greenroom::remote::Node;
-use greenroom_protocols::saga::{Key, NotDone, Receipts};
+use greenroom_protocols::saga::{IdempotencyKey, IdempotencyTable, ReceiverError};
 use tokio::time::{Instant, sleep};
 
-use crate::chart::{Diary, Span};
+use crate::chart::{Span, Timeline};
 
 /// What a service does wrong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    Refuses,
+    Refuse,
     Slow,
     /// It does what it is asked for, and its first answer is lost.
-    Silent,
+    DropReply,
 }
 
 /// Reads `SERVICE=FAULT`.
-pub fn fault(text: &str) -> Result<(String, Fault), String> {
+pub fn parse_fault(text: &str) -> Result<(String, Fault), String> {
     let (service, fault) = text.split_once('=').ok_or("there is no `=`")?;
     if !crate::SERVICES.contains(&service) {
         return Err(format!("the services are {}", crate::SERVICES.join(", ")));
     }
     let fault = match fault {
-        "refuses" => Fault::Refuses,
+        "refuses" => Fault::Refuse,
         "slow" => Fault::Slow,
-        "silent" => Fault::Silent,
+        "silent" => Fault::DropReply,
         _ => return Err("a fault is `refuses`, `slow` or `silent`".to_owned()),
     };
     Ok((service.to_owned(), fault))
@@ -38,95 +38,99 @@ pub fn fault(text: &str) -> Result<(String, Fault), String> {
 /// Reserves something, once for each step of a saga.
 pub struct Service {
     fault: Option<Fault>,
-    receipts: Receipts<String>,
-    diary: Arc<Mutex<Diary>>,
+    idempotency: IdempotencyTable<String>,
+    timeline: Arc<Mutex<Timeline>>,
 }
 
 /// Takes its time, and writes down what it was for.
-async fn work(fault: Option<Fault>, diary: &Mutex<Diary>, what: &'static str) {
-    let began = Instant::now();
-    let time = if fault == Some(Fault::Slow) { 300 } else { 50 };
-    sleep(Duration::from_millis(time)).await;
-    let ended = Instant::now();
-    let mut diary = diary.lock().unwrap_or_else(PoisonError::into_inner);
-    diary.spans.push(Span { began, ended, what });
+async fn simulate_work(fault: Option<Fault>, timeline: &Mutex<Timeline>, action: &'static str) {
+    let start = Instant::now();
+    let delay_ms = if fault == Some(Fault::Slow) { 300 } else { 50 };
+    sleep(Duration::from_millis(delay_ms)).await;
+    let end = Instant::now();
+    let mut timeline = timeline.lock().unwrap_or_else(PoisonError::into_inner);
+    timeline.spans.push(Span { start, end, action });
 }
 
 #[actor(pub, remote = "trip/service@1")]
 impl Service {
     #[message]
-    async fn reserve(&mut self, key: Key, reply: Reply<Result<String, NotDone>>) {
-        let (fault, diary) = (self.fault, &self.diary);
+    async fn reserve(&mut self, key: IdempotencyKey, reply: Reply<Result<String, ReceiverError>>) {
+        let (fault, timeline) = (self.fault, &self.timeline);
         let reserve = async {
-            if fault == Some(Fault::Refuses) {
-                work(fault, diary, "refused").await;
+            if fault == Some(Fault::Refuse) {
+                simulate_work(fault, timeline, "refused").await;
                 return Err("there is nothing left".to_owned());
             }
-            work(fault, diary, "reserved").await;
+            simulate_work(fault, timeline, "reserved").await;
             Ok("number 7".to_owned())
         };
-        let reserved = self.receipts.perform(&key, reserve).await;
-        if self.fault.take_if(|it| *it == Fault::Silent).is_none() {
+        let reserved = self.idempotency.execute_once(&key, reserve).await;
+        if self
+            .fault
+            .take_if(|injected| *injected == Fault::DropReply)
+            .is_none()
+        {
             reply.send(reserved);
         }
     }
 
     /// Undoes a step, if it was done. It is refused from then on.
     #[message]
-    async fn cancel(&mut self, key: Key) -> Result<(), NotDone> {
-        let (fault, diary) = (self.fault, &self.diary);
+    async fn cancel(&mut self, key: IdempotencyKey) -> Result<(), ReceiverError> {
+        let (fault, timeline) = (self.fault, &self.timeline);
         let cancel = async |_| {
-            work(fault, diary, "cancelled").await;
+            simulate_work(fault, timeline, "cancelled").await;
             Ok(())
         };
-        self.receipts.undo(&key, cancel).await
+        self.idempotency.compensate(&key, cancel).await
     }
 
     /// Says what has become of a step, and refuses it if nothing has.
     #[message]
-    fn settle(&mut self, key: Key) -> Result<String, NotDone> {
-        self.receipts.settle(&key)
+    fn resolve(&mut self, key: IdempotencyKey) -> Result<String, ReceiverError> {
+        self.idempotency.resolve_or_reject(&key)
     }
 }
 
 /// A node with one service.
-pub struct Place {
+pub struct ServiceNode {
     name: &'static str,
     node: Node,
-    diary: Arc<Mutex<Diary>>,
+    timeline: Arc<Mutex<Timeline>>,
     _system: System,
 }
 
-impl Place {
-    pub async fn open(name: &'static str, fault: Option<Fault>) -> Result<Self, Box<dyn Error>> {
+impl ServiceNode {
+    pub async fn start(name: &'static str, fault: Option<Fault>) -> Result<Self, Box<dyn Error>> {
         let system = System::new(name);
-        let diary = Arc::new(Mutex::new(Diary {
+        let timeline = Arc::new(Mutex::new(Timeline {
             name,
             spans: Vec::new(),
         }));
-        let own = Arc::clone(&diary);
+        let actor_timeline = Arc::clone(&timeline);
         let service = system.spawn("service", move || Service {
             fault,
-            receipts: Receipts::default(),
-            diary: Arc::clone(&own),
+            idempotency: IdempotencyTable::default(),
+            timeline: Arc::clone(&actor_timeline),
         });
-        let node = Node::bind(name, "127.0.0.1:0").start(&system).await?;
+        let node = Node::builder(name, "127.0.0.1:0").start(&system).await?;
         node.publish("service", &service.await?);
         Ok(Self {
             name,
             node,
-            diary,
+            timeline,
             _system: system,
         })
     }
 
     /// Its name, and where it is reached.
-    pub fn address(&self) -> (String, String) {
+    pub fn name_and_address(&self) -> (String, String) {
         (self.name.to_owned(), self.node.address().to_string())
     }
 
-    pub fn diary(&self) -> Diary {
-        self.diary
+    pub fn timeline(&self) -> Timeline {
+        self.timeline
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone()

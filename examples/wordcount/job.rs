@@ -16,64 +16,64 @@ use indicatif::ProgressBar;
 use tokio::sync::mpsc;
 
 use crate::BoxError;
-use crate::input::{Chunk, Files, Inventory, Reader};
-use crate::mapper::{Assignment, Mapped, Mapper, MapperMsg, Sabotage};
-use crate::reducer::{Reduced, Reducer, ReducerMsg};
-use crate::words::Tally;
+use crate::input::{Chunk, FileWalker, InputStats, Reader};
+use crate::mapper::{FaultInjector, MapStats, MapTask, Mapper, MapperMsg};
+use crate::reducer::{ReduceOutput, Reducer, ReducerMsg};
+use crate::words::WordCounts;
 
 /// Far longer than a chunk takes, so that only what hangs is asked for again.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How a count is to be done.
 #[derive(Clone)]
-pub struct Plan {
+pub struct JobConfig {
     pub roots: Vec<PathBuf>,
     pub mappers: NonZeroUsize,
     pub reducers: NonZeroUsize,
     pub chunk_size: usize,
     /// How many chunks are in memory behind the reader.
-    pub in_flight: usize,
+    pub max_in_flight: usize,
     /// How often a chunk is tried.
-    pub attempts: u32,
+    pub max_attempts: u32,
     pub fail_every: Option<u64>,
 }
 
 /// What came of it.
 #[derive(Default)]
-pub struct Outcome {
-    pub inventory: Inventory,
-    pub tallies: Vec<Tally>,
+pub struct JobResult {
+    pub input: InputStats,
+    pub counts: Vec<WordCounts>,
     pub words: u64,
-    pub cut: u64,
+    pub splits: u64,
     pub chunks: u64,
     pub attempts: u64,
-    pub copies: u64,
+    pub duplicates: u64,
 }
 
-impl Outcome {
+impl JobResult {
     pub fn distinct(&self) -> usize {
-        self.tallies.iter().map(Tally::distinct).sum()
+        self.counts.iter().map(WordCounts::distinct).sum()
     }
 }
 
-pub async fn run(plan: &Plan, bar: &ProgressBar) -> Result<Outcome, BoxError> {
+pub async fn run(config: &JobConfig, bar: &ProgressBar) -> Result<JobResult, BoxError> {
     let system = System::new("wordcount");
     // What a reducer has added up is nowhere else: without it the whole count has failed.
     let reducers = system
-        .pool("reducers", plan.reducers.get(), Reducer::default)
+        .pool("reducers", config.reducers.get(), Reducer::default)
         .routing(Routing::by_key(Reducer::key))
         .mailbox(|mailbox| mailbox.capacity(64))
         .supervision(Strategy::one_for_one().on_failure(|_| OnFailure::Stop))
         .await?;
-    let sabotage = Arc::new(Sabotage {
-        every: plan.fail_every,
-        ..Sabotage::default()
+    let injector = Arc::new(FaultInjector {
+        fail_every: config.fail_every,
+        ..FaultInjector::default()
     });
-    let (to, sabotaged) = (reducers.clone(), Arc::clone(&sabotage));
+    let (mapper_reducers, mapper_injector) = (reducers.clone(), Arc::clone(&injector));
     // A mapper has nothing to lose, so it is started again at once, however often it fails.
     let mappers = system
-        .pool("mappers", plan.mappers.get(), move || {
-            Mapper::new(to.clone(), Arc::clone(&sabotaged))
+        .pool("mappers", config.mappers.get(), move || {
+            Mapper::new(mapper_reducers.clone(), Arc::clone(&mapper_injector))
         })
         .routing(Routing::least_loaded())
         .supervision(
@@ -84,78 +84,82 @@ pub async fn run(plan: &Plan, bar: &ProgressBar) -> Result<Outcome, BoxError> {
         .await?;
 
     let (sender, chunks) = mpsc::channel(1);
-    let reader = Reader::new(plan.chunk_size, sender);
-    let files = Files::below(&plan.roots);
+    let reader = Reader::new(config.chunk_size, sender);
+    let files = FileWalker::new(&config.roots);
     let reader = tokio::task::spawn_blocking(move || reader.read(files));
-    let mut outcome = coordinate(plan, &mappers, chunks, bar).await?;
-    let inventory = reader.await?;
-    outcome.inventory = inventory.map_err(|_| "the reader was given up")?;
+    let mut result = coordinate(config, &mappers, chunks, bar).await?;
+    let input = reader.await?;
+    result.input = input.map_err(|_| "the reader was given up")?;
 
-    for Reduced { tally, copies } in finish(&reducers).await? {
-        outcome.tallies.push(tally);
-        outcome.copies += copies;
+    for ReduceOutput {
+        counts: tally,
+        duplicates: copies,
+    } in collect_results(&reducers).await?
+    {
+        result.counts.push(tally);
+        result.duplicates += copies;
     }
-    outcome.attempts = sabotage.attempts.load(Ordering::Relaxed);
+    result.attempts = injector.attempts.load(Ordering::Relaxed);
     system.shutdown().await?;
-    let reduced: u64 = outcome.tallies.iter().map(Tally::total).sum();
-    if reduced != outcome.words {
-        return Err(format!("{} words were mapped, {reduced} reduced", outcome.words).into());
+    let reduced: u64 = result.counts.iter().map(WordCounts::total).sum();
+    if reduced != result.words {
+        return Err(format!("{} words were mapped, {reduced} reduced", result.words).into());
     }
-    Ok(outcome)
+    Ok(result)
 }
 
 /// Asks the mappers for every chunk, a bounded number of them at a time.
 async fn coordinate(
-    plan: &Plan,
+    config: &JobConfig,
     mappers: &Pool<MapperMsg>,
     mut chunks: mpsc::Receiver<Chunk>,
     bar: &ProgressBar,
-) -> Result<Outcome, BoxError> {
-    let mut outcome = Outcome::default();
-    let mut unsettled = BTreeSet::new();
+) -> Result<JobResult, BoxError> {
+    let mut result = JobResult::default();
+    let mut pending = BTreeSet::new();
     let mut in_flight = FuturesUnordered::new();
     loop {
         tokio::select! {
             biased;
-            Some(chunk) = chunks.recv(), if in_flight.len() < plan.in_flight => {
-                unsettled.insert(chunk.number);
-                let settled = unsettled.first().copied().unwrap_or(chunk.number);
-                in_flight.push(map(mappers, chunk, settled, plan.attempts));
+            Some(chunk) = chunks.recv(), if in_flight.len() < config.max_in_flight => {
+                pending.insert(chunk.id);
+                let watermark = pending.first().copied().unwrap_or(chunk.id);
+                in_flight.push(map_with_retry(mappers, chunk, watermark, config.max_attempts));
             }
-            Some(done) = in_flight.next() => {
-                let (chunk, Mapped { words, cut }) = done?;
-                unsettled.remove(&chunk.number);
-                outcome.words += words;
-                outcome.cut += cut;
-                outcome.chunks += 1;
+            Some(completed) = in_flight.next() => {
+                let (chunk, MapStats { words, splits }) = completed?;
+                pending.remove(&chunk.id);
+                result.words += words;
+                result.splits += splits;
+                result.chunks += 1;
                 bar.inc(chunk.text.len() as u64);
             }
-            else => return Ok(outcome),
+            else => return Ok(result),
         }
     }
 }
 
 /// Asks for one chunk until it is answered. Asking again is safe whatever came of the attempt
 /// before, since reducers drop what they have already.
-async fn map(
+async fn map_with_retry(
     mappers: &Pool<MapperMsg>,
     chunk: Chunk,
-    settled: u64,
-    attempts: u32,
-) -> Result<(Chunk, Mapped), BoxError> {
+    watermark: u64,
+    max_attempts: u32,
+) -> Result<(Chunk, MapStats), BoxError> {
     let mut attempt = 1;
     loop {
-        let assignment = Assignment {
+        let task = MapTask {
             chunk: chunk.clone(),
-            settled,
+            watermark,
         };
-        let asked = mappers.ask(|reply| MapperMsg::Map(assignment, reply));
-        match asked.timeout(CHUNK_TIMEOUT).await {
+        let request = mappers.ask(|reply| MapperMsg::Map(task, reply));
+        match request.timeout(CHUNK_TIMEOUT).await {
             Ok(mapped) => return Ok((chunk, mapped)),
-            Err(error) if attempt == attempts => {
-                let number = chunk.number;
+            Err(error) if attempt == max_attempts => {
+                let id = chunk.id;
                 return Err(
-                    format!("chunk {number} failed {attempts} times, at last: {error}").into(),
+                    format!("chunk {id} failed {max_attempts} times, at last: {error}").into(),
                 );
             }
             Err(_) => attempt += 1,
@@ -164,10 +168,10 @@ async fn map(
 }
 
 /// Asks every reducer for its part. All shares are queued by now, so the answers come behind them.
-async fn finish(reducers: &Pool<ReducerMsg>) -> Result<Vec<Reduced>, AskError> {
+async fn collect_results(reducers: &Pool<ReducerMsg>) -> Result<Vec<ReduceOutput>, AskError> {
     let workers = reducers.workers();
-    let asked = workers
+    let requests = workers
         .iter()
         .map(|reducer| reducer.ask(ReducerMsg::Finish).timeout(CHUNK_TIMEOUT));
-    try_join_all(asked).await
+    try_join_all(requests).await
 }

@@ -60,9 +60,9 @@ use clap::Parser;
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::time::Instant;
 
-use input::{Files, Opened};
-use job::{Outcome, Plan};
-use mapper::Sabotage;
+use input::{FileWalker, OpenedFile};
+use job::{JobConfig, JobResult};
+use mapper::FaultInjector;
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -76,7 +76,7 @@ struct Args {
     fail_every: Option<u64>,
     /// How often a chunk is tried before the count is given up.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
-    attempts: u32,
+    max_attempts: u32,
     /// Counts once more, plainly on one thread, and compares.
     #[arg(long)]
     check: bool,
@@ -101,7 +101,7 @@ struct Args {
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    match count(Args::parse()).await {
+    match run(Args::parse()).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("wordcount: {error}");
@@ -110,7 +110,7 @@ async fn main() -> ExitCode {
     }
 }
 
-async fn count(args: Args) -> Result<(), BoxError> {
+async fn run(args: Args) -> Result<(), BoxError> {
     let roots = if args.dirs.is_empty() {
         vec![PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))]
     } else {
@@ -121,61 +121,63 @@ async fn count(args: Args) -> Result<(), BoxError> {
     }
     let cores = std::thread::available_parallelism()?;
     let mappers = args.mappers.unwrap_or(cores);
-    let plan = Plan {
+    let config = JobConfig {
         roots,
         mappers,
         reducers: args.reducers.unwrap_or(cores),
         chunk_size: args.chunk_kib as usize * 1024,
-        in_flight: 2 * mappers.get(),
-        attempts: args.attempts,
+        max_in_flight: 2 * mappers.get(),
+        max_attempts: args.max_attempts,
         fail_every: args.fail_every,
     };
-    if plan.fail_every.is_some() {
-        silence_sabotage();
+    if config.fail_every.is_some() {
+        silence_injected_panics();
     }
-    let until = Instant::now() + Duration::from_secs(args.seconds);
-    let outcome = loop {
+    let deadline = Instant::now() + Duration::from_secs(args.seconds);
+    let result = loop {
         let bar = if args.headless {
             ProgressBar::hidden()
         } else {
-            progress_bar(&plan)?
+            progress_bar(&config)?
         };
-        let begun = Instant::now();
-        let outcome = job::run(&plan, &bar).await;
+        let start = Instant::now();
+        let result = job::run(&config, &bar).await;
         bar.finish_and_clear();
-        let outcome = outcome?;
-        let took = begun.elapsed();
-        if Instant::now() >= until {
-            report(&plan, &outcome, took, args.top);
-            break outcome;
+        let result = result?;
+        let elapsed = start.elapsed();
+        if Instant::now() >= deadline {
+            report(&config, &result, elapsed, args.top);
+            break result;
         }
     };
     if args.check || args.headless {
-        check(&plan, &outcome)?;
+        check(&config, &result)?;
     }
     Ok(())
 }
 
 /// The panics that were asked for would fill the screen; all others are shown as ever.
-fn silence_sabotage() {
-    let shown = std::panic::take_hook();
+fn silence_injected_panics() {
+    let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        let is_sabotage = |text: &str| text.starts_with(Sabotage::TEXT);
-        if !panic.payload_as_str().is_some_and(is_sabotage) {
-            shown(panic);
+        let is_injected = |text: &str| text.starts_with(FaultInjector::PANIC_PREFIX);
+        if !panic.payload_as_str().is_some_and(is_injected) {
+            default_hook(panic);
         }
     }));
 }
 
-fn progress_bar(plan: &Plan) -> Result<ProgressBar, BoxError> {
-    let sizes = Files::below(&plan.roots).filter_map(|file| fs::metadata(file.ok()?).ok());
-    let total = sizes.map(|about| about.len()).sum();
+fn progress_bar(config: &JobConfig) -> Result<ProgressBar, BoxError> {
+    let sizes = FileWalker::new(&config.roots).filter_map(|file| fs::metadata(file.ok()?).ok());
+    let total = sizes.map(|metadata| metadata.len()).sum();
     let style = "{bar:40} {binary_bytes}/{binary_total_bytes} {binary_bytes_per_sec} {eta}";
     Ok(ProgressBar::new(total).with_style(ProgressStyle::with_template(style)?))
 }
 
-fn report(plan: &Plan, outcome: &Outcome, took: Duration, top: usize) {
-    let Outcome { inventory, .. } = outcome;
+fn report(config: &JobConfig, result: &JobResult, elapsed: Duration, top: usize) {
+    let JobResult {
+        input: inventory, ..
+    } = result;
     println!(
         "{} files, {:.1} MB; skipped: {} binary, {} unreadable",
         inventory.files,
@@ -186,43 +188,43 @@ fn report(plan: &Plan, outcome: &Outcome, took: Duration, top: usize) {
     for skipped in &inventory.skipped {
         println!("  {skipped}");
     }
-    if outcome.cut > 0 {
+    if result.splits > 0 {
         println!(
             "{} pieces were cut from runs of 4 KiB and more",
-            outcome.cut
+            result.splits
         );
     }
     println!(
         "{:>12}  {} words, of which",
-        outcome.words,
-        outcome.distinct()
+        result.words,
+        result.distinct()
     );
-    for (word, count) in top_words(outcome, top) {
+    for (word, count) in top_words(result, top) {
         println!("{count:>12}  {word}");
     }
     println!(
-        "{} chunks through {} mappers and {} reducers in {took:.2?}: \
+        "{} chunks through {} mappers and {} reducers in {elapsed:.2?}: \
          {:.1} million words a second, {:.0} MB/s",
-        outcome.chunks,
-        plan.mappers,
-        plan.reducers,
-        outcome.words as f64 / took.as_secs_f64() / 1e6,
-        inventory.bytes as f64 / took.as_secs_f64() / 1e6,
+        result.chunks,
+        config.mappers,
+        config.reducers,
+        result.words as f64 / elapsed.as_secs_f64() / 1e6,
+        inventory.bytes as f64 / elapsed.as_secs_f64() / 1e6,
     );
-    if plan.fail_every.is_some() {
+    if config.fail_every.is_some() {
         println!(
             "{} attempts, {} of them failed; reducers dropped {} copies",
-            outcome.attempts,
-            outcome.attempts - outcome.chunks,
-            outcome.copies,
+            result.attempts,
+            result.attempts - result.chunks,
+            result.duplicates,
         );
     }
 }
 
 /// The most frequent words; of those seen equally often, the first in the alphabet.
-fn top_words(outcome: &Outcome, top: usize) -> Vec<(&str, u64)> {
+fn top_words(result: &JobResult, top: usize) -> Vec<(&str, u64)> {
     let mut heap = BinaryHeap::new();
-    for (word, count) in outcome.tallies.iter().flat_map(words::Tally::iter) {
+    for (word, count) in result.counts.iter().flat_map(words::WordCounts::iter) {
         heap.push((Reverse(count), word));
         if heap.len() > top {
             heap.pop();
@@ -233,16 +235,16 @@ fn top_words(outcome: &Outcome, top: usize) -> Vec<(&str, u64)> {
 }
 
 /// Compares with a plain sequential count.
-fn check(plan: &Plan, outcome: &Outcome) -> Result<(), BoxError> {
-    let begun = Instant::now();
+fn check(config: &JobConfig, result: &JobResult) -> Result<(), BoxError> {
+    let start = Instant::now();
     let mut expected = HashMap::new();
-    for path in Files::below(&plan.roots).filter_map(Result::ok) {
-        if let Ok(Opened::Text { head, rest }) = input::open(&path) {
-            words::count_plainly(head.chain(rest), &mut expected)?;
+    for path in FileWalker::new(&config.roots).filter_map(Result::ok) {
+        if let Ok(OpenedFile::Text { head, rest }) = input::open(&path) {
+            words::count_sequentially(head.chain(rest), &mut expected)?;
         }
     }
-    let took = begun.elapsed();
-    let counted = outcome.tallies.iter().flat_map(words::Tally::iter);
+    let elapsed = start.elapsed();
+    let counted = result.counts.iter().flat_map(words::WordCounts::iter);
     for (word, count) in counted {
         let expected = expected.remove(word).unwrap_or(0);
         if expected != count {
@@ -252,6 +254,6 @@ fn check(plan: &Plan, outcome: &Outcome) -> Result<(), BoxError> {
     if let Some((word, count)) = expected.into_iter().next() {
         return Err(format!("check: `{word}` is there {count} times and was not counted").into());
     }
-    println!("check: a plain sequential count finds the same, in {took:.2?}");
+    println!("check: a plain sequential count finds the same, in {elapsed:.2?}");
     Ok(())
 }

@@ -11,19 +11,19 @@ use hashbrown::hash_table::Entry;
 /// The longest run of bytes without a separator that is looked at as a whole; a longer one (a
 /// minified script, a dump in hex) is cut into pieces of this size, so that no input needs more
 /// memory than another.
-pub const RUN_MAX: usize = 4_096;
+pub const MAX_TOKEN_LEN: usize = 4_096;
 
 /// Whether a byte separates runs: ASCII, and neither a letter nor a digit nor `_`. All bytes of
 /// characters beyond ASCII belong to runs, so a run never ends in the middle of a character.
 pub fn is_separator(byte: u8) -> bool {
-    CLASSES[usize::from(byte)] == 0
+    BYTE_CLASSES[usize::from(byte)] == 0
 }
 
 const ASCII: u8 = 1;
-const BEYOND: u8 = 2;
+const NON_ASCII: u8 = 2;
 
-const CLASSES: [u8; 256] = {
-    let mut classes = [BEYOND; 256];
+const BYTE_CLASSES: [u8; 256] = {
+    let mut classes = [NON_ASCII; 256];
     let mut byte = 0;
     while byte < 128 {
         let is_word = (byte as u8).is_ascii_alphanumeric() || byte as u8 == b'_';
@@ -34,65 +34,65 @@ const CLASSES: [u8; 256] = {
 };
 
 /// Hands every word of `text`, whose ASCII letters are in lower case, to `each`, and returns how
-/// many pieces of [`RUN_MAX`] bytes were cut from longer runs.
+/// many pieces of [`MAX_TOKEN_LEN`] bytes were cut from longer runs.
 ///
 /// Words are runs of letters, digits and `_`, in Unicode's sense; bytes that are not UTF-8 separate
 /// words.
-pub fn each_word(text: &[u8], mut each: impl FnMut(&[u8])) -> u64 {
-    let (mut at, mut cut) = (0, 0);
-    while let Some(gap) = text[at..].iter().position(|byte| !is_separator(*byte)) {
-        let begin = at + gap;
-        let mut seen = 0;
-        at = begin;
-        while at < text.len() && !is_separator(text[at]) {
-            seen |= CLASSES[usize::from(text[at])];
-            at += 1;
+pub fn for_each_word(text: &[u8], mut visit: impl FnMut(&[u8])) -> u64 {
+    let (mut pos, mut splits) = (0, 0);
+    while let Some(gap) = text[pos..].iter().position(|byte| !is_separator(*byte)) {
+        let start = pos + gap;
+        let mut seen_classes = 0;
+        pos = start;
+        while pos < text.len() && !is_separator(text[pos]) {
+            seen_classes |= BYTE_CLASSES[usize::from(text[pos])];
+            pos += 1;
         }
-        let run = &text[begin..at];
-        cut += (run.len() / RUN_MAX) as u64;
-        for piece in run.chunks(RUN_MAX) {
-            if seen == ASCII {
-                each(piece);
+        let token = &text[start..pos];
+        splits += (token.len() / MAX_TOKEN_LEN) as u64;
+        for piece in token.chunks(MAX_TOKEN_LEN) {
+            if seen_classes == ASCII {
+                visit(piece);
             } else {
-                each_unicode_word(piece, |word| each(word.as_bytes()));
+                for_each_unicode_word(piece, |word| visit(word.as_bytes()));
             }
         }
     }
-    cut
+    splits
 }
 
-fn each_unicode_word(run: &[u8], each: impl FnMut(String)) {
-    String::from_utf8_lossy(run)
+fn for_each_unicode_word(token: &[u8], visit: impl FnMut(String)) {
+    String::from_utf8_lossy(token)
         .split(|c: char| !c.is_alphanumeric() && c != '_')
         .filter(|word| !word.is_empty())
         .map(str::to_lowercase)
-        .for_each(each);
+        .for_each(visit);
 }
 
 /// Words and how often each was seen: their text in one buffer, and a table that points into it.
 ///
 /// The hash is kept, so that a reducer that takes in a mapper's tally never hashes a word again.
 #[derive(Default, Clone)]
-pub struct Tally {
+pub struct WordCounts {
     text: Vec<u8>,
-    table: HashTable<Counted>,
+    table: HashTable<WordEntry>,
 }
 
 #[derive(Clone)]
-struct Counted {
+struct WordEntry {
     hash: u64,
     start: usize,
     length: u32,
     count: u64,
 }
 
-impl Counted {
+impl WordEntry {
     fn range(&self) -> std::ops::Range<usize> {
         self.start..self.start + self.length as usize
     }
 }
 
-impl Tally {
+impl WordCounts {
     /// The same for the same word in every mapper.
     pub fn hash(word: &[u8]) -> u64 {
         FixedState::with_seed(0).hash_one(word)
@@ -100,13 +100,13 @@ impl Tally {
 
     pub fn add(&mut self, hash: u64, word: &[u8], count: u64) {
         let Self { text, table } = self;
-        let is_it = |known: &Counted| known.hash == hash && text[known.range()] == *word;
-        match table.entry(hash, is_it, |known| known.hash) {
-            Entry::Occupied(mut known) => known.get_mut().count += count,
+        let is_match = |entry: &WordEntry| entry.hash == hash && text[entry.range()] == *word;
+        match table.entry(hash, is_match, |entry| entry.hash) {
+            Entry::Occupied(mut entry) => entry.get_mut().count += count,
             Entry::Vacant(vacant) => {
                 let (start, length) = (text.len(), word.len() as u32);
                 text.extend_from_slice(word);
-                vacant.insert(Counted {
+                vacant.insert(WordEntry {
                     hash,
                     start,
                     length,
@@ -116,9 +116,9 @@ impl Tally {
         }
     }
 
-    pub fn take_in(&mut self, other: &Self) {
-        for counted in &other.table {
-            self.add(counted.hash, &other.text[counted.range()], counted.count);
+    pub fn merge(&mut self, other: &Self) {
+        for entry in &other.table {
+            self.add(entry.hash, &other.text[entry.range()], entry.count);
         }
     }
 
@@ -127,35 +127,35 @@ impl Tally {
     }
 
     pub fn total(&self) -> u64 {
-        self.table.iter().map(|counted| counted.count).sum()
+        self.table.iter().map(|entry| entry.count).sum()
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&str, u64)> {
-        self.table.iter().map(|counted| {
-            let word = std::str::from_utf8(&self.text[counted.range()]);
-            (word.expect("words are cut out of text"), counted.count)
+        self.table.iter().map(|entry| {
+            let word = std::str::from_utf8(&self.text[entry.range()]);
+            (word.expect("words are cut out of text"), entry.count)
         })
     }
 }
 
-/// The plain sequential count of one file, with nothing in common with [`each_word`] but the rules.
-pub fn count_plainly(file: impl Read, counts: &mut HashMap<String, u64>) -> io::Result<()> {
-    let mut run = Vec::new();
-    let mut finish = |run: &mut Vec<u8>| {
-        each_unicode_word(run, |word| *counts.entry(word).or_insert(0) += 1);
-        run.clear();
+/// The plain sequential count of one file, with nothing in common with [`for_each_word`] but the rules.
+pub fn count_sequentially(file: impl Read, counts: &mut HashMap<String, u64>) -> io::Result<()> {
+    let mut token = Vec::new();
+    let mut flush = |token: &mut Vec<u8>| {
+        for_each_unicode_word(token, |word| *counts.entry(word).or_insert(0) += 1);
+        token.clear();
     };
     for byte in BufReader::new(file).bytes() {
         let byte = byte?;
         if byte.is_ascii() && !byte.is_ascii_alphanumeric() && byte != b'_' {
-            finish(&mut run);
+            flush(&mut token);
         } else {
-            run.push(byte);
-            if run.len() == RUN_MAX {
-                finish(&mut run);
+            token.push(byte);
+            if token.len() == MAX_TOKEN_LEN {
+                flush(&mut token);
             }
         }
     }
-    finish(&mut run);
+    flush(&mut token);
     Ok(())
 }

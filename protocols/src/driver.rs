@@ -36,7 +36,7 @@ pub trait Host: Sized + Send + 'static {
     /// # Errors
     ///
     /// If the machine can't go on, which is a failure of the actor.
-    fn told(
+    fn handle_message(
         &mut self,
         message: Self::Message,
         machine: &Self::Machine,
@@ -68,7 +68,7 @@ pub trait Host: Sized + Send + 'static {
     /// # Errors
     ///
     /// If the machine can't go on without it, which is a failure of the actor.
-    fn perform(
+    fn handle_output(
         &mut self,
         output: <Self::Machine as Machine>::Output,
         ctx: &mut Context<Driver<Self>>,
@@ -76,28 +76,32 @@ pub trait Host: Sized + Send + 'static {
 }
 
 /// Looks at a machine, and is told the time of its clock.
-pub type Look<M> = Box<dyn FnOnce(&M, Duration) + Send>;
+pub type QueryFn<M> = Box<dyn FnOnce(&M, Duration) + Send>;
 
 /// What a [`Driver`] is told.
-pub enum Drive<H: Host> {
+pub enum DriverMsg<H: Host> {
     /// Something happens to the machine.
     Input(<H::Machine as Machine>::Input),
     /// Something for the host.
     Host(H::Message),
     /// Somebody wants to know something of it; [`look`](Self::look) makes this.
-    Look(Look<H::Machine>),
+    Query(QueryFn<H::Machine>),
     /// The machine's next deadline has come.
-    Due,
+    Timeout,
     /// All that had come is handled: what the machine wants done is done now.
-    Settle,
+    Flush,
 }
 
-impl<H: Host> Drive<H> {
+impl<H: Host> DriverMsg<H> {
     /// Asks for something that the machine knows, which is told the time of the machine's clock.
-    pub fn look<R: Send + 'static>(
-        look: impl FnOnce(&H::Machine, Duration) -> R + Send + 'static,
+    pub fn query<R: Send + 'static>(
+        query: impl FnOnce(&H::Machine, Duration) -> R + Send + 'static,
     ) -> impl FnOnce(Reply<R>) -> Self {
-        move |reply| Self::Look(Box::new(move |machine, now| reply.send(look(machine, now))))
+        move |reply| {
+            Self::Query(Box::new(move |machine, now| {
+                reply.send(query(machine, now))
+            }))
+        }
     }
 }
 
@@ -106,16 +110,16 @@ impl<H: Host> Drive<H> {
 ///
 /// Nothing but the machine decides. So it is not to be started again in place, where what is under
 /// way for the instance before would be taken for its own: spawn it as
-/// [`ChildKind::Temporary`](greenroom::supervision::ChildKind).
+/// [`RestartType::Temporary`](greenroom::supervision::RestartType).
 ///
 /// ```
 /// use std::time::Duration;
 ///
 /// use greenroom::prelude::*;
-/// use greenroom::supervision::ChildKind;
+/// use greenroom::supervision::RestartType;
 /// use greenroom::testkit;
 /// use greenroom_machine::Machine;
-/// use greenroom_protocols::{Drive, Driver, Host};
+/// use greenroom_protocols::{DriverMsg, Driver, Host};
 ///
 /// /// Goes out by itself.
 /// #[derive(Default)]
@@ -130,7 +134,7 @@ impl<H: Host> Drive<H> {
 ///     }
 ///     fn handle_timeout(&mut self, _now: Duration) { self.until = None; }
 ///     fn poll_output(&mut self) -> Option<()> { None }
-///     fn next_deadline(&self) -> Option<Duration> { self.until }
+///     fn poll_timeout(&self) -> Option<Duration> { self.until }
 /// }
 ///
 /// struct Staircase;
@@ -138,16 +142,16 @@ impl<H: Host> Drive<H> {
 /// impl Host for Staircase {
 ///     type Machine = Lamp;
 ///     type Message = std::convert::Infallible;
-///     async fn perform(&mut self, (): (), _: &mut Context<Driver<Self>>) -> ActorResult {
+///     async fn handle_output(&mut self, (): (), _: &mut Context<Driver<Self>>) -> ActorResult {
 ///         Ok(())
 ///     }
 /// }
 ///
 /// testkit::run(7, async |system| {
 ///     let lamp = system.spawn("lamp", || Driver::new(Lamp::default(), Staircase));
-///     let lamp = lamp.kind(ChildKind::Temporary).await.unwrap();
-///     lamp.tell(Drive::Input(())).await.unwrap();
-///     let is_on = || lamp.ask(Drive::look(|lamp: &Lamp, _| lamp.until.is_some()));
+///     let lamp = lamp.restart(RestartType::Temporary).await.unwrap();
+///     lamp.tell(DriverMsg::Input(())).await.unwrap();
+///     let is_on = || lamp.ask(DriverMsg::query(|lamp: &Lamp, _| lamp.until.is_some()));
 ///     assert!(is_on().await.unwrap());
 ///     tokio::time::sleep(Duration::from_secs(91)).await;
 ///     assert!(!is_on().await.unwrap());
@@ -156,42 +160,42 @@ impl<H: Host> Drive<H> {
 pub struct Driver<H: Host> {
     machine: H::Machine,
     host: H,
-    began: Instant,
+    started_at: Instant,
     /// For when a timer is set: not later than the next deadline.
-    due: Option<Duration>,
-    /// Whether a [`Drive::Settle`] is on its way.
-    will_settle: bool,
+    timer_deadline: Option<Duration>,
+    /// Whether a [`DriverMsg::Settle`] is on its way.
+    flush_pending: bool,
 }
 
 impl<H: Host> Driver<H> {
     /// A driver of this machine. Its clock begins now.
     pub fn new(machine: H::Machine, host: H) -> Self {
-        Self::since(Instant::now(), machine, host)
+        Self::with_start_time(Instant::now(), machine, host)
     }
 
     /// A driver of this machine, whose clock began then.
-    pub(crate) const fn since(began: Instant, machine: H::Machine, host: H) -> Self {
+    pub(crate) const fn with_start_time(started_at: Instant, machine: H::Machine, host: H) -> Self {
         Self {
             machine,
             host,
-            began,
-            due: None,
-            will_settle: false,
+            started_at,
+            timer_deadline: None,
+            flush_pending: false,
         }
     }
 
     /// Does what the machine wants done, and sees to it that it is woken.
-    async fn settle(&mut self, ctx: &mut Context<Self>) -> ActorResult {
+    async fn flush(&mut self, ctx: &mut Context<Self>) -> ActorResult {
         while let Some(output) = self.machine.poll_output() {
-            self.host.perform(output, ctx).await?;
+            self.host.handle_output(output, ctx).await?;
         }
         // One that is set too early only looks again: deadlines are put off at each message.
-        if let Some(due) = self.machine.next_deadline()
-            && self.due.is_none_or(|set| due < set)
+        if let Some(deadline) = self.machine.poll_timeout()
+            && self.timer_deadline.is_none_or(|armed| deadline < armed)
         {
-            self.due = Some(due);
-            let after = due.saturating_sub(self.began.elapsed());
-            ctx.set_timer("due", after, Drive::Due)?;
+            self.timer_deadline = Some(deadline);
+            let delay = deadline.saturating_sub(self.started_at.elapsed());
+            ctx.set_timer("due", delay, DriverMsg::Timeout)?;
         }
         Ok(())
     }
@@ -200,59 +204,66 @@ impl<H: Host> Driver<H> {
 impl<H: Host> fmt::Debug for Driver<H> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Driver")
-            .field("due", &self.due)
+            .field("due", &self.timer_deadline)
             .finish_non_exhaustive()
     }
 }
 
-impl<H: Host> fmt::Debug for Drive<H> {
+impl<H: Host> fmt::Debug for DriverMsg<H> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Input(_) => "Input",
             Self::Host(_) => "Host",
-            Self::Look(_) => "Look",
-            Self::Due => "Due",
-            Self::Settle => "Settle",
+            Self::Query(_) => "Look",
+            Self::Timeout => "Due",
+            Self::Flush => "Settle",
         })
     }
 }
 
 impl<H: Host> Actor for Driver<H> {
-    type Msg = Drive<H>;
+    type Msg = DriverMsg<H>;
 
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
         self.host.started(ctx).await?;
-        self.settle(ctx).await
+        self.flush(ctx).await
     }
 
-    async fn handle(&mut self, message: Drive<H>, ctx: &mut Context<Self>) -> ActorResult {
-        let now = self.began.elapsed();
+    async fn handle(&mut self, message: DriverMsg<H>, ctx: &mut Context<Self>) -> ActorResult {
+        let now = self.started_at.elapsed();
         match message {
-            Drive::Input(input) => self.machine.handle(now, input),
-            Drive::Host(message) => {
-                let input = self.host.told(message, &self.machine, ctx).await?;
+            DriverMsg::Input(input) => self.machine.handle(now, input),
+            DriverMsg::Host(message) => {
+                let input = self
+                    .host
+                    .handle_message(message, &self.machine, ctx)
+                    .await?;
                 if let Some(input) = input {
                     self.machine.handle(now, input);
                 }
             }
-            Drive::Look(look) => {
-                look(&self.machine, now);
+            DriverMsg::Query(query) => {
+                query(&self.machine, now);
                 return Ok(());
             }
-            Drive::Due => self.due = None,
-            Drive::Settle => {
-                self.will_settle = false;
-                return self.settle(ctx).await;
+            DriverMsg::Timeout => self.timer_deadline = None,
+            DriverMsg::Flush => {
+                self.flush_pending = false;
+                return self.flush(ctx).await;
             }
         }
-        if self.machine.next_deadline().is_some_and(|due| due <= now) {
+        if self
+            .machine
+            .poll_timeout()
+            .is_some_and(|deadline| deadline <= now)
+        {
             self.machine.handle_timeout(now);
         }
         // Behind what others have told by now, so that what comes together goes out together.
-        self.will_settle = self.will_settle || ctx.myself().try_tell(Drive::Settle).is_ok();
-        match self.will_settle {
+        self.flush_pending = self.flush_pending || ctx.myself().try_tell(DriverMsg::Flush).is_ok();
+        match self.flush_pending {
             true => Ok(()),
-            false => self.settle(ctx).await,
+            false => self.flush(ctx).await,
         }
     }
 

@@ -14,11 +14,11 @@
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let system = System::new("shop");
-//! let node = Node::bind("anna", "127.0.0.1:0").start(&system).await?;
-//! let membership = Membership::of(&node).start(&system).await?;
+//! let node = Node::builder("anna", "127.0.0.1:0").start(&system).await?;
+//! let membership = Membership::builder(&node).start(&system).await?;
 //!
 //! let inspector = Inspector::default().membership(&membership);
-//! assert_eq!(inspector.look().await.members["anna"], "alive");
+//! assert_eq!(inspector.snapshot().await.members["anna"], "alive");
 //! # system.shutdown().await?; Ok(()) }
 //! ```
 
@@ -34,21 +34,21 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use crate::entities::Shards;
-use crate::log::{Application, Leader, Log};
-use crate::membership::{Membership, State};
-use crate::saga::Sagas;
-use crate::two_phase::{Participant, Seat};
+use crate::membership::{MemberState, Membership};
+use crate::replicated_log::{LeaderInfo, ReplicatedLog, StateMachine};
+use crate::saga::Orchestrator;
+use crate::sharding::Sharding;
+use crate::two_phase::{Participant, ResourceManager};
 
 /// For so long an answer is waited for: people look again, and who has too much to do is told to
 /// have.
-const PATIENCE: Duration = Duration::from_secs(1);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Looks at what runs on a node. Cheap to clone.
 ///
 /// Of two parts of a kind that have the same name, only the last is shown.
 #[derive(Clone, Default)]
-pub struct Inspector(Vec<Part>);
+pub struct Inspector(Vec<Collector>);
 
 /// What a node knows at a moment, by the names that its parts have in the [`Inspector`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,7 +57,7 @@ pub struct ClusterInfo {
     /// Who is there, this node included: `alive`, or `suspect` of being gone.
     pub members: BTreeMap<String, String>,
     /// Who leads each log, if anybody does.
-    pub logs: BTreeMap<String, Option<Leader>>,
+    pub logs: BTreeMap<String, Option<LeaderInfo>>,
     /// Who has which shard; none while it is on its way.
     pub shards: BTreeMap<String, Vec<Option<String>>>,
     /// The sagas that have not ended.
@@ -69,7 +69,7 @@ pub struct ClusterInfo {
     pub breakers: BTreeMap<String, String>,
     /// What is missing above, as `members` or `logs.shards`: it did not answer within a second, or
     /// has ended.
-    pub silent: Vec<String>,
+    pub unresponsive: Vec<String>,
 }
 
 /// The sagas of a kind that have not ended.
@@ -83,75 +83,79 @@ pub struct SagasInfo {
 }
 
 /// Looks at a part, and writes down what it has found.
-type Part = Arc<dyn Fn() -> BoxFuture<'static, Entry> + Send + Sync>;
-type Entry = Box<dyn FnOnce(&mut ClusterInfo) + Send>;
+type Collector = Arc<dyn Fn() -> BoxFuture<'static, InfoUpdate> + Send + Sync>;
+type InfoUpdate = Box<dyn FnOnce(&mut ClusterInfo) + Send>;
 
 impl Inspector {
     /// Shows who is there.
     #[must_use]
     pub fn membership(self, membership: &Membership) -> Self {
-        let look = |membership: Membership| async move {
-            let members = membership.look(|gossip, _| {
-                let names = gossip.members().map(|it| &it.life.name);
-                let members = names.map(|it| match gossip.state(it) {
-                    Some(State::Alive) => (it.to_string(), "alive".to_owned()),
-                    _ => (it.to_string(), "suspect".to_owned()),
+        let query = |membership: Membership| async move {
+            let members = membership.query(|gossip, _| {
+                let names = gossip.members().map(|member| &member.id.name);
+                let members = names.map(|name| match gossip.state(name) {
+                    Some(MemberState::Alive) => (name.to_string(), "alive".to_owned()),
+                    _ => (name.to_string(), "suspect".to_owned()),
                 });
                 members.collect()
             });
             members.await.ok()
         };
-        self.part("members", "", membership, look, |info, _, it| {
-            info.members = it
+        self.with_collector("members", "", membership, query, |info, _, members| {
+            info.members = members
         })
     }
 
     /// Shows who leads a log.
     #[must_use]
-    pub fn log<A: Application>(self, name: &str, log: &Log<A>) -> Self {
-        let look = |log: Log<A>| async move { log.leader().await.ok() };
-        self.part("logs", name, log, look, |info, name, it| {
-            info.logs.extend([(name, it)]);
+    pub fn log<A: StateMachine>(self, name: &str, log: &ReplicatedLog<A>) -> Self {
+        let query = |log: ReplicatedLog<A>| async move { log.leader().await.ok() };
+        self.with_collector("logs", name, log, query, |info, name, leader| {
+            info.logs.extend([(name, leader)]);
         })
     }
 
     /// Shows which node has which shard.
     #[must_use]
-    pub fn shards(self, name: &str, shards: &Shards) -> Self {
-        let look = |shards: Shards| async move {
-            let owners = shards.owners().into_iter();
-            Some(owners.map(|it| Some(it?.name().to_owned())).collect())
+    pub fn sharding(self, name: &str, sharding: &Sharding) -> Self {
+        let query = |sharding: Sharding| async move {
+            let owners = sharding.owners().into_iter();
+            Some(owners.map(|owner| Some(owner?.name().to_owned())).collect())
         };
-        self.part("shards", name, shards, look, |info, name, it| {
-            info.shards.extend([(name, it)]);
+        self.with_collector("shards", name, sharding, query, |info, name, owners| {
+            info.shards.extend([(name, owners)]);
         })
     }
 
     /// Shows the sagas of a kind that have not ended.
     #[must_use]
-    pub fn sagas<I>(self, name: &str, sagas: &Sagas<I>) -> Self
+    pub fn sagas<I>(self, name: &str, orchestrator: &Orchestrator<I>) -> Self
     where
         I: Serialize + DeserializeOwned + Send + Sync + 'static,
     {
-        let look = |sagas: Sagas<I>| async move {
-            let open = sagas.in_flight().await.ok()?;
-            let stuck = open.iter().filter(|it| !it.stuck.is_empty());
+        let query = |orchestrator: Orchestrator<I>| async move {
+            let active = orchestrator.in_flight().await.ok()?;
+            let stuck = active
+                .iter()
+                .filter(|saga| !saga.failed_compensations.is_empty());
             Some(SagasInfo {
-                in_flight: open.len(),
-                stuck: stuck.map(|it| it.id.clone()).collect(),
+                in_flight: active.len(),
+                stuck: stuck.map(|saga| saga.id.clone()).collect(),
             })
         };
-        self.part("sagas", name, sagas, look, |info, name, it| {
-            info.sagas.extend([(name, it)]);
+        self.with_collector("sagas", name, orchestrator, query, |info, name, sagas| {
+            info.sagas.extend([(name, sagas)]);
         })
     }
 
     /// Shows of how many transactions a participant does not know what becomes of them.
     #[must_use]
-    pub fn seat<P: Participant>(self, name: &str, seat: &Seat<P>) -> Self {
-        let look = |seat: Seat<P>| async move { Some(seat.in_doubt().await.ok()?.len()) };
-        self.part("in_doubt", name, seat, look, |info, name, it| {
-            info.in_doubt.extend([(name, it)]);
+    pub fn participant<P: ResourceManager>(self, name: &str, participant: &Participant<P>) -> Self {
+        let query = |participant: Participant<P>| async move {
+            Some(participant.in_doubt().await.ok()?.len())
+        };
+        self.with_collector("in_doubt", name, participant, query, |info, name, count| {
+            info.in_doubt.extend([(name, count)]);
         })
     }
 
@@ -159,37 +163,37 @@ impl Inspector {
     #[must_use]
     pub fn pipeline(self, pipeline: &Pipeline) -> Self {
         let name = pipeline.snapshot().pipeline;
-        let look = |it: Pipeline| async move { Some(it.snapshot().breaker) };
-        self.part("breakers", &name, pipeline, look, |info, name, breaker| {
-            let state = breaker.map(|it| (name, it.state.to_string()));
+        let query = |it: Pipeline| async move { Some(it.snapshot().breaker) };
+        self.with_collector("breakers", &name, pipeline, query, |info, name, breaker| {
+            let state = breaker.map(|status| (name, status.state.to_string()));
             info.breakers.extend(state);
         })
     }
 
-    fn part<S, T, F>(
+    fn with_collector<S, T, F>(
         mut self,
         field: &'static str,
         name: &str,
-        subject: &S,
-        look: fn(S) -> F,
-        enter: fn(&mut ClusterInfo, String, T),
+        source: &S,
+        query: fn(S) -> F,
+        update: fn(&mut ClusterInfo, String, T),
     ) -> Self
     where
         S: Clone + Send + Sync + 'static,
         T: Send + 'static,
         F: Future<Output = Option<T>> + Send + 'static,
     {
-        let (name, subject) = (name.to_owned(), subject.clone());
+        let (name, source) = (name.to_owned(), source.clone());
         self.0.push(Arc::new(move || {
-            let (name, found) = (name.clone(), timeout(PATIENCE, look(subject.clone())));
-            let found = found.map(move |found| {
-                Box::new(move |info: &mut ClusterInfo| match found.ok().flatten() {
-                    Some(found) => enter(info, name, found),
-                    None if name.is_empty() => info.silent.push(field.to_owned()),
-                    None => info.silent.push(format!("{field}.{name}")),
-                }) as Entry
+            let (name, result) = (name.clone(), timeout(QUERY_TIMEOUT, query(source.clone())));
+            let result = result.map(move |result| {
+                Box::new(move |info: &mut ClusterInfo| match result.ok().flatten() {
+                    Some(result) => update(info, name, result),
+                    None if name.is_empty() => info.unresponsive.push(field.to_owned()),
+                    None => info.unresponsive.push(format!("{field}.{name}")),
+                }) as InfoUpdate
             });
-            found.boxed()
+            result.boxed()
         }));
         self
     }
@@ -199,10 +203,10 @@ impl Inspector {
     /// # Cancel safety
     ///
     /// Looking changes nothing.
-    pub async fn look(&self) -> ClusterInfo {
+    pub async fn snapshot(&self) -> ClusterInfo {
         let mut info = ClusterInfo::default();
-        for enter in join_all(self.0.iter().map(|look| look())).await {
-            enter(&mut info);
+        for update in join_all(self.0.iter().map(|collector| collector())).await {
+            update(&mut info);
         }
         info
     }
@@ -221,14 +225,16 @@ impl Inspector {
     #[cfg(feature = "axum")]
     pub fn routes(&self) -> axum::Router {
         let inspector = self.clone();
-        let look = async move || axum::Json(inspector.look().await);
-        axum::Router::new().route("/cluster", axum::routing::get(look))
+        let handler = async move || axum::Json(inspector.snapshot().await);
+        axum::Router::new().route("/cluster", axum::routing::get(handler))
     }
 }
 
 impl fmt::Debug for Inspector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let parts = self.0.len();
-        f.debug_struct("Inspector").field("parts", &parts).finish()
+        let collectors = self.0.len();
+        f.debug_struct("Inspector")
+            .field("parts", &collectors)
+            .finish()
     }
 }

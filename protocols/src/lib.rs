@@ -21,22 +21,22 @@
 #[doc = include_str!("../docs/cluster.md")]
 pub mod cluster {}
 mod driver;
-pub mod entities;
-pub mod events;
-mod herald;
+mod event_publisher;
+pub mod event_sourcing;
 pub mod inspect;
 pub mod journal;
 pub mod lock;
-pub mod log;
 pub mod membership;
+mod opaque;
 #[cfg(feature = "postgres")]
 pub mod postgres;
+pub mod replicated_log;
 pub mod saga;
-mod sealed;
+pub mod sharding;
 pub mod store;
 pub mod two_phase;
 
-pub use driver::{Drive, Driver, Host, Look};
-pub use greenroom_protocols_core::{Epoch, FenceGuard, Fenced, NotAdmitted};
+pub use driver::{Driver, DriverMsg, Host, QueryFn};
+pub use greenroom_protocols_core::{Epoch, FenceError, FenceGuard, Fenced};
 #[doc(inline)]
 pub use membership::Membership;

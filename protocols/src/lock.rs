@@ -14,15 +14,15 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use crate::log::{Application, Log, ProposeError, Session, Sessions};
+use crate::replicated_log::{ProposeError, ReplicatedLog, Session, Sessions, StateMachine};
 
 /// Who holds which lock: what the [log](Log) of locks is kept for.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Locks {
-    held: BTreeMap<String, Holder>,
+    holders: BTreeMap<String, Holder>,
     /// The last epoch of any lock, so that those of each one rise, and no lock has to be
     /// remembered.
-    last: u64,
+    last_epoch: u64,
 }
 
 /// A holder, as others can tell it from the next one, and whether it is alive.
@@ -31,53 +31,53 @@ pub struct Holder {
     epoch: u64,
     renewals: u64,
     /// For how long after each of these nobody else may take the lock.
-    time: Duration,
+    ttl: Duration,
 }
 
 /// What is done to a lock.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub enum Change {
+pub enum LockCommand {
     /// Somebody wants it, if it is free, or held still by this one, who has not been heard for
     /// long.
-    Take(String, Duration, Option<Holder>),
+    Acquire(String, Duration, Option<Holder>),
     /// The holder of this epoch is still there.
     Renew(String, u64),
     /// The holder of this epoch needs it no more.
     Release(String, u64),
 }
 
-impl Application for Locks {
-    type Command = Change;
+impl StateMachine for Locks {
+    type Command = LockCommand;
     /// The epoch of who has asked, if it holds the lock, or has until now; or else who does.
-    type Answer = Result<u64, Option<Holder>>;
+    type Response = Result<u64, Option<Holder>>;
 
-    fn apply(&mut self, change: Change) -> Self::Answer {
-        match change {
-            Change::Take(name, time, silent) => {
-                let holder = self.held.get(&name).copied();
-                if holder != silent {
+    fn apply(&mut self, command: LockCommand) -> Self::Response {
+        match command {
+            LockCommand::Acquire(name, ttl, expired) => {
+                let holder = self.holders.get(&name).copied();
+                if holder != expired {
                     return Err(holder);
                 }
-                self.last += 1;
-                let epoch = self.last;
+                self.last_epoch += 1;
+                let epoch = self.last_epoch;
                 let holder = Holder {
                     epoch,
                     renewals: 0,
-                    time,
+                    ttl,
                 };
-                self.held.insert(name, holder);
+                self.holders.insert(name, holder);
                 Ok(epoch)
             }
-            Change::Renew(name, epoch) => match self.held.get_mut(&name) {
+            LockCommand::Renew(name, epoch) => match self.holders.get_mut(&name) {
                 Some(holder) if holder.epoch == epoch => {
                     holder.renewals += 1;
                     Ok(epoch)
                 }
                 holder => Err(holder.copied()),
             },
-            Change::Release(name, epoch) => match self.held.get(&name) {
+            LockCommand::Release(name, epoch) => match self.holders.get(&name) {
                 Some(holder) if holder.epoch == epoch => {
-                    self.held.remove(&name);
+                    self.holders.remove(&name);
                     Ok(epoch)
                 }
                 holder => Err(holder.copied()),
@@ -92,9 +92,9 @@ impl Application for Locks {
 /// [`fence`](Self::fence): it may have stood still right after it had looked, or its machine was
 /// suspended, and the clock with it.
 #[derive(Debug, Clone)]
-pub struct Held {
+pub struct LockLease {
     epoch: Epoch<String>,
-    until: Arc<Mutex<Instant>>,
+    expires_at: Arc<Mutex<Instant>>,
 }
 
 /// Why something was not done under a lock, or not to its end.
@@ -109,14 +109,14 @@ pub enum LockError {
     Lost,
 }
 
-impl Held {
+impl LockLease {
     /// Marks something as wanted by the holder; `None` once the lock may be somebody else's. Where
     /// it is done, a [`FenceGuard`](greenroom_protocols_core::FenceGuard) refuses it after the next
     /// holder has come.
     #[must_use]
-    pub fn fence<T>(&self, content: T) -> Option<Fenced<T, String>> {
-        let is_held = Instant::now() < *self.until.lock();
-        is_held.then(|| Fenced::new(self.epoch.clone(), content))
+    pub fn fence<T>(&self, value: T) -> Option<Fenced<T, String>> {
+        let is_held = Instant::now() < *self.expires_at.lock();
+        is_held.then(|| Fenced::new(self.epoch.clone(), value))
     }
 }
 
@@ -133,24 +133,24 @@ impl Held {
 /// # Cancel safety
 ///
 /// Dropped, the task is too, and others have to wait until the time is over.
-pub async fn hold<R>(
-    log: &Log<Sessions<Locks>>,
+pub async fn with_lock<R>(
+    log: &ReplicatedLog<Sessions<Locks>>,
     name: &str,
-    time: Duration,
-    task: impl AsyncFnOnce(Held) -> R,
+    ttl: Duration,
+    task: impl AsyncFnOnce(LockLease) -> R,
 ) -> Result<R, LockError> {
     let mut session = log.session().await?;
-    let held = take(&mut session, name, time).await?;
+    let lease = acquire(&mut session, name, ttl).await?;
     let result = {
-        let renewing = pin!(renew(&mut session, &held, time));
-        match select(renewing, pin!(task(held.clone()))).await {
+        let renewal = pin!(keep_alive(&mut session, &lease, ttl));
+        match select(renewal, pin!(task(lease.clone()))).await {
             Either::Left(((), _)) => return Err(LockError::Lost),
             Either::Right((result, _)) => result,
         }
     };
     // The task may have handed it on.
-    *held.until.lock() = Instant::now();
-    let release = Change::Release(name.to_owned(), held.epoch.number());
+    *lease.expires_at.lock() = Instant::now();
+    let release = LockCommand::Release(name.to_owned(), lease.epoch.number());
     if let Err(error) = session.propose(release).await {
         tracing::debug!(lock = name, %error, "a lock is free only when its time is over");
     }
@@ -159,43 +159,47 @@ pub async fn hold<R>(
 
 /// Until when a holder may rely on what it has said at this time: a little less long than the
 /// others wait, since no two clocks are the same.
-fn until(said: Instant, time: Duration) -> Instant {
-    said + time.mul_f64(0.9)
+fn lease_expiry(sent_at: Instant, ttl: Duration) -> Instant {
+    sent_at + ttl.mul_f64(0.9)
 }
 
-async fn take(session: &mut Session<Locks>, name: &str, time: Duration) -> Result<Held, LockError> {
+async fn acquire(
+    session: &mut Session<Locks>,
+    name: &str,
+    ttl: Duration,
+) -> Result<LockLease, LockError> {
     // The holder, if there is one, and when it was heard of first. It is taken for dead once it has
     // said nothing since then, by the clock of this node alone.
-    let mut seen: Option<(Holder, Instant)> = None;
+    let mut observed: Option<(Holder, Instant)> = None;
     loop {
-        let said = Instant::now();
-        let silent = seen.filter(|(holder, since)| since.elapsed() >= holder.time);
-        let take = Change::Take(name.to_owned(), time, silent.map(|(holder, _)| holder));
-        match session.propose(take).await? {
+        let sent_at = Instant::now();
+        let expired = observed.filter(|(holder, observed_at)| observed_at.elapsed() >= holder.ttl);
+        let acquire = LockCommand::Acquire(name.to_owned(), ttl, expired.map(|(holder, _)| holder));
+        match session.propose(acquire).await? {
             Ok(epoch) => {
-                return Ok(Held {
-                    epoch: Epoch::of(name.to_owned(), epoch),
-                    until: Arc::new(Mutex::new(until(said, time))),
+                return Ok(LockLease {
+                    epoch: Epoch::new(name.to_owned(), epoch),
+                    expires_at: Arc::new(Mutex::new(lease_expiry(sent_at, ttl))),
                 });
             }
-            Err(holder) if holder == seen.map(|(holder, _)| holder) => {}
-            Err(holder) => seen = holder.map(|holder| (holder, Instant::now())),
+            Err(holder) if holder == observed.map(|(holder, _)| holder) => {}
+            Err(holder) => observed = holder.map(|holder| (holder, Instant::now())),
         }
-        sleep(time / 20).await;
+        sleep(ttl / 20).await;
     }
 }
 
 /// Says that the holder is there, until it can't any more.
-async fn renew(session: &mut Session<Locks>, held: &Held, time: Duration) {
+async fn keep_alive(session: &mut Session<Locks>, lease: &LockLease, ttl: Duration) {
     loop {
-        let end = *held.until.lock();
-        sleep_until(end.min(Instant::now() + time / 3)).await;
-        let said = Instant::now();
-        let renew = Change::Renew(held.epoch.scope().clone(), held.epoch.number());
-        match timeout_at(end, session.propose(renew)).await {
-            Ok(Ok(Ok(_))) => *held.until.lock() = until(said, time),
+        let expires_at = *lease.expires_at.lock();
+        sleep_until(expires_at.min(Instant::now() + ttl / 3)).await;
+        let sent_at = Instant::now();
+        let renew = LockCommand::Renew(lease.epoch.scope().clone(), lease.epoch.number());
+        match timeout_at(expires_at, session.propose(renew)).await {
+            Ok(Ok(Ok(_))) => *lease.expires_at.lock() = lease_expiry(sent_at, ttl),
             // The log may answer the next time.
-            Ok(Err(_)) if Instant::now() < end => {}
+            Ok(Err(_)) if Instant::now() < expires_at => {}
             _ => return,
         }
     }
@@ -206,16 +210,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lock_is_not_taken_from_who_has_been_heard_since() {
-        let (mut locks, time) = (Locks::default(), Duration::from_secs(10));
-        let take = |silent| Change::Take("report".to_owned(), time, silent);
-        assert_eq!(locks.apply(take(None)), Ok(1));
-        let seen = locks.apply(take(None)).expect_err("it is held");
+    fn lock_is_not_stolen_after_holder_renews() {
+        let (mut locks, ttl) = (Locks::default(), Duration::from_secs(10));
+        let acquire = |expired| LockCommand::Acquire("report".to_owned(), ttl, expired);
+        assert_eq!(locks.apply(acquire(None)), Ok(1));
+        let observed = locks.apply(acquire(None)).expect_err("it is held");
         // The holder says something while another one makes up its mind.
-        assert_eq!(locks.apply(Change::Renew("report".to_owned(), 1)), Ok(1));
-        let holder = locks.apply(take(seen)).expect_err("it is held still");
-        assert_ne!(holder, seen);
-        assert_eq!(locks.apply(take(holder)), Ok(2));
-        assert!(locks.apply(Change::Renew("report".to_owned(), 1)).is_err());
+        assert_eq!(
+            locks.apply(LockCommand::Renew("report".to_owned(), 1)),
+            Ok(1)
+        );
+        let holder = locks
+            .apply(acquire(observed))
+            .expect_err("it is held still");
+        assert_ne!(holder, observed);
+        assert_eq!(locks.apply(acquire(holder)), Ok(2));
+        assert!(
+            locks
+                .apply(LockCommand::Renew("report".to_owned(), 1))
+                .is_err()
+        );
     }
 }

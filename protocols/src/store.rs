@@ -2,8 +2,9 @@
 
 use greenroom::prelude::*;
 
-use crate::log::{
-    Access, Answered, Conflict, KeyValue, Log, Numbered, ProposeError, Sessions, Versioned,
+use crate::replicated_log::{
+    KeyValue, KvCommand, ProposeError, ReplicatedLog, SessionRequest, SessionResponse, Sessions,
+    VersionConflict, Versioned,
 };
 
 /// Keys and values that a [`Log`] keeps, as an actor, which clients on any node reach by an
@@ -11,51 +12,51 @@ use crate::log::{
 ///
 /// Its answers are linearizable, whichever replica's store is asked: who has changed something, or
 /// was told that somebody has, sees that from then on. A client whose changes are to be made once
-/// each [begins](Numbered::Begin) with a number of its own, and sends a change again, under the
+/// each [begins](SessionRequest::Begin) with a number of its own, and sends a change again, under the
 /// same number, to any of the stores until one answers; and only then the next one.
 ///
 /// ```
 /// # use greenroom::System;
 /// # use greenroom::remote::Node;
-/// use greenroom_protocols::log::{Access, Answered, KeyValue, Log, Numbered, Sessions};
-/// use greenroom_protocols::store::{Store, StoreCalls as _};
+/// use greenroom_protocols::replicated_log::{KvCommand, SessionResponse, KeyValue, ReplicatedLog, SessionRequest, Sessions};
+/// use greenroom_protocols::store::{KvActor, KvActorCalls as _};
 ///
 /// # async fn publish(
-/// #     system: System, node: Node, log: Log<Sessions<KeyValue>>
+/// #     system: System, node: Node, log: ReplicatedLog<Sessions<KeyValue>>
 /// # ) -> Result<(), Box<dyn std::error::Error>> {
-/// let store = system.spawn("prices", move || Store::new(log.clone())).await?;
+/// let store = system.spawn("prices", move || KvActor::new(log.clone())).await?;
 /// node.publish("prices", &store);
 ///
 /// // On any node, with what `lookup("prices")` has found:
-/// let Answered::Begun(client) = store.change(Numbered::Begin).await?? else { return Ok(()) };
-/// let (number, command) = (1, Access::Put("apple".to_owned(), vec![3]));
-/// store.change(Numbered::Do { client, number, command }).await??;
+/// let SessionResponse::Registered(client) = store.propose(SessionRequest::RegisterClient).await?? else { return Ok(()) };
+/// let (number, command) = (1, KvCommand::Put("apple".to_owned(), vec![3]));
+/// store.propose(SessionRequest::Command { client, seq: number, command }).await??;
 /// assert_eq!(store.get("apple".to_owned()).await??.unwrap().value, [3]);
 /// # Ok(()) }
 /// ```
 #[derive(Debug)]
-pub struct Store(Log<Sessions<KeyValue>>);
+pub struct KvActor(ReplicatedLog<Sessions<KeyValue>>);
 
-impl Store {
+impl KvActor {
     /// The store of this replica.
     #[must_use]
-    pub const fn new(log: Log<Sessions<KeyValue>>) -> Self {
+    pub const fn new(log: ReplicatedLog<Sessions<KeyValue>>) -> Self {
         Self(log)
     }
 }
 
 #[actor(pub, remote = "greenroom/store@1")]
-impl Store {
+impl KvActor {
     /// Changes something, once for each number of a client.
     #[message]
-    fn change(
+    fn propose(
         &mut self,
-        change: Numbered<Access>,
-        reply: Reply<Result<Answered<Result<u64, Conflict>>, ProposeError>>,
+        request: SessionRequest<KvCommand>,
+        reply: Reply<Result<SessionResponse<Result<u64, VersionConflict>>, ProposeError>>,
         ctx: &mut Context<Self>,
     ) {
         let log = self.0.clone();
-        answer(ctx, async move { reply.send(log.propose(&change).await) });
+        spawn_reply(ctx, async move { reply.send(log.propose(&request).await) });
     }
 
     /// What is there under a key.
@@ -67,29 +68,29 @@ impl Store {
         ctx: &mut Context<Self>,
     ) {
         let log = self.0.clone();
-        let get = move |it: &Sessions<KeyValue>| it.application().get(&key).cloned();
-        answer(ctx, async move { reply.send(log.read(get).await) });
+        let get = move |sessions: &Sessions<KeyValue>| sessions.state_machine().get(&key).cloned();
+        spawn_reply(ctx, async move { reply.send(log.read(get).await) });
     }
 
     /// All keys that begin so.
     #[message]
     fn list(
         &mut self,
-        beginning: String,
+        prefix: String,
         reply: Reply<Result<Vec<String>, ProposeError>>,
         ctx: &mut Context<Self>,
     ) {
         let log = self.0.clone();
-        let list = move |it: &Sessions<KeyValue>| {
-            let keys = it.application().with_prefix(&beginning);
+        let list = move |sessions: &Sessions<KeyValue>| {
+            let keys = sessions.state_machine().with_prefix(&prefix);
             keys.map(|(key, _)| key.to_owned()).collect()
         };
-        answer(ctx, async move { reply.send(log.read(list).await) });
+        spawn_reply(ctx, async move { reply.send(log.read(list).await) });
     }
 }
 
 /// Answers beside the next requests, so that many changes go into the log together.
-fn answer(ctx: &mut Context<Store>, answering: impl Future<Output = ()> + Send + 'static) {
+fn spawn_reply(ctx: &mut Context<KvActor>, task: impl Future<Output = ()> + Send + 'static) {
     // With too many under way its client learns that nothing was done: the reply is dropped.
-    let _ = ctx.spawn_task(answering);
+    let _ = ctx.spawn_task(task);
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::deadline::FAR;
+use crate::deadline::FAR_FUTURE;
 
 /// A clock that began when it was made. It is tokio's, so that a paused clock drives it.
 #[derive(Debug, Clone, Copy)]
@@ -27,7 +27,7 @@ impl Clock {
 
     /// The time from the origin to an instant.
     #[inline]
-    pub(crate) fn at(&self, instant: Instant) -> Duration {
+    pub(crate) fn since_origin(&self, instant: Instant) -> Duration {
         instant.saturating_duration_since(self.origin)
     }
 }
@@ -35,9 +35,9 @@ impl Clock {
 /// The time, read at most once in a step, and not at all where nobody asks: to read a clock costs
 /// more than most policies.
 #[derive(Debug, Default)]
-pub(crate) struct Now(Option<Instant>);
+pub(crate) struct CachedNow(Option<Instant>);
 
-impl Now {
+impl CachedNow {
     #[inline]
     pub(crate) fn instant(&mut self) -> Instant {
         *self.0.get_or_insert_with(Instant::now)
@@ -45,13 +45,13 @@ impl Now {
 
     /// As a machine with this clock has it.
     #[inline]
-    pub(crate) fn on(&mut self, clock: &Clock) -> Duration {
-        clock.at(self.instant())
+    pub(crate) fn since_origin(&mut self, clock: &Clock) -> Duration {
+        clock.since_origin(self.instant())
     }
 
     /// So much later, at most as far as a deadline can be.
     #[inline]
-    pub(crate) fn after(&mut self, limit: Duration) -> Instant {
-        self.instant() + limit.min(FAR)
+    pub(crate) fn deadline_after(&mut self, timeout: Duration) -> Instant {
+        self.instant() + timeout.min(FAR_FUTURE)
     }
 }

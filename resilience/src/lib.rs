@@ -52,18 +52,18 @@
 //! use std::time::Duration;
 //!
 //! use greenroom_resilience::pipeline::{CallError, Pipeline};
-//! use greenroom_resilience::{Breaker, Bulkhead, Retry, Verdict};
+//! use greenroom_resilience::{CircuitBreakerConfig, BulkheadConfig, RetryConfig, Classification};
 //!
 //! /// What an answer says about the service, and whether the call may be repeated.
-//! fn verdict(answer: &Result<String, reqwest::Error>) -> Verdict {
+//! fn verdict(answer: &Result<String, reqwest::Error>) -> Classification {
 //!     let Err(error) = answer else {
-//!         return Verdict::Success;
+//!         return Classification::Success;
 //!     };
 //!     match error.status().map(|status| status.as_u16()) {
-//!         Some(429) => Verdict::Refused, // it was turned away before it was begun
-//!         Some(400..=499) => Verdict::Ignored, // our own mistake
-//!         None if error.is_connect() => Verdict::Refused, // it was never sent
-//!         _ => Verdict::Unknown,
+//!         Some(429) => Classification::Refused, // it was turned away before it was begun
+//!         Some(400..=499) => Classification::Ignored, // our own mistake
+//!         None if error.is_connect() => Classification::Refused, // it was never sent
+//!         _ => Classification::Unknown,
 //!     }
 //! }
 //!
@@ -72,14 +72,14 @@
 //! let http = reqwest::Client::new();
 //! let warehouse = Pipeline::builder("warehouse")
 //!     .timeout(Duration::from_secs(2))
-//!     .retry(Retry::exponential(Duration::from_millis(50)..=Duration::from_secs(1)))
-//!     .circuit_breaker(Breaker::rate(0.5))
-//!     .bulkhead(Bulkhead::concurrent(64))
+//!     .retry(RetryConfig::exponential(Duration::from_millis(50)..=Duration::from_secs(1)))
+//!     .circuit_breaker(CircuitBreakerConfig::failure_rate(0.5))
+//!     .bulkhead(BulkheadConfig::max_concurrent_calls(64))
 //!     .attempt_timeout(Duration::from_millis(500))
 //!     .idempotent()
 //!     .build()?;
 //!
-//! let stock = warehouse.with().classify(verdict).call(|| async {
+//! let stock = warehouse.call_builder().classify(verdict).call(|| async {
 //!     let answer = http.get("http://warehouse/stock/7").send().await?;
 //!     answer.error_for_status()?.text().await
 //! });
@@ -106,46 +106,46 @@ mod clock;
 pub mod coalesce;
 #[doc = include_str!("../docs/coming_from.md")]
 pub mod coming_from {}
+mod classification;
 pub mod deadline;
 pub mod fallback;
 pub mod hedge;
 #[cfg(feature = "http")]
 pub mod http;
 mod lock;
+mod lru;
 mod outcome;
 pub mod pipeline;
 pub mod rate_limit;
-mod recency;
 pub mod registry;
 pub mod retry;
 pub mod shed;
-mod slices;
 mod sync;
 pub mod throttle;
 pub mod timeout;
 #[cfg(feature = "tower")]
 pub mod tower;
-mod verdict;
+mod window;
 
-pub use adaptive::AdaptiveLimit;
+pub use adaptive::AdaptiveLimiterConfig;
 pub use backoff::{Backoff, BackoffError, Jitter};
-pub use breaker::Breaker;
-pub use bulkhead::Bulkhead;
+pub use breaker::CircuitBreakerConfig;
+pub use bulkhead::BulkheadConfig;
 #[cfg(feature = "cache")]
-pub use cache::Cache;
+pub use cache::CacheConfig;
 #[cfg(feature = "chaos")]
-pub use chaos::Chaos;
-pub use coalesce::Coalesce;
+pub use chaos::ChaosConfig;
+pub use classification::Classification;
+pub use coalesce::SingleFlightConfig;
 pub use deadline::Deadline;
-pub use hedge::Hedge;
+pub use hedge::HedgeConfig;
 pub use outcome::Outcome;
 pub use pipeline::Pipeline;
-pub use rate_limit::RateLimit;
+pub use rate_limit::RateLimiterConfig;
 pub use registry::Registry;
-pub use retry::Retry;
-pub use shed::{Criticality, LoadShed};
-pub use throttle::Throttle;
-pub use verdict::Verdict;
+pub use retry::RetryConfig;
+pub use shed::{Criticality, LoadShedderConfig};
+pub use throttle::ThrottleConfig;
 
 /// The README's example is compiled.
 #[cfg(doctest)]

@@ -23,8 +23,8 @@ use std::fmt;
 ///     }
 /// }
 ///
-/// assert!(of_connect(false, false).is_safe_to_repeat());
-/// assert!(!of_connect(true, false).is_safe_to_repeat());
+/// assert!(of_connect(false, false).is_safe_to_retry());
+/// assert!(!of_connect(true, false).is_safe_to_retry());
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Outcome {
@@ -46,7 +46,7 @@ impl Outcome {
     /// Only [`Refused`](Self::Refused) qualifies. For [`Unknown`](Self::Unknown) it depends on the
     /// call (is it idempotent, does it carry a key?), which an outcome cannot know.
     #[must_use]
-    pub const fn is_safe_to_repeat(self) -> bool {
+    pub const fn is_safe_to_retry(self) -> bool {
         matches!(self, Self::Refused)
     }
 }
@@ -68,10 +68,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_was_refused_is_safe_to_repeat() {
-        assert!(Outcome::Refused.is_safe_to_repeat());
-        assert!(!Outcome::Done.is_safe_to_repeat());
-        assert!(!Outcome::Unknown.is_safe_to_repeat());
+    fn only_refused_is_safe_to_retry() {
+        assert!(Outcome::Refused.is_safe_to_retry());
+        assert!(!Outcome::Done.is_safe_to_retry());
+        assert!(!Outcome::Unknown.is_safe_to_retry());
     }
 
     #[test]

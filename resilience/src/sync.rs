@@ -4,16 +4,16 @@
 
 #[cfg(not(all(test, greenroom_loom)))]
 pub(crate) use {
-    crate::lock::lock_busy,
+    crate::lock::lock_with_backoff,
     parking_lot::Mutex,
     std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize},
 };
 
 #[cfg(all(test, greenroom_loom))]
-pub(crate) use checked::{AtomicBool, AtomicU64, AtomicUsize, Mutex, lock_busy};
+pub(crate) use loom_shim::{AtomicBool, AtomicU64, AtomicUsize, Mutex, lock_with_backoff};
 
 #[cfg(all(test, greenroom_loom))]
-mod checked {
+mod loom_shim {
     //! loom's mutex with parking_lot's signature.
 
     pub(crate) use loom::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
@@ -37,7 +37,7 @@ mod checked {
         }
     }
 
-    pub(crate) fn lock_busy<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    pub(crate) fn lock_with_backoff<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
         mutex.lock()
     }
 }

@@ -4,7 +4,7 @@
 //! then read the difference as a user would.
 
 #[test]
-fn mistakes_are_reported_at_the_users_line() {
+fn compile_errors_point_at_user_code() {
     trybuild::TestCases::new().compile_fail("fail/*.rs");
 }
 

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use greenroom_machine::Machine;
 use greenroom_protocols_core::Quorum;
-use greenroom_protocols_core::paxos::{Input, Message, Output, Paxos, Saved, Statement};
+use greenroom_protocols_core::paxos::{
+    AcceptorState, ImmediateMessage, Input, Message, Output, Paxos,
+};
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 use stateright::{Checker, Model, Property};
@@ -15,18 +17,18 @@ use stateright::{Checker, Model, Property};
 #[derive(Clone, PartialEq, Hash, Debug)]
 struct State {
     /// Each with what is on its disk.
-    nodes: Vec<(Paxos<usize, char>, Saved<usize, char>)>,
+    nodes: Vec<(Paxos<usize, char>, AcceptorState<usize, char>)>,
     /// All that was ever said, from whom and to whom, by fingerprints: it may come at any time.
-    said: BTreeMap<u64, (usize, usize, Message<usize, char>)>,
+    sent: BTreeMap<u64, (usize, usize, Message<usize, char>)>,
     /// All that was ever said to be chosen.
     chosen: BTreeSet<char>,
     /// How often it may still happen.
-    left: Budget,
+    remaining: Budget,
 }
 
 #[derive(Clone, Copy, PartialEq, Hash, Debug)]
 struct Budget {
-    waits: u8,
+    timeouts: u8,
     crashes: u8,
 }
 
@@ -35,35 +37,35 @@ enum Action {
     /// This message comes.
     Deliver(u64),
     /// It comes, and the node crashes before what it makes of that is durable.
-    Lose(u64),
+    DeliverAndCrash(u64),
     /// What a node waits for does not come.
-    Wait(usize),
+    Timeout(usize),
 }
 
-fn open(me: usize, saved: Saved<usize, char>) -> Paxos<usize, char> {
+fn open(id: usize, persisted: AcceptorState<usize, char>) -> Paxos<usize, char> {
     let members = Quorum::majority(0..3).expect("there are some");
-    Paxos::open(me, members, saved, ChaCha8Rng::seed_from_u64(0))
+    Paxos::open(id, members, persisted, ChaCha8Rng::seed_from_u64(0))
 }
 
 impl State {
     /// Does what a node wants done. What it writes is durable at once, or it crashes before.
-    fn settle(&mut self, at: usize, is_durable: bool) {
-        while let Some(output) = self.nodes[at].0.poll_output() {
+    fn drain_outputs(&mut self, index: usize, is_durable: bool) {
+        while let Some(output) = self.nodes[index].0.poll_output() {
             match output {
                 // Nothing rests on these: they spare who is told some questions.
                 Output::Send(
                     _,
-                    Message::Statement(Statement::Chosen(_) | Statement::Outdated(_)),
+                    Message::Immediate(ImmediateMessage::Chosen(_) | ImmediateMessage::Nack(_)),
                 ) => {}
                 Output::Send(to, message) => {
-                    let said = (at, to, message);
-                    let mut key = DefaultHasher::new();
-                    said.hash(&mut key);
-                    self.said.insert(key.finish(), said);
+                    let packet = (index, to, message);
+                    let mut hasher = DefaultHasher::new();
+                    packet.hash(&mut hasher);
+                    self.sent.insert(hasher.finish(), packet);
                 }
-                Output::Persist(saved) if is_durable => {
-                    self.nodes[at].1 = saved;
-                    self.nodes[at].0.handle(Duration::ZERO, Input::Persisted);
+                Output::Persist(persisted) if is_durable => {
+                    self.nodes[index].1 = persisted;
+                    self.nodes[index].0.handle(Duration::ZERO, Input::Persisted);
                 }
                 Output::Persist(_) => {}
                 Output::Chosen(value) => drop(self.chosen.insert(value)),
@@ -71,9 +73,9 @@ impl State {
         }
     }
 
-    fn input(&mut self, at: usize, input: Input<usize, char>, is_durable: bool) {
-        self.nodes[at].0.handle(Duration::ZERO, input);
-        self.settle(at, is_durable);
+    fn handle_input(&mut self, index: usize, input: Input<usize, char>, is_durable: bool) {
+        self.nodes[index].0.handle(Duration::ZERO, input);
+        self.drain_outputs(index, is_durable);
     }
 }
 
@@ -82,59 +84,62 @@ impl Model for Budget {
     type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
-        let node = |me| (open(me, Saved::default()), Saved::default());
+        let node = |id| (open(id, AcceptorState::default()), AcceptorState::default());
         let mut state = State {
             nodes: (0..3).map(node).collect(),
-            said: BTreeMap::new(),
+            sent: BTreeMap::new(),
             chosen: BTreeSet::new(),
-            left: *self,
+            remaining: *self,
         };
-        for (at, value) in [(0, 'a'), (1, 'b')] {
-            state.input(at, Input::Propose(value), true);
+        for (index, value) in [(0, 'a'), (1, 'b')] {
+            state.handle_input(index, Input::Propose(value), true);
         }
         vec![state]
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
         // Who knows what is chosen makes nothing of them.
-        let hears = |to: usize| state.nodes[to].0.chosen().is_none();
-        let heard = state.said.iter().filter(|(_, (_, to, _))| hears(*to));
-        for (key, _) in heard {
+        let is_undecided = |to: usize| state.nodes[to].0.chosen().is_none();
+        let deliverable = state
+            .sent
+            .iter()
+            .filter(|(_, (_, to, _))| is_undecided(*to));
+        for (key, _) in deliverable {
             actions.push(Action::Deliver(*key));
-            if state.left.crashes > 0 {
-                actions.push(Action::Lose(*key));
+            if state.remaining.crashes > 0 {
+                actions.push(Action::DeliverAndCrash(*key));
             }
         }
-        if state.left.waits > 0 {
-            actions.extend((0..3).map(Action::Wait));
+        if state.remaining.timeouts > 0 {
+            actions.extend((0..3).map(Action::Timeout));
         }
     }
 
-    fn next_state(&self, before: &State, action: Action) -> Option<State> {
-        let mut state = before.clone();
+    fn next_state(&self, previous: &State, action: Action) -> Option<State> {
+        let mut state = previous.clone();
         match action {
-            Action::Deliver(key) | Action::Lose(key) => {
-                let (from, to, message) = state.said[&key].clone();
-                let is_lost = matches!(action, Action::Lose(_));
-                state.input(to, Input::Received(from, message), !is_lost);
-                if is_lost {
-                    state.left.crashes -= 1;
+            Action::Deliver(key) | Action::DeliverAndCrash(key) => {
+                let (from, to, message) = state.sent[&key].clone();
+                let should_crash = matches!(action, Action::DeliverAndCrash(_));
+                state.handle_input(to, Input::Received(from, message), !should_crash);
+                if should_crash {
+                    state.remaining.crashes -= 1;
                     state.nodes[to].0 = open(to, state.nodes[to].1.clone());
                 }
             }
-            Action::Wait(at) => {
-                state.left.waits -= 1;
-                let paxos = &mut state.nodes[at].0;
-                let now = paxos.next_deadline()?;
+            Action::Timeout(index) => {
+                state.remaining.timeouts -= 1;
+                let paxos = &mut state.nodes[index].0;
+                let now = paxos.poll_timeout()?;
                 paxos.handle_timeout(now);
-                state.settle(at, true);
-                if state.said == before.said {
+                state.drain_outputs(index, true);
+                if state.sent == previous.sent {
                     // It has asked the same again.
                     return None;
                 }
             }
         }
-        (state != *before).then_some(state)
+        (state != *previous).then_some(state)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
@@ -153,9 +158,9 @@ impl Model for Budget {
 }
 
 #[test]
-fn nodes_agree_in_every_state() {
-    for (waits, crashes) in [(1, 0), (0, 1)] {
-        let model = Budget { waits, crashes };
+fn at_most_one_value_is_chosen_in_every_state() {
+    for (timeouts, crashes) in [(1, 0), (0, 1)] {
+        let model = Budget { timeouts, crashes };
         let checker = model.checker().threads(2).spawn_bfs().join();
         checker.assert_properties();
     }

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use greenroom_machine::Machine;
 use greenroom_protocols_core::raft::{
-    Body, Configuration, Duty, Entry, Event, Input, LogId, Message, Output, Payload, Promise, Raft,
-    ReplicaId, Saved, Settings, Statement, Write,
+    Body, Configuration, Entry, Event, GroupId, ImmediateMessage, Input, MemberKind, Message,
+    Output, Payload, PersistedMessage, PersistentState, Raft, RaftConfig, ReplicaId, StorageWrite,
 };
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
@@ -18,18 +18,18 @@ use stateright::{Checker, HasDiscoveries, Model, Property};
 #[derive(Debug, Clone, Copy, PartialEq, Hash, Default)]
 struct Budget {
     /// Nobody is heard to lead for so long that somebody else wants to.
-    silences: u8,
+    election_timeouts: u8,
     crashes: u8,
     /// Messages that come again.
     duplicates: u8,
     proposals: u8,
 }
 
-struct Replicas {
+struct RaftModel {
     budget: Budget,
     /// Whether the first one leads already, and entries get to the others. Else only votes do:
     /// then there are far fewer states.
-    has_entries: bool,
+    replicates_entries: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Hash)]
@@ -42,19 +42,19 @@ struct State {
     /// What was given out, by index.
     committed: Vec<Arc<Entry<u8>>>,
     /// What can't be, and is.
-    contradiction: Option<&'static str>,
-    left: Budget,
-    has_entries: bool,
+    violation: Option<&'static str>,
+    remaining: Budget,
+    replicates_entries: bool,
     /// The one that can crash. What the others write is durable at once.
-    fragile: usize,
+    crashable_node: usize,
 }
 
 #[derive(Debug, Clone, PartialEq)]
 struct Node {
     raft: Raft<u8>,
     /// What is on its disk, and what will be.
-    saved: Saved<u8>,
-    writing: Vec<Write<u8>>,
+    persisted: PersistentState<u8>,
+    pending_writes: Vec<StorageWrite<u8>>,
     now: Duration,
 }
 
@@ -63,90 +63,97 @@ enum Action {
     Deliver(u64),
     Duplicate(u64),
     /// The next write is durable.
-    Store,
+    Persist,
     /// All have waited for a leader in vain, and this one for the longest time.
-    Wait(usize),
+    ElectionTimeout(usize),
     Crash,
     Propose(usize),
 }
 
-fn replica(node: usize) -> ReplicaId {
+fn replica_id(node: usize) -> ReplicaId {
     ReplicaId {
         node: format!("n{node}").parse().expect("a name"),
-        journal: 0,
+        journal_id: 0,
     }
 }
 
 impl Hash for Node {
     /// Its timers tell what is due after how long, so the time does not matter.
     fn hash<H: Hasher>(&self, state: &mut H) {
-        (&self.raft, &self.saved, &self.writing).hash(state);
+        (&self.raft, &self.persisted, &self.pending_writes).hash(state);
     }
 }
 
 impl Node {
     /// One that has waited long enough to vote.
-    fn start(now: Duration, saved: Saved<u8>) -> Self {
-        let settings = Settings {
+    fn start(now: Duration, persisted: PersistentState<u8>) -> Self {
+        let config = RaftConfig {
             // Who may vote again does not want to lead soon: that is another step.
-            election_max: Duration::from_secs(1 << 16),
-            ..Settings::default()
+            election_timeout_max: Duration::from_secs(1 << 16),
+            ..RaftConfig::default()
         };
         let rng = ChaCha8Rng::seed_from_u64(0);
-        let raft = Raft::open(now, LogId(1), saved.clone(), settings, rng);
+        let raft = Raft::open(now, GroupId(1), persisted.clone(), config, rng);
         let mut node = Self {
             raft: raft.expect("it is this log's"),
-            saved,
-            writing: Vec::new(),
+            persisted,
+            pending_writes: Vec::new(),
             now,
         };
-        node.give_up_leader();
+        node.expire_leader_lease();
         node
     }
 
-    fn wait(&mut self) {
-        self.now = self.raft.next_deadline().expect("it waits");
+    fn fire_timeout(&mut self) {
+        self.now = self.raft.poll_timeout().expect("it waits");
         self.raft.handle_timeout(self.now);
     }
 
     /// It has heard no leader for so long that it may vote.
-    fn give_up_leader(&mut self) {
-        let soon = self.now + Settings::default().election_min;
-        if !self.raft.is_leader() && self.raft.next_deadline().is_some_and(|due| due <= soon) {
-            self.wait();
+    fn expire_leader_lease(&mut self) {
+        let lease_expiry = self.now + RaftConfig::default().election_timeout_min;
+        if !self.raft.is_leader()
+            && self
+                .raft
+                .poll_timeout()
+                .is_some_and(|deadline| deadline <= lease_expiry)
+        {
+            self.fire_timeout();
         }
     }
 }
 
 impl State {
-    fn node(&mut self, at: usize) -> &mut Node {
-        Arc::make_mut(&mut self.nodes[at])
+    fn node_mut(&mut self, index: usize) -> &mut Node {
+        Arc::make_mut(&mut self.nodes[index])
     }
 
-    fn input(&mut self, at: usize, input: Input<u8>) {
-        let node = self.node(at);
+    fn handle_input(&mut self, index: usize, input: Input<u8>) {
+        let node = self.node_mut(index);
         node.raft.handle(node.now, input);
-        self.settle(at);
+        self.drain_outputs(index);
     }
 
     /// Does what a node wants done.
-    fn settle(&mut self, at: usize) {
-        while let Some(output) = self.node(at).raft.poll_output() {
+    fn drain_outputs(&mut self, index: usize) {
+        while let Some(output) = self.node_mut(index).raft.poll_output() {
             match output {
                 Output::Send(message) => self.send(message),
-                Output::Persist(write) if at == self.fragile => self.node(at).writing.push(write),
-                Output::Persist(write) => self.store(at, &write),
-                Output::Event(Event::Elected(epoch)) => {
-                    let leader = *self.leaders.entry(epoch.number()).or_insert(at);
-                    if leader != at {
-                        self.contradiction = Some("two lead in one term");
+                Output::Persist(write) if index == self.crashable_node => {
+                    self.node_mut(index).pending_writes.push(write)
+                }
+                Output::Persist(write) => self.persist(index, &write),
+                Output::Event(Event::BecameLeader(epoch)) => {
+                    let leader = *self.leaders.entry(epoch.number()).or_insert(index);
+                    if leader != index {
+                        self.violation = Some("two lead in one term");
                     }
                 }
-                Output::Event(Event::Fenced(_)) => self.contradiction = Some("a replica stops"),
-                Output::Commit(committed) => committed.entries.into_iter().for_each(|entry| {
-                    match self.committed.get(entry.position.index as usize - 1) {
-                        Some(known) if *known == entry => {}
-                        Some(_) => self.contradiction = Some("two are committed in one place"),
+                Output::Event(Event::Halted(_)) => self.violation = Some("a replica stops"),
+                Output::Apply(committed) => committed.entries.into_iter().for_each(|entry| {
+                    match self.committed.get(entry.id.index as usize - 1) {
+                        Some(existing) if *existing == entry => {}
+                        Some(_) => self.violation = Some("two are committed in one place"),
                         None => self.committed.push(entry),
                     }
                 }),
@@ -158,74 +165,81 @@ impl State {
     fn send(&mut self, message: Message<u8>) {
         match message.body {
             // Nothing rests on these, so it does not matter when they come.
-            Body::Statement(Statement::PreVote { .. } | Statement::PreVoteGranted(_)) => {
+            Body::Immediate(
+                ImmediateMessage::PreVote { .. } | ImmediateMessage::PreVoteGranted(_),
+            ) => {
                 return self.deliver(&message);
             }
             // They tell nothing that entries don't.
-            Body::Statement(Statement::Heartbeat(_) | Statement::Heard { .. }) => return,
-            Body::Promise(Promise::RequestVote { .. } | Promise::Vote) => {}
-            _ if self.has_entries => {}
+            Body::Immediate(
+                ImmediateMessage::Heartbeat(_) | ImmediateMessage::HeartbeatResponse { .. },
+            ) => return,
+            Body::AfterPersist(
+                PersistedMessage::RequestVote { .. } | PersistedMessage::VoteGranted,
+            ) => {}
+            _ if self.replicates_entries => {}
             _ => return,
         }
-        let mut key = DefaultHasher::new();
-        message.hash(&mut key);
-        self.network.insert(key.finish(), Arc::new(message));
+        let mut hasher = DefaultHasher::new();
+        message.hash(&mut hasher);
+        self.network.insert(hasher.finish(), Arc::new(message));
     }
 
     fn deliver(&mut self, message: &Message<u8>) {
-        let to = (0..3).find(|node| replica(*node) == message.to);
+        let to = (0..3).find(|node| replica_id(*node) == message.to);
         let to = to.expect("it is one of them");
-        self.input(to, Input::Received(message.clone()));
+        self.handle_input(to, Input::Received(message.clone()));
     }
 
-    fn store(&mut self, at: usize, write: &Write<u8>) {
-        let saved = &mut self.node(at).saved;
-        saved
+    fn persist(&mut self, index: usize, write: &StorageWrite<u8>) {
+        let persisted = &mut self.node_mut(index).persisted;
+        persisted
             .apply(write.clone())
             .expect("writes follow each other");
-        self.input(at, Input::Persisted(write.number));
+        self.handle_input(index, Input::Persisted(write.seq));
     }
 
-    fn wait(&mut self, at: usize) {
-        (0..3).for_each(|node| self.node(node).give_up_leader());
-        self.node(at).wait();
-        self.settle(at);
+    fn trigger_election(&mut self, index: usize) {
+        (0..3).for_each(|node| self.node_mut(node).expire_leader_lease());
+        self.node_mut(index).fire_timeout();
+        self.drain_outputs(index);
     }
 }
 
-impl Model for Replicas {
+impl Model for RaftModel {
     type State = State;
     type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
-        let members = (0..3).map(|node| (replica(node), Duty::Voter));
+        let members = (0..3).map(|node| (replica_id(node), MemberKind::Voter));
         let members = Configuration::new(members).expect("there are some");
         let nodes = (0..3).map(|node| {
-            let saved = Saved::found(LogId(1), replica(node), members.clone());
-            Arc::new(Node::start(Duration::ZERO, saved))
+            let persisted =
+                PersistentState::bootstrap(GroupId(1), replica_id(node), members.clone());
+            Arc::new(Node::start(Duration::ZERO, persisted))
         });
         let mut state = State {
             nodes: nodes.collect(),
             network: BTreeMap::new(),
             leaders: BTreeMap::new(),
             committed: Vec::new(),
-            contradiction: None,
-            left: Budget::default(),
-            has_entries: self.has_entries,
-            fragile: 0,
+            violation: None,
+            remaining: Budget::default(),
+            replicates_entries: self.replicates_entries,
+            crashable_node: 0,
         };
-        if self.has_entries {
-            state.wait(0);
+        if self.replicates_entries {
+            state.trigger_election(0);
             while let Some((_, next)) = self.next_steps(&state).pop() {
                 state = next;
             }
             state.network.clear();
         }
-        state.left = self.budget;
+        state.remaining = self.budget;
         // A leader and a follower; before there is a leader, all are alike.
-        let fragile = 0..1 + usize::from(self.has_entries);
-        let states = fragile.map(|fragile| State {
-            fragile,
+        let crashable_node = 0..1 + usize::from(self.replicates_entries);
+        let states = crashable_node.map(|crashable_node| State {
+            crashable_node,
             ..state.clone()
         });
         states.collect()
@@ -233,72 +247,79 @@ impl Model for Replicas {
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
         actions.extend(state.network.keys().copied().map(Action::Deliver));
-        if state.left.duplicates > 0 {
+        if state.remaining.duplicates > 0 {
             actions.extend(state.network.keys().copied().map(Action::Duplicate));
         }
-        if !state.nodes[state.fragile].writing.is_empty() {
-            actions.push(Action::Store);
+        if !state.nodes[state.crashable_node].pending_writes.is_empty() {
+            actions.push(Action::Persist);
         }
-        if state.left.crashes > 0 {
+        if state.remaining.crashes > 0 {
             actions.push(Action::Crash);
         }
-        for (at, node) in state.nodes.iter().enumerate() {
-            if state.left.silences > 0 && !node.raft.is_leader() {
-                actions.push(Action::Wait(at));
+        for (index, node) in state.nodes.iter().enumerate() {
+            if state.remaining.election_timeouts > 0 && !node.raft.is_leader() {
+                actions.push(Action::ElectionTimeout(index));
             }
-            if state.left.proposals > 0 && node.raft.is_leader() {
-                actions.push(Action::Propose(at));
+            if state.remaining.proposals > 0 && node.raft.is_leader() {
+                actions.push(Action::Propose(index));
             }
         }
     }
 
-    fn next_state(&self, before: &State, action: Action) -> Option<State> {
-        let mut state = before.clone();
-        let fragile = state.fragile;
+    fn next_state(&self, previous: &State, action: Action) -> Option<State> {
+        let mut state = previous.clone();
+        let crashable_node = state.crashable_node;
         match action {
             Action::Deliver(key) => {
                 let message = state.network.remove(&key)?;
                 state.deliver(&message);
             }
             Action::Duplicate(key) => {
-                state.left.duplicates -= 1;
-                state.deliver(&before.network[&key]);
+                state.remaining.duplicates -= 1;
+                state.deliver(&previous.network[&key]);
             }
-            Action::Store => {
-                let write = state.node(fragile).writing.remove(0);
-                state.store(fragile, &write);
+            Action::Persist => {
+                let write = state.node_mut(crashable_node).pending_writes.remove(0);
+                state.persist(crashable_node, &write);
             }
-            Action::Wait(at) => {
-                state.left.silences -= 1;
-                state.wait(at);
+            Action::ElectionTimeout(index) => {
+                state.remaining.election_timeouts -= 1;
+                state.trigger_election(index);
             }
             Action::Crash => {
-                state.left.crashes -= 1;
-                let node = state.node(fragile);
-                *node = Node::start(node.now, node.saved.clone());
+                state.remaining.crashes -= 1;
+                let node = state.node_mut(crashable_node);
+                *node = Node::start(node.now, node.persisted.clone());
             }
-            Action::Propose(at) => {
-                state.left.proposals -= 1;
-                let (id, bytes, command) = (0, 1, state.left.proposals);
-                state.input(at, Input::Propose { id, bytes, command });
+            Action::Propose(index) => {
+                state.remaining.proposals -= 1;
+                let (id, bytes, command) = (0, 1, state.remaining.proposals);
+                state.handle_input(
+                    index,
+                    Input::Propose {
+                        id,
+                        size: bytes,
+                        command,
+                    },
+                );
             }
         }
         // A message that changes nothing is as good as lost.
         let mut messages = state.network.keys();
-        let is_answered = messages.any(|it| !before.network.contains_key(it));
-        (is_answered || state.nodes != before.nodes).then_some(state)
+        let has_new_messages = messages.any(|key| !previous.network.contains_key(key));
+        (has_new_messages || state.nodes != previous.nodes).then_some(state)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
         let mut properties = vec![
             Property::always("nothing is contradicted", |_, state: &State| {
-                state.contradiction.is_none()
+                state.violation.is_none()
             }),
             Property::sometimes("two lead one after the other", |_, state: &State| {
                 state.leaders.len() > 1
             }),
         ];
-        if self.has_entries {
+        if self.replicates_entries {
             let is_committed = |_: &Self, state: &State| {
                 let mut entries = state.committed.iter();
                 entries.any(|entry| matches!(entry.payload, Payload::Command(_)))
@@ -310,10 +331,10 @@ impl Model for Replicas {
 }
 
 /// Goes through all states, and fails if one is wrong, or none is what it should come to.
-fn explore(has_entries: bool, budget: Budget) {
-    let model = Replicas {
+fn explore(replicates_entries: bool, budget: Budget) {
+    let model = RaftModel {
         budget,
-        has_entries,
+        replicates_entries,
     };
     let checker = model.checker().threads(2);
     let checker = checker.finish_when(HasDiscoveries::AnyFailures);
@@ -321,11 +342,11 @@ fn explore(has_entries: bool, budget: Budget) {
 }
 
 #[test]
-fn each_term_has_one_leader_in_every_state() {
+fn at_most_one_leader_per_term_in_every_state() {
     explore(
         false,
         Budget {
-            silences: 2,
+            election_timeouts: 2,
             crashes: 1,
             duplicates: 1,
             proposals: 0,
@@ -334,11 +355,11 @@ fn each_term_has_one_leader_in_every_state() {
 }
 
 #[test]
-fn what_is_committed_stays_in_every_state() {
+fn committed_entries_never_change_in_any_state() {
     explore(
         true,
         Budget {
-            silences: 1,
+            election_timeouts: 1,
             crashes: 1,
             duplicates: 0,
             proposals: 1,

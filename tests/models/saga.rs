@@ -6,22 +6,22 @@ use std::time::Duration;
 
 use greenroom_machine::Machine;
 use greenroom_protocols_core::saga::{
-    Answer, Definition, End, Input, Kind, Output, Record, Saga, Settings,
+    Input, Output, Saga, SagaConfig, SagaLogRecord, SagaOutcome, StepGraph, StepKind, StepOutcome,
 };
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
-struct Trip {
-    definition: Arc<Definition>,
+struct SagaModel {
+    definition: Arc<StepGraph>,
     crashes: u8,
     /// Answers that are lost.
-    losses: u8,
+    lost_replies: u8,
 }
 
 /// What has become of a step at its receiver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Effect {
     None,
-    Done,
+    Applied,
     /// Not done, and never again.
     Refused,
 }
@@ -30,77 +30,76 @@ enum Effect {
 struct State {
     saga: Saga<()>,
     now: Duration,
-    written: Vec<Record<()>>,
-    writing: Option<(u64, Vec<Record<()>>)>,
+    persisted: Vec<SagaLogRecord<()>>,
+    pending_write: Option<(u64, Vec<SagaLogRecord<()>>)>,
     /// What receivers are asked for, and have not done.
-    asked: Vec<Output<()>>,
+    pending_requests: Vec<Output<()>>,
     effects: Vec<Effect>,
-    end: Option<End>,
+    outcome: Option<SagaOutcome>,
     crashes: u8,
-    losses: u8,
+    lost_replies: u8,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Action {
     /// A receiver does what it is asked for, unless it refuses.
-    Answer(usize, bool),
+    Reply(usize, bool),
     /// It does it, and its answer is lost.
-    Lose(usize),
-    Store,
+    LoseReply(usize),
+    Persist,
     Crash,
     /// What was to be tried later is tried.
-    Wait,
+    Timeout,
 }
 
 impl State {
-    fn settle(&mut self) {
+    fn drain_outputs(&mut self) {
         while let Some(output) = self.saga.poll_output() {
             match output {
-                Output::Persist(number, records) => self.writing = Some((number, records)),
-                Output::Ended(end) => self.end = Some(end),
-                Output::Parked(_) => {}
-                output => self.asked.push(output),
+                Output::Persist(seq, records) => self.pending_write = Some((seq, records)),
+                Output::Finished(outcome) => self.outcome = Some(outcome),
+                Output::CompensationStuck(_) => {}
+                output => self.pending_requests.push(output),
             }
         }
     }
 
     /// What comes of something that a receiver is asked for.
-    fn perform(&mut self, asked: &Output<()>, refuses: bool) -> Option<Input<()>> {
-        let (Output::Do(step) | Output::Close(step) | Output::Undo(step)) = *asked else {
+    fn execute(&mut self, request: &Output<()>, refuses: bool) -> Option<Input<()>> {
+        let (Output::Execute(step) | Output::ResolveOrReject(step) | Output::Compensate(step)) =
+            *request
+        else {
             return None;
         };
         let effect = &mut self.effects[step];
-        *effect = match (asked, *effect) {
-            (Output::Do(_), Effect::None) if refuses => Effect::Refused,
-            (Output::Do(_), Effect::None) => Effect::Done,
-            (Output::Undo(_), _) | (Output::Close(_), Effect::None) => Effect::Refused,
-            (_, known) => known,
+        *effect = match (request, *effect) {
+            (Output::Execute(_), Effect::None) if refuses => Effect::Refused,
+            (Output::Execute(_), Effect::None) => Effect::Applied,
+            (Output::Compensate(_), _) | (Output::ResolveOrReject(_), Effect::None) => {
+                Effect::Refused
+            }
+            (_, unchanged) => unchanged,
         };
-        Some(match (asked, *effect) {
-            (Output::Undo(_), _) => Input::Undone(step, true),
-            (_, Effect::Done) => Input::Answered(step, Answer::Done(())),
-            _ => Input::Answered(step, Answer::Refused),
+        Some(match (request, *effect) {
+            (Output::Compensate(_), _) => Input::CompensationFinished(step, true),
+            (_, Effect::Applied) => Input::StepFinished(step, StepOutcome::Done(())),
+            _ => Input::StepFinished(step, StepOutcome::Refused),
         })
     }
 }
 
-impl Trip {
-    fn open(&self, written: &[Record<()>]) -> Saga<()> {
-        let settings = Settings {
-            attempts: 1,
-            ..Settings::default()
+impl SagaModel {
+    fn open(&self, records: &[SagaLogRecord<()>]) -> Saga<()> {
+        let config = SagaConfig {
+            max_attempts: 1,
+            ..SagaConfig::default()
         };
         let definition = Arc::clone(&self.definition);
-        Saga::open(
-            Duration::ZERO,
-            definition,
-            written.iter().cloned(),
-            settings,
-        )
+        Saga::open(Duration::ZERO, definition, records.iter().cloned(), config)
     }
 }
 
-impl Model for Trip {
+impl Model for SagaModel {
     type State = State;
     type Action = Action;
 
@@ -108,125 +107,131 @@ impl Model for Trip {
         let mut state = State {
             saga: self.open(&[]),
             now: Duration::ZERO,
-            written: Vec::new(),
-            writing: None,
-            asked: Vec::new(),
+            persisted: Vec::new(),
+            pending_write: None,
+            pending_requests: Vec::new(),
             effects: vec![Effect::None; self.definition.steps().count()],
-            end: None,
+            outcome: None,
             crashes: self.crashes,
-            losses: self.losses,
+            lost_replies: self.lost_replies,
         };
-        state.settle();
+        state.drain_outputs();
         vec![state]
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
-        for (place, asked) in state.asked.iter().enumerate() {
-            actions.push(Action::Answer(place, false));
+        for (index, request) in state.pending_requests.iter().enumerate() {
+            actions.push(Action::Reply(index, false));
             // What succeeds in the end may be refused now; that is as if its answer was lost.
-            if let Output::Do(step) = asked
-                && self.definition.kind_of(*step) != Some(Kind::Retriable)
+            if let Output::Execute(step) = request
+                && self.definition.kind_of(*step) != Some(StepKind::Retriable)
             {
-                actions.push(Action::Answer(place, true));
+                actions.push(Action::Reply(index, true));
             }
-            if state.losses > 0 {
-                actions.push(Action::Lose(place));
+            if state.lost_replies > 0 {
+                actions.push(Action::LoseReply(index));
             }
         }
-        if state.writing.is_some() {
-            actions.push(Action::Store);
+        if state.pending_write.is_some() {
+            actions.push(Action::Persist);
         }
-        if state.crashes > 0 && state.end.is_none() {
+        if state.crashes > 0 && state.outcome.is_none() {
             actions.push(Action::Crash);
         }
-        if state.saga.next_deadline().is_some() {
-            actions.push(Action::Wait);
+        if state.saga.poll_timeout().is_some() {
+            actions.push(Action::Timeout);
         }
     }
 
-    fn next_state(&self, before: &State, action: Action) -> Option<State> {
-        let mut state = before.clone();
+    fn next_state(&self, previous: &State, action: Action) -> Option<State> {
+        let mut state = previous.clone();
         match action {
-            Action::Answer(place, refuses) => {
-                let asked = state.asked.remove(place);
-                let input = state.perform(&asked, refuses)?;
+            Action::Reply(index, refuses) => {
+                let request = state.pending_requests.remove(index);
+                let input = state.execute(&request, refuses)?;
                 state.saga.handle(state.now, input);
             }
-            Action::Lose(place) => {
-                state.losses -= 1;
-                let asked = state.asked.remove(place);
-                let input = match state.perform(&asked, false)? {
-                    Input::Answered(step, _) => Input::Answered(step, Answer::Unknown),
-                    Input::Undone(step, _) => Input::Undone(step, false),
+            Action::LoseReply(index) => {
+                state.lost_replies -= 1;
+                let request = state.pending_requests.remove(index);
+                let input = match state.execute(&request, false)? {
+                    Input::StepFinished(step, _) => Input::StepFinished(step, StepOutcome::Unknown),
+                    Input::CompensationFinished(step, _) => {
+                        Input::CompensationFinished(step, false)
+                    }
                     _ => return None,
                 };
                 state.saga.handle(state.now, input);
             }
-            Action::Store => {
-                let (number, records) = state.writing.take()?;
-                state.written.extend(records);
-                state.saga.handle(state.now, Input::Persisted(number));
+            Action::Persist => {
+                let (seq, records) = state.pending_write.take()?;
+                state.persisted.extend(records);
+                state.saga.handle(state.now, Input::Persisted(seq));
             }
             Action::Crash => {
                 state.crashes -= 1;
                 // What was asked for may still be done, and nobody hears of it.
-                for asked in std::mem::take(&mut state.asked) {
-                    if matches!(asked, Output::Do(_)) {
-                        state.perform(&asked, false);
+                for request in std::mem::take(&mut state.pending_requests) {
+                    if matches!(request, Output::Execute(_)) {
+                        state.execute(&request, false);
                     }
                 }
-                (state.writing, state.now) = (None, Duration::ZERO);
-                state.saga = self.open(&state.written);
+                (state.pending_write, state.now) = (None, Duration::ZERO);
+                state.saga = self.open(&state.persisted);
             }
-            Action::Wait => {
-                state.now = state.saga.next_deadline()?;
+            Action::Timeout => {
+                state.now = state.saga.poll_timeout()?;
                 state.saga.handle_timeout(state.now);
             }
         }
-        state.settle();
-        (state != *before).then_some(state)
+        state.drain_outputs();
+        (state != *previous).then_some(state)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
             Property::always("an end is that of all steps", |_, state: &State| {
                 let mut effects = state.effects.iter();
-                match state.end {
+                match state.outcome {
                     None => true,
-                    Some(End::Completed) => effects.all(|it| *it == Effect::Done),
-                    Some(End::Compensated) => effects.all(|it| *it != Effect::Done),
+                    Some(SagaOutcome::Completed) => {
+                        effects.all(|effect| *effect == Effect::Applied)
+                    }
+                    Some(SagaOutcome::Compensated) => {
+                        effects.all(|effect| *effect != Effect::Applied)
+                    }
                 }
             }),
             Property::always(
                 "nothing stands still before the end",
-                |trip, state: &State| {
+                |model, state: &State| {
                     let mut actions = Vec::new();
-                    trip.actions(state, &mut actions);
-                    actions.retain(|it| *it != Action::Crash);
-                    state.end.is_some() || !actions.is_empty()
+                    model.actions(state, &mut actions);
+                    actions.retain(|action| *action != Action::Crash);
+                    state.outcome.is_some() || !actions.is_empty()
                 },
             ),
             Property::sometimes("it is completed", |_, state: &State| {
-                state.end == Some(End::Completed)
+                state.outcome == Some(SagaOutcome::Completed)
             }),
             Property::sometimes("it is undone", |_, state: &State| {
-                state.end == Some(End::Compensated)
+                state.outcome == Some(SagaOutcome::Compensated)
             }),
         ]
     }
 }
 
 #[test]
-fn a_saga_ends_with_all_steps_or_none_in_every_state() {
-    let definition = Definition::named("trip")
-        .step("hotel", Kind::Compensatable, [])
-        .step("flight", Kind::Compensatable, [])
-        .step("payment", Kind::Pivot, ["hotel", "flight"])
-        .step("tickets", Kind::Retriable, ["payment"]);
-    let model = Trip {
+fn saga_completes_or_compensates_all_steps_in_every_state() {
+    let definition = StepGraph::builder("trip")
+        .step("hotel", StepKind::Compensatable, [])
+        .step("flight", StepKind::Compensatable, [])
+        .step("payment", StepKind::Pivot, ["hotel", "flight"])
+        .step("tickets", StepKind::Retriable, ["payment"]);
+    let model = SagaModel {
         definition: Arc::new(definition.build().expect("it can be")),
         crashes: 2,
-        losses: 2,
+        lost_replies: 2,
     };
     let checker = model.checker().threads(2);
     let checker = checker.finish_when(HasDiscoveries::AnyFailures);

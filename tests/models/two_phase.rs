@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use greenroom_machine::Machine;
 use greenroom_protocols_core::two_phase::{
-    Coordinator, Decision, End, Entry, Input, Ledger, Message, Output, Participant, Presumption,
-    Refusal, Saved, Settings, Task, Told, Vote,
+    BranchOutcome, Coordinator, CoordinatorInput, CoordinatorLog, CoordinatorOutput, Decision,
+    Message, NoVoteReason, Participant, ParticipantInput, ParticipantLog, ParticipantOutput,
+    ParticipantRecord, Presumption, TwoPhaseConfig, Vote,
 };
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
@@ -16,255 +17,273 @@ use stateright::{Checker, HasDiscoveries, Model, Property};
 const COORDINATOR: usize = 0;
 
 #[derive(Debug, Clone, Copy)]
-struct Transaction {
+struct TwoPhaseModel {
     presumption: Presumption,
     /// Whether the second participant can't do its part.
-    is_refused: bool,
-    waits: u8,
+    second_votes_no: bool,
+    timeouts: u8,
     crashes: u8,
 }
 
 #[derive(Debug, Clone, PartialEq, Hash)]
 struct State {
     coordinator: Coordinator<usize, Vote>,
-    ledger: Ledger<usize>,
+    coordinator_log: CoordinatorLog<usize>,
     epoch: u64,
-    participants: Vec<Part>,
+    participants: Vec<ParticipantNode>,
     /// All that was ever said, from whom and to whom, by fingerprints: it may come at any time.
-    said: BTreeMap<u64, (usize, usize, Message<usize, Vote>)>,
+    sent: BTreeMap<u64, (usize, usize, Message<usize, Vote>)>,
     /// What the client was told.
-    answer: Option<bool>,
-    contradiction: Option<&'static str>,
-    waits: u8,
+    client_result: Option<bool>,
+    violation: Option<&'static str>,
+    timeouts: u8,
     crashes: u8,
 }
 
 #[derive(Debug, Clone, PartialEq, Hash)]
-struct Part {
+struct ParticipantNode {
     machine: Participant<usize, Vote>,
-    saved: Saved<usize>,
+    log: ParticipantLog<usize>,
     is_prepared: bool,
-    end: Option<Decision>,
+    decision: Option<Decision>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Action {
     Deliver(u64),
     /// It comes, and the node crashes before what it makes of that is durable.
-    Lose(u64),
+    DeliverAndCrash(u64),
     Crash(usize),
     /// What a node waits for does not come.
-    Wait(usize),
+    Timeout(usize),
 }
 
-impl Transaction {
-    fn settings(self) -> Settings {
-        Settings {
+impl TwoPhaseModel {
+    fn config(self) -> TwoPhaseConfig {
+        TwoPhaseConfig {
             presumption: self.presumption,
             // Who waits once has waited long enough.
-            votes: Settings::default().patience,
-            ..Settings::default()
+            prepare_timeout: TwoPhaseConfig::default().resend_interval,
+            ..TwoPhaseConfig::default()
         }
     }
 
-    fn restart(self, state: &mut State, at: usize) {
-        let settings = self.settings();
-        if at == COORDINATOR {
+    fn restart(self, state: &mut State, index: usize) {
+        let config = self.config();
+        if index == COORDINATOR {
             state.epoch += 1;
-            let (epoch, ledger) = (state.epoch, state.ledger.clone());
+            let (epoch, coordinator_log) = (state.epoch, state.coordinator_log.clone());
             state.coordinator =
-                Coordinator::open(Duration::ZERO, COORDINATOR, epoch, ledger, settings);
+                Coordinator::open(Duration::ZERO, COORDINATOR, epoch, coordinator_log, config);
         } else {
-            let part = &mut state.participants[at - 1];
-            part.machine = Participant::open(Duration::ZERO, part.saved.clone(), settings);
+            let participant = &mut state.participants[index - 1];
+            participant.machine =
+                Participant::open(Duration::ZERO, participant.log.clone(), config);
         }
     }
 }
 
 impl State {
-    fn say(&mut self, from: usize, to: usize, message: Message<usize, Vote>) {
-        let said = (from, to, message);
-        let mut key = DefaultHasher::new();
-        said.hash(&mut key);
-        self.said.insert(key.finish(), said);
+    fn send(&mut self, from: usize, to: usize, message: Message<usize, Vote>) {
+        let packet = (from, to, message);
+        let mut hasher = DefaultHasher::new();
+        packet.hash(&mut hasher);
+        self.sent.insert(hasher.finish(), packet);
     }
 
     /// Does what a node wants done, up to the first write, if that is lost.
-    fn settle(&mut self, at: usize, is_durable: bool) {
-        if at != COORDINATOR {
-            return self.work(at, is_durable);
+    fn drain_outputs(&mut self, index: usize, is_durable: bool) {
+        if index != COORDINATOR {
+            return self.drain_participant_outputs(index, is_durable);
         }
         while let Some(output) = self.coordinator.poll_output() {
             match output {
-                Output::Send(to, message) => self.say(COORDINATOR, to, message),
-                Output::Persist { .. } if !is_durable => return,
-                Output::Persist { number, record, .. } => {
-                    self.ledger.apply(&record);
-                    let persisted = Input::Persisted(number);
+                CoordinatorOutput::Send(to, message) => self.send(COORDINATOR, to, message),
+                CoordinatorOutput::Persist { .. } if !is_durable => return,
+                CoordinatorOutput::Persist {
+                    seq: number,
+                    record,
+                    ..
+                } => {
+                    self.coordinator_log.apply(&record);
+                    let persisted = CoordinatorInput::Persisted(number);
                     self.coordinator.handle(Duration::ZERO, persisted);
                 }
-                Output::Decided(_, end) => self.answer = Some(end.is_ok()),
+                CoordinatorOutput::Decided(_, result) => self.client_result = Some(result.is_ok()),
             }
         }
     }
 
-    fn work(&mut self, at: usize, is_durable: bool) {
-        while let Some(task) = self.participants[at - 1].machine.poll_output() {
-            let part = &mut self.participants[at - 1];
-            let told = match task {
-                Task::Send(to, message) => {
-                    self.say(at, to, message);
+    fn drain_participant_outputs(&mut self, index: usize, is_durable: bool) {
+        while let Some(output) = self.participants[index - 1].machine.poll_output() {
+            let participant = &mut self.participants[index - 1];
+            let input = match output {
+                ParticipantOutput::Send(to, message) => {
+                    self.send(index, to, message);
                     continue;
                 }
-                Task::Lost(_) => {
-                    self.contradiction = Some("a participant has forgotten what it has voted");
+                ParticipantOutput::PreparedStateLost(_) => {
+                    self.violation = Some("a participant has forgotten what it has voted");
                     continue;
                 }
-                Task::Prepare(..) | Task::Finish { .. } if !is_durable => return,
-                Task::Prepare(entry, vote) => {
+                ParticipantOutput::Prepare(..) | ParticipantOutput::Finish { .. }
+                    if !is_durable =>
+                {
+                    return;
+                }
+                ParticipantOutput::Prepare(entry, vote) => {
                     let id = entry.id().clone();
                     if vote == Vote::Yes {
-                        part.saved.apply(&entry);
-                        part.is_prepared = true;
+                        participant.log.apply(&entry);
+                        participant.is_prepared = true;
                     }
-                    Told::Prepared(id, vote)
+                    ParticipantInput::Prepared(id, vote)
                 }
-                Task::Finish { entry, .. } => {
-                    part.saved.apply(&entry);
-                    if let Entry::Finished(_, End::Decided(decision)) = &entry
-                        && part.is_prepared
-                        && part
-                            .end
+                ParticipantOutput::Finish { record: entry, .. } => {
+                    participant.log.apply(&entry);
+                    if let ParticipantRecord::Finished(_, BranchOutcome::Decided(decision)) = &entry
+                        && participant.is_prepared
+                        && participant
+                            .decision
                             .replace(*decision)
-                            .is_some_and(|it| it != *decision)
+                            .is_some_and(|earlier| earlier != *decision)
                     {
-                        self.contradiction = Some("a participant has taken an end back");
+                        self.violation = Some("a participant has taken an end back");
                     }
-                    Told::Finished(entry.id().clone())
+                    ParticipantInput::Finished(entry.id().clone())
                 }
             };
-            part.machine.handle(Duration::ZERO, told);
+            participant.machine.handle(Duration::ZERO, input);
         }
     }
 }
 
-impl Model for Transaction {
+impl Model for TwoPhaseModel {
     type State = State;
     type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
-        let settings = self.settings();
-        let part = || Part {
-            machine: Participant::open(Duration::ZERO, Saved::default(), settings.clone()),
-            saved: Saved::default(),
+        let config = self.config();
+        let participant = || ParticipantNode {
+            machine: Participant::open(Duration::ZERO, ParticipantLog::default(), config.clone()),
+            log: ParticipantLog::default(),
             is_prepared: false,
-            end: None,
+            decision: None,
         };
-        let ledger = Ledger::default();
+        let coordinator_log = CoordinatorLog::default();
         let mut state = State {
-            coordinator: Coordinator::open(Duration::ZERO, COORDINATOR, 0, ledger, self.settings()),
-            ledger: Ledger::default(),
+            coordinator: Coordinator::open(
+                Duration::ZERO,
+                COORDINATOR,
+                0,
+                coordinator_log,
+                self.config(),
+            ),
+            coordinator_log: CoordinatorLog::default(),
             epoch: 0,
-            participants: vec![part(), part()],
-            said: BTreeMap::new(),
-            answer: None,
-            contradiction: None,
-            waits: self.waits,
+            participants: vec![participant(), participant()],
+            sent: BTreeMap::new(),
+            client_result: None,
+            violation: None,
+            timeouts: self.timeouts,
             crashes: self.crashes,
         };
-        let second = match self.is_refused {
-            true => Vote::No(Refusal::Conflict),
+        let second = match self.second_votes_no {
+            true => Vote::No(NoVoteReason::LockConflict),
             false => Vote::Yes,
         };
-        let works = [(1, Vote::Yes), (2, second)].into();
-        let begin = Input::Begin {
+        let operations = [(1, Vote::Yes), (2, second)].into();
+        let begin = CoordinatorInput::Begin {
             id: 0,
-            age: 0,
-            works,
+            conflict_retries: 0,
+            operations,
         };
         state.coordinator.handle(Duration::ZERO, begin);
-        state.settle(COORDINATOR, true);
+        state.drain_outputs(COORDINATOR, true);
         vec![state]
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
-        actions.extend(state.said.keys().copied().map(Action::Deliver));
+        actions.extend(state.sent.keys().copied().map(Action::Deliver));
         if state.crashes > 0 {
-            actions.extend(state.said.keys().copied().map(Action::Lose));
+            actions.extend(state.sent.keys().copied().map(Action::DeliverAndCrash));
             actions.extend((0..3).map(Action::Crash));
         }
-        if state.waits > 0 {
-            actions.extend((0..3).map(Action::Wait));
+        if state.timeouts > 0 {
+            actions.extend((0..3).map(Action::Timeout));
         }
     }
 
-    fn next_state(&self, before: &State, action: Action) -> Option<State> {
-        let mut state = before.clone();
+    fn next_state(&self, previous: &State, action: Action) -> Option<State> {
+        let mut state = previous.clone();
         match action {
-            Action::Deliver(key) | Action::Lose(key) => {
-                let (from, to, message) = state.said[&key].clone();
+            Action::Deliver(key) | Action::DeliverAndCrash(key) => {
+                let (from, to, message) = state.sent[&key].clone();
                 match to {
                     COORDINATOR => {
-                        let received = Input::Received(from, message);
+                        let received = CoordinatorInput::Received(from, message);
                         state.coordinator.handle(Duration::ZERO, received);
                     }
                     to => {
-                        let received = Told::Received(from, message);
-                        let part = &mut state.participants[to - 1];
-                        part.machine.handle(Duration::ZERO, received);
+                        let received = ParticipantInput::Received(from, message);
+                        let participant = &mut state.participants[to - 1];
+                        participant.machine.handle(Duration::ZERO, received);
                     }
                 }
-                let is_lost = matches!(action, Action::Lose(_));
-                state.settle(to, !is_lost);
-                if is_lost {
+                let should_crash = matches!(action, Action::DeliverAndCrash(_));
+                state.drain_outputs(to, !should_crash);
+                if should_crash {
                     state.crashes -= 1;
                     self.restart(&mut state, to);
-                    state.settle(to, true);
+                    state.drain_outputs(to, true);
                 }
             }
-            Action::Crash(at) => {
+            Action::Crash(index) => {
                 state.crashes -= 1;
-                self.restart(&mut state, at);
-                state.settle(at, true);
+                self.restart(&mut state, index);
+                state.drain_outputs(index, true);
             }
-            Action::Wait(at) => {
-                state.waits -= 1;
-                if at == COORDINATOR {
-                    let now = state.coordinator.next_deadline()?;
+            Action::Timeout(index) => {
+                state.timeouts -= 1;
+                if index == COORDINATOR {
+                    let now = state.coordinator.poll_timeout()?;
                     state.coordinator.handle_timeout(now);
                 } else {
-                    let machine = &mut state.participants[at - 1].machine;
-                    let now = machine.next_deadline()?;
+                    let machine = &mut state.participants[index - 1].machine;
+                    let now = machine.poll_timeout()?;
                     machine.handle_timeout(now);
                 }
-                state.settle(at, true);
+                state.drain_outputs(index, true);
             }
         }
-        (state != *before).then_some(state)
+        (state != *previous).then_some(state)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
         let mut properties = vec![
             Property::always("nothing is contradicted", |_, state: &State| {
-                state.contradiction.is_none()
+                state.violation.is_none()
             }),
             Property::always("all end alike", |_, state: &State| {
-                let answer = state.answer.map(|is_committed| match is_committed {
+                let client_decision = state.client_result.map(|is_committed| match is_committed {
                     true => Decision::Commit,
                     false => Decision::Abort,
                 });
-                let parts = state.participants.iter();
-                let ends: Vec<_> = parts.filter_map(|it| it.end).chain(answer).collect();
-                ends.windows(2).all(|pair| pair[0] == pair[1])
+                let participants = state.participants.iter();
+                let decisions: Vec<_> = participants
+                    .filter_map(|participant| participant.decision)
+                    .chain(client_decision)
+                    .collect();
+                decisions.windows(2).all(|pair| pair[0] == pair[1])
             }),
             Property::sometimes("it is aborted", |_, state: &State| {
-                state.participants[0].end == Some(Decision::Abort)
+                state.participants[0].decision == Some(Decision::Abort)
             }),
         ];
-        if !self.is_refused {
+        if !self.second_votes_no {
             let is_committed = |_: &Self, state: &State| {
-                let mut parts = state.participants.iter();
-                parts.all(|it| it.end == Some(Decision::Commit))
+                let mut participants = state.participants.iter();
+                participants.all(|participant| participant.decision == Some(Decision::Commit))
             };
             properties.push(Property::sometimes("it is committed", is_committed));
         }
@@ -273,13 +292,13 @@ impl Model for Transaction {
 }
 
 #[test]
-fn all_end_alike_in_every_state() {
+fn all_nodes_reach_the_same_decision_in_every_state() {
     for presumption in [Presumption::Abort, Presumption::Commit] {
-        for is_refused in [false, true] {
-            let model = Transaction {
+        for second_votes_no in [false, true] {
+            let model = TwoPhaseModel {
                 presumption,
-                is_refused,
-                waits: 2,
+                second_votes_no,
+                timeouts: 2,
                 crashes: 2,
             };
             let checker = model.checker().threads(2);

@@ -10,30 +10,30 @@ use std::time::Duration;
 
 use greenroom::prelude::*;
 use greenroom::remote::{Node, Peer, PeerState};
-use greenroom::testkit::Authority;
+use greenroom::testkit::TestCa;
 use notes::{NotesCalls, NotesMsg, SlowCalls, SlowMsg};
 use tempfile::TempDir;
 
-struct Process {
+struct NodeProcess {
     child: Child,
-    folder: TempDir,
+    dir: TempDir,
     address: String,
 }
 
-impl Process {
-    fn start(authority: &Authority, name: &str) -> Self {
-        let folder = TempDir::new().expect("a folder");
-        let issued = authority.issue(name).expect("a certificate");
+impl NodeProcess {
+    fn start(ca: &TestCa, name: &str) -> Self {
+        let dir = TempDir::new().expect("a folder");
+        let issued = ca.issue(name).expect("a certificate");
         for (file, text) in [
             ("certificate", issued.certificate),
             ("key", issued.key),
-            ("authority", issued.authority),
+            ("authority", issued.ca_certificate),
         ] {
-            write(folder.path().join(file), text).expect("there is room");
+            write(dir.path().join(file), text).expect("there is room");
         }
         let mut child = Command::new(env!("CARGO_BIN_EXE_node"))
             .arg(name)
-            .arg(folder.path())
+            .arg(dir.path())
             // With a heap for each thread, what a full mailbox occupies goes up and down by
             // megabytes as one thread or the other fills it.
             .env("MALLOC_ARENA_MAX", "1")
@@ -46,28 +46,31 @@ impl Process {
         read.expect("it says where it listens");
         Self {
             child,
-            folder,
+            dir,
             address: address.trim().to_owned(),
         }
     }
 
     fn signal(&self, signal: &str) {
-        let process = self.child.id().to_string();
-        let kill = Command::new("kill").args([signal, &process]).status();
+        let pid = self.child.id().to_string();
+        let kill = Command::new("kill").args([signal, &pid]).status();
         assert!(kill.expect("kill runs").success());
     }
 
     /// What its actor was told, in that order.
     fn notes(&self) -> Vec<u64> {
-        let notes = read_to_string(self.folder.path().join("notes"));
+        let notes = read_to_string(self.dir.path().join("notes"));
         // The last line may be written in part.
         let notes = notes.expect("it writes");
-        let (whole, _) = notes.rsplit_once('\n').unwrap_or_default();
-        whole.lines().filter_map(|line| line.parse().ok()).collect()
+        let (complete_lines, _) = notes.rsplit_once('\n').unwrap_or_default();
+        complete_lines
+            .lines()
+            .filter_map(|line| line.parse().ok())
+            .collect()
     }
 }
 
-impl Drop for Process {
+impl Drop for NodeProcess {
     fn drop(&mut self) {
         // It may have ended already.
         let _ = self.child.kill();
@@ -75,12 +78,12 @@ impl Drop for Process {
     }
 }
 
-async fn meet(authority: &Authority, process: &Process) -> (System, Node, Peer) {
+async fn connect(ca: &TestCa, process: &NodeProcess) -> (System, Node, Peer) {
     let system = System::new("here");
-    let identity = authority.issue("here").expect("a certificate").identity();
-    let node = Node::bind("here", "127.0.0.1:0")
+    let identity = ca.issue("here").expect("a certificate").identity();
+    let node = Node::builder("here", "127.0.0.1:0")
         .tls(identity)
-        .lost_after(Duration::from_secs(1));
+        .down_after(Duration::from_secs(1));
     let node = node.start(&system).await.expect("it starts");
     let peer = node.connect(process.address.clone()).await;
     (system, node, peer.expect("it is there"))
@@ -88,28 +91,31 @@ async fn meet(authority: &Authority, process: &Process) -> (System, Node, Peer) 
 
 /// Checks that each of so many messages was noted once, or reported to its sender; says how many
 /// were both.
-fn account(system: &System, process: &Process, sent: u64) -> u64 {
+fn assert_all_accounted_for(system: &System, process: &NodeProcess, sent: u64) -> u64 {
     let noted = process.notes();
     assert_eq!(
         noted,
         Vec::from_iter(1..=noted.len() as u64),
         "once, in order"
     );
-    let letters = system.dead_letter_counts();
+    let dead_letters = system.dead_letter_counts();
     let noted = noted.len() as u64;
     // Those that are lost with their node may have been noted, others not.
-    assert!(noted + letters.unreachable <= sent, "{noted} of {sent}");
+    assert!(
+        noted + dead_letters.unreachable <= sent,
+        "{noted} of {sent}"
+    );
     // What it had taken and not come to has gone with it.
-    let accounted = noted + letters.unreachable + letters.node_lost;
+    let accounted = noted + dead_letters.unreachable + dead_letters.node_lost;
     assert!(accounted >= sent, "{accounted} of {sent}");
     accounted - sent
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_is_killed_under_load_has_taken_each_message_once_or_it_is_reported() {
-    let authority = Authority::new().expect("there is randomness");
-    let mut process = Process::start(&authority, "there");
-    let (system, _node, mut peer) = meet(&authority, &process).await;
+async fn killed_node_handles_each_message_once_or_sender_gets_dead_letter() {
+    let ca = TestCa::new().expect("there is randomness");
+    let mut process = NodeProcess::start(&ca, "there");
+    let (system, _node, mut peer) = connect(&ca, &process).await;
     let notes: ActorRef<NotesMsg> = peer.lookup("notes").await.expect("it is published");
     let mut sent = 0;
     while notes.note(sent + 1).await.is_ok() {
@@ -122,26 +128,26 @@ async fn a_node_that_is_killed_under_load_has_taken_each_message_once_or_it_is_r
         peer.changed().await;
     }
     assert!(matches!(notes.terminated().await, StopReason::NodeLost));
-    let spare = account(&system, &process, sent);
+    let double_counted = assert_all_accounted_for(&system, &process, sent);
     // Of the last ones it had handled nobody has said so.
-    assert!(spare < 4_096, "{spare}");
+    assert!(double_counted < 4_096, "{double_counted}");
 
     // The next one of that name is another node.
-    process = Process::start(&authority, "there");
+    process = NodeProcess::start(&ca, "there");
     let peer = _node
         .connect(process.address.clone())
         .await
         .expect("it is there");
-    let again: ActorRef<NotesMsg> = peer.lookup("notes").await.expect("it is published");
-    assert_eq!(again.last().await.expect("an answer"), 0);
+    let new_notes: ActorRef<NotesMsg> = peer.lookup("notes").await.expect("it is published");
+    assert_eq!(new_notes.last().await.expect("an answer"), 0);
     assert!(notes.is_stopped());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_stands_still_for_a_moment_gets_every_message() {
-    let authority = Authority::new().expect("there is randomness");
-    let process = Process::start(&authority, "there");
-    let (system, _node, peer) = meet(&authority, &process).await;
+async fn briefly_paused_node_receives_every_message() {
+    let ca = TestCa::new().expect("there is randomness");
+    let process = NodeProcess::start(&ca, "there");
+    let (system, _node, peer) = connect(&ca, &process).await;
     let notes: ActorRef<NotesMsg> = peer.lookup("notes").await.expect("it is published");
     let mut sent = 0;
     for _ in 0..3 {
@@ -163,10 +169,10 @@ async fn a_node_that_stands_still_for_a_moment_gets_every_message() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_stands_still_until_it_is_lost_takes_no_message_twice_when_it_goes_on() {
-    let authority = Authority::new().expect("there is randomness");
-    let process = Process::start(&authority, "there");
-    let (system, _node, mut peer) = meet(&authority, &process).await;
+async fn node_paused_until_marked_down_gets_no_duplicates_on_resume() {
+    let ca = TestCa::new().expect("there is randomness");
+    let process = NodeProcess::start(&ca, "there");
+    let (system, _node, mut peer) = connect(&ca, &process).await;
     let notes: ActorRef<NotesMsg> = peer.lookup("notes").await.expect("it is published");
     let mut sent = 0;
     while notes.note(sent + 1).await.is_ok() {
@@ -180,17 +186,17 @@ async fn a_node_that_stands_still_until_it_is_lost_takes_no_message_twice_when_i
     while peer.state() != PeerState::Connected {
         peer.changed().await;
     }
-    let again: ActorRef<NotesMsg> = peer.lookup("notes").await.expect("it is published");
-    again.last().await.expect("it is done with what it had");
-    account(&system, &process, sent);
+    let new_notes: ActorRef<NotesMsg> = peer.lookup("notes").await.expect("it is published");
+    new_notes.last().await.expect("it is done with what it had");
+    assert_all_accounted_for(&system, &process, sent);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn five_nodes_reach_each_other_by_references_and_outlive_one_of_them() {
-    let authority = Authority::new().expect("there is randomness");
+async fn five_nodes_connect_via_passed_references_and_survive_a_crash() {
+    let ca = TestCa::new().expect("there is randomness");
     let names = ["n1", "n2", "n3", "n4", "n5"];
-    let mut processes = names.map(|name| Process::start(&authority, name));
-    let (_system, node, first) = meet(&authority, &processes[0]).await;
+    let mut processes = names.map(|name| NodeProcess::start(&ca, name));
+    let (_system, node, first) = connect(&ca, &processes[0]).await;
     let mut peers = vec![first];
     for process in &processes[1..] {
         let peer = node.connect(process.address.clone()).await;
@@ -201,9 +207,9 @@ async fn five_nodes_reach_each_other_by_references_and_outlive_one_of_them() {
         notes.push(peer.lookup("notes").await.expect("it is published"));
     }
     // Each to the next: they know each other by these references alone.
-    for (at, from) in notes.iter().enumerate() {
-        let to = notes[(at + 1) % notes.len()].clone();
-        from.dictate(to, 500).await.expect("it is there");
+    for (index, from) in notes.iter().enumerate() {
+        let to = notes[(index + 1) % notes.len()].clone();
+        from.send_numbers(to, 500).await.expect("it is there");
     }
     for (actor, process) in notes.iter().zip(&processes) {
         while actor.last().await.expect("an answer") < 500 {
@@ -214,7 +220,7 @@ async fn five_nodes_reach_each_other_by_references_and_outlive_one_of_them() {
     processes[2].child.kill().expect("it runs");
     assert!(matches!(notes[2].terminated().await, StopReason::NodeLost));
     notes[1]
-        .dictate(notes[3].clone(), 7)
+        .send_numbers(notes[3].clone(), 7)
         .await
         .expect("it is there");
     while notes[3].last().await.expect("an answer") != 7 {
@@ -223,50 +229,50 @@ async fn five_nodes_reach_each_other_by_references_and_outlive_one_of_them() {
 }
 
 /// The memory that a process occupies, in kB.
-fn resident(process: u32) -> u64 {
-    let status = read_to_string(format!("/proc/{process}/status")).expect("it runs");
+fn resident_memory_kb(pid: u32) -> u64 {
+    let status = read_to_string(format!("/proc/{pid}/status")).expect("it runs");
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-    let number = line.and_then(|line| line.split_whitespace().next()?.parse().ok());
-    number.expect("the kernel tells it")
+    let kilobytes = line.and_then(|line| line.split_whitespace().next()?.parse().ok());
+    kilobytes.expect("the kernel tells it")
 }
 
 /// For 2 s, or as many as `GREENROOM_SOAK_SECONDS` says.
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn memory_stays_as_it_is_with_a_slow_receiver() {
+async fn memory_stays_bounded_with_a_slow_receiver() {
     let seconds = std::env::var("GREENROOM_SOAK_SECONDS");
-    let seconds: u64 = seconds.map_or(2, |it| it.parse().expect("a number"));
-    let authority = Authority::new().expect("there is randomness");
-    let process = Process::start(&authority, "there");
-    let (_system, _node, peer) = meet(&authority, &process).await;
+    let seconds: u64 = seconds.map_or(2, |value| value.parse().expect("a number"));
+    let ca = TestCa::new().expect("there is randomness");
+    let process = NodeProcess::start(&ca, "there");
+    let (_system, _node, peer) = connect(&ca, &process).await;
     let slow: ActorRef<SlowMsg> = peer.lookup("slow").await.expect("it is published");
-    let memory = || [std::process::id(), process.child.id()].map(resident);
+    let memory = || [std::process::id(), process.child.id()].map(resident_memory_kb);
     let text = "x".repeat(10_000);
-    let began = tokio::time::Instant::now();
-    let (warm, end) = (
+    let start = tokio::time::Instant::now();
+    let (warmup, duration) = (
         Duration::from_secs(seconds) / 10,
         Duration::from_secs(seconds),
     );
-    let (mut full, mut sent) = (None, 0);
-    while began.elapsed() < end {
+    let (mut baseline, mut sent) = (None, 0);
+    while start.elapsed() < duration {
         slow.read(text.clone())
             .await
             .expect("there is room in time");
         sent += 1;
         // All places are taken by then.
-        if full.is_none() && sent >= 1_200 && began.elapsed() >= warm {
-            full = Some(memory());
+        if baseline.is_none() && sent >= 1_200 && start.elapsed() >= warmup {
+            baseline = Some(memory());
         }
     }
-    let full = full.expect("it is quick enough");
-    for (before, after) in full.into_iter().zip(memory()) {
+    let baseline = baseline.expect("it is quick enough");
+    for (before, after) in baseline.into_iter().zip(memory()) {
         assert!(
             after < before + 4_000,
             "{before} kB, then {after} kB, after {sent}"
         );
     }
     eprintln!(
-        "{sent} messages in {seconds} s; kB before and after: {full:?}, {:?}",
+        "{sent} messages in {seconds} s; kB before and after: {baseline:?}, {:?}",
         memory()
     );
 }

@@ -23,7 +23,7 @@ impl Notes {
 
     /// Has another one note the numbers up to this.
     #[message]
-    async fn dictate(&mut self, to: ActorRef<NotesMsg>, last: u64) -> ActorResult {
+    async fn send_numbers(&mut self, to: ActorRef<NotesMsg>, last: u64) -> ActorResult {
         for number in 1..=last {
             to.note(number).await?;
         }

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::source::root;
+use super::source::workspace_root;
 
 /// A manifest of the workspace.
 #[derive(Debug)]
@@ -13,7 +13,7 @@ pub(crate) struct Manifest {
 }
 
 /// What each member may import of the workspace. Nobody imports the last ones.
-const IMPORTS: &[(&str, &[&str])] = &[
+const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     // The second for its tests.
     (
         "greenroom-protocols-core",
@@ -64,10 +64,10 @@ const LIBRARIES: &[&str] = &[
 ];
 
 /// Protocols as values: nothing in them waits, reads a clock or draws a number by itself.
-const PURE: [&str; 2] = ["greenroom-machine", "greenroom-protocols-core"];
+const SANS_IO_CRATES: [&str; 2] = ["greenroom-machine", "greenroom-protocols-core"];
 
 /// What waits, reads a clock or draws a number.
-const IMPURE: [&str; 6] = [
+const NONDETERMINISTIC_CRATES: [&str; 6] = [
     "async-std",
     "fastrand",
     "futures",
@@ -77,17 +77,17 @@ const IMPURE: [&str; 6] = [
 ];
 
 /// May pin exact versions of its own: what it compares with, which nothing else uses.
-const PEERS: &str = "greenroom-benches";
+const BENCH_CRATE: &str = "greenroom-benches";
 
 /// The manifests of all members.
 pub(crate) fn manifests() -> Vec<Manifest> {
-    let read = |folder: &str| {
-        let path = root().join(folder).join("Cargo.toml");
+    let read = |dir: &str| {
+        let path = workspace_root().join(dir).join("Cargo.toml");
         fs::read_to_string(&path).expect("a member has a manifest")
     };
     members(&read(""))
         .iter()
-        .map(|folder| Manifest::new(read(folder)))
+        .map(|dir| Manifest::new(read(dir)))
         .collect()
 }
 
@@ -105,19 +105,19 @@ impl Manifest {
 
     /// The lines of all tables of dependencies: name, and what it is set to.
     fn dependencies(&self) -> Vec<(&str, &str)> {
-        let mut inside = false;
-        let mut found = Vec::new();
+        let mut in_dependencies = false;
+        let mut dependencies = Vec::new();
         for line in self.text.lines() {
             if let Some(table) = line.strip_prefix('[') {
-                inside = table.trim_end_matches(']').ends_with("dependencies");
-            } else if inside
+                in_dependencies = table.trim_end_matches(']').ends_with("dependencies");
+            } else if in_dependencies
                 && !line.starts_with(['#', ' '])
                 && let Some((name, value)) = line.split_once('=')
             {
-                found.push((name.trim(), value.trim()));
+                dependencies.push((name.trim(), value.trim()));
             }
         }
-        found
+        dependencies
     }
 }
 
@@ -133,51 +133,55 @@ fn members(root: &str) -> Vec<String> {
 }
 
 /// Imports within the workspace that are not in the table.
-pub(crate) fn edges(manifests: &[Manifest]) -> Vec<String> {
-    let mut found = Vec::new();
+pub(crate) fn check_dependencies(manifests: &[Manifest]) -> Vec<String> {
+    let mut violations = Vec::new();
     for manifest in manifests {
         let package = &manifest.package;
-        let Some((_, allowed)) = IMPORTS.iter().find(|(name, _)| name == package) else {
-            found.push(format!("`{package}`: say in IMPORTS what it may import"));
+        let Some((_, allowed)) = ALLOWED_DEPENDENCIES
+            .iter()
+            .find(|(name, _)| name == package)
+        else {
+            violations.push(format!("`{package}`: say in IMPORTS what it may import"));
             continue;
         };
         for (dependency, _) in manifest.dependencies() {
             let name = dependency.split('.').next().unwrap_or(dependency);
-            if PURE.contains(&package.as_str()) && IMPURE.contains(&name) {
-                found.push(format!("`{package}` is pure, and can't use `{name}`"));
+            if SANS_IO_CRATES.contains(&package.as_str()) && NONDETERMINISTIC_CRATES.contains(&name)
+            {
+                violations.push(format!("`{package}` is pure, and can't use `{name}`"));
             }
             // Its own name gives its tests more features.
-            let is_known = allowed.contains(&name) || name == package;
-            if name.starts_with("greenroom") && !is_known {
-                found.push(format!("`{package}` may not import `{name}`"));
+            let is_allowed = allowed.contains(&name) || name == package;
+            if name.starts_with("greenroom") && !is_allowed {
+                violations.push(format!("`{package}` may not import `{name}`"));
             }
         }
     }
-    found
+    violations
 }
 
 /// Dependencies with a version outside the root's table.
-pub(crate) fn versions(manifests: &[Manifest]) -> Vec<String> {
-    let mut found = Vec::new();
+pub(crate) fn check_versions(manifests: &[Manifest]) -> Vec<String> {
+    let mut violations = Vec::new();
     for manifest in manifests {
         let package = &manifest.package;
         if manifest.text.contains("dependencies.") {
-            found.push(format!(
+            violations.push(format!(
                 "`{package}`: write dependencies on one line each, so that this test sees them"
             ));
         }
         for (name, value) in manifest.dependencies() {
-            let from_table = name.ends_with(".workspace") && value == "true"
+            let is_inherited = name.ends_with(".workspace") && value == "true"
                 || value.contains("workspace = true");
-            let pinned = package == PEERS && value.contains("\"=");
-            if !from_table && !pinned && name != package {
-                found.push(format!(
+            let pinned = package == BENCH_CRATE && value.contains("\"=");
+            if !is_inherited && !pinned && name != package {
+                violations.push(format!(
                     "`{package}`: `{name}` has a version of its own; the root's table has them all"
                 ));
             }
         }
     }
-    found
+    violations
 }
 
 #[cfg(test)]
@@ -198,44 +202,47 @@ mod tests {
     }
 
     #[test]
-    fn an_import_the_wrong_way_is_found() {
+    fn disallowed_workspace_dependency_is_reported() {
         let tables = "[dependencies]\ntokio.workspace = true\ngreenroom.workspace = true\n";
-        let wrong = manifest("greenroom-resilience", tables);
+        let invalid = manifest("greenroom-resilience", tables);
         assert_eq!(
-            edges(&wrong),
+            check_dependencies(&invalid),
             ["`greenroom-resilience` may not import `greenroom`"]
         );
-        assert!(edges(&manifest("greenroom-examples", tables)).is_empty());
+        assert!(check_dependencies(&manifest("greenroom-examples", tables)).is_empty());
         let tables = "[target.'cfg(unix)'.dev-dependencies]\n\
                       greenroom-benches = { workspace = true }\n";
-        assert_eq!(edges(&manifest("greenroom-tests", tables)).len(), 1);
+        assert_eq!(
+            check_dependencies(&manifest("greenroom-tests", tables)).len(),
+            1
+        );
     }
 
     #[test]
-    fn a_member_without_a_place_is_found() {
-        assert_eq!(edges(&manifest("greenroom-new", "")).len(), 1);
+    fn member_missing_from_the_allowlist_is_reported() {
+        assert_eq!(check_dependencies(&manifest("greenroom-new", "")).len(), 1);
     }
 
     #[test]
-    fn a_version_of_its_own_is_found() {
+    fn version_not_inherited_from_the_workspace_is_reported() {
         for line in [
             "tokio = \"1\"",
             "tokio = { version = \"1\" }",
             "tokio.version = \"1\"",
         ] {
-            let wrong = manifest("greenroom", &format!("[dependencies]\n{line}\n"));
-            assert_eq!(versions(&wrong).len(), 1, "{line}");
+            let invalid = manifest("greenroom", &format!("[dependencies]\n{line}\n"));
+            assert_eq!(check_versions(&invalid).len(), 1, "{line}");
         }
         let tables = "[dependencies.tokio]\nversion = \"1\"\n";
-        assert_eq!(versions(&manifest("greenroom", tables)).len(), 1);
+        assert_eq!(check_versions(&manifest("greenroom", tables)).len(), 1);
     }
 
     #[test]
-    fn only_peers_are_pinned() {
+    fn only_the_bench_crate_may_pin_versions() {
         let tables = "[dependencies]\nactix = \"=0.13.5\"\ntokio = { workspace = true }\n";
-        assert!(versions(&manifest(PEERS, tables)).is_empty());
-        assert_eq!(versions(&manifest("greenroom", tables)).len(), 1);
+        assert!(check_versions(&manifest(BENCH_CRATE, tables)).is_empty());
+        assert_eq!(check_versions(&manifest("greenroom", tables)).len(), 1);
         let tables = "[dependencies]\nactix = \"0.13.5\"\n";
-        assert_eq!(versions(&manifest(PEERS, tables)).len(), 1);
+        assert_eq!(check_versions(&manifest(BENCH_CRATE, tables)).len(), 1);
     }
 }

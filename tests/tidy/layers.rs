@@ -16,7 +16,7 @@ pub(crate) const LAYERS: &[&str] = &[
     "signal",
     "time",
     "dead_letters",
-    "store",
+    "registry",
     "shutdown",
     "environment",
     "mailbox",
@@ -28,7 +28,7 @@ pub(crate) const LAYERS: &[&str] = &[
     "pool",
     "system",
     "entities",
-    "groups",
+    "discovery",
     "inspect",
     "codec",
     "remote",
@@ -36,41 +36,45 @@ pub(crate) const LAYERS: &[&str] = &[
     "guide",
 ];
 
-const FOLDER: &str = "actor/src/";
+const SRC_DIR: &str = "actor/src/";
 
 /// Paths of a file that lead to a module above its own.
-pub(crate) fn upward(source: &Source) -> Vec<String> {
-    let Some(file) = inside(source) else {
+pub(crate) fn check_imports(source: &Source) -> Vec<String> {
+    let Some(file) = checked_path(source) else {
         return Vec::new();
     };
-    let from = module(file);
-    let mut found = escapes(source, file);
+    let from = top_level_module(file);
+    let mut violations = check_super_paths(source, file);
     for (line, to) in imports(source) {
-        let at = format!("{}:{line}", source.path);
+        let location = format!("{}:{line}", source.path);
         match (rank(from), rank(&to)) {
             _ if from == to => {}
-            (Some(low), Some(high)) if high < low => {}
+            (Some(from_rank), Some(to_rank)) if to_rank < from_rank => {}
             (Some(_), Some(_)) => {
-                found.push(format!(
-                    "{at}: `{from}` is below `{to}` and may not know it"
+                violations.push(format!(
+                    "{location}: `{from}` is below `{to}` and may not know it"
                 ));
             }
-            (_, None) => found.push(format!("{at}: name the module of `{to}`, not the root's")),
-            (None, _) => found.push(format!("{at}: `{from}` has no layer; give it one here")),
+            (_, None) => violations.push(format!(
+                "{location}: name the module of `{to}`, not the root's"
+            )),
+            (None, _) => violations.push(format!(
+                "{location}: `{from}` has no layer; give it one here"
+            )),
         }
     }
-    found
+    violations
 }
 
 /// Paths out of the module by `super`, which the rule would not see.
-fn escapes(source: &Source, file: &str) -> Vec<String> {
-    let is_root_of_folder = file.ends_with("/mod.rs");
-    let supers = file.matches('/').count() + usize::from(!is_root_of_folder);
-    let out = format!("use {}", "super::".repeat(supers));
+fn check_super_paths(source: &Source, file: &str) -> Vec<String> {
+    let is_mod_rs = file.ends_with("/mod.rs");
+    let supers = file.matches('/').count() + usize::from(!is_mod_rs);
+    let escaping_prefix = format!("use {}", "super::".repeat(supers));
     source
-        .code()
+        .non_test_code()
         .iter()
-        .filter(|(_, code)| code.starts_with(&out))
+        .filter(|(_, code)| code.starts_with(&escaping_prefix))
         .map(|(line, _)| {
             format!(
                 "{}:{line}: write `crate::` for what is not of this module",
@@ -81,27 +85,28 @@ fn escapes(source: &Source, file: &str) -> Vec<String> {
 }
 
 /// Modules that have no layer, and layers that have no module.
-pub(crate) fn unnamed(sources: &[Source]) -> Vec<String> {
+pub(crate) fn check_layer_list(sources: &[Source]) -> Vec<String> {
     let modules: BTreeSet<&str> = sources
         .iter()
-        .filter_map(|source| source.path.strip_prefix(FOLDER))
-        .map(module)
+        .filter_map(|source| source.path.strip_prefix(SRC_DIR))
+        .map(top_level_module)
         .filter(|module| *module != "lib")
         .collect();
-    let new = modules.iter().filter(|module| rank(module).is_none());
-    let old = LAYERS.iter().filter(|layer| !modules.contains(*layer));
-    new.map(|module| format!("{FOLDER}{module} has no layer; give it one"))
-        .chain(old.map(|layer| format!("the layer `{layer}` has no module; remove it")))
+    let unlisted = modules.iter().filter(|module| rank(module).is_none());
+    let stale = LAYERS.iter().filter(|layer| !modules.contains(*layer));
+    unlisted
+        .map(|module| format!("{SRC_DIR}{module} has no layer; give it one"))
+        .chain(stale.map(|layer| format!("the layer `{layer}` has no module; remove it")))
         .collect()
 }
 
 /// The path below `actor/src`; tests may know all, and the root exports all.
-fn inside(source: &Source) -> Option<&str> {
-    let file = source.path.strip_prefix(FOLDER)?;
+fn checked_path(source: &Source) -> Option<&str> {
+    let file = source.path.strip_prefix(SRC_DIR)?;
     (file != "lib.rs" && !source.is_test()).then_some(file)
 }
 
-fn module(file: &str) -> &str {
+fn top_level_module(file: &str) -> &str {
     let first = file.split('/').next().unwrap_or(file);
     first.strip_suffix(".rs").unwrap_or(first)
 }
@@ -114,31 +119,31 @@ fn rank(module: &str) -> Option<usize> {
 fn imports(source: &Source) -> Vec<(usize, String)> {
     let mut text = String::new();
     let mut starts = Vec::new();
-    for (line, code) in source.code() {
+    for (line, code) in source.non_test_code() {
         starts.push((text.len(), line));
         text.push_str(code);
         text.push('\n');
     }
-    let line_of = |at: usize| {
-        let index = starts.partition_point(|(start, _)| *start <= at);
+    let line_of = |offset: usize| {
+        let index = starts.partition_point(|(start, _)| *start <= offset);
         starts[index - 1].1
     };
-    let mut found = Vec::new();
-    for (at, path) in text.match_indices("crate::") {
+    let mut paths = Vec::new();
+    for (offset, path) in text.match_indices("crate::") {
         // `$crate::` in a macro is the root as users see it.
-        if text[..at].ends_with(['$', '_']) || text[..at].ends_with(char::is_alphanumeric) {
+        if text[..offset].ends_with(['$', '_']) || text[..offset].ends_with(char::is_alphanumeric) {
             continue;
         }
-        let rest = &text[at + path.len()..];
-        for name in heads(rest) {
-            found.push((line_of(at), name));
+        let rest = &text[offset + path.len()..];
+        for name in first_segments(rest) {
+            paths.push((line_of(offset), name));
         }
     }
-    found
+    paths
 }
 
 /// The first names of a path, or of each path in a list.
-fn heads(rest: &str) -> Vec<String> {
+fn first_segments(rest: &str) -> Vec<String> {
     let name = |text: &str| -> String {
         let text = text.trim_start();
         let end = text.find(|c: char| c != '_' && !c.is_alphanumeric());
@@ -147,13 +152,13 @@ fn heads(rest: &str) -> Vec<String> {
     let Some(list) = rest.strip_prefix('{') else {
         return vec![name(rest)];
     };
-    let (mut depth, mut start, mut found) = (0, 0, Vec::new());
-    for (at, c) in list.char_indices() {
+    let (mut depth, mut start, mut names) = (0, 0, Vec::new());
+    for (offset, c) in list.char_indices() {
         match c {
             '{' => depth += 1,
             ',' | '}' if depth == 0 => {
-                found.push(name(&list[start..at]));
-                start = at + 1;
+                names.push(name(&list[start..offset]));
+                start = offset + 1;
                 if c == '}' {
                     break;
                 }
@@ -162,71 +167,72 @@ fn heads(rest: &str) -> Vec<String> {
             _ => {}
         }
     }
-    found.retain(|name| !name.is_empty());
-    found
+    names.retain(|name| !name.is_empty());
+    names
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn found(file: &str, text: &str) -> Vec<String> {
-        upward(&Source::new(&format!("{FOLDER}{file}"), text))
+    fn violations(file: &str, text: &str) -> Vec<String> {
+        check_imports(&Source::new(&format!("{SRC_DIR}{file}"), text))
     }
 
     #[test]
-    fn an_upward_path_is_found_with_both_layers() {
-        let wanted =
+    fn upward_import_is_reported_with_both_layers() {
+        let expected =
             ["actor/src/mailbox/post.rs:2: `mailbox` is below `runtime` and may not know it"];
         let text = "//! A.\nuse crate::runtime::Cell;\n";
-        assert_eq!(found("mailbox/post.rs", text), wanted);
+        assert_eq!(violations("mailbox/post.rs", text), expected);
         let text = "//! A.\nfn a() { crate::runtime::b(); }\n";
-        assert_eq!(found("mailbox/post.rs", text), wanted);
+        assert_eq!(violations("mailbox/post.rs", text), expected);
         let text = "//! A.\nuse crate::{\n    id::{ActorId, ActorPath},\n    runtime::Cell,\n};\n";
-        assert_eq!(found("mailbox/post.rs", text), wanted);
+        assert_eq!(violations("mailbox/post.rs", text), expected);
     }
 
     #[test]
-    fn a_way_around_by_super_is_found() {
+    fn super_path_leaving_the_module_is_reported() {
         for file in ["id.rs", "mailbox/mod.rs"] {
             assert_eq!(
-                found(file, "use super::runtime::Cell;\n").len(),
+                violations(file, "use super::runtime::Cell;\n").len(),
                 1,
                 "{file}"
             );
         }
         let text = "use super::super::runtime::Cell;\n";
-        assert_eq!(found("mailbox/post.rs", text).len(), 1);
-        assert!(found("mailbox/a/b.rs", text).is_empty());
+        assert_eq!(violations("mailbox/post.rs", text).len(), 1);
+        assert!(violations("mailbox/a/b.rs", text).is_empty());
         let text = "use super::super::super::runtime::Cell;\n";
-        assert_eq!(found("mailbox/a/b.rs", text).len(), 1);
+        assert_eq!(violations("mailbox/a/b.rs", text).len(), 1);
     }
 
     #[test]
-    fn downward_paths_docs_and_tests_are_fine() {
+    fn downward_imports_docs_and_tests_are_allowed() {
         let text = "//! [`System`](crate::System).\nuse crate::id::ActorId;\nuse super::b;\n";
-        assert!(found("mailbox/post.rs", text).is_empty());
+        assert!(violations("mailbox/post.rs", text).is_empty());
         let text = "//! A.\nuse crate::system::System;\n";
-        assert!(found("mailbox/tests/fifo.rs", text).is_empty());
-        assert!(found("lib.rs", text).is_empty());
+        assert!(violations("mailbox/tests/fifo.rs", text).is_empty());
+        assert!(violations("lib.rs", text).is_empty());
     }
 
     #[test]
-    fn a_name_of_the_root_hides_its_layer() {
+    fn import_through_the_crate_root_is_reported() {
         let text = "//! A.\nuse crate::ActorRef;\n";
-        let wanted = ["actor/src/pool/handle.rs:2: name the module of `ActorRef`, not the root's"];
-        assert_eq!(found("pool/handle.rs", text), wanted);
+        let expected =
+            ["actor/src/pool/handle.rs:2: name the module of `ActorRef`, not the root's"];
+        assert_eq!(violations("pool/handle.rs", text), expected);
     }
 
     #[test]
-    fn a_module_without_a_layer_is_found() {
+    fn module_without_a_layer_is_reported() {
         let mut sources: Vec<_> = LAYERS
             .iter()
-            .map(|layer| Source::new(&format!("{FOLDER}{layer}/mod.rs"), ""))
+            .map(|layer| Source::new(&format!("{SRC_DIR}{layer}/mod.rs"), ""))
             .collect();
-        assert!(unnamed(&sources).is_empty());
+        assert!(check_layer_list(&sources).is_empty());
         sources.push(Source::new("actor/src/new.rs", ""));
         sources.remove(0);
-        assert_eq!(unnamed(&sources).len(), 2);
+        assert_eq!(check_layer_list(&sources).len(), 2);
     }
 }

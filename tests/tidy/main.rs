@@ -5,54 +5,54 @@
 
 mod banned;
 mod crates;
-mod headings;
+mod files;
 mod layers;
 mod source;
 
-use source::{Source, workspace};
+use source::{Source, workspace_sources};
 
 /// Fails with everything that is wrong at once, so that one run shows it all.
-fn none(found: &[String]) {
-    assert!(found.is_empty(), "\n{}\n", found.join("\n"));
+fn assert_no_violations(violations: &[String]) {
+    assert!(violations.is_empty(), "\n{}\n", violations.join("\n"));
 }
 
 fn check(rule: impl Fn(&Source) -> Vec<String>) {
-    let sources = workspace();
+    let sources = workspace_sources();
     assert!(sources.len() > 50, "the walk has lost the workspace");
-    none(&sources.iter().flat_map(rule).collect::<Vec<_>>());
+    assert_no_violations(&sources.iter().flat_map(rule).collect::<Vec<_>>());
 }
 
 #[test]
-fn every_file_says_first_what_it_is_for() {
-    check(headings::first_line);
+fn every_file_starts_with_a_module_doc() {
+    check(files::check_module_doc);
 }
 
 #[test]
-fn no_file_is_named_for_having_no_subject() {
-    check(headings::name);
+fn no_file_has_a_vague_name() {
+    check(files::check_file_name);
 }
 
 #[test]
-fn nothing_banned_is_called() {
-    check(banned::calls);
+fn no_banned_calls_are_used() {
+    check(banned::check_calls);
 }
 
 #[test]
-fn the_runtime_imports_downward() {
-    check(layers::upward);
+fn actor_modules_import_only_lower_layers() {
+    check(layers::check_imports);
 }
 
 #[test]
-fn layers_name_every_module_of_the_runtime() {
-    none(&layers::unnamed(&workspace()));
+fn layer_list_matches_the_actor_modules() {
+    assert_no_violations(&layers::check_layer_list(&workspace_sources()));
 }
 
 #[test]
-fn crates_import_one_way() {
-    none(&crates::edges(&crates::manifests()));
+fn crates_use_only_allowed_dependencies() {
+    assert_no_violations(&crates::check_dependencies(&crates::manifests()));
 }
 
 #[test]
-fn versions_stand_in_one_table() {
-    none(&crates::versions(&crates::manifests()));
+fn dependency_versions_are_inherited_from_the_workspace() {
+    assert_no_violations(&crates::check_versions(&crates::manifests()));
 }

@@ -37,11 +37,11 @@ impl Source {
     /// How many lines come before a trailing `mod tests { .. }`; all lines, if there is none.
     ///
     /// Such a block must be the last item, under a `#[cfg(..test..)]` of its own.
-    pub(crate) fn product_lines(&self) -> usize {
+    pub(crate) fn non_test_line_count(&self) -> usize {
         let lines: Vec<&str> = self.text.lines().collect();
         let last = lines.iter().rposition(|line| *line == "mod tests {");
         match last {
-            Some(at) if at > 0 && is_test_cfg(lines[at - 1]) => at - 1,
+            Some(index) if index > 0 && is_test_cfg(lines[index - 1]) => index - 1,
             _ => lines.len(),
         }
     }
@@ -49,13 +49,13 @@ impl Source {
     /// The lines of the product, numbered from 1, without comments; none where all is test.
     ///
     /// A `//` inside a string ends its line too: good enough, for what comes after it is no code.
-    pub(crate) fn code(&self) -> Vec<(usize, &str)> {
-        let product = if self.is_test() {
+    pub(crate) fn non_test_code(&self) -> Vec<(usize, &str)> {
+        let line_count = if self.is_test() {
             0
         } else {
-            self.product_lines()
+            self.non_test_line_count()
         };
-        self.all_code().take(product).collect()
+        self.all_code().take(line_count).collect()
     }
 
     /// All lines, tests among them, numbered from 1, without comments.
@@ -72,7 +72,7 @@ fn is_test_cfg(line: &str) -> bool {
 }
 
 /// The root of the workspace.
-pub(crate) fn root() -> PathBuf {
+pub(crate) fn workspace_root() -> PathBuf {
     let member = Path::new(env!("CARGO_MANIFEST_DIR"));
     member
         .parent()
@@ -81,15 +81,15 @@ pub(crate) fn root() -> PathBuf {
 }
 
 /// All Rust files below the root; build output and hidden folders are not looked at.
-pub(crate) fn workspace() -> Vec<Source> {
+pub(crate) fn workspace_sources() -> Vec<Source> {
     let mut sources = Vec::new();
-    walk(&root(), "", &mut sources);
+    walk(&workspace_root(), "", &mut sources);
     sources.sort_by(|a, b| a.path.cmp(&b.path));
     sources
 }
 
-fn walk(folder: &Path, prefix: &str, sources: &mut Vec<Source>) {
-    let entries = fs::read_dir(folder).expect("the workspace can be read");
+fn walk(dir: &Path, prefix: &str, sources: &mut Vec<Source>) {
+    let entries = fs::read_dir(dir).expect("the workspace can be read");
     for entry in entries {
         let entry = entry.expect("the workspace can be read");
         let name = entry.file_name().to_string_lossy().into_owned();
@@ -107,17 +107,17 @@ fn walk(folder: &Path, prefix: &str, sources: &mut Vec<Source>) {
 }
 
 #[test]
-fn a_trailing_block_of_tests_is_no_product() {
+fn trailing_test_module_is_excluded_from_non_test_code() {
     let text = "//! A.\n\nfn a() {}\n\n#[cfg(test)]\nmod tests {\n    fn b() {}\n}\n";
     let source = Source::new("actor/src/a.rs", text);
-    assert_eq!(source.product_lines(), 4);
-    assert_eq!(source.code().last(), Some(&(4, "")));
+    assert_eq!(source.non_test_line_count(), 4);
+    assert_eq!(source.non_test_code().last(), Some(&(4, "")));
     let declared = Source::new("actor/src/a.rs", "#[cfg(test)]\nmod tests;\nfn a() {}\n");
-    assert_eq!(declared.product_lines(), 3);
+    assert_eq!(declared.non_test_line_count(), 3);
 }
 
 #[test]
-fn tests_are_known_by_their_place() {
+fn test_files_are_recognized_by_path() {
     for path in [
         "tests/tidy/main.rs",
         "actor/tests/macros/main.rs",
@@ -131,7 +131,7 @@ fn tests_are_known_by_their_place() {
 }
 
 #[test]
-fn comments_are_no_code() {
+fn comments_are_stripped_from_code() {
     let source = Source::new("actor/src/a.rs", "let a = 1; // todo!()\n/// dbg!\n");
-    assert_eq!(source.code(), [(1, "let a = 1; "), (2, "")]);
+    assert_eq!(source.non_test_code(), [(1, "let a = 1; "), (2, "")]);
 }

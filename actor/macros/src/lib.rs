@@ -9,7 +9,7 @@
 
 use proc_macro::TokenStream;
 
-mod errors;
+mod error;
 mod expand;
 mod model;
 mod names;

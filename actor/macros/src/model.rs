@@ -10,7 +10,7 @@ pub(crate) struct Actor {
     pub(crate) self_type: Type,
     /// The generics of the `impl` block, `Self` replaced.
     pub(crate) generics: Generics,
-    pub(crate) settings: Settings,
+    pub(crate) config: ActorConfig,
     pub(crate) messages: Vec<Message>,
     pub(crate) hooks: Vec<Hook>,
 }
@@ -24,13 +24,13 @@ impl Actor {
 }
 
 /// What the arguments of `#[actor]` say, with the defaults filled in.
-pub(crate) struct Settings {
+pub(crate) struct ActorConfig {
     /// The visibility of the enum and the trait.
     pub(crate) visibility: Visibility,
     /// The name of the enum of messages.
-    pub(crate) messages: Ident,
+    pub(crate) enum_name: Ident,
     /// The name of the trait of call methods.
-    pub(crate) calls: Ident,
+    pub(crate) trait_name: Ident,
     /// What is derived for the enum.
     pub(crate) derive: Vec<Path>,
     /// What other nodes know the messages by, if they may send any.
@@ -70,19 +70,19 @@ impl Message {
     /// The types of arguments and answer.
     pub(crate) fn types(&self) -> impl Iterator<Item = &Type> {
         self.arguments()
-            .map(|argument| &*argument.kind)
-            .chain(self.answer())
+            .map(|argument| &*argument.ty)
+            .chain(self.reply_type())
     }
 
     /// The type of the answer, if it is an ask.
-    pub(crate) fn answer(&self) -> Option<&Type> {
-        let given_back = match &self.output {
-            Output::Value(answer) => Some(&**answer),
-            Output::Nothing | Output::Result => None,
+    pub(crate) fn reply_type(&self) -> Option<&Type> {
+        let returned = match &self.output {
+            Output::Value(ty) => Some(&**ty),
+            Output::Unit | Output::Result => None,
         };
-        given_back.or_else(|| {
+        returned.or_else(|| {
             self.inputs.iter().find_map(|input| match input {
-                Input::Reply(answer) => Some(&**answer),
+                Input::Reply(ty) => Some(&**ty),
                 Input::Context | Input::Argument(_) => None,
             })
         })
@@ -102,13 +102,13 @@ pub(crate) enum Input {
 pub(crate) struct Argument {
     pub(crate) name: Ident,
     /// Its type, `Self` replaced.
-    pub(crate) kind: Box<Type>,
+    pub(crate) ty: Box<Type>,
 }
 
 /// What a method gives back.
 pub(crate) enum Output {
     /// Nothing: a tell, unless it takes the reply.
-    Nothing,
+    Unit,
     /// An `ActorResult`, which may fail the actor: else as nothing.
     Result,
     /// A value: an ask, with the type of its answer, `Self` replaced.
@@ -155,7 +155,7 @@ impl HookKind {
     }
 
     /// The type of what the runtime tells it, if it tells anything.
-    pub(crate) fn told(self) -> Option<&'static str> {
+    pub(crate) fn event_type(self) -> Option<&'static str> {
         match self {
             Self::Signal => Some("Signal"),
             Self::Stopped => Some("StopReason"),
@@ -170,5 +170,5 @@ pub(crate) enum HookInput {
     /// The actor's context.
     Context,
     /// What the runtime tells.
-    Told,
+    Event,
 }

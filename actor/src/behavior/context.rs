@@ -10,21 +10,21 @@ use super::tasks::Tasks;
 use super::timers::Timers;
 use super::watches::Watches;
 use crate::id::ActorPath;
-use crate::mailbox::{Batch, Envelope, News, Notice};
-use crate::refs::{ActorRef, Adapter, Subject, Watcher, WatcherId};
+use crate::mailbox::{Batch, Envelope, QueuedSignal, SignalPayload};
+use crate::refs::{ActorRef, Adapter, AnyActor, Watcher, WatcherId};
 use crate::signal::Terminated;
-use crate::supervision::ChildKind;
-use crate::tree::Cell;
+use crate::supervision::RestartType;
+use crate::tree::ActorCell;
 
 /// How an actor ends itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Ending {
+pub(crate) enum SelfStop {
     /// After the message in hand: its supervisor will start it again.
-    Now,
+    Immediate,
     /// After what is queued.
-    Drained,
+    AfterDrain,
     /// Not the actor, but its instance, as soon as that has nothing to do.
-    Passive,
+    Passivate,
 }
 
 /// The actor's own view of itself, handed to every hook.
@@ -40,32 +40,32 @@ pub(crate) enum Ending {
 /// - Work beside the messages: [`spawn_task`](Self::spawn_task),
 ///   [`pipe_to_self`](Self::pipe_to_self), [`attach`](Self::attach).
 /// - Messages that came too early: [`stash`](Self::stash), [`unstash_all`](Self::unstash_all),
-///   [`stashed`](Self::stashed), [`stash_capacity`](Self::stash_capacity).
+///   [`stashed`](Self::stashed), [`set_stash_capacity`](Self::set_stash_capacity).
 pub struct Context<A: Actor> {
-    pub(crate) cell: Arc<Cell<A::Msg>>,
+    pub(crate) cell: Arc<ActorCell<A::Msg>>,
     /// What was taken from the mailbox and not handled yet; it survives a restart.
     pub(crate) batch: Batch<A::Msg>,
-    pub(crate) ending: Option<Ending>,
+    pub(crate) self_stop: Option<SelfStop>,
     /// Which instance this is, from 0.
     pub(crate) instance: u32,
-    pub(crate) rare: Option<Box<Rare<A>>>,
+    pub(crate) extras: Option<Box<Extras<A>>>,
 }
 
 /// What only some actors have, allocated when they first need it.
-pub(crate) struct Rare<A: Actor> {
+pub(crate) struct Extras<A: Actor> {
     pub(crate) watches: Watches,
     /// Each adapter holds a clone, so that they are counted while they live.
-    pub(crate) adapters: Arc<()>,
+    pub(crate) adapter_count: Arc<()>,
     pub(crate) stash: Stash<A::Msg>,
     pub(crate) timers: Timers<A::Msg>,
     pub(crate) tasks: Tasks,
 }
 
-impl<A: Actor> Default for Rare<A> {
+impl<A: Actor> Default for Extras<A> {
     fn default() -> Self {
         Self {
             watches: Watches::default(),
-            adapters: Arc::new(()),
+            adapter_count: Arc::new(()),
             stash: Stash::default(),
             timers: Timers::default(),
             tasks: Tasks::default(),
@@ -74,46 +74,46 @@ impl<A: Actor> Default for Rare<A> {
 }
 
 impl<A: Actor> Context<A> {
-    pub(crate) fn new(cell: Arc<Cell<A::Msg>>) -> Self {
+    pub(crate) fn new(cell: Arc<ActorCell<A::Msg>>) -> Self {
         Self {
             cell,
             batch: Batch::new(),
-            ending: None,
+            self_stop: None,
             instance: 0,
-            rare: None,
+            extras: None,
         }
     }
 
     /// Ends what belongs to one instance.
-    pub(crate) fn end_instance(&mut self) {
-        self.ending = None;
+    pub(crate) fn clear_instance_state(&mut self) {
+        self.self_stop = None;
         self.cancel_timers();
         self.abort_tasks();
     }
 
     /// Takes all watches back; the actor has ended.
-    pub(crate) fn forget_watches(&mut self) {
+    pub(crate) fn unwatch_all(&mut self) {
         let watcher = self.watcher_id();
-        if let Some(rare) = &mut self.rare {
-            rare.watches.unwatch_all(watcher);
+        if let Some(extras) = &mut self.extras {
+            extras.watches.unwatch_all(watcher);
         }
     }
 
     /// Who this actor is to those it watches.
     fn watcher_id(&self) -> WatcherId {
-        WatcherId::new(&self.cell.head.environment, self.cell.head.id)
+        WatcherId::new(&self.cell.header.environment, self.cell.header.id)
     }
 
     /// What is stashed, for its burial.
     pub(crate) fn take_stash(&mut self) -> VecDeque<Envelope<A::Msg>> {
-        match &mut self.rare {
-            Some(rare) => rare.stash.take(),
+        match &mut self.extras {
+            Some(extras) => extras.stash.take(),
             None => VecDeque::new(),
         }
     }
 
-    pub(crate) fn rare(&mut self) -> &mut Rare<A> {
-        self.rare.get_or_insert_default()
+    pub(crate) fn extras_mut(&mut self) -> &mut Extras<A> {
+        self.extras.get_or_insert_default()
     }
 
     /// A reference to this actor.
@@ -157,10 +157,10 @@ impl<A: Actor> Context<A> {
     /// # Ok(()) }
     /// ```
     pub fn stop(&mut self) {
-        if self.cell.head.spec.kind == ChildKind::Permanent {
-            self.ending = Some(Ending::Now);
+        if self.cell.header.spec.restart == RestartType::Permanent {
+            self.self_stop = Some(SelfStop::Immediate);
         } else {
-            self.ending = Some(Ending::Drained);
+            self.self_stop = Some(SelfStop::AfterDrain);
             self.cell.mailbox.close();
         }
     }
@@ -200,14 +200,14 @@ impl<A: Actor> Context<A> {
     /// let session = system.spawn("session", Session::default).await?;
     /// assert_eq!(session.hit().await?, 1);
     /// session.rest().await?;
-    /// # while system.inspect().actors[1].state != ActorState::Passive {
+    /// # while system.inspect().actors[1].state != ActorState::Passivated {
     /// #     tokio::task::yield_now().await;
     /// # }
     /// assert_eq!(session.hit().await?, 1); // By a new instance.
     /// # Ok(()) }
     /// ```
     pub fn passivate(&mut self) {
-        self.ending.get_or_insert(Ending::Passive);
+        self.self_stop.get_or_insert(SelfStop::Passivate);
     }
 
     /// Watches another actor: [`Signal::Terminated`](crate::Signal::Terminated) comes once, when it
@@ -219,41 +219,49 @@ impl<A: Actor> Context<A> {
     /// ([`Signal::ChildStopped`](crate::Signal::ChildStopped)), though not in order with their
     /// messages.
     pub fn watch<M: Send + 'static>(&mut self, other: &ActorRef<M>) {
-        self.watch_as(&other.subject().actor(), News::Terminated);
+        self.register_watch(
+            &other.to_any_actor().into_owner(),
+            SignalPayload::Terminated,
+        );
     }
 
     /// Watches another actor and is told of its end by a message of its own choice, which comes to
     /// `handle`, in the same order, and takes no place in the mailbox.
     pub fn watch_with<M: Send + 'static>(&mut self, other: &ActorRef<M>, message: A::Msg) {
-        self.watch_as(&other.subject().actor(), |_| News::Message(message));
+        self.register_watch(&other.to_any_actor().into_owner(), |_| {
+            SignalPayload::Message(message)
+        });
     }
 
     /// Takes a watch back; nothing happens when there was none. A notice that is on its way already
     /// still comes.
     pub fn unwatch<M: Send + 'static>(&mut self, other: &ActorRef<M>) {
-        let subject = other.subject().actor();
-        subject.unwatch(self.watcher_id());
-        if let Some(rare) = &mut self.rare {
-            rare.watches.remove(&*subject);
+        let target = other.to_any_actor().into_owner();
+        target.unwatch(self.watcher_id());
+        if let Some(extras) = &mut self.extras {
+            extras.watches.remove(&*target);
         }
     }
 
-    fn watch_as(
+    fn register_watch(
         &mut self,
-        subject: &Arc<dyn Subject>,
-        news: impl FnOnce(Terminated) -> News<A::Msg> + Send + 'static,
+        target: &Arc<dyn AnyActor>,
+        make_payload: impl FnOnce(Terminated) -> SignalPayload<A::Msg> + Send + 'static,
     ) {
-        let replaced = self.rare().watches.insert(subject);
+        let superseded = self.extras_mut().watches.insert(target);
         let cell = Arc::downgrade(&self.cell);
-        let tell = move |terminated| {
+        let callback = move |terminated| {
             if let Some(cell) = cell.upgrade() {
-                let news = news(terminated);
-                cell.notify(Notice { news, replaced });
+                let payload = make_payload(terminated);
+                cell.push_signal(QueuedSignal {
+                    payload,
+                    superseded,
+                });
             }
         };
-        subject.watch(Watcher {
+        target.watch(Watcher {
             id: self.watcher_id(),
-            tell: Box::new(tell),
+            callback: Box::new(callback),
         });
     }
 
@@ -283,12 +291,12 @@ impl<A: Actor> Context<A> {
         &mut self,
         convert: impl Fn(N) -> A::Msg + Send + Sync + 'static,
     ) -> Result<ActorRef<N>, AdapterError> {
-        let id = self.cell.head.environment.next_id();
+        let id = self.cell.header.environment.next_id();
         let target = Arc::clone(&self.cell) as _;
-        let count = Arc::clone(&self.rare().adapters);
-        if Arc::strong_count(&count) > ADAPTERS_MAX + 1 {
+        let count = Arc::clone(&self.extras_mut().adapter_count);
+        if Arc::strong_count(&count) > MAX_ADAPTERS + 1 {
             return Err(AdapterError {
-                limit: ADAPTERS_MAX,
+                limit: MAX_ADAPTERS,
             });
         }
         let convert = move |message| Ok(convert(message));
@@ -299,7 +307,7 @@ impl<A: Actor> Context<A> {
 }
 
 /// How many adapters an actor may have: far more than protocols, far fewer than messages.
-const ADAPTERS_MAX: usize = 1_024;
+const MAX_ADAPTERS: usize = 1_024;
 
 /// An actor has as many adapters as it may.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -12,7 +12,7 @@ mod timers;
 mod watches;
 
 pub use actor::Actor;
-pub(crate) use context::Ending;
+pub(crate) use context::SelfStop;
 pub use context::{AdapterError, Context};
 pub use stash::StashFull;
 pub use streams::StreamEvent;

@@ -15,13 +15,13 @@ const DEFAULT_CAPACITY: usize = 1_024;
 pub(crate) struct Stash<M> {
     messages: VecDeque<Envelope<M>>,
     /// Where the message in hand lies, if its handler has put it aside.
-    in_hand: Option<Aside>,
+    current_position: Option<StashPosition>,
     capacity: usize,
 }
 
 /// Where a message lies that was put aside.
 #[derive(Debug, Clone, Copy)]
-enum Aside {
+enum StashPosition {
     Stashed(usize),
     /// It is to be handled again: so many come before it.
     Unstashed(usize),
@@ -31,7 +31,7 @@ impl<M> Default for Stash<M> {
     fn default() -> Self {
         Self {
             messages: VecDeque::new(),
-            in_hand: None,
+            current_position: None,
             capacity: DEFAULT_CAPACITY,
         }
     }
@@ -40,9 +40,11 @@ impl<M> Default for Stash<M> {
 impl<M> Stash<M> {
     /// Takes everything out, oldest first.
     pub(crate) fn take(&mut self) -> VecDeque<Envelope<M>> {
-        self.in_hand = self.in_hand.map(|aside| match aside {
-            Aside::Stashed(at) => Aside::Unstashed(at),
-            Aside::Unstashed(at) => Aside::Unstashed(at + self.messages.len()),
+        self.current_position = self.current_position.map(|position| match position {
+            StashPosition::Stashed(index) => StashPosition::Unstashed(index),
+            StashPosition::Unstashed(index) => {
+                StashPosition::Unstashed(index + self.messages.len())
+            }
         });
         std::mem::take(&mut self.messages)
     }
@@ -81,38 +83,40 @@ impl<A: Actor> Context<A> {
     /// # Errors
     ///
     /// [`StashFull`] gives the message back when 1,024 (or
-    /// [`stash_capacity`](Self::stash_capacity)) are stashed already.
+    /// [`set_stash_capacity`](Self::set_stash_capacity)) are stashed already.
     pub fn stash(&mut self, message: A::Msg) -> Result<(), StashFull<A::Msg>> {
-        let stash = &mut self.rare().stash;
+        let stash = &mut self.extras_mut().stash;
         if stash.messages.len() >= stash.capacity {
             return Err(StashFull(message));
         }
-        let aside = Aside::Stashed(stash.messages.len());
-        stash.in_hand.get_or_insert(aside);
-        stash.messages.push_back(Envelope::plain(message));
-        self.cell.head.vitals.stash();
+        let position = StashPosition::Stashed(stash.messages.len());
+        stash.current_position.get_or_insert(position);
+        stash.messages.push_back(Envelope::new(message));
+        self.cell.header.stats.record_stashed();
         Ok(())
     }
 
     /// Sets how many messages the stash may hold: 1,024 unless set, as many as a mailbox. What is
     /// stashed already stays.
-    pub fn stash_capacity(&mut self, messages: usize) {
-        self.rare().stash.capacity = messages;
+    pub fn set_stash_capacity(&mut self, capacity: usize) {
+        self.extras_mut().stash.capacity = capacity;
     }
 
     /// How many messages are stashed.
     #[must_use]
-    pub fn stashed(&self) -> usize {
-        self.rare
+    pub fn stash_len(&self) -> usize {
+        self.extras
             .as_ref()
-            .map_or(0, |rare| rare.stash.messages.len())
+            .map_or(0, |extras| extras.stash.messages.len())
     }
 
     /// Returns what is stashed to the front of the mailbox, in the order in which it was stashed:
     /// it is handled next.
     pub fn unstash_all(&mut self) {
-        let Some(rare) = &mut self.rare else { return };
-        let mut stashed = rare.stash.take();
+        let Some(extras) = &mut self.extras else {
+            return;
+        };
+        let mut stashed = extras.stash.take();
         while let Some(envelope) = stashed.pop_back() {
             self.batch.push_front(envelope);
         }
@@ -120,23 +124,23 @@ impl<A: Actor> Context<A> {
 
     /// A message comes in hand that something travels with: none of those in the stash is it.
     #[inline]
-    pub(crate) fn begin_message(&mut self) {
-        if let Some(rare) = &mut self.rare {
-            rare.stash.in_hand = None;
+    pub(crate) fn on_message_start(&mut self) {
+        if let Some(extras) = &mut self.extras {
+            extras.stash.current_position = None;
         }
     }
 
     /// Its handler has ended: if it has put the message aside, what travels with it goes there too.
     #[inline]
-    pub(crate) fn end_message(&mut self, attachment: Arc<dyn Attachment>) {
-        if let Some(rare) = &mut self.rare
-            && let Some(aside) = rare.stash.in_hand.take()
+    pub(crate) fn on_message_end(&mut self, attachment: Arc<dyn Attachment>) {
+        if let Some(extras) = &mut self.extras
+            && let Some(position) = extras.stash.current_position.take()
             // Else it was another one that was put aside.
-            && !attachment.is_over()
+            && !attachment.is_finished()
         {
-            let envelope = match aside {
-                Aside::Stashed(at) => rare.stash.messages.get_mut(at),
-                Aside::Unstashed(at) => self.batch.get_mut(at),
+            let envelope = match position {
+                StashPosition::Stashed(index) => extras.stash.messages.get_mut(index),
+                StashPosition::Unstashed(index) => self.batch.get_mut(index),
             };
             if let Some(envelope) = envelope {
                 envelope.attachment = Some(attachment);

@@ -7,9 +7,9 @@ use tokio::task::{AbortHandle, coop};
 
 use super::actor::Actor;
 use super::context::Context;
-use super::tasks::{TooManyTasks, deliver};
+use super::tasks::{TooManyTasks, deliver_result};
 use crate::failure::Failure;
-use crate::refs::Place;
+use crate::refs::Permit;
 
 /// What comes of an attached stream.
 #[derive(Debug)]
@@ -18,7 +18,7 @@ pub enum StreamEvent<T> {
     /// The next item.
     Item(T),
     /// There are no more.
-    Ended,
+    Finished,
     /// It panicked, and there are no more.
     Failed(Failure),
 }
@@ -45,10 +45,10 @@ impl<A: Actor> Context<A> {
     /// #     ctx: &mut Context<A>,
     /// #     lines: impl futures::Stream<Item = String> + Send + 'static,
     /// # ) -> ActorResult {
-    /// ctx.attach(lines, Msg::Line)?;
+    /// ctx.attach_stream(lines, Msg::Line)?;
     /// # Ok(()) }
     /// ```
-    pub fn attach<S>(
+    pub fn attach_stream<S>(
         &mut self,
         stream: S,
         mut map: impl FnMut(StreamEvent<S::Item>) -> A::Msg + Send + 'static,
@@ -64,24 +64,24 @@ impl<A: Actor> Context<A> {
             loop {
                 // An unbounded mailbox has room always, and some streams an item: others first.
                 coop::consume_budget().await;
-                if Place::new(&**myself.port()).reserve().await.is_err() {
+                if Permit::new(&**myself.inner()).reserve().await.is_err() {
                     // It has stopped.
                     return;
                 }
                 let event = match AssertUnwindSafe(stream.next()).catch_unwind().await {
                     Ok(Some(item)) => StreamEvent::Item(item),
-                    Ok(None) => StreamEvent::Ended,
+                    Ok(None) => StreamEvent::Finished,
                     Err(payload) => StreamEvent::Failed(Failure::from_panic(payload)),
                 };
-                let last = !matches!(event, StreamEvent::Item(_));
-                match crate::failure::caught(|| map(event)) {
-                    Ok(message) => deliver(&**myself.port(), message, instance).await,
+                let is_last = !matches!(event, StreamEvent::Item(_));
+                match crate::failure::catch_panic(|| map(event)) {
+                    Ok(message) => deliver_result(&**myself.inner(), message, instance).await,
                     Err(failure) => {
                         tracing::error!(actor = %myself.path(), %failure, "attach: map failed");
                         return;
                     }
                 }
-                if last {
+                if is_last {
                     return;
                 }
             }

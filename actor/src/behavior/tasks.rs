@@ -16,16 +16,16 @@ use super::context::Context;
 use crate::dead_letters::DeadLetterReason;
 use crate::failure::Failure;
 use crate::id::ActorPath;
-use crate::mailbox::{Attachment, Begin, Envelope};
-use crate::process::Process;
-use crate::refs::{Deliver, Place, Undelivered};
+use crate::mailbox::{Attachment, Envelope, StartDecision};
+use crate::process::TaskSpawner;
+use crate::refs::{Deliver, Permit, Undelivered};
 
 /// How many tasks an instance may have under way.
-const TASKS_MAX: usize = 10_000;
+const MAX_TASKS: usize = 10_000;
 
 /// The actor has as many tasks under way as it may; let some end first.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("the actor has {TASKS_MAX} tasks under way already")]
+#[error("the actor has {MAX_TASKS} tasks under way already")]
 pub struct TooManyTasks;
 
 /// The tasks of one instance; dropping it aborts them.
@@ -35,14 +35,14 @@ pub(crate) struct Tasks(JoinSet<()>);
 impl Tasks {
     fn spawn(
         &mut self,
-        process: &Process,
+        spawner: &TaskSpawner,
         task: BoxFuture<'static, ()>,
     ) -> Result<AbortHandle, TooManyTasks> {
         while self.0.try_join_next().is_some() {}
-        if self.0.len() >= TASKS_MAX {
+        if self.0.len() >= MAX_TASKS {
             return Err(TooManyTasks);
         }
-        Ok(process.spawn_in(&mut self.0, task))
+        Ok(spawner.spawn_in(&mut self.0, task))
     }
 
     fn poll_finished(&mut self, cx: &mut task::Context<'_>) -> Poll<()> {
@@ -50,9 +50,9 @@ impl Tasks {
         Poll::Ready(())
     }
 
-    fn abort(&mut self) {
+    fn abort_all(&mut self) {
         let tasks = std::mem::take(self);
-        crate::failure::quietly(move || drop(tasks));
+        crate::failure::suppress_panic(move || drop(tasks));
     }
 }
 
@@ -119,8 +119,8 @@ impl<A: Actor> Context<A> {
         self.start_task(async move {
             let result = AssertUnwindSafe(future).catch_unwind().await;
             let result = result.map_err(Failure::from_panic);
-            match crate::failure::caught(|| map(result)) {
-                Ok(message) => deliver(&**myself.port(), message, instance).await,
+            match crate::failure::catch_panic(|| map(result)) {
+                Ok(message) => deliver_result(&**myself.inner(), message, instance).await,
                 Err(failure) => log_failure(&path, &failure, "pipe_to_self: map failed"),
             }
         })
@@ -130,60 +130,72 @@ impl<A: Actor> Context<A> {
         &mut self,
         task: impl Future<Output = ()> + Send + 'static,
     ) -> Result<AbortHandle, TooManyTasks> {
-        let tasks = &mut self.rare.get_or_insert_default().tasks;
-        tasks.spawn(&self.cell.head.environment.process, Box::pin(task))
+        let tasks = &mut self.extras.get_or_insert_default().tasks;
+        tasks.spawn(&self.cell.header.environment.spawner, Box::pin(task))
     }
 
     /// Waits until none of its tasks is under way.
-    pub(crate) fn poll_tasks(&mut self, cx: &mut task::Context<'_>) -> Poll<()> {
-        match &mut self.rare {
-            Some(rare) => rare.tasks.poll_finished(cx),
+    pub(crate) fn poll_tasks_finished(&mut self, cx: &mut task::Context<'_>) -> Poll<()> {
+        match &mut self.extras {
+            Some(extras) => extras.tasks.poll_finished(cx),
             None => Poll::Ready(()),
         }
     }
 
     pub(crate) fn abort_tasks(&mut self) {
-        if let Some(rare) = &mut self.rare {
-            rare.tasks.abort();
+        if let Some(extras) = &mut self.extras {
+            extras.tasks.abort_all();
         }
     }
 }
 
 /// Queues a result for the instance it belongs to, once there is room; gives up when the actor
 /// ends.
-pub(super) async fn deliver<M: Send + 'static>(port: &dyn Deliver<M>, message: M, instance: u32) {
-    let mut place = Place::new(port);
-    let mut result = Unsent {
+pub(super) async fn deliver_result<M: Send + 'static>(
+    port: &dyn Deliver<M>,
+    message: M,
+    instance: u32,
+) {
+    let mut permit = Permit::new(port);
+    let mut pending = PendingResult {
         port,
         message: Some(message),
     };
     // There is none when the actor has stopped; then nothing is taken below.
-    place.reserve().await.ok();
-    let Some(message) = result.message.take() else {
+    permit.reserve().await.ok();
+    let Some(message) = pending.message.take() else {
         return;
     };
     let envelope = Envelope {
         message,
-        attachment: Some(Arc::new(OfInstance(instance)) as _),
+        attachment: Some(Arc::new(InstanceTag(instance)) as _),
     };
     // Nobody is there to take it back, so it is counted here.
-    if let Err(Undelivered::Refused(refused)) = place.push(envelope) {
-        bury(port, refused.why.reason(), refused.envelope.message);
+    if let Err(Undelivered::Refused(refused)) = permit.push(envelope) {
+        record_dead_letter(
+            port,
+            refused.reason.dead_letter_reason(),
+            refused.envelope.message,
+        );
     }
 }
 
-fn bury<M: Send + 'static>(port: &dyn Deliver<M>, reason: DeadLetterReason, message: M) {
-    let hub = &port.environment().dead_letters;
-    hub.bury(|| port.path(), type_name::<M>(), reason, Some(message));
+fn record_dead_letter<M: Send + 'static>(
+    port: &dyn Deliver<M>,
+    reason: DeadLetterReason,
+    message: M,
+) {
+    let sink = &port.environment().dead_letters;
+    sink.record(|| port.path(), type_name::<M>(), reason, Some(message));
 }
 
 /// A result that waits for room; it is counted when its task is aborted.
-struct Unsent<'a, M: Send + 'static> {
+struct PendingResult<'a, M: Send + 'static> {
     port: &'a dyn Deliver<M>,
     message: Option<M>,
 }
 
-impl<M: Send + 'static> Drop for Unsent<'_, M> {
+impl<M: Send + 'static> Drop for PendingResult<'_, M> {
     fn drop(&mut self) {
         if let Some(message) = self.message.take() {
             let reason = if self.port.is_stopped() {
@@ -191,20 +203,20 @@ impl<M: Send + 'static> Drop for Unsent<'_, M> {
             } else {
                 DeadLetterReason::Stale
             };
-            bury(self.port, reason, message);
+            record_dead_letter(self.port, reason, message);
         }
     }
 }
 
 /// The attachment of what only one instance may handle.
-struct OfInstance(u32);
+struct InstanceTag(u32);
 
-impl Attachment for OfInstance {
-    fn begin(&self, instance: u32) -> Begin {
+impl Attachment for InstanceTag {
+    fn on_start(&self, instance: u32) -> StartDecision {
         if instance == self.0 {
-            Begin::Go
+            StartDecision::Proceed
         } else {
-            Begin::Stale
+            StartDecision::Stale
         }
     }
 }

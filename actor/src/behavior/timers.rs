@@ -10,10 +10,10 @@ use tokio::time::Instant;
 use super::actor::Actor;
 use super::context::Context;
 use crate::key::Key;
-use crate::time::{Alarm, AlarmKey, Alarms, later, later_than};
+use crate::time::{TimerCallback, TimerDriver, TimerId, instant_after, saturating_instant_add};
 
 /// How many timers an actor may have: one for each thing it waits for, not one a message.
-const TIMERS_MAX: usize = 1_024;
+const MAX_TIMERS: usize = 1_024;
 
 /// A timer that could not be set.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -23,18 +23,18 @@ pub enum TimerError {
     #[error("a timer needs a period of more than zero")]
     ZeroPeriod,
     /// The actor has 1,024 timers; cancel some, or put what they wait for under one.
-    #[error("the actor has {TIMERS_MAX} timers already")]
+    #[error("the actor has {MAX_TIMERS} timers already")]
     TooMany,
 }
 
-enum Kind<M> {
+enum TimerKind<M> {
     Once(M),
-    Every(Box<dyn FnMut() -> M + Send>),
+    Interval(Box<dyn FnMut() -> M + Send>),
 }
 
 struct Timer {
     due: Instant,
-    number: u64,
+    seq: u64,
     /// `None` for a timer that fires once.
     period: Option<Duration>,
     /// Its index in `Timers::slots`.
@@ -45,7 +45,7 @@ struct Timer {
 pub(crate) struct Timers<M> {
     schedule: Schedule,
     /// What each timer sends.
-    slots: Vec<Option<Kind<M>>>,
+    slots: Vec<Option<TimerKind<M>>>,
 }
 
 /// When each timer fires. It holds no messages, so it is compiled only once.
@@ -55,12 +55,12 @@ struct Schedule {
     free_slots: Vec<usize>,
     timers: BTreeMap<Key, Timer>,
     /// By due time; those due at the same time in the order in which they were set.
-    order: BTreeSet<(Instant, u64, Key)>,
-    next_number: u64,
-    alarm: Option<(AlarmKey, Instant)>,
+    by_due_time: BTreeSet<(Instant, u64, Key)>,
+    last_seq: u64,
+    driver_timer: Option<(TimerId, Instant)>,
     /// Ticks due at this time are being delivered, of timers up to this number: one that a tick's
     /// handler sets waits for the next alarm, so that no delay is so short that messages starve.
-    ringing: Option<(Instant, u64)>,
+    firing: Option<(Instant, u64)>,
 }
 
 impl<M> Default for Timers<M> {
@@ -80,19 +80,19 @@ impl Schedule {
         due: Instant,
         period: Option<Duration>,
     ) -> Result<usize, TimerError> {
-        if self.timers.len() >= TIMERS_MAX && !self.timers.contains_key(&key) {
+        if self.timers.len() >= MAX_TIMERS && !self.timers.contains_key(&key) {
             return Err(TimerError::TooMany);
         }
         self.remove(&key);
-        self.next_number += 1;
-        let number = self.next_number;
-        self.order.insert((due, number, key.clone()));
+        self.last_seq += 1;
+        let seq = self.last_seq;
+        self.by_due_time.insert((due, seq, key.clone()));
         let slot = self.free_slots.pop().unwrap_or(self.timers.len());
         self.timers.insert(
             key,
             Timer {
                 due,
-                number,
+                seq,
                 period,
                 slot,
             },
@@ -102,22 +102,23 @@ impl Schedule {
 
     fn remove(&mut self, key: &Key) -> Option<usize> {
         let timer = self.timers.remove(key)?;
-        self.order.remove(&(timer.due, timer.number, key.clone()));
+        self.by_due_time
+            .remove(&(timer.due, timer.seq, key.clone()));
         self.free_slots.push(timer.slot);
         Some(timer.slot)
     }
 
     /// The next tick that was due when the alarm rang.
-    fn tick(&mut self) -> Option<usize> {
-        let (now, last) = self.ringing?;
+    fn pop_due(&mut self) -> Option<usize> {
+        let (now, last_seq) = self.firing?;
         let first = self
-            .order
+            .by_due_time
             .iter()
             .take_while(|(due, _, _)| *due <= now)
-            .find(|(_, number, _)| *number <= last)
+            .find(|(_, seq, _)| *seq <= last_seq)
             .cloned();
-        let Some((due, number, key)) = first else {
-            self.ringing = None;
+        let Some((due, seq, key)) = first else {
+            self.firing = None;
             return None;
         };
         let timer = self.timers.get_mut(&key)?;
@@ -125,34 +126,37 @@ impl Schedule {
             return self.remove(&key);
         };
         // What was missed while the actor was busy is one tick, not many.
-        let late = now.duration_since(due).as_nanos() % period.as_nanos().max(1);
-        timer.due = later_than(now, period - Duration::from_nanos_u128(late));
-        self.order.remove(&(due, number, key.clone()));
-        self.order.insert((timer.due, number, key));
+        let overshoot = now.duration_since(due).as_nanos() % period.as_nanos().max(1);
+        timer.due = saturating_instant_add(now, period - Duration::from_nanos_u128(overshoot));
+        self.by_due_time.remove(&(due, seq, key.clone()));
+        self.by_due_time.insert((timer.due, seq, key));
         Some(timer.slot)
     }
 
-    fn ring(&mut self) {
-        self.alarm = None;
-        self.ringing = Some((Instant::now(), self.next_number));
+    fn start_firing(&mut self) {
+        self.driver_timer = None;
+        self.firing = Some((Instant::now(), self.last_seq));
     }
 
-    fn arm(&mut self, alarms: &Alarms, alarm: &dyn Fn() -> Arc<dyn Alarm>) {
-        let Some((due, _, _)) = self.order.first() else {
+    fn arm(&mut self, driver: &TimerDriver, make_callback: &dyn Fn() -> Arc<dyn TimerCallback>) {
+        let Some((due, _, _)) = self.by_due_time.first() else {
             return;
         };
-        if self.alarm.is_some_and(|(_, at)| at <= *due) {
+        if self
+            .driver_timer
+            .is_some_and(|(_, armed_at)| armed_at <= *due)
+        {
             return;
         }
-        let key = alarms.set(*due, alarm());
-        if let Some((old, _)) = self.alarm.replace((key, *due)) {
-            alarms.cancel(old);
+        let id = driver.schedule(*due, make_callback());
+        if let Some((previous, _)) = self.driver_timer.replace((id, *due)) {
+            driver.cancel(previous);
         }
     }
 
-    fn clear(&mut self, alarms: &Alarms) {
-        if let Some((key, _)) = std::mem::take(self).alarm {
-            alarms.cancel(key);
+    fn clear(&mut self, driver: &TimerDriver) {
+        if let Some((id, _)) = std::mem::take(self).driver_timer {
+            driver.cancel(id);
         }
     }
 }
@@ -191,10 +195,10 @@ impl<A: Actor> Context<A> {
     pub fn set_timer(
         &mut self,
         key: impl Into<Key>,
-        after: Duration,
+        delay: Duration,
         message: A::Msg,
     ) -> Result<(), TimerError> {
-        self.set(key.into(), after, Kind::Once(message))
+        self.insert_timer(key.into(), delay, TimerKind::Once(message))
     }
 
     /// Sends this actor a message made by `make` each `period`, first after one period.
@@ -209,21 +213,25 @@ impl<A: Actor> Context<A> {
         &mut self,
         key: impl Into<Key>,
         period: Duration,
-        make: impl FnMut() -> A::Msg + Send + 'static,
+        make_message: impl FnMut() -> A::Msg + Send + 'static,
     ) -> Result<(), TimerError> {
         if period.is_zero() {
             return Err(TimerError::ZeroPeriod);
         }
-        self.set(key.into(), period, Kind::Every(Box::new(make)))
+        self.insert_timer(
+            key.into(),
+            period,
+            TimerKind::Interval(Box::new(make_message)),
+        )
     }
 
     /// Cancels a timer; false when none of that key was set (or it has ticked).
     pub fn cancel_timer(&mut self, key: impl Into<Key>) -> bool {
         let key = key.into();
-        if let Some(rare) = &mut self.rare
-            && let Some(slot) = rare.timers.schedule.remove(&key)
+        if let Some(extras) = &mut self.extras
+            && let Some(slot) = extras.timers.schedule.remove(&key)
         {
-            rare.timers.slots[slot] = None;
+            extras.timers.slots[slot] = None;
             return true;
         }
         false
@@ -233,15 +241,20 @@ impl<A: Actor> Context<A> {
     #[must_use]
     pub fn has_timer(&self, key: impl Into<Key>) -> bool {
         let key = key.into();
-        self.rare
+        self.extras
             .as_ref()
-            .is_some_and(|rare| rare.timers.schedule.timers.contains_key(&key))
+            .is_some_and(|extras| extras.timers.schedule.timers.contains_key(&key))
     }
 
-    fn set(&mut self, key: Key, after: Duration, kind: Kind<A::Msg>) -> Result<(), TimerError> {
-        let Timers { schedule, slots } = &mut self.rare().timers;
-        let period = matches!(kind, Kind::Every(_)).then_some(after);
-        match slots.get_mut(schedule.insert(key, later(after), period)?) {
+    fn insert_timer(
+        &mut self,
+        key: Key,
+        delay: Duration,
+        kind: TimerKind<A::Msg>,
+    ) -> Result<(), TimerError> {
+        let Timers { schedule, slots } = &mut self.extras_mut().timers;
+        let period = matches!(kind, TimerKind::Interval(_)).then_some(delay);
+        match slots.get_mut(schedule.insert(key, instant_after(delay), period)?) {
             Some(slot) => *slot = Some(kind),
             None => slots.push(Some(kind)),
         }
@@ -250,49 +263,54 @@ impl<A: Actor> Context<A> {
     }
 
     /// Ticks that are due by now may be delivered.
-    pub(crate) fn ring_timers(&mut self) {
-        if let Some(rare) = &mut self.rare {
-            rare.timers.schedule.ring();
+    pub(crate) fn fire_timers(&mut self) {
+        if let Some(extras) = &mut self.extras {
+            extras.timers.schedule.start_firing();
         }
     }
 
     /// Whether ticks may be due.
     #[inline]
-    pub(crate) fn is_ringing(&self) -> bool {
-        self.rare
+    pub(crate) fn has_due_timers(&self) -> bool {
+        self.extras
             .as_ref()
-            .is_some_and(|rare| rare.timers.schedule.ringing.is_some())
+            .is_some_and(|extras| extras.timers.schedule.firing.is_some())
     }
 
     /// The next tick to deliver; when there is none, the alarm is set for the next one due.
     pub(crate) fn next_tick(&mut self) -> Option<A::Msg> {
-        let Timers { schedule, slots } = &mut self.rare.as_mut()?.timers;
-        schedule.ringing?;
-        let Some(slot) = schedule.tick() else {
+        let Timers { schedule, slots } = &mut self.extras.as_mut()?.timers;
+        schedule.firing?;
+        let Some(slot) = schedule.pop_due() else {
             self.arm_timers();
             return None;
         };
         match slots[slot].take()? {
-            Kind::Once(message) => Some(message),
-            Kind::Every(mut make) => {
-                let message = make();
-                slots[slot] = Some(Kind::Every(make));
+            TimerKind::Once(message) => Some(message),
+            TimerKind::Interval(mut make_message) => {
+                let message = make_message();
+                slots[slot] = Some(TimerKind::Interval(make_message));
                 Some(message)
             }
         }
     }
 
     pub(crate) fn cancel_timers(&mut self) {
-        let Some(rare) = &mut self.rare else { return };
-        let Timers { schedule, slots } = &mut rare.timers;
-        schedule.clear(&self.cell.head.environment.alarms);
-        crate::failure::quietly(|| *slots = Vec::new());
+        let Some(extras) = &mut self.extras else {
+            return;
+        };
+        let Timers { schedule, slots } = &mut extras.timers;
+        schedule.clear(&self.cell.header.environment.timer_driver);
+        crate::failure::suppress_panic(|| *slots = Vec::new());
     }
 
     fn arm_timers(&mut self) {
-        if let Some(rare) = &mut self.rare {
-            let alarms = &self.cell.head.environment.alarms;
-            rare.timers.schedule.arm(alarms, &|| self.cell.to_alarm());
+        if let Some(extras) = &mut self.extras {
+            let driver = &self.cell.header.environment.timer_driver;
+            extras
+                .timers
+                .schedule
+                .arm(driver, &|| self.cell.to_timer_callback());
         }
     }
 }

@@ -13,7 +13,7 @@ use super::{Error, SET};
 
 type Result<T = ()> = std::result::Result<T, Error>;
 
-const LOST: &str = "the type does not keep this field; restore it, add `#[serde(alias)]`, or \
+const LOST_FIELD_MESSAGE: &str = "the type does not keep this field; restore it, add `#[serde(alias)]`, or \
                     migrate from the former type";
 
 const NULL: &[u8] = &[0xf6];
@@ -73,11 +73,12 @@ impl<'a> Comparison<'a> {
             (Item::Array(old), Item::Set(new)) => self.check_set(&old, &new),
             (Item::Array(old), Item::Array(new)) if old.len() == new.len() => {
                 let mut pairs = old.into_iter().zip(new).enumerate();
-                pairs.try_for_each(|(at, (old, new))| {
-                    self.check(old, new).map_err(|error| error.in_element(at))
+                pairs.try_for_each(|(index, (old, new))| {
+                    self.check(old, new)
+                        .map_err(|error| error.in_element(index))
                 })
             }
-            _ if self.is_exact => Err(Error::new(&LOST)),
+            _ if self.is_exact => Err(Error::new(&LOST_FIELD_MESSAGE)),
             // A custom `Deserialize` has changed the shape, so only ignored values can be found.
             (Item::Map(old), _) => self.check_map(None, &old, &Entries::new()),
             (Item::Array(old), _) => old.into_iter().try_for_each(|old| self.check(old, &[])),
@@ -119,7 +120,9 @@ impl<'a> Comparison<'a> {
             added.map(|(key, value)| (*key, *value)).unzip();
         // If the type has a field that the input lacks, an unknown field may be its former name.
         let is_complete = match mark {
-            Some(Mark::Struct(names)) => old.values().filter(|it| !is_ignored(it)).count() >= names,
+            Some(Mark::Struct(names)) => {
+                old.values().filter(|value| !is_ignored(value)).count() >= names
+            }
             _ => added.is_empty(),
         };
         let defaults = defaults(old, new, &added);
@@ -143,7 +146,7 @@ impl<'a> Comparison<'a> {
                 Some(_) if is_ignored(value) => Ok(()),
                 Some(retained) => self.check(value, retained),
                 None if self.allows_zero && is_unset(value) => Ok(()),
-                None if is_ignored(value) => Err(Error::new(&LOST)),
+                None if is_ignored(value) => Err(Error::new(&LOST_FIELD_MESSAGE)),
                 None if is_buffered && name.is_some() => self.take_alias(value, &mut added),
                 // The type has read it, and writes it under another name or not at all.
                 None => self.check_any(value, &added),
@@ -158,8 +161,8 @@ impl<'a> Comparison<'a> {
         let alias = added
             .iter()
             .take(MAX_CANDIDATES)
-            .position(|it| self.check(value, it).is_ok());
-        added.swap_remove(alias.ok_or_else(|| Error::new(&LOST))?);
+            .position(|candidate| self.check(value, candidate).is_ok());
+        added.swap_remove(alias.ok_or_else(|| Error::new(&LOST_FIELD_MESSAGE))?);
         Ok(())
     }
 }
@@ -193,7 +196,7 @@ pub(super) fn check_unset(item: &[u8]) -> Result {
         .into_iter()
         .try_for_each(|(key, value)| match Decoder::new(key).str() {
             Ok(_) if is_empty(value) || is_zero(value) => Ok(()),
-            name => Err(Error::new(&LOST).in_field(name.unwrap_or("*"))),
+            name => Err(Error::new(&LOST_FIELD_MESSAGE).in_field(name.unwrap_or("*"))),
         })
 }
 

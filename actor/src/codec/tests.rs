@@ -50,32 +50,35 @@ fn convert<T: Serialize + DeserializeOwned>(value: &impl Serialize) -> Result<T,
 }
 
 #[track_caller]
-fn round_trips<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: T) {
+fn assert_round_trips<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: T) {
     assert_eq!(convert(&value).as_ref(), Ok(&value));
     let tagged = Tagged::Item { value };
     assert_eq!(convert(&tagged), Ok(tagged));
 }
 
 #[track_caller]
-fn refused<T: Serialize + DeserializeOwned + Debug>(value: &impl Serialize, expected: &str) {
+fn assert_rejected<T: Serialize + DeserializeOwned + Debug>(
+    value: &impl Serialize,
+    expected: &str,
+) {
     let error = convert::<T>(value).unwrap_err().to_string();
     assert!(error.contains(expected), "{error}");
 }
 
 #[test]
 fn values_round_trip_directly_and_through_serdes_buffer() {
-    round_trips([None, Some(None), Some(Some(None)), Some(Some(Some(())))]);
-    round_trips((Some(Value::Null), json!({"a": null, "b": []})));
-    round_trips("[fe80::1%3]:80".parse::<SocketAddr>().unwrap());
-    round_trips(('é', i64::MIN, u64::MAX, 0.1_f32, f64::INFINITY));
-    round_trips(BTreeMap::from([((1, 2), Labelled { id: 3 })]));
-    round_trips((0..=255).map(|byte| Some(Byte(byte))).collect::<Vec<_>>());
-    round_trips((
+    assert_round_trips([None, Some(None), Some(Some(None)), Some(Some(Some(())))]);
+    assert_round_trips((Some(Value::Null), json!({"a": null, "b": []})));
+    assert_round_trips("[fe80::1%3]:80".parse::<SocketAddr>().unwrap());
+    assert_round_trips(('é', i64::MIN, u64::MAX, 0.1_f32, f64::INFINITY));
+    assert_round_trips(BTreeMap::from([((1, 2), Labelled { id: 3 })]));
+    assert_round_trips((0..=255).map(|byte| Some(Byte(byte))).collect::<Vec<_>>());
+    assert_round_trips((
         (0..300).collect::<Vec<i32>>(),
         [200_u8; 32],
         json!(vec![7; 20]),
     ));
-    round_trips(
+    assert_round_trips(
         (0..50)
             .map(|n| (n.to_string(), n))
             .collect::<HashMap<_, _>>(),
@@ -90,20 +93,20 @@ fn byte_vectors_take_one_byte_each() {
 
 #[test]
 fn lossy_and_positional_conversions_are_errors() {
-    refused::<i32>(&u32::MAX, "`i32`");
-    refused::<f32>(&16_777_217_f64, "`f32`");
-    refused::<Event>(&0, "Event`");
-    refused::<Note>(&(1,), "Note`");
-    refused::<(u8,)>(&(1, 2), "at `[1]`");
-    refused::<Vec<Event>>(&json!([{"Opened": {"by": -1}}]), "at `[0].Opened.by`");
+    assert_rejected::<i32>(&u32::MAX, "`i32`");
+    assert_rejected::<f32>(&16_777_217_f64, "`f32`");
+    assert_rejected::<Event>(&0, "Event`");
+    assert_rejected::<Note>(&(1,), "Note`");
+    assert_rejected::<(u8,)>(&(1, 2), "at `[1]`");
+    assert_rejected::<Vec<Event>>(&json!([{"Opened": {"by": -1}}]), "at `[0].Opened.by`");
 }
 
 #[test]
 fn losing_a_field_is_an_error() {
     for old in [json!({"memo": 5}), json!({"memo": 0})] {
-        refused::<Note>(&old, "at `memo`");
-        refused::<Flat<Note>>(&old, "at `memo`");
-        refused::<Tagged<Vec<Note>>>(&Tagged::Item { value: [old] }, "at `value[0].memo`");
+        assert_rejected::<Note>(&old, "at `memo`");
+        assert_rejected::<Flat<Note>>(&old, "at `memo`");
+        assert_rejected::<Tagged<Vec<Note>>>(&Tagged::Item { value: [old] }, "at `value[0].memo`");
     }
     let error = encode(1, &Ambiguous::Long { x: 1, y: 0 }).unwrap_err();
     assert!(error.to_string().contains("at `y`"), "{error}");
@@ -119,14 +122,14 @@ fn aliases_and_unset_fields_are_compatible() {
 }
 
 #[test]
-fn depth_is_limited_alike_in_both_directions() {
+fn depth_limit_applies_to_encoding_and_decoding() {
     let nested = |depth| (0..depth).fold(json!(1), |inner, _| Value::Array(vec![inner]));
     let deepest = encode(1, &nested(MAX_DEPTH)).unwrap();
-    refused::<Value>(&nested(MAX_DEPTH + 1), "cannot encode");
+    assert_rejected::<Value>(&nested(MAX_DEPTH + 1), "cannot encode");
     let deeper = [b"\x81", Stored::parse(&deepest).unwrap().value].concat();
     assert!(read::<Value>(&deeper).is_err());
     // This type recurses without consuming input.
-    refused::<Chain>(&1, "256 levels");
+    assert_rejected::<Chain>(&1, "256 levels");
 }
 
 #[test]
@@ -142,7 +145,7 @@ fn canonical_form_ignores_the_order_of_maps_and_sets_only() {
 }
 
 #[test]
-fn damaged_records_never_panic() {
+fn corrupt_records_never_panic() {
     type Sample = (
         Tagged<Value>,
         Flat<Note>,
@@ -158,12 +161,12 @@ fn damaged_records_never_panic() {
     let decode = |record: &[u8]| decode::<Sample>(record, 1, |stored| stored.unsupported());
     assert_eq!(decode(&record).unwrap().4.as_stored(1).decode(), Ok(7));
     assert!(decode(&[&record[..], b"\0"].concat()).is_err());
-    for at in 0..record.len() {
-        assert!(decode(&record[..at]).is_err());
+    for offset in 0..record.len() {
+        assert!(decode(&record[..offset]).is_err());
         for byte in 0..=255 {
-            let mut damaged = record.clone();
-            damaged[at] = byte;
-            drop(decode(&damaged));
+            let mut corrupt = record.clone();
+            corrupt[offset] = byte;
+            drop(decode(&corrupt));
         }
     }
 }
@@ -175,14 +178,14 @@ fn no_money() -> Value {
 #[test]
 fn defaults_and_neighbours_do_not_hide_a_lost_field() {
     let wallet = json!({"balance": {"amount": "500"}});
-    refused::<Wallet>(&wallet, "at `balance`");
-    refused::<Flat<Wallet>>(&wallet, "at `balance`");
-    refused::<Merged>(&json!({"Paid": {"memo": 7}}), "at `Paid.memo`");
-    refused::<Sparse>(&json!({"memo": 0}), "at `memo`");
-    refused::<Note>(&json!({"note": 1, "ids": [0]}), "at `ids`");
+    assert_rejected::<Wallet>(&wallet, "at `balance`");
+    assert_rejected::<Flat<Wallet>>(&wallet, "at `balance`");
+    assert_rejected::<Merged>(&json!({"Paid": {"memo": 7}}), "at `Paid.memo`");
+    assert_rejected::<Sparse>(&json!({"memo": 0}), "at `memo`");
+    assert_rejected::<Note>(&json!({"note": 1, "ids": [0]}), "at `ids`");
     let value = json!([{"memo": 5}, {"memo": 5}]);
-    refused::<(Note, Value)>(&value, "at `[0].memo`");
-    refused::<Tagged<(Note, Value)>>(&Tagged::Item { value }, "at `value[0].memo`");
+    assert_rejected::<(Note, Value)>(&value, "at `[0].memo`");
+    assert_rejected::<Tagged<(Note, Value)>>(&Tagged::Item { value }, "at `value[0].memo`");
 }
 
 #[test]
@@ -191,7 +194,7 @@ fn merged_variants_and_reordered_sets_lose_nothing() {
     convert::<Vec<Merged>>(&value).unwrap();
     convert::<Tagged<Vec<Merged>>>(&Tagged::Item { value }).unwrap();
     let shapes = (1..99).flat_map(|n| [Shape::Circle { radius: n }, Shape::Square { side: n }]);
-    round_trips(shapes.collect::<HashSet<_>>());
+    assert_round_trips(shapes.collect::<HashSet<_>>());
 }
 
 #[test]
@@ -199,22 +202,22 @@ fn map_keys_cannot_lose_a_field() {
     let account = |id| Account { region: 1, id };
     for count in [2, 100] {
         let balances: HashMap<_, _> = (0..count).map(|id| (account(id), 0)).collect();
-        refused::<HashMap<Id, u8>>(&balances, "at `<key>.region`");
+        assert_rejected::<HashMap<Id, u8>>(&balances, "at `<key>.region`");
         let ids: HashMap<_, _> = (0..count).map(|id| (Id { id }, id)).collect();
         let sharded: HashMap<Sharded, u8> = convert(&ids).unwrap();
         assert_eq!(sharded.len(), ids.len());
     }
     let value = HashMap::from([(account(1), 5)]);
-    refused::<Tagged<HashMap<Id, u8>>>(&Tagged::Item { value }, "<key>.region`");
+    assert_rejected::<Tagged<HashMap<Id, u8>>>(&Tagged::Item { value }, "<key>.region`");
     let owners = HashSet::from([Owner::User(account(1)), Owner::Team(account(2))]);
-    refused::<HashSet<Owner<Id>>>(&owners, "at `User.region`");
+    assert_rejected::<HashSet<Owner<Id>>>(&owners, "at `User.region`");
 }
 
 #[test]
 fn an_empty_field_does_not_become_a_default_after_a_rename() {
-    refused::<Wallet>(&json!({"balance": null}), "at `balance`");
-    refused::<Flat<Wallet>>(&json!({"balance": null}), "at `balance`");
-    refused::<Note>(&json!({"allowed": []}), "at `allowed`");
+    assert_rejected::<Wallet>(&json!({"balance": null}), "at `balance`");
+    assert_rejected::<Flat<Wallet>>(&json!({"balance": null}), "at `balance`");
+    assert_rejected::<Note>(&json!({"allowed": []}), "at `allowed`");
     assert_eq!(convert(&json!({"memo": null})), Ok(Note { note: None }));
     let aliased = json!({"memo": 5, "removed": null});
     assert_eq!(convert(&aliased), Ok(Aliased { note: Some(5) }));
@@ -231,6 +234,6 @@ fn a_value_that_loses_an_empty_field_is_not_stored() {
 fn a_unit_variant_accepts_the_unset_fields_of_a_newer_release() {
     assert_eq!(convert(&Event::Opened { by: 0 }), Ok(Bare::Opened));
     assert_eq!(convert(&json!({"Opened": {"by": null}})), Ok(Bare::Opened));
-    refused::<Bare>(&Event::Opened { by: 1 }, "at `Opened.by`");
-    refused::<Bare>(&json!({"Opened": 0}), "expected a unit variant");
+    assert_rejected::<Bare>(&Event::Opened { by: 1 }, "at `Opened.by`");
+    assert_rejected::<Bare>(&json!({"Opened": 0}), "expected a unit variant");
 }

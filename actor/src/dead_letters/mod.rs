@@ -1,9 +1,9 @@
 //! Dead letters: every message that was not handled, counted, and handed to whoever wants to know.
 
-mod hub;
-mod letter;
-mod log;
+mod dead_letter;
+mod log_limiter;
+mod sink;
 
-pub(crate) use hub::Hub;
-pub use hub::{DeadLetterCounts, DeadLetters};
-pub use letter::{DeadLetter, DeadLetterReason};
+pub use dead_letter::{DeadLetter, DeadLetterReason};
+pub(crate) use sink::DeadLetterSink;
+pub use sink::{DeadLetterCounts, DeadLetters};

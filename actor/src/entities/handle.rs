@@ -7,21 +7,21 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-use super::keeper::Keep;
-use crate::refs::{ActorRef, Subject, terminated};
+use super::supervisor::EntitySupervisorMsg;
+use crate::refs::{ActorRef, AnyActor, terminated};
 use crate::runtime::SpawnError;
 use crate::signal::StopReason;
-use crate::tree::{ActorState, Cell};
+use crate::tree::{ActorCell, ActorState};
 
 /// The longest key, in bytes: keys are names and travel, and what is longer is data.
-const KEY_MAX: usize = 1_024;
+const MAX_KEY_LEN: usize = 1_024;
 
 /// Why there is no entity for a key.
 #[derive(Debug, Clone, Error)]
 #[non_exhaustive]
 pub enum EntityError {
     /// Use a shorter text, as a hash, or one that is not empty.
-    #[error("a key has 1 to {KEY_MAX} bytes as a text, and this one {0}")]
+    #[error("a key has 1 to {MAX_KEY_LEN} bytes as a text, and this one {0}")]
     InvalidKey(usize),
     /// It could not be spawned.
     #[error(transparent)]
@@ -29,8 +29,9 @@ pub enum EntityError {
 }
 
 /// Finds or makes the actor of a key.
-pub(super) type Start<K, M> =
-    dyn Fn(&Arc<Cell<Keep>>, String, &K) -> Result<ActorRef<M>, SpawnError> + Send + Sync;
+pub(super) type SpawnEntityFn<K, M> = dyn Fn(&Arc<ActorCell<EntitySupervisorMsg>>, String, &K) -> Result<ActorRef<M>, SpawnError>
+    + Send
+    + Sync;
 
 /// An actor for each key: an account, a session, a device. It is there as soon as somebody asks
 /// for it, and in memory while it is used.
@@ -76,8 +77,8 @@ pub(super) type Start<K, M> =
 ///
 /// [strategy]: crate::SpawnEntities::supervision
 pub struct Entities<K, M> {
-    pub(super) keeper: Arc<Cell<Keep>>,
-    pub(super) start: Arc<Start<K, M>>,
+    pub(super) supervisor: Arc<ActorCell<EntitySupervisorMsg>>,
+    pub(super) spawn_entity: Arc<SpawnEntityFn<K, M>>,
 }
 
 impl<K: Display, M: Send + 'static> Entities<K, M> {
@@ -90,40 +91,42 @@ impl<K: Display, M: Send + 'static> Entities<K, M> {
     ///
     /// [`EntityError`]: the key can't be a name, or the system is shutting down.
     pub fn get(&self, key: &K) -> Result<ActorRef<M>, EntityError> {
-        let name = name_of(key)?;
+        let name = encode_key(key)?;
         loop {
-            if let Some(known) = self.find(&name) {
-                return Ok(known);
+            if let Some(existing) = self.find(&name) {
+                return Ok(existing);
             }
-            match (self.start)(&self.keeper, name.clone(), key) {
+            match (self.spawn_entity)(&self.supervisor, name.clone(), key) {
                 // Somebody else has just made it.
                 Err(SpawnError::NameTaken(_)) => {}
-                made => return Ok(made?),
+                result => return Ok(result?),
             }
         }
     }
 
     fn find(&self, name: &str) -> Option<ActorRef<M>> {
-        let family = self.keeper.head.family.lock();
-        let known = family.as_ref()?.find(name)?;
-        drop(family);
-        let known = known.any_ref().downcast().ok()?;
-        Some(*known)
+        let children = self.supervisor.header.children.lock();
+        let cell = children.as_ref()?.find(name)?;
+        drop(children);
+        let actor = cell.into_any_ref().downcast().ok()?;
+        Some(*actor)
     }
 }
 
 impl<K, M> Entities<K, M> {
     /// How many of them have an instance now.
     #[must_use]
-    pub fn active(&self) -> usize {
-        let family = self.keeper.head.family.lock();
-        let known = family.as_ref().map(|family| family.all());
-        drop(family);
-        let states = known
+    pub fn active_count(&self) -> usize {
+        let children = self.supervisor.header.children.lock();
+        let entities = children.as_ref().map(|children| children.unordered());
+        drop(children);
+        let states = entities
             .iter()
             .flatten()
-            .map(|known| known.head().vitals.state());
-        states.filter(|state| *state != ActorState::Passive).count()
+            .map(|entity| entity.header().stats.state());
+        states
+            .filter(|state| *state != ActorState::Passivated)
+            .count()
     }
 
     /// Ends those whose key is so, and waits until that is done: each once it has nothing to do, or
@@ -133,24 +136,27 @@ impl<K, M> Entities<K, M> {
     /// # Cancel safety
     ///
     /// Dropped, they end all the same.
-    pub async fn vacate(&self, which: impl Fn(&str) -> bool + Send + 'static) {
-        let keeper = ActorRef::new(Arc::clone(&self.keeper) as _);
-        let vacate = keeper.ask(|reply| Keep::Vacate(Box::new(which), reply));
+    pub async fn drain_where(&self, predicate: impl Fn(&str) -> bool + Send + 'static) {
+        let supervisor = ActorRef::new(Arc::clone(&self.supervisor) as _);
+        let drain = supervisor.ask(|reply| EntitySupervisorMsg::Drain(Box::new(predicate), reply));
         // Without a keeper they have all ended.
-        let _ = vacate.timeout(Duration::from_secs(3_600)).await;
+        let _ = drain.timeout(Duration::from_secs(3_600)).await;
     }
 
     /// Kills all that are there now. Whoever asks for one of them later gets a new one.
-    pub fn evict(&self) {
-        let family = self.keeper.head.family.lock();
-        let known = family.as_ref().map(|family| family.all());
-        drop(family);
-        known.into_iter().flatten().for_each(|entity| entity.kill());
+    pub fn kill_all(&self) {
+        let children = self.supervisor.header.children.lock();
+        let entities = children.as_ref().map(|children| children.unordered());
+        drop(children);
+        entities
+            .into_iter()
+            .flatten()
+            .for_each(|entity| entity.kill());
     }
 
     /// Ends all of them, each after what it has queued now.
     pub fn stop(&self) {
-        Arc::clone(&self.keeper).stop();
+        Arc::clone(&self.supervisor).stop();
     }
 
     /// Waits until all of them have ended.
@@ -159,14 +165,14 @@ impl<K, M> Entities<K, M> {
     ///
     /// Nothing is lost when the future is dropped.
     pub async fn terminated(&self) -> StopReason {
-        terminated(&*self.keeper).await
+        terminated(&*self.supervisor).await
     }
 }
 
 /// A name for the tree, which has neither `/` nor NUL in it.
-fn name_of(key: &impl Display) -> Result<String, EntityError> {
+fn encode_key(key: &impl Display) -> Result<String, EntityError> {
     let text = key.to_string();
-    if text.is_empty() || text.len() > KEY_MAX {
+    if text.is_empty() || text.len() > MAX_KEY_LEN {
         return Err(EntityError::InvalidKey(text.len()));
     }
     if !text.contains(['/', '\0', '%']) {
@@ -179,7 +185,7 @@ fn name_of(key: &impl Display) -> Result<String, EntityError> {
 }
 
 /// The key of a name.
-pub(super) fn key_of(name: &str) -> Cow<'_, str> {
+pub(super) fn decode_key(name: &str) -> Cow<'_, str> {
     if !name.contains('%') {
         return Cow::Borrowed(name);
     }
@@ -190,14 +196,14 @@ pub(super) fn key_of(name: &str) -> Cow<'_, str> {
 impl<K, M> Clone for Entities<K, M> {
     fn clone(&self) -> Self {
         Self {
-            keeper: Arc::clone(&self.keeper),
-            start: Arc::clone(&self.start),
+            supervisor: Arc::clone(&self.supervisor),
+            spawn_entity: Arc::clone(&self.spawn_entity),
         }
     }
 }
 
 impl<K, M> fmt::Debug for Entities<K, M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Entities({})", self.keeper.head.path())
+        write!(f, "Entities({})", self.supervisor.header.path())
     }
 }

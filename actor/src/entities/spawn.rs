@@ -8,17 +8,17 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
-use super::handle::{Entities, Start};
-use super::keeper::{Keep, Keeper, Limits};
+use super::handle::{Entities, SpawnEntityFn};
+use super::supervisor::{EntitySupervisor, EntitySupervisorMsg, PassivationLimits};
 use crate::behavior::{Actor, Context};
-use crate::mailbox::MailboxSettings;
+use crate::mailbox::MailboxConfig;
 use crate::refs::ActorRef;
-use crate::runtime::{SpawnError, spawn_under};
+use crate::runtime::{SpawnError, spawn_child};
 use crate::supervision::Strategy;
 use crate::system::System;
-use crate::tree::{Cell, Resident};
+use crate::tree::{ActorCell, AnyCell};
 
-type Mailbox<M> = Box<dyn Fn(MailboxSettings<M>) -> MailboxSettings<M> + Send + Sync>;
+type MailboxConfigFn<M> = Box<dyn Fn(MailboxConfig<M>) -> MailboxConfig<M> + Send + Sync>;
 
 /// Entities about to be spawned; `.await` does it.
 ///
@@ -31,29 +31,29 @@ type Mailbox<M> = Box<dyn Fn(MailboxSettings<M>) -> MailboxSettings<M> + Send + 
 /// Dropped before it is done, the future leaves nothing.
 #[must_use = "nothing is spawned unless awaited"]
 pub struct SpawnEntities<'a, K, A: Actor> {
-    parent: Arc<dyn Resident>,
+    parent: Arc<dyn AnyCell>,
     parent_strategy: fn() -> Strategy,
     name: String,
-    plan: Plan<K, A>,
-    idle: Duration,
-    active_max: usize,
+    spec: EntitySpec<K, A>,
+    passivate_after: Duration,
+    max_active: usize,
     strategy: Strategy,
-    scope: PhantomData<&'a ()>,
+    _scope: PhantomData<&'a ()>,
 }
 
 /// How each of them is made.
-struct Plan<K, A: Actor> {
+struct EntitySpec<K, A: Actor> {
     factory: Box<dyn Fn(&K) -> A + Send + Sync>,
-    mailbox: Option<Mailbox<A::Msg>>,
+    mailbox: Option<MailboxConfigFn<A::Msg>>,
 }
 
-fn entities_under<'a, K, A: Actor>(
-    parent: Arc<dyn Resident>,
+fn spawn_child_entities<'a, K, A: Actor>(
+    parent: Arc<dyn AnyCell>,
     parent_strategy: fn() -> Strategy,
     name: String,
     factory: impl Fn(&K) -> A + Send + Sync + 'static,
 ) -> SpawnEntities<'a, K, A> {
-    let plan = Plan {
+    let spec = EntitySpec {
         factory: Box::new(factory),
         mailbox: None,
     };
@@ -61,11 +61,11 @@ fn entities_under<'a, K, A: Actor>(
         parent,
         parent_strategy,
         name,
-        plan,
-        idle: Duration::from_secs(120),
-        active_max: 100_000,
+        spec,
+        passivate_after: Duration::from_secs(120),
+        max_active: 100_000,
         strategy: Strategy::independent(),
-        scope: PhantomData,
+        _scope: PhantomData,
     }
 }
 
@@ -79,8 +79,8 @@ where
     ///
     /// Two minutes unless set: who is used all the time stays, and who was used for one request
     /// does not stay for long.
-    pub fn idle(mut self, idle: Duration) -> Self {
-        self.idle = idle;
+    pub fn passivate_after(mut self, idle_timeout: Duration) -> Self {
+        self.passivate_after = idle_timeout;
         self
     }
 
@@ -89,17 +89,17 @@ where
     /// long as all have something to do there are more.
     ///
     /// 100,000 unless set, which is some hundred megabytes besides what they hold.
-    pub fn active_max(mut self, instances: usize) -> Self {
-        self.active_max = instances.max(1);
+    pub fn max_active(mut self, limit: usize) -> Self {
+        self.max_active = limit.max(1);
         self
     }
 
     /// Sets the mailbox of each; 1,024 messages and senders that wait unless set.
-    pub fn mailbox<F>(mut self, settings: F) -> Self
+    pub fn mailbox<F>(mut self, configure: F) -> Self
     where
-        F: Fn(MailboxSettings<A::Msg>) -> MailboxSettings<A::Msg> + Send + Sync + 'static,
+        F: Fn(MailboxConfig<A::Msg>) -> MailboxConfig<A::Msg> + Send + Sync + 'static,
     {
-        self.plan.mailbox = Some(Box::new(settings));
+        self.spec.mailbox = Some(Box::new(configure));
         self
     }
 
@@ -111,43 +111,61 @@ where
     }
 
     async fn start(self) -> Result<Entities<K, A::Msg>, SpawnError> {
-        let limits = Arc::new(Limits {
-            idle: self.idle,
-            active_max: self.active_max,
-            active: AtomicUsize::new(0),
+        let limits = Arc::new(PassivationLimits {
+            passivate_after: self.passivate_after,
+            max_active: self.max_active,
+            active_count: AtomicUsize::new(0),
         });
-        let (for_keeper, strategy) = (Arc::clone(&limits), self.strategy);
-        let factory = move || Keeper::new(Arc::clone(&for_keeper), strategy.clone());
-        let keeper = spawn_under(self.parent, self.parent_strategy, self.name, factory);
-        let keeper = keeper.start().await?;
-        let start = start(Arc::new(self.plan), limits);
-        Ok(Entities { keeper, start })
+        let (supervisor_limits, strategy) = (Arc::clone(&limits), self.strategy);
+        let factory =
+            move || EntitySupervisor::new(Arc::clone(&supervisor_limits), strategy.clone());
+        let supervisor = spawn_child(self.parent, self.parent_strategy, self.name, factory);
+        let supervisor = supervisor.start().await?;
+        let spawn_entity = entity_spawner(Arc::new(self.spec), limits);
+        Ok(Entities {
+            supervisor,
+            spawn_entity,
+        })
     }
 }
 
 /// What makes the entity of a key.
-fn start<K, A>(plan: Arc<Plan<K, A>>, limits: Arc<Limits>) -> Arc<Start<K, A::Msg>>
+fn entity_spawner<K, A>(
+    spec: Arc<EntitySpec<K, A>>,
+    limits: Arc<PassivationLimits>,
+) -> Arc<SpawnEntityFn<K, A::Msg>>
 where
     K: Clone + Send + Sync + 'static,
     A: Actor,
 {
-    Arc::new(move |keeper: &Arc<Cell<Keep>>, name: String, key: &K| {
-        let (key, limits, look) = (key.clone(), Arc::clone(&limits), Arc::clone(keeper));
-        let (plan, settings) = (Arc::clone(&plan), Arc::clone(&plan));
-        let factory = move || {
-            if limits.count() {
-                // If its mailbox is full, it is about to look.
-                drop(ActorRef::new(Arc::clone(&look) as _).try_tell(Keep::Look));
-            }
-            (plan.factory)(&key)
-        };
-        spawn_under(Arc::clone(keeper) as _, Strategy::default, name, factory)
-            .mailbox(move |mailbox| match &settings.mailbox {
-                Some(with) => with(mailbox),
+    Arc::new(
+        move |supervisor: &Arc<ActorCell<EntitySupervisorMsg>>, name: String, key: &K| {
+            let (key, limits, sweep_target) =
+                (key.clone(), Arc::clone(&limits), Arc::clone(supervisor));
+            let (spec, mailbox_spec) = (Arc::clone(&spec), Arc::clone(&spec));
+            let factory = move || {
+                if limits.record_activation() {
+                    // If its mailbox is full, it is about to look.
+                    drop(
+                        ActorRef::new(Arc::clone(&sweep_target) as _)
+                            .try_tell(EntitySupervisorMsg::Sweep),
+                    );
+                }
+                (spec.factory)(&key)
+            };
+            spawn_child(
+                Arc::clone(supervisor) as _,
+                Strategy::default,
+                name,
+                factory,
+            )
+            .mailbox(move |mailbox| match &mailbox_spec.mailbox {
+                Some(configure) => configure(mailbox),
                 None => mailbox,
             })
-            .passive()
-    })
+            .spawn_passivated()
+        },
+    )
 }
 
 impl<'a, K, A> IntoFuture for SpawnEntities<'a, K, A>
@@ -167,8 +185,8 @@ impl<K, A: Actor> fmt::Debug for SpawnEntities<'_, K, A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("SpawnEntities")
             .field("name", &self.name)
-            .field("idle", &self.idle)
-            .field("active_max", &self.active_max)
+            .field("idle", &self.passivate_after)
+            .field("active_max", &self.max_active)
             .finish_non_exhaustive()
     }
 }
@@ -193,7 +211,7 @@ impl System {
         factory: impl Fn(&K) -> A + Send + Sync + 'static,
     ) -> SpawnEntities<'_, K, A> {
         let parent = Arc::clone(self.root());
-        entities_under(parent, Strategy::default, name.into(), factory)
+        spawn_child_entities(parent, Strategy::default, name.into(), factory)
     }
 }
 
@@ -213,6 +231,6 @@ impl<A: Actor> Context<A> {
         factory: impl Fn(&K) -> B + Send + Sync + 'static,
     ) -> SpawnEntities<'_, K, B> {
         let parent = Arc::clone(&self.cell) as _;
-        entities_under(parent, A::supervision, name.into(), factory)
+        spawn_child_entities(parent, A::supervision, name.into(), factory)
     }
 }

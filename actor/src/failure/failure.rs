@@ -5,7 +5,7 @@ use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
 
-use super::panic::{caught, place_of, quietly};
+use super::panic::{catch_panic, suppress_panic, take_panic_location};
 
 /// What every hook of an actor returns: `Ok` to go on, an error to fail.
 ///
@@ -19,7 +19,7 @@ pub type ActorResult = Result<(), Failure>;
 pub struct Failure(Arc<Cause>);
 
 enum Cause {
-    Error(Careful),
+    Error(SafeDropError),
     Panic {
         message: String,
         location: Option<String>,
@@ -28,12 +28,12 @@ enum Cause {
 
 /// An error of the user's, whose drop may panic: failures are dropped wherever the last of those
 /// concerned is done with it, and must not make that one fail.
-struct Careful(Option<Box<dyn Error + Send + Sync>>);
+struct SafeDropError(Option<Box<dyn Error + Send + Sync>>);
 
-impl Drop for Careful {
+impl Drop for SafeDropError {
     fn drop(&mut self) {
-        let held = self.0.take();
-        quietly(move || drop(held));
+        let error = self.0.take();
+        suppress_panic(move || drop(error));
     }
 }
 
@@ -72,19 +72,19 @@ impl Failure {
     /// ```
     #[must_use]
     pub fn boxed(error: Box<dyn Error + Send + Sync>) -> Self {
-        Self(Arc::new(Cause::Error(Careful(Some(error)))))
+        Self(Arc::new(Cause::Error(SafeDropError(Some(error)))))
     }
 
     /// Makes the failure of a caught panic; the payload may be of any type.
     pub(crate) fn from_panic(payload: Box<dyn Any + Send>) -> Self {
-        let location = place_of(&*payload);
+        let location = take_panic_location(&*payload);
         let message = match payload.downcast::<String>() {
             Ok(text) => *text,
             Err(payload) => match payload.downcast::<&'static str>() {
                 Ok(text) => (*text).to_owned(),
                 Err(other) => {
                     // A payload's own drop may panic, and nobody stands above to catch it.
-                    quietly(move || drop(other));
+                    suppress_panic(move || drop(other));
                     "panic with a payload that is not a string".to_owned()
                 }
             },
@@ -137,7 +137,7 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &*self.0 {
             // It is written where actors of others' making are told of it, and into the log.
-            Cause::Error(error) => caught(|| match &error.0 {
+            Cause::Error(error) => catch_panic(|| match &error.0 {
                 Some(error) => error.fmt(f),
                 None => Ok(()),
             })
@@ -148,8 +148,8 @@ impl fmt::Display for Failure {
             } => write!(f, "panicked: {message}"),
             Cause::Panic {
                 message,
-                location: Some(at),
-            } => write!(f, "panicked at {at}: {message}"),
+                location: Some(location),
+            } => write!(f, "panicked at {location}: {message}"),
         }
     }
 }

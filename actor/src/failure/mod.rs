@@ -5,4 +5,4 @@ mod failure;
 pub mod panic;
 
 pub use failure::{ActorResult, Failure};
-pub(crate) use panic::{caught, quietly};
+pub(crate) use panic::{catch_panic, suppress_panic};

@@ -8,13 +8,13 @@ use super::failure::Failure;
 
 thread_local! {
     /// The last panic of this thread, between the hook and the catch.
-    static LAST: RefCell<Option<Seen>> = const { RefCell::new(None) };
+    static LAST_PANIC: RefCell<Option<PanicRecord>> = const { RefCell::new(None) };
 }
 
 /// What the hook saw of a panic.
-struct Seen {
-    place: String,
-    text: String,
+struct PanicRecord {
+    location: String,
+    message: String,
 }
 
 /// Adds the place of a panic (`file:line:column`) to the failures that it causes.
@@ -30,38 +30,40 @@ struct Seen {
 pub fn install_hook() {
     let previous = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
-        let seen = info.location().map(|place| Seen {
-            place: place.to_string(),
-            text: text_of(info.payload()).to_owned(),
+        let record = info.location().map(|location| PanicRecord {
+            location: location.to_string(),
+            message: panic_message(info.payload()).to_owned(),
         });
         // A thread that is being torn down has no slot any more: then the place stays unknown.
-        let _ = LAST.try_with(|slot| *slot.borrow_mut() = seen);
+        let _ = LAST_PANIC.try_with(|slot| *slot.borrow_mut() = record);
         previous(info);
     }));
 }
 
 /// Where a caught panic happened. The last one that the hook saw may be another, which the user's
 /// code caught itself.
-pub(super) fn place_of(payload: &(dyn Any + Send)) -> Option<String> {
-    let last = LAST.try_with(|slot| slot.borrow_mut().take()).ok()??;
-    (last.text == text_of(payload)).then_some(last.place)
+pub(super) fn take_panic_location(payload: &(dyn Any + Send)) -> Option<String> {
+    let last = LAST_PANIC
+        .try_with(|slot| slot.borrow_mut().take())
+        .ok()??;
+    (last.message == panic_message(payload)).then_some(last.location)
 }
 
 /// What a panic says.
-fn text_of(payload: &(dyn Any + Send)) -> &str {
+fn panic_message(payload: &(dyn Any + Send)) -> &str {
     let constant = payload.downcast_ref::<&'static str>().copied();
     let formatted = || payload.downcast_ref::<String>().map(String::as_str);
     constant.or_else(formatted).unwrap_or("(no text)")
 }
 
 /// Runs code of the user's that may panic; a panic becomes a [`Failure`].
-pub(crate) fn caught<T>(code: impl FnOnce() -> T) -> Result<T, Failure> {
-    catch_unwind(AssertUnwindSafe(code)).map_err(Failure::from_panic)
+pub(crate) fn catch_panic<T>(f: impl FnOnce() -> T) -> Result<T, Failure> {
+    catch_unwind(AssertUnwindSafe(f)).map_err(Failure::from_panic)
 }
 
 /// Runs code whose panic has nobody to be reported to (a drop after the end): logged, not raised.
-pub(crate) fn quietly(code: impl FnOnce()) {
-    if let Err(payload) = catch_unwind(AssertUnwindSafe(code)) {
+pub(crate) fn suppress_panic(f: impl FnOnce()) {
+    if let Err(payload) = catch_unwind(AssertUnwindSafe(f)) {
         log_and_leak(payload);
     }
 }
@@ -69,7 +71,7 @@ pub(crate) fn quietly(code: impl FnOnce()) {
 #[cold]
 fn log_and_leak(payload: Box<dyn Any + Send>) {
     // The payload could panic again when dropped, without end: it is leaked, once.
-    tracing::error!(panic = text_of(&*payload), "a destructor panicked");
+    tracing::error!(panic = panic_message(&*payload), "a destructor panicked");
     Box::leak(payload);
 }
 
@@ -78,12 +80,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_text_of_a_panic_is_found_whether_formatted_or_not() {
+    fn panic_message_handles_static_and_formatted_payloads() {
         let number = 7;
         let formatted = catch_unwind(|| panic!("number {number}"));
-        assert_eq!(text_of(&*formatted.expect_err("it panicked")), "number 7");
+        assert_eq!(
+            panic_message(&*formatted.expect_err("it panicked")),
+            "number 7"
+        );
         let constant = catch_unwind(|| panic!("plain"));
-        assert_eq!(text_of(&*constant.expect_err("it panicked")), "plain");
-        assert_eq!(text_of(&7_u8), "(no text)");
+        assert_eq!(panic_message(&*constant.expect_err("it panicked")), "plain");
+        assert_eq!(panic_message(&7_u8), "(no text)");
     }
 }

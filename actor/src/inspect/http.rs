@@ -11,23 +11,23 @@ use super::snapshot::ActorInfo;
 use crate::system::System;
 
 /// A page shows no more, and a system may have a million.
-const MOST: usize = 1_000;
+const MAX_ACTORS: usize = 1_000;
 
 /// What a page is told.
 #[derive(Serialize)]
-struct Shown {
+struct ActorsResponse {
     system: String,
     /// How many actors there are in all.
     count: usize,
-    actors: Vec<Row>,
+    actors: Vec<ActorRow>,
     /// How many messages were lost, by the reasons that there were.
     dead_letters: Vec<(&'static str, u64)>,
 }
 
 #[derive(Serialize)]
-struct Row {
+struct ActorRow {
     path: String,
-    level: usize,
+    tree_depth: usize,
     state: String,
     queued: usize,
     /// Unless its mailbox has no bound.
@@ -41,30 +41,30 @@ struct Row {
     waits_for: Option<String>,
 }
 
-impl From<ActorInfo> for Row {
+impl From<ActorInfo> for ActorRow {
     fn from(actor: ActorInfo) -> Self {
         let ms = |time: Duration| time.as_secs_f64() * 1e3;
         Self {
             path: actor.path.to_string(),
-            level: actor.level,
+            tree_depth: actor.tree_depth,
             state: format!("{:?}", actor.state).to_lowercase(),
-            queued: actor.depth,
-            capacity: Some(actor.capacity).filter(|it| *it < usize::MAX),
+            queued: actor.mailbox_len,
+            capacity: Some(actor.mailbox_capacity).filter(|capacity| *capacity < usize::MAX),
             handled: actor.handled,
             failed: actor.failed,
             restarts: actor.restarts,
             shed: actor.shed,
-            busy_ms: ms(actor.busy),
+            busy_ms: ms(actor.busy_time),
             queue_wait_ms: actor.queue_wait.map(ms),
-            waits_for: actor.waits_for.map(|it| it.to_string()),
+            waits_for: actor.waits_for.map(|path| path.to_string()),
         }
     }
 }
 
 #[derive(Deserialize)]
-struct Wanted {
-    level: Option<usize>,
-    each: Option<usize>,
+struct ActorsQuery {
+    max_depth: Option<usize>,
+    max_children: Option<usize>,
 }
 
 impl System {
@@ -87,39 +87,43 @@ impl System {
     /// # let _: axum::Router = service; Ok(()) }
     /// ```
     pub fn routes(&self) -> Router {
-        let show = async |State(system): State<Self>, Query(wanted): Query<Wanted>| {
-            Json(show(&system, &wanted))
+        let handler = async |State(system): State<Self>, Query(query): Query<ActorsQuery>| {
+            Json(list_actors(&system, &query))
         };
         Router::new()
-            .route("/actors", get(show))
+            .route("/actors", get(handler))
             .with_state(self.clone())
     }
 }
 
-fn show(system: &System, wanted: &Wanted) -> Shown {
-    let (level, each) = (
-        wanted.level.unwrap_or(usize::MAX),
-        wanted.each.unwrap_or(usize::MAX),
+fn list_actors(system: &System, query: &ActorsQuery) -> ActorsResponse {
+    let (max_depth, max_children) = (
+        query.max_depth.unwrap_or(usize::MAX),
+        query.max_children.unwrap_or(usize::MAX),
     );
     // At each level, how many siblings there were so far, this one too.
-    let mut places = Vec::new();
-    let mut is_wanted = |actor: &ActorInfo| {
-        places.resize(actor.level + 1, 0);
-        places[actor.level] += 1;
+    let mut sibling_counts = Vec::new();
+    let mut is_included = |actor: &ActorInfo| {
+        sibling_counts.resize(actor.tree_depth + 1, 0);
+        sibling_counts[actor.tree_depth] += 1;
         // A parent that is left out takes its children with it.
-        actor.level <= level && places.iter().skip(1).all(|place| *place <= each)
+        actor.tree_depth <= max_depth
+            && sibling_counts
+                .iter()
+                .skip(1)
+                .all(|position| *position <= max_children)
     };
     let actors = system.inspect().actors;
-    let lost = system.dead_letter_counts().by_reason().into_iter();
-    Shown {
+    let dead_letters = system.dead_letter_counts().by_reason().into_iter();
+    ActorsResponse {
         system: system.name().to_owned(),
         count: actors.len(),
         actors: actors
             .into_iter()
-            .filter(|actor| is_wanted(actor))
-            .take(MOST)
-            .map(Row::from)
+            .filter(|actor| is_included(actor))
+            .take(MAX_ACTORS)
+            .map(ActorRow::from)
             .collect(),
-        dead_letters: lost.filter(|(_, count)| *count > 0).collect(),
+        dead_letters: dead_letters.filter(|(_, count)| *count > 0).collect(),
     }
 }

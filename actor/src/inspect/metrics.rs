@@ -43,19 +43,19 @@ impl System {
     /// # system.shutdown().await?;
     /// # Ok(()) }
     /// ```
-    pub async fn report_metrics(&self, every: Duration) {
-        let mut tick = interval(every.max(Duration::from_millis(1)));
+    pub async fn report_metrics(&self, period: Duration) {
+        let mut tick = interval(period.max(Duration::from_millis(1)));
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let ended = self.terminated();
-        let mut ended = std::pin::pin!(ended);
+        let terminated = self.terminated();
+        let mut terminated = std::pin::pin!(terminated);
         loop {
             let next = std::pin::pin!(tick.tick());
-            let over = matches!(
-                futures::future::select(&mut ended, next).await,
+            let is_terminated = matches!(
+                futures::future::select(&mut terminated, next).await,
                 futures::future::Either::Left(_)
             );
             report(self).await;
-            if over {
+            if is_terminated {
                 return;
             }
         }
@@ -64,70 +64,70 @@ impl System {
 
 /// What all actors of a system sum up to.
 #[derive(Default)]
-struct Census {
+struct LiveTotals {
     actors: u64,
     handled: u64,
     failed: u64,
     restarts: u64,
-    depth: u64,
+    queued: u64,
     /// How full the fullest mailbox is.
-    fill: f64,
+    max_utilization: f64,
 }
 
-impl Census {
+impl LiveTotals {
     /// Looks at one actor after the other, and lets others run meanwhile: there may be a million.
-    async fn take(of: &System) -> Self {
-        let mut census = Self::default();
-        let mut ahead = vec![Arc::clone(of.root())];
-        while let Some(resident) = ahead.pop() {
+    async fn collect(system: &System) -> Self {
+        let mut live = Self::default();
+        let mut stack = vec![Arc::clone(system.root())];
+        while let Some(cell) = stack.pop() {
             consume_budget().await;
-            ahead.extend(children(&*resident));
-            let vitals = &resident.head().vitals;
-            let (depth, capacity) = resident.fill();
-            census.actors += 1;
-            census.handled += vitals.handled.load(Ordering::Relaxed);
-            census.failed += u64::from(vitals.failed.load(Ordering::Relaxed));
-            census.restarts += u64::from(vitals.restarts.load(Ordering::Relaxed));
-            census.depth += depth as u64;
-            census.fill = census.fill.max(depth as f64 / capacity as f64);
+            stack.extend(children(&*cell));
+            let stats = &cell.header().stats;
+            let (len, capacity) = cell.len_and_capacity();
+            live.actors += 1;
+            live.handled += stats.handled.load(Ordering::Relaxed);
+            live.failed += u64::from(stats.failed.load(Ordering::Relaxed));
+            live.restarts += u64::from(stats.restarts.load(Ordering::Relaxed));
+            live.queued += len as u64;
+            live.max_utilization = live.max_utilization.max(len as f64 / capacity as f64);
         }
-        census
+        live
     }
 }
 
-async fn report(of: &System) {
-    let environment = of.environment();
-    let system = environment.name.clone();
+async fn report(system: &System) {
+    let environment = system.environment();
+    let system_name = environment.name.clone();
     // Before the tree is looked at: an actor that ends meanwhile is counted late, not twice.
     let totals = &environment.totals;
     let [handled, failed, restarts] = [&totals.handled, &totals.failed, &totals.restarts]
-        .map(|ended| ended.load(Ordering::Acquire));
-    let census = Census::take(of).await;
+        .map(|total| total.load(Ordering::Acquire));
+    let live = LiveTotals::collect(system).await;
     let abandoned = environment.abandoned.lock().len();
     let counters = [
-        ("greenroom_messages_handled", handled + census.handled),
-        ("greenroom_failures", failed + census.failed),
-        ("greenroom_restarts", restarts + census.restarts),
+        ("greenroom_messages_handled", handled + live.handled),
+        ("greenroom_failures", failed + live.failed),
+        ("greenroom_restarts", restarts + live.restarts),
         (
             "greenroom_actors_spawned",
             totals.spawned.load(Ordering::Relaxed),
         ),
     ];
     for (name, count) in counters {
-        counter!(name, "system" => system.clone()).absolute(count);
+        counter!(name, "system" => system_name.clone()).absolute(count);
     }
     for (reason, count) in environment.dead_letters.counts().by_reason() {
-        counter!("greenroom_dead_letters", "system" => system.clone(), "reason" => reason)
+        counter!("greenroom_dead_letters", "system" => system_name.clone(), "reason" => reason)
             .absolute(count);
     }
     let gauges = [
         // The root is the system itself.
-        ("greenroom_actors", census.actors.saturating_sub(1) as f64),
+        ("greenroom_actors", live.actors.saturating_sub(1) as f64),
         ("greenroom_actors_abandoned", abandoned as f64),
-        ("greenroom_mailbox_depth", census.depth as f64),
-        ("greenroom_mailbox_fill_max", census.fill),
+        ("greenroom_mailbox_depth", live.queued as f64),
+        ("greenroom_mailbox_fill_max", live.max_utilization),
     ];
     for (name, value) in gauges {
-        gauge!(name, "system" => system.clone()).set(value);
+        gauge!(name, "system" => system_name.clone()).set(value);
     }
 }

@@ -6,9 +6,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::id::{ActorId, ActorPath};
-use crate::refs::Subject;
+use crate::refs::AnyActor;
 use crate::system::System;
-use crate::tree::{ActorState, Resident};
+use crate::tree::{ActorState, AnyCell};
 
 /// One actor at the time of the snapshot.
 #[derive(Debug, Clone)]
@@ -19,13 +19,13 @@ pub struct ActorInfo {
     /// Where it stands.
     pub path: ActorPath,
     /// How far below the root it stands.
-    pub level: usize,
+    pub tree_depth: usize,
     /// What it is doing.
     pub state: ActorState,
     /// How many messages are queued; up to 256 more may be in its hands.
-    pub depth: usize,
+    pub mailbox_len: usize,
     /// How many may be; `usize::MAX` where the mailbox has no bound.
-    pub capacity: usize,
+    pub mailbox_capacity: usize,
     /// How many its mailbox has shed, as they waited too long.
     pub shed: u64,
     /// How many it has handled, all instances together.
@@ -35,7 +35,7 @@ pub struct ActorInfo {
     /// How often it was started again.
     pub restarts: u32,
     /// How long it was at work, extrapolated from one visit in 64.
-    pub busy: Duration,
+    pub busy_time: Duration,
     /// How long a message waited before it was handled, from the last sample.
     pub queue_wait: Option<Duration>,
     /// Whose mailbox or answer its handler waits for; of several, the one for the longest.
@@ -62,9 +62,13 @@ impl Snapshot {
 impl fmt::Display for Snapshot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for actor in &self.actors {
-            let (indent, name) = (actor.level * 2, actor.path.name());
+            let (indent, name) = (actor.tree_depth * 2, actor.path.name());
             write!(f, "{:indent$}{name}  {:?}", "", actor.state)?;
-            write!(f, "  queued {}/{}", actor.depth, actor.capacity)?;
+            write!(
+                f,
+                "  queued {}/{}",
+                actor.mailbox_len, actor.mailbox_capacity
+            )?;
             write!(f, "  handled {}", actor.handled)?;
             if actor.shed > 0 {
                 write!(f, "  shed {}", actor.shed)?;
@@ -72,8 +76,8 @@ impl fmt::Display for Snapshot {
             if actor.failed > 0 {
                 write!(f, "  failed {}, restarted {}", actor.failed, actor.restarts)?;
             }
-            if let Some(other) = &actor.waits_for {
-                write!(f, "  waits for {other}")?;
+            if let Some(target) = &actor.waits_for {
+                write!(f, "  waits for {target}")?;
             }
             writeln!(f)?;
         }
@@ -97,54 +101,59 @@ impl System {
     /// # let echo = system.spawn("echo", || Echo).await?;
     /// let snapshot = system.inspect();
     /// println!("{snapshot}");
-    /// let fullest = snapshot.actors.iter().max_by_key(|actor| actor.depth);
+    /// let fullest = snapshot.actors.iter().max_by_key(|actor| actor.mailbox_len);
     /// # let _ = (fullest, echo); Ok(()) }
     /// ```
     #[must_use]
     pub fn inspect(&self) -> Snapshot {
         let mut actors = Vec::new();
         // A list in place of recursion: a tree may be deeper than a stack.
-        let mut ahead = vec![(Arc::clone(self.root()), 0)];
-        while let Some((resident, level)) = ahead.pop() {
-            let mut children = children(&*resident);
+        let mut stack = vec![(Arc::clone(self.root()), 0)];
+        while let Some((cell, tree_depth)) = stack.pop() {
+            let mut children = children(&*cell);
             // After the lock, which every spawn there takes.
-            children.sort_unstable_by_key(|child| child.head().id);
-            actors.push(look(&*resident, level));
-            ahead.extend(children.into_iter().rev().map(|child| (child, level + 1)));
+            children.sort_unstable_by_key(|child| child.header().id);
+            actors.push(actor_info(&*cell, tree_depth));
+            stack.extend(
+                children
+                    .into_iter()
+                    .rev()
+                    .map(|child| (child, tree_depth + 1)),
+            );
         }
         Snapshot { actors }
     }
 }
 
-pub(super) fn children(resident: &dyn Resident) -> Vec<Arc<dyn Resident>> {
-    let family = resident.head().family.lock();
-    let children = family.as_ref().map(|family| family.all());
+pub(super) fn children(cell: &dyn AnyCell) -> Vec<Arc<dyn AnyCell>> {
+    let table = cell.header().children.lock();
+    let children = table.as_ref().map(|table| table.unordered());
     children.unwrap_or_default()
 }
 
-fn look(resident: &dyn Resident, level: usize) -> ActorInfo {
-    let head = resident.head();
-    let vitals = &head.vitals;
-    let (depth, capacity) = resident.fill();
-    let other: Option<Arc<dyn Subject>> = head.waits.lock().first().cloned();
-    let stopping = resident.is_stopped();
+fn actor_info(cell: &dyn AnyCell, tree_depth: usize) -> ActorInfo {
+    let header = cell.header();
+    let stats = &header.stats;
+    let (mailbox_len, mailbox_capacity) = cell.len_and_capacity();
+    let target: Option<Arc<dyn AnyActor>> = header.wait_targets.lock().first().cloned();
+    let stopping = cell.is_stopped();
     ActorInfo {
-        id: head.id,
-        path: head.path(),
-        level,
+        id: header.id,
+        path: header.path(),
+        tree_depth,
         state: if stopping {
             ActorState::Stopping
         } else {
-            vitals.state()
+            stats.state()
         },
-        depth,
-        capacity,
-        shed: resident.shed(),
-        handled: vitals.handled.load(Ordering::Relaxed),
-        failed: vitals.failed.load(Ordering::Relaxed),
-        restarts: vitals.restarts.load(Ordering::Relaxed),
-        busy: vitals.busy(),
-        queue_wait: vitals.queue_wait(),
-        waits_for: other.map(|other| other.path()),
+        mailbox_len,
+        mailbox_capacity,
+        shed: cell.shed_count(),
+        handled: stats.handled.load(Ordering::Relaxed),
+        failed: stats.failed.load(Ordering::Relaxed),
+        restarts: stats.restarts.load(Ordering::Relaxed),
+        busy_time: stats.busy_time(),
+        queue_wait: stats.queue_wait(),
+        waits_for: target.map(|target| target.path()),
     }
 }

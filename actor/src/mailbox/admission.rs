@@ -3,9 +3,9 @@
 
 use std::task::{Poll, Waker};
 
+use super::config::Overflow;
 use super::lanes::LaneIndex;
-use super::post::{Refusal, Ticket};
-use super::settings::Overflow;
+use super::sender::{RefusalReason, Reservation};
 use super::waiters::Waiters;
 
 /// Decides which senders may queue a message. Guarded by the mailbox's lock.
@@ -18,8 +18,8 @@ pub(super) struct Admission {
     pub(super) overflow: Overflow,
     pub(super) closed: bool,
     /// Whether the consumer sleeps, so that a push has to wake it.
-    pub(super) asleep: bool,
-    pub(super) takes_one: bool,
+    pub(super) consumer_parked: bool,
+    pub(super) batching_disabled: bool,
     pub(super) waiters: Option<Box<Waiters>>,
 }
 
@@ -50,19 +50,19 @@ impl Wakers {
 }
 
 impl Admission {
-    pub(super) fn has_room(&self, queue: Occupancy<'_>) -> bool {
+    pub(super) fn has_capacity(&self, queue: Occupancy<'_>) -> bool {
         let reserved = self.reserved as usize;
-        let (queued, bytes_left) = match queue {
+        let (queued, has_byte_capacity) = match queue {
             Occupancy::Fifo(len) => (len, true),
-            Occupancy::Lanes(lanes) => (lanes.len(), lanes.has_bytes_left(reserved)),
+            Occupancy::Lanes(lanes) => (lanes.len(), lanes.has_byte_capacity(reserved)),
         };
-        bytes_left && (self.unbounded || queued + reserved < self.capacity as usize)
+        has_byte_capacity && (self.unbounded || queued + reserved < self.capacity as usize)
     }
 
-    pub(super) fn fullness(&self, queue: Occupancy<'_>) -> f64 {
+    pub(super) fn utilization(&self, queue: Occupancy<'_>) -> f64 {
         let (queued, bytes) = match queue {
             Occupancy::Fifo(len) => (len, 0.0),
-            Occupancy::Lanes(lanes) => (lanes.len(), lanes.fullness()),
+            Occupancy::Lanes(lanes) => (lanes.len(), lanes.utilization()),
         };
         let messages = match self.unbounded {
             true => 0.0,
@@ -78,7 +78,7 @@ impl Admission {
             .waiters
             .as_ref()
             .is_some_and(|waiters| waiters.has_waiting())
-            && self.has_room(queue)
+            && self.has_capacity(queue)
         {
             let waker = self.waiters.as_mut().and_then(|waiters| waiters.grant());
             self.reserved += 1;
@@ -90,7 +90,11 @@ impl Admission {
     /// Rejects all further messages, and returns the senders that were waiting.
     pub(super) fn close(&mut self) -> Wakers {
         self.closed = true;
-        Wakers(self.waiters.as_mut().map(|waiters| waiters.dismiss()))
+        Wakers(
+            self.waiters
+                .as_mut()
+                .map(|waiters| waiters.take_all_wakers()),
+        )
     }
 
     /// Asks for a place; whatever waker is in `waker` afterwards, or comes back, is to be dropped
@@ -98,24 +102,24 @@ impl Admission {
     pub(super) fn poll_reserve(
         &mut self,
         queue: Occupancy<'_>,
-        ticket: &mut Ticket,
+        reservation: &mut Reservation,
         waker: &mut Waker,
-    ) -> (Poll<Result<(), Refusal>>, Option<Waker>) {
+    ) -> (Poll<Result<(), RefusalReason>>, Option<Waker>) {
         if self.closed {
-            let left = self.give_up(ticket);
-            return (Poll::Ready(Err(Refusal::Stopped)), left);
+            let old_waker = self.cancel_reservation(reservation);
+            return (Poll::Ready(Err(RefusalReason::Stopped)), old_waker);
         }
-        let poll = match *ticket {
-            Ticket::Granted => Poll::Ready(Ok(())),
-            Ticket::Idle | Ticket::Patient => self.reserve(queue, ticket, waker),
-            Ticket::Waiting(number) => {
+        let poll = match *reservation {
+            Reservation::Granted => Poll::Ready(Ok(())),
+            Reservation::Idle | Reservation::AlwaysWait => self.reserve(queue, reservation, waker),
+            Reservation::Waiting(waiter_id) => {
                 let waiters = self.waiters.get_or_insert_with(Box::default);
-                if waiters.claim(number) {
-                    *ticket = Ticket::Granted;
-                    self.forget_empty_line();
+                if waiters.claim(waiter_id) {
+                    *reservation = Reservation::Granted;
+                    self.drop_waiters_if_empty();
                     Poll::Ready(Ok(()))
                 } else {
-                    waiters.update(number, waker);
+                    waiters.update_waker(waiter_id, waker);
                     Poll::Pending
                 }
             }
@@ -126,54 +130,60 @@ impl Admission {
     fn reserve(
         &mut self,
         queue: Occupancy<'_>,
-        ticket: &mut Ticket,
+        reservation: &mut Reservation,
         waker: &mut Waker,
-    ) -> Poll<Result<(), Refusal>> {
-        let is_patient = *ticket == Ticket::Patient;
+    ) -> Poll<Result<(), RefusalReason>> {
+        let always_wait = *reservation == Reservation::AlwaysWait;
         match self.overflow {
-            Overflow::DropOldest if !is_patient => Poll::Ready(Ok(())),
-            _ if self.has_room(queue) => {
+            Overflow::DropOldest if !always_wait => Poll::Ready(Ok(())),
+            _ if self.has_capacity(queue) => {
                 self.reserved += 1;
-                *ticket = Ticket::Granted;
+                *reservation = Reservation::Granted;
                 Poll::Ready(Ok(()))
             }
-            Overflow::Reject if !is_patient => Poll::Ready(Err(Refusal::Full { may_wait: false })),
-            Overflow::DropNewest if !is_patient => Poll::Ready(Err(Refusal::Overflow)),
-            _ => self.join_line(ticket, waker),
+            Overflow::Reject if !always_wait => {
+                Poll::Ready(Err(RefusalReason::Full { may_wait: false }))
+            }
+            Overflow::DropNewest if !always_wait => Poll::Ready(Err(RefusalReason::Overflow)),
+            _ => self.enqueue_waiter(reservation, waker),
         }
     }
 
     /// Takes the waker, and leaves one that is nobody's.
-    fn join_line(&mut self, ticket: &mut Ticket, waker: &mut Waker) -> Poll<Result<(), Refusal>> {
+    fn enqueue_waiter(
+        &mut self,
+        reservation: &mut Reservation,
+        waker: &mut Waker,
+    ) -> Poll<Result<(), RefusalReason>> {
         let waker = std::mem::replace(waker, Waker::noop().clone());
         let waiters = self.waiters.get_or_insert_with(Box::default);
-        *ticket = Ticket::Waiting(waiters.join(waker));
+        *reservation = Reservation::Waiting(waiters.enqueue(waker));
         Poll::Pending
     }
 
     /// Ends a claim. The place it held is free afterwards; it is not passed on here. The waker is
     /// to be dropped after the lock.
-    pub(super) fn give_up(&mut self, ticket: &mut Ticket) -> Option<Waker> {
-        let (held, waker) = match (std::mem::take(ticket), &mut self.waiters) {
-            (Ticket::Waiting(number), Some(waiters)) => waiters.leave(number),
-            (ticket, _) => (ticket == Ticket::Granted, None),
+    pub(super) fn cancel_reservation(&mut self, reservation: &mut Reservation) -> Option<Waker> {
+        let (was_granted, waker) = match (std::mem::take(reservation), &mut self.waiters) {
+            (Reservation::Waiting(waiter_id), Some(waiters)) => waiters.remove(waiter_id),
+            (reservation, _) => (reservation == Reservation::Granted, None),
         };
-        if held {
+        if was_granted {
             debug_assert!(self.reserved > 0, "a place that is given back was reserved");
             self.reserved -= 1;
         }
-        self.forget_empty_line();
+        self.drop_waiters_if_empty();
         waker
     }
 
     /// Whether to wake the consumer, after the lock, for what has come in.
     #[inline]
-    pub(super) fn wake_up(&mut self) -> bool {
-        std::mem::take(&mut self.asleep)
+    pub(super) fn take_consumer_parked(&mut self) -> bool {
+        std::mem::take(&mut self.consumer_parked)
     }
 
     /// Frees the memory of the line when nobody stands in it.
-    fn forget_empty_line(&mut self) {
+    fn drop_waiters_if_empty(&mut self) {
         if self
             .waiters
             .as_ref()

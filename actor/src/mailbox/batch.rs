@@ -44,8 +44,8 @@ impl<M> Batch<M> {
     }
 
     /// The one behind so many others.
-    pub(crate) fn get_mut(&mut self, at: usize) -> Option<&mut Envelope<M>> {
-        self.messages.get_mut(at)
+    pub(crate) fn get_mut(&mut self, index: usize) -> Option<&mut Envelope<M>> {
+        self.messages.get_mut(index)
     }
 
     /// Everything that was taken, for its burial.

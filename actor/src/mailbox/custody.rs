@@ -8,25 +8,25 @@ use std::sync::atomic::{AtomicU32, Ordering};
 /// that buries it, or who gives the actor up while the task is stuck. So each is counted once also
 /// when the task goes on just then.
 #[derive(Debug, Default)]
-pub(crate) struct Custody(AtomicU32);
+pub(crate) struct DequeuedCount(AtomicU32);
 
-impl Custody {
+impl DequeuedCount {
     /// Messages were taken from the mailbox. Only the task calls this, and `begin`, and not once it
     /// sees that it is killed; others claim a whole grace after that, so neither need be one atomic
     /// step.
     #[inline]
-    pub(crate) fn take(&self, messages: usize) {
-        let held = self.0.load(Ordering::Relaxed);
+    pub(crate) fn record_dequeued(&self, messages: usize) {
+        let count = self.0.load(Ordering::Relaxed);
         // No message is smaller than a byte: so many would not fit into memory.
-        self.0.store(held + messages as u32, Ordering::Relaxed);
+        self.0.store(count + messages as u32, Ordering::Relaxed);
     }
 
     /// A message is begun, by an actor that is known to be at work: who sees this sees that too.
     #[inline]
-    pub(crate) fn begin(&self) {
-        let held = self.0.load(Ordering::Relaxed);
+    pub(crate) fn record_started(&self) {
+        let count = self.0.load(Ordering::Relaxed);
         // A task held up here for the whole grace would find it claimed.
-        self.0.store(held.saturating_sub(1), Ordering::Release);
+        self.0.store(count.saturating_sub(1), Ordering::Release);
     }
 
     /// Messages are added, perhaps by a handler that goes on after its actor was given up.
@@ -35,13 +35,13 @@ impl Custody {
     }
 
     /// How many there are.
-    pub(crate) fn held(&self) -> usize {
+    pub(crate) fn get(&self) -> usize {
         self.0.load(Ordering::Acquire) as usize
     }
 
     /// Claims one message; false when all have been claimed.
     pub(crate) fn claim(&self) -> bool {
-        let claim = |held: u32| held.checked_sub(1);
+        let claim = |count: u32| count.checked_sub(1);
         let claimed = self
             .0
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, claim);
@@ -61,29 +61,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_that_is_begun_or_claimed_is_claimed_no_more() {
-        let custody = Custody::default();
-        custody.take(3);
-        custody.add(1);
-        custody.begin();
-        assert!(custody.claim());
-        assert_eq!(custody.claim_all(), 2);
-        assert!(!custody.claim());
-        custody.begin();
-        assert_eq!(custody.claim_all(), 0);
+    fn started_or_claimed_message_cannot_be_claimed_again() {
+        let dequeued = DequeuedCount::default();
+        dequeued.record_dequeued(3);
+        dequeued.add(1);
+        dequeued.record_started();
+        assert!(dequeued.claim());
+        assert_eq!(dequeued.claim_all(), 2);
+        assert!(!dequeued.claim());
+        dequeued.record_started();
+        assert_eq!(dequeued.claim_all(), 0);
     }
 
     #[test]
-    fn each_message_is_claimed_by_one() {
+    fn concurrent_claims_count_each_message_once() {
         for _ in 0..100 {
-            let custody = Custody::default();
-            custody.take(1_000);
-            let (one_by_one, together) = thread::scope(|scope| {
-                let all = scope.spawn(|| custody.claim_all());
-                let one_by_one = std::iter::from_fn(|| custody.claim().then_some(())).count();
-                (one_by_one, all.join().unwrap())
+            let dequeued = DequeuedCount::default();
+            dequeued.record_dequeued(1_000);
+            let (one_by_one, at_once) = thread::scope(|scope| {
+                let claim_all = scope.spawn(|| dequeued.claim_all());
+                let one_by_one = std::iter::from_fn(|| dequeued.claim().then_some(())).count();
+                (one_by_one, claim_all.join().unwrap())
             });
-            assert_eq!(one_by_one + together, 1_000);
+            assert_eq!(one_by_one + at_once, 1_000);
         }
     }
 }

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use tracing::Span;
 
 #[cfg(feature = "remote")]
-use super::trace::Trace;
+use super::trace::TraceParent;
 use crate::dead_letters::DeadLetterReason;
 use crate::environment::Environment;
 use crate::failure::Failure;
@@ -29,7 +29,7 @@ impl<M> fmt::Debug for Envelope<M> {
 }
 
 impl<M> Envelope<M> {
-    pub(crate) fn plain(message: M) -> Self {
+    pub(crate) fn new(message: M) -> Self {
         Self {
             message,
             attachment: None,
@@ -47,15 +47,15 @@ pub(crate) trait Attachment: Send + Sync {
     }
 
     /// The message is about to be handed to its handler, in the actor's `instance`-th life.
-    fn begin(&self, instance: u32) -> Begin {
+    fn on_start(&self, instance: u32) -> StartDecision {
         self.inner()
-            .map_or(Begin::Go, |inner| inner.begin(instance))
+            .map_or(StartDecision::Proceed, |inner| inner.on_start(instance))
     }
 
     /// Another poll of the handler begins.
-    fn resume(&self, environment: &Environment) {
+    fn on_resume(&self, environment: &Environment) {
         if let Some(inner) = self.inner() {
-            inner.resume(environment);
+            inner.on_resume(environment);
         }
     }
 
@@ -72,49 +72,49 @@ pub(crate) trait Attachment: Send + Sync {
 
     /// When its handler has to have begun with it, unless somebody waits for the answer.
     #[cfg(feature = "remote")]
-    fn begin_by(&self) -> Option<Instant> {
-        self.inner().and_then(|inner| inner.begin_by())
+    fn start_deadline(&self) -> Option<Instant> {
+        self.inner().and_then(|inner| inner.start_deadline())
     }
 
     /// A poll of the handler has ended so.
-    fn settle(&self, verdict: &Verdict) {
+    fn on_poll_end(&self, status: &HandlerStatus) {
         if let Some(inner) = self.inner() {
-            inner.settle(verdict);
+            inner.on_poll_end(status);
         }
     }
 
     /// Whether nobody waits any more for what a handler does with the message.
-    fn is_over(&self) -> bool {
-        self.inner().is_some_and(|inner| inner.is_over())
+    fn is_finished(&self) -> bool {
+        self.inner().is_some_and(|inner| inner.is_finished())
     }
 
     /// Lets the span of the message, where its actor traces them, follow from the one in which it
     /// was sent.
-    fn link(&self, span: &Span) {
+    fn link_span(&self, span: &Span) {
         if let Some(inner) = self.inner() {
-            inner.link(span);
+            inner.link_span(span);
         }
     }
 
     /// The span of another node in which it was sent.
     #[cfg(feature = "remote")]
-    fn trace(&self) -> Option<Trace> {
-        self.inner().and_then(|inner| inner.trace())
+    fn trace_parent(&self) -> Option<TraceParent> {
+        self.inner().and_then(|inner| inner.trace_parent())
     }
 
     /// The message left the mailbox without being handled.
-    fn refuse(&self, why: Refusal) {
+    fn on_refused(&self, reason: RefusalReason) {
         if let Some(inner) = self.inner() {
-            inner.refuse(why);
+            inner.on_refused(reason);
         }
     }
 }
 
 /// Whether a handler may begin with a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Begin {
+pub(crate) enum StartDecision {
     /// It may.
-    Go,
+    Proceed,
     /// Its deadline has passed, or nobody waits for its answer any more.
     Expired,
     /// It is the result of a task of an earlier instance.
@@ -124,14 +124,14 @@ pub(crate) enum Begin {
         not(feature = "testkit"),
         allow(dead_code, reason = "only the test kit injects faults")
     )]
-    Fault,
+    InjectFault,
 }
 
 /// How a poll of a handler ended, for the asker of the message in hand.
 #[derive(Debug, Clone)]
-pub(crate) enum Verdict {
+pub(crate) enum HandlerStatus {
     /// The handler goes on later.
-    Awaiting,
+    Pending,
     /// The handler ended well.
     Handled,
     /// The handler failed.
@@ -142,14 +142,14 @@ pub(crate) enum Verdict {
 
 /// Why a message was not taken, or taken and never handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Refusal {
+pub(crate) enum RefusalReason {
     /// No room; whether waiting for room makes sense is the policy's to say.
     Full { may_wait: bool },
     /// No room, and the policy drops newcomers.
     Overflow,
     /// This sender has done so much without waiting that it has to yield first: others of its
     /// thread would starve.
-    Hasty,
+    MustYield,
     /// The actor has stopped, or will before it would come to this message.
     Stopped,
     /// A newer message took its place.
@@ -159,16 +159,16 @@ pub(crate) enum Refusal {
     /// It waited too long in a mailbox that sheds.
     Shed,
     /// A closure of the mailbox's policy, or of an adapter, panicked over it.
-    Policy,
+    ClosurePanicked,
 }
 
-impl Refusal {
+impl RefusalReason {
     /// As what a message counts that was refused when nobody was left to take it back.
-    pub(crate) fn reason(self) -> DeadLetterReason {
+    pub(crate) fn dead_letter_reason(self) -> DeadLetterReason {
         match self {
             Self::Stopped => DeadLetterReason::Stopped,
-            Self::Policy => DeadLetterReason::Lost,
-            Self::Full { .. } | Self::Overflow | Self::Hasty => DeadLetterReason::Overflow,
+            Self::ClosurePanicked => DeadLetterReason::Lost,
+            Self::Full { .. } | Self::Overflow | Self::MustYield => DeadLetterReason::Overflow,
             Self::Displaced => DeadLetterReason::Displaced,
             Self::Expired => DeadLetterReason::Expired,
             Self::Shed => DeadLetterReason::Shed,

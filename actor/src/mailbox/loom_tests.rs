@@ -9,33 +9,37 @@ use loom::future::block_on;
 use loom::sync::Arc;
 use loom::thread;
 
-use super::{Batch, Custody, Envelope, Mailbox, MailboxSettings, Refusal, Taken, Ticket};
+use super::{
+    Batch, DequeuedCount, Envelope, Mailbox, MailboxConfig, Received, RefusalReason, Reservation,
+};
 
 type Message = (u8, u8);
 
 fn mailbox(capacity: usize) -> Arc<Mailbox<Message>> {
-    let policy = MailboxSettings::new().capacity(capacity).build();
+    let policy = MailboxConfig::new().capacity(capacity).build();
     Arc::new(Mailbox::new(policy.unwrap()))
 }
 
 /// Sends in order, waiting for room as `tell` does; says how many were taken.
 async fn send(mailbox: &Mailbox<Message>, sender: u8, count: u8) -> u8 {
-    for number in 0..count {
-        let message = (sender, number);
-        let refused = match mailbox.push(Envelope::plain(message)) {
+    for seq in 0..count {
+        let message = (sender, seq);
+        let refused = match mailbox.push(Envelope::new(message)) {
             Ok(_) => continue,
             Err(refused) => refused,
         };
-        if refused.why == Refusal::Stopped {
-            return number;
+        if refused.reason == RefusalReason::Stopped {
+            return seq;
         }
-        let mut ticket = Ticket::Idle;
-        let reserved = poll_fn(|cx| mailbox.poll_reserve(&mut ticket, cx)).await;
-        let pushed =
-            reserved.is_ok() && mailbox.push_reserved(&mut ticket, refused.envelope).is_ok();
-        assert_eq!(ticket, Ticket::Idle);
+        let mut reservation = Reservation::Idle;
+        let reserved = poll_fn(|cx| mailbox.poll_reserve(&mut reservation, cx)).await;
+        let pushed = reserved.is_ok()
+            && mailbox
+                .push_reserved(&mut reservation, refused.envelope)
+                .is_ok();
+        assert_eq!(reservation, Reservation::Idle);
         if !pushed {
-            return number;
+            return seq;
         }
     }
     count
@@ -46,33 +50,35 @@ async fn receive(mailbox: &Mailbox<Message>, count: usize) -> Vec<Message> {
     let mut batch = Batch::new();
     let mut received = Vec::new();
     while received.len() < count {
-        let (queued, capacity) = mailbox.fill();
+        let (queued, capacity) = mailbox.len_and_capacity();
         assert!(queued <= capacity, "{queued} of {capacity}");
-        let only =
-            poll_fn(|cx| Poll::Ready(mailbox.take_only(&batch, &Custody::default(), cx))).await;
-        if let Some(envelope) = only {
+        let single = poll_fn(|cx| {
+            Poll::Ready(mailbox.recv_single_and_park(&batch, &DequeuedCount::default(), cx))
+        })
+        .await;
+        if let Some(envelope) = single {
             received.push(envelope.message);
             if received.len() < count {
-                rest().await;
+                wait_for_wakeup().await;
             }
             continue;
         }
-        match poll_fn(|cx| mailbox.poll_take(&mut batch, &Custody::default(), cx)).await {
-            Taken::Message(envelope) => received.push(envelope.message),
-            Taken::Messages => {
+        match poll_fn(|cx| mailbox.poll_recv(&mut batch, &DequeuedCount::default(), cx)).await {
+            Received::Message(envelope) => received.push(envelope.message),
+            Received::Batch => {
                 received.extend(std::iter::from_fn(|| batch.pop()).map(|e| e.message));
             }
-            Taken::Notice(_) => unreachable!("nobody leaves a notice"),
-            Taken::Drained => break,
-            Taken::Nothing => unreachable!("it sleeps instead"),
-            Taken::Shed(_) => unreachable!("no mailbox here sheds"),
+            Received::Signal(_) => unreachable!("nobody leaves a notice"),
+            Received::Drained => break,
+            Received::Empty => unreachable!("it sleeps instead"),
+            Received::Shed(_) => unreachable!("no mailbox here sheds"),
         }
     }
     received
 }
 
 /// Waits to be woken, without another look at the mailbox.
-async fn rest() {
+async fn wait_for_wakeup() {
     let mut woken = false;
     poll_fn(|_| {
         let poll = if woken {
@@ -88,20 +94,21 @@ async fn rest() {
 
 /// All interleavings with at most two preemptions: nearly all bugs need no more, and the models
 /// take seconds.
-fn check(model: impl Fn() + Sync + Send + 'static) {
+fn check_model(model: impl Fn() + Sync + Send + 'static) {
     let mut builder = loom::model::Builder::new();
     builder.preemption_bound = Some(2);
     builder.check(model);
 }
 
 #[track_caller]
-fn in_order(received: &[Message], of: u8) -> usize {
-    let numbers: Vec<_> = received.iter().filter(|m| m.0 == of).map(|m| m.1).collect();
-    assert!(
-        numbers.iter().copied().eq(0..numbers.len() as u8),
-        "{received:?}"
-    );
-    numbers.len()
+fn assert_in_order(received: &[Message], sender: u8) -> usize {
+    let seqs: Vec<_> = received
+        .iter()
+        .filter(|m| m.0 == sender)
+        .map(|m| m.1)
+        .collect();
+    assert!(seqs.iter().copied().eq(0..seqs.len() as u8), "{received:?}");
+    seqs.len()
 }
 
 fn spawn_sender(mailbox: &Arc<Mailbox<Message>>, sender: u8, count: u8) -> thread::JoinHandle<u8> {
@@ -110,12 +117,15 @@ fn spawn_sender(mailbox: &Arc<Mailbox<Message>>, sender: u8, count: u8) -> threa
 }
 
 #[test]
-fn loom_two_senders_lose_nothing_and_keep_their_order() {
-    check(|| {
+fn loom_two_senders_deliver_all_messages_in_order() {
+    check_model(|| {
         let mailbox = mailbox(4);
         let senders = [spawn_sender(&mailbox, 0, 2), spawn_sender(&mailbox, 1, 1)];
         let received = block_on(receive(&mailbox, 3));
-        assert_eq!((in_order(&received, 0), in_order(&received, 1)), (2, 1));
+        assert_eq!(
+            (assert_in_order(&received, 0), assert_in_order(&received, 1)),
+            (2, 1)
+        );
         for sender in senders {
             sender.join().unwrap();
         }
@@ -123,12 +133,15 @@ fn loom_two_senders_lose_nothing_and_keep_their_order() {
 }
 
 #[test]
-fn loom_senders_that_wait_for_room_are_let_in() {
-    check(|| {
+fn loom_senders_waiting_for_capacity_are_admitted() {
+    check_model(|| {
         let mailbox = mailbox(1);
         let senders = [spawn_sender(&mailbox, 0, 2), spawn_sender(&mailbox, 1, 1)];
         let received = block_on(receive(&mailbox, 3));
-        assert_eq!((in_order(&received, 0), in_order(&received, 1)), (2, 1));
+        assert_eq!(
+            (assert_in_order(&received, 0), assert_in_order(&received, 1)),
+            (2, 1)
+        );
         for sender in senders {
             sender.join().unwrap();
         }
@@ -137,22 +150,22 @@ fn loom_senders_that_wait_for_room_are_let_in() {
 }
 
 #[test]
-fn loom_close_wakes_all_and_nothing_is_taken_after() {
-    check(|| {
+fn loom_close_wakes_all_waiters_and_rejects_later_pushes() {
+    check_model(|| {
         let mailbox = mailbox(1);
         let sender = spawn_sender(&mailbox, 0, 2);
         let closer = {
             let mailbox = Arc::clone(&mailbox);
             thread::spawn(move || {
                 mailbox.close();
-                assert!(mailbox.push(Envelope::plain((1, 0))).is_err());
+                assert!(mailbox.push(Envelope::new((1, 0))).is_err());
             })
         };
         let received = block_on(receive(&mailbox, usize::MAX));
         let sent = sender.join().unwrap();
         closer.join().unwrap();
         assert_eq!(
-            in_order(&received, 0),
+            assert_in_order(&received, 0),
             usize::from(sent),
             "as many as were taken"
         );
@@ -163,25 +176,25 @@ fn loom_close_wakes_all_and_nothing_is_taken_after() {
 }
 
 #[test]
-fn loom_cancelled_wait_passes_its_place_on() {
-    check(|| {
+fn loom_cancelled_reservation_passes_its_slot_on() {
+    check_model(|| {
         let mailbox = mailbox(1);
-        assert!(mailbox.push(Envelope::plain((9, 0))).is_ok());
-        let gives_up = {
+        assert!(mailbox.push(Envelope::new((9, 0))).is_ok());
+        let canceller = {
             let mailbox = Arc::clone(&mailbox);
             thread::spawn(move || {
-                let mut ticket = Ticket::Idle;
+                let mut reservation = Reservation::Idle;
                 block_on(poll_fn(|cx| {
-                    let _ = mailbox.poll_reserve(&mut ticket, cx);
+                    let _ = mailbox.poll_reserve(&mut reservation, cx);
                     Poll::Ready(())
                 }));
-                mailbox.release(&mut ticket);
+                mailbox.release(&mut reservation);
             })
         };
         let sender = spawn_sender(&mailbox, 0, 1);
         let received = block_on(receive(&mailbox, 2));
         assert_eq!(received, [(9, 0), (0, 0)]);
-        gives_up.join().unwrap();
+        canceller.join().unwrap();
         assert_eq!(sender.join().unwrap(), 1);
         let state = mailbox.state.lock();
         assert_eq!(state.admission.reserved, 0);
@@ -190,11 +203,11 @@ fn loom_cancelled_wait_passes_its_place_on() {
 }
 
 #[test]
-fn loom_wake_for_the_control_lane_is_not_lost() {
+fn loom_control_wakeup_is_not_lost() {
     loom::model(|| {
         let mailbox = mailbox(1);
         let flag = Arc::new(loom::sync::atomic::AtomicBool::new(false));
-        let raiser = {
+        let flag_setter = {
             let (mailbox, flag) = (Arc::clone(&mailbox), Arc::clone(&flag));
             thread::spawn(move || {
                 flag.store(true, loom::sync::atomic::Ordering::Release);
@@ -206,7 +219,7 @@ fn loom_wake_for_the_control_lane_is_not_lost() {
             // As the actor does: registered first, looked at second.
             assert!(
                 mailbox
-                    .poll_take(&mut batch, &Custody::default(), cx)
+                    .poll_take(&mut batch, &DequeuedCount::default(), cx)
                     .is_pending()
             );
             if flag.load(loom::sync::atomic::Ordering::Acquire) {
@@ -215,6 +228,6 @@ fn loom_wake_for_the_control_lane_is_not_lost() {
                 Poll::Pending
             }
         }));
-        raiser.join().unwrap();
+        flag_setter.join().unwrap();
     });
 }

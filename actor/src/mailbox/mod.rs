@@ -7,16 +7,16 @@
 
 mod admission;
 mod batch;
+mod config;
 mod custody;
 mod envelope;
 mod error;
 mod lanes;
-mod marks;
-mod post;
 mod queue;
-mod settings;
+mod receiver;
+mod sender;
+mod signals;
 mod state;
-mod take;
 #[cfg(feature = "remote")]
 mod trace;
 mod turn;
@@ -28,17 +28,17 @@ mod loom_tests;
 mod tests;
 
 pub(crate) use batch::Batch;
-pub(crate) use custody::Custody;
-pub(crate) use envelope::{Attachment, Begin, Envelope, Verdict};
-pub use error::MailboxError;
-pub(crate) use marks::{News, Notice, Replaced};
-pub(crate) use post::{Refusal, Refused, Removed, RemovedBy, Ticket};
-pub(crate) use settings::Policy;
-pub use settings::{MailboxSettings, Overflow};
+pub(crate) use config::MailboxPolicy;
+pub use config::{MailboxConfig, Overflow};
+pub(crate) use custody::DequeuedCount;
+pub(crate) use envelope::{Attachment, Envelope, HandlerStatus, StartDecision};
+pub use error::MailboxConfigError;
+pub(crate) use receiver::Received;
+pub(crate) use sender::{Evicted, EvictionReason, RefusalReason, Refused, Reservation};
+pub(crate) use signals::{QueuedSignal, SignalPayload, SupersededFlag};
 pub(crate) use state::Mailbox;
-pub(crate) use take::Taken;
 #[cfg(feature = "remote")]
-pub(crate) use trace::Trace;
-pub(crate) use turn::{is_hasty, poll_yield};
+pub(crate) use trace::TraceParent;
+pub(crate) use turn::{must_yield, poll_yield};
 #[cfg(feature = "remote")]
 pub(crate) use waiters::Waiters;

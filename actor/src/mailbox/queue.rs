@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 
 use super::admission::Occupancy;
+use super::config::MessageAttrs;
 use super::envelope::Envelope;
 use super::lanes::Lanes;
-use super::post::{Removed, RemovedBy};
-use super::settings::Stamp;
+use super::sender::{Evicted, EvictionReason};
 
 pub(super) enum Queue<M> {
     Fifo {
@@ -14,9 +14,9 @@ pub(super) enum Queue<M> {
         first: Option<Envelope<M>>,
         messages: VecDeque<Envelope<M>>,
         /// How many the consumer has in its batch that are queued still.
-        held: usize,
+        in_batch: usize,
         /// How many have left the queue.
-        left: u64,
+        total_removed: u64,
     },
     Lanes(Box<Lanes<M>>),
 }
@@ -26,8 +26,8 @@ impl<M> Queue<M> {
         Self::Fifo {
             first: None,
             messages: VecDeque::new(),
-            held: 0,
-            left: 0,
+            in_batch: 0,
+            total_removed: 0,
         }
     }
 
@@ -36,7 +36,7 @@ impl<M> Queue<M> {
             Self::Fifo {
                 first,
                 messages,
-                held,
+                in_batch: held,
                 ..
             } => held + usize::from(first.is_some()) + messages.len(),
             Self::Lanes(lanes) => lanes.index.len(),
@@ -51,10 +51,13 @@ impl<M> Queue<M> {
     }
 
     /// How many messages were ever queued, lane by lane.
-    pub(super) fn queued(&self) -> Vec<u64> {
+    pub(super) fn total_enqueued(&self) -> Vec<u64> {
         match self {
-            Self::Fifo { left, .. } => vec![left + self.len() as u64],
-            Self::Lanes(lanes) => lanes.index.queued(),
+            Self::Fifo {
+                total_removed: left,
+                ..
+            } => vec![left + self.len() as u64],
+            Self::Lanes(lanes) => lanes.index.total_enqueued(),
         }
     }
 
@@ -63,7 +66,7 @@ impl<M> Queue<M> {
             Self::Fifo {
                 first,
                 messages,
-                left,
+                total_removed: left,
                 ..
             } => {
                 let oldest = first.take().or_else(|| messages.pop_front())?;
@@ -76,16 +79,20 @@ impl<M> Queue<M> {
 
     /// Adds a message for which there is room; one of its key that it replaces comes back.
     #[inline(never)]
-    pub(super) fn put(&mut self, envelope: Envelope<M>, stamp: Stamp) -> Option<Removed<M>> {
+    pub(super) fn push(
+        &mut self,
+        envelope: Envelope<M>,
+        attrs: MessageAttrs,
+    ) -> Option<Evicted<M>> {
         match self {
             Self::Fifo {
                 first, messages, ..
-            } => Place::next(first, messages).fill(envelope),
-            Self::Lanes(lanes) => match lanes.replace(envelope, &stamp) {
+            } => FifoSlot::next(first, messages).write(envelope),
+            Self::Lanes(lanes) => match lanes.replace(envelope, &attrs) {
                 Ok(envelope) => {
-                    return Some(Removed::one(envelope, RemovedBy::Coalesced));
+                    return Some(Evicted::single(envelope, EvictionReason::Coalesced));
                 }
-                Err(envelope) => lanes.push(envelope, stamp),
+                Err(envelope) => lanes.push(envelope, attrs),
             },
         }
         None
@@ -94,13 +101,13 @@ impl<M> Queue<M> {
     pub(super) fn replace(
         &mut self,
         envelope: Envelope<M>,
-        stamp: &Stamp,
-    ) -> Result<Removed<M>, Envelope<M>> {
+        attrs: &MessageAttrs,
+    ) -> Result<Evicted<M>, Envelope<M>> {
         match self {
             Self::Fifo { .. } => Err(envelope),
             Self::Lanes(lanes) => lanes
-                .replace(envelope, stamp)
-                .map(|envelope| Removed::one(envelope, RemovedBy::Coalesced)),
+                .replace(envelope, attrs)
+                .map(|envelope| Evicted::single(envelope, EvictionReason::Coalesced)),
         }
     }
 
@@ -113,29 +120,29 @@ impl<M> Queue<M> {
 }
 
 /// Where the next message goes in a plain queue.
-pub(super) enum Place<'a, M> {
+pub(super) enum FifoSlot<'a, M> {
     /// It is the only one, and needs no buffer.
-    First(&'a mut Option<Envelope<M>>),
-    Last(&'a mut VecDeque<Envelope<M>>),
+    Inline(&'a mut Option<Envelope<M>>),
+    Buffer(&'a mut VecDeque<Envelope<M>>),
 }
 
-impl<'a, M> Place<'a, M> {
+impl<'a, M> FifoSlot<'a, M> {
     #[inline(always)]
     pub(super) fn next(
         first: &'a mut Option<Envelope<M>>,
         messages: &'a mut VecDeque<Envelope<M>>,
     ) -> Self {
         match first {
-            None if messages.is_empty() => Self::First(first),
-            _ => Self::Last(messages),
+            None if messages.is_empty() => Self::Inline(first),
+            _ => Self::Buffer(messages),
         }
     }
 
     #[inline(always)]
-    pub(super) fn fill(self, envelope: Envelope<M>) {
+    pub(super) fn write(self, envelope: Envelope<M>) {
         match self {
-            Self::First(first) => *first = Some(envelope),
-            Self::Last(messages) => messages.push_back(envelope),
+            Self::Inline(first) => *first = Some(envelope),
+            Self::Buffer(messages) => messages.push_back(envelope),
         }
     }
 }

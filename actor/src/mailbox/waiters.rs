@@ -9,48 +9,48 @@ use std::task::Waker;
 /// counts as taken until that sender uses or releases it, so nobody can overtake.
 #[derive(Debug, Default)]
 pub(crate) struct Waiters {
-    next: u64,
+    next_id: u64,
     waiting: BTreeMap<u64, Waker>,
     granted: BTreeSet<u64>,
 }
 
 impl Waiters {
     /// Joins the end of the line.
-    pub(crate) fn join(&mut self, waker: Waker) -> u64 {
-        let number = self.next;
-        self.next += 1;
-        self.waiting.insert(number, waker);
-        number
+    pub(crate) fn enqueue(&mut self, waker: Waker) -> u64 {
+        let id = self.next_id;
+        self.next_id += 1;
+        self.waiting.insert(id, waker);
+        id
     }
 
     /// Gives a free place to the first in line, who is to be woken after the lock.
     pub(crate) fn grant(&mut self) -> Option<Waker> {
-        let (number, waker) = self.waiting.pop_first()?;
-        self.granted.insert(number);
+        let (id, waker) = self.waiting.pop_first()?;
+        self.granted.insert(id);
         Some(waker)
     }
 
     /// Whether `number` was granted its place, which it then holds itself.
-    pub(crate) fn claim(&mut self, number: u64) -> bool {
-        self.granted.remove(&number)
+    pub(crate) fn claim(&mut self, id: u64) -> bool {
+        self.granted.remove(&id)
     }
 
     /// Keeps the waker of a sender that is still in line up to date, in exchange for the last one.
-    pub(crate) fn update(&mut self, number: u64, waker: &mut Waker) {
-        if let Some(slot) = self.waiting.get_mut(&number) {
+    pub(crate) fn update_waker(&mut self, id: u64, waker: &mut Waker) {
+        if let Some(slot) = self.waiting.get_mut(&id) {
             std::mem::swap(slot, waker);
         }
     }
 
     /// Leaves the line: whether a place had been granted meanwhile, which is now free, and the
     /// waker, to be dropped after the lock.
-    pub(crate) fn leave(&mut self, number: u64) -> (bool, Option<Waker>) {
-        let waker = self.waiting.remove(&number);
-        (self.granted.remove(&number), waker)
+    pub(crate) fn remove(&mut self, id: u64) -> (bool, Option<Waker>) {
+        let waker = self.waiting.remove(&id);
+        (self.granted.remove(&id), waker)
     }
 
     /// Empties the line for good; everyone in it is to be woken after the lock.
-    pub(crate) fn dismiss(&mut self) -> Vec<Waker> {
+    pub(crate) fn take_all_wakers(&mut self) -> Vec<Waker> {
         std::mem::take(&mut self.waiting).into_values().collect()
     }
 

@@ -7,13 +7,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use futures::future::join_all;
 use greenroom_resilience::Pipeline;
 
-use super::lobby::Lobby;
-use super::routing::{Routing, Rule, Worker, rendezvous};
+use super::routing::{Routing, RoutingKind, Worker, rendezvous};
 use super::spawn::PoolError;
-use super::supervisor::Order;
+use super::supervisor::PoolSupervisorMsg;
+use super::wait_queue::WorkerWaitQueue;
 use crate::refs::{
-    ActorRef, Ask, AskError, Choose, Deliver, Guarded, Reply, SendError, Target, Tell,
-    TrySendError, Way,
+    ActorRef, Ask, AskError, Deliver, GuardedRef, Reply, Route, Router, SendError, Target, Tell,
+    TrySendError,
 };
 use crate::sync::Mutex;
 
@@ -25,69 +25,69 @@ use crate::sync::Mutex;
 /// `#[actor]` writes work on a pool as on a reference.
 pub struct Pool<M> {
     pub(super) shared: Arc<Shared<M>>,
-    pub(super) supervisor: ActorRef<Order>,
+    pub(super) supervisor: ActorRef<PoolSupervisorMsg>,
 }
 
 pub(super) struct Shared<M> {
     pub(super) routing: Routing<M>,
     /// Replaced as a whole when the pool changes, so that senders hold the lock for a clone.
     pub(super) workers: Mutex<Arc<[Worker<M>]>>,
-    pub(super) lobby: Arc<Lobby<M>>,
+    pub(super) wait_queue: Arc<WorkerWaitQueue<M>>,
     /// The same, as senders see it.
-    pub(super) nobody: Arc<dyn Deliver<M>>,
-    pub(super) next: AtomicUsize,
+    pub(super) fallback: Arc<dyn Deliver<M>>,
+    pub(super) next_index: AtomicUsize,
 }
 
 /// What came of a broadcast.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Broadcast {
+pub struct BroadcastReport {
     /// How many workers were told.
     pub delivered: usize,
     /// How many were not: stopped, or full until the time-out.
     pub refused: usize,
 }
 
-impl<M: Send + 'static> Choose<M> for Shared<M> {
-    fn choose(&self, message: &M) -> Arc<dyn Deliver<M>> {
+impl<M: Send + 'static> Router<M> for Shared<M> {
+    fn select(&self, message: &M) -> Arc<dyn Deliver<M>> {
         let workers = Arc::clone(&self.workers.lock());
         if workers.is_empty() {
-            return Arc::clone(&self.nobody);
+            return Arc::clone(&self.fallback);
         }
-        let next = || self.next.fetch_add(1, Ordering::Relaxed) % workers.len();
+        let next = || self.next_index.fetch_add(1, Ordering::Relaxed) % workers.len();
         let index = match &self.routing.0 {
-            Rule::RoundRobin => next(),
-            Rule::Random => {
-                let random = self.nobody.environment().random();
+            RoutingKind::RoundRobin => next(),
+            RoutingKind::Random => {
+                let random = self.fallback.environment().random();
                 (random % workers.len() as u64) as usize
             }
-            Rule::LeastLoaded => {
+            RoutingKind::LeastLoaded => {
                 let first = next();
                 (first..workers.len())
                     .chain(0..first)
-                    .min_by_key(|index| workers[*index].actor.port().load())
+                    .min_by_key(|index| workers[*index].actor.inner().load())
                     .unwrap_or(first)
             }
             // A panic in the user's closure is the sender's own.
-            Rule::ByKey(key) => rendezvous(&workers, &key(message)),
+            RoutingKind::ByKey(key_fn) => rendezvous(&workers, &key_fn(message)),
         };
         // One that has ended is not out of the list yet.
-        let from_here = workers[index..].iter().chain(&workers[..index]);
-        let there = from_here
-            .map(|worker| worker.actor.port())
-            .find(|port| !port.is_stopped());
-        Arc::clone(there.unwrap_or(&self.nobody))
+        let candidates = workers[index..].iter().chain(&workers[..index]);
+        let live = candidates
+            .map(|worker| worker.actor.inner())
+            .find(|target| !target.is_stopped());
+        Arc::clone(live.unwrap_or(&self.fallback))
     }
 
-    fn fullness(&self) -> f64 {
-        self.fill()
+    fn utilization(&self) -> f64 {
+        self.mean_utilization()
     }
 
-    fn is_over(&self) -> bool {
-        self.lobby.is_over()
+    fn is_closed(&self) -> bool {
+        self.wait_queue.is_closed()
     }
 
-    fn nobody(&self) -> &Arc<dyn Deliver<M>> {
-        &self.nobody
+    fn fallback(&self) -> &Arc<dyn Deliver<M>> {
+        &self.fallback
     }
 }
 
@@ -99,17 +99,19 @@ impl<M: Send + 'static> Shared<M> {
     }
 
     /// The mean fill of the workers' mailboxes.
-    pub(super) fn fill(&self) -> f64 {
+    pub(super) fn mean_utilization(&self) -> f64 {
         let workers = Arc::clone(&self.workers.lock());
-        let fills = workers.iter().map(|worker| worker.actor.mailbox_fill());
-        fills.sum::<f64>() / workers.len().max(1) as f64
+        let utilizations = workers
+            .iter()
+            .map(|worker| worker.actor.mailbox_utilization());
+        utilizations.sum::<f64>() / workers.len().max(1) as f64
     }
 }
 
 impl<M: Send + 'static> Pool<M> {
     /// Tells the worker that the routing chooses; as [`ActorRef::tell`].
     pub fn tell(&self, message: M) -> Tell<'static, M> {
-        Tell::new(self.way(), message)
+        Tell::new(self.route(), message)
     }
 
     /// Tells the worker that the routing chooses, if it has room now.
@@ -118,27 +120,27 @@ impl<M: Send + 'static> Pool<M> {
     ///
     /// As [`ActorRef::try_tell`].
     pub fn try_tell(&self, message: M) -> Result<(), TrySendError<M>> {
-        ActorRef::new(self.shared.choose(&message)).try_tell(message)
+        ActorRef::new(self.shared.select(&message)).try_tell(message)
     }
 
     /// Asks the worker that the routing chooses; as [`ActorRef::ask`].
-    pub fn ask<R, F>(&self, make: F) -> Ask<'static, M, R>
+    pub fn ask<R, F>(&self, make_message: F) -> Ask<'static, M, R>
     where
         R: Send + 'static,
         F: FnOnce(Reply<R>) -> M,
     {
-        Ask::new(self.way(), make)
+        Ask::new(self.route(), make_message)
     }
 
     /// This pool behind a pipeline; as [`ActorRef::guarded`]. Each attempt goes to the worker that
     /// the routing chooses then.
     #[must_use]
-    pub fn guarded(&self, pipeline: &Pipeline) -> Guarded<M> {
-        Guarded::pool(Arc::clone(&self.shared) as _, pipeline)
+    pub fn guarded(&self, pipeline: &Pipeline) -> GuardedRef<M> {
+        GuardedRef::from_pool(Arc::clone(&self.shared) as _, pipeline)
     }
 
-    fn way(&self) -> Way<'static, M> {
-        Way::Open(Arc::clone(&self.shared) as _)
+    fn route(&self) -> Route<'static, M> {
+        Route::Unresolved(Arc::clone(&self.shared) as _)
     }
 
     /// Tells every worker, waiting for room in all of them side by side, for at most 5 s.
@@ -146,24 +148,24 @@ impl<M: Send + 'static> Pool<M> {
     /// # Cancel safety
     ///
     /// Workers that were told stay told when the future is dropped.
-    pub async fn broadcast(&self, message: M) -> Broadcast
+    pub async fn broadcast(&self, message: M) -> BroadcastReport
     where
         M: Clone,
     {
         let workers = self.workers();
-        let told = join_all(workers.iter().map(|worker| worker.tell(message.clone()))).await;
-        let delivered = told.iter().filter(|result| result.is_ok()).count();
-        Broadcast {
+        let results = join_all(workers.iter().map(|worker| worker.tell(message.clone()))).await;
+        let delivered = results.iter().filter(|result| result.is_ok()).count();
+        BroadcastReport {
             delivered,
-            refused: told.len() - delivered,
+            refused: results.len() - delivered,
         }
     }
 
     /// How full the mailboxes of the workers are in the mean, from 0 to 1: as
-    /// [`ActorRef::mailbox_fill`].
+    /// [`ActorRef::mailbox_utilization`].
     #[must_use]
-    pub fn mailbox_fill(&self) -> f64 {
-        self.shared.fill()
+    pub fn mailbox_utilization(&self) -> f64 {
+        self.shared.mean_utilization()
     }
 
     /// Changes the number of workers while they run. Those started last go first; they handle what
@@ -192,15 +194,15 @@ impl<M: Send + 'static> Pool<M> {
     /// ```
     pub async fn resize(&self, workers: usize) -> Result<(), PoolError> {
         if workers == 0 {
-            return Err(PoolError::Empty);
+            return Err(PoolError::ZeroWorkers);
         }
         match self
             .supervisor
-            .ask(|reply| Order::Resize(workers, reply))
+            .ask(|reply| PoolSupervisorMsg::Resize(workers, reply))
             .await
         {
             Ok(result) => result,
-            Err(error) => Err(PoolError::Unanswered(error)),
+            Err(error) => Err(PoolError::NoResponse(error)),
         }
     }
 
@@ -246,18 +248,18 @@ impl<M: Send + 'static> Target for Pool<M> {
     fn call_tell<A: Send + 'static>(
         &self,
         arguments: A,
-        make: fn(&mut Option<A>) -> Option<M>,
+        make_message: fn(&mut Option<A>) -> Option<M>,
     ) -> Tell<'_, M> {
-        self.tell(make(&mut Some(arguments)).expect("the first attempt has its arguments"))
+        self.tell(make_message(&mut Some(arguments)).expect("the first attempt has its arguments"))
     }
 
     fn call_ask<A: Send + 'static, R: Send + 'static>(
         &self,
         arguments: A,
-        make: fn(&mut Option<A>, Reply<R>) -> Option<M>,
+        make_message: fn(&mut Option<A>, Reply<R>) -> Option<M>,
     ) -> Ask<'_, M, R> {
         self.ask(|reply| {
-            make(&mut Some(arguments), reply).expect("the first attempt has its arguments")
+            make_message(&mut Some(arguments), reply).expect("the first attempt has its arguments")
         })
     }
 }

@@ -1,14 +1,14 @@
 //! Pools: several like actors behind one handle, with a choice of who gets which message.
 
-mod elastic;
+mod autoscale;
 mod handle;
-mod lobby;
 mod routing;
 mod spawn;
 mod supervisor;
+mod wait_queue;
 
-pub use elastic::{Elastic, ElasticError};
-pub use handle::{Broadcast, Pool};
+pub use autoscale::{Autoscale, AutoscaleError};
+pub use handle::{BroadcastReport, Pool};
 pub use routing::Routing;
-pub(crate) use spawn::pool_under;
+pub(crate) use spawn::spawn_child_pool;
 pub use spawn::{PoolError, SpawnPool};

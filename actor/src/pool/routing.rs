@@ -7,32 +7,32 @@ use std::sync::Arc;
 use crate::key::Key;
 use crate::refs::ActorRef;
 
-type KeyOf<M> = Arc<dyn Fn(&M) -> Key + Send + Sync>;
+type KeyFn<M> = Arc<dyn Fn(&M) -> Key + Send + Sync>;
 
 /// How a pool chooses a worker.
 ///
 /// A message waits for the worker that was chosen, also when another has room: the order of
 /// messages to one worker is kept.
-pub struct Routing<M>(pub(super) Rule<M>);
+pub struct Routing<M>(pub(super) RoutingKind<M>);
 
-pub(super) enum Rule<M> {
+pub(super) enum RoutingKind<M> {
     RoundRobin,
     Random,
     LeastLoaded,
-    ByKey(KeyOf<M>),
+    ByKey(KeyFn<M>),
 }
 
 impl<M> Routing<M> {
     /// One after the other. The default: cheapest, and even where messages are alike.
     #[must_use]
     pub fn round_robin() -> Self {
-        Self(Rule::RoundRobin)
+        Self(RoutingKind::RoundRobin)
     }
 
     /// At random, from the system's seed.
     #[must_use]
     pub fn random() -> Self {
-        Self(Rule::Random)
+        Self(RoutingKind::Random)
     }
 
     /// The one with the fewest messages, the one it handles counted in; among equals one after the
@@ -42,7 +42,7 @@ impl<M> Routing<M> {
     /// for each, which such messages don't notice.
     #[must_use]
     pub fn least_loaded() -> Self {
-        Self(Rule::LeastLoaded)
+        Self(RoutingKind::LeastLoaded)
     }
 
     /// Always the same one for a key, by rendezvous hashing (Thaler and Ravishankar, 1998): when a
@@ -67,8 +67,10 @@ impl<M> Routing<M> {
     /// # let _ = routing;
     /// ```
     #[must_use]
-    pub fn by_key<K: Into<Key>>(key: impl Fn(&M) -> K + Send + Sync + 'static) -> Self {
-        Self(Rule::ByKey(Arc::new(move |message| key(message).into())))
+    pub fn by_key<K: Into<Key>>(key_fn: impl Fn(&M) -> K + Send + Sync + 'static) -> Self {
+        Self(RoutingKind::ByKey(Arc::new(move |message| {
+            key_fn(message).into()
+        })))
     }
 }
 
@@ -81,10 +83,10 @@ impl<M> Default for Routing<M> {
 impl<M> Clone for Routing<M> {
     fn clone(&self) -> Self {
         Self(match &self.0 {
-            Rule::RoundRobin => Rule::RoundRobin,
-            Rule::Random => Rule::Random,
-            Rule::LeastLoaded => Rule::LeastLoaded,
-            Rule::ByKey(key) => Rule::ByKey(Arc::clone(key)),
+            RoutingKind::RoundRobin => RoutingKind::RoundRobin,
+            RoutingKind::Random => RoutingKind::Random,
+            RoutingKind::LeastLoaded => RoutingKind::LeastLoaded,
+            RoutingKind::ByKey(key_fn) => RoutingKind::ByKey(Arc::clone(key_fn)),
         })
     }
 }
@@ -92,17 +94,17 @@ impl<M> Clone for Routing<M> {
 impl<M> fmt::Debug for Routing<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self.0 {
-            Rule::RoundRobin => "Routing::round_robin",
-            Rule::Random => "Routing::random",
-            Rule::LeastLoaded => "Routing::least_loaded",
-            Rule::ByKey(_) => "Routing::by_key",
+            RoutingKind::RoundRobin => "Routing::round_robin",
+            RoutingKind::Random => "Routing::random",
+            RoutingKind::LeastLoaded => "Routing::least_loaded",
+            RoutingKind::ByKey(_) => "Routing::by_key",
         })
     }
 }
 
 /// One worker, and the number by which keys find it.
 pub(super) struct Worker<M> {
-    pub(super) number: u64,
+    pub(super) id: u64,
     pub(super) actor: ActorRef<M>,
 }
 
@@ -112,7 +114,7 @@ pub(super) fn rendezvous<M>(workers: &[Worker<M>], key: &Key) -> usize {
         // Fixed keys: the same key finds the same worker in every run.
         let mut hasher = DefaultHasher::new();
         key.hash(&mut hasher);
-        worker.number.hash(&mut hasher);
+        worker.id.hash(&mut hasher);
         hasher.finish()
     };
     let best = workers

@@ -8,18 +8,18 @@ use std::sync::{Arc, Weak};
 
 use thiserror::Error;
 
-use super::elastic::{Elastic, ElasticError};
+use super::autoscale::{Autoscale, AutoscaleError};
 use super::handle::{Pool, Shared};
-use super::lobby::Lobby;
-use super::routing::{Routing, Rule};
-use super::supervisor::Supervisor;
+use super::routing::{Routing, RoutingKind};
+use super::supervisor::PoolSupervisor;
+use super::wait_queue::WorkerWaitQueue;
 use crate::behavior::{Actor, Context};
-use crate::mailbox::MailboxSettings;
-use crate::refs::{AskError, Nobody, Subject, Watcher, WatcherId};
-use crate::runtime::{SpawnError, spawn_under};
-use crate::supervision::{ChildKind, Strategy};
+use crate::mailbox::MailboxConfig;
+use crate::refs::{AnyActor, AskError, DeadRef, Watcher, WatcherId};
+use crate::runtime::{SpawnError, spawn_child};
+use crate::supervision::{RestartType, Strategy};
 use crate::sync::Mutex;
-use crate::tree::Resident;
+use crate::tree::AnyCell;
 
 /// A pool that could not be made or changed.
 #[derive(Debug, Clone, Error)]
@@ -27,29 +27,29 @@ use crate::tree::Resident;
 pub enum PoolError {
     /// A pool has at least one worker; `stop` ends it.
     #[error("a pool needs at least one worker")]
-    Empty,
+    ZeroWorkers,
     /// A worker, or the pool itself, could not be spawned.
     #[error("a worker did not start: {0}")]
     Spawn(#[from] SpawnError),
     /// It can't be elastic so.
     #[error(transparent)]
-    Elastic(#[from] ElasticError),
+    Autoscale(#[from] AutoscaleError),
     /// The pool did not answer; it may still change.
     #[error("the pool did not answer: {0}")]
-    Unanswered(AskError),
+    NoResponse(AskError),
 }
 
-type Mailbox<M> = Box<dyn Fn(MailboxSettings<M>) -> MailboxSettings<M> + Send + Sync>;
+type MailboxConfigFn<M> = Box<dyn Fn(MailboxConfig<M>) -> MailboxConfig<M> + Send + Sync>;
 
 /// How the workers are made.
-pub(super) struct Plan<A: Actor> {
+pub(super) struct PoolSpec<A: Actor> {
     /// As many as were asked for last, also for the next instance of the supervisor.
     pub(super) workers: AtomicUsize,
     pub(super) factory: Box<dyn Fn() -> A + Send + Sync>,
-    pub(super) mailbox: Option<Mailbox<A::Msg>>,
+    pub(super) mailbox: Option<MailboxConfigFn<A::Msg>>,
     pub(super) strategy: Strategy,
-    pub(super) kind: ChildKind,
-    pub(super) elastic: Option<Elastic>,
+    pub(super) restart: RestartType,
+    pub(super) autoscale: Option<Autoscale>,
 }
 
 /// A pool about to be spawned; `.await` does it.
@@ -63,37 +63,37 @@ pub(super) struct Plan<A: Actor> {
 /// Dropped while the workers start, the future ends the pool.
 #[must_use = "nothing is spawned unless awaited"]
 pub struct SpawnPool<'a, A: Actor> {
-    parent: Arc<dyn Resident>,
+    parent: Arc<dyn AnyCell>,
     parent_strategy: fn() -> Strategy,
     name: String,
-    plan: Plan<A>,
+    spec: PoolSpec<A>,
     routing: Routing<A::Msg>,
-    scope: std::marker::PhantomData<&'a ()>,
+    _scope: std::marker::PhantomData<&'a ()>,
 }
 
-pub(crate) fn pool_under<'a, A: Actor>(
-    parent: Arc<dyn Resident>,
+pub(crate) fn spawn_child_pool<'a, A: Actor>(
+    parent: Arc<dyn AnyCell>,
     parent_strategy: fn() -> Strategy,
     name: String,
     workers: usize,
     factory: impl Fn() -> A + Send + Sync + 'static,
 ) -> SpawnPool<'a, A> {
-    let plan = Plan {
+    let spec = PoolSpec {
         workers: AtomicUsize::new(workers),
         factory: Box::new(factory),
         mailbox: None,
         strategy: Strategy::one_for_one(),
-        kind: ChildKind::Permanent,
-        elastic: None,
+        restart: RestartType::Permanent,
+        autoscale: None,
     };
     let (routing, scope) = (Routing::default(), std::marker::PhantomData);
     SpawnPool {
         parent,
         parent_strategy,
         name,
-        plan,
+        spec,
         routing,
-        scope,
+        _scope: scope,
     }
 }
 
@@ -105,24 +105,24 @@ impl<'a, A: Actor> SpawnPool<'a, A> {
     }
 
     /// Sets the mailbox of each worker; 1,024 messages and senders that wait unless set.
-    pub fn mailbox<F>(mut self, settings: F) -> Self
+    pub fn mailbox<F>(mut self, configure: F) -> Self
     where
-        F: Fn(MailboxSettings<A::Msg>) -> MailboxSettings<A::Msg> + Send + Sync + 'static,
+        F: Fn(MailboxConfig<A::Msg>) -> MailboxConfig<A::Msg> + Send + Sync + 'static,
     {
-        self.plan.mailbox = Some(Box::new(settings));
+        self.spec.mailbox = Some(Box::new(configure));
         self
     }
 
     /// Sets how the workers are supervised; one for one unless set.
     pub fn supervision(mut self, strategy: Strategy) -> Self {
-        self.plan.strategy = strategy;
+        self.spec.strategy = strategy;
         self
     }
 
     /// Sets what kind of children the workers are; permanent unless set, so that the pool keeps its
     /// size.
-    pub fn kind(mut self, kind: ChildKind) -> Self {
-        self.plan.kind = kind;
+    pub fn restart(mut self, restart: RestartType) -> Self {
+        self.spec.restart = restart;
         self
     }
 
@@ -131,50 +131,50 @@ impl<'a, A: Actor> SpawnPool<'a, A> {
     ///
     /// A worker that goes handles what it has queued; one that does not start leaves the pool as it
     /// is until the next look.
-    pub fn elastic(mut self, elastic: Elastic) -> Self {
-        self.plan.elastic = Some(elastic);
+    pub fn autoscale(mut self, autoscale: Autoscale) -> Self {
+        self.spec.autoscale = Some(autoscale);
         self
     }
 
     async fn start(mut self) -> Result<Pool<A::Msg>, PoolError> {
-        if *self.plan.workers.get_mut() == 0 {
-            return Err(PoolError::Empty);
+        if *self.spec.workers.get_mut() == 0 {
+            return Err(PoolError::ZeroWorkers);
         }
-        if let Some(elastic) = &self.plan.elastic {
-            elastic.check_start(*self.plan.workers.get_mut())?;
+        if let Some(autoscale) = &self.spec.autoscale {
+            autoscale.validate_initial_size(*self.spec.workers.get_mut())?;
         }
-        if matches!(self.routing.0, Rule::LeastLoaded) {
-            let with = self.plan.mailbox.take();
-            self.plan.mailbox = Some(Box::new(move |mailbox| {
-                let mailbox = match &with {
-                    Some(with) => with(mailbox),
+        if matches!(self.routing.0, RoutingKind::LeastLoaded) {
+            let configure = self.spec.mailbox.take();
+            self.spec.mailbox = Some(Box::new(move |mailbox| {
+                let mailbox = match &configure {
+                    Some(configure) => configure(mailbox),
                     None => mailbox,
                 };
-                mailbox.one_by_one()
+                mailbox.disable_batching()
             }));
         }
-        let environment = Arc::clone(&self.parent.head().environment);
-        let path = self.parent.head().path().child(&self.name);
-        let nobody = Nobody::new(path, Arc::clone(&environment));
-        let watcher = WatcherId::new(&environment, nobody.id());
+        let environment = Arc::clone(&self.parent.header().environment);
+        let path = self.parent.header().path().child(&self.name);
+        let dead_ref = DeadRef::new(path, Arc::clone(&environment));
+        let watcher_id = WatcherId::new(&environment, dead_ref.id());
         let shared = Arc::new_cyclic(|shared| {
-            let lobby = Arc::new(Lobby::new(nobody, Weak::clone(shared)));
+            let wait_queue = Arc::new(WorkerWaitQueue::new(dead_ref, Weak::clone(shared)));
             Shared {
                 routing: self.routing,
                 workers: Mutex::new(Arc::from(Vec::new())),
-                nobody: Arc::clone(&lobby) as _,
-                lobby,
-                next: AtomicUsize::new(0),
+                fallback: Arc::clone(&wait_queue) as _,
+                wait_queue,
+                next_index: AtomicUsize::new(0),
             }
         });
-        let plan = Arc::new(self.plan);
-        let for_factory = Arc::clone(&shared);
-        let factory = move || Supervisor::new(Arc::clone(&plan), Arc::clone(&for_factory));
-        let supervisor = spawn_under(self.parent, self.parent_strategy, self.name, factory).await?;
-        let lobby = Arc::clone(&shared.lobby);
-        supervisor.port().watch(Watcher {
-            id: watcher,
-            tell: Box::new(move |_| lobby.close()),
+        let spec = Arc::new(self.spec);
+        let factory_shared = Arc::clone(&shared);
+        let factory = move || PoolSupervisor::new(Arc::clone(&spec), Arc::clone(&factory_shared));
+        let supervisor = spawn_child(self.parent, self.parent_strategy, self.name, factory).await?;
+        let wait_queue = Arc::clone(&shared.wait_queue);
+        supervisor.inner().watch(Watcher {
+            id: watcher_id,
+            callback: Box::new(move |_| wait_queue.close()),
         });
         Ok(Pool { shared, supervisor })
     }
@@ -193,7 +193,7 @@ impl<A: Actor> fmt::Debug for SpawnPool<'_, A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("SpawnPool")
             .field("name", &self.name)
-            .field("workers", &self.plan.workers)
+            .field("workers", &self.spec.workers)
             .finish_non_exhaustive()
     }
 }
@@ -215,6 +215,6 @@ impl<A: Actor> Context<A> {
         factory: impl Fn() -> B + Send + Sync + 'static,
     ) -> SpawnPool<'_, B> {
         let parent = Arc::clone(&self.cell) as _;
-        pool_under(parent, A::supervision, name.into(), workers, factory)
+        spawn_child_pool(parent, A::supervision, name.into(), workers, factory)
     }
 }

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::elastic::Sizer;
+use super::autoscale::Autoscaler;
 use super::handle::Shared;
 use super::routing::Worker;
-use super::spawn::{Plan, PoolError};
+use super::spawn::{PoolError, PoolSpec};
 use crate::behavior::{Actor, Context};
 use crate::failure::ActorResult;
 use crate::refs::Reply;
@@ -14,156 +14,158 @@ use crate::runtime::SpawnError;
 use crate::signal::Signal;
 
 /// What a pool's supervisor is told.
-pub(super) enum Order {
+pub(super) enum PoolSupervisorMsg {
     /// To have so many workers.
     Resize(usize, Reply<Result<(), PoolError>>),
     /// To look whether they are too many or too few.
-    Look,
+    Autoscale,
 }
 
 /// Keeps as many workers as it was told, and the list by which senders find them.
-pub(super) struct Supervisor<A: Actor> {
-    plan: Arc<Plan<A>>,
+pub(super) struct PoolSupervisor<A: Actor> {
+    spec: Arc<PoolSpec<A>>,
     shared: Arc<Shared<A::Msg>>,
-    next_number: u64,
-    sizer: Option<Sizer>,
+    next_worker_id: u64,
+    autoscaler: Option<Autoscaler>,
 }
 
-impl<A: Actor> Supervisor<A> {
-    pub(super) fn new(plan: Arc<Plan<A>>, shared: Arc<Shared<A::Msg>>) -> Self {
-        let sizer = plan.elastic.map(Sizer::new);
+impl<A: Actor> PoolSupervisor<A> {
+    pub(super) fn new(spec: Arc<PoolSpec<A>>, shared: Arc<Shared<A::Msg>>) -> Self {
+        let autoscaler = spec.autoscale.map(Autoscaler::new);
         Self {
-            plan,
+            spec,
             shared,
-            next_number: 0,
-            sizer,
+            next_worker_id: 0,
+            autoscaler,
         }
     }
 
-    async fn grow(&mut self, by: usize, ctx: &mut Context<Self>) -> Result<(), SpawnError> {
+    async fn grow(&mut self, count: usize, ctx: &mut Context<Self>) -> Result<(), SpawnError> {
         let mut started = Vec::new();
-        let result = self.start(by, &mut started, ctx).await;
-        self.change(|workers| workers.append(&mut started));
+        let result = self.spawn_workers(count, &mut started, ctx).await;
+        self.update_workers(|workers| workers.append(&mut started));
         result
     }
 
-    async fn start(
+    async fn spawn_workers(
         &mut self,
-        by: usize,
+        count: usize,
         started: &mut Vec<Worker<A::Msg>>,
         ctx: &mut Context<Self>,
     ) -> Result<(), SpawnError> {
-        for _ in 0..by {
-            let number = self.next_number;
-            let plan = Arc::clone(&self.plan);
-            let settings = Arc::clone(&self.plan);
+        for _ in 0..count {
+            let id = self.next_worker_id;
+            let spec = Arc::clone(&self.spec);
+            let mailbox_spec = Arc::clone(&self.spec);
             let actor = ctx
-                .spawn(format!("worker-{number}"), move || (plan.factory)())
-                .kind(self.plan.kind)
-                .mailbox(move |mailbox| match &settings.mailbox {
-                    Some(with) => with(mailbox),
+                .spawn(format!("worker-{id}"), move || (spec.factory)())
+                .restart(self.spec.restart)
+                .mailbox(move |mailbox| match &mailbox_spec.mailbox {
+                    Some(configure) => configure(mailbox),
                     None => mailbox,
                 })
                 .await?;
-            self.next_number += 1;
-            started.push(Worker { number, actor });
+            self.next_worker_id += 1;
+            started.push(Worker { id, actor });
             // The first is there for senders at once; to change the list for each would take ever
             // longer, as all of it is copied.
             if started.len() > self.shared.workers.lock().len() {
-                self.change(|workers| workers.append(started));
+                self.update_workers(|workers| workers.append(started));
             }
         }
         Ok(())
     }
 
-    fn shrink(&mut self, by: usize) {
-        for _ in 0..by {
-            let gone = self.change(Vec::pop);
-            if let Some(worker) = gone {
+    fn shrink(&mut self, count: usize) {
+        for _ in 0..count {
+            let removed = self.update_workers(Vec::pop);
+            if let Some(worker) = removed {
                 worker.actor.stop();
             }
         }
     }
 
     async fn resize(&mut self, workers: usize, ctx: &mut Context<Self>) -> Result<(), SpawnError> {
-        let now = self.shared.workers.lock().len();
-        let result = if workers >= now {
-            self.grow(workers - now, ctx).await
+        let current = self.shared.workers.lock().len();
+        let result = if workers >= current {
+            self.grow(workers - current, ctx).await
         } else {
-            self.shrink(now - workers);
+            self.shrink(current - workers);
             Ok(())
         };
         let workers = match result {
             Ok(()) => workers,
             Err(_) => self.shared.workers.lock().len(),
         };
-        self.plan.workers.store(workers, Ordering::Relaxed);
+        self.spec.workers.store(workers, Ordering::Relaxed);
         result
     }
 
     /// As an elastic pool, has as many as it needs.
-    async fn look(&mut self, ctx: &mut Context<Self>) {
-        let now = self.shared.workers.lock().len();
-        let wanted = match &mut self.sizer {
-            Some(sizer) => sizer.look(now, self.shared.fill()),
-            None => now,
+    async fn autoscale(&mut self, ctx: &mut Context<Self>) {
+        let current = self.shared.workers.lock().len();
+        let desired = match &mut self.autoscaler {
+            Some(autoscaler) => autoscaler.next_size(current, self.shared.mean_utilization()),
+            None => current,
         };
-        if wanted != now
-            && let Err(error) = self.resize(wanted, ctx).await
+        if desired != current
+            && let Err(error) = self.resize(desired, ctx).await
         {
             tracing::warn!(pool = %ctx.path(), %error, "an elastic pool could not grow");
         }
     }
 
-    fn change<T>(&self, how: impl FnOnce(&mut Vec<Worker<A::Msg>>) -> T) -> T {
+    fn update_workers<T>(&self, update: impl FnOnce(&mut Vec<Worker<A::Msg>>) -> T) -> T {
         // Nobody else changes it, so the lock is held for the exchange alone: what goes may be the
         // last reference to a worker, with closures of the user's.
-        let now = Arc::clone(&self.shared.workers.lock());
+        let current = Arc::clone(&self.shared.workers.lock());
         let copy = |worker: &Worker<A::Msg>| Worker {
-            number: worker.number,
+            id: worker.id,
             actor: worker.actor.clone(),
         };
-        let mut workers = now.iter().map(copy).collect();
-        let result = how(&mut workers);
-        let former = std::mem::replace(&mut *self.shared.workers.lock(), workers.into());
-        drop(former);
-        self.shared.lobby.call();
+        let mut workers = current.iter().map(copy).collect();
+        let result = update(&mut workers);
+        let previous = std::mem::replace(&mut *self.shared.workers.lock(), workers.into());
+        drop(previous);
+        self.shared.wait_queue.notify_workers_changed();
         result
     }
 }
 
-impl<A: Actor> Actor for Supervisor<A> {
-    type Msg = Order;
+impl<A: Actor> Actor for PoolSupervisor<A> {
+    type Msg = PoolSupervisorMsg;
 
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
-        ctx.supervise(self.plan.strategy.clone());
-        self.change(Vec::clear);
-        let workers = self.plan.workers.load(Ordering::Relaxed);
+        ctx.supervise(self.spec.strategy.clone());
+        self.update_workers(Vec::clear);
+        let workers = self.spec.workers.load(Ordering::Relaxed);
         self.grow(workers, ctx).await?;
-        if let Some(elastic) = &self.plan.elastic {
-            ctx.set_interval("look", elastic.period(), || Order::Look)?;
+        if let Some(autoscale) = &self.spec.autoscale {
+            ctx.set_interval("look", autoscale.sample_interval(), || {
+                PoolSupervisorMsg::Autoscale
+            })?;
         }
         Ok(())
     }
 
-    async fn handle(&mut self, order: Order, ctx: &mut Context<Self>) -> ActorResult {
-        match order {
-            Order::Resize(workers, reply) => {
+    async fn handle(&mut self, message: PoolSupervisorMsg, ctx: &mut Context<Self>) -> ActorResult {
+        match message {
+            PoolSupervisorMsg::Resize(workers, reply) => {
                 reply.send(self.resize(workers, ctx).await.map_err(PoolError::Spawn));
             }
-            Order::Look => self.look(ctx).await,
+            PoolSupervisorMsg::Autoscale => self.autoscale(ctx).await,
         }
         Ok(())
     }
 
     async fn signal(&mut self, signal: Signal, _ctx: &mut Context<Self>) -> ActorResult {
         if let Signal::ChildStopped { path, .. } = signal {
-            let is_empty = self.change(|workers| {
+            let is_empty = self.update_workers(|workers| {
                 workers.retain(|worker| worker.actor.path() != path);
                 workers.is_empty()
             });
             if is_empty {
-                self.shared.lobby.close();
+                self.shared.wait_queue.close();
             }
         }
         Ok(())

@@ -1,29 +1,29 @@
 //! [`Process`]: the tasks of one system, as the process that they would be on a machine of its own.
 
 #[cfg(all(feature = "testkit", feature = "remote"))]
-mod held;
+mod simulated;
 
 use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 
 #[cfg(all(feature = "testkit", feature = "remote"))]
-pub(crate) use held::Held;
+pub(crate) use simulated::SimProcess;
 
 /// Runs the tasks of a system. The test kit can hold those of a node.
 ///
 /// Tasks are boxed because tokio instantiates its whole task harness for each future type.
 #[derive(Debug, Default)]
-pub(crate) struct Process {
+pub(crate) struct TaskSpawner {
     #[cfg(all(feature = "testkit", feature = "remote"))]
-    pub(crate) held: Option<std::sync::Arc<Held>>,
+    pub(crate) simulated: Option<std::sync::Arc<SimProcess>>,
 }
 
-impl Process {
+impl TaskSpawner {
     pub(crate) fn spawn(&self, runtime: &Handle, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
         #[cfg(all(feature = "testkit", feature = "remote"))]
-        if let Some(held) = &self.held {
-            return runtime.spawn(held.hold_task(task));
+        if let Some(process) = &self.simulated {
+            return runtime.spawn(process.wrap_task(task));
         }
         runtime.spawn(task)
     }
@@ -35,8 +35,8 @@ impl Process {
         task: BoxFuture<'static, ()>,
     ) -> AbortHandle {
         #[cfg(all(feature = "testkit", feature = "remote"))]
-        if let Some(held) = &self.held {
-            return tasks.spawn(held.hold_task(task));
+        if let Some(process) = &self.simulated {
+            return tasks.spawn(process.wrap_task(task));
         }
         tasks.spawn(task)
     }

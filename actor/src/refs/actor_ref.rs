@@ -5,7 +5,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use super::ask::Ask;
-use super::deliver::{Deliver, Subject, Watcher, WatcherId, Way};
+use super::deliver::{AnyActor, Deliver, Route, Watcher, WatcherId};
 use super::error::TrySendError;
 use super::reply::Reply;
 use super::tell::Tell;
@@ -28,20 +28,20 @@ use crate::signal::StopReason;
 /// for room in a full mailbox can overtake each other. The [guide](crate::guide::messages) has
 /// tables of all verbs, errors and fates.
 pub struct ActorRef<M> {
-    port: Arc<dyn Deliver<M>>,
+    inner: Arc<dyn Deliver<M>>,
 }
 
 impl<M: Send + 'static> ActorRef<M> {
-    pub(crate) fn new(port: Arc<dyn Deliver<M>>) -> Self {
-        Self { port }
+    pub(crate) fn new(inner: Arc<dyn Deliver<M>>) -> Self {
+        Self { inner }
     }
 
-    pub(crate) fn port(&self) -> &Arc<dyn Deliver<M>> {
-        &self.port
+    pub(crate) fn inner(&self) -> &Arc<dyn Deliver<M>> {
+        &self.inner
     }
 
-    pub(crate) fn subject(&self) -> Arc<dyn Subject> {
-        Arc::clone(&self.port) as _
+    pub(crate) fn to_any_actor(&self) -> Arc<dyn AnyActor> {
+        Arc::clone(&self.inner) as _
     }
 
     /// Queues a message, waiting for room if there is none, for at most 5 s
@@ -72,7 +72,7 @@ impl<M: Send + 'static> ActorRef<M> {
     /// ```
     #[inline]
     pub fn tell(&self, message: M) -> Tell<'_, M> {
-        Tell::new(Way::Borrowed(&self.port), message)
+        Tell::new(Route::Borrowed(&self.inner), message)
     }
 
     /// Queues a message if there is room now; it never waits, and may be called from any code.
@@ -81,8 +81,8 @@ impl<M: Send + 'static> ActorRef<M> {
     ///
     /// [`TrySendError`] gives the message back: there is no room, or the actor has stopped.
     pub fn try_tell(&self, message: M) -> Result<(), TrySendError<M>> {
-        self.port
-            .push(Envelope::plain(message))
+        self.inner
+            .push(Envelope::new(message))
             .map_err(TrySendError::from)
     }
 
@@ -118,12 +118,12 @@ impl<M: Send + 'static> ActorRef<M> {
     ///     .await?;
     /// # let _ = is_taken; Ok(()) }
     /// ```
-    pub fn ask<R, F>(&self, make: F) -> Ask<'_, M, R>
+    pub fn ask<R, F>(&self, make_message: F) -> Ask<'_, M, R>
     where
         R: Send + 'static,
         F: FnOnce(Reply<R>) -> M,
     {
-        Ask::new(Way::Borrowed(&self.port), make)
+        Ask::new(Route::Borrowed(&self.inner), make_message)
     }
 
     /// Asks the actor to end after what is queued now; later messages are refused.
@@ -145,7 +145,7 @@ impl<M: Send + 'static> ActorRef<M> {
     /// # }
     /// ```
     pub fn stop(&self) {
-        Arc::clone(&self.port).stop();
+        Arc::clone(&self.inner).stop();
     }
 
     /// Ends the actor at its handler's next await; what is queued becomes dead letters.
@@ -153,7 +153,7 @@ impl<M: Send + 'static> ActorRef<M> {
     /// It returns at once and is final. The actor's children are killed with it. A handler that
     /// does not yield can't be killed; after the kill grace (5 s) its actor is given up on.
     pub fn kill(&self) {
-        Arc::clone(&self.port).kill();
+        Arc::clone(&self.inner).kill();
     }
 
     /// Waits until the actor has ended, and says why; at once when it has already. Restarts are no
@@ -166,13 +166,13 @@ impl<M: Send + 'static> ActorRef<M> {
     ///
     /// Nothing is lost when the future is dropped.
     pub async fn terminated(&self) -> StopReason {
-        terminated(&*self.port).await
+        terminated(&*self.inner).await
     }
 
     /// Whether the actor has ended, or takes no more messages. False while it is restarted.
     #[must_use]
     pub fn is_stopped(&self) -> bool {
-        self.port.is_stopped()
+        self.inner.is_stopped()
     }
 
     /// How full its mailbox is: from 0, nothing waits, to 1, there is no room. In messages, or in
@@ -184,69 +184,69 @@ impl<M: Send + 'static> ActorRef<M> {
     /// ```
     /// # use greenroom::prelude::*;
     /// # async fn demo(shop: ActorRef<u8>) {
-    /// if shop.mailbox_fill() < 0.8 {
+    /// if shop.mailbox_utilization() < 0.8 {
     ///     drop(shop.try_tell(7));
     /// }
     /// # }
     /// ```
     #[must_use]
-    pub fn mailbox_fill(&self) -> f64 {
-        self.port.fullness()
+    pub fn mailbox_utilization(&self) -> f64 {
+        self.inner.utilization()
     }
 
     /// Where the actor stands in the tree.
     #[must_use]
     pub fn path(&self) -> ActorPath {
-        self.port.path()
+        self.inner.path()
     }
 
     /// The identity of the actor (or adapter).
     #[must_use]
     pub fn id(&self) -> ActorId {
-        self.port.id()
+        self.inner.id()
     }
 }
 
 /// Waits until the actor behind `subject` has ended.
-pub(crate) async fn terminated(subject: &dyn Subject) -> StopReason {
+pub(crate) async fn terminated(actor: &dyn AnyActor) -> StopReason {
     let (sender, receiver) = tokio::sync::oneshot::channel();
-    let environment = subject.environment();
+    let environment = actor.environment();
     let id = WatcherId::new(environment, environment.next_id());
     let watcher = Watcher {
         id,
-        tell: Box::new(move |terminated| drop(sender.send(terminated.reason))),
+        callback: Box::new(move |terminated| drop(sender.send(terminated.reason))),
     };
-    subject.watch(watcher);
-    let forget = Forget { subject, id };
+    actor.watch(watcher);
+    let guard = UnwatchOnDrop { actor, id };
     let reason = receiver.await.unwrap_or(StopReason::Killed);
-    drop(forget);
+    drop(guard);
     reason
 }
 
 /// Takes a watch back when the wait for it is dropped.
-struct Forget<'a> {
-    subject: &'a dyn Subject,
+struct UnwatchOnDrop<'a> {
+    actor: &'a dyn AnyActor,
     id: WatcherId,
 }
 
-impl Drop for Forget<'_> {
+impl Drop for UnwatchOnDrop<'_> {
     fn drop(&mut self) {
-        self.subject.unwatch(self.id);
+        self.actor.unwatch(self.id);
     }
 }
 
 impl<M> Clone for ActorRef<M> {
     fn clone(&self) -> Self {
         Self {
-            port: Arc::clone(&self.port),
+            inner: Arc::clone(&self.inner),
         }
     }
 }
 
 impl<M> PartialEq for ActorRef<M> {
     fn eq(&self, other: &Self) -> bool {
-        self.port.id() == other.port.id()
-            && Arc::ptr_eq(self.port.environment(), other.port.environment())
+        self.inner.id() == other.inner.id()
+            && Arc::ptr_eq(self.inner.environment(), other.inner.environment())
     }
 }
 
@@ -254,12 +254,12 @@ impl<M> Eq for ActorRef<M> {}
 
 impl<M> Hash for ActorRef<M> {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        self.port.id().hash(state);
+        self.inner.id().hash(state);
     }
 }
 
 impl<M> fmt::Debug for ActorRef<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "ActorRef({} {})", self.port.path(), self.port.id())
+        write!(f, "ActorRef({} {})", self.inner.path(), self.inner.id())
     }
 }

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use super::deliver::{Deliver, Detour, Subject, Undelivered};
+use super::deliver::{AnyActor, Deliver, Forwarder, Undelivered};
 use crate::dead_letters::DeadLetterReason;
-use crate::failure::{Failure, caught};
+use crate::failure::{Failure, catch_panic};
 use crate::id::ActorId;
-use crate::mailbox::{Envelope, Refusal, Refused, Ticket, is_hasty};
+use crate::mailbox::{Envelope, RefusalReason, Refused, Reservation, must_yield};
 
 /// The way from messages of type `N` to an actor of messages `M`.
 pub(crate) struct Adapter<N, M, F> {
@@ -15,7 +15,7 @@ pub(crate) struct Adapter<N, M, F> {
     target: Arc<dyn Deliver<M>>,
     convert: Arc<F>,
     /// Counts the adapter among its actor's while it lives.
-    _count: Arc<()>,
+    _count_token: Arc<()>,
     _from: std::marker::PhantomData<fn(N)>,
 }
 
@@ -24,19 +24,19 @@ impl<N, M, F: Fn(N) -> Result<M, Failure>> Adapter<N, M, F> {
         id: ActorId,
         target: Arc<dyn Deliver<M>>,
         convert: F,
-        count: Arc<()>,
+        count_token: Arc<()>,
     ) -> Self {
         Self {
             id,
             target,
             convert: Arc::new(convert),
-            _count: count,
+            _count_token: count_token,
             _from: std::marker::PhantomData,
         }
     }
 }
 
-impl<N, M, F> Detour for Adapter<N, M, F>
+impl<N, M, F> Forwarder for Adapter<N, M, F>
 where
     F: Fn(N) -> Result<M, Failure> + Send + Sync,
 {
@@ -44,11 +44,11 @@ where
         self.id
     }
 
-    fn target(&self) -> &dyn Subject {
+    fn target(&self) -> &dyn AnyActor {
         &*self.target
     }
 
-    fn shared_target(&self) -> Arc<dyn Subject> {
+    fn target_arc(&self) -> Arc<dyn AnyActor> {
         Arc::clone(&self.target) as _
     }
 }
@@ -60,69 +60,75 @@ where
     F: Fn(N) -> Result<M, Failure> + Send + Sync + 'static,
 {
     fn push(&self, envelope: Envelope<N>) -> Result<(), Undelivered<N>> {
-        let mut ticket = Ticket::Idle;
-        let mut context = Context::from_waker(Waker::noop());
-        let why = match self.target.poll_reserve(&mut ticket, &mut context) {
-            Poll::Ready(Ok(())) => return self.push_reserved(&mut ticket, envelope),
-            Poll::Ready(Err(Refusal::Overflow)) => {
+        let mut reservation = Reservation::Idle;
+        let mut cx = Context::from_waker(Waker::noop());
+        let reason = match self.target.poll_reserve(&mut reservation, &mut cx) {
+            Poll::Ready(Ok(())) => return self.push_reserved(&mut reservation, envelope),
+            Poll::Ready(Err(RefusalReason::Overflow)) => {
                 if let Some(attachment) = &envelope.attachment {
-                    attachment.refuse(Refusal::Overflow);
+                    attachment.on_refused(RefusalReason::Overflow);
                 }
-                self.bury(DeadLetterReason::Overflow, Some(envelope.message));
+                self.dead_letter(DeadLetterReason::Overflow, Some(envelope.message));
                 return Ok(());
             }
-            Poll::Ready(Err(why)) => why,
+            Poll::Ready(Err(reason)) => reason,
             Poll::Pending => {
-                self.target.release(&mut ticket);
-                Refusal::Full { may_wait: true }
+                self.target.release(&mut reservation);
+                RefusalReason::Full { may_wait: true }
             }
         };
-        Err(Refused { envelope, why }.into())
+        Err(Refused { envelope, reason }.into())
     }
 
-    fn push_in_turn(&self, envelope: Envelope<N>) -> Result<(), Undelivered<N>> {
+    fn push_cooperative(&self, envelope: Envelope<N>) -> Result<(), Undelivered<N>> {
         // What the mailbox's policy is can't be seen from here; the rare way may cost its look.
-        if is_hasty() {
-            let why = Refusal::Hasty;
-            return Err(Refused { envelope, why }.into());
+        if must_yield() {
+            let reason = RefusalReason::MustYield;
+            return Err(Refused { envelope, reason }.into());
         }
         self.push(envelope)
     }
 
-    fn poll_reserve(&self, ticket: &mut Ticket, cx: &mut Context<'_>) -> Poll<Result<(), Refusal>> {
-        self.target.poll_reserve(ticket, cx)
+    fn poll_reserve(
+        &self,
+        reservation: &mut Reservation,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<(), RefusalReason>> {
+        self.target.poll_reserve(reservation, cx)
     }
 
     fn push_reserved(
         &self,
-        ticket: &mut Ticket,
+        reservation: &mut Reservation,
         envelope: Envelope<N>,
     ) -> Result<(), Undelivered<N>> {
         let Envelope {
             message,
             attachment,
         } = envelope;
-        let converted = match caught(|| (self.convert)(message)).flatten() {
+        let converted = match catch_panic(|| (self.convert)(message)).flatten() {
             Ok(message) => Envelope {
                 message,
                 attachment: attachment.clone(),
             },
             Err(failure) => {
-                self.target.release(ticket);
+                self.target.release(reservation);
                 tracing::error!(target = %self.path(), %failure, "a message can't be converted");
-                return self.lose(attachment.as_deref(), Refusal::Policy);
+                return self.record_lost(attachment.as_deref(), RefusalReason::ClosurePanicked);
             }
         };
-        match self.target.push_reserved(ticket, converted) {
+        match self.target.push_reserved(reservation, converted) {
             Ok(()) => Ok(()),
-            Err(Undelivered::Lost(why)) => Err(Undelivered::Lost(why)),
+            Err(Undelivered::Lost(reason)) => Err(Undelivered::Lost(reason)),
             // Converted back it can't be, so it is lost to the sender, though not uncounted.
-            Err(Undelivered::Refused(refused)) => self.lose(attachment.as_deref(), refused.why),
+            Err(Undelivered::Refused(refused)) => {
+                self.record_lost(attachment.as_deref(), refused.reason)
+            }
         }
     }
 
-    fn release(&self, ticket: &mut Ticket) {
-        self.target.release(ticket);
+    fn release(&self, reservation: &mut Reservation) {
+        self.target.release(reservation);
     }
 
     #[cfg(feature = "remote")]
@@ -132,14 +138,14 @@ where
             id: self.id,
             target,
             convert: Arc::clone(&self.convert),
-            _count: Arc::clone(&self._count),
+            _count_token: Arc::clone(&self._count_token),
             _from: std::marker::PhantomData,
         }))
     }
 
     #[cfg(feature = "remote")]
-    fn is_distant(&self) -> bool {
-        self.target.is_distant()
+    fn is_remote(&self) -> bool {
+        self.target.is_remote()
     }
 }
 
@@ -148,22 +154,22 @@ where
     N: Send + 'static,
     F: Fn(N) -> Result<M, Failure> + Send + Sync,
 {
-    fn lose(
+    fn record_lost(
         &self,
         attachment: Option<&dyn crate::mailbox::Attachment>,
-        why: Refusal,
+        reason: RefusalReason,
     ) -> Result<(), Undelivered<N>> {
         if let Some(attachment) = attachment {
-            attachment.refuse(why);
+            attachment.on_refused(reason);
         }
-        self.bury(DeadLetterReason::Lost, None);
-        Err(Undelivered::Lost(why))
+        self.dead_letter(DeadLetterReason::Lost, None);
+        Err(Undelivered::Lost(reason))
     }
 
-    fn bury(&self, reason: DeadLetterReason, message: Option<N>) {
+    fn dead_letter(&self, reason: DeadLetterReason, message: Option<N>) {
         let variant = std::any::type_name::<N>();
         self.environment()
             .dead_letters
-            .bury(|| self.path(), variant, reason, message);
+            .record(|| self.path(), variant, reason, message);
     }
 }

@@ -13,15 +13,15 @@ use tokio::task::coop;
 use tokio::time::Instant;
 
 use super::DEFAULT_TIMEOUT;
-use super::current::{self, Waiting};
-use super::deliver::{Choose, Subject, Undelivered, Way};
-use super::due::Due;
+use super::ask_deadline::AskDeadline;
+use super::current::{self, WaitGuard};
+use super::deliver::{AnyActor, Route, Router, Undelivered};
 use super::error::AskError;
 use super::reply::Reply;
-use super::slot::Slot;
+use super::reply_slot::ReplySlot;
 use crate::environment::Environment;
-use crate::mailbox::{Attachment, Envelope, Refusal, Refused, Ticket};
-use crate::time::{Alarm, AlarmKey, later};
+use crate::mailbox::{Attachment, Envelope, RefusalReason, Refused, Reservation};
+use crate::time::{TimerCallback, TimerId, instant_after};
 
 /// A question on its way, and its answer; see [`ActorRef::ask`](crate::ActorRef::ask).
 ///
@@ -39,15 +39,15 @@ use crate::time::{Alarm, AlarmKey, later};
 pub struct Ask<'a, M, R: Send + 'static> {
     request: Request<'a, M>,
     /// Until the answer is there.
-    slot: Option<Arc<Slot<R>>>,
+    slot: Option<Arc<ReplySlot<R>>>,
     timing: Timing,
 }
 
 /// The sending half of an [`Ask`], compiled once per message type rather than per reply type.
 struct Request<'a, M> {
-    port: Way<'a, M>,
+    route: Route<'a, M>,
     /// Who has chosen the actor out of several.
-    several: Option<Arc<dyn Choose<M>>>,
+    router: Option<Arc<dyn Router<M>>>,
     /// Until it is queued.
     message: Option<M>,
     stage: Stage,
@@ -57,11 +57,11 @@ struct Request<'a, M> {
 struct Timing {
     timeout: Duration,
     /// What a pipeline around it found, which keeps its own time-outs itself; `None` without one.
-    outside: Option<Outside>,
+    outer_deadline: Option<OuterDeadline>,
     /// Whether it was polled without an answer. The alarm is set at the second time.
-    waited: bool,
-    alarm: Option<AlarmKey>,
-    waiting: Option<Waiting>,
+    has_waited: bool,
+    timer: Option<TimerId>,
+    wait_guard: Option<WaitGuard>,
 }
 
 #[derive(PartialEq, Eq)]
@@ -69,35 +69,35 @@ enum Stage {
     /// Not polled yet.
     Unsent,
     /// In line for a place.
-    InLine(Ticket),
+    Reserving(Reservation),
     /// Queued; the answer is what is waited for.
     Sent,
     /// It was refused and never queued, or it was answered.
-    Ended,
+    Done,
 }
 
 /// The deadline around the pipeline that an ask is an attempt of.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Outside(pub(super) Option<Deadline>);
+pub(super) struct OuterDeadline(pub(super) Option<Deadline>);
 
 impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
-    pub(crate) fn new(port: Way<'a, M>, make: impl FnOnce(Reply<R>) -> M) -> Self {
-        let slot: Arc<Slot<R>> = Arc::default();
-        let message = make(Reply::new(Arc::clone(&slot)));
+    pub(crate) fn new(route: Route<'a, M>, make_message: impl FnOnce(Reply<R>) -> M) -> Self {
+        let slot: Arc<ReplySlot<R>> = Arc::default();
+        let message = make_message(Reply::new(Arc::clone(&slot)));
         Self {
             request: Request {
-                port,
-                several: None,
+                route,
+                router: None,
                 message: Some(message),
                 stage: Stage::Unsent,
             },
             slot: Some(slot),
             timing: Timing {
                 timeout: DEFAULT_TIMEOUT,
-                outside: None,
-                waited: false,
-                alarm: None,
-                waiting: None,
+                outer_deadline: None,
+                has_waited: false,
+                timer: None,
+                wait_guard: None,
             },
         }
     }
@@ -110,43 +110,43 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
     }
 
     /// Sets how much it matters that the message is handled, for a mailbox that
-    /// [sheds](crate::MailboxSettings::shed); critical unless set.
+    /// [sheds](crate::MailboxConfig::shed); critical unless set.
     pub fn criticality(self, criticality: Criticality) -> Self {
         if let Some(slot) = &self.slot {
-            slot.classify(criticality);
+            slot.set_criticality(criticality);
         }
         self
     }
 
     /// As attempt of a pipeline, whose time-outs end it from outside.
-    pub(super) fn within(mut self, outside: Outside) -> Self {
-        self.timing.outside = Some(outside);
+    pub(super) fn with_outer_deadline(mut self, outer_deadline: OuterDeadline) -> Self {
+        self.timing.outer_deadline = Some(outer_deadline);
         self
     }
 
     /// Makes one that was never queued as good as new, to go by this way.
-    pub(super) fn again(mut self, port: Way<'a, M>) -> Self {
-        if let Some(message) = self.take_back() {
+    pub(super) fn reset_for_retry(mut self, route: Route<'a, M>) -> Self {
+        if let Some(message) = self.take_message() {
             // The alarm may have rung while it was in line.
             if let Some(slot) = &self.slot {
-                slot.reopen();
+                slot.reset();
             }
-            (self.request.port, self.request.message, self.request.stage) =
-                (port, Some(message), Stage::Unsent);
-            (self.timing.waited, self.timing.waiting) = (false, None);
+            (self.request.route, self.request.message, self.request.stage) =
+                (route, Some(message), Stage::Unsent);
+            (self.timing.has_waited, self.timing.wait_guard) = (false, None);
         }
         self
     }
 
     /// Gives up what has not ended, and says what is known of the message.
-    pub(super) fn give_up(&mut self) -> Outcome {
-        self.disarm();
-        self.request.leave_line();
+    pub(super) fn cancel(&mut self) -> Outcome {
+        self.cancel_timer();
+        self.request.cancel_reservation();
         match &self.slot {
             _ if self.is_unsent() => Outcome::Refused,
             Some(slot) if self.request.stage == Stage::Sent => {
-                self.request.stage = Stage::Ended;
-                slot.forsake()
+                self.request.stage = Stage::Done;
+                slot.abandon()
             }
             _ => Outcome::Unknown,
         }
@@ -158,68 +158,75 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
     }
 
     /// The message, if it was never queued.
-    pub(super) fn take_back(&mut self) -> Option<M> {
-        self.disarm();
-        self.request.leave_line();
+    pub(super) fn take_message(&mut self) -> Option<M> {
+        self.cancel_timer();
+        self.request.cancel_reservation();
         self.request.message.take()
     }
 
-    fn poll_answer(&mut self, cx: &mut Context<'_>) -> Poll<Result<R, AskError>> {
+    fn poll_reply(&mut self, cx: &mut Context<'_>) -> Poll<Result<R, AskError>> {
         let slot = self.slot.take().expect("polled again after it was ready");
-        let slot = match self.timing.waited {
+        let slot = match self.timing.has_waited {
             false => slot,
             // Once nobody else has it, there is an answer, and no lock to take.
             true => match Arc::try_unwrap(slot) {
-                Ok(slot) => return Poll::Ready(slot.into_answer()),
+                Ok(slot) => return Poll::Ready(slot.into_result()),
                 Err(slot) => slot,
             },
         };
-        let first = match self.timing.waited {
+        let initial_waker = match self.timing.has_waited {
             false => Some(cx.waker().clone()),
             true => None,
         };
-        let answer = slot.poll(cx, first);
+        let result = slot.poll(cx, initial_waker);
         self.slot = Some(slot);
-        answer
+        result
     }
 
     /// Sees to it that the wait ends: by an alarm, or at first by being polled again in a moment.
     /// Most answers are there by then, and an alarm costs half as much as all the rest.
-    fn see_to_the_end(&mut self, cx: &mut Context<'_>) {
+    fn schedule_timeout(&mut self, cx: &mut Context<'_>) {
         // A moment more makes no difference with the default timeout and no deadline.
-        let has_time = matches!(&self.slot, Some(slot) if slot.due.is_unset());
-        let soon =
-            !self.timing.waited && has_time && self.request.port.environment().alarms.remind(cx);
-        if !soon {
-            self.arm();
+        let has_default_timeout = matches!(&self.slot, Some(slot) if slot.deadline.is_unset());
+        let is_deferred = !self.timing.has_waited
+            && has_default_timeout
+            && self
+                .request
+                .route
+                .environment()
+                .timer_driver
+                .defer_wakeup(cx);
+        if !is_deferred {
+            self.arm_timer();
         }
-        self.timing.waited = true;
+        self.timing.has_waited = true;
     }
 
     #[cold]
-    fn arm(&mut self) {
+    fn arm_timer(&mut self) {
         if let Some(slot) = &self.slot {
-            let target = || Arc::clone(&*self.request.port) as _;
-            let environment = self.request.port.environment();
-            self.timing.arm(environment, &target, &slot.due, slot);
+            let target = || Arc::clone(&*self.request.route) as _;
+            let environment = self.request.route.environment();
+            self.timing
+                .arm_timer(environment, &target, &slot.deadline, slot);
         }
     }
 
     /// Tells of a refusal. Who asks on and on in spite of it lets others have their turns.
     #[cold]
-    fn refused(&mut self, error: AskError, cx: &mut Context<'_>) -> Poll<Result<R, AskError>> {
+    fn on_refused(&mut self, error: AskError, cx: &mut Context<'_>) -> Poll<Result<R, AskError>> {
         if self.is_unsent() && poll_budget(cx).is_pending() {
             self.request.stage = Stage::Unsent;
             return Poll::Pending;
         }
-        self.end(Err(error))
+        self.finish(Err(error))
     }
 
-    fn end(&mut self, result: Result<R, AskError>) -> Poll<Result<R, AskError>> {
+    fn finish(&mut self, result: Result<R, AskError>) -> Poll<Result<R, AskError>> {
         // What was refused stays, for whoever would have it back.
         match self.request.stage {
-            Stage::Sent => self.request.stage = Stage::Ended,
-            _ => self.request.leave_line(),
+            Stage::Sent => self.request.stage = Stage::Done,
+            _ => self.request.cancel_reservation(),
         }
         Poll::Ready(result)
     }
@@ -235,30 +242,31 @@ impl<M: Send + 'static, R: Send + 'static> Future for Ask<'_, M, R> {
         let this = &mut *self;
         if this.request.stage == Stage::Unsent
             && let Some(slot) = &this.slot
-            && let Err(error) = this.request.send(slot, &slot.due, &mut this.timing)
+            && let Err(error) = this.request.send(slot, &slot.deadline, &mut this.timing)
         {
-            return this.refused(error, cx);
+            return this.on_refused(error, cx);
         }
-        if matches!(this.request.stage, Stage::InLine(..))
+        if matches!(this.request.stage, Stage::Reserving(..))
             && let Some(slot) = &this.slot
-            && let Poll::Ready(Err(error)) = this.request.poll_in_line(slot, &mut this.timing, cx)
+            && let Poll::Ready(Err(error)) =
+                this.request.poll_reservation(slot, &mut this.timing, cx)
         {
-            return this.end(Err(error));
+            return this.finish(Err(error));
         }
         assert!(
-            matches!(this.request.stage, Stage::Sent | Stage::InLine(..)),
+            matches!(this.request.stage, Stage::Sent | Stage::Reserving(..)),
             "polled again after it was ready"
         );
-        match this.poll_answer(cx) {
+        match this.poll_reply(cx) {
             Poll::Ready(Err(AskError::Expired))
-                if matches!(this.request.stage, Stage::InLine(..)) =>
+                if matches!(this.request.stage, Stage::Reserving(..)) =>
             {
                 // The time-out passed before there was room.
-                this.end(Err(AskError::Full))
+                this.finish(Err(AskError::Full))
             }
-            Poll::Ready(result) => this.end(result),
+            Poll::Ready(result) => this.finish(result),
             Poll::Pending => {
-                this.see_to_the_end(cx);
+                this.schedule_timeout(cx);
                 Poll::Pending
             }
         }
@@ -268,19 +276,19 @@ impl<M: Send + 'static, R: Send + 'static> Future for Ask<'_, M, R> {
 impl<M, R: Send + 'static> Ask<'_, M, R> {
     #[cold]
     #[inline(never)]
-    fn forsake(&mut self) {
-        self.disarm();
+    fn abandon(&mut self) {
+        self.cancel_timer();
         if self.request.stage == Stage::Sent
             && let Some(slot) = &self.slot
         {
-            slot.forsake();
+            slot.abandon();
         }
-        self.request.leave_line();
+        self.request.cancel_reservation();
     }
 
-    fn disarm(&mut self) {
-        if let Some(key) = self.timing.alarm.take() {
-            self.request.port.environment().alarms.cancel(key);
+    fn cancel_timer(&mut self) {
+        if let Some(id) = self.timing.timer.take() {
+            self.request.route.environment().timer_driver.cancel(id);
         }
     }
 }
@@ -288,25 +296,25 @@ impl<M, R: Send + 'static> Ask<'_, M, R> {
 impl<M, R: Send + 'static> Drop for Ask<'_, M, R> {
     #[inline]
     fn drop(&mut self) {
-        if self.timing.alarm.is_some() || self.request.stage != Stage::Ended {
-            self.forsake();
+        if self.timing.timer.is_some() || self.request.stage != Stage::Done {
+            self.abandon();
         }
     }
 }
 
 /// A slot with its reply type erased.
-trait SharedSlot {
+trait AnyReplySlot {
     fn attachment(&self) -> Arc<dyn Attachment>;
 
-    fn alarm(&self) -> Arc<dyn Alarm>;
+    fn timer_callback(&self) -> Arc<dyn TimerCallback>;
 }
 
-impl<R: Send + 'static> SharedSlot for Arc<Slot<R>> {
+impl<R: Send + 'static> AnyReplySlot for Arc<ReplySlot<R>> {
     fn attachment(&self) -> Arc<dyn Attachment> {
         Self::clone(self)
     }
 
-    fn alarm(&self) -> Arc<dyn Alarm> {
+    fn timer_callback(&self) -> Arc<dyn TimerCallback> {
         Self::clone(self)
     }
 }
@@ -315,27 +323,27 @@ impl<M> Request<'_, M> {
     #[inline]
     fn send(
         &mut self,
-        slot: &dyn SharedSlot,
-        due: &Due,
+        slot: &dyn AnyReplySlot,
+        ask_deadline: &AskDeadline,
         timing: &mut Timing,
     ) -> Result<(), AskError> {
         let Some(message) = self.message.take() else {
             return Ok(());
         };
         if timing.timeout.is_zero() {
-            return Err(self.keep(message, AskError::ZeroTimeout));
+            return Err(self.refuse(message, AskError::ZeroTimeout));
         }
         // Nobody would wait for the answer: it must not be handled.
-        let current = Deadline::current();
-        if current.is_some_and(Deadline::is_expired) {
-            return Err(self.keep(message, AskError::Expired));
+        let task_deadline = Deadline::current();
+        if task_deadline.is_some_and(Deadline::is_expired) {
+            return Err(self.refuse(message, AskError::Expired));
         }
-        if let Some(several) = self.port.settle(&message) {
-            self.several = Some(several);
+        if let Some(router) = self.route.resolve(&message) {
+            self.router = Some(router);
         }
         // Else 5 s: whoever needs that looks at the clock, which costs as much as a message.
-        if current.is_some() || timing.timeout != DEFAULT_TIMEOUT {
-            timing.set_due(due, current, self.port.environment());
+        if task_deadline.is_some() || timing.timeout != DEFAULT_TIMEOUT {
+            timing.set_deadline(ask_deadline, task_deadline, self.route.environment());
         }
         self.push(message, slot, timing)
     }
@@ -344,127 +352,136 @@ impl<M> Request<'_, M> {
     fn push(
         &mut self,
         message: M,
-        slot: &dyn SharedSlot,
+        slot: &dyn AnyReplySlot,
         timing: &mut Timing,
     ) -> Result<(), AskError> {
         let envelope = Envelope {
             message,
             attachment: Some(slot.attachment()),
         };
-        match self.port.push(envelope) {
+        match self.route.push(envelope) {
             Ok(()) => self.stage = Stage::Sent,
-            Err(why) => self.not_pushed(why, slot, timing)?,
+            Err(undelivered) => self.handle_undelivered(undelivered, slot, timing)?,
         }
         Ok(())
     }
 
     #[cold]
-    fn keep(&mut self, message: M, error: AskError) -> AskError {
+    fn refuse(&mut self, message: M, error: AskError) -> AskError {
         self.message = Some(message);
-        self.stage = Stage::Ended;
+        self.stage = Stage::Done;
         error
     }
 
     /// Stands in line where that makes sense.
     #[cold]
-    fn not_pushed(
+    fn handle_undelivered(
         &mut self,
-        why: Undelivered<M>,
-        slot: &dyn SharedSlot,
+        undelivered: Undelivered<M>,
+        slot: &dyn AnyReplySlot,
         timing: &mut Timing,
     ) -> Result<(), AskError> {
-        let (message, why) = match why {
-            Undelivered::Refused(refused) => (refused.envelope.message, refused.why),
-            Undelivered::Lost(why) => return Err(why.into()),
+        let (message, reason) = match undelivered {
+            Undelivered::Refused(refused) => (refused.envelope.message, refused.reason),
+            Undelivered::Lost(reason) => return Err(reason.into()),
         };
-        match why {
-            Refusal::Full { may_wait: true } if current::is(&**self.port) => {
-                Err(self.keep(message, AskError::SelfFull))
+        match reason {
+            RefusalReason::Full { may_wait: true } if current::is(&**self.route) => {
+                Err(self.refuse(message, AskError::SelfFull))
             }
-            Refusal::Full { may_wait: true } => {
+            RefusalReason::Full { may_wait: true } => {
                 self.message = Some(message);
-                self.stage = Stage::InLine(Ticket::Idle);
+                self.stage = Stage::Reserving(Reservation::Idle);
                 Ok(())
             }
             // The one that was chosen out of several has ended, and there is another.
-            Refusal::Stopped
-                if let Some(several) = &self.several
-                    && self.port.settle_anew(&**several, &message) =>
+            RefusalReason::Stopped
+                if let Some(router) = &self.router
+                    && self.route.reroute(&**router, &message) =>
             {
-                timing.waiting = None;
+                timing.wait_guard = None;
                 self.push(message, slot, timing)
             }
-            why => Err(self.keep(message, why.into())),
+            reason => Err(self.refuse(message, reason.into())),
         }
     }
 
     #[cold]
-    fn poll_in_line(
+    fn poll_reservation(
         &mut self,
-        slot: &dyn SharedSlot,
+        slot: &dyn AnyReplySlot,
         timing: &mut Timing,
         cx: &mut Context<'_>,
     ) -> Poll<Result<(), AskError>> {
-        while let Stage::InLine(ticket) = &mut self.stage {
-            let reserved = ready!(self.port.poll_reserve(ticket, cx));
+        while let Stage::Reserving(reservation) = &mut self.stage {
+            let reserved = ready!(self.route.poll_reserve(reservation, cx));
             let message = self.message.take().expect("it stands in line");
             let envelope = Envelope {
                 message,
                 attachment: Some(slot.attachment()),
             };
-            let pushed = match reserved {
-                Ok(()) => self.port.push_reserved(ticket, envelope),
-                Err(why) => Err(Refused { envelope, why }.into()),
+            let result = match reserved {
+                Ok(()) => self.route.push_reserved(reservation, envelope),
+                Err(reason) => Err(Refused { envelope, reason }.into()),
             };
-            match pushed {
+            match result {
                 Ok(()) => self.stage = Stage::Sent,
-                Err(why) => self.not_pushed(why, slot, timing)?,
+                Err(undelivered) => self.handle_undelivered(undelivered, slot, timing)?,
             }
         }
         Poll::Ready(Ok(()))
     }
 
-    fn leave_line(&mut self) {
-        if let Stage::InLine(ticket) = &mut self.stage {
-            self.port.release(ticket);
-            self.stage = Stage::Ended;
+    fn cancel_reservation(&mut self) {
+        if let Stage::Reserving(reservation) = &mut self.stage {
+            self.route.release(reservation);
+            self.stage = Stage::Done;
         }
     }
 }
 
 impl Timing {
     /// Sets the alarm of the first of time-out and the task's deadline, once.
-    fn arm(
+    fn arm_timer(
         &mut self,
         environment: &Environment,
-        target: &dyn Fn() -> Arc<dyn Subject>,
-        due: &Due,
-        slot: &dyn SharedSlot,
+        target: &dyn Fn() -> Arc<dyn AnyActor>,
+        ask_deadline: &AskDeadline,
+        slot: &dyn AnyReplySlot,
     ) {
-        if self.alarm.is_none() {
-            let at = match self.outside {
-                None => due
-                    .at(environment)
-                    .unwrap_or_else(|| self.set_due(due, Deadline::current(), environment)),
-                Some(Outside(deadline)) => self.first_of(deadline),
+        if self.timer.is_none() {
+            let expires_at = match self.outer_deadline {
+                None => ask_deadline.instant(environment).unwrap_or_else(|| {
+                    self.set_deadline(ask_deadline, Deadline::current(), environment)
+                }),
+                Some(OuterDeadline(deadline)) => self.effective_deadline(deadline),
             };
-            self.alarm = Some(environment.alarms.set(at, slot.alarm()));
+            self.timer = Some(
+                environment
+                    .timer_driver
+                    .schedule(expires_at, slot.timer_callback()),
+            );
         }
-        if self.waiting.is_none() {
-            self.waiting = Waiting::begin(target);
+        if self.wait_guard.is_none() {
+            self.wait_guard = WaitGuard::register(target);
         }
     }
 
-    fn set_due(&self, due: &Due, deadline: Option<Deadline>, environment: &Environment) -> Instant {
-        let at = self.first_of(deadline);
-        due.set(at, environment);
-        at
+    fn set_deadline(
+        &self,
+        ask_deadline: &AskDeadline,
+        deadline: Option<Deadline>,
+        environment: &Environment,
+    ) -> Instant {
+        let expires_at = self.effective_deadline(deadline);
+        ask_deadline.set(expires_at, environment);
+        expires_at
     }
 
     /// The end of its time-out, or of the deadline if that is sooner.
-    fn first_of(&self, deadline: Option<Deadline>) -> Instant {
-        let latest = later(self.timeout);
-        deadline.map_or(latest, |deadline| latest.min(deadline.instant()))
+    fn effective_deadline(&self, deadline: Option<Deadline>) -> Instant {
+        let timeout_at = instant_after(self.timeout);
+        deadline.map_or(timeout_at, |deadline| timeout_at.min(deadline.instant()))
     }
 }
 
@@ -475,7 +492,7 @@ fn poll_budget(cx: &mut Context<'_>) -> Poll<()> {
 impl<M, R: Send + 'static> fmt::Debug for Ask<'_, M, R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Ask")
-            .field("target", &self.request.port.path())
+            .field("target", &self.request.route.path())
             .finish_non_exhaustive()
     }
 }

@@ -11,7 +11,7 @@ use tokio::runtime::Handle;
 use super::actor_ref::ActorRef;
 use super::error::{AskError, SendError};
 use super::reply::Reply;
-use crate::time::{Alarms, park_until};
+use crate::time::{TimerDriver, park_until};
 
 impl<M: Send + 'static> ActorRef<M> {
     /// [`tell`](Self::tell) from sync code: blocks the thread while there is no room, for at most
@@ -32,10 +32,10 @@ impl<M: Send + 'static> ActorRef<M> {
     /// When called from async code: blocking a worker of the runtime could block what it waits for.
     /// The hooks of a blocking actor run on a thread of its own and may call it.
     pub fn blocking_tell(&self, message: M) -> Result<(), SendError<M>> {
-        match self.port().environment().runtime() {
-            Some(runtime) => wait(
+        match self.inner().environment().runtime() {
+            Some(runtime) => block_on_with_timers(
                 runtime,
-                &self.port().environment().alarms,
+                &self.inner().environment().timer_driver,
                 self.tell(message),
             ),
             None => Err(SendError::Stopped(message)),
@@ -65,13 +65,17 @@ impl<M: Send + 'static> ActorRef<M> {
     /// });
     /// # }
     /// ```
-    pub fn blocking_ask<R, F>(&self, make: F) -> Result<R, AskError>
+    pub fn blocking_ask<R, F>(&self, make_message: F) -> Result<R, AskError>
     where
         R: Send + 'static,
         F: FnOnce(Reply<R>) -> M,
     {
-        match self.port().environment().runtime() {
-            Some(runtime) => wait(runtime, &self.port().environment().alarms, self.ask(make)),
+        match self.inner().environment().runtime() {
+            Some(runtime) => block_on_with_timers(
+                runtime,
+                &self.inner().environment().timer_driver,
+                self.ask(make_message),
+            ),
             None => Err(AskError::Stopped),
         }
     }
@@ -79,25 +83,29 @@ impl<M: Send + 'static> ActorRef<M> {
 
 /// Blocks on a verb, and rings the alarms meanwhile: a runtime of one thread may have nobody who
 /// drives it, and then no time-out would pass.
-fn wait<T>(runtime: &Handle, alarms: &Alarms, verb: impl Future<Output = T>) -> T {
-    let waker = Waker::from(Arc::new(Unpark(thread::current())));
-    let mut verb = pin!(verb);
+fn block_on_with_timers<T>(
+    runtime: &Handle,
+    timer_driver: &TimerDriver,
+    future: impl Future<Output = T>,
+) -> T {
+    let waker = Waker::from(Arc::new(ThreadWaker(thread::current())));
+    let mut future = pin!(future);
     // All in one poll: what `block_on` is for here is its context, and its panic in async code.
     runtime.block_on(async {
         loop {
-            let polled = verb.as_mut().poll(&mut Context::from_waker(&waker));
+            let polled = future.as_mut().poll(&mut Context::from_waker(&waker));
             if let Poll::Ready(output) = polled {
                 return output;
             }
-            park_until(alarms.ring_due());
+            park_until(timer_driver.fire_due());
         }
     })
 }
 
 /// Wakes a thread that is parked.
-struct Unpark(Thread);
+struct ThreadWaker(Thread);
 
-impl Wake for Unpark {
+impl Wake for ThreadWaker {
     fn wake(self: Arc<Self>) {
         self.0.unpark();
     }

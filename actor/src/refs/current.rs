@@ -6,16 +6,16 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
-use super::deliver::Subject;
+use super::deliver::AnyActor;
 
 thread_local! {
-    static CURRENT: Cell<Option<Arc<dyn Subject>>> = const { Cell::new(None) };
+    static CURRENT: Cell<Option<Arc<dyn AnyActor>>> = const { Cell::new(None) };
 }
 
 /// Runs `poll` as `subject`, which is handed back afterwards, also when it panics.
-pub(crate) fn enter<T>(subject: &mut Option<Arc<dyn Subject>>, poll: impl FnOnce() -> T) -> T {
+pub(crate) fn enter<T>(actor: &mut Option<Arc<dyn AnyActor>>, poll: impl FnOnce() -> T) -> T {
     /// Swaps the two, once to enter and once to leave.
-    struct Entered<'a>(&'a mut Option<Arc<dyn Subject>>);
+    struct Entered<'a>(&'a mut Option<Arc<dyn AnyActor>>);
 
     impl Entered<'_> {
         fn swap(&mut self) {
@@ -29,53 +29,56 @@ pub(crate) fn enter<T>(subject: &mut Option<Arc<dyn Subject>>, poll: impl FnOnce
         }
     }
 
-    let mut entered = Entered(subject);
+    let mut entered = Entered(actor);
     entered.swap();
     poll()
 }
 
-fn with<T>(look: impl FnOnce(Option<&Arc<dyn Subject>>) -> T) -> T {
+fn with_current<T>(f: impl FnOnce(Option<&Arc<dyn AnyActor>>) -> T) -> T {
     CURRENT.with(|slot| {
-        let subject = slot.take();
-        let result = look(subject.as_ref());
-        slot.set(subject);
+        let actor = slot.take();
+        let result = f(actor.as_ref());
+        slot.set(actor);
         result
     })
 }
 
 /// The actor that runs here, if one does.
-pub(crate) fn subject() -> Option<Arc<dyn Subject>> {
-    with(|subject| subject.cloned())
+pub(crate) fn get() -> Option<Arc<dyn AnyActor>> {
+    with_current(|actor| actor.cloned())
 }
 
 /// Whether the actor that runs here is the one behind `other`. Ids are a system's own, and actors
 /// of several systems may send to each other.
-pub(crate) fn is(other: &dyn Subject) -> bool {
-    with(|subject| {
-        subject.is_some_and(|subject| {
-            subject.id() == other.owner() && Arc::ptr_eq(subject.environment(), other.environment())
+pub(crate) fn is(other: &dyn AnyActor) -> bool {
+    with_current(|actor| {
+        actor.is_some_and(|actor| {
+            actor.id() == other.owner_id() && Arc::ptr_eq(actor.environment(), other.environment())
         })
     })
 }
 
 /// Shows in `inspect()` that the actor that runs here waits, until dropped.
-pub(crate) struct Waiting {
-    waiter: Arc<dyn Subject>,
+pub(crate) struct WaitGuard {
+    waiter: Arc<dyn AnyActor>,
     /// Where the one lies for whom it waits, and whom the waiter holds meanwhile.
-    address: usize,
+    target_address: usize,
 }
 
-impl Waiting {
-    pub(crate) fn begin(target: impl FnOnce() -> Arc<dyn Subject>) -> Option<Self> {
-        let (waiter, target) = (subject()?, target());
-        let address = Arc::as_ptr(&target).addr();
-        waiter.waits_for(target);
-        Some(Self { waiter, address })
+impl WaitGuard {
+    pub(crate) fn register(target: impl FnOnce() -> Arc<dyn AnyActor>) -> Option<Self> {
+        let (waiter, target) = (get()?, target());
+        let target_address = Arc::as_ptr(&target).addr();
+        waiter.add_wait_target(target);
+        Some(Self {
+            waiter,
+            target_address,
+        })
     }
 }
 
-impl Drop for Waiting {
+impl Drop for WaitGuard {
     fn drop(&mut self) {
-        self.waiter.waited_for(self.address);
+        self.waiter.remove_wait_target(self.target_address);
     }
 }

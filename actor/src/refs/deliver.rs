@@ -5,19 +5,19 @@ use std::task::{Context, Poll};
 
 use crate::environment::Environment;
 use crate::id::{ActorId, ActorPath};
-use crate::mailbox::{Envelope, Refusal, Refused, Ticket};
+use crate::mailbox::{Envelope, RefusalReason, Refused, Reservation};
 use crate::signal::{StopReason, Terminated};
 
 /// Who stands behind a reference, whatever its messages are.
-pub(crate) trait Subject: Send + Sync {
+pub(crate) trait AnyActor: Send + Sync {
     /// The identity of this way to the actor: an adapter has one of its own.
     fn id(&self) -> ActorId;
 
     /// The actor whose mailbox the messages end up in.
-    fn owner(&self) -> ActorId;
+    fn owner_id(&self) -> ActorId;
 
     /// That actor itself; a way to it may end earlier.
-    fn actor(self: Arc<Self>) -> Arc<dyn Subject>;
+    fn into_owner(self: Arc<Self>) -> Arc<dyn AnyActor>;
 
     fn path(&self) -> ActorPath;
 
@@ -39,7 +39,7 @@ pub(crate) trait Subject: Send + Sync {
     }
 
     /// How full its mailbox is, from 0 to 1.
-    fn fullness(&self) -> f64;
+    fn utilization(&self) -> f64;
 
     /// Tells `watcher` of the actor's end, at once if it has ended; replaces the one of its id.
     fn watch(&self, watcher: Watcher);
@@ -48,40 +48,40 @@ pub(crate) trait Subject: Send + Sync {
 
     /// Whether it is known only as long as somebody has a reference to it, as an actor of another
     /// node: so whoever watches it keeps one.
-    fn is_borrowed(&self) -> bool {
+    fn watch_needs_strong_ref(&self) -> bool {
         false
     }
 
     /// Notes that this actor waits for `other`.
-    fn waits_for(&self, other: Arc<dyn Subject>);
+    fn add_wait_target(&self, target: Arc<dyn AnyActor>);
 
     /// All for whom it waits.
-    fn waiting(&self) -> Vec<Arc<dyn Subject>>;
+    fn wait_targets(&self) -> Vec<Arc<dyn AnyActor>>;
 
     /// Notes that it does no more.
-    fn waited_for(&self, address: usize);
+    fn remove_wait_target(&self, address: usize);
 }
 
 /// A way that leads to another one: all but its identity is that one's.
-pub(crate) trait Detour: Send + Sync {
+pub(crate) trait Forwarder: Send + Sync {
     fn own_id(&self) -> ActorId;
 
-    fn target(&self) -> &dyn Subject;
+    fn target(&self) -> &dyn AnyActor;
 
-    fn shared_target(&self) -> Arc<dyn Subject>;
+    fn target_arc(&self) -> Arc<dyn AnyActor>;
 }
 
-impl<T: Detour> Subject for T {
+impl<T: Forwarder> AnyActor for T {
     fn id(&self) -> ActorId {
         self.own_id()
     }
 
-    fn owner(&self) -> ActorId {
-        self.target().owner()
+    fn owner_id(&self) -> ActorId {
+        self.target().owner_id()
     }
 
-    fn actor(self: Arc<Self>) -> Arc<dyn Subject> {
-        self.shared_target().actor()
+    fn into_owner(self: Arc<Self>) -> Arc<dyn AnyActor> {
+        self.target_arc().into_owner()
     }
 
     fn path(&self) -> ActorPath {
@@ -93,11 +93,11 @@ impl<T: Detour> Subject for T {
     }
 
     fn stop(self: Arc<Self>) {
-        self.shared_target().stop();
+        self.target_arc().stop();
     }
 
     fn kill(self: Arc<Self>) {
-        self.shared_target().kill();
+        self.target_arc().kill();
     }
 
     fn is_stopped(&self) -> bool {
@@ -108,8 +108,8 @@ impl<T: Detour> Subject for T {
         self.target().progress()
     }
 
-    fn fullness(&self) -> f64 {
-        self.target().fullness()
+    fn utilization(&self) -> f64 {
+        self.target().utilization()
     }
 
     fn watch(&self, watcher: Watcher) {
@@ -120,54 +120,58 @@ impl<T: Detour> Subject for T {
         self.target().unwatch(watcher);
     }
 
-    fn is_borrowed(&self) -> bool {
-        self.target().is_borrowed()
+    fn watch_needs_strong_ref(&self) -> bool {
+        self.target().watch_needs_strong_ref()
     }
 
-    fn waits_for(&self, other: Arc<dyn Subject>) {
-        self.target().waits_for(other);
+    fn add_wait_target(&self, target: Arc<dyn AnyActor>) {
+        self.target().add_wait_target(target);
     }
 
-    fn waiting(&self) -> Vec<Arc<dyn Subject>> {
-        self.target().waiting()
+    fn wait_targets(&self) -> Vec<Arc<dyn AnyActor>> {
+        self.target().wait_targets()
     }
 
-    fn waited_for(&self, address: usize) {
-        self.target().waited_for(address);
+    fn remove_wait_target(&self, address: usize) {
+        self.target().remove_wait_target(address);
     }
 }
 
 /// Takes messages for an actor: its mailbox, an adapter before it, or the way to another node.
-pub(crate) trait Deliver<M>: Subject {
+pub(crate) trait Deliver<M>: AnyActor {
     /// Takes the message now or not at all.
     fn push(&self, envelope: Envelope<M>) -> Result<(), Undelivered<M>>;
 
-    /// As `push`, for a sender that can yield: it may be told `Refusal::Hasty`, and has to yield
+    /// As `push`, for a sender that can yield: it may be told `Refusal::MustYield`, and has to yield
     /// before it tries again.
-    fn push_in_turn(&self, envelope: Envelope<M>) -> Result<(), Undelivered<M>> {
+    fn push_cooperative(&self, envelope: Envelope<M>) -> Result<(), Undelivered<M>> {
         self.push(envelope)
     }
 
-    /// `push_in_turn` of a plain message, by value: what is written to memory in parts and read as
+    /// `push_cooperative` of a plain message, by value: what is written to memory in parts and read as
     /// a whole at once costs a third of a push.
     #[inline]
     fn tell(&self, message: M) -> Result<(), Undelivered<M>> {
-        self.push_in_turn(Envelope::plain(message))
+        self.push_cooperative(Envelope::new(message))
     }
 
     /// Waits for a place. Admission does not depend on the message, so that a message is converted
     /// or encoded only once there is room for it.
-    fn poll_reserve(&self, ticket: &mut Ticket, cx: &mut Context<'_>) -> Poll<Result<(), Refusal>>;
+    fn poll_reserve(
+        &self,
+        reservation: &mut Reservation,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<(), RefusalReason>>;
 
     /// Takes the message into the place that was reserved.
     fn push_reserved(
         &self,
-        ticket: &mut Ticket,
+        reservation: &mut Reservation,
         envelope: Envelope<M>,
     ) -> Result<(), Undelivered<M>>;
 
     /// Gives a place, or the wait for one, back.
-    fn release(&self, ticket: &mut Ticket);
+    fn release(&self, reservation: &mut Reservation);
 
     /// The way to the same actor on which no message is lost with a connection, where there is one.
     #[cfg(feature = "remote")]
@@ -177,62 +181,62 @@ pub(crate) trait Deliver<M>: Subject {
 
     /// Whether it leads to another node.
     #[cfg(feature = "remote")]
-    fn is_distant(&self) -> bool {
+    fn is_remote(&self) -> bool {
         false
     }
 }
 
 /// Chooses, of several actors, the one that gets a message.
-pub(crate) trait Choose<M>: Send + Sync {
+pub(crate) trait Router<M>: Send + Sync {
     /// One that has not ended, or who stands for all of them while there is none.
-    fn choose(&self, message: &M) -> Arc<dyn Deliver<M>>;
+    fn select(&self, message: &M) -> Arc<dyn Deliver<M>>;
 
     /// How full their mailboxes are in the mean, from 0 to 1.
-    fn fullness(&self) -> f64;
+    fn utilization(&self) -> f64;
 
     /// Whether nobody is to come who could be chosen.
-    fn is_over(&self) -> bool;
+    fn is_closed(&self) -> bool;
 
     /// Stands for all of them while none is chosen.
-    fn nobody(&self) -> &Arc<dyn Deliver<M>>;
+    fn fallback(&self) -> &Arc<dyn Deliver<M>>;
 }
 
 /// The way to an actor, borrowed from a reference or chosen for one message.
-pub(crate) enum Way<'a, M> {
+pub(crate) enum Route<'a, M> {
     Borrowed(&'a Arc<dyn Deliver<M>>),
-    Chosen(Arc<dyn Deliver<M>>),
+    Resolved(Arc<dyn Deliver<M>>),
     /// Not chosen yet: that is done when the message is sent, not when its future is made.
-    Open(Arc<dyn Choose<M>>),
+    Unresolved(Arc<dyn Router<M>>),
 }
 
-impl<M> Way<'_, M> {
+impl<M> Route<'_, M> {
     /// Settles on one of several for this message, and hands out who has chosen.
     #[inline]
-    pub(super) fn settle(&mut self, message: &M) -> Option<Arc<dyn Choose<M>>> {
-        let Self::Open(several) = self else {
+    pub(super) fn resolve(&mut self, message: &M) -> Option<Arc<dyn Router<M>>> {
+        let Self::Unresolved(router) = self else {
             return None;
         };
-        let several = Arc::clone(several);
-        *self = Self::Chosen(several.choose(message));
-        Some(several)
+        let router = Arc::clone(router);
+        *self = Self::Resolved(router.select(message));
+        Some(router)
     }
 
     /// Settles on another one, after the one that was chosen has ended; false if none is to come.
-    pub(super) fn settle_anew(&mut self, several: &dyn Choose<M>, message: &M) -> bool {
-        *self = Self::Chosen(several.choose(message));
-        !several.is_over()
+    pub(super) fn reroute(&mut self, router: &dyn Router<M>, message: &M) -> bool {
+        *self = Self::Resolved(router.select(message));
+        !router.is_closed()
     }
 }
 
-impl<M> std::ops::Deref for Way<'_, M> {
+impl<M> std::ops::Deref for Route<'_, M> {
     type Target = Arc<dyn Deliver<M>>;
 
     #[inline]
     fn deref(&self) -> &Self::Target {
         match self {
-            Self::Borrowed(port) => port,
-            Self::Chosen(port) => port,
-            Self::Open(several) => several.nobody(),
+            Self::Borrowed(target) => target,
+            Self::Resolved(target) => target,
+            Self::Unresolved(router) => router.fallback(),
         }
     }
 }
@@ -242,7 +246,7 @@ pub(crate) enum Undelivered<M> {
     /// It is still here.
     Refused(Refused<M>),
     /// It was consumed on the way; it has been counted.
-    Lost(Refusal),
+    Lost(RefusalReason),
 }
 
 impl<M> From<Refused<M>> for Undelivered<M> {
@@ -272,17 +276,17 @@ impl WatcherId {
 pub(crate) struct Watcher {
     /// Who watches, so that it can be taken back.
     pub(crate) id: WatcherId,
-    pub(crate) tell: Box<dyn FnOnce(Terminated) + Send>,
+    pub(crate) callback: Box<dyn FnOnce(Terminated) + Send>,
 }
 
 /// Nobody: stands where all have ended whom a message could have gone to.
-pub(crate) struct Nobody {
+pub(crate) struct DeadRef {
     id: ActorId,
     path: ActorPath,
     environment: Arc<Environment>,
 }
 
-impl Nobody {
+impl DeadRef {
     pub(crate) fn new(path: ActorPath, environment: Arc<Environment>) -> Self {
         Self {
             id: environment.next_id(),
@@ -292,16 +296,16 @@ impl Nobody {
     }
 }
 
-impl Subject for Nobody {
+impl AnyActor for DeadRef {
     fn id(&self) -> ActorId {
         self.id
     }
 
-    fn owner(&self) -> ActorId {
+    fn owner_id(&self) -> ActorId {
         self.id
     }
 
-    fn actor(self: Arc<Self>) -> Arc<dyn Subject> {
+    fn into_owner(self: Arc<Self>) -> Arc<dyn AnyActor> {
         self
     }
 
@@ -325,13 +329,13 @@ impl Subject for Nobody {
         (None, 0)
     }
 
-    fn fullness(&self) -> f64 {
+    fn utilization(&self) -> f64 {
         0.0
     }
 
     fn watch(&self, watcher: Watcher) {
         let (path, reason) = (self.path.clone(), StopReason::Stopped);
-        (watcher.tell)(Terminated {
+        (watcher.callback)(Terminated {
             id: self.id,
             path,
             reason,
@@ -340,11 +344,11 @@ impl Subject for Nobody {
 
     fn unwatch(&self, _watcher: WatcherId) {}
 
-    fn waits_for(&self, _other: Arc<dyn Subject>) {}
+    fn add_wait_target(&self, _target: Arc<dyn AnyActor>) {}
 
-    fn waiting(&self) -> Vec<Arc<dyn Subject>> {
+    fn wait_targets(&self) -> Vec<Arc<dyn AnyActor>> {
         Vec::new()
     }
 
-    fn waited_for(&self, _address: usize) {}
+    fn remove_wait_target(&self, _address: usize) {}
 }

@@ -7,7 +7,7 @@ use thiserror::Error;
 
 use super::deliver::Undelivered;
 use crate::failure::Failure;
-use crate::mailbox::{Refusal, Refused};
+use crate::mailbox::{RefusalReason, Refused};
 
 /// A `tell` that did not queue its message.
 ///
@@ -27,7 +27,7 @@ pub enum SendError<M> {
     Stopped(M),
     /// Something on its way could not deal with it: a closure of the mailbox's policy panicked, or
     /// it can't be written to another node, as it is too long. The log has the reason.
-    Policy(M),
+    Unprocessable(M),
     /// A time-out of zero can't be kept; use `try_tell` to not wait at all.
     ZeroTimeout(M),
     /// The message was used up on the way (its adapter panicked, or the actor stopped after the
@@ -43,7 +43,7 @@ impl<M> SendError<M> {
             | Self::Full(message)
             | Self::SelfFull(message)
             | Self::Stopped(message)
-            | Self::Policy(message)
+            | Self::Unprocessable(message)
             | Self::ZeroTimeout(message) => Some(message),
             Self::Lost => None,
         }
@@ -58,43 +58,43 @@ impl<M> SendError<M> {
     /// The same error without the message, for `?` where the message type is not `Sync`.
     #[must_use]
     pub fn without_message(self) -> SendError<()> {
-        self.split().0
+        self.into_parts().0
     }
 
     /// Why a message was refused, with the message.
-    pub(super) fn refused(message: M, why: Refusal) -> Self {
-        match why {
-            Refusal::Stopped => Self::Stopped(message),
-            Refusal::Policy => Self::Policy(message),
-            Refusal::Full { .. }
-            | Refusal::Overflow
-            | Refusal::Hasty
-            | Refusal::Displaced
-            | Refusal::Shed
-            | Refusal::Expired => Self::Full(message),
+    pub(super) fn from_refusal(message: M, reason: RefusalReason) -> Self {
+        match reason {
+            RefusalReason::Stopped => Self::Stopped(message),
+            RefusalReason::ClosurePanicked => Self::Unprocessable(message),
+            RefusalReason::Full { .. }
+            | RefusalReason::Overflow
+            | RefusalReason::MustYield
+            | RefusalReason::Displaced
+            | RefusalReason::Shed
+            | RefusalReason::Expired => Self::Full(message),
         }
     }
 
     /// The error and its message apart.
-    pub(super) fn split(self) -> (SendError<()>, Option<M>) {
+    pub(super) fn into_parts(self) -> (SendError<()>, Option<M>) {
         match self {
             Self::Timeout(m) => (SendError::Timeout(()), Some(m)),
             Self::Full(m) => (SendError::Full(()), Some(m)),
             Self::SelfFull(m) => (SendError::SelfFull(()), Some(m)),
             Self::Stopped(m) => (SendError::Stopped(()), Some(m)),
-            Self::Policy(m) => (SendError::Policy(()), Some(m)),
+            Self::Unprocessable(m) => (SendError::Unprocessable(()), Some(m)),
             Self::ZeroTimeout(m) => (SendError::ZeroTimeout(()), Some(m)),
             Self::Lost => (SendError::Lost, None),
         }
     }
 
-    fn text(&self) -> &'static str {
+    fn as_str(&self) -> &'static str {
         match self {
             Self::Timeout(_) => "the mailbox stayed full until the time-out",
             Self::Full(_) => "the mailbox is full",
             Self::SelfFull(_) => "the actor has filled its own mailbox",
             Self::Stopped(_) => "the actor has stopped",
-            Self::Policy(_) => "it can't be taken as it is: the log has the reason",
+            Self::Unprocessable(_) => "it can't be taken as it is: the log has the reason",
             Self::ZeroTimeout(_) => "a time-out of zero; use try_tell to not wait",
             Self::Lost => "the message was lost while it was converted",
         }
@@ -111,7 +111,7 @@ pub enum TrySendError<M> {
     Stopped(M),
     /// Something on its way could not deal with it: a closure of the mailbox's policy panicked, or
     /// it can't be written to another node, as it is too long. The log has the reason.
-    Policy(M),
+    Unprocessable(M),
     /// The message was used up on the way and never queued.
     Lost,
 }
@@ -120,7 +120,9 @@ impl<M> TrySendError<M> {
     /// The message, where it still exists.
     pub fn into_message(self) -> Option<M> {
         match self {
-            Self::Full(message) | Self::Stopped(message) | Self::Policy(message) => Some(message),
+            Self::Full(message) | Self::Stopped(message) | Self::Unprocessable(message) => {
+                Some(message)
+            }
             Self::Lost => None,
         }
     }
@@ -131,11 +133,11 @@ impl<M> TrySendError<M> {
         Outcome::Refused
     }
 
-    fn text(&self) -> &'static str {
+    fn as_str(&self) -> &'static str {
         match self {
             Self::Full(_) => "the mailbox is full",
             Self::Stopped(_) => "the actor has stopped",
-            Self::Policy(_) => "it can't be taken as it is: the log has the reason",
+            Self::Unprocessable(_) => "it can't be taken as it is: the log has the reason",
             Self::Lost => "the message was lost while it was converted",
         }
     }
@@ -145,7 +147,10 @@ impl<M> From<Undelivered<M>> for SendError<M> {
     fn from(undelivered: Undelivered<M>) -> Self {
         match undelivered {
             Undelivered::Lost(_) => Self::Lost,
-            Undelivered::Refused(Refused { envelope, why }) => Self::refused(envelope.message, why),
+            Undelivered::Refused(Refused {
+                envelope,
+                reason: why,
+            }) => Self::from_refusal(envelope.message, why),
         }
     }
 }
@@ -154,7 +159,7 @@ impl<M> From<Undelivered<M>> for TrySendError<M> {
     fn from(undelivered: Undelivered<M>) -> Self {
         match SendError::from(undelivered) {
             SendError::Stopped(message) => Self::Stopped(message),
-            SendError::Policy(message) => Self::Policy(message),
+            SendError::Unprocessable(message) => Self::Unprocessable(message),
             SendError::Lost => Self::Lost,
             SendError::Full(message)
             | SendError::SelfFull(message)
@@ -165,17 +170,17 @@ impl<M> From<Undelivered<M>> for TrySendError<M> {
 }
 
 /// The message is left out, so that no `M: Debug` is needed.
-macro_rules! show_text {
+macro_rules! impl_error_traits {
     ($name:ident) => {
         impl<M> fmt::Display for $name<M> {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str(self.text())
+                f.write_str(self.as_str())
             }
         }
 
         impl<M> fmt::Debug for $name<M> {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                write!(f, concat!(stringify!($name), "({})"), self.text())
+                write!(f, concat!(stringify!($name), "({})"), self.as_str())
             }
         }
 
@@ -183,8 +188,8 @@ macro_rules! show_text {
     };
 }
 
-show_text!(SendError);
-show_text!(TrySendError);
+impl_error_traits!(SendError);
+impl_error_traits!(TrySendError);
 
 /// An `ask` without an answer. [`outcome`](Self::outcome) says whether it may have been handled.
 #[derive(Debug, Clone, Error)]
@@ -206,7 +211,7 @@ pub enum AskError {
     #[error("a newer message took its place")]
     Displaced,
     /// Refused: it waited too long in a mailbox that is overloaded and
-    /// [sheds](crate::MailboxSettings::shed). Ask less often, or not at once again.
+    /// [sheds](crate::MailboxConfig::shed). Ask less often, or not at once again.
     #[error("it was shed by an overloaded mailbox")]
     Shed,
     /// Refused: its time, or the task's deadline, was up before a handler began with it, and none
@@ -216,7 +221,7 @@ pub enum AskError {
     /// Refused: something on its way could not deal with it, such as a closure that panicked. It,
     /// or its answer, may be too long for another node. The log has the reason.
     #[error("it can't be taken as it is: the log of the sending or receiving node has the reason")]
-    Policy,
+    Unprocessable,
     /// Refused: a time-out of zero can't be kept.
     #[error("a time-out of zero")]
     ZeroTimeout,
@@ -252,7 +257,7 @@ impl AskError {
             | Self::Displaced
             | Self::Shed
             | Self::Expired
-            | Self::Policy
+            | Self::Unprocessable
             | Self::ZeroTimeout => Outcome::Refused,
             Self::Timeout | Self::NoReply | Self::Failed(_) | Self::Killed | Self::NodeLost => {
                 Outcome::Unknown
@@ -261,15 +266,17 @@ impl AskError {
     }
 }
 
-impl From<Refusal> for AskError {
-    fn from(why: Refusal) -> Self {
-        match why {
-            Refusal::Full { .. } | Refusal::Overflow | Refusal::Hasty => Self::Full,
-            Refusal::Stopped => Self::Stopped,
-            Refusal::Displaced => Self::Displaced,
-            Refusal::Expired => Self::Expired,
-            Refusal::Shed => Self::Shed,
-            Refusal::Policy => Self::Policy,
+impl From<RefusalReason> for AskError {
+    fn from(reason: RefusalReason) -> Self {
+        match reason {
+            RefusalReason::Full { .. } | RefusalReason::Overflow | RefusalReason::MustYield => {
+                Self::Full
+            }
+            RefusalReason::Stopped => Self::Stopped,
+            RefusalReason::Displaced => Self::Displaced,
+            RefusalReason::Expired => Self::Expired,
+            RefusalReason::Shed => Self::Shed,
+            RefusalReason::ClosurePanicked => Self::Unprocessable,
         }
     }
 }
@@ -277,7 +284,9 @@ impl From<Refusal> for AskError {
 impl<M> From<Undelivered<M>> for AskError {
     fn from(undelivered: Undelivered<M>) -> Self {
         match undelivered {
-            Undelivered::Lost(why) | Undelivered::Refused(Refused { why, .. }) => why.into(),
+            Undelivered::Lost(reason) | Undelivered::Refused(Refused { reason, .. }) => {
+                reason.into()
+            }
         }
     }
 }

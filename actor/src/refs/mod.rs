@@ -3,18 +3,18 @@
 mod actor_ref;
 mod adapter;
 mod ask;
+mod ask_deadline;
 mod blocking;
 pub(crate) mod current;
 mod deliver;
-mod due;
 mod error;
 mod guarded;
-mod place;
+mod permit;
 mod reply;
+pub(crate) mod reply_slot;
 #[cfg(feature = "tower")]
 mod service;
 mod sink;
-pub(crate) mod slot;
 mod target;
 mod tell;
 
@@ -23,13 +23,13 @@ pub(crate) use actor_ref::terminated;
 pub(crate) use adapter::Adapter;
 pub use ask::Ask;
 pub(crate) use deliver::{
-    Choose, Deliver, Detour, Nobody, Subject, Undelivered, Watcher, WatcherId, Way,
+    AnyActor, DeadRef, Deliver, Forwarder, Route, Router, Undelivered, Watcher, WatcherId,
 };
 pub use error::{AskError, SendError, TrySendError};
 pub use guarded::{
-    ClassifyAnswer, Guarded, GuardedAsk, GuardedCause, GuardedError, GuardedTell, MakeMessage,
+    ClassifyReply, GuardedAsk, GuardedCause, GuardedError, GuardedRef, GuardedTell, MakeMessage,
 };
-pub(crate) use place::Place;
+pub(crate) use permit::Permit;
 pub use reply::Reply;
 #[cfg(feature = "tower")]
 pub use service::{ActorService, ServiceAsk};

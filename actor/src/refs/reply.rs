@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::error::AskError;
-use super::slot::{ReplyPort, Slot};
+use super::reply_slot::{ReplySink, ReplySlot};
 
 /// Where the answer to one ask goes.
 ///
@@ -27,21 +27,21 @@ use super::slot::{ReplyPort, Slot};
 /// # }
 /// ```
 #[must_use = "an ask whose reply is dropped ends with AskError::NoReply"]
-pub struct Reply<R>(Option<Arc<Slot<R>>>);
+pub struct Reply<R>(Option<Arc<ReplySlot<R>>>);
 
 impl<R> Reply<R> {
-    pub(crate) fn new(slot: Arc<Slot<R>>) -> Self {
+    pub(crate) fn new(slot: Arc<ReplySlot<R>>) -> Self {
         Self(Some(slot))
     }
 
     /// For a message that is not sent: nobody waits.
-    pub(crate) fn to_nobody() -> Self {
+    pub(crate) fn detached() -> Self {
         Self(None)
     }
 
     /// Answers. When the asker has given up meanwhile, the answer is dropped.
-    pub fn send(self, answer: R) {
-        drop(self.try_send(answer));
+    pub fn send(self, value: R) {
+        drop(self.try_send(value));
     }
 
     /// Answers, or gives the answer back when nobody waits for it any more.
@@ -49,16 +49,16 @@ impl<R> Reply<R> {
     /// # Errors
     ///
     /// The answer, when the asker's time-out has passed or its future was dropped.
-    pub fn try_send(mut self, answer: R) -> Result<(), R> {
+    pub fn try_send(mut self, value: R) -> Result<(), R> {
         match self.0.take() {
-            Some(slot) => slot.answer(answer),
-            None => Err(answer),
+            Some(slot) => slot.send(value),
+            None => Err(value),
         }
     }
 
     /// Whether somebody still waits for the answer; a long computation may ask before it goes on.
     #[must_use]
-    pub fn is_wanted(&self) -> bool {
+    pub fn is_awaited(&self) -> bool {
         self.0.as_ref().is_some_and(|slot| slot.is_open())
     }
 
@@ -77,44 +77,44 @@ impl<R> Reply<R> {
         R: Send + 'static,
     {
         if self.0.is_none() {
-            return Reply::to_nobody();
+            return Reply::detached();
         }
         let reply = self;
-        Reply::through(Adapted { reply, convert }).0
+        Reply::with_sink(AdaptedReply { reply, convert }).0
     }
 
     /// A reply whose answer goes to `port`, and the slot that a mailbox is to keep beside it.
-    pub(crate) fn through(port: impl ReplyPort<R> + 'static) -> (Self, Arc<Slot<R>>) {
-        let slot = Arc::new(Slot::with_port(Some(Box::new(port))));
+    pub(crate) fn with_sink(sink: impl ReplySink<R> + 'static) -> (Self, Arc<ReplySlot<R>>) {
+        let slot = Arc::new(ReplySlot::with_sink(Some(Box::new(sink))));
         (Self::new(Arc::clone(&slot)), slot)
     }
 
     /// Where the answer is waited for.
     #[cfg(feature = "remote")]
-    pub(crate) fn slot(&self) -> Option<&Arc<Slot<R>>> {
+    pub(crate) fn slot(&self) -> Option<&Arc<ReplySlot<R>>> {
         self.0.as_ref()
     }
 }
 
 /// Hands answers on that were converted.
-struct Adapted<R, C> {
+struct AdaptedReply<R, C> {
     reply: Reply<R>,
     convert: C,
 }
 
-impl<N, R: Send, C: FnOnce(N) -> R + Send> ReplyPort<N> for Adapted<R, C> {
-    fn hand_on(self: Box<Self>, answer: Result<N, AskError>) {
+impl<N, R: Send, C: FnOnce(N) -> R + Send> ReplySink<N> for AdaptedReply<R, C> {
+    fn forward(self: Box<Self>, result: Result<N, AskError>) {
         let Self { mut reply, convert } = *self;
-        match answer {
-            Ok(answer) => reply.send(convert(answer)),
+        match result {
+            Ok(value) => reply.send(convert(value)),
             // It was dropped, and so is this one.
             Err(AskError::NoReply) => drop(reply),
             Err(error) => drop(reply.0.take().map(|slot| slot.fail(error))),
         }
     }
 
-    fn is_wanted(&self) -> bool {
-        self.reply.is_wanted()
+    fn is_awaited(&self) -> bool {
+        self.reply.is_awaited()
     }
 }
 
@@ -122,7 +122,7 @@ impl<R> Drop for Reply<R> {
     #[inline]
     fn drop(&mut self) {
         if let Some(slot) = &self.0 {
-            slot.reply_dropped();
+            slot.on_reply_dropped();
         }
     }
 }
@@ -130,7 +130,7 @@ impl<R> Drop for Reply<R> {
 impl<R> fmt::Debug for Reply<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Reply")
-            .field("is_wanted", &self.is_wanted())
+            .field("is_wanted", &self.is_awaited())
             .finish()
     }
 }

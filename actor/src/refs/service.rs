@@ -11,7 +11,7 @@ use tower_service::Service;
 
 use super::actor_ref::ActorRef;
 use super::ask::Ask;
-use super::deliver::Way;
+use super::deliver::Route;
 use super::error::AskError;
 use super::reply::Reply;
 
@@ -21,8 +21,8 @@ use super::reply::Reply;
 /// is no reservation that a caller could hold and forget, and clones need to share nothing.
 pub struct ActorService<M, Q, R, F> {
     actor: ActorRef<M>,
-    make: Arc<F>,
-    types: PhantomData<fn(Q) -> R>,
+    make_message: Arc<F>,
+    _marker: PhantomData<fn(Q) -> R>,
 }
 
 impl<M: Send + 'static> ActorRef<M> {
@@ -49,14 +49,14 @@ impl<M: Send + 'static> ActorRef<M> {
     /// # Ok(()) }
     /// ```
     #[must_use]
-    pub fn service<Q, R, F>(&self, make: F) -> ActorService<M, Q, R, F>
+    pub fn service<Q, R, F>(&self, make_message: F) -> ActorService<M, Q, R, F>
     where
         F: Fn(Q, Reply<R>) -> M,
     {
         ActorService {
             actor: self.clone(),
-            make: Arc::new(make),
-            types: PhantomData,
+            make_message: Arc::new(make_message),
+            _marker: PhantomData,
         }
     }
 }
@@ -79,8 +79,8 @@ where
     }
 
     fn call(&mut self, request: Q) -> ServiceAsk<M, R> {
-        let way = Way::Chosen(Arc::clone(self.actor.port()));
-        ServiceAsk(Ask::new(way, |reply| (self.make)(request, reply)))
+        let route = Route::Resolved(Arc::clone(self.actor.inner()));
+        ServiceAsk(Ask::new(route, |reply| (self.make_message)(request, reply)))
     }
 }
 
@@ -88,8 +88,8 @@ impl<M, Q, R, F> Clone for ActorService<M, Q, R, F> {
     fn clone(&self) -> Self {
         Self {
             actor: self.actor.clone(),
-            make: Arc::clone(&self.make),
-            types: PhantomData,
+            make_message: Arc::clone(&self.make_message),
+            _marker: PhantomData,
         }
     }
 }

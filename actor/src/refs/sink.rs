@@ -11,14 +11,14 @@ use tokio::task::coop;
 use super::actor_ref::ActorRef;
 use super::deliver::Deliver;
 use super::error::SendError;
-use crate::mailbox::{Envelope, Ticket};
+use crate::mailbox::{Envelope, Reservation};
 
 /// A [`Sink`] into an actor's mailbox; see [`ActorRef::sink`].
 ///
 /// It holds at most one reserved place, which it gives back when dropped.
 pub struct ActorSink<M> {
-    port: Arc<dyn Deliver<M>>,
-    ticket: Ticket,
+    target: Arc<dyn Deliver<M>>,
+    reservation: Reservation,
 }
 
 impl<M: Send + 'static> ActorRef<M> {
@@ -48,8 +48,8 @@ impl<M: Send + 'static> ActorRef<M> {
     #[must_use]
     pub fn sink(&self) -> ActorSink<M> {
         ActorSink {
-            port: Arc::clone(self.port()),
-            ticket: Ticket::Idle,
+            target: Arc::clone(self.inner()),
+            reservation: Reservation::Idle,
         }
     }
 }
@@ -63,7 +63,7 @@ impl<M: Send + 'static> Sink<M> for ActorSink<M> {
         let this = &mut *self;
         // Where the mailbox never lets it wait, it would starve the others of its thread.
         let budget = ready!(coop::poll_proceed(cx));
-        match this.port.poll_reserve(&mut this.ticket, cx) {
+        match this.target.poll_reserve(&mut this.reservation, cx) {
             Poll::Pending => Poll::Pending,
             // Those that refuse or drop newcomers say so when they are given one.
             Poll::Ready(_) => {
@@ -75,13 +75,13 @@ impl<M: Send + 'static> Sink<M> for ActorSink<M> {
 
     fn start_send(mut self: Pin<&mut Self>, message: M) -> Result<(), Self::Error> {
         let this = &mut *self;
-        let envelope = Envelope::plain(message);
-        let pushed = if this.ticket == Ticket::Granted {
-            this.port.push_reserved(&mut this.ticket, envelope)
+        let envelope = Envelope::new(message);
+        let result = if this.reservation == Reservation::Granted {
+            this.target.push_reserved(&mut this.reservation, envelope)
         } else {
-            this.port.push(envelope)
+            this.target.push(envelope)
         };
-        pushed.map_err(SendError::from)
+        result.map_err(SendError::from)
     }
 
     fn poll_flush(self: Pin<&mut Self>, _cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
@@ -99,8 +99,8 @@ impl<M: Send + 'static> Sink<M> for ActorSink<M> {
 
 impl<M> ActorSink<M> {
     fn release(&mut self) {
-        if self.ticket != Ticket::Idle {
-            self.port.release(&mut self.ticket);
+        if self.reservation != Reservation::Idle {
+            self.target.release(&mut self.reservation);
         }
     }
 }
@@ -114,7 +114,7 @@ impl<M> Drop for ActorSink<M> {
 impl<M> fmt::Debug for ActorSink<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ActorSink")
-            .field("target", &self.port.path())
+            .field("target", &self.target.path())
             .finish_non_exhaustive()
     }
 }

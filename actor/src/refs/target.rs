@@ -39,14 +39,14 @@ pub trait Target {
     fn call_tell<A: Send + 'static>(
         &self,
         arguments: A,
-        make: fn(&mut Option<A>) -> Option<Self::Msg>,
+        make_message: fn(&mut Option<A>) -> Option<Self::Msg>,
     ) -> Self::Tell<'_, A>;
 
     /// Asks with the message that `make` makes of `arguments` and a reply.
     fn call_ask<A: Send + 'static, R: Send + 'static>(
         &self,
         arguments: A,
-        make: fn(&mut Option<A>, Reply<R>) -> Option<Self::Msg>,
+        make_message: fn(&mut Option<A>, Reply<R>) -> Option<Self::Msg>,
     ) -> Self::Ask<'_, A, R>;
 }
 
@@ -60,18 +60,18 @@ impl<M: Send + 'static> Target for ActorRef<M> {
     fn call_tell<A: Send + 'static>(
         &self,
         arguments: A,
-        make: fn(&mut Option<A>) -> Option<M>,
+        make_message: fn(&mut Option<A>) -> Option<M>,
     ) -> Tell<'_, M> {
-        self.tell(make(&mut Some(arguments)).expect("the first attempt has its arguments"))
+        self.tell(make_message(&mut Some(arguments)).expect("the first attempt has its arguments"))
     }
 
     fn call_ask<A: Send + 'static, R: Send + 'static>(
         &self,
         arguments: A,
-        make: fn(&mut Option<A>, Reply<R>) -> Option<M>,
+        make_message: fn(&mut Option<A>, Reply<R>) -> Option<M>,
     ) -> Ask<'_, M, R> {
         self.ask(|reply| {
-            make(&mut Some(arguments), reply).expect("the first attempt has its arguments")
+            make_message(&mut Some(arguments), reply).expect("the first attempt has its arguments")
         })
     }
 }
@@ -92,16 +92,16 @@ impl<T: Target + ?Sized> Target for &T {
     fn call_tell<A: Send + 'static>(
         &self,
         arguments: A,
-        make: fn(&mut Option<A>) -> Option<T::Msg>,
+        make_message: fn(&mut Option<A>) -> Option<T::Msg>,
     ) -> T::Tell<'_, A> {
-        T::call_tell(self, arguments, make)
+        T::call_tell(self, arguments, make_message)
     }
 
     fn call_ask<A: Send + 'static, R: Send + 'static>(
         &self,
         arguments: A,
-        make: fn(&mut Option<A>, Reply<R>) -> Option<T::Msg>,
+        make_message: fn(&mut Option<A>, Reply<R>) -> Option<T::Msg>,
     ) -> T::Ask<'_, A, R> {
-        T::call_ask(self, arguments, make)
+        T::call_ask(self, arguments, make_message)
     }
 }

@@ -14,18 +14,20 @@ use greenroom_resilience::Criticality;
 use tokio::time::Instant;
 
 use super::DEFAULT_TIMEOUT;
-use super::current::{self, Waiting};
-use super::deliver::{Choose, Deliver, Subject, Undelivered, Way};
+use super::current::{self, WaitGuard};
+use super::deliver::{AnyActor, Deliver, Route, Router, Undelivered};
 use super::error::SendError;
-use crate::mailbox::{Attachment, Begin, Envelope, Refusal, Refused, Ticket, poll_yield};
-use crate::time::{Alarm, AlarmKey, later, later_than};
+use crate::mailbox::{
+    Attachment, Envelope, RefusalReason, Refused, Reservation, StartDecision, poll_yield,
+};
+use crate::time::{TimerCallback, TimerId, instant_after, saturating_instant_add};
 
 /// How often a tell that finds no room yields to others and looks again before it stands in line.
 ///
 /// To be woken on another thread costs as much as an actor needs for hundreds of messages; so long
 /// a sender whose actor keeps up can wait by yielding. One that is slower costs its senders these
 /// few yields, some microseconds, for each wait.
-const YIELDS: u8 = 8;
+const MAX_YIELDS: u8 = 8;
 
 /// A message on its way into a mailbox; see [`ActorRef::tell`](crate::ActorRef::tell).
 ///
@@ -40,69 +42,69 @@ const YIELDS: u8 = 8;
 /// Dropped before it is done it has queued nothing and leaves nothing behind.
 #[must_use = "a tell does nothing unless awaited"]
 pub struct Tell<'a, M> {
-    port: Way<'a, M>,
+    route: Route<'a, M>,
     message: Option<M>,
     /// What only few tells need: a time-out of their own, a deadline, a place in the line.
     // `Drop` takes it, so drop glue for this field would only add a call to every tell.
-    rare: ManuallyDrop<Option<Box<Rare<M>>>>,
+    extras: ManuallyDrop<Option<Box<Extras<M>>>>,
 }
 
-struct Rare<M> {
+struct Extras<M> {
     /// Who has chosen the actor out of several.
-    several: Option<Arc<dyn Choose<M>>>,
-    wait: Wait,
+    router: Option<Arc<dyn Router<M>>>,
+    wait: WaitState,
 }
 
 /// The part of [`Rare`] that does not depend on the message type.
-struct Wait {
+struct WaitState {
     timeout: Duration,
     deadline: Option<Duration>,
     criticality: Option<Criticality>,
     /// When it first found no room; the time-out counts from here.
-    waits_since: Option<Instant>,
+    waiting_since: Option<Instant>,
     yields: u8,
-    ticket: Ticket,
-    alarm: Option<(AlarmKey, Arc<Bell>)>,
-    waiting: Option<Waiting>,
+    reservation: Reservation,
+    timer: Option<(TimerId, Arc<TimeoutSignal>)>,
+    wait_guard: Option<WaitGuard>,
 }
 
-impl<M> Default for Rare<M> {
+impl<M> Default for Extras<M> {
     fn default() -> Self {
         Self {
-            several: None,
-            wait: Wait::default(),
+            router: None,
+            wait: WaitState::default(),
         }
     }
 }
 
-impl Default for Wait {
+impl Default for WaitState {
     fn default() -> Self {
         Self {
             timeout: DEFAULT_TIMEOUT,
             deadline: None,
             criticality: None,
-            waits_since: None,
+            waiting_since: None,
             yields: 0,
-            ticket: Ticket::Idle,
-            alarm: None,
-            waiting: None,
+            reservation: Reservation::Idle,
+            timer: None,
+            wait_guard: None,
         }
     }
 }
 
 impl<'a, M: Send + 'static> Tell<'a, M> {
-    pub(crate) fn new(port: Way<'a, M>, message: M) -> Self {
+    pub(crate) fn new(route: Route<'a, M>, message: M) -> Self {
         Self {
-            port,
+            route,
             message: Some(message),
-            rare: ManuallyDrop::new(None),
+            extras: ManuallyDrop::new(None),
         }
     }
 
     /// Sets how long to wait for room; 5 s unless set, so that a healthy service never meets it and
     /// a stuck one is noticed. Zero is [`SendError::ZeroTimeout`].
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.rare().wait.timeout = timeout;
+        self.extras_mut().wait.timeout = timeout;
         self
     }
 
@@ -110,59 +112,59 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
     ///
     /// Only asks have a deadline by themselves: clean-up work must not die with the caller that
     /// gave up on it.
-    pub fn deadline(mut self, within: Duration) -> Self {
-        self.rare().wait.deadline = Some(within);
+    pub fn deadline(mut self, deadline: Duration) -> Self {
+        self.extras_mut().wait.deadline = Some(deadline);
         self
     }
 
     /// Sets how much it matters that the message is handled, for a mailbox that
-    /// [sheds](crate::MailboxSettings::shed); critical unless set.
+    /// [sheds](crate::MailboxConfig::shed); critical unless set.
     pub fn criticality(mut self, criticality: Criticality) -> Self {
-        self.rare().wait.criticality = Some(criticality);
+        self.extras_mut().wait.criticality = Some(criticality);
         self
     }
 
     #[inline(never)]
-    fn rare(&mut self) -> &mut Rare<M> {
-        self.rare.get_or_insert_default()
+    fn extras_mut(&mut self) -> &mut Extras<M> {
+        self.extras.get_or_insert_default()
     }
 
     /// Queues the message now or not at all.
-    pub(super) fn try_now(&mut self) -> Result<(), SendError<M>> {
+    pub(super) fn try_send(&mut self) -> Result<(), SendError<M>> {
         let message = self
             .message
             .take()
             .expect("polled again after it was ready");
-        self.port.settle(&message);
-        Ok(self.port.push(Envelope::plain(message))?)
+        self.route.resolve(&message);
+        Ok(self.route.push(Envelope::new(message))?)
     }
 
     /// Takes the message back that is not queued, as of now.
-    pub(super) fn take_back(&mut self) -> Option<M> {
-        if let Some(rare) = &mut *self.rare {
-            self.port.release(&mut rare.wait.ticket);
+    pub(super) fn take_message(&mut self) -> Option<M> {
+        if let Some(extras) = &mut *self.extras {
+            self.route.release(&mut extras.wait.reservation);
         }
         self.message.take()
     }
 
     /// Looks for room a few times more before it joins the line.
-    fn poll_for_room(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), SendError<M>>> {
-        ready!(self.rare().wait.poll_backoff(cx));
-        self.poll_in_line(cx)
+    fn poll_capacity(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), SendError<M>>> {
+        ready!(self.extras_mut().wait.poll_backoff(cx));
+        self.poll_reservation(cx)
     }
 
-    fn poll_in_line(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), SendError<M>>> {
-        let port = &*self.port;
-        let rare = self.rare.get_or_insert_default();
-        match port.poll_reserve(&mut rare.wait.ticket, cx) {
+    fn poll_reservation(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), SendError<M>>> {
+        let target = &*self.route;
+        let extras = self.extras.get_or_insert_default();
+        match target.poll_reserve(&mut extras.wait.reservation, cx) {
             Poll::Pending => {
-                let timed_out = rare.wait.poll_time(&**port, cx).is_ready();
+                let timed_out = extras.wait.poll_timeout(&**target, cx).is_ready();
                 if timed_out {
                     // Also when this future is kept: the place it waits for is not its any more.
-                    port.release(&mut rare.wait.ticket);
+                    target.release(&mut extras.wait.reservation);
                     return Poll::Ready(Err(self.fail(SendError::Timeout)));
                 }
-                rare.wait.report(Arc::clone(port) as _);
+                extras.wait.register_wait(Arc::clone(target) as _);
                 Poll::Pending
             }
             Poll::Ready(reserved) => {
@@ -172,48 +174,48 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
                     .expect("polled again after it was ready");
                 let envelope = Envelope {
                     message,
-                    attachment: rare.wait.attachment(),
+                    attachment: extras.wait.attachment(),
                 };
-                let pushed = match reserved {
-                    Ok(()) => port.push_reserved(&mut rare.wait.ticket, envelope),
-                    Err(why) => Err(Refused { envelope, why }.into()),
+                let result = match reserved {
+                    Ok(()) => target.push_reserved(&mut extras.wait.reservation, envelope),
+                    Err(reason) => Err(Refused { envelope, reason }.into()),
                 };
-                match pushed {
+                match result {
                     Ok(()) => Poll::Ready(Ok(())),
-                    Err(why) => self.not_pushed(why, cx),
+                    Err(undelivered) => self.handle_undelivered(undelivered, cx),
                 }
             }
         }
     }
 
     #[inline(never)]
-    fn poll_rare(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), SendError<M>>> {
+    fn poll_slow(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), SendError<M>>> {
         let mut attachment = None;
-        if let Some(rare) = &*self.rare {
-            if rare.wait.ticket != Ticket::Idle {
-                return self.poll_in_line(cx);
+        if let Some(extras) = &*self.extras {
+            if extras.wait.reservation != Reservation::Idle {
+                return self.poll_reservation(cx);
             }
-            if rare.wait.timeout.is_zero() {
+            if extras.wait.timeout.is_zero() {
                 return Poll::Ready(Err(self.fail(SendError::ZeroTimeout)));
             }
-            attachment = rare.wait.attachment();
+            attachment = extras.wait.attachment();
         }
         let message = self
             .message
             .take()
             .expect("polled again after it was ready");
-        let several = self.port.settle(&message);
+        let router = self.route.resolve(&message);
         let envelope = Envelope {
             message,
             attachment,
         };
-        match self.port.push_in_turn(envelope) {
+        match self.route.push_cooperative(envelope) {
             Ok(()) => Poll::Ready(Ok(())),
             Err(undelivered) => {
-                if several.is_some() {
-                    self.rare().several = several;
+                if router.is_some() {
+                    self.extras_mut().router = router;
                 }
-                self.not_pushed(undelivered, cx)
+                self.handle_undelivered(undelivered, cx)
             }
         }
     }
@@ -221,58 +223,58 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
     /// Waits in line where that makes sense.
     #[cold]
     #[inline(never)]
-    fn not_pushed(
+    fn handle_undelivered(
         &mut self,
-        why: Undelivered<M>,
+        undelivered: Undelivered<M>,
         cx: &mut Context<'_>,
     ) -> Poll<Result<(), SendError<M>>> {
-        match why {
+        match undelivered {
             Undelivered::Refused(Refused {
                 envelope,
-                why: Refusal::Full { may_wait: true },
+                reason: RefusalReason::Full { may_wait: true },
             }) => {
-                if current::is(&**self.port) {
+                if current::is(&**self.route) {
                     return Poll::Ready(Err(SendError::SelfFull(envelope.message)));
                 }
                 self.message = Some(envelope.message);
-                self.poll_for_room(cx)
+                self.poll_capacity(cx)
             }
             Undelivered::Refused(Refused {
                 envelope,
-                why: Refusal::Hasty,
+                reason: RefusalReason::MustYield,
             }) => {
                 self.message = Some(envelope.message);
-                self.rare();
+                self.extras_mut();
                 // Always pending: it is tried again when the task is polled again.
                 poll_yield(cx).map(Ok)
             }
             Undelivered::Refused(Refused {
                 envelope,
-                why: Refusal::Stopped,
-            }) if self.chooses_anew(&envelope.message) => {
+                reason: RefusalReason::Stopped,
+            }) if self.try_reroute(&envelope.message) => {
                 self.message = Some(envelope.message);
-                self.poll_rare(cx)
+                self.poll_slow(cx)
             }
             other => Poll::Ready(Err(other.into())),
         }
     }
 
     /// Whether there is another one of several, where the one that was chosen has ended.
-    fn chooses_anew(&mut self, message: &M) -> bool {
-        let Some(rare) = &mut *self.rare else {
+    fn try_reroute(&mut self, message: &M) -> bool {
+        let Some(extras) = &mut *self.extras else {
             return false;
         };
-        rare.wait.waiting = None;
-        let several = rare.several.as_ref();
-        several.is_some_and(|several| self.port.settle_anew(&**several, message))
+        extras.wait.wait_guard = None;
+        let router = extras.router.as_ref();
+        router.is_some_and(|router| self.route.reroute(&**router, message))
     }
 
-    fn fail(&mut self, error: fn(M) -> SendError<M>) -> SendError<M> {
-        self.message.take().map_or(SendError::Lost, error)
+    fn fail(&mut self, make_error: fn(M) -> SendError<M>) -> SendError<M> {
+        self.message.take().map_or(SendError::Lost, make_error)
     }
 }
 
-impl<M> Rare<M> {
+impl<M> Extras<M> {
     /// Gives back the place in the line, and the alarm.
     #[cold]
     #[inline(never)]
@@ -280,21 +282,21 @@ impl<M> Rare<M> {
         clippy::boxed_local,
         reason = "keeps the deallocation out of every caller"
     )]
-    fn leave(mut self: Box<Self>, port: &dyn Deliver<M>) {
-        if self.wait.ticket != Ticket::Idle {
-            port.release(&mut self.wait.ticket);
+    fn release(mut self: Box<Self>, target: &dyn Deliver<M>) {
+        if self.wait.reservation != Reservation::Idle {
+            target.release(&mut self.wait.reservation);
         }
-        if let Some((key, _)) = self.wait.alarm.take() {
-            port.environment().alarms.cancel(key);
+        if let Some((id, _)) = self.wait.timer.take() {
+            target.environment().timer_driver.cancel(id);
         }
     }
 }
 
-impl Wait {
-    /// Yields, unless the sender has already done so [`YIELDS`] times.
+impl WaitState {
+    /// Yields, unless the sender has already done so [`MAX_YIELDS`] times.
     fn poll_backoff(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        self.waits_since.get_or_insert_with(Instant::now);
-        if self.yields >= YIELDS {
+        self.waiting_since.get_or_insert_with(Instant::now);
+        if self.yields >= MAX_YIELDS {
             return Poll::Ready(());
         }
         self.yields += 1;
@@ -302,9 +304,9 @@ impl Wait {
     }
 
     /// Records that the current actor, if any, is waiting for `target`.
-    fn report(&mut self, target: Arc<dyn Subject>) {
-        if self.waiting.is_none() {
-            self.waiting = Waiting::begin(|| target);
+    fn register_wait(&mut self, target: Arc<dyn AnyActor>) {
+        if self.wait_guard.is_none() {
+            self.wait_guard = WaitGuard::register(|| target);
         }
     }
 
@@ -312,22 +314,28 @@ impl Wait {
         if self.deadline.is_none() && self.criticality.is_none() {
             return None;
         }
-        Some(Arc::new(Terms {
-            begin_by: self.deadline.map(later),
+        Some(Arc::new(TellAttachment {
+            start_deadline: self.deadline.map(instant_after),
             criticality: self.criticality.unwrap_or_default(),
         }))
     }
 
-    fn poll_time(&mut self, subject: &dyn Subject, cx: &Context<'_>) -> Poll<()> {
-        let (timeout, since) = (self.timeout, self.waits_since);
-        let (_, bell) = self.alarm.get_or_insert_with(|| {
-            let bell = Arc::new(Bell::default());
+    fn poll_timeout(&mut self, target: &dyn AnyActor, cx: &Context<'_>) -> Poll<()> {
+        let (timeout, since) = (self.timeout, self.waiting_since);
+        let (_, signal) = self.timer.get_or_insert_with(|| {
+            let signal = Arc::new(TimeoutSignal::default());
             let since = since.unwrap_or_else(Instant::now);
-            let (at, alarms) = (later_than(since, timeout), &subject.environment().alarms);
-            (alarms.set(at, Arc::clone(&bell) as _), bell)
+            let (expires_at, driver) = (
+                saturating_instant_add(since, timeout),
+                &target.environment().timer_driver,
+            );
+            (
+                driver.schedule(expires_at, Arc::clone(&signal) as _),
+                signal,
+            )
         });
-        bell.waker.register(cx.waker());
-        if bell.rung.load(Ordering::Acquire) {
+        signal.waker.register(cx.waker());
+        if signal.fired.load(Ordering::Acquire) {
             Poll::Ready(())
         } else {
             Poll::Pending
@@ -337,35 +345,35 @@ impl Wait {
 
 /// Wakes a waiting tell at its time-out.
 #[derive(Default)]
-struct Bell {
-    rung: AtomicBool,
+struct TimeoutSignal {
+    fired: AtomicBool,
     waker: AtomicWaker,
 }
 
-impl Alarm for Bell {
-    fn ring(self: Arc<Self>) {
-        self.rung.store(true, Ordering::Release);
+impl TimerCallback for TimeoutSignal {
+    fn fire(self: Arc<Self>) {
+        self.fired.store(true, Ordering::Release);
         self.waker.wake();
     }
 }
 
 /// The attachment of a tell with a deadline, or a criticality of its own.
-struct Terms {
-    begin_by: Option<Instant>,
+struct TellAttachment {
+    start_deadline: Option<Instant>,
     criticality: Criticality,
 }
 
-impl Attachment for Terms {
-    fn begin(&self, _instance: u32) -> Begin {
-        match self.begin_by {
-            Some(at) if Instant::now() >= at => Begin::Expired,
-            _ => Begin::Go,
+impl Attachment for TellAttachment {
+    fn on_start(&self, _instance: u32) -> StartDecision {
+        match self.start_deadline {
+            Some(deadline) if Instant::now() >= deadline => StartDecision::Expired,
+            _ => StartDecision::Proceed,
         }
     }
 
     #[cfg(feature = "remote")]
-    fn begin_by(&self) -> Option<Instant> {
-        self.begin_by
+    fn start_deadline(&self) -> Option<Instant> {
+        self.start_deadline
     }
 
     fn criticality(&self) -> Criticality {
@@ -383,24 +391,24 @@ impl<M: Send + 'static> Future for Tell<'_, M> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = &mut *self;
         // Nearly all tells: nothing set, and room.
-        if this.rare.is_none()
-            && let Way::Borrowed(port) = &this.port
+        if this.extras.is_none()
+            && let Route::Borrowed(target) = &this.route
             && let Some(message) = this.message.take()
         {
-            return match port.tell(message) {
+            return match target.tell(message) {
                 Ok(()) => Poll::Ready(Ok(())),
-                Err(undelivered) => this.not_pushed(undelivered, cx),
+                Err(undelivered) => this.handle_undelivered(undelivered, cx),
             };
         }
-        this.poll_rare(cx)
+        this.poll_slow(cx)
     }
 }
 
 impl<M> Drop for Tell<'_, M> {
     #[inline]
     fn drop(&mut self) {
-        if let Some(rare) = self.rare.take() {
-            rare.leave(&**self.port);
+        if let Some(extras) = self.extras.take() {
+            extras.release(&**self.route);
         }
     }
 }
@@ -408,7 +416,7 @@ impl<M> Drop for Tell<'_, M> {
 impl<M> fmt::Debug for Tell<'_, M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Tell")
-            .field("target", &self.port.path())
+            .field("target", &self.route.path())
             .finish_non_exhaustive()
     }
 }

@@ -2,39 +2,39 @@
 //!
 #![doc = include_str!("../../docs/remote.md")]
 
+mod association;
 #[cfg(any(fuzzing, all(test, not(greenroom_loom))))]
 #[doc(hidden)]
 #[allow(missing_docs, reason = "for the fuzz targets alone")]
 pub mod fuzzing;
-mod landing;
-mod line;
+mod inbound;
 mod link;
 mod messages;
 mod node;
-mod proxy;
+mod outbound;
 mod session;
 mod transport;
 mod wire;
 
-pub use messages::typed::RemoteMessage;
+pub use messages::remote_message::RemoteMessage;
 pub use messages::versions::Versions;
 pub use node::{
-    ActorSpec, ConnectError, FindError, Node, NodeBuilder, NodeError, NodeEvent, Peer, PeerRef,
-    PeerState, RemoteSpawnError, ResolveError, ShareError,
+    ActorSpec, ConnectError, Node, NodeBuilder, NodeError, Peer, PeerEvent, PeerRef, PeerState,
+    RemoteLookupError, RemoteSpawnError, ResolveError, ShareError,
 };
-pub use transport::{Identity, IdentityError};
+pub use transport::{IdentityError, TlsIdentity};
 
 // The test kit has them.
 #[doc(hidden)]
 pub use serde;
 #[cfg(feature = "testkit")]
-pub(crate) use transport::memory::Wires;
+pub(crate) use transport::memory::LinkModel;
 #[cfg(feature = "testkit-tls")]
 #[doc(hidden)]
-pub use transport::{Authority, Issued};
+pub use transport::{IssuedCertificate, TestCa};
 #[cfg(feature = "testkit")]
 #[doc(hidden)]
-pub use {messages::golden::Golden, transport::memory::Network};
+pub use {messages::golden::Golden, transport::memory::MemoryNetwork};
 
 #[cfg(all(test, not(greenroom_loom)))]
 mod tests;

@@ -8,13 +8,13 @@ use std::task::{self, Poll};
 
 use futures::future::BoxFuture;
 
-use crate::behavior::{Actor, Context, Ending};
+use crate::behavior::{Actor, Context, SelfStop};
 use crate::failure::ActorResult;
 use crate::mailbox::Attachment;
 use crate::signal::{Signal, StopReason};
 
 /// The state of an actor's task that depends on the actor's type.
-pub(super) struct Typed<A: Actor> {
+pub(super) struct TypedState<A: Actor> {
     pub(super) ctx: Context<A>,
     pub(super) instance: Option<A>,
 }
@@ -44,29 +44,29 @@ pub(super) trait ErasedActor: Send {
     fn batch_len(&self) -> usize;
 
     /// Waits for a message. Returns `false` if the mailbox is empty and closed.
-    fn poll_needed(&self, cx: &task::Context<'_>) -> Poll<bool>;
+    fn poll_has_work(&self, cx: &task::Context<'_>) -> Poll<bool>;
 
     /// Turns the batch and the stash into dead letters.
-    fn bury_taken(&mut self);
+    fn dead_letter_dequeued(&mut self);
 
     // The remaining methods forward to the `Context` members of the same name.
 
-    fn ending(&self) -> Option<Ending>;
+    fn self_stop(&self) -> Option<SelfStop>;
 
     fn passivate(&mut self);
 
-    fn ring_timers(&mut self);
+    fn fire_timers(&mut self);
 
     fn unstash_all(&mut self);
 
-    fn end_message(&mut self, attachment: Arc<dyn Attachment>);
+    fn on_message_end(&mut self, attachment: Arc<dyn Attachment>);
 
-    fn end_instance(&mut self);
+    fn clear_instance_state(&mut self);
 
-    fn forget_watches(&mut self);
+    fn unwatch_all(&mut self);
 }
 
-impl<A: Actor> ErasedActor for Typed<A> {
+impl<A: Actor> ErasedActor for TypedState<A> {
     fn started(&mut self) -> Option<BoxFuture<'_, ActorResult>> {
         Some(Box::pin(self.instance.as_mut()?.started(&mut self.ctx)))
     }
@@ -101,45 +101,45 @@ impl<A: Actor> ErasedActor for Typed<A> {
         self.ctx.batch.len()
     }
 
-    fn poll_needed(&self, cx: &task::Context<'_>) -> Poll<bool> {
-        self.ctx.cell.mailbox.poll_needed(cx)
+    fn poll_has_work(&self, cx: &task::Context<'_>) -> Poll<bool> {
+        self.ctx.cell.mailbox.poll_has_work(cx)
     }
 
-    fn bury_taken(&mut self) {
+    fn dead_letter_dequeued(&mut self) {
         let ctx = &mut self.ctx;
         // Part of the batch still counts as queued.
-        let held = ctx.cell.mailbox.let_go();
-        ctx.cell.head.vitals.custody.add(held);
-        ctx.cell.bury_taken(ctx.batch.take_all());
+        let released = ctx.cell.mailbox.release_batch();
+        ctx.cell.header.stats.dequeued.add(released);
+        ctx.cell.dead_letter_dequeued(ctx.batch.take_all());
         let stash = ctx.take_stash();
-        ctx.cell.bury_taken(stash);
+        ctx.cell.dead_letter_dequeued(stash);
     }
 
-    fn ending(&self) -> Option<Ending> {
-        self.ctx.ending
+    fn self_stop(&self) -> Option<SelfStop> {
+        self.ctx.self_stop
     }
 
     fn passivate(&mut self) {
         self.ctx.passivate();
     }
 
-    fn ring_timers(&mut self) {
-        self.ctx.ring_timers();
+    fn fire_timers(&mut self) {
+        self.ctx.fire_timers();
     }
 
     fn unstash_all(&mut self) {
         self.ctx.unstash_all();
     }
 
-    fn end_message(&mut self, attachment: Arc<dyn Attachment>) {
-        self.ctx.end_message(attachment);
+    fn on_message_end(&mut self, attachment: Arc<dyn Attachment>) {
+        self.ctx.on_message_end(attachment);
     }
 
-    fn end_instance(&mut self) {
-        self.ctx.end_instance();
+    fn clear_instance_state(&mut self) {
+        self.ctx.clear_instance_state();
     }
 
-    fn forget_watches(&mut self) {
-        self.ctx.forget_watches();
+    fn unwatch_all(&mut self) {
+        self.ctx.unwatch_all();
     }
 }

@@ -4,16 +4,16 @@
 //! actor after another and feeds it from its cell.
 
 mod erased;
-mod guard;
 mod hand;
+mod interrupt;
 mod last;
-mod life;
-mod live;
+mod message_loop;
 #[cfg(test)]
-mod sizes;
+mod size_tests;
 mod spawn;
+mod task;
 mod thread;
 mod visit;
 
-pub(crate) use spawn::{HELD_BY_TASK, found_root, spawn_under};
+pub(crate) use spawn::{CELL_REFS_HELD_BY_TASK, create_root, spawn_child};
 pub use spawn::{Spawn, SpawnError};

@@ -13,15 +13,15 @@ use futures::future::BoxFuture;
 use pin_project::pin_project;
 use thiserror::Error;
 
-use super::life::{Life, Ready};
+use super::task::{ActorTask, ReadySender};
 use super::thread::run_on_thread;
 use crate::behavior::{Actor, Context};
 use crate::environment::Environment;
 use crate::failure::Failure;
-use crate::mailbox::{MailboxError, MailboxSettings, Policy};
-use crate::refs::{ActorRef, Subject, current};
-use crate::supervision::{ChildKind, Strategy};
-use crate::tree::{Cell, ChildSpec, Family, Head, Resident, flag};
+use crate::mailbox::{MailboxConfig, MailboxConfigError, MailboxPolicy};
+use crate::refs::{ActorRef, AnyActor, current};
+use crate::supervision::{RestartType, Strategy};
+use crate::tree::{ActorCell, AnyCell, CellHeader, ChildSpec, Children, flag};
 
 /// An actor that could not be spawned; nothing of it is left.
 #[derive(Debug, Clone, Error)]
@@ -35,13 +35,13 @@ pub enum SpawnError {
     InvalidName(String),
     /// The mailbox's settings can't work.
     #[error("mailbox: {0}")]
-    Mailbox(#[from] MailboxError),
+    Mailbox(#[from] MailboxConfigError),
     /// Its factory or its `started` failed.
     #[error("it did not start: {0}")]
     Failed(Failure),
     /// It was stopped or killed before it had started.
     #[error("it was ended before it had started")]
-    Ended,
+    Stopped,
     /// Its parent, or the system, is shutting down.
     #[error("the parent is shutting down")]
     ShuttingDown,
@@ -55,7 +55,7 @@ pub enum SpawnError {
 }
 
 /// Builds the mailbox policy. Actors with the default mailbox never instantiate that code.
-type Settings<M> = Box<dyn FnOnce() -> Result<Policy<M>, SpawnError> + Send>;
+type PolicyBuilder<M> = Box<dyn FnOnce() -> Result<MailboxPolicy<M>, SpawnError> + Send>;
 
 /// An actor about to be spawned; `.await` does it.
 ///
@@ -71,7 +71,7 @@ type Settings<M> = Box<dyn FnOnce() -> Result<Policy<M>, SpawnError> + Send>;
 ///
 /// ```
 /// # use greenroom::prelude::*;
-/// # use greenroom::supervision::ChildKind;
+/// # use greenroom::supervision::RestartType;
 /// # use std::time::Duration;
 /// # #[derive(Default)] struct Worker;
 /// # #[actor] impl Worker {}
@@ -81,30 +81,30 @@ type Settings<M> = Box<dyn FnOnce() -> Result<Policy<M>, SpawnError> + Send>;
 /// let worker = system
 ///     .spawn("worker", Worker::default)
 ///     .mailbox(|m| m.capacity(64).overflow(Overflow::Reject))
-///     .kind(ChildKind::Permanent)
+///     .restart(RestartType::Permanent)
 ///     .stop_grace(Duration::from_secs(1))
 ///     .await?;
 /// # let _ = worker; Ok(()) }
 /// ```
 #[must_use = "nothing is spawned unless awaited"]
 pub struct Spawn<'a, A: Actor, F> {
-    placement: Placement,
+    options: SpawnOptions,
     factory: F,
-    settings: Option<Settings<A::Msg>>,
+    build_policy: Option<PolicyBuilder<A::Msg>>,
     scope: std::marker::PhantomData<&'a ()>,
 }
 
 /// Prepares a child of `parent`; `strategy` is the parent's, for its first child.
-pub(crate) fn spawn_under<'a, A: Actor, F>(
-    parent: Arc<dyn Resident>,
+pub(crate) fn spawn_child<'a, A: Actor, F>(
+    parent: Arc<dyn AnyCell>,
     strategy: fn() -> Strategy,
     name: String,
     factory: F,
 ) -> Spawn<'a, A, F> {
     Spawn {
-        placement: Placement::new(parent, strategy, name),
+        options: SpawnOptions::new(parent, strategy, name),
         factory,
-        settings: None,
+        build_policy: None,
         scope: std::marker::PhantomData,
     }
 }
@@ -114,24 +114,24 @@ impl<'a, A: Actor, F: FnMut() -> A + Send + 'static> Spawn<'a, A, F> {
     /// unless set.
     pub fn mailbox(
         mut self,
-        settings: impl FnOnce(MailboxSettings<A::Msg>) -> MailboxSettings<A::Msg> + Send + 'static,
+        configure: impl FnOnce(MailboxConfig<A::Msg>) -> MailboxConfig<A::Msg> + Send + 'static,
     ) -> Self {
-        self.settings = Some(Box::new(|| {
-            let settings = crate::failure::caught(|| settings(MailboxSettings::new()));
-            Ok(settings.map_err(SpawnError::Failed)?.build()?)
+        self.build_policy = Some(Box::new(|| {
+            let config = crate::failure::catch_panic(|| configure(MailboxConfig::new()));
+            Ok(config.map_err(SpawnError::Failed)?.build()?)
         }));
         self
     }
 
     /// Makes it a permanent, transient or temporary child; transient is the default.
-    pub fn kind(mut self, kind: ChildKind) -> Self {
-        self.placement.spec.kind = kind;
+    pub fn restart(mut self, restart: RestartType) -> Self {
+        self.options.spec.restart = restart;
         self
     }
 
     /// Sets how long it may take to end when it is stopped, before it is killed (5 s by default).
     pub fn stop_grace(mut self, grace: Duration) -> Self {
-        self.placement.spec.stop_grace = grace;
+        self.options.spec.stop_grace = grace;
         self
     }
 
@@ -139,22 +139,22 @@ impl<'a, A: Actor, F: FnMut() -> A + Send + 'static> Spawn<'a, A, F> {
     /// a message that causes the next one would nest without end. Off unless called, as it costs
     /// more than most handlers do.
     pub fn trace_messages(mut self) -> Self {
-        self.placement.spec.traced = true;
+        self.options.spec.traced = true;
         self
     }
 
     /// Runs the actor on a thread of its own, so that its handlers may block.
-    pub(crate) fn on_thread(mut self) -> Self {
-        self.placement.on_thread = true;
+    pub(crate) fn on_dedicated_thread(mut self) -> Self {
+        self.options.dedicated_thread = true;
         self
     }
 
     /// Spawns it, and waits until it has started.
-    pub(crate) async fn start(self) -> Result<Arc<Cell<A::Msg>>, SpawnError> {
+    pub(crate) async fn start(self) -> Result<Arc<ActorCell<A::Msg>>, SpawnError> {
         let (ready, started) = oneshot::channel();
-        let cell = self.place(Some(ready))?;
-        Starting {
-            cell: Some(cell.to_resident()),
+        let cell = self.launch(Some(ready))?;
+        StartupGuard {
+            cell: Some(cell.to_any_cell()),
             started,
         }
         .await?;
@@ -162,35 +162,35 @@ impl<'a, A: Actor, F: FnMut() -> A + Send + 'static> Spawn<'a, A, F> {
     }
 
     /// Spawns it without an instance: its first message makes one.
-    pub(crate) fn passive(self) -> Result<ActorRef<A::Msg>, SpawnError> {
-        let cell = self.place(None)?;
-        count(&cell.head);
+    pub(crate) fn spawn_passivated(self) -> Result<ActorRef<A::Msg>, SpawnError> {
+        let cell = self.launch(None)?;
+        record_spawn(&cell.header);
         Ok(cell.into_ref())
     }
 
     /// Puts the actor into the tree, and lets its task begin; tells `ready` how the start went.
-    fn place(mut self, ready: Option<Ready>) -> Result<Arc<Cell<A::Msg>>, SpawnError> {
-        let cell = self.placement.create_cell(self.settings, A::describe)?;
-        let task = task(&cell, self.factory, ready);
-        self.placement.launch(cell.to_resident(), task)?;
+    fn launch(mut self, ready: Option<ReadySender>) -> Result<Arc<ActorCell<A::Msg>>, SpawnError> {
+        let cell = self.options.create_cell(self.build_policy, A::describe)?;
+        let task = new_task(&cell, self.factory, ready);
+        self.options.launch(cell.to_any_cell(), task)?;
         Ok(cell)
     }
 }
 
 /// The settings of a [`Spawn`] that do not depend on the actor's type.
-struct Placement {
-    parent: Arc<dyn Resident>,
+struct SpawnOptions {
+    parent: Arc<dyn AnyCell>,
     strategy: fn() -> Strategy,
     name: String,
     spec: ChildSpec,
-    on_thread: bool,
+    dedicated_thread: bool,
 }
 
-impl Placement {
-    fn new(parent: Arc<dyn Resident>, strategy: fn() -> Strategy, name: String) -> Self {
+impl SpawnOptions {
+    fn new(parent: Arc<dyn AnyCell>, strategy: fn() -> Strategy, name: String) -> Self {
         let spec = ChildSpec {
-            kind: ChildKind::default(),
-            stop_grace: parent.head().environment.stop_grace,
+            restart: RestartType::default(),
+            stop_grace: parent.header().environment.stop_grace,
             traced: false,
         };
         Self {
@@ -198,27 +198,27 @@ impl Placement {
             strategy,
             name,
             spec,
-            on_thread: false,
+            dedicated_thread: false,
         }
     }
 
     /// Creates the actor's cell and adds it to the parent's children.
     fn create_cell<M: Send + 'static>(
         &mut self,
-        settings: Option<Settings<M>>,
+        build_policy: Option<PolicyBuilder<M>>,
         describe: fn(&M) -> &'static str,
-    ) -> Result<Arc<Cell<M>>, SpawnError> {
-        self.check_name()?;
-        let policy = match settings {
-            None => Policy::default(),
+    ) -> Result<Arc<ActorCell<M>>, SpawnError> {
+        self.validate_name()?;
+        let policy = match build_policy {
+            None => MailboxPolicy::default(),
             Some(build) => build()?,
         };
-        let cell = Cell::new(policy, self.take_head()?, describe);
-        join_family(&self.parent, self.strategy, &cell.to_resident())?;
+        let cell = ActorCell::new(policy, self.take_header()?, describe);
+        attach_to_parent(&self.parent, self.strategy, &cell.to_any_cell())?;
         Ok(cell)
     }
 
-    fn check_name(&self) -> Result<(), SpawnError> {
+    fn validate_name(&self) -> Result<(), SpawnError> {
         if self.name.is_empty() || self.name.contains(['/', '\0']) {
             return Err(SpawnError::InvalidName(self.name.clone()));
         }
@@ -226,120 +226,121 @@ impl Placement {
     }
 
     /// Moves the name into a new head. Fails early if the task could not be launched.
-    fn take_head(&mut self) -> Result<Head, SpawnError> {
+    fn take_header(&mut self) -> Result<CellHeader, SpawnError> {
         let environment = Arc::clone(self.parent.environment());
         environment.runtime().ok_or(SpawnError::NoRuntime)?;
         let name = std::mem::take(&mut self.name).into_boxed_str();
         let parent = Some(Arc::clone(&self.parent));
-        Ok(Head::new(name, parent, environment, self.spec))
+        Ok(CellHeader::new(name, parent, environment, self.spec))
     }
 
     fn launch(
         self,
-        cell: Arc<dyn Resident>,
+        cell: Arc<dyn AnyCell>,
         task: BoxFuture<'static, ()>,
     ) -> Result<(), SpawnError> {
         let environment = self.parent.environment();
         let runtime = environment.runtime().ok_or(SpawnError::NoRuntime)?;
-        if self.on_thread {
+        if self.dedicated_thread {
             return run_on_thread(runtime, cell, task)
                 .map_err(|error| SpawnError::Thread(error.to_string()));
         }
-        environment.process.spawn(runtime, task);
+        environment.spawner.spawn(runtime, task);
         Ok(())
     }
 }
 
 /// Creates the future of an actor's task.
-fn task<A: Actor>(
-    cell: &Arc<Cell<A::Msg>>,
+fn new_task<A: Actor>(
+    cell: &Arc<ActorCell<A::Msg>>,
     factory: impl FnMut() -> A + Send + 'static,
-    ready: Option<Ready>,
+    ready: Option<ReadySender>,
 ) -> BoxFuture<'static, ()> {
-    Box::pin(Resides {
-        subject: Some(cell.to_resident()),
-        life: Life::new(Arc::clone(cell), ready).run(factory),
+    Box::pin(WithCurrentActor {
+        actor: Some(cell.to_any_cell()),
+        future: ActorTask::new(Arc::clone(cell), ready).run(factory),
     })
 }
 
 /// Makes the root of a tree; its task begins when the system first has a runtime.
-pub(crate) fn found_root<A, F>(
+pub(crate) fn create_root<A, F>(
     environment: &Arc<Environment>,
     strategy: Strategy,
     factory: F,
-) -> Arc<dyn Resident>
+) -> Arc<dyn AnyCell>
 where
     A: Actor,
     F: FnMut() -> A + Send + 'static,
 {
     let spec = ChildSpec {
-        kind: ChildKind::Temporary,
+        restart: RestartType::Temporary,
         stop_grace: environment.stop_grace,
         traced: false,
     };
-    let head = Head::new("user".into(), None, Arc::clone(environment), spec);
-    *head.family.lock() = Some(Box::new(Family::new(strategy)));
-    let cell = Cell::new(Policy::default(), head, A::describe);
+    let header = CellHeader::new("user".into(), None, Arc::clone(environment), spec);
+    *header.children.lock() = Some(Box::new(Children::new(strategy)));
+    let cell = ActorCell::new(MailboxPolicy::default(), header, A::describe);
     // The environment does not hold the root, which holds the environment: a system that is dropped
     // before it was used leaves nothing.
     let root = Arc::downgrade(&cell);
-    environment.boot_with(move |runtime| {
+    environment.set_on_runtime_ready(move |runtime| {
         let Some(cell) = root.upgrade() else { return };
         let (ready, _) = oneshot::channel();
-        let task = task(&cell, factory, Some(ready));
-        cell.head.environment.process.spawn(runtime, task);
+        let task = new_task(&cell, factory, Some(ready));
+        cell.header.environment.spawner.spawn(runtime, task);
     });
     cell
 }
 
-fn count(spawned: &Head) {
-    let totals = &spawned.environment.totals;
+fn record_spawn(header: &CellHeader) {
+    let totals = &header.environment.totals;
     totals.spawned.fetch_add(1, Ordering::Relaxed);
 }
 
-fn join_family(
-    parent: &Arc<dyn Resident>,
+fn attach_to_parent(
+    parent: &Arc<dyn AnyCell>,
     strategy: fn() -> Strategy,
-    child: &Arc<dyn Resident>,
+    child: &Arc<dyn AnyCell>,
 ) -> Result<(), SpawnError> {
     // The user's code, so it runs before the lock.
-    let is_first = parent.head().family.lock().is_none();
-    let mut first = is_first.then(strategy);
-    let mut slot = parent.head().family.lock();
-    if parent.head().has(flag::CLOSING | flag::FINISHING) {
+    let is_first = parent.header().children.lock().is_none();
+    let mut initial_strategy = is_first.then(strategy);
+    let mut slot = parent.header().children.lock();
+    if parent.header().has_flag(flag::CLOSING | flag::FINALIZING) {
         return Err(SpawnError::ShuttingDown);
     }
-    let family =
-        slot.get_or_insert_with(|| Box::new(Family::new(first.take().unwrap_or_default())));
-    if family.insert(child) {
+    let children = slot.get_or_insert_with(|| {
+        Box::new(Children::new(initial_strategy.take().unwrap_or_default()))
+    });
+    if children.insert(child) {
         Ok(())
     } else {
-        Err(SpawnError::NameTaken(child.head().name.to_string()))
+        Err(SpawnError::NameTaken(child.header().name.to_string()))
     }
 }
 
 /// Waits for an actor's first start. Kills the actor when dropped, unless the start succeeded.
-struct Starting {
-    cell: Option<Arc<dyn Resident>>,
+struct StartupGuard {
+    cell: Option<Arc<dyn AnyCell>>,
     started: oneshot::Receiver<Result<(), Failure>>,
 }
 
-impl Future for Starting {
+impl Future for StartupGuard {
     type Output = Result<(), SpawnError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut std::task::Context<'_>) -> Poll<Self::Output> {
         let started = ready!(Pin::new(&mut self.started).poll(cx));
         started
-            .map_err(|_| SpawnError::Ended)?
+            .map_err(|_| SpawnError::Stopped)?
             .map_err(SpawnError::Failed)?;
         if let Some(cell) = self.cell.take() {
-            count(cell.head());
+            record_spawn(cell.header());
         }
         Poll::Ready(Ok(()))
     }
 }
 
-impl Drop for Starting {
+impl Drop for StartupGuard {
     fn drop(&mut self) {
         if let Some(cell) = self.cell.take() {
             cell.kill();
@@ -349,23 +350,23 @@ impl Drop for Starting {
 
 /// How often the task of an actor without an instance refers to its cell: here, in the life, and in
 /// the context.
-pub(crate) const HELD_BY_TASK: usize = 3;
+pub(crate) const CELL_REFS_HELD_BY_TASK: usize = 3;
 
 /// The actor's task: while it is polled, it is the current actor of its thread.
 #[pin_project]
-pub(super) struct Resides<F> {
-    subject: Option<Arc<dyn Subject>>,
+pub(super) struct WithCurrentActor<F> {
+    actor: Option<Arc<dyn AnyActor>>,
     #[pin]
-    life: F,
+    future: F,
 }
 
-impl<F: Future<Output = ()>> Future for Resides<F> {
+impl<F: Future<Output = ()>> Future for WithCurrentActor<F> {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, cx: &mut std::task::Context<'_>) -> Poll<Self::Output> {
         let this = self.project();
-        let life = this.life;
-        current::enter(this.subject, || life.poll(cx))
+        let future = this.future;
+        current::enter(this.actor, || future.poll(cx))
     }
 }
 
@@ -381,7 +382,7 @@ impl<'a, A: Actor, F: FnMut() -> A + Send + 'static> IntoFuture for Spawn<'a, A,
 impl<A: Actor, F> fmt::Debug for Spawn<'_, A, F> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Spawn")
-            .field("name", &self.placement.name)
+            .field("name", &self.options.name)
             .finish_non_exhaustive()
     }
 }
@@ -405,8 +406,8 @@ impl<A: Actor> Context<A> {
         B: Actor,
         F: FnMut() -> B + Send + 'static,
     {
-        spawn_under(
-            self.cell.to_resident(),
+        spawn_child(
+            self.cell.to_any_cell(),
             A::supervision,
             name.into(),
             factory,
@@ -424,18 +425,21 @@ impl<A: Actor> Context<A> {
         B: Actor,
         F: FnMut() -> B + Send + 'static,
     {
-        self.spawn(name, factory).on_thread()
+        self.spawn(name, factory).on_dedicated_thread()
     }
 
     /// Sets how this actor supervises its children, in place of [`Actor::supervision`]: for a
     /// strategy that depends on the instance. It counts from the next failure on, and until it is
     /// set again, also after a restart of this actor.
     pub fn supervise(&mut self, strategy: Strategy) {
-        let mut slot = self.cell.head.family.lock();
+        let mut slot = self.cell.header.children.lock();
         let previous = match slot.as_mut() {
-            Some(family) => Some(std::mem::replace(&mut family.strategy, Arc::new(strategy))),
+            Some(children) => Some(std::mem::replace(
+                &mut children.strategy,
+                Arc::new(strategy),
+            )),
             None => {
-                *slot = Some(Box::new(Family::new(strategy)));
+                *slot = Some(Box::new(Children::new(strategy)));
                 None
             }
         };

@@ -16,64 +16,64 @@ use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-use crate::tree::Resident;
+use crate::tree::AnyCell;
 
 /// Runs the task of `resident` on a new thread, which bears the actor's name.
 pub(super) fn run_on_thread(
     runtime: &Handle,
-    resident: Arc<dyn Resident>,
+    cell: Arc<dyn AnyCell>,
     task: BoxFuture<'static, ()>,
 ) -> io::Result<()> {
-    let name = resident.head().name.to_string();
-    let (runs, ended) = oneshot::channel::<()>();
-    let context = runtime.clone();
+    let name = cell.header().name.to_string();
+    let (exit_tx, exit_rx) = oneshot::channel::<()>();
+    let handle = runtime.clone();
     thread::Builder::new().name(name).spawn(move || {
-        let _runs = runs;
-        let _context = context.enter();
-        drive(task);
+        let _exit_tx = exit_tx;
+        let _entered = handle.enter();
+        block_on(task);
     })?;
-    let tether = Tether(Some(resident));
+    let guard = KillOnDrop(Some(cell));
     runtime.spawn(async move {
         // An error, as nothing is sent: the thread has ended.
-        drop(ended.await);
-        tether.loosen();
+        drop(exit_rx.await);
+        guard.disarm();
     });
     Ok(())
 }
 
 /// Kills an actor that would outlive the runtime, and with it the clock of all time-outs: held by a
 /// task of the runtime, as other actors are.
-struct Tether(Option<Arc<dyn Resident>>);
+struct KillOnDrop(Option<Arc<dyn AnyCell>>);
 
-impl Tether {
+impl KillOnDrop {
     /// The actor has ended.
-    fn loosen(mut self) {
+    fn disarm(mut self) {
         self.0 = None;
     }
 }
 
-impl Drop for Tether {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
-        if let Some(resident) = self.0.take() {
-            resident.kill();
+        if let Some(cell) = self.0.take() {
+            cell.kill();
         }
     }
 }
 
 /// Polls a task on this thread until it is done.
-fn drive(task: impl Future<Output = ()>) {
-    let bell = Arc::new(Bell {
+fn block_on(task: impl Future<Output = ()>) {
+    let thread_waker = Arc::new(ThreadWaker {
         thread: thread::current(),
-        rung: AtomicBool::new(false),
+        notified: AtomicBool::new(false),
     });
-    let waker = Waker::from(Arc::clone(&bell));
+    let waker = Waker::from(Arc::clone(&thread_waker));
     let mut task = pin!(task);
     while task
         .as_mut()
         .poll(&mut Context::from_waker(&waker))
         .is_pending()
     {
-        while !bell.rung.swap(false, Ordering::Acquire) {
+        while !thread_waker.notified.swap(false, Ordering::Acquire) {
             thread::park();
         }
     }
@@ -81,18 +81,18 @@ fn drive(task: impl Future<Output = ()>) {
 
 /// Wakes the thread. The flag stands for the wake-up, not the thread's token, which hooks that park
 /// the thread themselves take away.
-struct Bell {
+struct ThreadWaker {
     thread: Thread,
-    rung: AtomicBool,
+    notified: AtomicBool,
 }
 
-impl Wake for Bell {
+impl Wake for ThreadWaker {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        if !self.rung.swap(true, Ordering::Release) {
+        if !self.notified.swap(true, Ordering::Release) {
             self.thread.unpark();
         }
     }

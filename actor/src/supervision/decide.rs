@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::history::History;
+use super::history::RestartHistory;
 use super::strategy::{OnFailure, Strategy};
 use crate::failure::Failure;
 
@@ -14,7 +14,7 @@ pub enum Directive {
     /// Start it (and whom the scope says) again, this long from now.
     Restart {
         /// The backoff.
-        after: Duration,
+        delay: Duration,
     },
     /// End it.
     Stop,
@@ -29,70 +29,70 @@ pub enum Directive {
 #[must_use]
 pub fn decide(
     strategy: &Strategy,
-    history: History,
+    history: RestartHistory,
     failure: &Failure,
     now: Duration,
     jitter: f64,
-) -> (Directive, History) {
+) -> (Directive, RestartHistory) {
     let resumable = !failure.is_panic();
-    decide_where(resumable, strategy, history, failure, now, jitter)
+    decide_with_resumable(resumable, strategy, history, failure, now, jitter)
 }
 
 /// Decides as [`decide`], where it is known whether the instance could go on: one that did not
 /// start, or that failed for a child, can't.
-pub(crate) fn decide_where(
+pub(crate) fn decide_with_resumable(
     resumable: bool,
     strategy: &Strategy,
-    history: History,
+    history: RestartHistory,
     failure: &Failure,
     now: Duration,
     jitter: f64,
-) -> (Directive, History) {
-    match strategy.choice(failure) {
+) -> (Directive, RestartHistory) {
+    match strategy.action_for(failure) {
         OnFailure::Resume if resumable => (Directive::Resume, history),
         OnFailure::Stop => (Directive::Stop, history),
         OnFailure::Escalate => (Directive::Escalate, history),
-        OnFailure::Resume | OnFailure::Restart => restart(strategy, history, now, jitter),
+        OnFailure::Resume | OnFailure::Restart => decide_restart(strategy, history, now, jitter),
     }
 }
 
-fn restart(
+fn decide_restart(
     strategy: &Strategy,
-    mut history: History,
+    mut history: RestartHistory,
     now: Duration,
     jitter: f64,
-) -> (Directive, History) {
+) -> (Directive, RestartHistory) {
     // It has lived since the backoff was over, not since the restart was decided.
-    let up_at = |at: Duration| at.saturating_add(history.previous.unwrap_or_default());
-    let last = history.restarts.back().copied().map(up_at);
-    if last.is_some_and(|at| now.saturating_sub(at) >= strategy.healthy_after) {
+    let restarted_at = |at: Duration| at.saturating_add(history.previous_delay.unwrap_or_default());
+    let last_restart = history.restarts.back().copied().map(restarted_at);
+    if last_restart.is_some_and(|at| now.saturating_sub(at) >= strategy.reset_backoff_after) {
         history.attempt = 0;
-        history.previous = None;
+        history.previous_delay = None;
     }
-    let over = |at: &Duration| now.saturating_sub(*at) >= strategy.window;
+    let is_outside_window = |at: &Duration| now.saturating_sub(*at) >= strategy.window;
     // Where there is no limit, only the last one matters.
-    let limitless = strategy.restarts_max == u32::MAX;
+    let unlimited = strategy.max_restarts == u32::MAX;
     while history
         .restarts
         .front()
-        .is_some_and(|at| limitless || over(at))
+        .is_some_and(|at| unlimited || is_outside_window(at))
     {
         history.restarts.pop_front();
     }
-    if history.restarts.len() >= strategy.restarts_max as usize {
+    if history.restarts.len() >= strategy.max_restarts as usize {
         let directive = match strategy.independent {
             true => Directive::Stop,
             false => Directive::Escalate,
         };
         return (directive, history);
     }
-    let after = strategy
+    let delay = strategy
         .backoff
-        .delay(history.attempt, history.previous, jitter);
+        .delay(history.attempt, history.previous_delay, jitter);
     history.restarts.push_back(now);
     history.attempt = history.attempt.saturating_add(1);
-    history.previous = Some(after);
-    (Directive::Restart { after }, history)
+    history.previous_delay = Some(delay);
+    (Directive::Restart { delay }, history)
 }
 
 #[cfg(test)]
@@ -114,21 +114,21 @@ mod tests {
     }
 
     #[test]
-    fn without_a_limit_it_restarts_for_ever_and_remembers_the_last_alone() {
+    fn unlimited_intensity_always_restarts_and_keeps_one_entry() {
         let strategy = Strategy::one_for_one().intensity(u32::MAX, seconds(3_600));
-        let mut history = History::default();
+        let mut history = RestartHistory::default();
         for _ in 0..10_000 {
             let (directive, next) = decide(&strategy, history, &error(), seconds(1), 0.5);
             assert!(matches!(directive, Directive::Restart { .. }));
             history = next;
         }
-        assert_eq!(history.restarts(), 1);
+        assert_eq!(history.restart_count(), 1);
     }
 
     #[test]
-    fn over_the_budget_it_escalates() {
+    fn exceeding_intensity_escalates() {
         let strategy = Strategy::one_for_one().intensity(2, seconds(10));
-        let mut history = History::default();
+        let mut history = RestartHistory::default();
         for at in [0, 1] {
             let (directive, next) = decide(&strategy, history.clone(), &error(), seconds(at), 0.5);
             assert!(
@@ -147,24 +147,30 @@ mod tests {
     }
 
     #[test]
-    fn over_the_budget_one_of_independent_children_ends_alone() {
+    fn exceeding_intensity_stops_an_independent_child() {
         let strategy = Strategy::independent().intensity(0, seconds(10));
-        let (directive, _) = decide(&strategy, History::default(), &error(), seconds(0), 0.5);
+        let (directive, _) = decide(
+            &strategy,
+            RestartHistory::default(),
+            &error(),
+            seconds(0),
+            0.5,
+        );
         assert_eq!(directive, Directive::Stop);
     }
 
     #[test]
-    fn backoff_grows_and_begins_anew_after_a_healthy_period() {
+    fn backoff_grows_and_resets_after_a_healthy_period() {
         let backoff = Backoff::exponential(seconds(1)..=seconds(60)).jitter(Jitter::None);
         let strategy = Strategy::one_for_one()
             .intensity(10, seconds(1_000))
-            .healthy_after(seconds(100))
+            .reset_backoff_after(seconds(100))
             .backoff(backoff);
-        let mut history = History::default();
+        let mut history = RestartHistory::default();
         let mut delays = Vec::new();
         for at in [0, 1, 3, 107] {
             let (directive, next) = decide(&strategy, history.clone(), &error(), seconds(at), 0.5);
-            let Directive::Restart { after } = directive else {
+            let Directive::Restart { delay: after } = directive else {
                 panic!("{directive:?}")
             };
             delays.push(after.as_secs());
@@ -174,30 +180,37 @@ mod tests {
     }
 
     #[test]
-    fn a_panic_is_never_resumed() {
+    fn panic_is_never_resumed() {
         let strategy = Strategy::one_for_one().on_failure(|_| OnFailure::Resume);
-        let history = History::default();
-        let of = |failure| decide(&strategy, history.clone(), &failure, seconds(0), 0.5).0;
-        assert_eq!(of(error()), Directive::Resume);
-        assert!(matches!(of(panic()), Directive::Restart { .. }));
+        let history = RestartHistory::default();
+        let directive_for =
+            |failure| decide(&strategy, history.clone(), &failure, seconds(0), 0.5).0;
+        assert_eq!(directive_for(error()), Directive::Resume);
+        assert!(matches!(directive_for(panic()), Directive::Restart { .. }));
     }
 
     #[test]
-    fn a_panicking_choice_means_the_default() {
+    fn panicking_decider_falls_back_to_restart() {
         let strategy = Strategy::one_for_one().on_failure(|_| panic!("no idea"));
-        let (directive, _) = decide(&strategy, History::default(), &error(), seconds(0), 0.5);
+        let (directive, _) = decide(
+            &strategy,
+            RestartHistory::default(),
+            &error(),
+            seconds(0),
+            0.5,
+        );
         assert!(matches!(directive, Directive::Restart { .. }));
     }
 
     proptest! {
         #[test]
-        fn never_more_restarts_in_a_window_than_allowed(
+        fn restarts_per_window_never_exceed_the_limit(
             max in 0..6u32,
             window in 1..50u64,
             steps in proptest::collection::vec(0..20u64, 1..100),
         ) {
             let strategy = Strategy::one_for_one().intensity(max, seconds(window));
-            let (mut history, mut now, mut granted) = (History::default(), 0, Vec::new());
+            let (mut history, mut now, mut granted) = (RestartHistory::default(), 0, Vec::new());
             for step in steps {
                 now += step;
                 let (directive, next) = decide(&strategy, history, &error(), seconds(now), 0.5);
@@ -205,9 +218,9 @@ mod tests {
                     granted.push(now);
                 }
                 history = next;
-                let within = granted.iter().filter(|at| now - **at < window).count();
-                prop_assert!(within <= max as usize);
-                prop_assert!(history.restarts() <= max as usize);
+                let in_window = granted.iter().filter(|at| now - **at < window).count();
+                prop_assert!(in_window <= max as usize);
+                prop_assert!(history.restart_count() <= max as usize);
             }
         }
     }

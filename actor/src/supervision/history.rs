@@ -7,19 +7,19 @@ use std::time::Duration;
 ///
 /// Bounded: it keeps no more restarts than the intensity allows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct History {
+pub struct RestartHistory {
     /// When the restarts within the window were decided, oldest first.
     pub(super) restarts: VecDeque<Duration>,
     /// How many restarts in a row came without a healthy period between them.
     pub(super) attempt: u32,
     /// The delay before the last restart.
-    pub(super) previous: Option<Duration>,
+    pub(super) previous_delay: Option<Duration>,
 }
 
-impl History {
+impl RestartHistory {
     /// How many restarts lie within the window.
     #[must_use]
-    pub fn restarts(&self) -> usize {
+    pub fn restart_count(&self) -> usize {
         self.restarts.len()
     }
 }

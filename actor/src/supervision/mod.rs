@@ -6,8 +6,8 @@ mod decide;
 mod history;
 mod strategy;
 
-pub(crate) use decide::decide_where;
+pub(crate) use decide::decide_with_resumable;
 pub use decide::{Directive, decide};
 pub use greenroom_resilience::backoff::{Backoff, Jitter};
-pub use history::History;
-pub use strategy::{ChildKind, OnFailure, Scope, Strategy};
+pub use history::RestartHistory;
+pub use strategy::{OnFailure, RestartType, Scope, Strategy};

@@ -24,7 +24,7 @@ pub enum Scope {
 ///
 /// `stop()` and `kill()`, through a reference or by the parent, are final for every kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum ChildKind {
+pub enum RestartType {
     /// Started again whenever it fails or ends itself.
     Permanent,
     /// Started again when it fails. The default: an actor that ends itself has a reason.
@@ -49,7 +49,7 @@ pub enum OnFailure {
     Escalate,
 }
 
-type Choose = Arc<dyn Fn(&Failure) -> OnFailure + Send + Sync>;
+type Decider = Arc<dyn Fn(&Failure) -> OnFailure + Send + Sync>;
 
 /// How an actor supervises its children: scope, restart intensity, backoff, and what to do about
 /// which failure.
@@ -72,25 +72,25 @@ type Choose = Arc<dyn Fn(&Failure) -> OnFailure + Send + Sync>;
 #[derive(Clone)]
 pub struct Strategy {
     pub(super) scope: Scope,
-    pub(super) restarts_max: u32,
+    pub(super) max_restarts: u32,
     pub(super) window: Duration,
-    pub(super) healthy_after: Duration,
+    pub(super) reset_backoff_after: Duration,
     pub(super) backoff: Backoff,
     pub(crate) independent: bool,
-    choose: Option<Choose>,
+    decider: Option<Decider>,
 }
 
 impl Strategy {
     fn new(scope: Scope) -> Self {
         Self {
             scope,
-            restarts_max: 5,
+            max_restarts: 5,
             window: Duration::from_secs(30),
-            healthy_after: Duration::from_secs(30),
+            reset_backoff_after: Duration::from_secs(30),
             backoff: Backoff::exponential(Duration::from_millis(20)..=Duration::from_secs(5))
                 .jitter(Jitter::Equal),
             independent: false,
-            choose: None,
+            decider: None,
         }
     }
 
@@ -133,8 +133,8 @@ impl Strategy {
     /// The default is 5 in 30 s: with the default backoff a child that fails at once gets there
     /// within a second, one that fails now and then never. `u32::MAX` is no limit.
     #[must_use]
-    pub fn intensity(mut self, restarts_max: u32, window: Duration) -> Self {
-        self.restarts_max = restarts_max;
+    pub fn intensity(mut self, max_restarts: u32, window: Duration) -> Self {
+        self.max_restarts = max_restarts;
         self.window = window;
         self
     }
@@ -161,8 +161,8 @@ impl Strategy {
     /// Sets how long a child must have lived for the backoff to begin anew: 30 s by default, as
     /// long as the window of the intensity.
     #[must_use]
-    pub fn healthy_after(mut self, period: Duration) -> Self {
-        self.healthy_after = period;
+    pub fn reset_backoff_after(mut self, period: Duration) -> Self {
+        self.reset_backoff_after = period;
         self
     }
 
@@ -171,9 +171,9 @@ impl Strategy {
     #[must_use]
     pub fn on_failure(
         mut self,
-        choose: impl Fn(&Failure) -> OnFailure + Send + Sync + 'static,
+        decider: impl Fn(&Failure) -> OnFailure + Send + Sync + 'static,
     ) -> Self {
-        self.choose = Some(Arc::new(choose));
+        self.decider = Some(Arc::new(decider));
         self
     }
 
@@ -184,11 +184,11 @@ impl Strategy {
     }
 
     /// What the choice is for a failure; a panic in the user's closure means the default.
-    pub(super) fn choice(&self, failure: &Failure) -> OnFailure {
-        let Some(choose) = &self.choose else {
+    pub(super) fn action_for(&self, failure: &Failure) -> OnFailure {
+        let Some(decider) = &self.decider else {
             return OnFailure::default();
         };
-        crate::failure::caught(|| choose(failure)).unwrap_or_else(|panic| {
+        crate::failure::catch_panic(|| decider(failure)).unwrap_or_else(|panic| {
             tracing::error!(failure = %panic, "a supervisor's on_failure panicked");
             OnFailure::default()
         })
@@ -205,7 +205,7 @@ impl fmt::Debug for Strategy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Strategy")
             .field("scope", &self.scope)
-            .field("restarts_max", &self.restarts_max)
+            .field("restarts_max", &self.max_restarts)
             .field("window", &self.window)
             .field("backoff", &self.backoff)
             .field("independent", &self.independent)

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::system::System;
 use crate::environment::Environment;
-use crate::process::Process;
+use crate::process::TaskSpawner;
 use crate::supervision::Strategy;
 
 /// A system about to be made; see [`System::builder`].
@@ -29,8 +29,8 @@ pub struct SystemBuilder {
     stop_grace: Duration,
     kill_grace: Duration,
     strategy: Strategy,
-    process: Process,
-    shuts_down_on_fatal: bool,
+    spawner: TaskSpawner,
+    shutdown_on_fatal_error: bool,
 }
 
 impl SystemBuilder {
@@ -41,8 +41,8 @@ impl SystemBuilder {
             stop_grace: Duration::from_secs(5),
             kill_grace: Duration::from_secs(5),
             strategy: Strategy::one_for_one(),
-            process: Process::default(),
-            shuts_down_on_fatal: true,
+            spawner: TaskSpawner::default(),
+            shutdown_on_fatal_error: true,
         }
     }
 
@@ -80,14 +80,14 @@ impl SystemBuilder {
     /// Sets whether a [fatal error](System::fail) shuts the system down. If `false`, await
     /// [`System::failed`] and handle it yourself. Default: `true`.
     pub fn shutdown_on_fatal_error(mut self, shutdown: bool) -> Self {
-        self.shuts_down_on_fatal = shutdown;
+        self.shutdown_on_fatal_error = shutdown;
         self
     }
 
     /// Sets which process its tasks belong to.
     #[cfg(all(feature = "testkit", feature = "remote"))]
-    pub(crate) fn process(mut self, process: Process) -> Self {
-        self.process = process;
+    pub(crate) fn spawner(mut self, spawner: TaskSpawner) -> Self {
+        self.spawner = spawner;
         self
     }
 
@@ -105,8 +105,8 @@ impl SystemBuilder {
         });
         let (stop_grace, kill_grace) = (self.stop_grace, self.kill_grace);
         let mut environment =
-            Environment::new(self.name, seed, stop_grace, kill_grace, self.process);
-        environment.shuts_down_on_fatal = self.shuts_down_on_fatal;
-        System::with(&Arc::new(environment), self.strategy)
+            Environment::new(self.name, seed, stop_grace, kill_grace, self.spawner);
+        environment.shutdown_on_fatal_error = self.shutdown_on_fatal_error;
+        System::from_environment(&Arc::new(environment), self.strategy)
     }
 }

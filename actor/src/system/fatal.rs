@@ -28,17 +28,17 @@ impl System {
         {
             // The lock makes the check and the update one step.
             let _shutdown = environment.shutdown.lock();
-            if environment.fatal.value().is_some() {
+            if environment.fatal.get().is_some() {
                 return;
             }
             environment.fatal.replace(Some(failure.clone()));
         }
         tracing::error!(system = self.name(), %failure, "fatal error");
-        if environment.shuts_down_on_fatal
+        if environment.shutdown_on_fatal_error
             && let Some(runtime) = environment.runtime()
         {
             let system = self.clone();
-            environment.process.spawn(
+            environment.spawner.spawn(
                 runtime,
                 Box::pin(async move { drop(system.shutdown().await) }),
             );
@@ -47,7 +47,7 @@ impl System {
 
     /// Reports a [fatal error](Self::fail) if `actor` terminates with a failure. Use it for an actor
     /// that the system needs and that cannot be restarted in place.
-    pub fn fail_with<M: Send + 'static>(&self, actor: &ActorRef<M>) {
+    pub fn watch_critical<M: Send + 'static>(&self, actor: &ActorRef<M>) {
         let (system, actor) = (self.clone(), actor.clone());
         let watch = async move {
             if let StopReason::Failed(failure) = actor.terminated().await {
@@ -55,7 +55,7 @@ impl System {
             }
         };
         if let Some(runtime) = self.environment().runtime() {
-            self.environment().process.spawn(runtime, Box::pin(watch));
+            self.environment().spawner.spawn(runtime, Box::pin(watch));
         }
     }
 
@@ -68,7 +68,7 @@ impl System {
         let mut fatal = self.environment().fatal.subscribe();
         async move {
             let _ = fatal.wait_for(Option::is_some).await;
-            match fatal.value() {
+            match fatal.get() {
                 Some(failure) => failure,
                 None => pending().await,
             }

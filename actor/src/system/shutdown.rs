@@ -8,8 +8,8 @@ use std::time::Duration;
 use futures::future::{Either, select};
 
 use super::system::System;
-use crate::refs::Subject;
-use crate::shutdown::{Hook, Phase, ShutdownError, run_phase};
+use crate::refs::AnyActor;
+use crate::shutdown::{ShutdownError, ShutdownHook, ShutdownPhase, run_phase};
 use crate::watch;
 
 impl System {
@@ -20,23 +20,23 @@ impl System {
     ///
     /// ```
     /// # use std::time::Duration;
-    /// use greenroom::{Phase, System};
+    /// use greenroom::{ShutdownPhase, System};
     ///
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// let system = System::new("shop");
-    /// system.on_shutdown(Phase::Close, "store", Duration::from_secs(3), || async {
+    /// system.on_shutdown(ShutdownPhase::Close, "store", Duration::from_secs(3), || async {
     ///     // Flush what the actors have written.
     /// });
     /// system.shutdown().await?;
     /// # Ok(()) }
     /// ```
-    pub fn on_shutdown<F, T>(&self, phase: Phase, name: &str, within: Duration, hook: F)
+    pub fn on_shutdown<F, T>(&self, phase: ShutdownPhase, name: &str, timeout: Duration, hook: F)
     where
         F: FnOnce() -> T + Send + 'static,
         T: Future<Output = ()> + Send + 'static,
     {
-        let hook = Hook::new(phase, name.to_owned(), within, hook);
+        let hook = ShutdownHook::new(phase, name.to_owned(), timeout, hook);
         self.environment().shutdown.lock().hooks.push(hook);
     }
 
@@ -60,7 +60,7 @@ impl System {
         let Some(runtime) = self.environment().runtime() else {
             return Ok(());
         };
-        let (mut result, begin) = {
+        let (mut result, first_call) = {
             let mut shutdown = self.environment().shutdown.lock();
             match &shutdown.result {
                 Some(result) => (result.clone(), None),
@@ -73,19 +73,19 @@ impl System {
             }
         };
         // After the lock: a runtime that is going down drops the task, and the hooks, at once.
-        if let Some((sender, hooks)) = begin {
+        if let Some((sender, hooks)) = first_call {
             let system = self.clone();
-            self.environment().process.spawn(
+            self.environment().spawner.spawn(
                 runtime,
                 Box::pin(async move {
-                    let result = system.go_down(hooks).await;
+                    let result = system.run_shutdown(hooks).await;
                     sender.replace(Some(result));
                 }),
             );
         }
         // Else the runtime is going down, and took the shutdown with it.
         let _ = result.wait_for(Option::is_some).await;
-        result.value().unwrap_or(Ok(()))
+        result.get().unwrap_or(Ok(()))
     }
 
     /// Waits for SIGTERM or SIGINT (ctrl-c elsewhere than on Unix), or for the system to fail, and
@@ -100,30 +100,30 @@ impl System {
     ///
     /// Dropped before a signal came, nothing has happened.
     pub async fn shutdown_on_signal(&self) -> Result<(), ShutdownError> {
-        let (signal, end) = (pin!(a_signal()), pin!(self.terminated()));
-        if let Either::Left((Err(error), _)) = select(signal, end).await {
+        let (signal, terminated) = (pin!(wait_for_signal()), pin!(self.terminated()));
+        if let Either::Left((Err(error), _)) = select(signal, terminated).await {
             tracing::error!(%error, "can't wait for signals: shutting down");
         }
         self.shutdown().await
     }
 
-    async fn go_down(&self, mut hooks: Vec<Hook>) -> Result<(), ShutdownError> {
+    async fn run_shutdown(&self, mut hooks: Vec<ShutdownHook>) -> Result<(), ShutdownError> {
         let mut error = ShutdownError::default();
-        let process = &self.environment().process;
-        for phase in [Phase::Announce, Phase::Drain] {
+        let spawner = &self.environment().spawner;
+        for phase in [ShutdownPhase::Announce, ShutdownPhase::Drain] {
             error
-                .hooks
-                .extend(run_phase(phase, &mut hooks, process).await);
+                .failed_hooks
+                .extend(run_phase(phase, &mut hooks, spawner).await);
         }
-        Subject::stop(Arc::clone(self.root()) as _);
+        AnyActor::stop(Arc::clone(self.root()) as _);
         let reason = self.terminated().await;
         error
-            .hooks
-            .extend(run_phase(Phase::Close, &mut hooks, process).await);
+            .failed_hooks
+            .extend(run_phase(ShutdownPhase::Close, &mut hooks, spawner).await);
         error.failure = reason.failure().cloned();
         let abandoned = self.environment().abandoned.lock().clone();
         error.abandoned = abandoned.into_iter().map(|(_, path)| path).collect();
-        if error.failure.is_none() && error.abandoned.is_empty() && error.hooks.is_empty() {
+        if error.failure.is_none() && error.abandoned.is_empty() && error.failed_hooks.is_empty() {
             Ok(())
         } else {
             Err(error)
@@ -132,7 +132,7 @@ impl System {
 }
 
 #[cfg(unix)]
-async fn a_signal() -> std::io::Result<()> {
+async fn wait_for_signal() -> std::io::Result<()> {
     use tokio::signal::unix::{SignalKind, signal};
 
     let mut terminate = signal(SignalKind::terminate())?;
@@ -143,6 +143,6 @@ async fn a_signal() -> std::io::Result<()> {
 }
 
 #[cfg(not(unix))]
-async fn a_signal() -> std::io::Result<()> {
+async fn wait_for_signal() -> std::io::Result<()> {
     tokio::signal::ctrl_c().await
 }

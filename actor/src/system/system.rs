@@ -8,12 +8,12 @@ use super::root::Root;
 use crate::behavior::{Actor, Context};
 use crate::dead_letters::{DeadLetterCounts, DeadLetters};
 use crate::environment::Environment;
-use crate::pool::{SpawnPool, pool_under};
+use crate::pool::{SpawnPool, spawn_child_pool};
 use crate::refs::terminated;
-use crate::runtime::{Spawn, found_root, spawn_under};
+use crate::runtime::{Spawn, create_root, spawn_child};
 use crate::signal::StopReason;
 use crate::supervision::Strategy;
-use crate::tree::Resident;
+use crate::tree::AnyCell;
 
 /// A tree of actors with its own names, time and randomness; cheap to clone.
 ///
@@ -42,7 +42,7 @@ use crate::tree::Resident;
 /// ```
 #[derive(Clone)]
 pub struct System {
-    root: Arc<dyn Resident>,
+    root: Arc<dyn AnyCell>,
 }
 
 impl System {
@@ -61,16 +61,16 @@ impl System {
         SystemBuilder::new(name.into())
     }
 
-    pub(super) fn with(environment: &Arc<Environment>, strategy: Strategy) -> Self {
+    pub(super) fn from_environment(environment: &Arc<Environment>, strategy: Strategy) -> Self {
         Self {
-            root: found_root(environment, strategy, || Root),
+            root: create_root(environment, strategy, || Root),
         }
     }
 
     /// The system of the actor that `resident` is.
-    pub(crate) fn of(resident: Arc<dyn Resident>) -> Self {
-        let mut root = resident;
-        while let Some(parent) = root.head().parent.clone() {
+    pub(crate) fn from_cell(cell: Arc<dyn AnyCell>) -> Self {
+        let mut root = cell;
+        while let Some(parent) = root.header().parent.clone() {
             root = parent;
         }
         Self { root }
@@ -111,7 +111,7 @@ impl System {
         A: Actor,
         F: FnMut() -> A + Send + 'static,
     {
-        spawn_under(
+        spawn_child(
             Arc::clone(&self.root),
             Strategy::default,
             name.into(),
@@ -139,7 +139,7 @@ impl System {
         A: Actor,
         F: FnMut() -> A + Send + 'static,
     {
-        self.spawn(name, factory).on_thread()
+        self.spawn(name, factory).on_dedicated_thread()
     }
 
     /// Spawns a pool: `workers` like actors behind one handle, supervised together.
@@ -172,7 +172,7 @@ impl System {
         factory: impl Fn() -> A + Send + Sync + 'static,
     ) -> SpawnPool<'_, A> {
         let parent = Arc::clone(&self.root);
-        pool_under(parent, Strategy::default, name.into(), workers, factory)
+        spawn_child_pool(parent, Strategy::default, name.into(), workers, factory)
     }
 
     /// Waits until the system has stopped, by [`shutdown`](Self::shutdown) or by itself.
@@ -184,7 +184,7 @@ impl System {
         let reason = terminated(&*self.root).await;
         self.environment()
             .fatal
-            .value()
+            .get()
             .map_or(reason, StopReason::Failed)
     }
 
@@ -209,7 +209,7 @@ impl System {
         self.environment().dead_letters.counts()
     }
 
-    pub(crate) fn root(&self) -> &Arc<dyn Resident> {
+    pub(crate) fn root(&self) -> &Arc<dyn AnyCell> {
         &self.root
     }
 
@@ -221,7 +221,7 @@ impl System {
     }
 
     pub(crate) fn environment(&self) -> &Arc<Environment> {
-        &self.root.head().environment
+        &self.root.header().environment
     }
 }
 
@@ -237,6 +237,6 @@ impl<A: Actor> Context<A> {
     /// The system this actor lives in.
     #[must_use]
     pub fn system(&self) -> System {
-        System::of(Arc::clone(&self.cell) as _)
+        System::from_cell(Arc::clone(&self.cell) as _)
     }
 }

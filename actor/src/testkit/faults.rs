@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use crate::dead_letters::DeadLetterReason;
 use crate::id::ActorId;
-use crate::mailbox::{Attachment, Begin, Envelope, Refusal, Refused, Ticket};
-use crate::refs::{ActorRef, Deliver, Detour, Subject, Undelivered};
+use crate::mailbox::{Attachment, Envelope, RefusalReason, Refused, Reservation, StartDecision};
+use crate::refs::{ActorRef, AnyActor, Deliver, Forwarder, Undelivered};
 use crate::sync::Mutex;
 
 #[derive(Clone, Copy)]
@@ -21,9 +21,9 @@ enum Fault {
 }
 
 #[derive(Default)]
-struct Plan {
+struct FaultSchedule {
     /// How many messages went through.
-    count: u64,
+    message_count: u64,
     faults: BTreeMap<u64, Fault>,
 }
 
@@ -37,7 +37,7 @@ struct Plan {
 /// #   async fn handle(&mut self, _: u8, _: &mut Context<Self>) -> ActorResult { Ok(()) } }
 /// testkit::run(1, async |system| {
 ///     let sink = system.spawn("sink", || Sink).await.unwrap();
-///     let (faulty, faults) = Faults::on(&sink);
+///     let (faulty, faults) = Faults::wrap(&sink);
 ///     faults.fail(2);
 ///     for n in 0..3 {
 ///         faulty.tell(n).await.unwrap();
@@ -48,132 +48,135 @@ struct Plan {
 /// });
 /// ```
 #[derive(Clone)]
-pub struct Faults(Arc<Mutex<Plan>>);
+pub struct Faults(Arc<Mutex<FaultSchedule>>);
 
 impl Faults {
     /// A reference to the same actor on which faults can be planned. Only what is sent through it
     /// is counted and afflicted; it is not equal to the actor's own.
     #[must_use]
-    pub fn on<M: Send + 'static>(actor: &ActorRef<M>) -> (ActorRef<M>, Self) {
-        let faults = Self(Arc::new(Mutex::new(Plan::default())));
-        let port = Faulty {
-            id: actor.port().environment().next_id(),
-            target: Arc::clone(actor.port()),
+    pub fn wrap<M: Send + 'static>(actor: &ActorRef<M>) -> (ActorRef<M>, Self) {
+        let faults = Self(Arc::new(Mutex::new(FaultSchedule::default())));
+        let faulty = FaultyRef {
+            id: actor.inner().environment().next_id(),
+            target: Arc::clone(actor.inner()),
             faults: faults.clone(),
         };
-        (ActorRef::new(Arc::new(port)), faults)
+        (ActorRef::new(Arc::new(faulty)), faults)
     }
 
     /// Makes the actor fail over the n-th message.
     pub fn fail(&self, n: u64) {
-        self.plan(n, Fault::Fail);
+        self.schedule(n, Fault::Fail);
     }
 
     /// Loses the n-th message: its sender is told that it was sent, and it becomes a dead letter.
     pub fn drop(&self, n: u64) {
-        self.plan(n, Fault::Drop);
+        self.schedule(n, Fault::Drop);
     }
 
     /// Delivers the n-th message this much later; others overtake it. Where it is refused then, it
     /// becomes a dead letter.
-    pub fn delay(&self, n: u64, by: Duration) {
-        self.plan(n, Fault::Delay(by));
+    pub fn delay(&self, n: u64, delay: Duration) {
+        self.schedule(n, Fault::Delay(delay));
     }
 
-    fn plan(&self, n: u64, fault: Fault) {
+    fn schedule(&self, n: u64, fault: Fault) {
         self.0.lock().faults.insert(n, fault);
     }
 
     /// The message was refused, so it will be the next one again, if it comes.
-    fn take_back(&self, fault: Option<Fault>) {
-        let mut plan = self.0.lock();
-        let number = plan.count;
-        plan.count -= 1;
+    fn roll_back(&self, fault: Option<Fault>) {
+        let mut schedule = self.0.lock();
+        let n = schedule.message_count;
+        schedule.message_count -= 1;
         if let Some(fault) = fault {
-            plan.faults.insert(number, fault);
+            schedule.faults.insert(n, fault);
         }
     }
 
-    fn next(&self) -> Option<Fault> {
-        let mut plan = self.0.lock();
-        plan.count += 1;
-        let count = plan.count;
-        plan.faults.remove(&count)
+    fn next_fault(&self) -> Option<Fault> {
+        let mut schedule = self.0.lock();
+        schedule.message_count += 1;
+        let count = schedule.message_count;
+        schedule.faults.remove(&count)
     }
 }
 
 impl fmt::Debug for Faults {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let plan = self.0.lock();
+        let schedule = self.0.lock();
         write!(
             f,
             "Faults({} messages, {} faults planned)",
-            plan.count,
-            plan.faults.len()
+            schedule.message_count,
+            schedule.faults.len()
         )
     }
 }
 
-struct Faulty<M> {
+struct FaultyRef<M> {
     id: ActorId,
     target: Arc<dyn Deliver<M>>,
     faults: Faults,
 }
 
 /// The attachment of a message over which its actor is to fail.
-struct Failing(Option<Arc<dyn Attachment>>);
+struct FailingAttachment(Option<Arc<dyn Attachment>>);
 
-impl Attachment for Failing {
+impl Attachment for FailingAttachment {
     fn inner(&self) -> Option<&dyn Attachment> {
         self.0.as_deref()
     }
 
-    fn begin(&self, instance: u32) -> Begin {
-        match self.inner().map(|inner| inner.begin(instance)) {
-            None | Some(Begin::Go) => Begin::Fault,
+    fn on_start(&self, instance: u32) -> StartDecision {
+        match self.inner().map(|inner| inner.on_start(instance)) {
+            None | Some(StartDecision::Proceed) => StartDecision::InjectFault,
             Some(other) => other,
         }
     }
 }
 
-fn bury<M: Send + 'static>(target: &dyn Deliver<M>, reason: DeadLetterReason, message: M) {
+fn dead_letter<M: Send + 'static>(target: &dyn Deliver<M>, reason: DeadLetterReason, message: M) {
     let variant = type_name::<M>();
-    let hub = &target.environment().dead_letters;
-    hub.bury(|| target.path(), variant, reason, Some(message));
+    let sink = &target.environment().dead_letters;
+    sink.record(|| target.path(), variant, reason, Some(message));
 }
 
-impl<M: Send + 'static> Faulty<M> {
+impl<M: Send + 'static> FaultyRef<M> {
     /// Does what is planned for the next message; `deliver` is the way it would have gone.
-    fn afflict(
+    fn deliver_with_fault(
         &self,
         mut envelope: Envelope<M>,
         deliver: impl FnOnce(Envelope<M>) -> Result<(), Undelivered<M>>,
-        keep: impl FnOnce(),
+        release_reservation: impl FnOnce(),
     ) -> Result<(), Undelivered<M>> {
-        let fault = self.faults.next();
+        let fault = self.faults.next_fault();
         match fault {
-            None => deliver(envelope).inspect_err(|_| self.faults.take_back(fault)),
+            None => deliver(envelope).inspect_err(|_| self.faults.roll_back(fault)),
             Some(Fault::Fail) => {
-                envelope.attachment = Some(Arc::new(Failing(envelope.attachment)));
-                deliver(envelope).inspect_err(|_| self.faults.take_back(fault))
+                envelope.attachment = Some(Arc::new(FailingAttachment(envelope.attachment)));
+                deliver(envelope).inspect_err(|_| self.faults.roll_back(fault))
             }
             Some(Fault::Drop) => {
-                keep();
-                bury(&*self.target, DeadLetterReason::Lost, envelope.message);
+                release_reservation();
+                dead_letter(&*self.target, DeadLetterReason::Lost, envelope.message);
                 Ok(())
             }
-            Some(Fault::Delay(by)) => {
-                keep();
+            Some(Fault::Delay(delay)) => {
+                release_reservation();
                 let target = Arc::clone(&self.target);
                 tokio::spawn(async move {
-                    tokio::time::sleep(by).await;
+                    tokio::time::sleep(delay).await;
                     // Its sender is gone: it is counted here, and its asker told.
                     if let Err(Undelivered::Refused(refused)) = target.push(envelope) {
-                        let Refused { envelope, why } = refused;
+                        let Refused {
+                            envelope,
+                            reason: why,
+                        } = refused;
                         if let Some(attachment) = &envelope.attachment {
-                            attachment.refuse(why);
+                            attachment.on_refused(why);
                         }
-                        bury(&*target, why.reason(), envelope.message);
+                        dead_letter(&*target, why.dead_letter_reason(), envelope.message);
                     }
                 });
                 Ok(())
@@ -182,52 +185,59 @@ impl<M: Send + 'static> Faulty<M> {
     }
 }
 
-impl<M: Send + 'static> Detour for Faulty<M> {
+impl<M: Send + 'static> Forwarder for FaultyRef<M> {
     fn own_id(&self) -> ActorId {
         self.id
     }
 
-    fn target(&self) -> &dyn Subject {
+    fn target(&self) -> &dyn AnyActor {
         &*self.target
     }
 
-    fn shared_target(&self) -> Arc<dyn Subject> {
+    fn target_arc(&self) -> Arc<dyn AnyActor> {
         Arc::clone(&self.target) as _
     }
 }
 
-impl<M: Send + 'static> Deliver<M> for Faulty<M> {
+impl<M: Send + 'static> Deliver<M> for FaultyRef<M> {
     fn push(&self, envelope: Envelope<M>) -> Result<(), Undelivered<M>> {
-        self.afflict(envelope, |envelope| self.target.push(envelope), || {})
+        self.deliver_with_fault(envelope, |envelope| self.target.push(envelope), || {})
     }
 
-    fn push_in_turn(&self, envelope: Envelope<M>) -> Result<(), Undelivered<M>> {
-        self.afflict(
+    fn push_cooperative(&self, envelope: Envelope<M>) -> Result<(), Undelivered<M>> {
+        self.deliver_with_fault(
             envelope,
-            |envelope| self.target.push_in_turn(envelope),
+            |envelope| self.target.push_cooperative(envelope),
             || {},
         )
     }
 
-    fn poll_reserve(&self, ticket: &mut Ticket, cx: &mut Context<'_>) -> Poll<Result<(), Refusal>> {
-        self.target.poll_reserve(ticket, cx)
+    fn poll_reserve(
+        &self,
+        reservation: &mut Reservation,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<(), RefusalReason>> {
+        self.target.poll_reserve(reservation, cx)
     }
 
     fn push_reserved(
         &self,
-        ticket: &mut Ticket,
+        reservation: &mut Reservation,
         envelope: Envelope<M>,
     ) -> Result<(), Undelivered<M>> {
-        let slot = std::cell::RefCell::new(ticket);
-        self.afflict(
+        let shared_reservation = std::cell::RefCell::new(reservation);
+        self.deliver_with_fault(
             envelope,
-            |envelope| self.target.push_reserved(&mut slot.borrow_mut(), envelope),
-            || self.target.release(&mut slot.borrow_mut()),
+            |envelope| {
+                self.target
+                    .push_reserved(&mut shared_reservation.borrow_mut(), envelope)
+            },
+            || self.target.release(&mut shared_reservation.borrow_mut()),
         )
     }
 
-    fn release(&self, ticket: &mut Ticket) {
-        self.target.release(ticket);
+    fn release(&self, reservation: &mut Reservation) {
+        self.target.release(reservation);
     }
 }
 
@@ -240,22 +250,22 @@ mod tests {
     use super::*;
 
     #[derive(Default)]
-    struct Sent(AtomicBool);
+    struct LinkRecorder(AtomicBool);
 
-    impl Attachment for Sent {
-        fn begin(&self, _instance: u32) -> Begin {
-            Begin::Go
+    impl Attachment for LinkRecorder {
+        fn on_start(&self, _instance: u32) -> StartDecision {
+            StartDecision::Proceed
         }
 
-        fn link(&self, _: &Span) {
+        fn link_span(&self, _: &Span) {
             self.0.store(true, Ordering::Relaxed);
         }
     }
 
     #[test]
-    fn a_message_that_is_to_fail_still_says_where_it_was_sent() {
-        let sent = Arc::new(Sent::default());
-        Failing(Some(Arc::clone(&sent) as _)).link(&Span::none());
-        assert!(sent.0.load(Ordering::Relaxed));
+    fn failing_attachment_forwards_span_links() {
+        let recorder = Arc::new(LinkRecorder::default());
+        FailingAttachment(Some(Arc::clone(&recorder) as _)).link_span(&Span::none());
+        assert!(recorder.0.load(Ordering::Relaxed));
     }
 }

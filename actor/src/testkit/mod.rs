@@ -24,23 +24,23 @@
 
 #[cfg(feature = "remote")]
 mod cluster;
+mod dead_letter_probe;
 mod faults;
-mod letters;
 mod probe;
 mod run;
 
+#[cfg(feature = "remote")]
+pub use crate::remote::{Golden, MemoryNetwork};
 #[cfg(feature = "testkit-tls")]
-pub use crate::remote::{Authority, Issued};
+pub use crate::remote::{IssuedCertificate, TestCa};
 #[cfg(feature = "remote")]
-pub use crate::remote::{Golden, Network};
-#[cfg(feature = "remote")]
-pub use cluster::{Cluster, run_cluster};
+pub use cluster::{TestCluster, run_cluster};
+pub use dead_letter_probe::DeadLetterProbe;
 pub use faults::Faults;
 #[cfg(feature = "remote")]
 #[doc(inline)]
 pub use greenroom_sim::Link;
 #[doc(inline)]
 pub use greenroom_sim::for_seeds;
-pub use letters::LetterBox;
 pub use probe::Probe;
 pub use run::run;

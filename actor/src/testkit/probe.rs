@@ -13,47 +13,47 @@ use crate::signal::{Signal, Terminated};
 use crate::system::System;
 
 /// How long an expectation waits: 3 s, which is no time at all when it is virtual.
-const PATIENCE: Duration = Duration::from_secs(3);
+const EXPECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What a probe may hold that the test has not looked at.
 const CAPACITY: usize = 65_536;
 
-type Watch<M> = Box<dyn FnOnce(&mut Context<Watcher<M>>) + Send>;
+type WatchFn<M> = Box<dyn FnOnce(&mut Context<ProbeActor<M>>) + Send>;
 
-enum Seen<M> {
+enum ProbeEvent<M> {
     Message(M),
     Terminated(Terminated),
 }
 
 /// What is sent to the probe's actor.
-struct Watcher<M: Send + 'static> {
-    seen: mpsc::Sender<Seen<M>>,
-    watched: Vec<Watch<M>>,
+struct ProbeActor<M: Send + 'static> {
+    events: mpsc::Sender<ProbeEvent<M>>,
+    watches: Vec<WatchFn<M>>,
 }
 
-impl<M: Send + 'static> Actor for Watcher<M> {
+impl<M: Send + 'static> Actor for ProbeActor<M> {
     type Msg = M;
 
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
-        self.watched.drain(..).for_each(|watch| watch(ctx));
+        self.watches.drain(..).for_each(|watch| watch(ctx));
         Ok(())
     }
 
     async fn handle(&mut self, message: M, _ctx: &mut Context<Self>) -> ActorResult {
-        self.see(Seen::Message(message))
+        self.record(ProbeEvent::Message(message))
     }
 
     async fn signal(&mut self, signal: Signal, _ctx: &mut Context<Self>) -> ActorResult {
         match signal {
-            Signal::Terminated(terminated) => self.see(Seen::Terminated(terminated)),
+            Signal::Terminated(terminated) => self.record(ProbeEvent::Terminated(terminated)),
             Signal::ChildRestarted { .. } | Signal::ChildStopped { .. } => Ok(()),
         }
     }
 }
 
-impl<M: Send + 'static> Watcher<M> {
-    fn see(&self, seen: Seen<M>) -> ActorResult {
-        match self.seen.try_send(seen) {
+impl<M: Send + 'static> ProbeActor<M> {
+    fn record(&self, event: ProbeEvent<M>) -> ActorResult {
+        match self.events.try_send(event) {
             Ok(()) | Err(mpsc::error::TrySendError::Closed(_)) => Ok(()),
             Err(mpsc::error::TrySendError::Full(_)) => {
                 Err(Failure::message("the probe is full: nobody looks at it"))
@@ -68,7 +68,7 @@ impl<M: Send + 'static> Watcher<M> {
 /// Every `expect` panics when it is not met, and says what came instead. That is their purpose.
 pub struct Probe<M> {
     actor: ActorRef<M>,
-    seen: Mutex<mpsc::Receiver<Seen<M>>>,
+    events: Mutex<mpsc::Receiver<ProbeEvent<M>>>,
 }
 
 impl<M: Send + 'static> Probe<M> {
@@ -94,20 +94,20 @@ impl<M: Send + 'static> Probe<M> {
     /// # Cancel safety
     ///
     /// Dropped while the probe starts, the future ends it.
-    pub async fn watching<N>(system: &System, name: &str, actor: &ActorRef<N>) -> Self
+    pub async fn start_watching<N>(system: &System, name: &str, actor: &ActorRef<N>) -> Self
     where
         N: Send + 'static,
     {
         let actor = actor.clone();
-        let watch = Box::new(move |ctx: &mut Context<Watcher<M>>| ctx.watch(&actor)) as _;
+        let watch = Box::new(move |ctx: &mut Context<ProbeActor<M>>| ctx.watch(&actor)) as _;
         Self::spawn(system, name, vec![watch]).await
     }
 
-    async fn spawn(system: &System, name: &str, mut watched: Vec<Watch<M>>) -> Self {
-        let (sender, seen) = mpsc::channel(CAPACITY);
-        let factory = move || Watcher {
-            seen: sender.clone(),
-            watched: std::mem::take(&mut watched),
+    async fn spawn(system: &System, name: &str, mut watches: Vec<WatchFn<M>>) -> Self {
+        let (sender, receiver) = mpsc::channel(CAPACITY);
+        let factory = move || ProbeActor {
+            events: sender.clone(),
+            watches: std::mem::take(&mut watches),
         };
         let actor = match system.spawn(name, factory).await {
             Ok(actor) => actor,
@@ -115,7 +115,7 @@ impl<M: Send + 'static> Probe<M> {
         };
         Self {
             actor,
-            seen: Mutex::new(seen),
+            events: Mutex::new(receiver),
         }
     }
 
@@ -135,7 +135,7 @@ impl<M: Send + 'static> Probe<M> {
     ///
     /// Dropped, it has taken nothing.
     pub async fn expect(&self) -> M {
-        self.expect_within(PATIENCE).await
+        self.expect_within(EXPECT_TIMEOUT).await
     }
 
     /// Expects a message within the given time.
@@ -147,11 +147,11 @@ impl<M: Send + 'static> Probe<M> {
     /// # Cancel safety
     ///
     /// Dropped, it has taken nothing.
-    pub async fn expect_within(&self, time: Duration) -> M {
-        match self.next(time).await {
-            Some(Seen::Message(message)) => message,
-            Some(Seen::Terminated(other)) => panic!("expected a message, got {other:?}"),
-            None => panic!("expected a message within {time:?}, nothing came"),
+    pub async fn expect_within(&self, duration: Duration) -> M {
+        match self.next_event(duration).await {
+            Some(ProbeEvent::Message(message)) => message,
+            Some(ProbeEvent::Terminated(other)) => panic!("expected a message, got {other:?}"),
+            None => panic!("expected a message within {duration:?}, nothing came"),
         }
     }
 
@@ -164,9 +164,9 @@ impl<M: Send + 'static> Probe<M> {
     /// # Cancel safety
     ///
     /// Dropped, it has taken nothing.
-    pub async fn expect_match<T>(&self, pick: impl FnOnce(M) -> Option<T>) -> T {
-        match pick(self.expect().await) {
-            Some(picked) => picked,
+    pub async fn expect_match<T>(&self, extract: impl FnOnce(M) -> Option<T>) -> T {
+        match extract(self.expect().await) {
+            Some(value) => value,
             None => panic!("a message came, but not the one expected"),
         }
     }
@@ -181,10 +181,10 @@ impl<M: Send + 'static> Probe<M> {
     ///
     /// Dropped, it has taken nothing.
     pub async fn expect_terminated(&self) -> Terminated {
-        match self.next(PATIENCE).await {
-            Some(Seen::Terminated(terminated)) => terminated,
-            Some(Seen::Message(_)) => panic!("expected a termination, got a message"),
-            None => panic!("expected a termination within {PATIENCE:?}, nothing came"),
+        match self.next_event(EXPECT_TIMEOUT).await {
+            Some(ProbeEvent::Terminated(terminated)) => terminated,
+            Some(ProbeEvent::Message(_)) => panic!("expected a termination, got a message"),
+            None => panic!("expected a termination within {EXPECT_TIMEOUT:?}, nothing came"),
         }
     }
 
@@ -197,18 +197,20 @@ impl<M: Send + 'static> Probe<M> {
     /// # Cancel safety
     ///
     /// Dropped, it has taken nothing.
-    pub async fn expect_nothing(&self, time: Duration) {
-        match self.next(time).await {
+    pub async fn expect_nothing(&self, duration: Duration) {
+        match self.next_event(duration).await {
             None => {}
-            Some(Seen::Message(_)) => panic!("expected nothing for {time:?}, got a message"),
-            Some(Seen::Terminated(other)) => {
-                panic!("expected nothing for {time:?}, got {other:?}")
+            Some(ProbeEvent::Message(_)) => {
+                panic!("expected nothing for {duration:?}, got a message")
+            }
+            Some(ProbeEvent::Terminated(other)) => {
+                panic!("expected nothing for {duration:?}, got {other:?}")
             }
         }
     }
 
-    async fn next(&self, time: Duration) -> Option<Seen<M>> {
-        timeout(time, async { self.seen.lock().await.recv().await })
+    async fn next_event(&self, duration: Duration) -> Option<ProbeEvent<M>> {
+        timeout(duration, async { self.events.lock().await.recv().await })
             .await
             .ok()
             .flatten()

@@ -1,9 +1,9 @@
 //! Time for the whole system: one timing wheel and one task that sleeps until its next alarm.
 
-mod alarms;
+mod deferred_wakeups;
+mod driver;
 mod far;
-mod reminders;
 mod wheel;
 
-pub(crate) use alarms::{Alarm, AlarmKey, Alarms, park_until};
-pub(crate) use far::{later, later_than};
+pub(crate) use driver::{TimerCallback, TimerDriver, TimerId, park_until};
+pub(crate) use far::{instant_after, saturating_instant_add};

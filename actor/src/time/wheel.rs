@@ -5,13 +5,13 @@ const SLOTS: usize = 64;
 /// Six levels of 64 slots of one tick: 2^36 ticks. Later deadlines wait in the last level and are
 /// sorted in again when it comes round.
 const LEVELS: usize = 6;
-const BITS: u32 = 6;
-const SPAN: u64 = 1 << (BITS * LEVELS as u32);
+const SLOT_BITS: u32 = 6;
+const WHEEL_SPAN: u64 = 1 << (SLOT_BITS * LEVELS as u32);
 const NIL: u32 = u32::MAX;
 /// The list of entries that are free, after those of the slots.
-const FREE: usize = SLOTS * LEVELS;
+const FREE_LIST: usize = SLOTS * LEVELS;
 /// Memory for so many entries is kept; of more, what a burst has left behind is given back.
-const KEPT: usize = 1_024;
+const MIN_RETAINED_CAPACITY: usize = 1_024;
 
 /// Names one entry of a [`Wheel`]; a key that is spent never names another entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,9 +38,9 @@ pub(crate) struct Wheel<T> {
     /// The last one is never free.
     entries: Vec<Entry<T>>,
     /// Of the next entry.
-    generation: u32,
+    next_generation: u32,
     /// First and last of each list.
-    heads: Box<[(u32, u32)]>,
+    lists: Box<[(u32, u32)]>,
     /// Which lists have entries, level by level; at last that of the free ones.
     occupied: [u64; LEVELS + 1],
     len: usize,
@@ -51,8 +51,8 @@ impl<T> Wheel<T> {
         Self {
             now: 0,
             entries: Vec::new(),
-            generation: 0,
-            heads: vec![(NIL, NIL); FREE + 1].into_boxed_slice(),
+            next_generation: 0,
+            lists: vec![(NIL, NIL); FREE_LIST + 1].into_boxed_slice(),
             occupied: [0; LEVELS + 1],
             len: 0,
         }
@@ -61,8 +61,8 @@ impl<T> Wheel<T> {
     /// Adds an entry; a deadline that has passed fires at the next `advance`.
     pub(crate) fn insert(&mut self, deadline: u64, item: T) -> WheelKey {
         let deadline = deadline.max(self.now + 1);
-        let generation = self.generation;
-        self.generation = generation.wrapping_add(1);
+        let generation = self.next_generation;
+        self.next_generation = generation.wrapping_add(1);
         let entry = Entry {
             deadline,
             item: Some(item),
@@ -71,7 +71,7 @@ impl<T> Wheel<T> {
             previous: NIL,
             next: NIL,
         };
-        let (free, _) = self.heads[FREE];
+        let (free, _) = self.lists[FREE_LIST];
         let index = if free == NIL {
             assert!(self.entries.len() < NIL as usize, "fewer than 2^32 alarms");
             self.entries.push(entry);
@@ -108,7 +108,7 @@ impl<T> Wheel<T> {
                 break;
             }
             self.now = at;
-            self.empty_slot(level, slot, due);
+            self.process_slot(level, slot, due);
         }
         self.now = self.now.max(now);
     }
@@ -119,9 +119,9 @@ impl<T> Wheel<T> {
         self.len
     }
 
-    fn empty_slot(&mut self, level: usize, slot: usize, due: &mut Vec<T>) {
+    fn process_slot(&mut self, level: usize, slot: usize, due: &mut Vec<T>) {
         let list = level * SLOTS + slot;
-        let (mut index, _) = std::mem::replace(&mut self.heads[list], (NIL, NIL));
+        let (mut index, _) = std::mem::replace(&mut self.lists[list], (NIL, NIL));
         self.occupied[level] &= !(1 << slot);
         while index != NIL {
             let next = self.entries[index as usize].next;
@@ -140,15 +140,17 @@ impl<T> Wheel<T> {
             if self.occupied[level] == 0 {
                 return None;
             }
-            let shift = BITS * level as u32;
-            let here = (self.now >> shift) as u32 % SLOTS as u32;
-            let ahead = self.occupied[level].rotate_right(here).trailing_zeros();
-            let slot = (here + ahead) as usize % SLOTS;
-            let turn = self.now & !((1u64 << (shift + BITS)) - 1);
-            let mut at = turn + ((slot as u64) << shift);
+            let shift = SLOT_BITS * level as u32;
+            let current_slot = (self.now >> shift) as u32 % SLOTS as u32;
+            let distance = self.occupied[level]
+                .rotate_right(current_slot)
+                .trailing_zeros();
+            let slot = (current_slot + distance) as usize % SLOTS;
+            let rotation_start = self.now & !((1u64 << (shift + SLOT_BITS)) - 1);
+            let mut at = rotation_start + ((slot as u64) << shift);
             if at <= self.now {
                 // Only the last level can hold entries of its next turn.
-                at += 1u64 << (shift + BITS);
+                at += 1u64 << (shift + SLOT_BITS);
             }
             Some((level, slot, at))
         })
@@ -157,24 +159,24 @@ impl<T> Wheel<T> {
     fn link(&mut self, index: u32) {
         let deadline = self.entries[index as usize].deadline;
         // Later than the whole wheel: as far as it reaches, then it is sorted in again.
-        let reach = deadline.min(self.now + SPAN - SPAN / SLOTS as u64);
-        let differing = (self.now ^ reach) | (SLOTS as u64 - 1);
-        let level = (((63 - differing.leading_zeros()) / BITS) as usize).min(LEVELS - 1);
-        let slot = (reach >> (BITS * level as u32)) as usize % SLOTS;
+        let clamped = deadline.min(self.now + WHEEL_SPAN - WHEEL_SPAN / SLOTS as u64);
+        let differing = (self.now ^ clamped) | (SLOTS as u64 - 1);
+        let level = (((63 - differing.leading_zeros()) / SLOT_BITS) as usize).min(LEVELS - 1);
+        let slot = (clamped >> (SLOT_BITS * level as u32)) as usize % SLOTS;
         self.append(index, level * SLOTS + slot);
     }
 
     fn append(&mut self, index: u32, list: usize) {
-        let (head, tail) = self.heads[list];
+        let (head, tail) = self.lists[list];
         let entry = &mut self.entries[index as usize];
         entry.list = list as u16;
         entry.previous = tail;
         entry.next = NIL;
         if tail == NIL {
-            self.heads[list] = (index, index);
+            self.lists[list] = (index, index);
         } else {
             self.entries[tail as usize].next = index;
-            self.heads[list] = (head, index);
+            self.lists[list] = (head, index);
         }
         self.occupied[list / SLOTS] |= 1 << (list % SLOTS);
     }
@@ -188,31 +190,31 @@ impl<T> Wheel<T> {
         } = self.entries[index as usize];
         let list = list as usize;
         if previous == NIL {
-            self.heads[list].0 = next;
+            self.lists[list].0 = next;
         } else {
             self.entries[previous as usize].next = next;
         }
         if next == NIL {
-            self.heads[list].1 = previous;
+            self.lists[list].1 = previous;
         } else {
             self.entries[next as usize].previous = previous;
         }
-        if self.heads[list].0 == NIL {
+        if self.lists[list].0 == NIL {
             self.occupied[list / SLOTS] &= !(1 << (list % SLOTS));
         }
     }
 
     fn release(&mut self, index: u32) -> Option<T> {
         let item = self.entries[index as usize].item.take();
-        self.append(index, FREE);
+        self.append(index, FREE_LIST);
         self.len -= 1;
         while self.entries.last().is_some_and(|last| last.item.is_none()) {
             self.unlink((self.entries.len() - 1) as u32);
             self.entries.pop();
         }
-        let (used, room) = (self.entries.len(), self.entries.capacity());
-        if room > KEPT && used < room / 4 {
-            self.entries.shrink_to(KEPT.max(used * 2));
+        let (used, capacity) = (self.entries.len(), self.entries.capacity());
+        if capacity > MIN_RETAINED_CAPACITY && used < capacity / 4 {
+            self.entries.shrink_to(MIN_RETAINED_CAPACITY.max(used * 2));
         }
         item
     }
@@ -235,18 +237,18 @@ mod tests {
     }
 
     #[test]
-    fn deadline_beyond_the_wheel_is_kept() {
+    fn deadline_beyond_the_wheel_span_fires_on_time() {
         let mut wheel = Wheel::new();
         let mut due = Vec::new();
-        wheel.insert(SPAN * 3 + 7, ());
-        wheel.advance(SPAN * 3 + 6, &mut due);
+        wheel.insert(WHEEL_SPAN * 3 + 7, ());
+        wheel.advance(WHEEL_SPAN * 3 + 6, &mut due);
         assert!(due.is_empty());
-        wheel.advance(SPAN * 3 + 7, &mut due);
+        wheel.advance(WHEEL_SPAN * 3 + 7, &mut due);
         assert_eq!(due.len(), 1);
     }
 
     #[test]
-    fn spent_key_cancels_nothing() {
+    fn stale_key_cancels_nothing() {
         let mut wheel = Wheel::new();
         let first = wheel.insert(5, 1);
         assert_eq!(wheel.cancel(first), Some(1));
@@ -256,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_of_a_burst_is_given_back_though_others_stay() {
+    fn burst_memory_is_released_while_other_timers_remain() {
         let mut wheel = Wheel::new();
         let mut due = Vec::new();
         let burst: Vec<_> = (0..100_000).map(|_| wheel.insert(5_000, "ask")).collect();
@@ -269,7 +271,7 @@ mod tests {
             assert_eq!(due.pop(), Some("tick"));
             wheel.insert(now * 10 + 10, "tick");
         }
-        assert!(wheel.entries.capacity() <= 2 * KEPT);
+        assert!(wheel.entries.capacity() <= 2 * MIN_RETAINED_CAPACITY);
     }
 
     #[derive(Debug, Clone)]
@@ -281,34 +283,34 @@ mod tests {
 
     fn op() -> impl Strategy<Value = Op> {
         prop_oneof![
-            3 => prop_oneof![0..200u64, 0..100_000u64, 0..(SPAN * 2)].prop_map(Op::Insert),
+            3 => prop_oneof![0..200u64, 0..100_000u64, 0..(WHEEL_SPAN * 2)].prop_map(Op::Insert),
             1 => (0..64usize).prop_map(Op::Cancel),
-            2 => prop_oneof![0..100u64, 0..10_000u64, 0..SPAN].prop_map(Op::Advance),
+            2 => prop_oneof![0..100u64, 0..10_000u64, 0..WHEEL_SPAN].prop_map(Op::Advance),
         ]
     }
 
     proptest! {
         #[test]
-        fn agrees_with_a_sorted_list(ops in proptest::collection::vec(op(), 1..200)) {
+        fn wheel_matches_sorted_list_model(ops in proptest::collection::vec(op(), 1..200)) {
             let mut wheel = Wheel::new();
             let mut model: Vec<(u64, usize)> = Vec::new();
             let mut keys = Vec::new();
             let mut now = 0;
             for (number, op) in ops.into_iter().enumerate() {
                 match op {
-                    Op::Insert(after) => {
-                        keys.push((number, wheel.insert(now + after, number)));
-                        model.push(((now + after).max(now + 1), number));
+                    Op::Insert(delay) => {
+                        keys.push((number, wheel.insert(now + delay, number)));
+                        model.push(((now + delay).max(now + 1), number));
                     }
-                    Op::Cancel(which) if !keys.is_empty() => {
-                        let (number, key) = keys[which % keys.len()];
+                    Op::Cancel(pick) if !keys.is_empty() => {
+                        let (number, key) = keys[pick % keys.len()];
                         let expected = model.iter().position(|entry| entry.1 == number);
                         let removed = expected.map(|at| model.remove(at).1);
                         prop_assert_eq!(wheel.cancel(key), removed);
                     }
                     Op::Cancel(_) => {}
-                    Op::Advance(by) => {
-                        now += by;
+                    Op::Advance(ticks) => {
+                        now += ticks;
                         let mut due = Vec::new();
                         wheel.advance(now, &mut due);
                         let deadline = |n: &usize| model.iter().find(|e| e.1 == *n).map(|e| e.0);

@@ -4,39 +4,40 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use super::head::{Head, Watchers, flag};
-use super::ladder::{self, Rung};
-use super::standstill;
-use super::traced;
+use super::header::{CellHeader, Watchers, flag};
+use super::spans;
+use super::termination::{self, StopStage};
+use super::wait_graph;
 use crate::dead_letters::DeadLetterReason;
 use crate::environment::Environment;
-use crate::failure::quietly;
+use crate::failure::suppress_panic;
 use crate::id::{ActorId, ActorPath};
 use crate::mailbox::{
-    Envelope, Mailbox, News, Notice, Policy, Refusal, Refused, Removed, RemovedBy, Ticket,
+    Envelope, Evicted, EvictionReason, Mailbox, MailboxPolicy, QueuedSignal, RefusalReason,
+    Refused, Reservation, SignalPayload,
 };
-use crate::refs::{ActorRef, Deliver, Subject, Undelivered, Watcher, WatcherId};
+use crate::refs::{ActorRef, AnyActor, Deliver, Undelivered, Watcher, WatcherId};
 use crate::signal::Terminated;
-use crate::time::Alarm;
+use crate::time::TimerCallback;
 
 /// Mailbox first: its lock and queue are what senders write, so the flags that the message loop
 /// reads for each message lie on other cache lines, at the far end of the head.
 #[repr(C)]
-pub(crate) struct Cell<M> {
+pub(crate) struct ActorCell<M> {
     pub(crate) mailbox: Mailbox<M>,
-    pub(crate) head: Head,
+    pub(crate) header: CellHeader,
     describe: fn(&M) -> &'static str,
 }
 
 /// A cell of whatever messages, for the tree.
-pub(crate) trait Resident: Subject {
-    fn head(&self) -> &Head;
+pub(crate) trait AnyCell: AnyActor {
+    fn header(&self) -> &CellHeader;
 
     /// For the end of the cell, which nobody else has a reference to then.
-    fn head_mut(&mut self) -> &mut Head;
+    fn header_mut(&mut self) -> &mut CellHeader;
 
     /// Lets `wake` reach the actor's task, which is being polled.
-    fn register(&self, cx: &Context<'_>);
+    fn register_waker(&self, cx: &Context<'_>);
 
     /// Wakes the actor to look at its control lane.
     fn wake(&self);
@@ -49,29 +50,29 @@ pub(crate) trait Resident: Subject {
 
     /// Counts what the actor's task has taken or stashed, for a task that is stuck: the messages
     /// themselves are out of reach until it goes on.
-    fn write_off(&self);
+    fn record_abandoned_messages(&self);
 
     /// Queued messages and capacity.
-    fn fill(&self) -> (usize, usize);
+    fn len_and_capacity(&self) -> (usize, usize);
 
     /// How many messages its mailbox has shed.
-    fn shed(&self) -> u64;
+    fn shed_count(&self) -> u64;
 
     /// A reference to it, as `ActorRef<M>`, for a typed look-up.
-    fn any_ref(self: Arc<Self>) -> Box<dyn std::any::Any + Send>;
+    fn into_any_ref(self: Arc<Self>) -> Box<dyn std::any::Any + Send>;
 }
 
-impl<M: Send + 'static> Cell<M> {
+impl<M: Send + 'static> ActorCell<M> {
     /// `describe` is the actor's own.
     #[inline(never)]
     pub(crate) fn new(
-        policy: Policy<M>,
-        head: Head,
+        policy: MailboxPolicy<M>,
+        header: CellHeader,
         describe: fn(&M) -> &'static str,
     ) -> Arc<Self> {
         Arc::new(Self {
             mailbox: Mailbox::new(policy),
-            head,
+            header,
             describe,
         })
     }
@@ -81,12 +82,12 @@ impl<M: Send + 'static> Cell<M> {
     /// Use this and the next two methods instead of a cast: every codegen unit that contains a cast
     /// gets its own copy of the vtable and of the cell's drop glue.
     #[inline(never)]
-    pub(crate) fn to_resident(self: &Arc<Self>) -> Arc<dyn Resident> {
+    pub(crate) fn to_any_cell(self: &Arc<Self>) -> Arc<dyn AnyCell> {
         Arc::clone(self) as _
     }
 
     #[inline(never)]
-    pub(crate) fn to_alarm(self: &Arc<Self>) -> Arc<dyn Alarm> {
+    pub(crate) fn to_timer_callback(self: &Arc<Self>) -> Arc<dyn TimerCallback> {
         Arc::clone(self) as _
     }
 
@@ -102,50 +103,58 @@ impl<M: Send + 'static> Cell<M> {
 
     /// Counts a message that was not handled, and tells its asker.
     #[cold]
-    pub(crate) fn bury(&self, envelope: Envelope<M>, why: Refusal, reason: DeadLetterReason) {
+    pub(crate) fn dead_letter(
+        &self,
+        envelope: Envelope<M>,
+        refusal: RefusalReason,
+        reason: DeadLetterReason,
+    ) {
         let Envelope {
             message,
             attachment,
         } = envelope;
         let variant = self.describe(&message);
         if let Some(attachment) = &attachment {
-            attachment.refuse(why);
+            attachment.on_refused(refusal);
         }
-        let hub = &self.head.environment.dead_letters;
-        hub.bury(|| self.head.path(), variant, reason, Some(message));
+        let sink = &self.header.environment.dead_letters;
+        sink.record(|| self.header.path(), variant, reason, Some(message));
     }
 
     /// Buries the messages of a batch or a stash, in order.
     #[inline(never)]
-    pub(crate) fn bury_taken(&self, mut taken: VecDeque<Envelope<M>>) {
-        while let Some(envelope) = taken.pop_front() {
-            self.bury_one_taken(envelope);
+    pub(crate) fn dead_letter_dequeued(&self, mut dequeued: VecDeque<Envelope<M>>) {
+        while let Some(envelope) = dequeued.pop_front() {
+            self.dead_letter_one_dequeued(envelope);
         }
     }
 
     /// Buries a message that the task had taken or stashed: counts it, unless that was done when
     /// the actor was given up.
-    fn bury_one_taken(&self, envelope: Envelope<M>) {
-        if self.head.vitals.custody.claim() {
-            return self.bury(envelope, Refusal::Stopped, DeadLetterReason::Stopped);
+    fn dead_letter_one_dequeued(&self, envelope: Envelope<M>) {
+        if self.header.stats.dequeued.claim() {
+            return self.dead_letter(envelope, RefusalReason::Stopped, DeadLetterReason::Stopped);
         }
-        debug_assert!(self.head.has(flag::FINISHING), "else nobody has counted it");
+        debug_assert!(
+            self.header.has_flag(flag::FINALIZING),
+            "else nobody has counted it"
+        );
         let Envelope {
             message,
             attachment,
         } = envelope;
         if let Some(attachment) = &attachment {
-            attachment.refuse(Refusal::Stopped);
+            attachment.on_refused(RefusalReason::Stopped);
         }
-        quietly(move || drop(message));
+        suppress_panic(move || drop(message));
     }
 
     /// Delivers a notice behind what is queued.
-    pub(crate) fn notify(&self, notice: Notice<M>) {
-        self.mailbox.notify(notice);
+    pub(crate) fn push_signal(&self, signal: QueuedSignal<M>) {
+        self.mailbox.push_signal(signal);
         // The end was noted before the last notices were taken out: either that found this one, or
         // this finds the end.
-        if self.head.ended().is_some() {
+        if self.header.stop_reason().is_some() {
             self.drain_mailbox();
         }
     }
@@ -153,18 +162,21 @@ impl<M: Send + 'static> Cell<M> {
     /// Records the sender's span if the actor traces its messages.
     #[inline]
     fn with_span(&self, mut envelope: Envelope<M>) -> Envelope<M> {
-        if self.head.spec.traced {
-            traced::note(&mut envelope.attachment);
+        if self.header.spec.traced {
+            spans::attach_sender_span(&mut envelope.attachment);
         }
         envelope
     }
 
     #[inline]
-    fn pushed(&self, pushed: Result<Option<Removed<M>>, Refused<M>>) -> Result<(), Undelivered<M>> {
-        match pushed {
+    fn handle_push_result(
+        &self,
+        result: Result<Option<Evicted<M>>, Refused<M>>,
+    ) -> Result<(), Undelivered<M>> {
+        match result {
             Ok(None) => Ok(()),
-            Ok(Some(removed)) => {
-                self.bury_removed(removed);
+            Ok(Some(evicted)) => {
+                self.dead_letter_evicted(evicted);
                 Ok(())
             }
             Err(refused) => Err(refused.into()),
@@ -172,39 +184,39 @@ impl<M: Send + 'static> Cell<M> {
     }
 
     #[cold]
-    fn bury_removed(&self, mut removed: Removed<M>) {
-        let (why, reason) = match removed.why {
-            RemovedBy::Overflow => (Refusal::Overflow, DeadLetterReason::Overflow),
-            RemovedBy::Displaced | RemovedBy::Coalesced => {
-                (Refusal::Displaced, DeadLetterReason::Displaced)
+    fn dead_letter_evicted(&self, mut evicted: Evicted<M>) {
+        let (refusal, reason) = match evicted.reason {
+            EvictionReason::Overflow => (RefusalReason::Overflow, DeadLetterReason::Overflow),
+            EvictionReason::Displaced | EvictionReason::Coalesced => {
+                (RefusalReason::Displaced, DeadLetterReason::Displaced)
             }
         };
-        self.bury(removed.envelope, why, reason.clone());
-        while let Some(envelope) = removed.more.pop_front() {
-            self.bury(envelope, why, reason.clone());
+        self.dead_letter(evicted.envelope, refusal, reason.clone());
+        while let Some(envelope) = evicted.additional.pop_front() {
+            self.dead_letter(envelope, refusal, reason.clone());
         }
     }
 }
 
-impl<M: Send + 'static> Subject for Cell<M> {
+impl<M: Send + 'static> AnyActor for ActorCell<M> {
     fn id(&self) -> ActorId {
-        self.head.id
+        self.header.id
     }
 
-    fn owner(&self) -> ActorId {
-        self.head.id
+    fn owner_id(&self) -> ActorId {
+        self.header.id
     }
 
-    fn actor(self: Arc<Self>) -> Arc<dyn Subject> {
+    fn into_owner(self: Arc<Self>) -> Arc<dyn AnyActor> {
         self
     }
 
     fn path(&self) -> ActorPath {
-        self.head.path()
+        self.header.path()
     }
 
     fn environment(&self) -> &Arc<Environment> {
-        &self.head.environment
+        &self.header.environment
     }
 
     fn stop(self: Arc<Self>) {
@@ -220,89 +232,96 @@ impl<M: Send + 'static> Subject for Cell<M> {
     }
 
     fn progress(&self) -> (Option<u64>, usize) {
-        let vitals = &self.head.vitals;
-        let (queued, waiting) = self.mailbox.progress(&vitals.custody);
-        let queued = queued.filter(|_| !vitals.stashes());
-        (queued, waiting + usize::from(vitals.is_at_work()))
+        let stats = &self.header.stats;
+        let (total_enqueued, pending) = self.mailbox.progress(&stats.dequeued);
+        let total_enqueued = total_enqueued.filter(|_| !stats.has_stashed());
+        (total_enqueued, pending + usize::from(stats.is_active()))
     }
 
-    fn fullness(&self) -> f64 {
-        self.mailbox.fullness()
+    fn utilization(&self) -> f64 {
+        self.mailbox.utilization()
     }
 
     fn watch(&self, watcher: Watcher) {
-        self.head.watch(watcher);
+        self.header.watch(watcher);
     }
 
     fn unwatch(&self, watcher: WatcherId) {
-        self.head.unwatch(watcher);
+        self.header.unwatch(watcher);
     }
 
-    fn waits_for(&self, other: Arc<dyn Subject>) {
-        waits_for(self, other);
+    fn add_wait_target(&self, target: Arc<dyn AnyActor>) {
+        add_wait_target(self, target);
     }
 
-    fn waiting(&self) -> Vec<Arc<dyn Subject>> {
-        self.head.waiting()
+    fn wait_targets(&self) -> Vec<Arc<dyn AnyActor>> {
+        self.header.wait_targets()
     }
 
-    fn waited_for(&self, address: usize) {
-        self.head.waited_for(address);
+    fn remove_wait_target(&self, address: usize) {
+        self.header.remove_wait_target(address);
     }
 }
 
-impl<M: Send + 'static> Deliver<M> for Cell<M> {
+impl<M: Send + 'static> Deliver<M> for ActorCell<M> {
     fn push(&self, envelope: Envelope<M>) -> Result<(), Undelivered<M>> {
-        self.pushed(self.mailbox.push(self.with_span(envelope)))
+        self.handle_push_result(self.mailbox.push(self.with_span(envelope)))
     }
 
-    fn push_in_turn(&self, envelope: Envelope<M>) -> Result<(), Undelivered<M>> {
-        self.pushed(self.mailbox.push_in_turn(self.with_span(envelope)))
+    fn push_cooperative(&self, envelope: Envelope<M>) -> Result<(), Undelivered<M>> {
+        self.handle_push_result(self.mailbox.push_cooperative(self.with_span(envelope)))
     }
 
     fn tell(&self, message: M) -> Result<(), Undelivered<M>> {
-        if self.head.spec.traced {
-            return self.push_in_turn(Envelope::plain(message));
+        if self.header.spec.traced {
+            return self.push_cooperative(Envelope::new(message));
         }
-        self.pushed(self.mailbox.tell(message))
+        self.handle_push_result(self.mailbox.tell(message))
     }
 
-    fn poll_reserve(&self, ticket: &mut Ticket, cx: &mut Context<'_>) -> Poll<Result<(), Refusal>> {
-        self.mailbox.poll_reserve(ticket, cx)
+    fn poll_reserve(
+        &self,
+        reservation: &mut Reservation,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<(), RefusalReason>> {
+        self.mailbox.poll_reserve(reservation, cx)
     }
 
     fn push_reserved(
         &self,
-        ticket: &mut Ticket,
+        reservation: &mut Reservation,
         envelope: Envelope<M>,
     ) -> Result<(), Undelivered<M>> {
-        self.pushed(self.mailbox.push_reserved(ticket, self.with_span(envelope)))
+        self.handle_push_result(
+            self.mailbox
+                .push_reserved(reservation, self.with_span(envelope)),
+        )
     }
 
-    fn release(&self, ticket: &mut Ticket) {
-        self.mailbox.release(ticket);
+    fn release(&self, reservation: &mut Reservation) {
+        self.mailbox.release(reservation);
     }
 }
 
 /// The alarm of an actor's timers.
-impl<M: Send + 'static> Alarm for Cell<M> {
-    fn ring(self: Arc<Self>) {
-        self.head.raise(flag::TIMER);
+impl<M: Send + 'static> TimerCallback for ActorCell<M> {
+    fn fire(self: Arc<Self>) {
+        self.header.set_flags(flag::TIMER);
         self.mailbox.wake_consumer();
     }
 }
 
-impl<M: Send + 'static> Resident for Cell<M> {
-    fn head(&self) -> &Head {
-        &self.head
+impl<M: Send + 'static> AnyCell for ActorCell<M> {
+    fn header(&self) -> &CellHeader {
+        &self.header
     }
 
-    fn head_mut(&mut self) -> &mut Head {
-        &mut self.head
+    fn header_mut(&mut self) -> &mut CellHeader {
+        &mut self.header
     }
 
-    fn register(&self, cx: &Context<'_>) {
-        self.mailbox.register(cx);
+    fn register_waker(&self, cx: &Context<'_>) {
+        self.mailbox.register_waker(cx);
     }
 
     fn wake(&self) {
@@ -315,54 +334,55 @@ impl<M: Send + 'static> Resident for Cell<M> {
 
     fn drain_mailbox(&self) {
         while let Some(envelope) = self.mailbox.drain_one() {
-            self.bury(envelope, Refusal::Stopped, DeadLetterReason::Stopped);
+            self.dead_letter(envelope, RefusalReason::Stopped, DeadLetterReason::Stopped);
         }
-        for notice in self.mailbox.take_notices() {
-            if notice.is_replaced() {
-                notice.discard();
-            } else if let News::Message(message) = notice.news {
-                let envelope = Envelope::plain(message);
-                self.bury(envelope, Refusal::Stopped, DeadLetterReason::Stopped);
+        for signal in self.mailbox.take_signals() {
+            if signal.is_superseded() {
+                signal.discard();
+            } else if let SignalPayload::Message(message) = signal.payload {
+                let envelope = Envelope::new(message);
+                self.dead_letter(envelope, RefusalReason::Stopped, DeadLetterReason::Stopped);
             }
         }
     }
 
-    fn write_off(&self) {
-        let taken = self.head.vitals.custody.claim_all() + self.mailbox.let_go();
-        self.head.write_off(taken, std::any::type_name::<M>());
+    fn record_abandoned_messages(&self) {
+        let dequeued = self.header.stats.dequeued.claim_all() + self.mailbox.release_batch();
+        self.header
+            .record_abandoned_messages(dequeued, std::any::type_name::<M>());
     }
 
-    fn fill(&self) -> (usize, usize) {
-        self.mailbox.fill()
+    fn len_and_capacity(&self) -> (usize, usize) {
+        self.mailbox.len_and_capacity()
     }
 
-    fn shed(&self) -> u64 {
-        self.mailbox.shed()
+    fn shed_count(&self) -> u64 {
+        self.mailbox.shed_count()
     }
 
-    fn any_ref(self: Arc<Self>) -> Box<dyn std::any::Any + Send> {
+    fn into_any_ref(self: Arc<Self>) -> Box<dyn std::any::Any + Send> {
         Box::new(ActorRef::new(self as Arc<dyn Deliver<M>>))
     }
 }
 
 // The bodies of `Cell` methods that do not need the message type, so that they are compiled once.
-impl Head {
+impl CellHeader {
     fn watch(&self, watcher: Watcher) {
         let reason = {
             let mut watchers = self.watchers.lock();
             match &mut *watchers {
-                Watchers::Alive(watching) => {
-                    let watching = watching.get_or_insert_default();
-                    let replaced = watching.insert(watcher.id, watcher.tell);
+                Watchers::Alive(callbacks) => {
+                    let callbacks = callbacks.get_or_insert_default();
+                    let replaced = callbacks.insert(watcher.id, watcher.callback);
                     drop(watchers);
                     // With the message of a `watch_with`.
-                    quietly(move || drop(replaced));
+                    suppress_panic(move || drop(replaced));
                     return;
                 }
-                Watchers::Ended(reason) => reason.clone(),
+                Watchers::Terminated(reason) => reason.clone(),
             }
         };
-        (watcher.tell)(Terminated {
+        (watcher.callback)(Terminated {
             id: self.id,
             path: self.path(),
             reason,
@@ -372,55 +392,57 @@ impl Head {
     fn unwatch(&self, watcher: WatcherId) {
         let removed = match &mut *self.watchers.lock() {
             Watchers::Alive(slot) => {
-                let removed = slot.as_mut().and_then(|watching| watching.remove(&watcher));
-                if slot.as_ref().is_some_and(|watching| watching.is_empty()) {
+                let removed = slot
+                    .as_mut()
+                    .and_then(|callbacks| callbacks.remove(&watcher));
+                if slot.as_ref().is_some_and(|callbacks| callbacks.is_empty()) {
                     *slot = None;
                 }
                 removed
             }
-            Watchers::Ended(_) => None,
+            Watchers::Terminated(_) => None,
         };
         // With the message of a `watch_with`.
-        quietly(move || drop(removed));
+        suppress_panic(move || drop(removed));
     }
 
-    fn waiting(&self) -> Vec<Arc<dyn Subject>> {
-        self.waits.lock().all().to_vec()
+    fn wait_targets(&self) -> Vec<Arc<dyn AnyActor>> {
+        self.wait_targets.lock().as_slice().to_vec()
     }
 
-    fn waited_for(&self, address: usize) {
-        let other = self.waits.lock().end(address);
-        drop(other);
+    fn remove_wait_target(&self, address: usize) {
+        let target = self.wait_targets.lock().remove(address);
+        drop(target);
     }
 
-    fn write_off(&self, messages: usize, message_type: &'static str) {
-        let hub = &self.environment.dead_letters;
-        for _ in 0..messages {
+    fn record_abandoned_messages(&self, count: usize, message_type: &'static str) {
+        let sink = &self.environment.dead_letters;
+        for _ in 0..count {
             let reason = DeadLetterReason::Stopped;
-            hub.bury_consumed(&|| self.path(), message_type, message_type, reason);
+            sink.record_consumed(&|| self.path(), message_type, message_type, reason);
         }
     }
 }
 
-fn stop(cell: &Arc<dyn Resident>) {
-    if !cell.head().has(flag::STOP | flag::KILL) {
-        ladder::climb(cell, Rung::Stopping, flag::STOP);
+fn stop(cell: &Arc<dyn AnyCell>) {
+    if !cell.header().has_flag(flag::STOP | flag::KILL) {
+        termination::start_grace_period(cell, StopStage::Stopping, flag::STOP);
     }
     cell.close_mailbox();
 }
 
-fn kill(cell: &Arc<dyn Resident>) {
-    if !cell.head().has(flag::KILL) {
-        ladder::climb(cell, Rung::Killing, flag::KILL);
+fn kill(cell: &Arc<dyn AnyCell>) {
+    if !cell.header().has_flag(flag::KILL) {
+        termination::start_grace_period(cell, StopStage::Killing, flag::KILL);
     }
     cell.close_mailbox();
 }
 
-fn waits_for(cell: &dyn Resident, other: Arc<dyn Subject>) {
-    cell.head().waits.lock().begin(other);
-    standstill::look_again(cell);
+fn add_wait_target(cell: &dyn AnyCell, target: Arc<dyn AnyActor>) {
+    cell.header().wait_targets.lock().add(target);
+    wait_graph::wake_halting_ancestors(cell);
 }
 
 fn describe_or(fallback: &'static str, describe: &dyn Fn() -> &'static str) -> &'static str {
-    crate::failure::caught(describe).unwrap_or(fallback)
+    crate::failure::catch_panic(describe).unwrap_or(fallback)
 }

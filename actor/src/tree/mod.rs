@@ -2,24 +2,24 @@
 //! each other. It knows no task and no hook; `runtime` makes it live.
 
 mod cell;
+mod children;
 mod command;
-mod family;
 mod finish;
-mod group;
-mod head;
-pub(crate) mod ladder;
-mod standstill;
+mod group_restart;
+mod header;
+pub(crate) mod spans;
+mod stats;
 mod supervise;
-pub(crate) mod traced;
-mod vitals;
+pub(crate) mod termination;
+mod wait_graph;
 mod waits;
 
-pub(crate) use cell::{Cell, Resident};
-pub(crate) use command::{ChildChange, Command, Order, command};
-pub(crate) use family::Family;
-pub(crate) use finish::{finish, tell_parent};
-pub(crate) use head::{ChildSpec, Head, flag};
-pub(crate) use standstill::is_at_standstill;
-pub(crate) use supervise::{stop_children, supervise};
-pub use vitals::ActorState;
-pub(crate) use vitals::Pulse;
+pub(crate) use cell::{ActorCell, AnyCell};
+pub(crate) use children::Children;
+pub(crate) use command::{ChildEventKind, Command, ControlEvent, wait_for_command};
+pub(crate) use finish::{finalize, notify_parent};
+pub(crate) use header::{CellHeader, ChildSpec, flag};
+pub use stats::ActorState;
+pub(crate) use stats::Sampler;
+pub(crate) use supervise::{handle_child_events, stop_children};
+pub(crate) use wait_graph::is_deadlocked;

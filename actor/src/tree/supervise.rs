@@ -6,154 +6,171 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
 
-use super::cell::Resident;
-use super::command::{ChildChange, ChildEvent, Command};
-use super::family::{Family, Undecided};
-use super::group::{Former, Group, Step, command};
-use super::head::{Head, flag};
-use super::ladder::{self, Rung};
-use crate::failure::{Failure, quietly};
+use super::cell::AnyCell;
+use super::children::{Children, PendingFailure};
+use super::command::{ChildEvent, ChildEventKind, Command};
+use super::group_restart::{GroupRestart, GroupRestartStep, RemovedMember, send_command};
+use super::header::{CellHeader, flag};
+use super::termination::{self, StopStage};
+use crate::failure::{Failure, suppress_panic};
 use crate::signal::Signal;
-use crate::supervision::{ChildKind, Directive, Scope, decide_where};
+use crate::supervision::{Directive, RestartType, Scope, decide_with_resumable};
 
 /// Handles what children reported since the last time.
-pub(crate) fn supervise(parent: &dyn Resident) {
+pub(crate) fn handle_child_events(parent: &dyn AnyCell) {
     let events = {
-        let mut control = parent.head().control.lock();
-        parent.head().lower(flag::EVENTS);
+        let mut control = parent.header().control.lock();
+        parent.header().clear_flags(flag::CHILD_EVENTS);
         control.take_events()
     };
-    for ChildEvent { child, name, what } in events {
+    for ChildEvent {
+        child,
+        name,
+        kind: what,
+    } in events
+    {
         match what {
-            ChildChange::Failed {
+            ChildEventKind::Failed {
                 failure,
                 resumable,
-                ending,
+                stopping: ending,
             } => {
-                let later = Undecided {
+                let pending = PendingFailure {
                     child,
                     name,
                     failure,
                     resumable,
-                    ending,
+                    stopping: ending,
                 };
-                failed(parent, later);
+                on_child_failed(parent, pending);
             }
-            ChildChange::Halted => advance(parent, |group| group.halted(child, false)),
-            ChildChange::Restarted => advance(parent, |group| (group.started(child), None)),
-            ChildChange::Ended(reason) => {
+            ChildEventKind::Halted => {
+                advance_group_restart(parent, |group| group.on_halted(child, false))
+            }
+            ChildEventKind::Restarted => {
+                advance_group_restart(parent, |group| (group.on_started(child), None))
+            }
+            ChildEventKind::Terminated(reason) => {
                 // An ending instance is told nothing more; a path for each level of a deep tree
                 // would make its stop quadratic.
-                if !parent.head().has(flag::CLOSING) {
-                    let path = parent.head().path().child(&name);
-                    tell_hook(parent, Signal::ChildStopped { path, reason });
+                if !parent.header().has_flag(flag::CLOSING) {
+                    let path = parent.header().path().child(&name);
+                    queue_signal(parent, Signal::ChildStopped { path, reason });
                 }
-                advance(parent, |group| group.halted(child, true));
+                advance_group_restart(parent, |group| group.on_halted(child, true));
             }
         }
     }
 }
 
 /// Moves the group restart on, if there is one; failures that had to wait follow when it is done.
-fn advance(parent: &dyn Resident, how: impl FnOnce(&mut Group) -> (Step, Former)) {
-    let moved = with_family(parent, |family| {
-        family.group.as_mut().map(|group| how(group))
+fn advance_group_restart(
+    parent: &dyn AnyCell,
+    update: impl FnOnce(&mut GroupRestart) -> (GroupRestartStep, RemovedMember),
+) {
+    let progress = with_children(parent, |children| {
+        children.group_restart.as_mut().map(|group| update(group))
     });
-    let Some(Some((step, former))) = moved else {
+    let Some(Some((step, removed))) = progress else {
         return;
     };
-    quietly(move || drop(former));
-    if !step.carry_out() {
+    suppress_panic(move || drop(removed));
+    if !step.execute() {
         return;
     }
-    let done = with_family(parent, |family| {
-        (family.group.take(), std::mem::take(&mut family.later))
+    let done = with_children(parent, |children| {
+        (
+            children.group_restart.take(),
+            std::mem::take(&mut children.deferred_failures),
+        )
     });
-    let Some((group, later)) = done else { return };
-    quietly(move || drop(group));
+    let Some((group, deferred)) = done else {
+        return;
+    };
+    suppress_panic(move || drop(group));
     // The first may restart a group of its own, for which the next ones have to wait again.
-    for failure in later {
-        failed(parent, failure);
+    for failure in deferred {
+        on_child_failed(parent, failure);
     }
 }
 
-fn failed(parent: &dyn Resident, failure: Undecided) {
+fn on_child_failed(parent: &dyn AnyCell, failure: PendingFailure) {
     // What is not handed on comes out of the lock, too.
     let mut failure = Some(failure);
-    let child = with_family(parent, |family| {
-        let undecided = failure.as_mut()?;
-        let child = family
-            .find(&undecided.name)
-            .filter(|known| known.head().id == undecided.child)?;
-        undecided.ending |= child.head().has(flag::STOP);
-        match &family.group {
+    let child = with_children(parent, |children| {
+        let pending = failure.as_mut()?;
+        let child = children
+            .find(&pending.name)
+            .filter(|existing| existing.header().id == pending.child)?;
+        pending.stopping |= child.header().has_flag(flag::STOP);
+        match &children.group_restart {
             // No group waits for one that is to end, nor it for the group.
-            _ if undecided.ending => Some(child),
+            _ if pending.stopping => Some(child),
             // It is about to be halted anyway.
-            Some(group) if group.contains(undecided.child) && !group.is_starting() => None,
-            Some(group) if !group.contains(undecided.child) => {
-                family.later.extend(failure.take());
+            Some(group) if group.contains(pending.child) && !group.is_starting() => None,
+            Some(group) if !group.contains(pending.child) => {
+                children.deferred_failures.extend(failure.take());
                 None
             }
             _ => Some(child),
         }
     });
     if let (Some(Some(child)), Some(failure)) = (child, failure) {
-        judge(parent, &child, &failure);
+        apply_strategy(parent, &child, &failure);
     }
 }
 
 /// Decides about a failure and carries the decision out.
-fn judge(parent: &dyn Resident, child: &Arc<dyn Resident>, failed: &Undecided) {
-    let (head, failure) = (child.head(), &failed.failure);
-    if head.spec.kind == ChildKind::Temporary {
+fn apply_strategy(parent: &dyn AnyCell, child: &Arc<dyn AnyCell>, pending: &PendingFailure) {
+    let (header, failure) = (child.header(), &pending.failure);
+    if header.spec.restart == RestartType::Temporary {
         let directive = Directive::Stop;
-        tracing::warn!(child = %head.path(), %failure, ?directive, "a temporary child failed");
-        return command(&**child, Command::End);
+        tracing::warn!(child = %header.path(), %failure, ?directive, "a temporary child failed");
+        return send_command(&**child, Command::Terminate);
     }
-    let Some((strategy, history)) = with_family(parent, |family| {
-        let history = family.history_of(head);
-        let history = match failed.ending {
+    let Some((strategy, history)) = with_children(parent, |children| {
+        let history = children.history_mut(header);
+        let history = match pending.stopping {
             // Not changed by it.
             true => history.clone(),
             false => std::mem::take(history),
         };
-        (Arc::clone(&family.strategy), history)
+        (Arc::clone(&children.strategy), history)
     }) else {
         return;
     };
-    let environment = &head.environment;
-    let (directive, history) = decide_where(
-        failed.resumable,
+    let environment = &header.environment;
+    let (directive, history) = decide_with_resumable(
+        pending.resumable,
         &strategy,
         history,
         failure,
-        environment.now(),
+        environment.uptime(),
         environment.jitter(),
     );
     // What is to end is not started again, and nobody fails for it; it may still go on to its end.
     let directive = match directive {
-        Directive::Restart { .. } | Directive::Escalate if failed.ending => Directive::Stop,
+        Directive::Restart { .. } | Directive::Escalate if pending.stopping => Directive::Stop,
         directive => directive,
     };
-    if !failed.ending {
-        with_family(parent, |family| *family.history_of(head) = history);
+    if !pending.stopping {
+        with_children(parent, |children| *children.history_mut(header) = history);
     }
-    tracing::warn!(child = %head.path(), %failure, ?directive, "a child failed");
+    tracing::warn!(child = %header.path(), %failure, ?directive, "a child failed");
     match directive {
-        Directive::Resume => command(&**child, Command::Resume),
-        Directive::Stop => command(&**child, Command::End),
-        Directive::Escalate => escalate(parent, head, failure.clone()),
-        Directive::Restart { after } => {
-            let path = head.path();
+        Directive::Resume => send_command(&**child, Command::Resume),
+        Directive::Stop => send_command(&**child, Command::Terminate),
+        Directive::Escalate => escalate(parent, header, failure.clone()),
+        Directive::Restart { delay: after } => {
+            let path = header.path();
             let signal = Signal::ChildRestarted {
                 path,
                 failure: failure.clone(),
-                times: 1,
+                count: 1,
             };
-            tell_hook(parent, signal);
+            queue_signal(parent, signal);
             match strategy.scope() {
-                Scope::OneForOne => command(&**child, Command::Restart { after }),
+                Scope::OneForOne => send_command(&**child, Command::Restart { delay: after }),
                 scope => restart_group(parent, child, scope, after),
             }
         }
@@ -162,94 +179,98 @@ fn judge(parent: &dyn Resident, child: &Arc<dyn Resident>, failed: &Undecided) {
 
 /// Lets the parent fail for a child: at once, or when its handler is done, which has the grace that
 /// it would have for a sibling's sake.
-fn escalate(parent: &dyn Resident, child: &Head, failure: Failure) {
-    let former = with_family(parent, |family| family.escalate(failure));
-    parent.head().raise(flag::SIGNALS);
-    drop(former);
-    let ends = flag::STOP | flag::KILL | flag::HALT | flag::FINISHING;
+fn escalate(parent: &dyn AnyCell, child: &CellHeader, failure: Failure) {
+    let superseded = with_children(parent, |children| children.escalate(failure));
+    parent.header().set_flags(flag::SIGNALS);
+    drop(superseded);
+    let stop_flags = flag::STOP | flag::KILL | flag::HALT | flag::FINALIZING;
     if let Some(parent) = &child.parent
-        && !parent.head().has(ends)
+        && !parent.header().has_flag(stop_flags)
     {
-        ladder::climb(parent, Rung::Halting, 0);
+        termination::start_grace_period(parent, StopStage::Halting, 0);
     }
 }
 
 fn restart_group(
-    parent: &dyn Resident,
-    child: &Arc<dyn Resident>,
+    parent: &dyn AnyCell,
+    child: &Arc<dyn AnyCell>,
     scope: Scope,
-    after: std::time::Duration,
+    delay: std::time::Duration,
 ) {
-    let step = with_family(parent, |family| {
-        if let Some(group) = &mut family.group {
-            group.restart(after);
-            return group.next();
+    let step = with_children(parent, |children| {
+        if let Some(group) = &mut children.group_restart {
+            group.reset(delay);
+            return group.next_step();
         }
-        let mut members = family.in_order();
+        let mut members = children.in_start_order();
         if scope == Scope::RestForOne {
-            members.retain(|member| member.head().id >= child.head().id);
+            members.retain(|member| member.header().id >= child.header().id);
         }
-        family
-            .group
-            .insert(Box::new(Group::new(members, after)))
-            .next()
+        children
+            .group_restart
+            .insert(Box::new(GroupRestart::new(members, delay)))
+            .next_step()
     });
     if let Some(step) = step {
-        step.carry_out();
+        step.execute();
     }
 }
 
-fn tell_hook(parent: &dyn Resident, signal: Signal) {
-    let former = with_family(parent, |family| family.signal(signal));
-    parent.head().raise(flag::SIGNALS);
-    drop(former);
+fn queue_signal(parent: &dyn AnyCell, signal: Signal) {
+    let superseded = with_children(parent, |children| children.push_signal(signal));
+    parent.header().set_flags(flag::SIGNALS);
+    drop(superseded);
 }
 
 /// Under the lock: nothing of the user's is run or dropped by `act`, it returns what is to go.
-fn with_family<T>(parent: &dyn Resident, act: impl FnOnce(&mut Family) -> T) -> Option<T> {
+fn with_children<T>(parent: &dyn AnyCell, f: impl FnOnce(&mut Children) -> T) -> Option<T> {
     parent
-        .head()
-        .family
+        .header()
+        .children
         .lock()
         .as_mut()
-        .map(|family| act(family))
+        .map(|children| f(children))
 }
 
 /// Stops the children in reverse order, each with its own grace; independent ones, and those of an
 /// actor that is killed, all at once.
-pub(crate) async fn stop_children(parent: &dyn Resident) {
-    let (children, at_once, remains) = {
-        let mut family = parent.head().family.lock();
-        parent.head().raise(flag::CLOSING);
-        let Some(family) = family.as_mut() else {
+pub(crate) async fn stop_children(parent: &dyn AnyCell) {
+    let (cells, concurrently, deferred_drop) = {
+        let mut children = parent.header().children.lock();
+        parent.header().set_flags(flag::CLOSING);
+        let Some(children) = children.as_mut() else {
             return;
         };
-        let remains = family.close();
-        (family.in_order(), family.strategy.independent, remains)
+        let deferred_drop = children.close();
+        (
+            children.in_start_order(),
+            children.strategy.independent,
+            deferred_drop,
+        )
     };
-    quietly(move || drop(remains));
-    if at_once {
-        children.iter().for_each(|child| Arc::clone(child).stop());
+    suppress_panic(move || drop(deferred_drop));
+    if concurrently {
+        cells.iter().for_each(|child| Arc::clone(child).stop());
     }
     let mut killed = false;
-    for (at, child) in children.iter().enumerate().rev() {
+    for (index, child) in cells.iter().enumerate().rev() {
         if !killed {
             Arc::clone(child).stop();
         }
         poll_fn(|cx| {
-            parent.register(cx);
-            if !killed && parent.head().has(flag::KILL) {
+            parent.register_waker(cx);
+            if !killed && parent.header().has_flag(flag::KILL) {
                 killed = true;
-                let left = children[..=at].iter().rev();
-                left.for_each(|child| Arc::clone(child).kill());
+                let remaining = cells[..=index].iter().rev();
+                remaining.for_each(|child| Arc::clone(child).kill());
             }
-            let is_here = is_child(parent, &**child);
-            if parent.head().has(flag::EVENTS) {
-                supervise(parent);
+            let is_running = is_child(parent, &**child);
+            if parent.header().has_flag(flag::CHILD_EVENTS) {
+                handle_child_events(parent);
             }
             // It yields, so a kill that comes now must not end in giving it up.
-            ladder::leave(parent);
-            if is_here {
+            termination::cancel_grace_timer(parent);
+            if is_running {
                 Poll::Pending
             } else {
                 Poll::Ready(())
@@ -259,8 +280,8 @@ pub(crate) async fn stop_children(parent: &dyn Resident) {
     }
 }
 
-fn is_child(parent: &dyn Resident, child: &dyn Resident) -> bool {
-    let (family, head) = (parent.head().family.lock(), child.head());
-    let family = family.as_ref();
-    family.is_some_and(|family| family.contains(&head.name, head.id))
+fn is_child(parent: &dyn AnyCell, child: &dyn AnyCell) -> bool {
+    let (children, header) = (parent.header().children.lock(), child.header());
+    let children = children.as_ref();
+    children.is_some_and(|children| children.contains(&header.name, header.id))
 }

@@ -2,83 +2,85 @@
 
 use std::sync::Arc;
 
-use crate::refs::Subject;
+use crate::refs::AnyActor;
 
 /// Whom it waits for, in the order in which it began to.
 ///
 /// That is nearly always nobody or one, which takes no more memory than an optional reference;
 /// several when a handler joins asks.
-pub(crate) enum Waits {
-    One(Arc<dyn Subject>),
-    Several(Option<Box<Row>>),
+pub(crate) enum WaitTargets {
+    One(Arc<dyn AnyActor>),
+    Many(Option<Box<TargetList>>),
 }
 
 /// Two or more.
-pub(crate) struct Row(Vec<Arc<dyn Subject>>);
+pub(crate) struct TargetList(Vec<Arc<dyn AnyActor>>);
 
-impl Default for Waits {
+impl Default for WaitTargets {
     fn default() -> Self {
-        Self::Several(None)
+        Self::Many(None)
     }
 }
 
-impl Waits {
-    pub(crate) fn begin(&mut self, other: Arc<dyn Subject>) {
+impl WaitTargets {
+    pub(crate) fn add(&mut self, target: Arc<dyn AnyActor>) {
         *self = match std::mem::take(self) {
-            Self::Several(None) => Self::One(other),
-            Self::One(first) => Self::Several(Some(Box::new(Row(vec![first, other])))),
-            Self::Several(Some(mut row)) => {
-                row.0.push(other);
-                Self::Several(Some(row))
+            Self::Many(None) => Self::One(target),
+            Self::One(first) => Self::Many(Some(Box::new(TargetList(vec![first, target])))),
+            Self::Many(Some(mut list)) => {
+                list.0.push(target);
+                Self::Many(Some(list))
             }
         };
     }
 
     /// Takes one of them out, by its address; it is handed over so that it is dropped outside the
     /// lock.
-    pub(crate) fn end(&mut self, address: usize) -> Option<Arc<dyn Subject>> {
+    pub(crate) fn remove(&mut self, address: usize) -> Option<Arc<dyn AnyActor>> {
         match self {
-            Self::One(one) if address_of(one) == address => {
-                let Self::One(one) = std::mem::take(self) else {
+            Self::One(target) if address_of(target) == address => {
+                let Self::One(target) = std::mem::take(self) else {
                     return None;
                 };
-                Some(one)
+                Some(target)
             }
-            Self::Several(Some(row)) => {
-                let row = &mut row.0;
-                let at = row.iter().position(|one| address_of(one) == address)?;
-                let ended = row.remove(at);
-                if row.len() == 1
-                    && let Some(last) = row.pop()
+            Self::Many(Some(list)) => {
+                let list = &mut list.0;
+                let index = list
+                    .iter()
+                    .position(|target| address_of(target) == address)?;
+                let removed = list.remove(index);
+                if list.len() == 1
+                    && let Some(last) = list.pop()
                 {
                     *self = Self::One(last);
                 }
-                Some(ended)
+                Some(removed)
             }
-            Self::One(_) | Self::Several(None) => None,
+            Self::One(_) | Self::Many(None) => None,
         }
     }
 
     /// All for whom it waits.
-    pub(crate) fn all(&self) -> &[Arc<dyn Subject>] {
+    pub(crate) fn as_slice(&self) -> &[Arc<dyn AnyActor>] {
         match self {
-            Self::One(one) => std::slice::from_ref(one),
-            Self::Several(row) => row.as_ref().map_or(&[], |row| &row.0),
+            Self::One(target) => std::slice::from_ref(target),
+            Self::Many(list) => list.as_ref().map_or(&[], |list| &list.0),
         }
     }
 
     /// Whom it has waited for the longest.
-    pub(crate) fn first(&self) -> Option<&Arc<dyn Subject>> {
+    pub(crate) fn first(&self) -> Option<&Arc<dyn AnyActor>> {
         match self {
-            Self::One(one) => Some(one),
-            Self::Several(row) => row.as_ref().and_then(|row| row.0.first()),
+            Self::One(target) => Some(target),
+            Self::Many(list) => list.as_ref().and_then(|list| list.0.first()),
         }
     }
 }
 
 /// What tells one way to an actor from another while somebody holds it.
-fn address_of(subject: &Arc<dyn Subject>) -> usize {
-    Arc::as_ptr(subject).addr()
+fn address_of(target: &Arc<dyn AnyActor>) -> usize {
+    Arc::as_ptr(target).addr()
 }
 
 #[cfg(test)]
@@ -86,7 +88,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_idle_actor_pays_for_one_reference() {
-        assert_eq!(size_of::<Waits>(), size_of::<Option<Arc<dyn Subject>>>());
+    fn wait_targets_is_the_size_of_one_optional_reference() {
+        assert_eq!(
+            size_of::<WaitTargets>(),
+            size_of::<Option<Arc<dyn AnyActor>>>()
+        );
     }
 }

@@ -36,7 +36,7 @@ impl Actor for Parent {
 }
 
 #[tokio::test]
-async fn a_child_whose_failure_escalated_ended_failed() {
+async fn child_terminates_as_failed_after_escalation() {
     let system = System::new("test");
     let parent = system.spawn("parent", || Parent { child: None });
     let parent = parent.await.unwrap();

@@ -2,21 +2,21 @@
 //!
 //! Tests that install an allocator, a panic hook or a tracing subscriber have their own binaries.
 
-mod around;
 mod cluster;
+mod context;
+mod delivery;
 mod determinism;
+mod discovery;
 mod entities;
 mod escalation;
 mod fairness;
-mod groups;
 mod guarded;
-mod kit;
 mod lifecycle;
 mod macros;
-mod message_fate;
 mod pools;
 mod random_ops;
 mod soak;
-mod stage;
 mod supervision;
-mod verbs;
+mod support;
+mod tell_ask;
+mod testkit;

@@ -1,6 +1,5 @@
 //! The system as a whole: looking at it, and the phases of its shutdown.
 
-mod hooks;
 mod inspect;
 #[cfg(feature = "metrics")]
 mod metrics;
@@ -8,4 +7,5 @@ mod metrics;
 mod routes;
 #[cfg(feature = "tower")]
 mod service;
-mod traces;
+mod shutdown_hooks;
+mod spans;

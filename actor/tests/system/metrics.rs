@@ -10,29 +10,29 @@ use metrics::{SharedString, Unit, set_default_local_recorder};
 
 /// Keeps the last value of each series, by `kind name{label=value,..}`.
 #[derive(Clone, Default)]
-struct Series(Arc<Mutex<BTreeMap<String, f64>>>);
+struct TestRecorder(Arc<Mutex<BTreeMap<String, f64>>>);
 
-struct One(Series, String);
+struct SeriesHandle(TestRecorder, String);
 
-impl One {
-    fn keep(&self, value: f64) {
+impl SeriesHandle {
+    fn store(&self, value: f64) {
         let mut series = self.0.0.lock().expect("nobody panics with it");
         series.insert(self.1.clone(), value);
     }
 }
 
-impl CounterFn for One {
+impl CounterFn for SeriesHandle {
     fn increment(&self, _: u64) {
         panic!("counts are absolute");
     }
 
     fn absolute(&self, value: u64) {
         // As recorders do: one that was too high once stays so.
-        self.keep(self.0.of(&self.1).max(value as f64));
+        self.store(self.0.value(&self.1).max(value as f64));
     }
 }
 
-impl GaugeFn for One {
+impl GaugeFn for SeriesHandle {
     fn increment(&self, _: f64) {
         panic!("gauges are set");
     }
@@ -42,27 +42,27 @@ impl GaugeFn for One {
     }
 
     fn set(&self, value: f64) {
-        self.keep(value);
+        self.store(value);
     }
 }
 
-impl Series {
-    fn one(&self, kind: &str, key: &Key) -> Arc<One> {
+impl TestRecorder {
+    fn handle(&self, kind: &str, key: &Key) -> Arc<SeriesHandle> {
         let labels = key
             .labels()
             .map(|label| format!("{}={}", label.key(), label.value()));
         let labels: Vec<_> = labels.collect();
         let name = format!("{kind} {}{{{}}}", key.name(), labels.join(","));
-        Arc::new(One(self.clone(), name))
+        Arc::new(SeriesHandle(self.clone(), name))
     }
 
-    fn of(&self, name: &str) -> f64 {
+    fn value(&self, name: &str) -> f64 {
         let series = self.0.lock().expect("nobody panics with it");
         *series.get(name).unwrap_or(&-1.0)
     }
 }
 
-impl Recorder for Series {
+impl Recorder for TestRecorder {
     fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
 
     fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
@@ -70,11 +70,11 @@ impl Recorder for Series {
     fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
 
     fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
-        Counter::from_arc(self.one("counter", key))
+        Counter::from_arc(self.handle("counter", key))
     }
 
     fn register_gauge(&self, key: &Key, _: &Metadata<'_>) -> Gauge {
-        Gauge::from_arc(self.one("gauge", key))
+        Gauge::from_arc(self.handle("gauge", key))
     }
 
     fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {
@@ -83,7 +83,7 @@ impl Recorder for Series {
 }
 
 enum Job {
-    Done,
+    Noop,
     Fail,
     Work(Duration),
     Finish,
@@ -96,33 +96,33 @@ impl Actor for Worker {
 
     async fn handle(&mut self, job: Job, ctx: &mut Context<Self>) -> ActorResult {
         match job {
-            Job::Done => {}
+            Job::Noop => {}
             Job::Fail => return Err(Failure::message("told to")),
-            Job::Work(time) => tokio::time::sleep(time).await,
+            Job::Work(duration) => tokio::time::sleep(duration).await,
             Job::Finish => ctx.stop(),
         }
         Ok(())
     }
 }
 
-const EVERY: Duration = Duration::from_secs(10);
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Lets the time of one more report pass.
-async fn next() {
-    tokio::time::sleep(EVERY).await;
+async fn wait_for_report() {
+    tokio::time::sleep(REPORT_INTERVAL).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn each_documented_metric_is_reported_by_name_and_labels() {
-    let series = Series::default();
-    let _local = set_default_local_recorder(&series);
+    let recorder = TestRecorder::default();
+    let _guard = set_default_local_recorder(&recorder);
     let system = System::new("shop");
     let reporter = system.clone();
-    let reporter = tokio::spawn(async move { reporter.report_metrics(EVERY).await });
+    let reporter = tokio::spawn(async move { reporter.report_metrics(REPORT_INTERVAL).await });
     tokio::time::sleep(Duration::from_secs(1)).await;
     for name in ["messages_handled", "failures", "restarts", "actors_spawned"] {
         assert_eq!(
-            series.of(&format!("counter greenroom_{name}{{system=shop}}")),
+            recorder.value(&format!("counter greenroom_{name}{{system=shop}}")),
             0.0,
             "{name}"
         );
@@ -134,7 +134,7 @@ async fn each_documented_metric_is_reported_by_name_and_labels() {
         "mailbox_fill_max",
     ] {
         assert_eq!(
-            series.of(&format!("gauge greenroom_{name}{{system=shop}}")),
+            recorder.value(&format!("gauge greenroom_{name}{{system=shop}}")),
             0.0,
             "{name}"
         );
@@ -155,25 +155,25 @@ async fn each_documented_metric_is_reported_by_name_and_labels() {
     ];
     for reason in reasons {
         let name = format!("counter greenroom_dead_letters{{system=shop,reason={reason}}}");
-        assert_eq!(series.of(&name), 0.0, "{reason}");
+        assert_eq!(recorder.value(&name), 0.0, "{reason}");
     }
-    let count = series.0.lock().expect("nobody panics with it").len();
+    let count = recorder.0.lock().expect("nobody panics with it").len();
     assert_eq!(count, 8 + reasons.len(), "no others");
     system.shutdown().await.expect("nobody was abandoned");
     reporter.await.expect("it ends with the system");
 }
 
 #[tokio::test(start_paused = true)]
-async fn metrics_say_what_is_so_also_of_actors_that_have_ended() {
-    let series = Series::default();
-    let _local = set_default_local_recorder(&series);
+async fn metrics_are_accurate_and_include_terminated_actors() {
+    let recorder = TestRecorder::default();
+    let _guard = set_default_local_recorder(&recorder);
     let system = System::new("shop");
     let reporter = system.clone();
-    let reporter = tokio::spawn(async move { reporter.report_metrics(EVERY).await });
-    let counter = |name: &str| series.of(&format!("counter greenroom_{name}{{system=shop}}"));
-    let gauge = |name: &str| series.of(&format!("gauge greenroom_{name}{{system=shop}}"));
-    let letters = |reason: &str| {
-        series.of(&format!(
+    let reporter = tokio::spawn(async move { reporter.report_metrics(REPORT_INTERVAL).await });
+    let counter = |name: &str| recorder.value(&format!("counter greenroom_{name}{{system=shop}}"));
+    let gauge = |name: &str| recorder.value(&format!("gauge greenroom_{name}{{system=shop}}"));
+    let dead_letters = |reason: &str| {
+        recorder.value(&format!(
             "counter greenroom_dead_letters{{system=shop,reason={reason}}}"
         ))
     };
@@ -186,16 +186,16 @@ async fn metrics_say_what_is_so_also_of_actors_that_have_ended() {
         .mailbox(|m| m.capacity(8))
         .await;
     let b = b.expect("the name is free");
-    for job in [Job::Done, Job::Fail, Job::Done, Job::Done, Job::Finish] {
+    for job in [Job::Noop, Job::Fail, Job::Noop, Job::Noop, Job::Finish] {
         a.tell(job).await.expect("room");
     }
-    b.tell(Job::Work(EVERY * 3)).await.expect("room");
+    b.tell(Job::Work(REPORT_INTERVAL * 3)).await.expect("room");
     tokio::task::yield_now().await;
     for _ in 0..6 {
-        b.tell(Job::Done).await.expect("room");
+        b.tell(Job::Noop).await.expect("room");
     }
     a.terminated().await;
-    next().await;
+    wait_for_report().await;
     assert_eq!(counter("actors_spawned"), 2.0);
     assert_eq!(gauge("actors"), 1.0);
     assert_eq!(
@@ -204,26 +204,32 @@ async fn metrics_say_what_is_so_also_of_actors_that_have_ended() {
         "of the one that has ended"
     );
     assert_eq!((counter("failures"), counter("restarts")), (1.0, 1.0));
-    assert_eq!((letters("failed"), letters("stopped")), (1.0, 0.0));
+    assert_eq!(
+        (dead_letters("failed"), dead_letters("stopped")),
+        (1.0, 0.0)
+    );
     assert_eq!(
         (gauge("mailbox_depth"), gauge("mailbox_fill_max")),
         (6.0, 0.75)
     );
     b.kill();
     b.terminated().await;
-    next().await;
+    wait_for_report().await;
     assert_eq!(gauge("actors"), 0.0);
     assert_eq!(
         (gauge("mailbox_depth"), gauge("mailbox_fill_max")),
         (0.0, 0.0)
     );
-    assert_eq!((letters("stopped"), letters("killed")), (6.0, 1.0));
+    assert_eq!(
+        (dead_letters("stopped"), dead_letters("killed")),
+        (6.0, 1.0)
+    );
     // The last report comes with the end, not an interval later.
     let c = system
         .spawn("c", || Worker)
         .await
         .expect("the name is free");
-    c.tell(Job::Done).await.expect("room");
+    c.tell(Job::Noop).await.expect("room");
     system.shutdown().await.expect("nobody was abandoned");
     reporter.await.expect("it ends with the system");
     assert_eq!(counter("messages_handled"), 5.0);
@@ -231,9 +237,9 @@ async fn metrics_say_what_is_so_also_of_actors_that_have_ended() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn two_systems_are_told_apart_by_their_label() {
-    let series = Series::default();
-    let _local = set_default_local_recorder(&series);
+async fn systems_are_distinguished_by_label() {
+    let recorder = TestRecorder::default();
+    let _guard = set_default_local_recorder(&recorder);
     for (name, actors) in [("one", 1), ("two", 2)] {
         let system = System::new(name);
         for number in 0..actors {
@@ -242,17 +248,17 @@ async fn two_systems_are_told_apart_by_their_label() {
         }
         // Dropped, it reports no more.
         let report = std::pin::pin!(system.report_metrics(Duration::ZERO));
-        let brief = std::pin::pin!(tokio::time::sleep(Duration::from_millis(5)));
-        futures::future::select(report, brief).await;
+        let timeout = std::pin::pin!(tokio::time::sleep(Duration::from_millis(5)));
+        futures::future::select(report, timeout).await;
     }
-    assert_eq!(series.of("gauge greenroom_actors{system=one}"), 1.0);
-    assert_eq!(series.of("gauge greenroom_actors{system=two}"), 2.0);
+    assert_eq!(recorder.value("gauge greenroom_actors{system=one}"), 1.0);
+    assert_eq!(recorder.value("gauge greenroom_actors{system=two}"), 2.0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn actors_that_end_during_a_report_are_not_counted_twice() {
-    let series = Series::default();
-    let _local = set_default_local_recorder(&series);
+async fn actors_terminating_during_a_report_are_not_counted_twice() {
+    let recorder = TestRecorder::default();
+    let _guard = set_default_local_recorder(&recorder);
     let (system, rounds) = (System::new("busy"), 300);
     // So many that to look at all takes longer than one of them lives.
     for number in 0..2_000 {
@@ -269,7 +275,7 @@ async fn actors_that_end_during_a_report_are_not_counted_twice() {
                     .await
                     .expect("the name is free");
                 for _ in 0..100 {
-                    worker.tell(Job::Done).await.expect("room");
+                    worker.tell(Job::Noop).await.expect("room");
                 }
                 worker.stop();
                 worker.terminated().await;
@@ -279,7 +285,7 @@ async fn actors_that_end_during_a_report_are_not_counted_twice() {
     };
     system.report_metrics(Duration::from_millis(1)).await;
     work.await.expect("no panic").expect("nobody was abandoned");
-    let handled = series.of("counter greenroom_messages_handled{system=busy}");
+    let handled = recorder.value("counter greenroom_messages_handled{system=busy}");
     assert_eq!(
         handled,
         f64::from(rounds * 100),

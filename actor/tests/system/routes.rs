@@ -11,7 +11,7 @@ struct Echo;
 #[actor]
 impl Echo {
     #[started]
-    async fn begin(&mut self, ctx: &mut Context<Self>) -> ActorResult {
+    async fn on_start(&mut self, ctx: &mut Context<Self>) -> ActorResult {
         if ctx.path().as_str() == "/user/echo" {
             ctx.spawn("child", || Self).await?;
         }
@@ -19,45 +19,48 @@ impl Echo {
     }
 
     #[message]
-    fn say(&mut self, number: u32) -> u32 {
+    fn echo(&mut self, number: u32) -> u32 {
         number
     }
 }
 
 async fn get(system: &System, path: &str) -> (StatusCode, String) {
     let request = Request::get(path).body(Body::empty()).expect("a request");
-    let answer = system.routes().oneshot(request).await.expect("an answer");
-    let status = answer.status();
-    let body = to_bytes(answer.into_body(), usize::MAX)
+    let response = system.routes().oneshot(request).await.expect("an answer");
+    let status = response.status();
+    let body = to_bytes(response.into_body(), usize::MAX)
         .await
         .expect("a body");
     (status, String::from_utf8(body.to_vec()).expect("a text"))
 }
 
 #[tokio::test]
-async fn the_tree_is_shown_as_json() {
+async fn actor_tree_is_served_as_json() {
     let system = System::new("shown");
     let echo = system.spawn("echo", || Echo).await.expect("it starts");
-    echo.say(1).await.expect("it answers");
-    let (status, all) = get(&system, "/actors").await;
+    echo.echo(1).await.expect("it answers");
+    let (status, full_tree) = get(&system, "/actors").await;
     assert_eq!(status, StatusCode::OK);
-    for part in [
+    for fragment in [
         r#""system":"shown","count":3"#,
         r#""path":"/user/echo","level":1,"state":"running","queued":0,"capacity":1024,"handled":1"#,
         r#""path":"/user/echo/child""#,
         r#""dead_letters":[]"#,
     ] {
-        assert!(all.contains(part), "{part} is not in {all}");
+        assert!(
+            full_tree.contains(fragment),
+            "{fragment} is not in {full_tree}"
+        );
     }
-    let (_, some) = get(&system, "/actors?level=1").await;
+    let (_, shallow) = get(&system, "/actors?level=1").await;
     assert!(
-        some.contains(r#""count":3"#) && !some.contains("child"),
-        "{some}"
+        shallow.contains(r#""count":3"#) && !shallow.contains("child"),
+        "{shallow}"
     );
-    let (_, first) = get(&system, "/actors?each=0").await;
+    let (_, root_only) = get(&system, "/actors?each=0").await;
     assert!(
-        first.contains(r#""path":"/user""#) && !first.contains("echo"),
-        "{first}"
+        root_only.contains(r#""path":"/user""#) && !root_only.contains("echo"),
+        "{root_only}"
     );
     assert_eq!(
         get(&system, "/actors?level=x").await.0,

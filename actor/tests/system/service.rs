@@ -20,7 +20,7 @@ impl Actor for Doubler {
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_are_asks_and_an_end_is_told() {
+async fn service_calls_are_asks_and_fail_after_stop() {
     let system = System::new("tower");
     let doubler = system.spawn("doubler", || Doubler).await;
     let doubler = doubler.expect("the name is free");

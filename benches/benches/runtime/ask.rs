@@ -5,64 +5,64 @@ use std::time::Duration;
 
 use criterion::{Criterion, Throughput};
 use greenroom::prelude::*;
-use greenroom_benches::{Count, Fault, Workers, clock};
+use greenroom_benches::{BenchRuntime, BoxError, Count, clock};
 
-use crate::shares;
+use crate::split_range;
 
 /// Questions a round.
-const QUESTIONS: u64 = 20_000;
+const ASKS_PER_ROUND: u64 = 20_000;
 
 pub(crate) fn bench(criterion: &mut Criterion) {
-    let workers = Workers::start();
+    let runtime = BenchRuntime::new();
     let mut group = criterion.benchmark_group("ask");
-    group.throughput(Throughput::Elements(QUESTIONS));
+    group.throughput(Throughput::Elements(ASKS_PER_ROUND));
     for askers in [1, 16] {
         group.bench_function(format!("{askers}_to_1"), |bencher| {
-            bencher.iter_custom(|rounds| workers.run(questions(rounds, askers)));
+            bencher.iter_custom(|rounds| runtime.run(measure_asks(rounds, askers)));
         });
     }
     group.finish();
 }
 
-async fn questions(rounds: u64, askers: u64) -> Result<Duration, Fault> {
+async fn measure_asks(rounds: u64, askers: u64) -> Result<Duration, BoxError> {
     let system = System::new("ask");
     let echo = system.spawn("echo", || Echo).await?;
-    let expected = Count::of(0..QUESTIONS);
+    let expected = Count::from_range(0..ASKS_PER_ROUND);
     let mut elapsed = Duration::ZERO;
     for _ in 0..rounds {
         let started = clock::now();
-        let askers: Vec<_> = shares(QUESTIONS, askers)
-            .map(|share| tokio::spawn(ask(echo.clone(), share)))
+        let askers: Vec<_> = split_range(ASKS_PER_ROUND, askers)
+            .map(|range| tokio::spawn(ask(echo.clone(), range)))
             .collect();
-        let mut answers = Count::default();
+        let mut replies = Count::default();
         for asker in askers {
-            answers = answers.and(asker.await??);
+            replies = replies.merge(asker.await??);
         }
         elapsed += clock::now().duration_since(started);
-        answers.check(expected)?;
+        replies.verify(expected)?;
     }
     system.shutdown().await?;
     Ok(elapsed)
 }
 
-async fn ask(echo: ActorRef<Question>, numbers: Range<u64>) -> Result<Count, Fault> {
-    let mut answers = Count::default();
+async fn ask(echo: ActorRef<EchoRequest>, numbers: Range<u64>) -> Result<Count, BoxError> {
+    let mut replies = Count::default();
     for number in numbers {
-        answers.add(echo.ask(|reply| Question(number, reply)).await?);
+        replies.add(echo.ask(|reply| EchoRequest(number, reply)).await?);
     }
-    Ok(answers)
+    Ok(replies)
 }
 
 /// Answers with what it was asked.
 struct Echo;
 
-struct Question(u64, Reply<u64>);
+struct EchoRequest(u64, Reply<u64>);
 
 impl Actor for Echo {
-    type Msg = Question;
+    type Msg = EchoRequest;
 
-    async fn handle(&mut self, question: Question, _: &mut Context<Self>) -> ActorResult {
-        let Question(number, reply) = question;
+    async fn handle(&mut self, request: EchoRequest, _: &mut Context<Self>) -> ActorResult {
+        let EchoRequest(number, reply) = request;
         reply.send(number);
         Ok(())
     }

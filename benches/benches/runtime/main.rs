@@ -25,6 +25,6 @@ fn main() {
 }
 
 /// The numbers up to `count` dealt out to so many tasks, each of which gets a run of them.
-fn shares(count: u64, tasks: u64) -> impl Iterator<Item = Range<u64>> {
+fn split_range(count: u64, tasks: u64) -> impl Iterator<Item = Range<u64>> {
     (0..tasks).map(move |task| count * task / tasks..count * (task + 1) / tasks)
 }

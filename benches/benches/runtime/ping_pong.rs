@@ -4,48 +4,55 @@ use std::time::Duration;
 
 use criterion::{Criterion, Throughput};
 use greenroom::prelude::*;
-use greenroom_benches::{Count, Fault, Workers, check, clock};
+use greenroom_benches::{BenchRuntime, BoxError, Count, check_eq, clock};
 
 /// Messages a round. An even number, so that the last one comes to who began.
-const STROKES: u64 = 50_000;
+const MESSAGES_PER_ROUND: u64 = 50_000;
 
 /// A rally takes some milliseconds, more where it is not optimised. What takes this long hangs.
-const PATIENCE: Duration = Duration::from_secs(60);
+const ROUND_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) fn bench(criterion: &mut Criterion) {
-    let workers = Workers::start();
+    let runtime = BenchRuntime::new();
     let mut group = criterion.benchmark_group("ping_pong");
-    group.throughput(Throughput::Elements(STROKES));
+    group.throughput(Throughput::Elements(MESSAGES_PER_ROUND));
     group.bench_function("2_actors", |bencher| {
-        bencher.iter_custom(|rounds| workers.run(rallies(rounds)));
+        bencher.iter_custom(|rounds| runtime.run(measure_ping_pong(rounds)));
     });
     group.finish();
 }
 
-async fn rallies(rounds: u64) -> Result<Duration, Fault> {
+async fn measure_ping_pong(rounds: u64) -> Result<Duration, BoxError> {
     let system = System::new("ping-pong");
     let ping = system.spawn("ping", Player::default).await?;
     let pong = system.spawn("pong", Player::default).await?;
-    ping.tell(Rally::Meet(pong.clone())).await?;
-    pong.tell(Rally::Meet(ping.clone())).await?;
-    let expected = Count::of(0..STROKES);
+    ping.tell(PlayerMsg::SetPeer(pong.clone())).await?;
+    pong.tell(PlayerMsg::SetPeer(ping.clone())).await?;
+    let expected = Count::from_range(0..MESSAGES_PER_ROUND);
     let mut elapsed = Duration::ZERO;
     for _ in 0..rounds {
         let started = clock::now();
-        ping.ask(Rally::Serve).timeout(PATIENCE).await?;
+        ping.ask(PlayerMsg::Start).timeout(ROUND_TIMEOUT).await?;
         elapsed += clock::now().duration_since(started);
-        let (hers, his) = (ping.ask(Rally::Take).await?, pong.ask(Rally::Take).await?);
-        hers.and(his).check(expected)?;
-        check("messages of one player", hers.messages(), STROKES / 2)?;
+        let (ping_count, pong_count) = (
+            ping.ask(PlayerMsg::Take).await?,
+            pong.ask(PlayerMsg::Take).await?,
+        );
+        ping_count.merge(pong_count).verify(expected)?;
+        check_eq(
+            "messages of one player",
+            ping_count.messages(),
+            MESSAGES_PER_ROUND / 2,
+        )?;
     }
     system.shutdown().await?;
     Ok(elapsed)
 }
 
-enum Rally {
-    Meet(ActorRef<Self>),
+enum PlayerMsg {
+    SetPeer(ActorRef<Self>),
     /// Begins; answered when the last ball has come back.
-    Serve(Reply<()>),
+    Start(Reply<()>),
     /// A ball, and how many come after it.
     Ball(u64),
     Take(Reply<Count>),
@@ -53,42 +60,42 @@ enum Rally {
 
 #[derive(Default)]
 struct Player {
-    other: Option<ActorRef<Rally>>,
-    served: Option<Reply<()>>,
-    balls: Count,
+    peer: Option<ActorRef<PlayerMsg>>,
+    on_finish: Option<Reply<()>>,
+    received: Count,
 }
 
 impl Player {
-    async fn hit(&self, left: u64) -> ActorResult {
-        let other = self.other.as_ref();
-        let other = other.ok_or_else(|| Failure::message("they have not met"))?;
-        other.tell(Rally::Ball(left)).await?;
+    async fn send_ball(&self, remaining: u64) -> ActorResult {
+        let peer = self.peer.as_ref();
+        let peer = peer.ok_or_else(|| Failure::message("they have not met"))?;
+        peer.tell(PlayerMsg::Ball(remaining)).await?;
         Ok(())
     }
 }
 
 impl Actor for Player {
-    type Msg = Rally;
+    type Msg = PlayerMsg;
 
-    async fn handle(&mut self, message: Rally, _: &mut Context<Self>) -> ActorResult {
+    async fn handle(&mut self, message: PlayerMsg, _: &mut Context<Self>) -> ActorResult {
         match message {
-            Rally::Meet(other) => self.other = Some(other),
-            Rally::Serve(reply) => {
-                self.served = Some(reply);
-                self.hit(STROKES - 1).await?;
+            PlayerMsg::SetPeer(peer) => self.peer = Some(peer),
+            PlayerMsg::Start(reply) => {
+                self.on_finish = Some(reply);
+                self.send_ball(MESSAGES_PER_ROUND - 1).await?;
             }
-            Rally::Ball(left) => {
-                self.balls.add(left);
-                if left > 0 {
-                    self.hit(left - 1).await?;
+            PlayerMsg::Ball(remaining) => {
+                self.received.add(remaining);
+                if remaining > 0 {
+                    self.send_ball(remaining - 1).await?;
                 } else {
-                    let served = self.served.take();
-                    let served =
-                        served.ok_or_else(|| Failure::message("the last ball went astray"))?;
-                    served.send(());
+                    let on_finish = self.on_finish.take();
+                    let on_finish =
+                        on_finish.ok_or_else(|| Failure::message("the last ball went astray"))?;
+                    on_finish.send(());
                 }
             }
-            Rally::Take(reply) => reply.send(std::mem::take(&mut self.balls)),
+            PlayerMsg::Take(reply) => reply.send(std::mem::take(&mut self.received)),
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use criterion::{Criterion, Throughput};
 use greenroom::prelude::*;
-use greenroom_benches::{Count, Counter, CounterMsg, Fault, Workers, clock};
+use greenroom_benches::{BenchRuntime, BoxError, Count, Counter, CounterMsg, clock};
 
 /// Messages a round.
 const MESSAGES: u64 = 50_000;
@@ -15,7 +15,7 @@ const WORKERS: usize = 4;
 const KEYS: u64 = 64;
 
 pub(crate) fn bench(criterion: &mut Criterion) {
-    let workers = Workers::start();
+    let runtime = BenchRuntime::new();
     let mut group = criterion.benchmark_group("pool");
     group.throughput(Throughput::Elements(MESSAGES));
     let by_key = Routing::by_key(|message: &CounterMsg| match message {
@@ -29,19 +29,19 @@ pub(crate) fn bench(criterion: &mut Criterion) {
         ("by_key", by_key),
     ] {
         group.bench_function(name, |bencher| {
-            bencher.iter_custom(|rounds| workers.run(shared(rounds, routing.clone())));
+            bencher.iter_custom(|rounds| runtime.run(measure_routing(rounds, routing.clone())));
         });
     }
     group.finish();
 }
 
-async fn shared(rounds: u64, routing: Routing<CounterMsg>) -> Result<Duration, Fault> {
+async fn measure_routing(rounds: u64, routing: Routing<CounterMsg>) -> Result<Duration, BoxError> {
     let system = System::new("pool");
     let pool = system
         .pool("counters", WORKERS, Counter::default)
         .routing(routing)
         .await?;
-    let expected = Count::of(0..MESSAGES);
+    let expected = Count::from_range(0..MESSAGES);
     let mut elapsed = Duration::ZERO;
     for _ in 0..rounds {
         let started = clock::now();
@@ -50,10 +50,10 @@ async fn shared(rounds: u64, routing: Routing<CounterMsg>) -> Result<Duration, F
         }
         let mut count = Count::default();
         for counter in pool.workers() {
-            count = count.and(counter.ask(CounterMsg::Take).await?);
+            count = count.merge(counter.ask(CounterMsg::Take).await?);
         }
         elapsed += clock::now().duration_since(started);
-        count.check(expected)?;
+        count.verify(expected)?;
     }
     system.shutdown().await?;
     Ok(elapsed)

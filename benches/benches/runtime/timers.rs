@@ -6,113 +6,113 @@ use std::time::Duration;
 use criterion::{Criterion, Throughput};
 use futures::future::try_join_all;
 use greenroom::prelude::*;
-use greenroom_benches::{Count, Fault, Workers, clock};
+use greenroom_benches::{BenchRuntime, BoxError, Count, clock};
 
-use crate::shares;
+use crate::split_range;
 
 /// Timers a round, nearly as many as one actor may have.
 const TIMERS: u64 = 1_000;
 
 /// Never reached: the timers are cancelled before.
-const FAR: Duration = Duration::from_secs(3_600);
+const LONG_DELAY: Duration = Duration::from_secs(3_600);
 
 /// The shortest delay that is not rounded up.
-const NEAR: Duration = Duration::from_millis(1);
+const SHORT_DELAY: Duration = Duration::from_millis(1);
 
 pub(crate) fn bench(criterion: &mut Criterion) {
-    let workers = Workers::start();
+    let runtime = BenchRuntime::new();
     let mut group = criterion.benchmark_group("timers");
     group.throughput(Throughput::Elements(TIMERS));
     group.bench_function("set_and_cancel", |bencher| {
-        bencher.iter_custom(|rounds| workers.run(cancelled(rounds)));
+        bencher.iter_custom(|rounds| runtime.run(measure_set_and_cancel(rounds)));
     });
     for actors in [1, 1_000] {
         group.bench_function(format!("ring_in_{actors}"), |bencher| {
-            bencher.iter_custom(|rounds| workers.run(rung(rounds, actors)));
+            bencher.iter_custom(|rounds| runtime.run(measure_firing(rounds, actors)));
         });
     }
     group.finish();
 }
 
-async fn cancelled(rounds: u64) -> Result<Duration, Fault> {
+async fn measure_set_and_cancel(rounds: u64) -> Result<Duration, BoxError> {
     let system = System::new("cancelled");
-    let clockwork = system.spawn("clockwork", Clockwork::default).await?;
-    let expected = Count::of(0..TIMERS);
+    let actor = system.spawn("clockwork", TimerActor::default).await?;
+    let expected = Count::from_range(0..TIMERS);
     let mut elapsed = Duration::ZERO;
     for _ in 0..rounds {
         let started = clock::now();
-        let count = clockwork
-            .ask(|reply| ClockworkMsg::SetAndCancel(0..TIMERS, reply))
+        let count = actor
+            .ask(|reply| TimerActorMsg::SetAndCancel(0..TIMERS, reply))
             .await?;
         elapsed += clock::now().duration_since(started);
-        count.check(expected)?;
+        count.verify(expected)?;
     }
     system.shutdown().await?;
     Ok(elapsed)
 }
 
 /// The delay is part of the figure: what is above it is the work.
-async fn rung(rounds: u64, actors: u64) -> Result<Duration, Fault> {
+async fn measure_firing(rounds: u64, actors: u64) -> Result<Duration, BoxError> {
     let system = System::new("rung");
-    let spawned = (0..actors).map(|n| system.spawn(format!("clockwork-{n}"), Clockwork::default));
-    let clockworks = try_join_all(spawned.map(IntoFuture::into_future)).await?;
-    let expected = Count::of(0..TIMERS);
+    let spawned = (0..actors).map(|n| system.spawn(format!("clockwork-{n}"), TimerActor::default));
+    let timer_actors = try_join_all(spawned.map(IntoFuture::into_future)).await?;
+    let expected = Count::from_range(0..TIMERS);
     let mut elapsed = Duration::ZERO;
     for _ in 0..rounds {
         let started = clock::now();
-        let asks = clockworks
+        let asks = timer_actors
             .iter()
-            .zip(shares(TIMERS, actors))
-            .map(|(clockwork, keys)| clockwork.ask(|reply| ClockworkMsg::Ring(keys, reply)));
+            .zip(split_range(TIMERS, actors))
+            .map(|(actor, keys)| actor.ask(|reply| TimerActorMsg::SetAndWait(keys, reply)));
         let counts = try_join_all(asks.map(IntoFuture::into_future)).await?;
         elapsed += clock::now().duration_since(started);
-        let count = counts.into_iter().fold(Count::default(), Count::and);
-        count.check(expected)?;
+        let count = counts.into_iter().fold(Count::default(), Count::merge);
+        count.verify(expected)?;
     }
     system.shutdown().await?;
     Ok(elapsed)
 }
 
-enum ClockworkMsg {
+enum TimerActorMsg {
     /// Sets these timers, cancels them, and answers with those that were there to be cancelled.
     SetAndCancel(Range<u64>, Reply<Count>),
     /// Sets these timers, and answers with those that have ticked when there are none left.
-    Ring(Range<u64>, Reply<Count>),
+    SetAndWait(Range<u64>, Reply<Count>),
     Tick(u64),
 }
 
 #[derive(Default)]
-struct Clockwork {
-    ticked: Count,
+struct TimerActor {
+    fired: Count,
     waiting: Option<(u64, Reply<Count>)>,
 }
 
-impl Actor for Clockwork {
-    type Msg = ClockworkMsg;
+impl Actor for TimerActor {
+    type Msg = TimerActorMsg;
 
-    async fn handle(&mut self, message: ClockworkMsg, ctx: &mut Context<Self>) -> ActorResult {
+    async fn handle(&mut self, message: TimerActorMsg, ctx: &mut Context<Self>) -> ActorResult {
         match message {
-            ClockworkMsg::SetAndCancel(keys, reply) => {
+            TimerActorMsg::SetAndCancel(keys, reply) => {
                 for key in keys.clone() {
-                    ctx.set_timer(key, FAR, ClockworkMsg::Tick(key))?;
+                    ctx.set_timer(key, LONG_DELAY, TimerActorMsg::Tick(key))?;
                 }
-                let mut cancelled = self.ticked;
+                let mut cancelled = self.fired;
                 for key in keys.filter(|key| ctx.cancel_timer(*key)) {
                     cancelled.add(key);
                 }
                 reply.send(cancelled);
             }
-            ClockworkMsg::Ring(keys, reply) => {
+            TimerActorMsg::SetAndWait(keys, reply) => {
                 self.waiting = Some((keys.end - keys.start, reply));
                 for key in keys {
-                    ctx.set_timer(key, NEAR, ClockworkMsg::Tick(key))?;
+                    ctx.set_timer(key, SHORT_DELAY, TimerActorMsg::Tick(key))?;
                 }
             }
-            ClockworkMsg::Tick(key) => {
-                self.ticked.add(key);
-                let all = self.ticked.messages();
-                if let Some((_, reply)) = self.waiting.take_if(|(keys, _)| *keys == all) {
-                    reply.send(std::mem::take(&mut self.ticked));
+            TimerActorMsg::Tick(key) => {
+                self.fired.add(key);
+                let fired_count = self.fired.messages();
+                if let Some((_, reply)) = self.waiting.take_if(|(keys, _)| *keys == fired_count) {
+                    reply.send(std::mem::take(&mut self.fired));
                 }
             }
         }

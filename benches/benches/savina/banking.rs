@@ -5,9 +5,9 @@
 //! sum is what it was.
 
 use greenroom::prelude::*;
-use greenroom_benches::{Fault, check};
+use greenroom_benches::{BoxError, check_eq};
 
-use crate::PATIENCE;
+use crate::PROGRAM_TIMEOUT;
 use crate::random::Random;
 
 /// Savina's A.
@@ -17,40 +17,45 @@ const ACCOUNTS: usize = 1_000;
 pub(crate) const TRANSFERS: u64 = 50_000;
 
 /// The most that goes from one account to another; whole coins, where Savina has fractions.
-const AMOUNT_MAX: usize = 1_000;
+const MAX_AMOUNT: usize = 1_000;
 
 /// Enough for all transfers from one account, so that none depends on another.
-const BALANCE: u64 = TRANSFERS * AMOUNT_MAX as u64;
+const INITIAL_BALANCE: u64 = TRANSFERS * MAX_AMOUNT as u64;
 
 /// Savina's seed.
 const SEED: u64 = 123_456;
 
-pub(crate) async fn run() -> Result<(), Fault> {
+pub(crate) async fn run() -> Result<(), BoxError> {
     let system = System::new("banking");
     let mut accounts = Vec::new();
     for number in 0..ACCOUNTS {
-        let account = || Account { balance: BALANCE };
+        let account = || Account {
+            balance: INITIAL_BALANCE,
+        };
         accounts.push(system.spawn(format!("account-{number}"), account).await?);
     }
-    let known = accounts.clone();
+    let teller_accounts = accounts.clone();
     // Room for all confirmations: they come while the teller still waits for room in accounts,
     // which would wait for the teller.
     let teller = system
-        .spawn("teller", move || Teller::new(known.clone()))
+        .spawn("teller", move || Teller::new(teller_accounts.clone()))
         .mailbox(|mailbox| mailbox.capacity(TRANSFERS as usize))
         .await?;
-    let done = teller.ask(TellerMsg::Open).timeout(PATIENCE).await?;
-    check("confirmed transfers", done, TRANSFERS)?;
+    let confirmed = teller
+        .ask(TellerMsg::Start)
+        .timeout(PROGRAM_TIMEOUT)
+        .await?;
+    check_eq("confirmed transfers", confirmed, TRANSFERS)?;
 
-    let expected = one_after_the_other();
-    check(
+    let expected = expected_balances();
+    check_eq(
         "expected money",
         expected.iter().sum(),
-        BALANCE * ACCOUNTS as u64,
+        INITIAL_BALANCE * ACCOUNTS as u64,
     )?;
     for (account, expected) in accounts.iter().zip(expected) {
         let balance = account.ask(AccountMsg::Balance).await?;
-        check("the balance of an account", balance, expected)?;
+        check_eq("the balance of an account", balance, expected)?;
     }
     system.shutdown().await?;
     Ok(())
@@ -67,16 +72,16 @@ struct Transfer {
 fn transfers() -> impl Iterator<Item = Transfer> {
     let mut random = Random::new(SEED);
     (0..TRANSFERS).map(move |_| {
-        let from = random.below(ACCOUNTS / 10 * 8);
-        let to = from + random.below(ACCOUNTS - from).max(1);
-        let amount = 1 + random.below(AMOUNT_MAX) as u64;
+        let from = random.next_below(ACCOUNTS / 10 * 8);
+        let to = from + random.next_below(ACCOUNTS - from).max(1);
+        let amount = 1 + random.next_below(MAX_AMOUNT) as u64;
         Transfer { from, to, amount }
     })
 }
 
 /// The balances to which the transfers lead.
-fn one_after_the_other() -> Vec<u64> {
-    let mut balances = vec![BALANCE; ACCOUNTS];
+fn expected_balances() -> Vec<u64> {
+    let mut balances = vec![INITIAL_BALANCE; ACCOUNTS];
     for Transfer { from, to, amount } in transfers() {
         balances[from] -= amount;
         balances[to] += amount;
@@ -86,22 +91,22 @@ fn one_after_the_other() -> Vec<u64> {
 
 enum TellerMsg {
     /// Orders all transfers; answered when all are confirmed, with their number.
-    Open(Reply<u64>),
-    Done,
+    Start(Reply<u64>),
+    Confirmed,
 }
 
 struct Teller {
     accounts: Vec<ActorRef<AccountMsg>>,
-    done: u64,
-    open: Option<Reply<u64>>,
+    confirmed: u64,
+    on_finish: Option<Reply<u64>>,
 }
 
 impl Teller {
     fn new(accounts: Vec<ActorRef<AccountMsg>>) -> Self {
         Self {
             accounts,
-            done: 0,
-            open: None,
+            confirmed: 0,
+            on_finish: None,
         }
     }
 }
@@ -111,8 +116,8 @@ impl Actor for Teller {
 
     async fn handle(&mut self, message: TellerMsg, ctx: &mut Context<Self>) -> ActorResult {
         match message {
-            TellerMsg::Open(reply) => {
-                self.open = Some(reply);
+            TellerMsg::Start(reply) => {
+                self.on_finish = Some(reply);
                 for Transfer { from, to, amount } in transfers() {
                     let order = AccountMsg::Send {
                         amount,
@@ -122,12 +127,12 @@ impl Actor for Teller {
                     self.accounts[from].tell(order).await?;
                 }
             }
-            TellerMsg::Done => {
-                self.done += 1;
-                if self.done == TRANSFERS
-                    && let Some(reply) = self.open.take()
+            TellerMsg::Confirmed => {
+                self.confirmed += 1;
+                if self.confirmed == TRANSFERS
+                    && let Some(reply) = self.on_finish.take()
                 {
-                    reply.send(self.done);
+                    reply.send(self.confirmed);
                 }
             }
         }
@@ -155,11 +160,12 @@ impl Actor for Account {
     async fn handle(&mut self, message: AccountMsg, _: &mut Context<Self>) -> ActorResult {
         match message {
             AccountMsg::Send { amount, to, teller } => {
-                let rest = self.balance.checked_sub(amount);
-                self.balance = rest.ok_or_else(|| Failure::message("there was less than that"))?;
+                let remaining = self.balance.checked_sub(amount);
+                self.balance =
+                    remaining.ok_or_else(|| Failure::message("there was less than that"))?;
                 let receive = |reply| AccountMsg::Receive(amount, reply);
-                to.ask(receive).timeout(PATIENCE).await?;
-                teller.tell(TellerMsg::Done).await?;
+                to.ask(receive).timeout(PROGRAM_TIMEOUT).await?;
+                teller.tell(TellerMsg::Confirmed).await?;
             }
             AccountMsg::Receive(amount, reply) => {
                 self.balance += amount;

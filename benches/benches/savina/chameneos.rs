@@ -3,9 +3,9 @@
 //! Checked: as many meetings as the mall arranged, seen from both sides.
 
 use greenroom::prelude::*;
-use greenroom_benches::{Fault, check};
+use greenroom_benches::{BoxError, check_eq};
 
-use crate::PATIENCE;
+use crate::PROGRAM_TIMEOUT;
 
 /// Savina's number of chameneos.
 const CREATURES: u64 = 100;
@@ -13,11 +13,11 @@ const CREATURES: u64 = 100;
 /// Savina's number of meetings.
 pub(crate) const MEETINGS: u64 = 200_000;
 
-pub(crate) async fn run() -> Result<(), Fault> {
+pub(crate) async fn run() -> Result<(), BoxError> {
     let system = System::new("chameneos");
     let mall = system.spawn("mall", Mall::default).await?;
-    let visits = mall.ask(MallMsg::Open).timeout(PATIENCE).await?;
-    check("visits of creatures, two a meeting", visits, 2 * MEETINGS)?;
+    let visits = mall.ask(MallMsg::Start).timeout(PROGRAM_TIMEOUT).await?;
+    check_eq("visits of creatures, two a meeting", visits, 2 * MEETINGS)?;
     system.shutdown().await?;
     Ok(())
 }
@@ -32,7 +32,7 @@ enum Colour {
 impl Colour {
     /// What a creature becomes by meeting another: it stays as it is among its like, and takes the
     /// third colour otherwise.
-    fn after(self, other: Self) -> Self {
+    fn complement(self, other: Self) -> Self {
         match (self, other) {
             (same, other) if same == other => same,
             (Self::Red, Self::Yellow) | (Self::Yellow, Self::Red) => Self::Blue,
@@ -44,7 +44,7 @@ impl Colour {
 
 enum MallMsg {
     /// Lets the creatures in; answered with the sum of what they have met when all have left.
-    Open(Reply<u64>),
+    Start(Reply<u64>),
     Arrive(Colour, ActorRef<CreatureMsg>),
     /// A creature leaves, having met so many.
     Leave(u64),
@@ -52,33 +52,33 @@ enum MallMsg {
 
 #[derive(Default)]
 struct Mall {
-    open: Option<Reply<u64>>,
+    on_finish: Option<Reply<u64>>,
     waiting: Option<ActorRef<CreatureMsg>>,
-    arranged: u64,
-    left: u64,
-    met: u64,
+    meetings: u64,
+    exited: u64,
+    total_meetings: u64,
 }
 
 impl Mall {
-    async fn let_in(&self, ctx: &mut Context<Self>) -> ActorResult {
+    async fn spawn_creatures(&self, ctx: &mut Context<Self>) -> ActorResult {
         let colours = [Colour::Blue, Colour::Red, Colour::Yellow];
         for (number, colour) in (0..CREATURES).zip(colours.into_iter().cycle()) {
             let mall = ctx.myself();
             let creature = move || Creature {
                 mall: mall.clone(),
                 colour,
-                met: 0,
+                meetings: 0,
             };
             ctx.spawn(format!("creature-{number}"), creature).await?;
         }
         Ok(())
     }
 
-    async fn arrange(&mut self, colour: Colour, creature: ActorRef<CreatureMsg>) -> ActorResult {
-        if self.arranged == MEETINGS {
-            creature.tell(CreatureMsg::Closed).await?;
+    async fn pair_up(&mut self, colour: Colour, creature: ActorRef<CreatureMsg>) -> ActorResult {
+        if self.meetings == MEETINGS {
+            creature.tell(CreatureMsg::Exit).await?;
         } else if let Some(first) = self.waiting.take() {
-            self.arranged += 1;
+            self.meetings += 1;
             first.tell(CreatureMsg::Meet(colour, creature)).await?;
         } else {
             self.waiting = Some(creature);
@@ -92,18 +92,18 @@ impl Actor for Mall {
 
     async fn handle(&mut self, message: MallMsg, ctx: &mut Context<Self>) -> ActorResult {
         match message {
-            MallMsg::Open(reply) => {
-                self.open = Some(reply);
-                self.let_in(ctx).await?;
+            MallMsg::Start(reply) => {
+                self.on_finish = Some(reply);
+                self.spawn_creatures(ctx).await?;
             }
-            MallMsg::Arrive(colour, creature) => self.arrange(colour, creature).await?,
-            MallMsg::Leave(met) => {
-                self.met += met;
-                self.left += 1;
-                if self.left == CREATURES
-                    && let Some(reply) = self.open.take()
+            MallMsg::Arrive(colour, creature) => self.pair_up(colour, creature).await?,
+            MallMsg::Leave(meetings) => {
+                self.total_meetings += meetings;
+                self.exited += 1;
+                if self.exited == CREATURES
+                    && let Some(reply) = self.on_finish.take()
                 {
-                    reply.send(self.met);
+                    reply.send(self.total_meetings);
                 }
             }
         }
@@ -115,14 +115,14 @@ enum CreatureMsg {
     /// Somebody of this colour has come, who does not know yet.
     Meet(Colour, ActorRef<Self>),
     /// They have met, and this is the colour to take.
-    Change(Colour),
-    Closed,
+    ChangeColour(Colour),
+    Exit,
 }
 
 struct Creature {
     mall: ActorRef<MallMsg>,
     colour: Colour,
-    met: u64,
+    meetings: u64,
 }
 
 impl Creature {
@@ -143,18 +143,18 @@ impl Actor for Creature {
     async fn handle(&mut self, message: CreatureMsg, ctx: &mut Context<Self>) -> ActorResult {
         match message {
             CreatureMsg::Meet(colour, other) => {
-                self.met += 1;
-                self.colour = self.colour.after(colour);
-                other.tell(CreatureMsg::Change(self.colour)).await?;
+                self.meetings += 1;
+                self.colour = self.colour.complement(colour);
+                other.tell(CreatureMsg::ChangeColour(self.colour)).await?;
                 self.arrive(ctx.myself()).await?;
             }
-            CreatureMsg::Change(colour) => {
-                self.met += 1;
+            CreatureMsg::ChangeColour(colour) => {
+                self.meetings += 1;
                 self.colour = colour;
                 self.arrive(ctx.myself()).await?;
             }
-            CreatureMsg::Closed => {
-                self.mall.tell(MallMsg::Leave(self.met)).await?;
+            CreatureMsg::Exit => {
+                self.mall.tell(MallMsg::Leave(self.meetings)).await?;
                 ctx.stop();
             }
         }

@@ -5,20 +5,20 @@
 use std::hint::black_box;
 
 use greenroom::prelude::*;
-use greenroom::supervision::ChildKind;
-use greenroom_benches::{Fault, check};
+use greenroom::supervision::RestartType;
+use greenroom_benches::{BoxError, check_eq};
 
 /// Savina's N.
 pub(crate) const ACTORS: u64 = 40_000;
 
-pub(crate) async fn run() -> Result<(), Fault> {
+pub(crate) async fn run() -> Result<(), BoxError> {
     let system = System::new("fork-join-create");
     let mut forked = Vec::new();
     for number in 0..ACTORS {
         // One that fails must not come back, or the join would wait for it.
         let worker = system
             .spawn(format!("worker-{number}"), || Worker)
-            .kind(ChildKind::Temporary)
+            .restart(RestartType::Temporary)
             .await?;
         worker.tell(Compute(37.2)).await?;
         forked.push(worker);
@@ -27,7 +27,7 @@ pub(crate) async fn run() -> Result<(), Fault> {
     for worker in forked {
         joined += u64::from(matches!(worker.terminated().await, StopReason::Finished));
     }
-    check("workers that are done", joined, ACTORS)?;
+    check_eq("workers that are done", joined, ACTORS)?;
     system.shutdown().await?;
     Ok(())
 }

@@ -3,23 +3,23 @@
 //! Checked: both had as many as were sent.
 
 use greenroom::prelude::*;
-use greenroom_benches::{Fault, check};
+use greenroom_benches::{BoxError, check_eq};
 
-use crate::PATIENCE;
+use crate::PROGRAM_TIMEOUT;
 
 /// Savina's N.
 pub(crate) const PINGS: u64 = 40_000;
 
-pub(crate) async fn run() -> Result<(), Fault> {
+pub(crate) async fn run() -> Result<(), BoxError> {
     let system = System::new("ping-pong");
     let pong = system.spawn("pong", Pong::default).await?;
-    let other = pong.clone();
+    let pong_ref = pong.clone();
     let ping = system
-        .spawn("ping", move || Ping::new(other.clone()))
+        .spawn("ping", move || Ping::new(pong_ref.clone()))
         .await?;
-    let pongs = ping.ask(PingMsg::Start).timeout(PATIENCE).await?;
-    check("pongs", pongs, PINGS)?;
-    check("pings", pong.ask(PongMsg::Count).await?, PINGS)?;
+    let pongs = ping.ask(PingMsg::Start).timeout(PROGRAM_TIMEOUT).await?;
+    check_eq("pongs", pongs, PINGS)?;
+    check_eq("pings", pong.ask(PongMsg::Count).await?, PINGS)?;
     system.shutdown().await?;
     Ok(())
 }
@@ -33,7 +33,7 @@ enum PingMsg {
 struct Ping {
     pong: ActorRef<PongMsg>,
     pongs: u64,
-    started: Option<Reply<u64>>,
+    on_finish: Option<Reply<u64>>,
 }
 
 impl Ping {
@@ -41,7 +41,7 @@ impl Ping {
         Self {
             pong,
             pongs: 0,
-            started: None,
+            on_finish: None,
         }
     }
 }
@@ -51,12 +51,12 @@ impl Actor for Ping {
 
     async fn handle(&mut self, message: PingMsg, ctx: &mut Context<Self>) -> ActorResult {
         match message {
-            PingMsg::Start(reply) => self.started = Some(reply),
+            PingMsg::Start(reply) => self.on_finish = Some(reply),
             PingMsg::Pong => self.pongs += 1,
         }
         if self.pongs < PINGS {
             self.pong.tell(PongMsg::Ping(ctx.myself())).await?;
-        } else if let Some(reply) = self.started.take() {
+        } else if let Some(reply) = self.on_finish.take() {
             reply.send(self.pongs);
         }
         Ok(())

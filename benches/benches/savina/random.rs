@@ -10,8 +10,8 @@ impl Random {
     }
 
     /// A number below `end`.
-    pub(crate) fn below(&mut self, end: usize) -> usize {
+    pub(crate) fn next_below(&mut self, bound: usize) -> usize {
         self.0 = (self.0 * 1_309 + 13_849) & 0xffff;
-        self.0 as usize % end
+        self.0 as usize % bound
     }
 }

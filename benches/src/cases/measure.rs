@@ -1,21 +1,21 @@
-//! [`Figures`]: how many there were in a second, and how long each took.
+//! [`Summary`]: how many there were in a second, and how long each took.
 
 use std::time::Duration;
 
 use futures::future::try_join_all;
 use hdrhistogram::Histogram;
 
-use crate::{Fault, clock};
+use crate::{BoxError, clock};
 
 /// What a case comes to in a round.
 #[derive(Debug, Clone, Copy)]
-pub struct Figures {
+pub struct Summary {
     /// How many there were in a second.
-    pub rate: f64,
+    pub ops_per_sec: f64,
     /// Half of them took at most so many milliseconds.
-    pub half: f64,
+    pub p50_ms: f64,
     /// And 99 of 100 so many.
-    pub most: f64,
+    pub p99_ms: f64,
 }
 
 /// Lets so many tasks do one thing after the other for this time. Each knows its own number, and
@@ -26,54 +26,54 @@ pub struct Figures {
 /// It could not be done once.
 pub async fn measure<T, F>(
     tasks: usize,
-    time: Duration,
-    counts: u64,
-    of: T,
-    act: impl Fn(T, usize, u64) -> F + Clone + Send + 'static,
-) -> Result<Figures, Fault>
+    duration: Duration,
+    ops_per_call: u64,
+    state: T,
+    operation: impl Fn(T, usize, u64) -> F + Clone + Send + 'static,
+) -> Result<Summary, BoxError>
 where
     T: Clone + Send + 'static,
-    F: Future<Output = Result<(), Fault>> + Send,
+    F: Future<Output = Result<(), BoxError>> + Send,
 {
     let started = clock::now();
-    let all = (0..tasks).map(|task| {
-        let (of, act) = (of.clone(), act.clone());
-        let all = async move {
-            let mut waits = Histogram::<u64>::new(3)?;
-            while started.elapsed() < time || waits.is_empty() {
-                let began = clock::now();
-                act(of.clone(), task, waits.len()).await?;
-                waits.record(began.elapsed().as_nanos() as u64)?;
+    let workers = (0..tasks).map(|task| {
+        let (state, operation) = (state.clone(), operation.clone());
+        let worker = async move {
+            let mut latencies = Histogram::<u64>::new(3)?;
+            while started.elapsed() < duration || latencies.is_empty() {
+                let call_started = clock::now();
+                operation(state.clone(), task, latencies.len()).await?;
+                latencies.record(call_started.elapsed().as_nanos() as u64)?;
             }
-            Ok::<_, Fault>(waits)
+            Ok::<_, BoxError>(latencies)
         };
-        async move { tokio::spawn(all).await? }
+        async move { tokio::spawn(worker).await? }
     });
-    let mut waits = Histogram::<u64>::new(3)?;
-    for own in try_join_all(all).await? {
-        waits.add(own)?;
+    let mut latencies = Histogram::<u64>::new(3)?;
+    for task_latencies in try_join_all(workers).await? {
+        latencies.add(task_latencies)?;
     }
-    let took = started.elapsed().as_secs_f64();
-    let within = |part| waits.value_at_quantile(part) as f64 / 1e6;
-    Ok(Figures {
-        rate: (waits.len() * counts) as f64 / took,
-        half: within(0.5),
-        most: within(0.99),
+    let elapsed_secs = started.elapsed().as_secs_f64();
+    let quantile_ms = |quantile| latencies.value_at_quantile(quantile) as f64 / 1e6;
+    Ok(Summary {
+        ops_per_sec: (latencies.len() * ops_per_call) as f64 / elapsed_secs,
+        p50_ms: quantile_ms(0.5),
+        p99_ms: quantile_ms(0.99),
     })
 }
 
-impl Figures {
+impl Summary {
     /// The median of each figure.
     pub(super) fn median(rounds: &[Self]) -> Self {
-        let median = |figure: fn(&Self) -> f64| {
-            let mut figures: Vec<_> = rounds.iter().map(figure).collect();
-            figures.sort_by(f64::total_cmp);
-            figures[figures.len() / 2]
+        let median = |field: fn(&Self) -> f64| {
+            let mut values: Vec<_> = rounds.iter().map(field).collect();
+            values.sort_by(f64::total_cmp);
+            values[values.len() / 2]
         };
         Self {
-            rate: median(|it| it.rate),
-            half: median(|it| it.half),
-            most: median(|it| it.most),
+            ops_per_sec: median(|summary| summary.ops_per_sec),
+            p50_ms: median(|summary| summary.p50_ms),
+            p99_ms: median(|summary| summary.p99_ms),
         }
     }
 }

@@ -4,56 +4,58 @@ use std::time::Duration;
 
 use failsafe::{CircuitBreaker as _, backoff, failure_policy};
 use greenroom_resilience::breaker::{BreakerState, CircuitBreaker, Window};
-use greenroom_resilience::{Breaker, Verdict};
+use greenroom_resilience::{CircuitBreakerConfig, Classification};
 use tokio::time::advance;
 
-use crate::support::Down;
+use crate::support::ServiceDown;
 
 const WINDOW: Duration = Duration::from_secs(10);
-const PAUSE: Duration = Duration::from_millis(100);
+const CALL_INTERVAL: Duration = Duration::from_millis(100);
 /// A window of calls that go well, before the failures.
-const HEALTHY: usize = 101;
+const HEALTHY_CALLS: usize = 101;
 /// So many fail in one millisecond: more than nine in ten of all calls of the window.
-const BURST: usize = 1_000;
+const BURST_SIZE: usize = 1_000;
 
 #[test]
-fn failsafe_stays_closed_while_a_burst_fails() {
+fn failsafe_stays_closed_during_a_failure_burst() {
     failsafe::clock::freeze(|clock| {
         let backoff = backoff::constant(Duration::from_secs(5));
         let policy = failure_policy::success_rate_over_time_window(0.5, 10, WINDOW, backoff);
         let breaker = failsafe::Config::new().failure_policy(policy).build();
-        for _ in 0..HEALTHY {
-            clock.advance(PAUSE);
-            breaker.call(|| Ok::<_, Down>(1)).expect("it is closed");
+        for _ in 0..HEALTHY_CALLS {
+            clock.advance(CALL_INTERVAL);
+            breaker
+                .call(|| Ok::<_, ServiceDown>(1))
+                .expect("it is closed");
         }
-        clock.advance(PAUSE);
-        for _ in 0..BURST {
-            assert!(breaker.call(|| Err::<u32, _>(Down)).is_err());
+        clock.advance(CALL_INTERVAL);
+        for _ in 0..BURST_SIZE {
+            assert!(breaker.call(|| Err::<u32, _>(ServiceDown)).is_err());
         }
         assert!(breaker.is_call_permitted(), "after a thousand failures");
     });
 }
 
 #[tokio::test(start_paused = true)]
-async fn greenroom_opens_within_a_burst_that_fails() {
-    let settings = Breaker::rate(0.5)
+async fn greenroom_opens_during_a_failure_burst() {
+    let config = CircuitBreakerConfig::failure_rate(0.5)
         .window(Window::time(WINDOW))
         .min_calls(10);
-    let breaker = CircuitBreaker::new(settings, 1).expect("sound settings");
-    for _ in 0..HEALTHY {
-        advance(PAUSE).await;
-        let admitted = breaker.try_acquire().expect("it is closed");
-        breaker.record(admitted, Verdict::Success, None);
+    let breaker = CircuitBreaker::new(config, 1).expect("sound settings");
+    for _ in 0..HEALTHY_CALLS {
+        advance(CALL_INTERVAL).await;
+        let permit = breaker.try_acquire().expect("it is closed");
+        breaker.record(permit, Classification::Success, None);
     }
-    advance(PAUSE).await;
-    let failed = (0..BURST).take_while(|_| {
-        let admitted = breaker.try_acquire();
-        admitted
-            .map(|admitted| breaker.record(admitted, Verdict::Unknown, None))
+    advance(CALL_INTERVAL).await;
+    let failed = (0..BURST_SIZE).take_while(|_| {
+        let permit = breaker.try_acquire();
+        permit
+            .map(|permit| breaker.record(permit, Classification::Unknown, None))
             .is_ok()
     });
     assert!(
-        failed.count() <= HEALTHY,
+        failed.count() <= HEALTHY_CALLS,
         "as many as went well in the window"
     );
     assert_eq!(breaker.state(), BreakerState::Open);

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use greenroom_resilience::pipeline::CallError;
-use greenroom_resilience::{Breaker, Pipeline, Retry};
+use greenroom_resilience::{CircuitBreakerConfig, Pipeline, RetryConfig};
 use tower::util::ServiceFn;
 use tower::{Layer as _, Service, service_fn};
 use tower_resilience::bulkhead::BulkheadServiceError;
@@ -14,38 +14,42 @@ use tower_resilience::fallback::FallbackError;
 use tower_resilience::hedge::HedgeError;
 use tower_resilience::retry::{Retry as TowerRetry, RetryLayer};
 
-use crate::support::{Down, as_told, ask, implements};
+use crate::support::{ServiceDown, call_when_ready, echo, implements};
 
-type Request = Result<u32, Down>;
-type Inner = ServiceFn<fn(Request) -> std::future::Ready<Result<u32, Down>>>;
+type Request = Result<u32, ServiceDown>;
+type Inner = ServiceFn<fn(Request) -> std::future::Ready<Result<u32, ServiceDown>>>;
 
 fn inner() -> Inner {
     service_fn(std::future::ready)
 }
 
 #[test]
-fn tower_resilience_has_layers_whose_errors_its_one_error_cannot_hold() {
-    type One = ResilienceError<Down>;
-    assert!(implements!(BulkheadServiceError<One>: IntoResilienceError<Down>));
-    assert!(implements!(CircuitBreakerError<One>: IntoResilienceError<Down>));
-    assert!(!implements!(FallbackError<One>: IntoResilienceError<Down>));
-    assert!(!implements!(HedgeError<One>: IntoResilienceError<Down>));
+fn tower_resilience_unified_error_omits_fallback_and_hedge() {
+    type Unified = ResilienceError<ServiceDown>;
+    assert!(implements!(BulkheadServiceError<Unified>: IntoResilienceError<ServiceDown>));
+    assert!(implements!(CircuitBreakerError<Unified>: IntoResilienceError<ServiceDown>));
+    assert!(!implements!(FallbackError<Unified>: IntoResilienceError<ServiceDown>));
+    assert!(!implements!(HedgeError<Unified>: IntoResilienceError<ServiceDown>));
 }
 
 #[tokio::test(start_paused = true)]
-async fn greenroom_has_one_error_whatever_the_policies_are() {
-    let one: Result<u32, CallError<Down>> = pipeline().call(|| as_told(Err(Down))).await;
-    let with_fallback: Result<u32, CallError<Down>> = pipeline()
-        .with()
+async fn greenroom_has_one_error_type_for_all_policies() {
+    let plain: Result<u32, CallError<ServiceDown>> =
+        pipeline().call(|| echo(Err(ServiceDown))).await;
+    let with_fallback: Result<u32, CallError<ServiceDown>> = pipeline()
+        .call_builder()
         .fallback_value(7)
-        .call(|| as_told(Err(Down)))
+        .call(|| echo(Err(ServiceDown)))
         .await;
-    assert!(matches!(one, Err(CallError::Inner(Down, _))), "{one:?}");
+    assert!(
+        matches!(plain, Err(CallError::Inner(ServiceDown, _))),
+        "{plain:?}"
+    );
     assert_eq!(with_fallback, Ok(7));
 }
 
 #[tokio::test]
-async fn tower_resilience_has_a_breaker_for_each_service_that_a_layer_makes() {
+async fn tower_resilience_does_not_share_a_breaker_between_services() {
     let layer = CircuitBreakerLayer::builder()
         .consecutive_failures(1)
         .build()
@@ -53,9 +57,9 @@ async fn tower_resilience_has_a_breaker_for_each_service_that_a_layer_makes() {
     // As routers do for each connection.
     for _ in 0..10 {
         let mut breaker = layer.layer(inner());
-        let answer = ask(&mut breaker, Err(Down)).await;
+        let result = call_when_ready(&mut breaker, Err(ServiceDown)).await;
         assert!(
-            matches!(answer, Err(CircuitBreakerError::Inner(Down))),
+            matches!(result, Err(CircuitBreakerError::Inner(ServiceDown))),
             "it was closed"
         );
         assert!(breaker.is_open());
@@ -63,46 +67,47 @@ async fn tower_resilience_has_a_breaker_for_each_service_that_a_layer_makes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn greenroom_has_one_breaker_for_all_services_that_a_layer_makes() {
-    let pipeline = Pipeline::builder("one").circuit_breaker(Breaker::consecutive(1));
+async fn greenroom_shares_one_breaker_between_services_of_a_layer() {
+    let pipeline =
+        Pipeline::builder("one").circuit_breaker(CircuitBreakerConfig::consecutive_failures(1));
     let layer = pipeline.build().expect("sound settings").layer();
-    let answer = ask(&mut layer.layer(inner()), Err(Down)).await;
-    assert!(matches!(answer, Err(CallError::Inner(Down, _))));
-    let answer = ask(&mut layer.layer(inner()), Err(Down)).await;
-    assert!(matches!(answer, Err(CallError::Rejected(_))), "it is open");
+    let result = call_when_ready(&mut layer.layer(inner()), Err(ServiceDown)).await;
+    assert!(matches!(result, Err(CallError::Inner(ServiceDown, _))));
+    let result = call_when_ready(&mut layer.layer(inner()), Err(ServiceDown)).await;
+    assert!(matches!(result, Err(CallError::Rejected(_))), "it is open");
 }
 
 #[test]
-fn tower_resilience_layers_a_retry_over_a_breaker_to_what_is_no_service() {
+fn tower_resilience_retry_over_breaker_does_not_implement_service() {
     let breaker = CircuitBreakerLayer::builder()
         .build()
         .expect("sound settings");
-    let retry = RetryLayer::<Request, u32, Down>::builder().build();
+    let retry = RetryLayer::<Request, u32, ServiceDown>::builder().build();
     // Compiles, and what it makes can be stored, but not called: the retry is for another error.
-    let layered: TowerRetry<CircuitBreaker<Inner, _>, Request, u32, Down> =
+    let layered: TowerRetry<CircuitBreaker<Inner, _>, Request, u32, ServiceDown> =
         retry.layer(breaker.layer(inner()));
     drop(layered);
-    type OverService = TowerRetry<Inner, Request, u32, Down>;
-    type OverBreaker = TowerRetry<CircuitBreaker<Inner, Default>, Request, u32, Down>;
+    type OverService = TowerRetry<Inner, Request, u32, ServiceDown>;
+    type OverBreaker = TowerRetry<CircuitBreaker<Inner, Default>, Request, u32, ServiceDown>;
     type Default = tower_resilience::circuitbreaker::DefaultClassifier;
     assert!(implements!(OverService: Service<Request>));
     assert!(!implements!(OverBreaker: Service<Request>));
 }
 
 #[tokio::test(start_paused = true)]
-async fn greenroom_puts_a_retry_over_a_breaker_around_services_of_any_error() {
+async fn greenroom_retry_over_breaker_accepts_any_service_error() {
     let layer = pipeline().layer();
-    let answer = ask(&mut layer.layer(inner()), Ok(1)).await;
-    assert_eq!(answer, Ok::<_, CallError<Down>>(1));
+    let result = call_when_ready(&mut layer.layer(inner()), Ok(1)).await;
+    assert_eq!(result, Ok::<_, CallError<ServiceDown>>(1));
     let other = service_fn(async |request: u32| Ok::<_, Infallible>(request));
-    let answer = ask(&mut layer.layer(other), 2_u32).await;
-    assert_eq!(answer, Ok::<_, CallError<Infallible>>(2));
+    let result = call_when_ready(&mut layer.layer(other), 2_u32).await;
+    assert_eq!(result, Ok::<_, CallError<Infallible>>(2));
 }
 
 fn pipeline() -> Pipeline {
     Pipeline::builder("any")
-        .retry(Retry::constant(Duration::from_millis(50)))
-        .circuit_breaker(Breaker::rate(0.5))
+        .retry(RetryConfig::constant(Duration::from_millis(50)))
+        .circuit_breaker(CircuitBreakerConfig::failure_rate(0.5))
         .idempotent()
         .build()
         .expect("sound settings")

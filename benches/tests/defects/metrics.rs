@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use greenroom_resilience::breaker::HalfOpen;
-use greenroom_resilience::{Breaker, Pipeline};
+use greenroom_resilience::{CircuitBreakerConfig, Pipeline};
 use metrics_util::debugging::{DebugValue, DebuggingRecorder};
 use tokio::time::advance;
 use tower::{Layer as _, service_fn};
 use tower_resilience::circuitbreaker::{CircuitBreakerLayer, CircuitState};
 
-use crate::support::{Down, as_told, ask};
+use crate::support::{ServiceDown, call_when_ready, echo};
 
 #[test]
 fn tower_resilience_reports_three_states_at_once() {
@@ -23,11 +23,11 @@ fn tower_resilience_reports_three_states_at_once() {
             .permitted_calls_in_half_open(1)
             .build()
             .expect("sound settings");
-        let mut breaker = layer.layer(service_fn(as_told));
+        let mut breaker = layer.layer(service_fn(echo));
         // Opens, tries and fails, tries and closes.
-        for answer in [Err(Down), Err(Down), Ok(1)] {
-            let ended = ask(&mut breaker, answer).now_or_never();
-            assert_eq!(ended.expect("it is ready").is_ok(), answer.is_ok());
+        for response in [Err(ServiceDown), Err(ServiceDown), Ok(1)] {
+            let result = call_when_ready(&mut breaker, response).now_or_never();
+            assert_eq!(result.expect("it is ready").is_ok(), response.is_ok());
         }
         assert_eq!(breaker.state_sync(), CircuitState::Closed);
     });
@@ -38,20 +38,20 @@ fn tower_resilience_reports_three_states_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn greenroom_reports_the_state_it_is_in() {
-    let settings = Breaker::consecutive(1)
-        .open_for(Duration::from_secs(5))
+async fn greenroom_reports_only_the_current_state() {
+    let config = CircuitBreakerConfig::consecutive_failures(1)
+        .open_duration(Duration::from_secs(5))
         .half_open(HalfOpen::Calls(2));
-    let pipeline = Pipeline::builder("shop").circuit_breaker(settings).build();
+    let pipeline = Pipeline::builder("shop").circuit_breaker(config).build();
     let pipeline = pipeline.expect("sound settings");
     let recorder = DebuggingRecorder::new();
-    let state_after = async |answer: Result<u32, Down>| {
-        let ended = pipeline.call(|| async move { answer }).await;
-        assert_eq!(ended.is_ok(), answer.is_ok());
+    let state_after = async |response: Result<u32, ServiceDown>| {
+        let result = pipeline.call(|| async move { response }).await;
+        assert_eq!(result.is_ok(), response.is_ok());
         metrics::with_local_recorder(&recorder, || pipeline.report_metrics());
         states(&recorder, "greenroom_breaker_state")
     };
-    assert_eq!(state_after(Err(Down)).await, ["open"]);
+    assert_eq!(state_after(Err(ServiceDown)).await, ["open"]);
     advance(Duration::from_secs(6)).await;
     assert_eq!(state_after(Ok(1)).await, ["half-open"]);
     assert_eq!(state_after(Ok(1)).await, ["closed"]);

@@ -9,23 +9,26 @@ use tower::{Service, ServiceExt as _};
 
 /// What a failing call says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Down;
+pub(crate) struct ServiceDown;
 
-impl fmt::Display for Down {
+impl fmt::Display for ServiceDown {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("down")
     }
 }
 
-impl std::error::Error for Down {}
+impl std::error::Error for ServiceDown {}
 
 /// A service whose requests say how they end.
-pub(crate) async fn as_told(request: Result<u32, Down>) -> Result<u32, Down> {
+pub(crate) async fn echo(request: Result<u32, ServiceDown>) -> Result<u32, ServiceDown> {
     request
 }
 
 /// One request, once the service is ready.
-pub(crate) async fn ask<S, Req>(service: &mut S, request: Req) -> Result<S::Response, S::Error>
+pub(crate) async fn call_when_ready<S, Req>(
+    service: &mut S,
+    request: Req,
+) -> Result<S::Response, S::Error>
 where
     S: Service<Req>,
 {
@@ -33,15 +36,15 @@ where
 }
 
 /// Lets a call run as far as it comes: whether it now waits for an answer.
-pub(crate) fn waits<F: Future + Unpin>(call: &mut F) -> bool {
+pub(crate) fn is_pending<F: Future + Unpin>(call: &mut F) -> bool {
     call.now_or_never().is_none()
 }
 
 /// Returns when the standard library's clock has moved on, which takes nanoseconds: for libraries
 /// that read it and can be given no other.
-pub(crate) fn next_instant() {
-    let began = now();
-    while now() == began {
+pub(crate) fn wait_for_clock_tick() {
+    let started = now();
+    while now() == started {
         std::hint::spin_loop();
     }
 }

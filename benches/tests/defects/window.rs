@@ -1,31 +1,33 @@
 //! Which calls a breaker looks back at (F1, F2).
 
-use greenroom_resilience::Verdict;
-use greenroom_resilience::breaker::{Breaker, BreakerState, CircuitBreaker, Window};
+use greenroom_resilience::Classification;
+use greenroom_resilience::breaker::{BreakerState, CircuitBreaker, CircuitBreakerConfig, Window};
 use tower::{Layer as _, service_fn};
 use tower_resilience::circuitbreaker::{CircuitBreakerLayer, CircuitState};
 
-use crate::support::{Down, as_told, ask};
+use crate::support::{ServiceDown, call_when_ready, echo};
 
-const HEALTHY: usize = 10_000;
-const MOST: usize = 2 * HEALTHY;
+const HEALTHY_CALLS: usize = 10_000;
+const MAX_FAILURES: usize = 2 * HEALTHY_CALLS;
 
 /// Opens at half of the last 100 calls, if there are 10.
 fn greenroom() -> CircuitBreaker {
-    let settings = Breaker::rate(0.5).window(Window::calls(100)).min_calls(10);
-    CircuitBreaker::new(settings, 1).expect("sound settings")
+    let config = CircuitBreakerConfig::failure_rate(0.5)
+        .window(Window::calls(100))
+        .min_calls(10);
+    CircuitBreaker::new(config, 1).expect("sound settings")
 }
 
 /// How many failures it takes to open it, after so many calls that went well.
 fn failures_until_greenroom_opens(successes: usize) -> usize {
     let breaker = greenroom();
-    let call = |verdict| {
-        let admitted = breaker.try_acquire().expect("it is closed");
-        breaker.record(admitted, verdict, None);
+    let call = |classification| {
+        let permit = breaker.try_acquire().expect("it is closed");
+        breaker.record(permit, classification, None);
     };
-    (0..successes).for_each(|_| call(Verdict::Success));
-    let until_open = (1..=MOST).find(|_| {
-        call(Verdict::Unknown);
+    (0..successes).for_each(|_| call(Classification::Success));
+    let until_open = (1..=MAX_FAILURES).find(|_| {
+        call(Classification::Unknown);
         breaker.state() == BreakerState::Open
     });
     until_open.expect("it opens")
@@ -38,12 +40,16 @@ async fn failures_until_tower_resilience_opens(successes: usize) -> usize {
         .minimum_number_of_calls(10)
         .build()
         .expect("sound settings");
-    let mut breaker = layer.layer(service_fn(as_told));
+    let mut breaker = layer.layer(service_fn(echo));
     for _ in 0..successes {
-        ask(&mut breaker, Ok(1)).await.expect("it is closed");
+        call_when_ready(&mut breaker, Ok(1))
+            .await
+            .expect("it is closed");
     }
-    for failures in 1..=MOST {
-        ask(&mut breaker, Err(Down)).await.expect_err("it failed");
+    for failures in 1..=MAX_FAILURES {
+        call_when_ready(&mut breaker, Err(ServiceDown))
+            .await
+            .expect_err("it failed");
         if breaker.state_sync() == CircuitState::Open {
             return failures;
         }
@@ -52,24 +58,24 @@ async fn failures_until_tower_resilience_opens(successes: usize) -> usize {
 }
 
 #[tokio::test]
-async fn tower_resilience_counts_every_call_since_it_closed_as_its_window() {
-    let failures = failures_until_tower_resilience_opens(HEALTHY).await;
-    assert_eq!(failures, HEALTHY, "of a window of 100");
+async fn tower_resilience_window_never_drops_old_calls() {
+    let failures = failures_until_tower_resilience_opens(HEALTHY_CALLS).await;
+    assert_eq!(failures, HEALTHY_CALLS, "of a window of 100");
 }
 
 #[tokio::test(start_paused = true)]
-async fn greenroom_counts_the_calls_of_its_window_however_many_were_before() {
-    assert_eq!(failures_until_greenroom_opens(HEALTHY), 50);
+async fn greenroom_counts_only_calls_in_the_sliding_window() {
+    assert_eq!(failures_until_greenroom_opens(HEALTHY_CALLS), 50);
     assert_eq!(failures_until_greenroom_opens(100), 50);
 }
 
 #[tokio::test]
-async fn tower_resilience_looks_at_no_rate_before_its_window_is_full() {
+async fn tower_resilience_ignores_min_calls_until_the_window_is_full() {
     let failures = failures_until_tower_resilience_opens(0).await;
     assert_eq!(failures, 100, "where 10 calls are to be enough");
 }
 
 #[tokio::test(start_paused = true)]
-async fn greenroom_looks_at_the_rate_from_its_minimum_of_calls() {
+async fn greenroom_evaluates_the_failure_rate_at_min_calls() {
     assert_eq!(failures_until_greenroom_opens(0), 10);
 }

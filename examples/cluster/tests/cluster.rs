@@ -8,32 +8,32 @@ use greenroom_support::programs;
 use tempfile::TempDir;
 
 /// Five nodes are enough for a small machine.
-static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+static SERIAL: Mutex<()> = Mutex::new(());
 
 /// Runs it with these troubles, and tells what it has said.
-fn run(troubles: &str, more: &[&str]) -> String {
-    let _turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
-    let folder = TempDir::new().expect("a folder for the test");
-    let script = folder.path().join("script");
-    fs::write(&script, troubles).expect("a file for the test");
+fn run(faults: &str, extra_args: &[&str]) -> String {
+    let _guard = SERIAL.lock().unwrap_or_else(PoisonError::into_inner);
+    let dir = TempDir::new().expect("a folder for the test");
+    let script = dir.path().join("script");
+    fs::write(&script, faults).expect("a file for the test");
     let output = programs::example("cluster")
         .args(["--headless", "--load", "1", "--script"])
         .arg(script)
-        .args(more)
+        .args(extra_args)
         .output()
         .expect("the example runs");
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{said}{errors}");
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{stdout}{stderr}");
     assert!(
-        said.contains("all pieces and cents are accounted for"),
-        "{said}"
+        stdout.contains("all pieces and cents are accounted for"),
+        "{stdout}"
     );
-    said
+    stdout
 }
 
 #[test]
-fn the_orders_that_come_with_it_are_those_that_it_generates() {
+fn bundled_orders_match_generated_orders() {
     let mut cluster = programs::example("cluster");
     let output = cluster.arg("--generate").output();
     let generated = output.expect("the example runs").stdout;
@@ -44,9 +44,9 @@ fn the_orders_that_come_with_it_are_those_that_it_generates() {
 }
 
 #[test]
-fn rows_that_are_no_orders_are_named_with_their_lines() {
-    let folder = TempDir::new().expect("a folder for the test");
-    let orders = folder.path().join("orders.csv");
+fn invalid_order_rows_are_reported_with_line_numbers() {
+    let dir = TempDir::new().expect("a folder for the test");
+    let orders = dir.path().join("orders.csv");
     let rows = b"id,customer,article,pieces,cents\n1,1001,1,1,100\n\xff\n2,1,1\n";
     fs::write(&orders, rows).expect("a file for the test");
     let mut cluster = programs::example("cluster");
@@ -55,31 +55,31 @@ fn rows_that_are_no_orders_are_named_with_their_lines() {
         .arg(orders)
         .output();
     let output = output.expect("the example runs");
-    let errors = String::from_utf8_lossy(&output.stderr);
-    for said in [
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    for expected in [
         r#"line 2 is no order: customer is "1001", not a number from 1 to 1000"#,
         "line 3 is no order: it has 1 fields",
         "line 4 is no order: it has 3 fields",
         "there is no order in that file",
     ] {
-        assert!(errors.contains(said), "{said:?} is not in {errors}");
+        assert!(stderr.contains(expected), "{expected:?} is not in {stderr}");
     }
     assert!(!output.status.success());
 }
 
 /// To a release with another plan for orders, while those of the old one are under way.
 #[test]
-fn each_node_is_upgraded_in_its_turn() {
+fn rolling_upgrade_reaches_every_node() {
     let upgrades: String = (1..=5).map(|node| format!("upgrade {node} 1\n")).collect();
-    let said = run(&upgrades, &[]);
-    assert!(said.contains("  5 Upgrade"), "{said}");
-    assert!(said.contains("5 nodes run the next release"), "{said}");
+    let stdout = run(&upgrades, &[]);
+    assert!(stdout.contains("  5 Upgrade"), "{stdout}");
+    assert!(stdout.contains("5 nodes run the next release"), "{stdout}");
 }
 
 /// Those that last for ten seconds end once the others know, and go on with orders.
 #[test]
-fn whatever_goes_wrong_the_others_go_on() {
-    let node = [
+fn cluster_recovers_from_node_and_bank_faults() {
+    let node_faults = [
         "kill 1 10",
         "pause 2 10",
         "cut 3 10",
@@ -87,32 +87,32 @@ fn whatever_goes_wrong_the_others_go_on() {
         "slow 5 3",
         "flood 1 3",
     ];
-    let all = [&node[..], &["slowbank 3", "nobank 3"]].concat();
-    let said = run(&all.join("\n"), &[]);
+    let faults = [&node_faults[..], &["slowbank 3", "nobank 3"]].concat();
+    let stdout = run(&faults.join("\n"), &[]);
     for kind in [
         "Kill", "Pause", "Cut", "Part", "Slow", "Flood", "SlowBank", "NoBank",
     ] {
-        assert!(said.contains(&format!("  1 {kind}")), "{said}");
+        assert!(stdout.contains(&format!("  1 {kind}")), "{stdout}");
     }
-    assert!(!said.contains("money was moved 0 times"), "{said}");
+    assert!(!stdout.contains("money was moved 0 times"), "{stdout}");
 }
 
 #[test]
-fn all_is_there_after_the_power_was_gone_and_after_a_full_restart() {
-    let folder = TempDir::new().expect("a folder for the test");
-    let data = folder.path().to_str().expect("it is text");
-    let said = run("blackout 1", &["--data", data]);
-    assert!(said.contains("  1 Blackout"), "{said}");
-    let said = run("", &["--data", data, "--seconds", "1"]);
-    assert!(said.contains("all is as it was"), "{said}");
+fn state_survives_power_loss_and_full_restart() {
+    let dir = TempDir::new().expect("a folder for the test");
+    let data = dir.path().to_str().expect("it is text");
+    let stdout = run("blackout 1", &["--data", data]);
+    assert!(stdout.contains("  1 Blackout"), "{stdout}");
+    let stdout = run("", &["--data", data, "--seconds", "1"]);
+    assert!(stdout.contains("all is as it was"), "{stdout}");
 }
 
 #[test]
 #[ignore = "requires Linux, root and iproute2"]
-fn a_node_on_a_broken_cable_comes_back() {
-    let said = run("cut 2 12\npart 4 5", &["--hosts"]);
+fn node_rejoins_after_partition_between_network_namespaces() {
+    let stdout = run("cut 2 12\npart 4 5", &["--hosts"]);
     assert!(
-        said.contains("node-2 is cut off, for 12.0 s: all others know"),
-        "{said}"
+        stdout.contains("node-2 is cut off, for 12.0 s: all others know"),
+        "{stdout}"
     );
 }

@@ -26,11 +26,11 @@ struct Service {
 }
 
 impl Service {
-    fn start(data: &Path, more: &[&str]) -> Self {
+    fn start(data: &Path, extra_args: &[&str]) -> Self {
         let mut process = programs::example("http_service")
             .args(["--listen", "127.0.0.1:0", "--data"])
             .arg(data)
-            .args(more)
+            .args(extra_args)
             .stdout(Stdio::piped())
             .spawn()
             .expect("the example runs");
@@ -63,11 +63,11 @@ impl Service {
     }
 
     /// Waits for the end; what it printed.
-    fn ended_well(&mut self) -> String {
-        let mut printed = String::new();
-        self.stdout.read_to_string(&mut printed).expect("text");
-        assert!(self.process.wait().expect("it ends").success(), "{printed}");
-        printed
+    fn wait_for_success(&mut self) -> String {
+        let mut output = String::new();
+        self.stdout.read_to_string(&mut output).expect("text");
+        assert!(self.process.wait().expect("it ends").success(), "{output}");
+        output
     }
 }
 
@@ -78,40 +78,44 @@ impl Drop for Service {
     }
 }
 
-fn data() -> (TempDir, std::path::PathBuf) {
-    let folder = TempDir::new().expect("a folder for the test");
-    let file = folder.path().join("accounts.redb");
-    (folder, file)
+fn temp_data_file() -> (TempDir, std::path::PathBuf) {
+    let dir = TempDir::new().expect("a folder for the test");
+    let file = dir.path().join("accounts.redb");
+    (dir, file)
 }
 
 /// What one client was told of its deposits.
 #[derive(Default, Debug, Clone, Copy)]
-struct Told {
-    done: u64,
+struct DepositTotals {
+    acknowledged: u64,
     unknown: u64,
 }
 
 /// Pays into its own account and sends most of it around, until the service is gone.
-async fn use_until_killed(client: Client, number: usize, done: Arc<AtomicU64>) -> Told {
+async fn run_client_until_killed(
+    client: Client,
+    number: usize,
+    rounds: Arc<AtomicU64>,
+) -> DepositTotals {
     let (own, other) = (
         format!("own-{number}"),
         format!("own-{}", (number + 1) % CLIENTS),
     );
-    let mut told = Told::default();
+    let mut totals = DepositTotals::default();
     loop {
         match client.deposit(&own, 100).await {
-            Ok(answer) if answer.status == StatusCode::OK => told.done += 100,
-            Ok(answer) if answer.status == StatusCode::SERVICE_UNAVAILABLE => {}
+            Ok(response) if response.status == StatusCode::OK => totals.acknowledged += 100,
+            Ok(response) if response.status == StatusCode::SERVICE_UNAVAILABLE => {}
             // Killed in between: done or not, it is not known.
             Ok(_) | Err(_) => {
-                told.unknown += 100;
-                return told;
+                totals.unknown += 100;
+                return totals;
             }
         }
         if client.transfer(&own, &other, 70).await.is_err() {
-            return told;
+            return totals;
         }
-        done.fetch_add(1, Ordering::Relaxed);
+        rounds.fetch_add(1, Ordering::Relaxed);
     }
 }
 
@@ -121,87 +125,90 @@ fn accounts() -> Vec<String> {
     (0..CLIENTS).map(|number| format!("own-{number}")).collect()
 }
 
-async fn survives_kills(more: &[&str]) {
-    let (_folder, file) = data();
-    let mut told = Told::default();
+async fn assert_money_conserved_across_kills(extra_args: &[&str]) {
+    let (_dir, file) = temp_data_file();
+    let mut totals = DepositTotals::default();
     for _round in 0..4 {
-        let mut service = Service::start(&file, more);
-        let done = Arc::new(AtomicU64::new(0));
+        let mut service = Service::start(&file, extra_args);
+        let rounds = Arc::new(AtomicU64::new(0));
         let mut clients = JoinSet::new();
         for number in 0..CLIENTS {
-            clients.spawn(use_until_killed(
+            clients.spawn(run_client_until_killed(
                 service.client.clone(),
                 number,
-                Arc::clone(&done),
+                Arc::clone(&rounds),
             ));
         }
-        let enough = async {
-            while done.load(Ordering::Relaxed) < 100 {
+        let enough_rounds = async {
+            while rounds.load(Ordering::Relaxed) < 100 {
                 sleep(Duration::from_millis(1)).await;
             }
         };
-        timeout(Duration::from_secs(30), enough)
+        timeout(Duration::from_secs(30), enough_rounds)
             .await
             .expect("100 rounds of deposits");
         service.kill();
-        for one in clients.join_all().await {
-            told.done += one.done;
-            told.unknown += one.unknown;
+        for client_totals in clients.join_all().await {
+            totals.acknowledged += client_totals.acknowledged;
+            totals.unknown += client_totals.unknown;
         }
     }
     let service = Service::start(&file, &[]);
     let sum = service
         .client
-        .sum(&accounts())
+        .total_balance(&accounts())
         .await
         .expect("all transfers arrive");
-    assert!(told.done > 0);
+    assert!(totals.acknowledged > 0);
     assert!(
-        (told.done..=told.done + told.unknown).contains(&sum),
-        "{sum} is there, of which the clients know: {told:?}"
+        (totals.acknowledged..=totals.acknowledged + totals.unknown).contains(&sum),
+        "{sum} is there, of which the clients know: {totals:?}"
     );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_money_is_lost_or_made_up_across_kills() {
-    survives_kills(&[]).await;
+async fn money_is_conserved_across_kills() {
+    assert_money_conserved_across_kills(&[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_money_is_lost_or_made_up_when_accounts_come_and_go() {
-    survives_kills(&["--idle-ms", "1"]).await;
+async fn money_is_conserved_across_kills_with_passivation() {
+    assert_money_conserved_across_kills(&["--idle-ms", "1"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_acknowledged_deposit_is_there_after_a_kill() {
-    let (_folder, file) = data();
-    let mut known = BTreeMap::new();
+async fn acknowledged_deposit_survives_kill() {
+    let (_dir, file) = temp_data_file();
+    let mut balances = BTreeMap::new();
     for round in 1..=5_u64 {
         let mut service = Service::start(&file, &[]);
         let deposits = accounts().into_iter().map(|account| {
             let client = service.client.clone();
             async move { (client.deposit(&account, round).await, account) }
         });
-        for (answer, account) in join_all(deposits).await {
-            let answer = answer.expect("an answer");
-            assert_eq!(answer.status, StatusCode::OK);
-            known.insert(account, answer.body["balance"].as_u64().expect("a balance"));
+        for (response, account) in join_all(deposits).await {
+            let response = response.expect("an answer");
+            assert_eq!(response.status, StatusCode::OK);
+            balances.insert(
+                account,
+                response.body["balance"].as_u64().expect("a balance"),
+            );
         }
         service.kill();
         let service = Service::start(&file, &[]);
-        for (account, balance) in &known {
+        for (account, balance) in &balances {
             assert_eq!(
                 service.client.balance(account).await.expect("a balance"),
                 *balance
             );
         }
     }
-    assert!(known.values().all(|balance| *balance == 15));
+    assert!(balances.values().all(|balance| *balance == 15));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sigterm_answers_what_is_under_way() {
-    let (_folder, file) = data();
+async fn sigterm_drains_in_flight_requests() {
+    let (_dir, file) = temp_data_file();
     let mut service = Service::start(&file, &[]);
     let client = service.client.clone();
     let mut requests = JoinSet::new();
@@ -215,47 +222,54 @@ async fn sigterm_answers_what_is_under_way() {
         .expect("one of them")
         .expect("no panic");
     service.terminate();
-    let mut done = u64::from(first.is_ok_and(|answer| answer.status == StatusCode::OK));
-    while let Some(answer) = requests.join_next().await {
-        match answer.expect("no panic") {
-            Ok(answer) if answer.status == StatusCode::OK => done += 1,
-            Ok(answer) => assert_eq!(answer.status, StatusCode::SERVICE_UNAVAILABLE),
+    let mut accepted = u64::from(first.is_ok_and(|response| response.status == StatusCode::OK));
+    while let Some(response) = requests.join_next().await {
+        match response.expect("no panic") {
+            Ok(response) if response.status == StatusCode::OK => accepted += 1,
+            Ok(response) => assert_eq!(response.status, StatusCode::SERVICE_UNAVAILABLE),
             // It came too late to be taken.
             Err(_) => {}
         }
     }
-    assert!(service.ended_well().contains("all accounts stored"));
+    assert!(service.wait_for_success().contains("all accounts stored"));
     let service = Service::start(&file, &[]);
-    let sum = service.client.sum(&accounts()).await.expect("balances");
-    assert_eq!(sum, done, "what was handled was answered");
+    let sum = service
+        .client
+        .total_balance(&accounts())
+        .await
+        .expect("balances");
+    assert_eq!(sum, accepted, "what was handled was answered");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_mailbox_says_when_to_come_again() {
-    let (_folder, file) = data();
+async fn full_mailbox_returns_503_with_retry_after() {
+    let (_dir, file) = temp_data_file();
     let service = Service::start(&file, &["--mailbox", "1"]);
     let deposits = (0..100).map(|_| service.client.deposit("flood", 1));
-    let (mut done, mut full) = (0, 0);
-    for answer in join_all(deposits).await {
-        let answer = answer.expect("an answer");
-        if answer.status == StatusCode::OK {
-            done += 1;
+    let (mut accepted, mut rejected) = (0, 0);
+    for response in join_all(deposits).await {
+        let response = response.expect("an answer");
+        if response.status == StatusCode::OK {
+            accepted += 1;
         } else {
-            assert_eq!(answer.status, StatusCode::SERVICE_UNAVAILABLE);
-            assert_eq!(answer.retry_after.as_deref(), Some("1"));
-            full += 1;
+            assert_eq!(response.status, StatusCode::SERVICE_UNAVAILABLE);
+            assert_eq!(response.retry_after.as_deref(), Some("1"));
+            rejected += 1;
         }
     }
-    assert!(done > 0 && full > 0, "{done} done, {full} full");
+    assert!(
+        accepted > 0 && rejected > 0,
+        "{accepted} done, {rejected} full"
+    );
     assert_eq!(
         service.client.balance("flood").await.expect("a balance"),
-        done
+        accepted
     );
 }
 
 #[tokio::test]
-async fn what_is_wrong_in_a_request_is_named() {
-    let (_folder, file) = data();
+async fn invalid_requests_are_rejected_with_a_reason() {
+    let (_dir, file) = temp_data_file();
     let service = Service::start(&file, &[]);
     let long = format!("/accounts/{}/deposits", "x".repeat(33));
     for (path, body, status, reason) in [
@@ -306,24 +320,28 @@ async fn what_is_wrong_in_a_request_is_named() {
             "no such account",
         ),
     ] {
-        let answer = service.client.request(path, Some(body.to_owned())).await;
-        let answer = answer.expect("an answer");
-        assert_eq!(answer.status.as_u16(), status, "{path} {body}: {answer:?}");
-        let text = answer.body["error"].as_str().unwrap_or_default();
+        let response = service.client.request(path, Some(body.to_owned())).await;
+        let response = response.expect("an answer");
+        assert_eq!(
+            response.status.as_u16(),
+            status,
+            "{path} {body}: {response:?}"
+        );
+        let text = response.body["error"].as_str().unwrap_or_default();
         assert!(text.contains(reason), "{path} {body}: {text}");
     }
-    let answer = service.client.deposit("ann", 10).await.expect("an answer");
-    assert_eq!(answer.status, StatusCode::OK);
-    let answer = service
+    let response = service.client.deposit("ann", 10).await.expect("an answer");
+    assert_eq!(response.status, StatusCode::OK);
+    let response = service
         .client
         .transfer("ann", "bob", 11)
         .await
         .expect("an answer");
-    assert_eq!(answer.status, StatusCode::CONFLICT);
+    assert_eq!(response.status, StatusCode::CONFLICT);
 }
 
 #[test]
-fn the_demo_checks_its_own_sums() {
+fn headless_demo_passes_its_balance_checks() {
     let demo = programs::example("http_service")
         .args(["--headless", "--seconds", "1"])
         .output();

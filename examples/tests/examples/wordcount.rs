@@ -8,43 +8,43 @@ use greenroom_support::programs;
 use tempfile::TempDir;
 
 /// The smallest chunks there are, so that a few hundred kilobytes are cut often.
-const CHUNK: usize = 16 * 1024;
+const CHUNK_SIZE: usize = 16 * 1024;
 
-fn count(folder: &Path, more: &[&str]) -> Output {
+fn run_wordcount(dir: &Path, extra_args: &[&str]) -> Output {
     programs::example("wordcount")
         .args(["--headless", "--chunk-kib", "16", "--top", "3"])
-        .args(more)
-        .arg(folder)
+        .args(extra_args)
+        .arg(dir)
         .output()
         .expect("the example runs")
 }
 
-fn text(output: &Output) -> String {
-    let all = [&output.stdout[..], &output.stderr[..]].concat();
-    String::from_utf8_lossy(&all).into_owned()
+fn output_text(output: &Output) -> String {
+    let combined = [&output.stdout[..], &output.stderr[..]].concat();
+    String::from_utf8_lossy(&combined).into_owned()
 }
 
-fn folder(files: &[(&str, Vec<u8>)]) -> TempDir {
-    let folder = TempDir::new().expect("a folder for the test");
+fn temp_dir_with(files: &[(&str, Vec<u8>)]) -> TempDir {
+    let dir = TempDir::new().expect("a folder for the test");
     for (name, bytes) in files {
-        fs::write(folder.path().join(name), bytes).expect("a file for the test");
+        fs::write(dir.path().join(name), bytes).expect("a file for the test");
     }
-    folder
+    dir
 }
 
-fn assert_counts_like_a_plain_loop(files: &[(&str, Vec<u8>)]) -> String {
-    let folder = folder(files);
-    let output = count(folder.path(), &[]);
-    let text = text(&output);
+fn assert_matches_sequential_count(files: &[(&str, Vec<u8>)]) -> String {
+    let dir = temp_dir_with(files);
+    let output = run_wordcount(dir.path(), &[]);
+    let text = output_text(&output);
     assert!(output.status.success(), "{text}");
     assert!(text.contains("finds the same"), "{text}");
     text
 }
 
 #[test]
-fn words_at_every_offset_from_the_cut_are_whole() {
+fn words_are_not_split_at_chunk_boundaries() {
     let file = |shift: usize| {
-        let mut bytes = vec![b' '; CHUNK - 20 + shift];
+        let mut bytes = vec![b' '; CHUNK_SIZE - 20 + shift];
         bytes.extend_from_slice("Wörter und noch mehr Wörter, ".repeat(50).as_bytes());
         bytes
     };
@@ -54,29 +54,29 @@ fn words_at_every_offset_from_the_cut_are_whole() {
         .enumerate()
         .map(|(shift, name)| (name.as_str(), file(shift)))
         .collect();
-    let text = assert_counts_like_a_plain_loop(&files);
+    let text = assert_matches_sequential_count(&files);
     assert!(text.contains("4000  wörter"), "{text}");
 }
 
 #[test]
-fn runs_without_a_separator_are_cut_and_reported() {
+fn overlong_tokens_are_split_and_reported() {
     let long = |length: usize| [b"start ".to_vec(), vec![b'x'; length], b" end".to_vec()].concat();
-    let text = assert_counts_like_a_plain_loop(&[
+    let text = assert_matches_sequential_count(&[
         ("short", long(4_095)),
         ("piece", long(4_096)),
         ("more", long(4_097)),
-        ("chunk", long(CHUNK)),
-        ("many", long(10 * CHUNK + 7)),
-        ("bare", vec![b'y'; 5 * CHUNK]),
+        ("chunk", long(CHUNK_SIZE)),
+        ("many", long(10 * CHUNK_SIZE + 7)),
+        ("bare", vec![b'y'; 5 * CHUNK_SIZE]),
         ("cjk", "漢字、仮名".repeat(20_000).into_bytes()),
     ]);
     assert!(text.contains("pieces were cut"), "{text}");
 }
 
 #[test]
-fn bytes_that_are_no_text_separate_words_or_make_a_file_binary() {
+fn non_text_bytes_separate_words_or_mark_file_as_binary() {
     let late = [b"fine ".repeat(4_000), b"mid\xffdle \0 fine\xc3".to_vec()].concat();
-    let text = assert_counts_like_a_plain_loop(&[
+    let text = assert_matches_sequential_count(&[
         ("late", late),
         ("nul", b"some\0thing".to_vec()),
         ("latin1", b"caf\xe9".to_vec()),
@@ -89,14 +89,14 @@ fn bytes_that_are_no_text_separate_words_or_make_a_file_binary() {
 }
 
 #[test]
-fn failures_of_mappers_change_nothing() {
+fn mapper_failures_do_not_change_the_result() {
     let words: String = (0..60_000_u64)
         .map(|n| format!("w{} ", n * n % 7_919))
         .collect();
-    let folder = folder(&[("words", words.into_bytes())]);
+    let dir = temp_dir_with(&[("words", words.into_bytes())]);
     for every in ["2", "3", "7"] {
-        let output = count(folder.path(), &["--fail-every", every]);
-        let text = text(&output);
+        let output = run_wordcount(dir.path(), &["--fail-every", every]);
+        let text = output_text(&output);
         assert!(output.status.success(), "{text}");
         assert!(text.contains("finds the same"), "{text}");
         assert!(!text.contains(" 0 of them failed"), "{text}");
@@ -105,27 +105,27 @@ fn failures_of_mappers_change_nothing() {
 }
 
 #[test]
-fn a_chunk_that_never_succeeds_fails_the_count() {
-    let folder = folder(&[("words", b"a few words".to_vec())]);
-    let output = count(folder.path(), &["--fail-every", "1", "--attempts", "4"]);
+fn job_fails_when_a_chunk_exhausts_its_attempts() {
+    let dir = temp_dir_with(&[("words", b"a few words".to_vec())]);
+    let output = run_wordcount(dir.path(), &["--fail-every", "1", "--attempts", "4"]);
     assert_eq!(output.status.code(), Some(1));
-    let text = text(&output);
+    let text = output_text(&output);
     assert!(text.contains("chunk 0 failed 4 times"), "{text}");
 }
 
 #[test]
-fn a_folder_that_is_not_there_is_named() {
-    let output = count(Path::new("/no/such/folder"), &[]);
+fn missing_directory_is_reported() {
+    let output = run_wordcount(Path::new("/no/such/folder"), &[]);
     assert_eq!(output.status.code(), Some(1));
-    assert!(text(&output).contains("/no/such/folder: "));
+    assert!(output_text(&output).contains("/no/such/folder: "));
 }
 
 /// The memory of a process is a file that opens and can't be read from its beginning, whoever asks.
 #[test]
 #[cfg(target_os = "linux")]
-fn a_file_that_cannot_be_read_is_reported_and_skipped() {
-    let folder = folder(&[("words", b"a few words".to_vec())]);
-    let text = text(&count(folder.path(), &["/proc/self/mem"]));
+fn unreadable_file_is_reported_and_skipped() {
+    let dir = temp_dir_with(&[("words", b"a few words".to_vec())]);
+    let text = output_text(&run_wordcount(dir.path(), &["/proc/self/mem"]));
     assert!(text.contains("0 binary, 1 unreadable"), "{text}");
     assert!(text.contains("/proc/self/mem: "), "{text}");
     assert!(text.contains("3 words"), "{text}");

@@ -31,12 +31,12 @@ impl<S> Epoch<S> {
     /// The first of a scope.
     #[must_use]
     pub const fn first(scope: S) -> Self {
-        Self::of(scope, 1)
+        Self::new(scope, 1)
     }
 
     /// That of a number that was stored.
     #[must_use]
-    pub const fn of(scope: S, number: u64) -> Self {
+    pub const fn new(scope: S, number: u64) -> Self {
         Self { scope, number }
     }
 

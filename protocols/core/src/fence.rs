@@ -13,7 +13,7 @@ use crate::epoch::Epoch;
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Fenced<T, S> {
     epoch: Epoch<S>,
-    content: T,
+    value: T,
 }
 
 /// Lets in what comes from the latest holder, and nothing from those before it.
@@ -24,7 +24,7 @@ pub struct Fenced<T, S> {
 /// ```
 /// use greenroom_protocols_core::{Epoch, FenceGuard, Fenced};
 ///
-/// let (first, second) = (Epoch::of("stock", 4), Epoch::of("stock", 5));
+/// let (first, second) = (Epoch::new("stock", 4), Epoch::new("stock", 5));
 /// let mut guard = FenceGuard::new("stock", 0);
 /// assert_eq!(guard.admit(Fenced::new(first, "take 3")), Ok("take 3"));
 /// assert_eq!(guard.admit(Fenced::new(second, "take 1")), Ok("take 1"));
@@ -33,36 +33,36 @@ pub struct Fenced<T, S> {
 /// assert!(guard.admit(Fenced::new(first, "take 9")).is_err());
 ///
 /// // It is remembered over a restart.
-/// let mut guard = FenceGuard::new("stock", guard.highest());
+/// let mut guard = FenceGuard::new("stock", guard.highest_epoch());
 /// assert!(guard.admit(Fenced::new(first, "take 9")).is_err());
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct FenceGuard<S> {
     scope: S,
-    highest: u64,
+    highest_epoch: u64,
 }
 
 /// It comes from somebody who is no holder any more, or of something else.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
-pub enum NotAdmitted<S> {
+pub enum FenceError<S> {
     /// There is a later holder.
-    #[error("epoch {epoch} is over: {highest} has begun")]
-    Outdated {
+    #[error("epoch {epoch} is over: {highest_epoch} has begun")]
+    StaleEpoch {
         /// The number of its epoch.
         epoch: u64,
         /// The highest one that was let in.
-        highest: u64,
+        highest_epoch: u64,
     },
     /// It holds something else.
     #[error("it holds something else than this guard is for")]
-    Scope(S),
+    ScopeMismatch(S),
 }
 
 impl<T, S> Fenced<T, S> {
     /// What the holder of this epoch wants done.
-    pub const fn new(epoch: Epoch<S>, content: T) -> Self {
-        Self { epoch, content }
+    pub const fn new(epoch: Epoch<S>, value: T) -> Self {
+        Self { epoch, value }
     }
 
     /// Whose it is.
@@ -75,33 +75,39 @@ impl<T, S> Fenced<T, S> {
 impl<S: PartialEq + Clone> FenceGuard<S> {
     /// Guards what this is the scope of. The number is that of the last time, or 0.
     #[must_use]
-    pub const fn new(scope: S, highest: u64) -> Self {
-        Self { scope, highest }
+    pub const fn new(scope: S, highest_epoch: u64) -> Self {
+        Self {
+            scope,
+            highest_epoch,
+        }
     }
 
     /// The highest epoch that was let in, to be stored with what it did.
     #[must_use]
-    pub const fn highest(&self) -> u64 {
-        self.highest
+    pub const fn highest_epoch(&self) -> u64 {
+        self.highest_epoch
     }
 
     /// Hands out what is to be done, if nobody has come after its holder.
     ///
     /// # Errors
     ///
-    /// [`NotAdmitted`]: nothing is to be done.
-    pub fn admit<T>(&mut self, fenced: Fenced<T, S>) -> Result<T, NotAdmitted<S>> {
-        let Fenced { epoch, content } = fenced;
+    /// [`FenceError`]: nothing is to be done.
+    pub fn admit<T>(&mut self, fenced: Fenced<T, S>) -> Result<T, FenceError<S>> {
+        let Fenced {
+            epoch,
+            value: content,
+        } = fenced;
         if *epoch.scope() != self.scope {
-            return Err(NotAdmitted::Scope(epoch.scope().clone()));
+            return Err(FenceError::ScopeMismatch(epoch.scope().clone()));
         }
-        if epoch.number() < self.highest {
-            return Err(NotAdmitted::Outdated {
+        if epoch.number() < self.highest_epoch {
+            return Err(FenceError::StaleEpoch {
                 epoch: epoch.number(),
-                highest: self.highest,
+                highest_epoch: self.highest_epoch,
             });
         }
-        self.highest = epoch.number();
+        self.highest_epoch = epoch.number();
         Ok(content)
     }
 }
@@ -114,21 +120,21 @@ mod tests {
 
     proptest! {
         #[test]
-        fn nothing_is_let_in_after_something_later_whatever_is_forgotten_in_between(
-            comes in proptest::collection::vec((0_u64..8, any::<bool>()), 1..40),
+        fn guard_rejects_stale_epochs_across_restarts(
+            requests in proptest::collection::vec((0_u64..8, any::<bool>()), 1..40),
         ) {
             let mut guard = FenceGuard::new("log", 0);
             let mut latest = 0;
-            for (number, is_restarted) in comes {
+            for (number, is_restarted) in requests {
                 if is_restarted {
-                    guard = FenceGuard::new("log", guard.highest());
+                    guard = FenceGuard::new("log", guard.highest_epoch());
                 }
-                let admitted = guard.admit(Fenced::new(Epoch::of("log", number), ()));
+                let admitted = guard.admit(Fenced::new(Epoch::new("log", number), ()));
                 prop_assert_eq!(admitted.is_ok(), number >= latest);
                 latest = latest.max(number);
             }
-            let other = guard.admit(Fenced::new(Epoch::of("lock", 99), ()));
-            prop_assert_eq!(other, Err(NotAdmitted::Scope("lock")));
+            let other = guard.admit(Fenced::new(Epoch::new("lock", 99), ()));
+            prop_assert_eq!(other, Err(FenceError::ScopeMismatch("lock")));
         }
     }
 }

@@ -17,20 +17,20 @@
 
 #![forbid(unsafe_code)]
 
-mod chance;
 mod clocks;
 mod epoch;
 mod fence;
 pub mod gossip;
-pub mod partition;
 pub mod paxos;
-pub mod placement;
 mod quorum;
 pub mod raft;
+mod rng;
 pub mod saga;
+pub mod sharding;
+pub mod split_brain;
 pub mod two_phase;
 
-pub use clocks::{Causality, Drifted, HybridClock, HybridTime, LamportClock, VectorClock};
+pub use clocks::{Causality, ClockSkewError, HybridClock, HybridTime, LamportClock, VectorClock};
 pub use epoch::Epoch;
-pub use fence::{FenceGuard, Fenced, NotAdmitted};
+pub use fence::{FenceError, FenceGuard, Fenced};
 pub use quorum::{InvalidQuorum, Quorum};

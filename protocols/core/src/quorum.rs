@@ -25,14 +25,14 @@ pub enum InvalidQuorum {
     #[error("there are no members")]
     Empty,
     /// Two groups could agree on different things.
-    #[error("two groups of {size} fit into {members} members: {least} have to agree at least")]
+    #[error("two groups of {size} fit into {members} members: {min_size} have to agree at least")]
     TooSmall {
         /// How many were to agree.
         size: usize,
         /// How many there are.
         members: usize,
         /// How many have to.
-        least: usize,
+        min_size: usize,
     },
     /// More were to agree than there are.
     #[error("{size} are to agree, and there are {members} members")]
@@ -44,21 +44,21 @@ pub enum InvalidQuorum {
     },
     /// The witness is none of the members.
     #[error("the witness is not a member")]
-    Stranger,
+    WitnessNotAMember,
 }
 
 impl InvalidQuorum {
     /// Whether each two groups of this size have a member in common.
-    pub(crate) const fn check(size: usize, members: usize) -> Result<(), Self> {
-        let least = members / 2 + 1;
+    pub(crate) const fn validate(size: usize, members: usize) -> Result<(), Self> {
+        let min_size = members / 2 + 1;
         if members == 0 {
             return Err(Self::Empty);
         }
-        if size < least {
+        if size < min_size {
             return Err(Self::TooSmall {
                 size,
                 members,
-                least,
+                min_size,
             });
         }
         if size > members {
@@ -120,14 +120,14 @@ impl<N: Ord> Quorum<N> {
     ) -> Result<Self, InvalidQuorum> {
         let mut quorum = Self::majority(members)?;
         if !quorum.members.contains(&witness) {
-            return Err(InvalidQuorum::Stranger);
+            return Err(InvalidQuorum::WitnessNotAMember);
         }
         quorum.witness = Some(witness);
         Ok(quorum)
     }
 
     fn new(members: BTreeSet<N>, size: usize) -> Result<Self, InvalidQuorum> {
-        InvalidQuorum::check(size, members.len())?;
+        InvalidQuorum::validate(size, members.len())?;
         Ok(Self {
             members,
             witness: None,
@@ -137,15 +137,20 @@ impl<N: Ord> Quorum<N> {
 
     /// Whether these are enough. Strangers and who is there twice do not count.
     #[must_use]
-    pub fn is_reached<'a>(&self, agreed: impl IntoIterator<Item = &'a N>) -> bool
+    pub fn is_reached<'a>(&self, votes: impl IntoIterator<Item = &'a N>) -> bool
     where
         N: 'a,
     {
-        let agreed = agreed.into_iter();
-        let agreed: BTreeSet<&N> = agreed.filter(|it| self.members.contains(it)).collect();
-        let is_half = agreed.len() * 2 == self.members.len();
-        let has_witness = self.witness.as_ref().is_some_and(|it| agreed.contains(it));
-        agreed.len() >= self.size || (is_half && has_witness)
+        let votes = votes.into_iter();
+        let votes: BTreeSet<&N> = votes
+            .filter(|member| self.members.contains(member))
+            .collect();
+        let is_half = votes.len() * 2 == self.members.len();
+        let has_witness = self
+            .witness
+            .as_ref()
+            .is_some_and(|witness| votes.contains(witness));
+        votes.len() >= self.size || (is_half && has_witness)
     }
 
     /// The members.
@@ -171,15 +176,15 @@ mod tests {
 
     proptest! {
         #[test]
-        fn each_two_groups_that_are_enough_have_a_member_in_common(
-            count in 1..8_u8, one in any::<u8>(), other in any::<u8>()
+        fn any_two_quorums_intersect(
+            count in 1..8_u8, first in any::<u8>(), second in any::<u8>()
         ) {
-            let group = |bits: u8| (0..8).filter(move |at| bits >> at & 1 == 1).collect();
-            let (one, other): (Vec<u8>, Vec<u8>) = (group(one), group(other));
+            let group = |bits: u8| (0..8).filter(move |bit| bits >> bit & 1 == 1).collect();
+            let (first, second): (Vec<u8>, Vec<u8>) = (group(first), group(second));
             for quorum in quorums(count) {
-                if quorum.is_reached(&one) && quorum.is_reached(&other) {
-                    let mut common = one.iter().filter(|it| other.contains(it));
-                    prop_assert!(common.any(|it| *it < count), "{:?}", quorum);
+                if quorum.is_reached(&first) && quorum.is_reached(&second) {
+                    let mut common = first.iter().filter(|member| second.contains(member));
+                    prop_assert!(common.any(|member| *member < count), "{:?}", quorum);
                 }
                 prop_assert!(quorum.is_reached(quorum.members()), "all are enough");
             }
@@ -187,19 +192,20 @@ mod tests {
     }
 
     #[test]
-    fn what_can_be_no_quorum_is_refused_with_the_numbers() {
-        let says = |quorum: Result<Quorum<u8>, InvalidQuorum>| quorum.unwrap_err().to_string();
-        assert_eq!(says(Quorum::majority([])), "there are no members");
+    fn invalid_quorum_errors_report_the_sizes() {
+        let error_message =
+            |quorum: Result<Quorum<u8>, InvalidQuorum>| quorum.unwrap_err().to_string();
+        assert_eq!(error_message(Quorum::majority([])), "there are no members");
         assert_eq!(
-            says(Quorum::fixed(0..4, 2)),
+            error_message(Quorum::fixed(0..4, 2)),
             "two groups of 2 fit into 4 members: 3 have to agree at least"
         );
         assert_eq!(
-            says(Quorum::fixed(0..4, 5)),
+            error_message(Quorum::fixed(0..4, 5)),
             "5 are to agree, and there are 4 members"
         );
         assert_eq!(
-            says(Quorum::with_witness(0..4, 7)),
+            error_message(Quorum::with_witness(0..4, 7)),
             "the witness is not a member"
         );
     }

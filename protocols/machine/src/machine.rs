@@ -44,7 +44,7 @@ use std::time::Duration;
 ///     }
 ///
 ///     fn handle_timeout(&mut self, now: Duration) {
-///         if self.timers.pop_due(now).is_some() {
+///         if self.timers.pop_expired(now).is_some() {
 ///             self.lamp = Some(Lamp::Off);
 ///         }
 ///     }
@@ -53,8 +53,8 @@ use std::time::Duration;
 ///         self.lamp.take()
 ///     }
 ///
-///     fn next_deadline(&self) -> Option<Duration> {
-///         self.timers.next()
+///     fn poll_timeout(&self) -> Option<Duration> {
+///         self.timers.next_deadline()
 ///     }
 /// }
 ///
@@ -62,10 +62,10 @@ use std::time::Duration;
 /// staircase.handle(Duration::ZERO, ());
 /// assert_eq!(staircase.poll_output(), Some(Lamp::On));
 ///
-/// let at = staircase.next_deadline().unwrap();
+/// let at = staircase.poll_timeout().unwrap();
 /// staircase.handle_timeout(at);
 /// assert_eq!(staircase.poll_output(), Some(Lamp::Off));
-/// assert_eq!(staircase.next_deadline(), None);
+/// assert_eq!(staircase.poll_timeout(), None);
 /// ```
 pub trait Machine {
     /// What can happen to it: a message came, a record is durable or could not be written, somebody
@@ -86,5 +86,5 @@ pub trait Machine {
     fn poll_output(&mut self) -> Option<Self::Output>;
 
     /// When it wants to be called even if nothing happens. It may have passed.
-    fn next_deadline(&self) -> Option<Duration>;
+    fn poll_timeout(&self) -> Option<Duration>;
 }

@@ -6,8 +6,8 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 /// The most characters of a name, and of one part between dots: what a certificate can hold.
-const NAME_MAX: usize = 253;
-const LABEL_MAX: usize = 63;
+const MAX_NAME_LEN: usize = 253;
+const MAX_LABEL_LEN: usize = 63;
 
 /// The name of a node: the same in each of its lives, and no other node's.
 ///
@@ -22,7 +22,7 @@ const LABEL_MAX: usize = 63;
 ///
 /// let error = "Shop".parse::<NodeName>().unwrap_err().to_string();
 /// assert!(error.ends_with("'S' is neither a to z, a digit nor a hyphen"));
-/// # Ok::<(), greenroom_machine::InvalidName>(())
+/// # Ok::<(), greenroom_machine::InvalidNodeName>(())
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(
@@ -53,23 +53,23 @@ impl From<NodeName> for String {
 }
 
 impl TryFrom<String> for NodeName {
-    type Error = InvalidName;
+    type Error = InvalidNodeName;
 
-    fn try_from(name: String) -> Result<Self, InvalidName> {
+    fn try_from(name: String) -> Result<Self, InvalidNodeName> {
         name.parse()
     }
 }
 
 impl FromStr for NodeName {
-    type Err = InvalidName;
+    type Err = InvalidNodeName;
 
-    fn from_str(name: &str) -> Result<Self, InvalidName> {
-        match fault(name) {
+    fn from_str(name: &str) -> Result<Self, InvalidNodeName> {
+        match find_error(name) {
             None => Ok(Self(name.into())),
-            Some(fault) => Err(InvalidName {
+            Some(kind) => Err(InvalidNodeName {
                 // No more of it than could have been a name.
-                name: name.chars().take(NAME_MAX).collect(),
-                fault,
+                name: name.chars().take(MAX_NAME_LEN).collect(),
+                kind,
             }),
         }
     }
@@ -77,62 +77,70 @@ impl FromStr for NodeName {
 
 /// A text that can't be the name of a node, and why.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct InvalidName {
+pub struct InvalidNodeName {
     name: String,
-    fault: Fault,
+    kind: ErrorKind,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fault {
+enum ErrorKind {
     TooLong(usize),
-    EmptyPart,
-    LongPart(usize),
-    HyphenAtEdge,
-    Character(char),
+    EmptyLabel,
+    LabelTooLong(usize),
+    LeadingOrTrailingHyphen,
+    InvalidCharacter(char),
 }
 
-fn fault(name: &str) -> Option<Fault> {
+fn find_error(name: &str) -> Option<ErrorKind> {
     let allowed = |c: char| matches!(c, 'a'..='z' | '0'..='9' | '-');
-    if name.len() > NAME_MAX {
-        return Some(Fault::TooLong(name.len()));
+    if name.len() > MAX_NAME_LEN {
+        return Some(ErrorKind::TooLong(name.len()));
     }
-    name.split('.').find_map(|part| match part.len() {
-        0 => Some(Fault::EmptyPart),
-        _ if let Some(c) = part.chars().find(|c| !allowed(*c)) => Some(Fault::Character(c)),
-        _ if part.starts_with('-') || part.ends_with('-') => Some(Fault::HyphenAtEdge),
-        length => (length > LABEL_MAX).then_some(Fault::LongPart(length)),
+    name.split('.').find_map(|label| match label.len() {
+        0 => Some(ErrorKind::EmptyLabel),
+        _ if let Some(c) = label.chars().find(|c| !allowed(*c)) => {
+            Some(ErrorKind::InvalidCharacter(c))
+        }
+        _ if label.starts_with('-') || label.ends_with('-') => {
+            Some(ErrorKind::LeadingOrTrailingHyphen)
+        }
+        length => (length > MAX_LABEL_LEN).then_some(ErrorKind::LabelTooLong(length)),
     })
 }
 
-impl fmt::Display for InvalidName {
+impl fmt::Display for InvalidNodeName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "a node can't be named {:?}: ", self.name)?;
-        match self.fault {
-            Fault::TooLong(length) => {
-                write!(f, "it has {length} characters, {NAME_MAX} at most")
+        match self.kind {
+            ErrorKind::TooLong(length) => {
+                write!(f, "it has {length} characters, {MAX_NAME_LEN} at most")
             }
-            Fault::EmptyPart => f.write_str("there has to be something before and after a dot"),
-            Fault::LongPart(length) => write!(
+            ErrorKind::EmptyLabel => {
+                f.write_str("there has to be something before and after a dot")
+            }
+            ErrorKind::LabelTooLong(length) => write!(
                 f,
-                "a part between dots has {length} characters, {LABEL_MAX} at most"
+                "a part between dots has {length} characters, {MAX_LABEL_LEN} at most"
             ),
-            Fault::HyphenAtEdge => f.write_str("no part begins or ends with a hyphen"),
-            Fault::Character(c) => {
+            ErrorKind::LeadingOrTrailingHyphen => {
+                f.write_str("no part begins or ends with a hyphen")
+            }
+            ErrorKind::InvalidCharacter(c) => {
                 write!(f, "{c:?} is neither a to z, a digit nor a hyphen")
             }
         }
     }
 }
 
-impl Error for InvalidName {}
+impl Error for InvalidNodeName {}
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn names_are_host_names() {
-        let long = format!("{}.b", "a".repeat(LABEL_MAX));
+    fn valid_host_names_are_accepted() {
+        let long = format!("{}.b", "a".repeat(MAX_LABEL_LEN));
         for name in ["a", "7", "shop-1", "shop-1.eu.example", &long] {
             assert_eq!(
                 name.parse::<NodeName>().map(|name| name.to_string()),
@@ -142,22 +150,22 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_name_is_told_why() {
-        let part = "a".repeat(LABEL_MAX + 1);
-        let whole = "a.".repeat(NAME_MAX);
-        for (name, fault) in [
-            ("", Fault::EmptyPart),
-            ("a..b", Fault::EmptyPart),
-            ("a.", Fault::EmptyPart),
-            ("a_b", Fault::Character('_')),
-            ("grün", Fault::Character('ü')),
-            ("-a", Fault::HyphenAtEdge),
-            ("b.a-", Fault::HyphenAtEdge),
-            (&part, Fault::LongPart(LABEL_MAX + 1)),
-            (&whole, Fault::TooLong(2 * NAME_MAX)),
+    fn invalid_names_are_rejected_with_the_reason() {
+        let long_label = "a".repeat(MAX_LABEL_LEN + 1);
+        let long_name = "a.".repeat(MAX_NAME_LEN);
+        for (name, kind) in [
+            ("", ErrorKind::EmptyLabel),
+            ("a..b", ErrorKind::EmptyLabel),
+            ("a.", ErrorKind::EmptyLabel),
+            ("a_b", ErrorKind::InvalidCharacter('_')),
+            ("grün", ErrorKind::InvalidCharacter('ü')),
+            ("-a", ErrorKind::LeadingOrTrailingHyphen),
+            ("b.a-", ErrorKind::LeadingOrTrailingHyphen),
+            (&long_label, ErrorKind::LabelTooLong(MAX_LABEL_LEN + 1)),
+            (&long_name, ErrorKind::TooLong(2 * MAX_NAME_LEN)),
         ] {
             let error = name.parse::<NodeName>().unwrap_err();
-            assert_eq!(error.fault, fault, "{name}");
+            assert_eq!(error.kind, kind, "{name}");
             assert!(error.to_string().len() < 400, "{error}");
         }
     }

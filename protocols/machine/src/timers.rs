@@ -14,8 +14,8 @@ use std::time::Duration;
 #[derive(Debug, Clone)]
 pub struct Timers<K> {
     now: Duration,
-    due: BTreeMap<K, Duration>,
-    order: BTreeSet<(Duration, K)>,
+    deadlines: BTreeMap<K, Duration>,
+    by_deadline: BTreeSet<(Duration, K)>,
 }
 
 impl<K: Ord + Clone> Timers<K> {
@@ -24,54 +24,54 @@ impl<K: Ord + Clone> Timers<K> {
     pub const fn new() -> Self {
         Self {
             now: Duration::ZERO,
-            due: BTreeMap::new(),
-            order: BTreeSet::new(),
+            deadlines: BTreeMap::new(),
+            by_deadline: BTreeSet::new(),
         }
     }
 
     /// Sets the timer of this key, in place of the one that it had.
-    pub fn set(&mut self, key: K, at: Duration) {
+    pub fn set(&mut self, key: K, deadline: Duration) {
         self.cancel(&key);
-        self.order.insert((at, key.clone()));
-        self.due.insert(key, at);
+        self.by_deadline.insert((deadline, key.clone()));
+        self.deadlines.insert(key, deadline);
     }
 
     /// Takes a timer back. False if none of this key was set.
     pub fn cancel(&mut self, key: &K) -> bool {
-        let Some((key, at)) = self.due.remove_entry(key) else {
+        let Some((key, deadline)) = self.deadlines.remove_entry(key) else {
             return false;
         };
-        self.order.remove(&(at, key))
+        self.by_deadline.remove(&(deadline, key))
     }
 
     /// When the timer of this key is due.
     #[must_use]
     pub fn get(&self, key: &K) -> Option<Duration> {
-        self.due.get(key).copied()
+        self.deadlines.get(key).copied()
     }
 
     /// When the first one is due.
     #[must_use]
-    pub fn next(&self) -> Option<Duration> {
-        self.order.first().map(|(at, _)| *at)
+    pub fn next_deadline(&self) -> Option<Duration> {
+        self.by_deadline.first().map(|(deadline, _)| *deadline)
     }
 
     /// Takes out the next timer that is due; call it until there is none.
-    pub fn pop_due(&mut self, now: Duration) -> Option<K> {
+    pub fn pop_expired(&mut self, now: Duration) -> Option<K> {
         self.now = self.now.max(now);
-        if self.next()? > now {
+        if self.next_deadline()? > now {
             return None;
         }
-        let (_, key) = self.order.pop_first()?;
-        self.due.remove(&key);
+        let (_, key) = self.by_deadline.pop_first()?;
+        self.deadlines.remove(&key);
         Some(key)
     }
 
     /// What is due after how long; nothing, for what is overdue.
-    fn ahead(&self) -> impl Iterator<Item = (&K, Duration)> {
+    fn remaining(&self) -> impl Iterator<Item = (&K, Duration)> {
         let now = self.now;
-        let left = move |(key, at): (_, &Duration)| (key, at.saturating_sub(now));
-        self.due.iter().map(left)
+        let time_left = move |(key, deadline): (_, &Duration)| (key, deadline.saturating_sub(now));
+        self.deadlines.iter().map(time_left)
     }
 }
 
@@ -83,7 +83,7 @@ impl<K: Ord + Clone> Default for Timers<K> {
 
 impl<K: Ord + Clone> PartialEq for Timers<K> {
     fn eq(&self, other: &Self) -> bool {
-        self.ahead().eq(other.ahead())
+        self.remaining().eq(other.remaining())
     }
 }
 
@@ -91,8 +91,8 @@ impl<K: Ord + Clone> Eq for Timers<K> {}
 
 impl<K: Ord + Clone + Hash> Hash for Timers<K> {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        state.write_usize(self.due.len());
-        self.ahead().for_each(|timer| timer.hash(state));
+        state.write_usize(self.deadlines.len());
+        self.remaining().for_each(|timer| timer.hash(state));
     }
 }
 
@@ -109,23 +109,23 @@ mod tests {
     }
 
     fn drain(timers: &mut Timers<&'static str>, now: Duration) -> Vec<&'static str> {
-        std::iter::from_fn(|| timers.pop_due(now)).collect()
+        std::iter::from_fn(|| timers.pop_expired(now)).collect()
     }
 
     #[test]
-    fn what_is_due_comes_by_time_and_then_by_key() {
+    fn timers_expire_in_deadline_then_key_order() {
         let mut timers = Timers::new();
-        for (key, at) in [("c", 5), ("b", 5), ("a", 9), ("d", 1)] {
-            timers.set(key, ms(at));
+        for (key, deadline) in [("c", 5), ("b", 5), ("a", 9), ("d", 1)] {
+            timers.set(key, ms(deadline));
         }
-        assert_eq!(timers.next(), Some(ms(1)));
+        assert_eq!(timers.next_deadline(), Some(ms(1)));
         assert_eq!(drain(&mut timers, ms(8)), ["d", "b", "c"]);
         assert_eq!(drain(&mut timers, ms(8)), [""; 0]);
-        assert_eq!(timers.next(), Some(ms(9)));
+        assert_eq!(timers.next_deadline(), Some(ms(9)));
     }
 
     #[test]
-    fn a_key_has_one_timer_and_a_cancelled_one_is_never_due() {
+    fn set_replaces_timer_and_cancelled_timer_never_expires() {
         let mut timers = Timers::new();
         timers.set("a", ms(1));
         timers.set("a", ms(7));
@@ -135,23 +135,23 @@ mod tests {
         assert_eq!(drain(&mut timers, ms(6)), [""; 0]);
         assert_eq!(timers.get(&"a"), Some(ms(7)));
         assert_eq!(drain(&mut timers, ms(7)), ["a"]);
-        assert_eq!(timers.next(), None);
+        assert_eq!(timers.next_deadline(), None);
     }
 
     #[test]
-    fn they_are_equal_when_the_same_is_due_after_the_same_time() {
+    fn equality_and_hash_depend_on_remaining_time() {
         let hashed =
             |timers: &Timers<u8>| BuildHasherDefault::<DefaultHasher>::default().hash_one(timers);
-        let after = |now: u64| {
+        let timers_at = |now: u64| {
             let mut timers = Timers::new();
-            assert_eq!(timers.pop_due(ms(now)), None);
+            assert_eq!(timers.pop_expired(ms(now)), None);
             timers.set(1, ms(now + 10));
             timers
         };
-        let (early, late) = (after(0), after(3_600_000));
+        let (early, late) = (timers_at(0), timers_at(3_600_000));
         assert_eq!(early, late);
         assert_eq!(hashed(&early), hashed(&late));
-        let mut other = after(0);
+        let mut other = timers_at(0);
         other.set(1, ms(11));
         assert_ne!(early, other);
         assert_ne!(hashed(&early), hashed(&other));
@@ -159,35 +159,35 @@ mod tests {
 
     proptest! {
         #[test]
-        fn agrees_with_a_list(
+        fn matches_sorted_list_model(
             steps in prop::collection::vec((0_u8..4, 0_u8..6, 0_u64..50), 1..60),
         ) {
             let mut timers = Timers::new();
-            let mut list: Vec<(Duration, u8)> = Vec::new();
+            let mut model: Vec<(Duration, u8)> = Vec::new();
             let mut now = Duration::ZERO;
-            for (step, key, by) in steps {
+            for (step, key, offset) in steps {
                 match step {
                     0 | 1 => {
-                        list.retain(|(_, other)| *other != key);
-                        list.push((now + ms(by), key));
-                        timers.set(key, now + ms(by));
+                        model.retain(|(_, other)| *other != key);
+                        model.push((now + ms(offset), key));
+                        timers.set(key, now + ms(offset));
                     }
                     2 => {
-                        let before = list.len();
-                        list.retain(|(_, other)| *other != key);
-                        prop_assert_eq!(timers.cancel(&key), list.len() < before);
+                        let before = model.len();
+                        model.retain(|(_, other)| *other != key);
+                        prop_assert_eq!(timers.cancel(&key), model.len() < before);
                     }
                     _ => {
-                        now += ms(by);
-                        list.sort_unstable();
-                        let due = list.iter().take_while(|(at, _)| *at <= now).count();
-                        for (_, key) in list.drain(..due) {
-                            prop_assert_eq!(timers.pop_due(now), Some(key));
+                        now += ms(offset);
+                        model.sort_unstable();
+                        let expired = model.iter().take_while(|(deadline, _)| *deadline <= now).count();
+                        for (_, key) in model.drain(..expired) {
+                            prop_assert_eq!(timers.pop_expired(now), Some(key));
                         }
-                        prop_assert_eq!(timers.pop_due(now), None);
+                        prop_assert_eq!(timers.pop_expired(now), None);
                     }
                 }
-                prop_assert_eq!(timers.next(), list.iter().map(|(at, _)| *at).min());
+                prop_assert_eq!(timers.next_deadline(), model.iter().map(|(deadline, _)| *deadline).min());
             }
         }
     }

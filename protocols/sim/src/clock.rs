@@ -8,37 +8,37 @@ const MILLION: i64 = 1_000_000;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Clock {
     /// When it was touched last, and what it showed then.
-    since: Duration,
-    shown: Duration,
+    base_time: Duration,
+    base_local_time: Duration,
     /// By how many millionths it goes too fast.
-    drift: i32,
+    drift_ppm: i32,
 }
 
 impl Clock {
     /// What it shows at this time of the world.
-    pub(crate) fn shows(&self, now: Duration) -> Duration {
-        let passed = now.saturating_sub(self.since).as_nanos();
-        self.shown + nanos(passed * self.rate() / MILLION as u128)
+    pub(crate) fn local_time(&self, now: Duration) -> Duration {
+        let elapsed = now.saturating_sub(self.base_time).as_nanos();
+        self.base_local_time + nanos(elapsed * self.rate() / MILLION as u128)
     }
 
     /// The first time of the world at which it shows this.
-    pub(crate) fn when(&self, shown: Duration) -> Duration {
-        let left = shown.saturating_sub(self.shown).as_nanos();
-        self.since + nanos((left * MILLION as u128).div_ceil(self.rate()))
+    pub(crate) fn world_time(&self, local_time: Duration) -> Duration {
+        let remaining = local_time.saturating_sub(self.base_local_time).as_nanos();
+        self.base_time + nanos((remaining * MILLION as u128).div_ceil(self.rate()))
     }
 
-    pub(crate) fn jump(&mut self, now: Duration, by: Duration) {
-        (self.since, self.shown) = (now, self.shows(now) + by);
+    pub(crate) fn jump(&mut self, now: Duration, offset: Duration) {
+        (self.base_time, self.base_local_time) = (now, self.local_time(now) + offset);
     }
 
-    pub(crate) fn drift(&mut self, now: Duration, drift: i32) {
+    pub(crate) fn set_drift(&mut self, now: Duration, drift_ppm: i32) {
         self.jump(now, Duration::ZERO);
-        self.drift = drift;
+        self.drift_ppm = drift_ppm;
     }
 
     /// Millionths of a second that it goes on in a second: at least one, so that it never stands.
     fn rate(&self) -> u128 {
-        (MILLION + i64::from(self.drift)).max(1) as u128
+        (MILLION + i64::from(self.drift_ppm)).max(1) as u128
     }
 }
 
@@ -55,18 +55,18 @@ mod tests {
     proptest! {
         /// A machine that is woken when its clock says so finds that its time has come.
         #[test]
-        fn a_deadline_has_come_when_the_clock_says_so(
-            since in 0..1_000_000_u64,
-            drift in -999_999..5_000_000_i32,
-            ahead in 0..u64::from(u32::MAX),
+        fn world_time_is_the_first_instant_the_local_deadline_is_reached(
+            base_nanos in 0..1_000_000_u64,
+            drift_ppm in -999_999..5_000_000_i32,
+            offset_nanos in 0..u64::from(u32::MAX),
         ) {
             let mut clock = Clock::default();
-            clock.drift(Duration::from_nanos(since), drift);
-            let deadline = Duration::from_nanos(since + ahead);
-            let at = clock.when(deadline);
-            prop_assert!(clock.shows(at) >= deadline);
+            clock.set_drift(Duration::from_nanos(base_nanos), drift_ppm);
+            let deadline = Duration::from_nanos(base_nanos + offset_nanos);
+            let at = clock.world_time(deadline);
+            prop_assert!(clock.local_time(at) >= deadline);
             let before = at.saturating_sub(Duration::from_nanos(1));
-            prop_assert!(ahead == 0 || clock.shows(before) < deadline);
+            prop_assert!(offset_nanos == 0 || clock.local_time(before) < deadline);
         }
     }
 }

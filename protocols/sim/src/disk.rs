@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::chance::Chance;
 use crate::faults::Fault;
-use crate::node::{Node, NodeId, Received, Slot};
-use crate::world::{Plan, World};
+use crate::node::{DiskRecord, Node, NodeId, Received};
+use crate::rng::SeededRng;
+use crate::world::{SimEvent, World};
 
 /// How long it takes until a record is durable: as on an SSD, whose sync is slow now and then.
-const SYNC: Range<Duration> = Duration::from_micros(100)..Duration::from_millis(5);
+const SYNC_LATENCY: Range<Duration> = Duration::from_micros(100)..Duration::from_millis(5);
 
 #[derive(Debug, Clone)]
 pub(crate) struct Disk<R> {
@@ -19,7 +19,7 @@ pub(crate) struct Disk<R> {
     /// What is not yet, in the order in which it will be.
     unsynced: VecDeque<(u64, R)>,
     /// When the last of it is.
-    free: Duration,
+    busy_until: Duration,
 }
 
 impl<R: Clone> Disk<R> {
@@ -27,30 +27,30 @@ impl<R: Clone> Disk<R> {
         Self {
             records: BTreeMap::new(),
             unsynced: VecDeque::new(),
-            free: Duration::ZERO,
+            busy_until: Duration::ZERO,
         }
     }
 
     /// Begins to write, and says when it will be done.
     pub(crate) fn write(
         &mut self,
-        number: u64,
+        index: u64,
         record: R,
         now: Duration,
-        chance: &mut Chance,
+        rng: &mut SeededRng,
     ) -> Duration {
-        self.unsynced.push_back((number, record));
-        self.free = self.free.max(now + chance.time(&SYNC));
-        self.free
+        self.unsynced.push_back((index, record));
+        self.busy_until = self.busy_until.max(now + rng.duration_in(&SYNC_LATENCY));
+        self.busy_until
     }
 
     /// The record whose time has come; whether it is durable is the caller's to say.
-    pub(crate) fn synced(&mut self) -> Option<(u64, R)> {
+    pub(crate) fn pop_unsynced(&mut self) -> Option<(u64, R)> {
         self.unsynced.pop_front()
     }
 
-    pub(crate) fn keep(&mut self, number: u64, record: Option<R>) {
-        self.records.insert(number, record);
+    pub(crate) fn store(&mut self, index: u64, record: Option<R>) {
+        self.records.insert(index, record);
     }
 
     pub(crate) fn discard(&mut self, below: u64) {
@@ -58,89 +58,90 @@ impl<R: Clone> Disk<R> {
     }
 
     /// Of what is not durable, chance decides how much has reached the disk.
-    pub(crate) fn crash(&mut self, chance: &mut Chance) {
-        let kept = chance.below(self.unsynced.len() as u64 + 1) as usize;
-        let kept = self.unsynced.drain(..).take(kept);
+    pub(crate) fn crash(&mut self, rng: &mut SeededRng) {
+        let surviving = rng.random_below(self.unsynced.len() as u64 + 1) as usize;
+        let surviving = self.unsynced.drain(..).take(surviving);
         self.records
-            .extend(kept.map(|(number, record)| (number, Some(record))));
-        self.free = Duration::ZERO;
+            .extend(surviving.map(|(index, record)| (index, Some(record))));
+        self.busy_until = Duration::ZERO;
     }
 
     /// Damages one record, if there is any.
-    pub(crate) fn damage(&mut self, chance: &mut Chance) -> bool {
-        let victim = chance.below(self.records.len() as u64) as usize;
+    pub(crate) fn corrupt_random_record(&mut self, rng: &mut SeededRng) -> bool {
+        let victim = rng.random_below(self.records.len() as u64) as usize;
         let victim = self.records.values_mut().nth(victim);
         victim.is_some_and(|record| record.take().is_some())
     }
 
-    pub(crate) fn read(&self) -> Vec<Slot<R>> {
+    pub(crate) fn read(&self) -> Vec<DiskRecord<R>> {
         let records = self.records.iter();
-        let slots = records.map(|(number, record)| Slot {
-            number: *number,
+        let disk_records = records.map(|(index, record)| DiskRecord {
+            index: *index,
             record: record.clone(),
         });
-        slots.collect()
+        disk_records.collect()
     }
 }
 
 impl<N: Node> World<N> {
     /// Damages a record on a node's disk.
-    pub(crate) fn rot(&mut self, node: NodeId) {
-        let place = self.places.get_mut(node.index());
-        let disk = place.and_then(|place| place.disk.as_mut());
-        if disk.is_some_and(|disk| disk.damage(&mut self.chance)) {
-            self.counts.add("bit rot", 1);
+    pub(crate) fn inject_bit_rot(&mut self, node: NodeId) {
+        let slot = self.slots.get_mut(node.index());
+        let disk = slot.and_then(|slot| slot.disk.as_mut());
+        if disk.is_some_and(|disk| disk.corrupt_random_record(&mut self.rng)) {
+            self.coverage.add("bit rot", 1);
         }
     }
 
     /// Begins to write a record to a node's disk.
-    pub(crate) fn persist(&mut self, node: NodeId, number: u64, record: N::Record) {
-        let mut from = self.now;
+    pub(crate) fn persist(&mut self, node: NodeId, index: u64, record: N::Record) {
+        let mut start = self.now;
         for fault in &self.faults {
-            if let Fault::SlowDisk(slow, by) = fault
+            if let Fault::SlowDisk(slow, delay) = fault
                 && *slow == node
             {
-                from += *by;
-                self.counts.add(fault.name(), 1);
+                start += *delay;
+                self.coverage.add(fault.name(), 1);
             }
         }
-        let place = &mut self.places[node.index()];
-        let life = place.life;
-        let disk = place.disk.get_or_insert_with(|| Box::new(Disk::new()));
-        let at = disk.write(number, record, from, &mut self.chance);
-        self.queue.plan(at, Plan::Synced { node, life });
+        let slot = &mut self.slots[node.index()];
+        let boot_count = slot.boot_count;
+        let disk = slot.disk.get_or_insert_with(|| Box::new(Disk::new()));
+        let at = disk.write(index, record, start, &mut self.rng);
+        self.queue
+            .schedule(at, SimEvent::Synced { node, boot_count });
     }
 
     /// The time of a write has come.
-    pub(crate) fn synced(&mut self, node: NodeId) {
-        let torn = self.strikes(&Fault::TornWrite(node));
-        let misdirected = self.strikes(&Fault::MisdirectedWrite(node));
+    pub(crate) fn complete_write(&mut self, node: NodeId) {
+        let torn = self.take_one_shot(&Fault::TornWrite(node));
+        let misdirected = self.take_one_shot(&Fault::MisdirectedWrite(node));
         let full = self.faults.contains(&Fault::FullDisk(node));
         let failing = self.faults.contains(&Fault::FailingDisk(node));
-        let Some(disk) = &mut self.places[node.index()].disk else {
+        let Some(disk) = &mut self.slots[node.index()].disk else {
             return;
         };
-        let Some((number, record)) = disk.synced() else {
+        let Some((index, record)) = disk.pop_unsynced() else {
             return;
         };
         if torn {
-            disk.keep(number, None);
+            disk.store(index, None);
             self.crash(node);
             self.restart(node);
             return;
         }
         if misdirected {
-            disk.damage(&mut self.chance);
-        } else if !full && (!failing || self.chance.happens(0.5)) {
-            disk.keep(number, Some(record));
+            disk.corrupt_random_record(&mut self.rng);
+        } else if !full && (!failing || self.rng.random_bool(0.5)) {
+            disk.store(index, Some(record));
         }
         let received = if full || failing {
             let fault = if full { "full disk" } else { "failed write" };
-            self.counts.add(fault, 1);
-            Received::PersistFailed(number)
+            self.coverage.add(fault, 1);
+            Received::PersistFailed(index)
         } else {
-            Received::Persisted(number)
+            Received::Persisted(index)
         };
-        self.hear(node, N::received(received));
+        self.deliver(node, N::received(received));
     }
 }

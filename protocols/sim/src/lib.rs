@@ -34,7 +34,7 @@
 //!     }
 //!     fn handle_timeout(&mut self, _now: Duration) {}
 //!     fn poll_output(&mut self) -> Option<(NodeId, u32)> { self.to_send.take() }
-//!     fn next_deadline(&self) -> Option<Duration> { None }
+//!     fn poll_timeout(&self) -> Option<Duration> { None }
 //! }
 //!
 //! impl Node for Player {
@@ -53,7 +53,7 @@
 //!     let pong = world.add(|_| Player::default());
 //!     world.input(pong, Received::Message { from: ping, message: 0 });
 //!     world.run(Duration::from_secs(1));
-//!     (world.counts()["delivered"], world.trace())
+//!     (world.coverage()["delivered"], world.trace_hash())
 //! };
 //! assert_eq!(rally(7).0, 10);
 //! assert_eq!(rally(7), rally(7));
@@ -62,18 +62,18 @@
 
 #![forbid(unsafe_code)]
 
-mod arrivals;
-mod chance;
 pub mod check;
 mod clock;
-mod counts;
+mod coverage;
 mod disk;
 mod faults;
 mod link;
+mod link_delay;
 mod network;
 mod node;
 mod process;
 mod queue;
+mod rng;
 mod seeds;
 mod stream;
 mod trace;
@@ -82,10 +82,10 @@ mod world;
 #[doc = include_str!("../docs/guide.md")]
 pub mod guide {}
 
-pub use arrivals::Arrivals;
-pub use counts::Counts;
-pub use faults::{Draw, Episode, Fault, Mix, Schedule};
+pub use coverage::Coverage;
+pub use faults::{Fault, FaultMix, FaultSampler, Schedule, ScheduledFault};
 pub use link::Link;
-pub use node::{Boot, Effect, Node, NodeId, Received, Slot};
+pub use link_delay::LinkDelayModel;
+pub use node::{Boot, DiskRecord, Effect, Node, NodeId, Received};
 pub use seeds::{for_schedules, for_seeds};
 pub use world::World;

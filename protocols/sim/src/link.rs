@@ -3,19 +3,25 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::chance::Chance;
+use crate::rng::SeededRng;
 
 /// How messages get from one node to another.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Link {
     pub(crate) delay: Range<Duration>,
-    pub(crate) kind: Kind,
+    pub(crate) kind: LinkKind,
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Kind {
-    Datagram { loss: f64, duplicates: f64 },
-    Stream { stalls: f64, stall: Range<Duration> },
+pub(crate) enum LinkKind {
+    Datagram {
+        loss: f64,
+        duplicates: f64,
+    },
+    Stream {
+        stall_probability: f64,
+        stall_duration: Range<Duration>,
+    },
 }
 
 impl Link {
@@ -23,7 +29,7 @@ impl Link {
     /// can come first. None is lost, unless you say so.
     #[must_use]
     pub const fn datagram(delay: Range<Duration>) -> Self {
-        let kind = Kind::Datagram {
+        let kind = LinkKind::Datagram {
             loss: 0.0,
             duplicates: 0.0,
         };
@@ -35,9 +41,9 @@ impl Link {
     /// out of this range after it was sent, or as long as the one before it.
     #[must_use]
     pub const fn stream(delay: Range<Duration>) -> Self {
-        let kind = Kind::Stream {
-            stalls: 0.0,
-            stall: Duration::ZERO..Duration::ZERO,
+        let kind = LinkKind::Stream {
+            stall_probability: 0.0,
+            stall_duration: Duration::ZERO..Duration::ZERO,
         };
         Self { delay, kind }
     }
@@ -49,10 +55,10 @@ impl Link {
     ///
     /// For a stream.
     #[must_use]
-    pub fn loss(mut self, part: f64) -> Self {
+    pub fn loss(mut self, probability: f64) -> Self {
         match &mut self.kind {
-            Kind::Datagram { loss, .. } => *loss = part,
-            Kind::Stream { .. } => panic!("a stream loses nothing; it can stall"),
+            LinkKind::Datagram { loss, .. } => *loss = probability,
+            LinkKind::Stream { .. } => panic!("a stream loses nothing; it can stall"),
         }
         self
     }
@@ -63,10 +69,10 @@ impl Link {
     ///
     /// For a stream.
     #[must_use]
-    pub fn duplicates(mut self, part: f64) -> Self {
+    pub fn duplicates(mut self, probability: f64) -> Self {
         match &mut self.kind {
-            Kind::Datagram { duplicates, .. } => *duplicates = part,
-            Kind::Stream { .. } => panic!("a stream delivers once"),
+            LinkKind::Datagram { duplicates, .. } => *duplicates = probability,
+            LinkKind::Stream { .. } => panic!("a stream delivers once"),
         }
         self
     }
@@ -78,20 +84,28 @@ impl Link {
     ///
     /// For datagrams.
     #[must_use]
-    pub fn stalls(mut self, part: f64, time: Range<Duration>) -> Self {
+    pub fn stalls(mut self, probability: f64, duration: Range<Duration>) -> Self {
         match &mut self.kind {
-            Kind::Stream { stalls, stall } => (*stalls, *stall) = (part, time),
-            Kind::Datagram { .. } => panic!("datagrams don't wait for each other; they are lost"),
+            LinkKind::Stream {
+                stall_probability: stalls,
+                stall_duration: stall,
+            } => (*stalls, *stall) = (probability, duration),
+            LinkKind::Datagram { .. } => {
+                panic!("datagrams don't wait for each other; they are lost")
+            }
         }
         self
     }
 
     /// How long one message takes, if it need not wait for others.
-    pub(crate) fn takes(&self, chance: &mut Chance) -> Duration {
-        let time = chance.time(&self.delay);
+    pub(crate) fn sample_delay(&self, rng: &mut SeededRng) -> Duration {
+        let delay = rng.duration_in(&self.delay);
         match &self.kind {
-            Kind::Stream { stalls, stall } if chance.happens(*stalls) => time + chance.time(stall),
-            _ => time,
+            LinkKind::Stream {
+                stall_probability: stalls,
+                stall_duration: stall,
+            } if rng.random_bool(*stalls) => delay + rng.duration_in(stall),
+            _ => delay,
         }
     }
 }

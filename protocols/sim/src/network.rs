@@ -1,13 +1,13 @@
 //! How messages get from one node of a [`World`] to another.
 
-use crate::link::Kind;
+use crate::link::LinkKind;
 use crate::node::{Node, NodeId, Received};
 use crate::stream::StreamId;
-use crate::world::{Plan, World};
+use crate::world::{SimEvent, World};
 
 /// What a stream holds for a way that is blocked.
 #[derive(Debug)]
-pub(crate) enum Held<M> {
+pub(crate) enum Blocked<M> {
     /// A stream that is to be opened, by this life of a node.
     Opening(u32),
     /// Of the stream that is open. None opens while the way is blocked, so it can have ended
@@ -16,97 +16,101 @@ pub(crate) enum Held<M> {
 }
 
 impl<N: Node> World<N> {
-    fn reaches(&self, from: NodeId, to: NodeId) -> bool {
+    fn is_reachable(&self, from: NodeId, to: NodeId) -> bool {
         !self.faults.iter().any(|fault| fault.blocks(from, to))
     }
 
     pub(crate) fn send(&mut self, from: NodeId, to: NodeId, message: N::Message) {
-        let reaches = self.reaches(from, to);
-        let link = self.links.get(&(from, to)).unwrap_or(&self.link);
-        let (now, chance) = (self.now, &mut self.chance);
+        let is_reachable = self.is_reachable(from, to);
+        let link = self.links.get(&(from, to)).unwrap_or(&self.default_link);
+        let (now, rng) = (self.now, &mut self.rng);
         match &link.kind {
-            Kind::Datagram { loss, .. } if !reaches || chance.happens(*loss) => {
-                self.tally.lost += 1;
+            LinkKind::Datagram { loss, .. } if !is_reachable || rng.random_bool(*loss) => {
+                self.counters.lost += 1;
             }
-            Kind::Datagram { duplicates, .. } => {
-                if chance.happens(*duplicates) {
-                    self.tally.duplicated += 1;
-                    let at = now + link.takes(chance);
-                    let again = Plan::arrival(from, to, None, message.clone());
-                    self.queue.plan(at, again);
+            LinkKind::Datagram { duplicates, .. } => {
+                if rng.random_bool(*duplicates) {
+                    self.counters.duplicated += 1;
+                    let at = now + link.sample_delay(rng);
+                    let duplicate = SimEvent::arrival(from, to, None, message.clone());
+                    self.queue.schedule(at, duplicate);
                 }
-                let at = now + link.takes(chance);
-                self.queue.plan(at, Plan::arrival(from, to, None, message));
+                let at = now + link.sample_delay(rng);
+                self.queue
+                    .schedule(at, SimEvent::arrival(from, to, None, message));
             }
-            Kind::Stream { .. } => match self.streams.from(from, to) {
-                None => self.tally.lost += 1,
-                Some(_) if !reaches => {
-                    let held = self.held.entry((from, to)).or_default();
-                    held.push(Held::Message(message));
+            LinkKind::Stream { .. } => match self.streams.outbound(from, to) {
+                None => self.counters.lost += 1,
+                Some(_) if !is_reachable => {
+                    let blocked = self.blocked.entry((from, to)).or_default();
+                    blocked.push(Blocked::Message(message));
                 }
-                Some((stream, free)) => {
-                    *free = (*free).max(now + link.takes(chance));
-                    let arrival = Plan::arrival(from, to, Some(stream), message);
-                    self.queue.plan(*free, arrival);
+                Some((stream, last_arrival)) => {
+                    *last_arrival = (*last_arrival).max(now + link.sample_delay(rng));
+                    let arrival = SimEvent::arrival(from, to, Some(stream), message);
+                    self.queue.schedule(*last_arrival, arrival);
                 }
             },
         }
     }
 
     pub(crate) fn open(&mut self, from: NodeId, to: NodeId) {
-        if !self.reaches(from, to) || !self.reaches(to, from) {
-            let life = self.places[from.index()].life;
-            let held = self.held.entry((from, to)).or_default();
-            held.push(Held::Opening(life));
-        } else if let Some(stream) = self.streams.begin(from, to) {
-            let link = self.links.get(&(from, to)).unwrap_or(&self.link);
-            let at = self.now + self.chance.time(&link.delay);
-            self.queue.plan(at, Plan::Opened { from, to, stream });
+        if !self.is_reachable(from, to) || !self.is_reachable(to, from) {
+            let boot_count = self.slots[from.index()].boot_count;
+            let blocked = self.blocked.entry((from, to)).or_default();
+            blocked.push(Blocked::Opening(boot_count));
+        } else if let Some(stream) = self.streams.start_connect(from, to) {
+            let link = self.links.get(&(from, to)).unwrap_or(&self.default_link);
+            let at = self.now + self.rng.duration_in(&link.delay);
+            self.queue
+                .schedule(at, SimEvent::Opened { from, to, stream });
         }
     }
 
     /// The time has come at which a stream opens. With a node that is down it does not.
-    pub(crate) fn opened(&mut self, from: NodeId, to: NodeId, stream: StreamId) {
-        if !self.streams.open(from, to, stream) {
+    pub(crate) fn handle_opened(&mut self, from: NodeId, to: NodeId, stream: StreamId) {
+        if !self.streams.mark_open(from, to, stream) {
             return;
         }
         if self.is_up(to) {
-            self.plan_received(to, Received::Opened(from));
-            self.hear(from, N::received(Received::Opened(to)));
+            self.schedule_received(to, Received::Opened(from));
+            self.deliver(from, N::received(Received::Opened(to)));
         } else {
-            self.streams.end(from, to);
-            self.hear(from, N::received(Received::Cut(to)));
+            self.streams.remove(from, to);
+            self.deliver(from, N::received(Received::Closed(to)));
         }
     }
 
     /// Ends the stream between two nodes, if one is open. Both learn it at this very time.
-    pub(crate) fn cut(&mut self, a: NodeId, b: NodeId) {
-        if self.streams.end(a, b) {
-            self.counts.add("cut", 1);
-            self.plan_received(a, Received::Cut(b));
-            self.plan_received(b, Received::Cut(a));
+    pub(crate) fn reset(&mut self, a: NodeId, b: NodeId) {
+        if self.streams.remove(a, b) {
+            self.coverage.add("cut", 1);
+            self.schedule_received(a, Received::Closed(b));
+            self.schedule_received(b, Received::Closed(a));
         }
     }
 
     /// Ends the stream between two nodes, if one is open. Only the second one learns it.
     pub(crate) fn close(&mut self, from: NodeId, to: NodeId) {
-        if self.streams.end(from, to) {
-            self.plan_received(to, Received::Cut(from));
+        if self.streams.remove(from, to) {
+            self.schedule_received(to, Received::Closed(from));
         }
     }
 
     /// Sends what streams hold for ways that have become free.
-    pub(crate) fn release(&mut self) {
-        let ways: Vec<_> = self.held.keys().copied().collect();
-        for (from, to) in ways {
-            if !self.reaches(from, to) {
+    pub(crate) fn release_blocked(&mut self) {
+        let links: Vec<_> = self.blocked.keys().copied().collect();
+        for (from, to) in links {
+            if !self.is_reachable(from, to) {
                 continue;
             }
-            for held in self.held.remove(&(from, to)).into_iter().flatten() {
-                match held {
-                    Held::Message(message) => self.send(from, to, message),
-                    Held::Opening(life) if self.is_life(from, life) => self.open(from, to),
-                    Held::Opening(_) => {}
+            for blocked in self.blocked.remove(&(from, to)).into_iter().flatten() {
+                match blocked {
+                    Blocked::Message(message) => self.send(from, to, message),
+                    Blocked::Opening(boot_count) if self.is_current_boot(from, boot_count) => {
+                        self.open(from, to)
+                    }
+                    Blocked::Opening(_) => {}
                 }
             }
         }

@@ -57,7 +57,7 @@ pub enum Received<M> {
     Opened(NodeId),
     /// The stream to this node was cut. Nothing more comes over it, and what was on its way is
     /// lost.
-    Cut(NodeId),
+    Closed(NodeId),
     /// The record of this number is durable. They come in the order of [`Effect::Persist`].
     Persisted(u64),
     /// The record of this number could not be persisted. It may be on the disk all the same.
@@ -83,7 +83,7 @@ pub enum Effect<M, E, R = ()> {
     /// [`Received::Persisted`] may lose it.
     Persist {
         /// Its place on the disk.
-        number: u64,
+        index: u64,
         /// The record.
         record: R,
     },
@@ -100,20 +100,20 @@ pub struct Boot<R> {
     /// Who it is.
     pub node: NodeId,
     /// The number of its life, from 1.
-    pub life: u32,
+    pub boot_count: u32,
     /// What its clock shows.
     pub now: Duration,
     /// For its generator of random numbers; another one in each life.
     pub seed: u64,
     /// What its disk holds, by rising numbers.
-    pub disk: Vec<Slot<R>>,
+    pub disk: Vec<DiskRecord<R>>,
 }
 
 /// A place on a disk that was written.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Slot<R> {
+pub struct DiskRecord<R> {
     /// The number that was given to [`Effect::Persist`].
-    pub number: u64,
+    pub index: u64,
     /// What was written last; `None` if its checksum is wrong.
     pub record: Option<R>,
 }

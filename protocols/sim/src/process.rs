@@ -1,7 +1,7 @@
 //! The lives of the nodes of a [`World`]: start, crash, pause.
 
 use crate::node::{Boot, Node, NodeId, Received};
-use crate::world::{Place, Plan, State, World};
+use crate::world::{NodeSlot, NodeState, SimEvent, World};
 
 impl<N: Node> World<N> {
     /// Adds a node, whose machine this function makes: now, and whenever the node starts again.
@@ -10,49 +10,49 @@ impl<N: Node> World<N> {
     ///
     /// When there are 2^32 already.
     pub fn add(&mut self, boot: impl FnMut(Boot<N::Record>) -> N + 'static) -> NodeId {
-        let node = NodeId(u32::try_from(self.places.len()).expect("fewer than 2^32 nodes"));
+        let node = NodeId(u32::try_from(self.slots.len()).expect("fewer than 2^32 nodes"));
         let mut boot: Box<dyn FnMut(Boot<N::Record>) -> N> = Box::new(boot);
         let machine = boot(Boot {
             node,
-            life: 1,
+            boot_count: 1,
             now: self.now,
-            seed: self.chance.seed(),
+            seed: self.rng.next_seed(),
             disk: Vec::new(),
         });
-        self.places.push(Place {
+        self.slots.push(NodeSlot {
             machine,
             boot,
-            state: State::Up,
-            life: 1,
-            wake: None,
+            state: NodeState::Up,
+            boot_count: 1,
+            wake_at: None,
             clock: None,
             disk: None,
         });
-        self.settle(node);
+        self.drain_outputs(node);
         node
     }
 
     /// Whether a node runs, or would if it were not [paused](crate::Fault::Pause).
     #[must_use]
     pub fn is_up(&self, node: NodeId) -> bool {
-        let place = self.places.get(node.index());
-        place.is_some_and(|place| place.state != State::Down)
+        let slot = self.slots.get(node.index());
+        slot.is_some_and(|slot| slot.state != NodeState::Down)
     }
 
-    pub(crate) fn is_life(&self, node: NodeId, life: u32) -> bool {
-        self.is_up(node) && self.places[node.index()].life == life
+    pub(crate) fn is_current_boot(&self, node: NodeId, boot_count: u32) -> bool {
+        self.is_up(node) && self.slots[node.index()].boot_count == boot_count
     }
 
     pub(crate) fn crash(&mut self, node: NodeId) {
         if !self.is_up(node) {
             return;
         }
-        let place = &mut self.places[node.index()];
-        place.state = State::Down;
-        if let Some(disk) = &mut place.disk {
-            disk.crash(&mut self.chance);
+        let slot = &mut self.slots[node.index()];
+        slot.state = NodeState::Down;
+        if let Some(disk) = &mut slot.disk {
+            disk.crash(&mut self.rng);
         }
-        self.waiting.remove(&node);
+        self.paused_inputs.remove(&node);
         for peer in self.streams.peers(node) {
             self.close(node, peer);
         }
@@ -60,64 +60,78 @@ impl<N: Node> World<N> {
 
     /// Starts a node that is down, unless something else keeps it down.
     pub(crate) fn restart(&mut self, node: NodeId) {
-        let exists = node.index() < self.places.len();
-        if !exists || self.is_up(node) || self.faults.iter().any(|fault| fault.downs(node)) {
+        let exists = node.index() < self.slots.len();
+        if !exists || self.is_up(node) || self.faults.iter().any(|fault| fault.keeps_down(node)) {
             return;
         }
-        self.counts.add("restart", 1);
-        let now = self.clock(node);
-        let place = &mut self.places[node.index()];
-        place.life += 1;
-        place.state = State::Up;
-        place.wake = None;
-        place.machine = (place.boot)(Boot {
+        self.coverage.add("restart", 1);
+        let now = self.local_time(node);
+        let slot = &mut self.slots[node.index()];
+        slot.boot_count += 1;
+        slot.state = NodeState::Up;
+        slot.wake_at = None;
+        slot.machine = (slot.boot)(Boot {
             node,
-            life: place.life,
+            boot_count: slot.boot_count,
             now,
-            seed: self.chance.seed(),
-            disk: place.disk.as_ref().map_or_else(Vec::new, |it| it.read()),
+            seed: self.rng.next_seed(),
+            disk: slot.disk.as_ref().map_or_else(Vec::new, |disk| disk.read()),
         });
-        self.settle(node);
+        self.drain_outputs(node);
     }
 
     pub(crate) fn pause(&mut self, node: NodeId) {
         if self.is_up(node) {
-            self.places[node.index()].state = State::Paused;
+            self.slots[node.index()].state = NodeState::Paused;
         }
     }
 
     /// Lets a node go on, unless it is paused by something else too. What has waited for it comes
     /// first, then what has become due.
     pub(crate) fn resume(&mut self, node: NodeId) {
-        let place = self.places.get_mut(node.index());
-        let Some(place) = place.filter(|place| place.state == State::Paused) else {
+        let slot = self.slots.get_mut(node.index());
+        let Some(slot) = slot.filter(|slot| slot.state == NodeState::Paused) else {
             return;
         };
         if self.faults.contains(&crate::Fault::Pause(node)) {
             return;
         }
-        place.state = State::Up;
-        let life = place.life;
-        for input in self.waiting.remove(&node).into_iter().flatten() {
-            self.queue.plan(self.now, Plan::Input { node, life, input });
+        slot.state = NodeState::Up;
+        let boot_count = slot.boot_count;
+        for input in self.paused_inputs.remove(&node).into_iter().flatten() {
+            self.queue.schedule(
+                self.now,
+                SimEvent::Input {
+                    node,
+                    boot_count,
+                    input,
+                },
+            );
         }
-        self.plan_wake(node);
+        self.schedule_wake(node);
     }
 
     /// Lets a node hear something as soon as what is under way at this time has happened.
-    pub(crate) fn plan_received(&mut self, node: NodeId, received: Received<N::Message>) {
-        if let Some(place) = self.places.get(node.index()) {
-            let (life, input) = (place.life, N::received(received));
-            self.queue.plan(self.now, Plan::Input { node, life, input });
+    pub(crate) fn schedule_received(&mut self, node: NodeId, received: Received<N::Message>) {
+        if let Some(slot) = self.slots.get(node.index()) {
+            let (boot_count, input) = (slot.boot_count, N::received(received));
+            self.queue.schedule(
+                self.now,
+                SimEvent::Input {
+                    node,
+                    boot_count,
+                    input,
+                },
+            );
         }
     }
 
     /// Lets a node hear something now, or once it goes on. One that is down hears nothing.
-    pub(crate) fn hear(&mut self, node: NodeId, input: N::Input) {
-        match self.places.get(node.index()).map(|place| place.state) {
-            Some(State::Up) => self.step(node, input),
-            Some(State::Paused) => self.waiting.entry(node).or_default().push(input),
-            Some(State::Down) | None => {}
+    pub(crate) fn deliver(&mut self, node: NodeId, input: N::Input) {
+        match self.slots.get(node.index()).map(|slot| slot.state) {
+            Some(NodeState::Up) => self.step(node, input),
+            Some(NodeState::Paused) => self.paused_inputs.entry(node).or_default().push(input),
+            Some(NodeState::Down) | None => {}
         }
     }
 }

@@ -9,62 +9,62 @@ use crate::node::NodeId;
 /// What is next.
 #[derive(Debug)]
 pub(crate) enum Next<T> {
-    Plan(T),
+    Event(T),
     Wake(NodeId),
 }
 
 /// What is to happen. At the same time, plans come before wakes, and each in the order in which
 /// they were made.
 #[derive(Debug)]
-pub(crate) struct Queue<T> {
+pub(crate) struct EventQueue<T> {
     heap: BinaryHeap<Reverse<Entry>>,
     /// The plans, apart from the heap, which moves its entries about.
-    plans: Vec<Option<T>>,
+    events: Vec<Option<T>>,
     /// Which places among the plans are empty.
-    empty: Vec<u32>,
-    made: u64,
+    free: Vec<u32>,
+    last_seq: u64,
 }
 
 /// In the order of its fields, of which the first two decide.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Entry {
     nanos: u64,
-    number: u64,
+    seq: u64,
     /// Its place among the plans; of a wake, the node.
     index: u32,
 }
 
 /// What the numbers of wakes begin with.
-const WAKES: u64 = 1 << 63;
+const WAKE_FLAG: u64 = 1 << 63;
 
-impl<T> Queue<T> {
+impl<T> EventQueue<T> {
     pub(crate) const fn new() -> Self {
         Self {
             heap: BinaryHeap::new(),
-            plans: Vec::new(),
-            empty: Vec::new(),
-            made: 0,
+            events: Vec::new(),
+            free: Vec::new(),
+            last_seq: 0,
         }
     }
 
-    pub(crate) fn plan(&mut self, at: Duration, plan: T) {
-        let index = self.empty.pop().unwrap_or_else(|| {
-            self.plans.push(None);
-            u32::try_from(self.plans.len() - 1).expect("memory ends before 2^32 plans")
+    pub(crate) fn schedule(&mut self, at: Duration, event: T) {
+        let index = self.free.pop().unwrap_or_else(|| {
+            self.events.push(None);
+            u32::try_from(self.events.len() - 1).expect("memory ends before 2^32 plans")
         });
-        self.plans[index as usize] = Some(plan);
+        self.events[index as usize] = Some(event);
         self.push(at, 0, index);
     }
 
-    pub(crate) fn wake(&mut self, at: Duration, node: NodeId) {
-        self.push(at, WAKES, node.0);
+    pub(crate) fn schedule_wake(&mut self, at: Duration, node: NodeId) {
+        self.push(at, WAKE_FLAG, node.0);
     }
 
-    fn push(&mut self, at: Duration, kind: u64, index: u32) {
-        self.made += 1;
+    fn push(&mut self, at: Duration, flag: u64, index: u32) {
+        self.last_seq += 1;
         self.heap.push(Reverse(Entry {
             nanos: nanos(at),
-            number: kind | self.made,
+            seq: flag | self.last_seq,
             index,
         }));
     }
@@ -77,14 +77,14 @@ impl<T> Queue<T> {
         }
         let Reverse(Entry {
             nanos,
-            number,
+            seq: number,
             index,
         }) = self.heap.pop()?;
-        let next = if number & WAKES != 0 {
+        let next = if number & WAKE_FLAG != 0 {
             Next::Wake(NodeId(index))
         } else {
-            self.empty.push(index);
-            Next::Plan(self.plans[index as usize].take()?)
+            self.free.push(index);
+            Next::Event(self.events[index as usize].take()?)
         };
         Some((Duration::from_nanos(nanos), number, next))
     }

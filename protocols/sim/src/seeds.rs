@@ -7,14 +7,14 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind, set_hook, take_h
 use std::sync::Arc;
 use std::thread;
 
-use crate::counts::Counts;
-use crate::faults::{Mix, Schedule, shrink};
+use crate::coverage::Coverage;
+use crate::faults::{FaultMix, Schedule, shrink};
 
 /// The variable that picks one seed.
-pub(crate) const SEED: &str = "GREENROOM_SEED";
+pub(crate) const SEED_VAR: &str = "GREENROOM_SEED";
 
 /// The variable that sets how many seeds there are.
-const SEEDS: &str = "GREENROOM_SEEDS";
+const SEED_COUNT_VAR: &str = "GREENROOM_SEEDS";
 
 /// Runs a scenario with each of these seeds, and says with which one it failed.
 ///
@@ -32,11 +32,11 @@ const SEEDS: &str = "GREENROOM_SEEDS";
 /// });
 /// ```
 pub fn for_seeds(seeds: Range<u64>, mut scenario: impl FnMut(u64)) {
-    for seed in picked(seeds) {
-        if let Err(panic) = caught(|| scenario(seed)) {
+    for seed in selected_seeds(seeds) {
+        if let Err(panic) = catch_panic(|| scenario(seed)) {
             eprintln!(
                 "it failed with seed {seed}; to see it again:\n  {}",
-                command(seed)
+                repro_command(seed)
             );
             resume_unwind(panic);
         }
@@ -56,95 +56,95 @@ pub fn for_seeds(seeds: Range<u64>, mut scenario: impl FnMut(u64)) {
 /// When the scenario does, and when such a variable is no number.
 ///
 /// ```no_run
-/// # use greenroom_sim::{Counts, Link, Mix, Schedule, for_schedules};
+/// # use greenroom_sim::{Coverage, Link, FaultMix, Schedule, for_schedules};
 /// # use std::time::Duration;
-/// # fn scenario(seed: u64, schedule: &Schedule) -> Counts { Counts::default() }
+/// # fn scenario(seed: u64, schedule: &Schedule) -> Coverage { Coverage::default() }
 /// // fn scenario(seed: u64, schedule: &Schedule) -> Counts
 /// // builds a world, lets it follow the schedule, and asserts what has to hold.
-/// let mix = Mix::everything(5, Duration::from_secs(30));
+/// let mix = FaultMix::all(5, Duration::from_secs(30));
 /// let counts = for_schedules(0..1_000, &mix, scenario);
 /// counts.require([("crash", 1_000), ("partition", 500)]);
 /// ```
 #[must_use = "a run that has exercised nothing proves nothing: `require` something"]
 pub fn for_schedules(
     seeds: Range<u64>,
-    mix: &Mix,
-    mut scenario: impl FnMut(u64, &Schedule) -> Counts,
-) -> Counts {
-    let mut sum = Counts::default();
-    for seed in picked(seeds) {
-        let schedule = mix.draw(seed);
-        match caught(|| scenario(seed, &schedule)) {
-            Ok(counts) => {
-                sum += counts;
-                sum.add("run", 1);
+    mix: &FaultMix,
+    mut scenario: impl FnMut(u64, &Schedule) -> Coverage,
+) -> Coverage {
+    let mut total = Coverage::default();
+    for seed in selected_seeds(seeds) {
+        let schedule = mix.sample(seed);
+        match catch_panic(|| scenario(seed, &schedule)) {
+            Ok(coverage) => {
+                total += coverage;
+                total.add("run", 1);
             }
             Err(panic) => {
-                let left = silently(|| {
+                let minimal = without_panic_output(|| {
                     shrink(&schedule.0, |faults| {
                         let schedule = Schedule(faults.to_vec());
-                        caught(|| scenario(seed, &schedule)).is_err()
+                        catch_panic(|| scenario(seed, &schedule)).is_err()
                     })
                 });
-                let left = Schedule(left);
+                let minimal = Schedule(minimal);
                 eprintln!(
-                    "it failed with seed {seed}, and does with {} of its {} faults:\n{left}\
+                    "it failed with seed {seed}, and does with {} of its {} faults:\n{minimal}\
                      to see it again:\n  {}",
-                    left.0.len(),
+                    minimal.0.len(),
                     schedule.0.len(),
-                    command(seed)
+                    repro_command(seed)
                 );
-                scenario(seed, &left);
+                scenario(seed, &minimal);
                 // Only if it depends on something else than its arguments.
                 resume_unwind(panic);
             }
         }
     }
-    if number(SEEDS).is_some() {
-        eprintln!("{sum}");
+    if env_u64(SEED_COUNT_VAR).is_some() {
+        eprintln!("{total}");
     }
-    sum
+    total
 }
 
-fn picked(seeds: Range<u64>) -> Range<u64> {
-    match (number(SEED), number(SEEDS)) {
+fn selected_seeds(seeds: Range<u64>) -> Range<u64> {
+    match (env_u64(SEED_VAR), env_u64(SEED_COUNT_VAR)) {
         (Some(seed), _) => seed..seed.saturating_add(1),
         (None, Some(count)) => seeds.start..seeds.start.saturating_add(count),
         (None, None) => seeds,
     }
 }
 
-fn number(variable: &str) -> Option<u64> {
+fn env_u64(variable: &str) -> Option<u64> {
     let number = env::var(variable).ok()?.parse();
     Some(number.unwrap_or_else(|_| panic!("{variable} has to be a whole number")))
 }
 
-fn caught<T>(run: impl FnOnce() -> T) -> Result<T, Box<dyn Any + Send>> {
+fn catch_panic<T>(run: impl FnOnce() -> T) -> Result<T, Box<dyn Any + Send>> {
     catch_unwind(AssertUnwindSafe(run))
 }
 
 /// What repeats a run: a test is known by the name of its thread, and its crate by cargo.
-fn command(seed: u64) -> String {
+fn repro_command(seed: u64) -> String {
     let thread = thread::current();
     match (thread.name(), env::var("CARGO_PKG_NAME")) {
         (Some(test), Ok(package)) if test != "main" => {
-            format!("{SEED}={seed} cargo test -p {package} {test} -- --exact")
+            format!("{SEED_VAR}={seed} cargo test -p {package} {test} -- --exact")
         }
-        _ => format!("{SEED}={seed}, and the same command"),
+        _ => format!("{SEED_VAR}={seed}, and the same command"),
     }
 }
 
 /// Runs something without a word about the panics of this thread.
-fn silently<T>(run: impl FnOnce() -> T) -> T {
-    let before = Arc::new(take_hook());
-    let silent = thread::current().id();
-    let others = Arc::clone(&before);
+fn without_panic_output<T>(run: impl FnOnce() -> T) -> T {
+    let previous_hook = Arc::new(take_hook());
+    let silenced_thread = thread::current().id();
+    let forward_hook = Arc::clone(&previous_hook);
     set_hook(Box::new(move |panic| {
-        if thread::current().id() != silent {
-            others(panic);
+        if thread::current().id() != silenced_thread {
+            forward_hook(panic);
         }
     }));
     let result = run();
-    set_hook(Box::new(move |panic| before(panic)));
+    set_hook(Box::new(move |panic| previous_hook(panic)));
     result
 }

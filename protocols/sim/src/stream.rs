@@ -13,54 +13,60 @@ pub(crate) type StreamId = NonZeroU64;
 #[derive(Debug, Clone)]
 struct Stream {
     id: StreamId,
-    open: bool,
+    is_open: bool,
     /// When the last message arrives that was sent, from the lower node and from the higher one.
-    free: [Duration; 2],
+    last_arrival: [Duration; 2],
 }
 
 #[derive(Debug, Clone)]
 pub(crate) struct Streams {
     streams: BTreeMap<(NodeId, NodeId), Stream>,
-    next: StreamId,
+    next_id: StreamId,
 }
 
 impl Streams {
     pub(crate) const fn new() -> Self {
         Self {
             streams: BTreeMap::new(),
-            next: StreamId::MIN,
+            next_id: StreamId::MIN,
         }
     }
 
     /// Begins a new one, unless one is on its way already.
-    pub(crate) fn begin(&mut self, from: NodeId, to: NodeId) -> Option<StreamId> {
+    pub(crate) fn start_connect(&mut self, from: NodeId, to: NodeId) -> Option<StreamId> {
         let pair = pair(from, to);
-        if self.streams.get(&pair).is_some_and(|stream| !stream.open) {
+        if self
+            .streams
+            .get(&pair)
+            .is_some_and(|stream| !stream.is_open)
+        {
             return None;
         }
-        let id = self.next;
-        self.next = id.saturating_add(1);
+        let id = self.next_id;
+        self.next_id = id.saturating_add(1);
         let stream = Stream {
             id,
-            open: false,
-            free: [Duration::ZERO; 2],
+            is_open: false,
+            last_arrival: [Duration::ZERO; 2],
         };
         self.streams.insert(pair, stream);
         Some(id)
     }
 
     /// It is open now, unless it was given up meanwhile.
-    pub(crate) fn open(&mut self, a: NodeId, b: NodeId, id: StreamId) -> bool {
+    pub(crate) fn mark_open(&mut self, a: NodeId, b: NodeId, id: StreamId) -> bool {
         let stream = self.streams.get_mut(&pair(a, b));
         stream.is_some_and(|stream| {
-            stream.open |= stream.id == id;
+            stream.is_open |= stream.id == id;
             stream.id == id
         })
     }
 
     /// Ends one. True if it was open.
-    pub(crate) fn end(&mut self, a: NodeId, b: NodeId) -> bool {
-        self.streams.remove(&pair(a, b)).is_some_and(|it| it.open)
+    pub(crate) fn remove(&mut self, a: NodeId, b: NodeId) -> bool {
+        self.streams
+            .remove(&pair(a, b))
+            .is_some_and(|stream| stream.is_open)
     }
 
     /// With whom a node has a stream, or begins one.
@@ -74,16 +80,22 @@ impl Streams {
     }
 
     /// The open stream over which `from` sends to `to`, and when it is free.
-    pub(crate) fn from(&mut self, from: NodeId, to: NodeId) -> Option<(StreamId, &mut Duration)> {
+    pub(crate) fn outbound(
+        &mut self,
+        from: NodeId,
+        to: NodeId,
+    ) -> Option<(StreamId, &mut Duration)> {
         let stream = self.streams.get_mut(&pair(from, to))?;
-        let end = usize::from(from > to);
-        stream.open.then(|| (stream.id, &mut stream.free[end]))
+        let direction = usize::from(from > to);
+        stream
+            .is_open
+            .then(|| (stream.id, &mut stream.last_arrival[direction]))
     }
 
     /// Whether this is the stream that is open.
-    pub(crate) fn is(&self, a: NodeId, b: NodeId, id: StreamId) -> bool {
+    pub(crate) fn is_current(&self, a: NodeId, b: NodeId, id: StreamId) -> bool {
         let stream = self.streams.get(&pair(a, b));
-        stream.is_some_and(|stream| stream.open && stream.id == id)
+        stream.is_some_and(|stream| stream.is_open && stream.id == id)
     }
 }
 

@@ -3,20 +3,20 @@
 use std::hash::Hasher;
 
 /// 2^64 divided by the golden ratio, odd: it spreads each bit over all that are higher.
-const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
+const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// A hash that is the same in each process and with each toolchain, for the same calls: for each
-/// word, `hash = (hash.rotate_left(5) ^ word) * SPREAD`. Each step can be undone, so two runs that
+/// word, `hash = (hash.rotate_left(5) ^ word) * MULTIPLIER`. Each step can be undone, so two runs that
 /// have differed once go on to differ.
 ///
 /// It does not stand up to somebody who looks for two runs with the same hash; nobody does.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Trace(u64);
+pub(crate) struct TraceHasher(u64);
 
-impl Hasher for Trace {
+impl Hasher for TraceHasher {
     fn finish(&self) -> u64 {
         // The highest bits are the best mixed ones.
-        (self.0 ^ (self.0 >> 32)).wrapping_mul(SPREAD)
+        (self.0 ^ (self.0 >> 32)).wrapping_mul(MULTIPLIER)
     }
 
     fn write(&mut self, bytes: &[u8]) {
@@ -30,7 +30,7 @@ impl Hasher for Trace {
     }
 
     fn write_u64(&mut self, word: u64) {
-        self.0 = (self.0.rotate_left(5) ^ word).wrapping_mul(SPREAD);
+        self.0 = (self.0.rotate_left(5) ^ word).wrapping_mul(MULTIPLIER);
     }
 
     fn write_u8(&mut self, word: u8) {

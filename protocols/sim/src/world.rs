@@ -5,69 +5,69 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
-use crate::chance::Chance;
 use crate::clock::Clock;
-use crate::counts::Counts;
+use crate::coverage::Coverage;
 use crate::disk::Disk;
 use crate::faults::Fault;
 use crate::link::Link;
-use crate::network::Held;
+use crate::network::Blocked;
 use crate::node::{Boot, Effect, Node, NodeId, Received};
-use crate::queue::{Next, Queue};
+use crate::queue::{EventQueue, Next};
+use crate::rng::SeededRng;
 use crate::stream::{StreamId, Streams};
-use crate::trace::Trace;
+use crate::trace::TraceHasher;
 
 /// What may happen without time going on; more is an endless loop.
-const ENDLESS: u32 = 10_000_000;
+const MAX_STEPS_PER_INSTANT: u32 = 10_000_000;
 
 /// A world of nodes that run on one clock; see the [crate](crate).
 pub struct World<N: Node> {
     pub(crate) now: Duration,
-    pub(crate) queue: Queue<Plan<N>>,
-    pub(crate) places: Vec<Place<N>>,
+    pub(crate) queue: EventQueue<SimEvent<N>>,
+    pub(crate) slots: Vec<NodeSlot<N>>,
     /// What has come for nodes that are paused.
-    pub(crate) waiting: BTreeMap<NodeId, Vec<N::Input>>,
-    pub(crate) link: Link,
+    pub(crate) paused_inputs: BTreeMap<NodeId, Vec<N::Input>>,
+    pub(crate) default_link: Link,
     pub(crate) links: BTreeMap<(NodeId, NodeId), Link>,
     pub(crate) streams: Streams,
     /// What streams hold for ways that are blocked, in the order in which it was sent.
-    pub(crate) held: BTreeMap<(NodeId, NodeId), Vec<Held<N::Message>>>,
+    pub(crate) blocked: BTreeMap<(NodeId, NodeId), Vec<Blocked<N::Message>>>,
     /// Those that last. They are few, and each has effects in many places, so they are looked
     /// through where it matters.
     pub(crate) faults: Vec<Fault>,
-    pub(crate) chance: Chance,
-    pub(crate) trace: Trace,
-    pub(crate) counts: Counts,
-    pub(crate) tally: Tally,
+    pub(crate) rng: SeededRng,
+    pub(crate) trace: TraceHasher,
+    pub(crate) coverage: Coverage,
+    pub(crate) counters: Counters,
     events: Vec<(Duration, NodeId, N::Event)>,
     /// Which node has made a step last.
-    stepped: Option<NodeId>,
+    last_stepped: Option<NodeId>,
     /// How much has happened since time went on.
-    still: u32,
+    steps_this_instant: u32,
 }
 
 /// A node, with what is its own. Small, since worlds can have many.
-pub(crate) struct Place<N: Node> {
+pub(crate) struct NodeSlot<N: Node> {
     pub(crate) machine: N,
     pub(crate) boot: Box<dyn FnMut(Boot<N::Record>) -> N>,
-    pub(crate) state: State,
-    pub(crate) life: u32,
+    pub(crate) state: NodeState,
+    pub(crate) boot_count: u32,
     /// The earliest time at which it is planned to be woken. Its deadline can have become later.
-    pub(crate) wake: Option<Duration>,
+    pub(crate) wake_at: Option<Duration>,
     /// None, while it shows the world's time.
     pub(crate) clock: Option<Box<Clock>>,
     pub(crate) disk: Option<Box<Disk<N::Record>>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum State {
+pub(crate) enum NodeState {
     Up,
     Paused,
     Down,
 }
 
 /// What is to happen.
-pub(crate) enum Plan<N: Node> {
+pub(crate) enum SimEvent<N: Node> {
     Arrival {
         from: NodeId,
         to: NodeId,
@@ -83,19 +83,19 @@ pub(crate) enum Plan<N: Node> {
     /// Something for this life of a node.
     Input {
         node: NodeId,
-        life: u32,
+        boot_count: u32,
         input: N::Input,
     },
     /// A write of this life has come to its end.
     Synced {
         node: NodeId,
-        life: u32,
+        boot_count: u32,
     },
-    Begin(Fault),
-    End(Fault),
+    InjectFault(Fault),
+    ClearFault(Fault),
 }
 
-impl<N: Node> Plan<N> {
+impl<N: Node> SimEvent<N> {
     pub(crate) const fn arrival(
         from: NodeId,
         to: NodeId,
@@ -113,7 +113,7 @@ impl<N: Node> Plan<N> {
 
 /// What happens so often that it is not counted by name.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Tally {
+pub(crate) struct Counters {
     pub(crate) sent: u64,
     pub(crate) delivered: u64,
     pub(crate) duplicated: u64,
@@ -127,21 +127,21 @@ impl<N: Node> World<N> {
     pub fn new(seed: u64, link: Link) -> Self {
         Self {
             now: Duration::ZERO,
-            queue: Queue::new(),
-            places: Vec::new(),
-            waiting: BTreeMap::new(),
-            link,
+            queue: EventQueue::new(),
+            slots: Vec::new(),
+            paused_inputs: BTreeMap::new(),
+            default_link: link,
             links: BTreeMap::new(),
             streams: Streams::new(),
-            held: BTreeMap::new(),
+            blocked: BTreeMap::new(),
             faults: Vec::new(),
-            chance: Chance::new(seed),
-            trace: Trace::default(),
-            counts: Counts::default(),
-            tally: Tally::default(),
+            rng: SeededRng::new(seed),
+            trace: TraceHasher::default(),
+            coverage: Coverage::default(),
+            counters: Counters::default(),
             events: Vec::new(),
-            stepped: None,
-            still: 0,
+            last_stepped: None,
+            steps_this_instant: 0,
         }
     }
 
@@ -154,7 +154,7 @@ impl<N: Node> World<N> {
     /// Hands a node something that does not come over a link. One that is down never hears it.
     pub fn input(&mut self, node: NodeId, input: N::Input) {
         (self.now, node).hash(&mut self.trace);
-        self.hear(node, input);
+        self.deliver(node, input);
     }
 
     /// Lets time go on by this much, with all that happens in it.
@@ -162,8 +162,8 @@ impl<N: Node> World<N> {
     /// # Panics
     ///
     /// When a machine does, and when one goes on for ever without time going on.
-    pub fn run(&mut self, time: Duration) {
-        self.watch(time, |_, _| {});
+    pub fn run(&mut self, duration: Duration) {
+        self.run_with_check(duration, |_, _| {});
     }
 
     /// As [`run`](Self::run), and calls this after each step of a node, with that node: the place
@@ -172,21 +172,21 @@ impl<N: Node> World<N> {
     /// # Panics
     ///
     /// As [`run`](Self::run) does.
-    pub fn watch(&mut self, time: Duration, mut each: impl FnMut(&mut Self, NodeId)) {
-        let end = self.now + time;
-        while let Some((at, number, next)) = self.queue.pop(end) {
+    pub fn run_with_check(&mut self, duration: Duration, mut check: impl FnMut(&mut Self, NodeId)) {
+        let end = self.now + duration;
+        while let Some((at, seq, next)) = self.queue.pop(end) {
             if at > self.now {
-                (self.now, self.still) = (at, 0);
+                (self.now, self.steps_this_instant) = (at, 0);
             }
             match next {
-                Next::Plan(plan) => {
-                    (at, number).hash(&mut self.trace);
-                    self.happen(plan);
+                Next::Event(event) => {
+                    (at, seq).hash(&mut self.trace);
+                    self.dispatch(event);
                 }
                 Next::Wake(node) => self.wake(node, at),
             }
-            if let Some(node) = self.stepped.take() {
-                each(self, node);
+            if let Some(node) = self.last_stepped.take() {
+                check(self, node);
             }
         }
         self.now = end;
@@ -205,14 +205,14 @@ impl<N: Node> World<N> {
     /// When the node is another world's.
     #[must_use]
     pub fn node(&self, node: NodeId) -> &N {
-        &self.places[node.index()].machine
+        &self.slots[node.index()].machine
     }
 
     /// The nodes that are [up](Self::is_up), with their machines.
     pub fn nodes(&self) -> impl Iterator<Item = (NodeId, &N)> {
-        let places = (0..).map(NodeId).zip(&self.places);
-        let up = places.filter(|(_, place)| place.state != State::Down);
-        up.map(|(node, place)| (node, &place.machine))
+        let slots = (0..).map(NodeId).zip(&self.slots);
+        let up = slots.filter(|(_, slot)| slot.state != NodeState::Down);
+        up.map(|(node, slot)| (node, &slot.machine))
     }
 
     /// Takes out what the nodes have told since the last time, with when and by whom.
@@ -222,108 +222,122 @@ impl<N: Node> World<N> {
 
     /// What has happened, and how often.
     #[must_use]
-    pub fn counts(&self) -> Counts {
-        let mut counts = self.counts.clone();
-        let tally = self.tally;
+    pub fn coverage(&self) -> Coverage {
+        let mut coverage = self.coverage.clone();
+        let counters = self.counters;
         for (name, count) in [
-            ("sent", tally.sent),
-            ("delivered", tally.delivered),
-            ("duplicated", tally.duplicated),
-            ("lost", tally.lost),
-            ("step", tally.steps),
+            ("sent", counters.sent),
+            ("delivered", counters.delivered),
+            ("duplicated", counters.duplicated),
+            ("lost", counters.lost),
+            ("step", counters.steps),
         ] {
-            counts.add(name, count);
+            coverage.add(name, count);
         }
-        counts
+        coverage
     }
 
     /// A number that stands for all that has happened: two runs that differ in anything differ in
     /// it. For the same machines it is the same in each process and on each machine.
     #[must_use]
-    pub fn trace(&self) -> u64 {
+    pub fn trace_hash(&self) -> u64 {
         self.trace.finish()
     }
 
-    fn happen(&mut self, plan: Plan<N>) {
-        match plan {
-            Plan::Arrival {
+    fn dispatch(&mut self, event: SimEvent<N>) {
+        match event {
+            SimEvent::Arrival {
                 from,
                 to,
                 stream,
                 message,
             } => {
-                let is_cut = stream.is_some_and(|stream| !self.streams.is(from, to, stream));
-                if is_cut || !self.is_up(to) {
-                    self.tally.lost += 1;
+                let is_closed =
+                    stream.is_some_and(|stream| !self.streams.is_current(from, to, stream));
+                if is_closed || !self.is_up(to) {
+                    self.counters.lost += 1;
                 } else {
-                    self.tally.delivered += 1;
-                    self.hear(to, N::received(Received::Message { from, message }));
+                    self.counters.delivered += 1;
+                    self.deliver(to, N::received(Received::Message { from, message }));
                 }
             }
-            Plan::Opened { from, to, stream } => self.opened(from, to, stream),
-            Plan::Input { node, life, input } if self.is_life(node, life) => {
-                self.hear(node, input);
+            SimEvent::Opened { from, to, stream } => self.handle_opened(from, to, stream),
+            SimEvent::Input {
+                node,
+                boot_count: life,
+                input,
+            } if self.is_current_boot(node, life) => {
+                self.deliver(node, input);
             }
-            Plan::Synced { node, life } if self.is_life(node, life) => self.synced(node),
-            Plan::Input { .. } | Plan::Synced { .. } => {}
-            Plan::Begin(fault) => self.inject(fault),
-            Plan::End(fault) => self.lift(&fault),
+            SimEvent::Synced {
+                node,
+                boot_count: life,
+            } if self.is_current_boot(node, life) => self.complete_write(node),
+            SimEvent::Input { .. } | SimEvent::Synced { .. } => {}
+            SimEvent::InjectFault(fault) => self.inject(fault),
+            SimEvent::ClearFault(fault) => self.clear(&fault),
         }
     }
 
     /// What a node takes for the time.
-    pub(crate) fn clock(&self, node: NodeId) -> Duration {
-        let clock = &self.places[node.index()].clock;
-        clock.as_ref().map_or(self.now, |it| it.shows(self.now))
+    pub(crate) fn local_time(&self, node: NodeId) -> Duration {
+        let clock = &self.slots[node.index()].clock;
+        clock
+            .as_ref()
+            .map_or(self.now, |clock| clock.local_time(self.now))
     }
 
     /// Wakes a node, if it still wants to be woken and its deadline has come.
     fn wake(&mut self, node: NodeId, at: Duration) {
-        let now = self.clock(node);
-        let place = &mut self.places[node.index()];
-        if place.wake != Some(at) {
+        let now = self.local_time(node);
+        let slot = &mut self.slots[node.index()];
+        if slot.wake_at != Some(at) {
             return;
         }
-        place.wake = None;
-        if place.state != State::Up {
+        slot.wake_at = None;
+        if slot.state != NodeState::Up {
             return;
         }
-        if place.machine.next_deadline().is_some_and(|due| due <= now) {
-            self.tally.steps += 1;
+        if slot
+            .machine
+            .poll_timeout()
+            .is_some_and(|deadline| deadline <= now)
+        {
+            self.counters.steps += 1;
             (at, node).hash(&mut self.trace);
-            place.machine.handle_timeout(now);
-            self.settle(node);
+            slot.machine.handle_timeout(now);
+            self.drain_outputs(node);
         } else {
-            self.plan_wake(node);
+            self.schedule_wake(node);
         }
     }
 
     pub(crate) fn step(&mut self, node: NodeId, input: N::Input) {
-        self.tally.steps += 1;
-        let now = self.clock(node);
-        self.places[node.index()].machine.handle(now, input);
-        self.settle(node);
+        self.counters.steps += 1;
+        let now = self.local_time(node);
+        self.slots[node.index()].machine.handle(now, input);
+        self.drain_outputs(node);
     }
 
     /// Does what a machine wants done, and plans when to wake it.
-    pub(crate) fn settle(&mut self, node: NodeId) {
-        self.stepped = Some(node);
-        while let Some(output) = self.places[node.index()].machine.poll_output() {
-            self.go_on(node);
+    pub(crate) fn drain_outputs(&mut self, node: NodeId) {
+        self.last_stepped = Some(node);
+        while let Some(output) = self.slots[node.index()].machine.poll_output() {
+            self.check_livelock(node);
             match N::effect(output) {
                 Effect::Send { to, message } => {
-                    self.tally.sent += 1;
+                    self.counters.sent += 1;
                     (to, &message).hash(&mut self.trace);
                     self.send(node, to, message);
                 }
                 Effect::Open(to) => {
-                    self.cut(node, to);
+                    self.reset(node, to);
                     self.open(node, to);
                 }
                 Effect::Close(to) => self.close(node, to),
-                Effect::Persist { number, record } => self.persist(node, number, record),
+                Effect::Persist { index, record } => self.persist(node, index, record),
                 Effect::Discard(below) => {
-                    if let Some(disk) = &mut self.places[node.index()].disk {
+                    if let Some(disk) = &mut self.slots[node.index()].disk {
                         disk.discard(below);
                     }
                 }
@@ -333,33 +347,36 @@ impl<N: Node> World<N> {
                 }
             }
         }
-        self.go_on(node);
-        self.plan_wake(node);
+        self.check_livelock(node);
+        self.schedule_wake(node);
     }
 
     /// Plans to wake a node at its deadline. Where it is planned to be woken earlier already, its
     /// deadline is looked at then: most are moved to later again and again.
-    pub(crate) fn plan_wake(&mut self, node: NodeId) {
-        let place = &mut self.places[node.index()];
-        let Some(deadline) = place.machine.next_deadline() else {
+    pub(crate) fn schedule_wake(&mut self, node: NodeId) {
+        let slot = &mut self.slots[node.index()];
+        let Some(deadline) = slot.machine.poll_timeout() else {
             return;
         };
-        let at = match &place.clock {
+        let at = match &slot.clock {
             None => deadline,
-            Some(clock) => clock.when(deadline),
+            Some(clock) => clock.world_time(deadline),
         };
         let at = at.max(self.now);
-        if place.wake.is_none_or(|planned| at < planned) {
-            place.wake = Some(at);
-            self.queue.wake(at, node);
+        if slot.wake_at.is_none_or(|scheduled| at < scheduled) {
+            slot.wake_at = Some(at);
+            self.queue.schedule_wake(at, node);
         }
     }
 
     /// Counts something that a node does.
-    fn go_on(&mut self, node: NodeId) {
-        self.still += 1;
+    fn check_livelock(&mut self, node: NodeId) {
+        self.steps_this_instant += 1;
         let now = self.now;
-        assert!(self.still < ENDLESS, "{node} goes on for ever at {now:?}");
+        assert!(
+            self.steps_this_instant < MAX_STEPS_PER_INSTANT,
+            "{node} goes on for ever at {now:?}"
+        );
     }
 }
 
@@ -367,7 +384,7 @@ impl<N: Node> fmt::Debug for World<N> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut world = f.debug_struct("World");
         world.field("now", &self.now);
-        world.field("nodes", &self.places.len());
+        world.field("nodes", &self.slots.len());
         world.field("faults", &self.faults);
         world.finish_non_exhaustive()
     }

@@ -2,10 +2,8 @@
 //!
 #![doc = include_str!("../../docs/journal.md")]
 
-mod chronicle;
-mod conforms;
-mod journals;
-mod keeper;
+mod checkpoint;
+mod conformance;
 mod memory;
 #[cfg(feature = "postgres")]
 mod postgres;
@@ -13,15 +11,17 @@ mod record;
 #[cfg(feature = "redb")]
 mod redb;
 mod storage;
+mod store;
+mod writer;
 
-pub(crate) use chronicle::Chronicle;
-pub use conforms::conforms;
-pub use journals::{Batch, Journal, JournalError, Journals, Writing};
-pub(crate) use keeper::Written;
-pub use memory::{Disk, MemoryStorage};
+pub(crate) use checkpoint::CheckpointedLog;
+pub use conformance::run_conformance_suite;
+pub use memory::{MemoryDisk, MemoryStorage};
 #[cfg(feature = "postgres")]
 pub use postgres::PostgresStorage;
-pub use record::{Damage, Damaged};
+pub use record::{CorruptRecord, CorruptionKind};
 #[cfg(feature = "redb")]
 pub use redb::RedbStorage;
-pub use storage::{Change, Place, Storage, StorageError};
+pub use storage::{RecordKey, Storage, StorageError, WriteOp};
+pub use store::{Batch, Journal, JournalError, JournalStore, PendingWrite};
+pub(crate) use writer::WriteCompleted;

@@ -11,12 +11,12 @@ use tokio::sync::oneshot;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Row};
 
-use super::journals::OWNER;
-use super::record::unseal;
-use super::storage::{Change, Place, Storage, StorageError};
+use super::record::verify_and_strip_trailer;
+use super::storage::{RecordKey, Storage, StorageError, WriteOp};
+use super::store::OWNER_KEYSPACE;
 use crate::postgres::{Pool, Postgres, PostgresError, retry};
 
-const TABLE: &str = "
+const SCHEMA_SQL: &str = "
     CREATE TABLE IF NOT EXISTS greenroom_journal (
         journal bigint, shelf smallint, index bigint, record bytea NOT NULL,
         PRIMARY KEY (journal, shelf, index)
@@ -29,9 +29,9 @@ const PUT: &str = "
         ON CONFLICT (journal, shelf, index) DO UPDATE SET record = excluded.record";
 
 /// Returns the condition that selects `places`, given the parameters of [`range`].
-fn condition(places: &RangeInclusive<Place>) -> &'static str {
-    let (start, end) = (places.start(), places.end());
-    if (start.journal, start.shelf) == (end.journal, end.shelf) {
+fn condition(keys: &RangeInclusive<RecordKey>) -> &'static str {
+    let (start, end) = (keys.start(), keys.end());
+    if (start.journal, start.keyspace) == (end.journal, end.keyspace) {
         // With a row comparison, PostgreSQL scans to the end of the journal.
         "journal = $1 AND shelf = $2 AND index BETWEEN $3 AND $6"
     } else {
@@ -40,21 +40,21 @@ fn condition(places: &RangeInclusive<Place>) -> &'static str {
 }
 
 /// Returns a query for at most `$7` records, which stops after the one that exceeds `$8` bytes.
-fn read_query(places: &RangeInclusive<Place>) -> String {
+fn read_query(keys: &RangeInclusive<RecordKey>) -> String {
     format!(
         "SELECT journal, shelf, index, record FROM (
             SELECT *, sum(length(record)) OVER (ORDER BY journal, shelf, index) AS total
             FROM greenroom_journal WHERE {} ORDER BY journal, shelf, index LIMIT $7
         ) page WHERE total - length(record) <= $8 ORDER BY journal, shelf, index",
-        condition(places)
+        condition(keys)
     )
 }
 
 /// Waits for a write in flight, such as the last one of a process that has just died.
-const OBSERVE: &str = "SELECT epoch, sequence FROM greenroom_owners WHERE name = $1 FOR SHARE";
+const SELECT_OWNER: &str = "SELECT epoch, sequence FROM greenroom_owners WHERE name = $1 FOR SHARE";
 
 /// Takes ownership of journals, locks them until the transaction ends, and counts the write.
-const ADVANCE: &str = "
+const ADVANCE_SEQUENCE: &str = "
     INSERT INTO greenroom_owners AS it SELECT unnest($1::text[]), $2, 1
     ON CONFLICT (name) DO UPDATE SET epoch = $2, sequence = it.sequence + 1
     RETURNING name, sequence";
@@ -86,7 +86,7 @@ impl PostgresStorage {
     pub async fn open(postgres: &Postgres) -> Result<Self, PostgresError> {
         let mut pool = Pool::open(postgres, 1, "10s").await?;
         pool.on_begin("SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
-        pool.create_table("greenroom_journal", TABLE).await?;
+        pool.create_table("greenroom_journal", SCHEMA_SQL).await?;
         Ok(Self {
             epoch: pool.new_epoch().await?,
             pool,
@@ -97,14 +97,14 @@ impl PostgresStorage {
     }
 
     /// Returns the epoch of a journal's owner, and the number of writes.
-    async fn observe(&self, journal: &str) -> Result<(i64, i64), PostgresError> {
+    async fn read_owner(&self, journal: &str) -> Result<(i64, i64), PostgresError> {
         let transaction = self.pool.begin().await?;
         let row = transaction
-            .query_typed_opt(OBSERVE, &[(&journal, Type::TEXT)])
+            .query_typed_opt(SELECT_OWNER, &[(&journal, Type::TEXT)])
             .await?;
         // The observed write may have lost its connection before it reached the synchronous standbys.
         // Committing the row lock waits for them.
-        transaction.end("COMMIT").await?;
+        transaction.finish("COMMIT").await?;
         row.map_or(Ok((0, 0)), |row| Ok((row.try_get(0)?, row.try_get(1)?)))
     }
 
@@ -113,31 +113,31 @@ impl PostgresStorage {
         let transaction = self.pool.begin().await?;
         let row = transaction
             .query_typed_one(
-                ADVANCE,
+                ADVANCE_SEQUENCE,
                 &[
                     (&vec![journal], Type::TEXT_ARRAY),
                     (&self.epoch, Type::INT8),
                 ],
             )
             .await?;
-        transaction.end("COMMIT").await?;
+        transaction.finish("COMMIT").await?;
         Ok(row.try_get(1)?)
     }
 
     /// Reads records, and notes the sequence that a later write to their journal builds on.
     async fn read_tracked(
         &mut self,
-        places: &RangeInclusive<Place>,
-        bytes: usize,
-    ) -> Result<Vec<(Place, Vec<u8>)>, PostgresError> {
-        let (start, mut observed) = (places.start(), None);
+        keys: &RangeInclusive<RecordKey>,
+        max_bytes: usize,
+    ) -> Result<Vec<(RecordKey, Vec<u8>)>, PostgresError> {
+        let (start, mut observed) = (keys.start(), None);
         let name = owner_key(start.journal);
-        if start.journal == places.end().journal && !self.sequences.contains_key(&name) {
-            observed = Some(retry(self.reconnect_timeout, || self.observe(&name)).await?);
+        if start.journal == keys.end().journal && !self.sequences.contains_key(&name) {
+            observed = Some(retry(self.reconnect_timeout, || self.read_owner(&name)).await?);
         }
-        let records = retry(self.reconnect_timeout, || self.find(places, bytes)).await?;
+        let records = retry(self.reconnect_timeout, || self.read_range(keys, max_bytes)).await?;
         // Ordinary writes do not change the recorded owner, so they must not defeat a claim.
-        let is_claim = start.shelf == OWNER && !records.is_empty();
+        let is_claim = start.keyspace == OWNER_KEYSPACE && !records.is_empty();
         if is_claim {
             if self.unwritten.remove(&name) {
                 self.sequences.remove(&name);
@@ -149,10 +149,10 @@ impl PostgresStorage {
         Ok(records)
     }
 
-    async fn change(&mut self, changes: &[Change]) -> Result<(), StorageError> {
+    async fn write_ops(&mut self, ops: &[WriteOp]) -> Result<(), StorageError> {
         let mut journals = Vec::new();
         // Sorted, so that competing owners lock in the same order.
-        for journal in changes.iter().map(Change::journal).collect::<BTreeSet<_>>() {
+        for journal in ops.iter().map(WriteOp::journal).collect::<BTreeSet<_>>() {
             let name = owner_key(journal);
             if !self.sequences.contains_key(&name) {
                 let sequence = retry(self.reconnect_timeout, || self.take_over(&name)).await?;
@@ -162,7 +162,7 @@ impl PostgresStorage {
             journals.push(name);
         }
         retry(self.reconnect_timeout, || {
-            self.try_change(&journals, changes)
+            self.try_write_ops(&journals, ops)
         })
         .await??;
         for journal in journals {
@@ -172,60 +172,61 @@ impl PostgresStorage {
     }
 
     /// The inner error means that this storage is fenced.
-    async fn try_change(
+    async fn try_write_ops(
         &self,
         journals: &[String],
-        changes: &[Change],
+        ops: &[WriteOp],
     ) -> Result<Result<(), StorageError>, PostgresError> {
         let transaction = self.pool.begin().await?;
         for row in transaction
             .query_typed(
-                ADVANCE,
+                ADVANCE_SEQUENCE,
                 &[(&journals, Type::TEXT_ARRAY), (&self.epoch, Type::INT8)],
             )
             .await?
         {
             let (journal, sequence): (&str, i64) = (row.try_get(0)?, row.try_get(1)?);
             if sequence != self.sequences[journal] + 1 {
-                transaction.end("ROLLBACK").await?;
-                let observed = self.observe(journal).await?;
-                let label = self.label(journal, changes).await?;
+                transaction.finish("ROLLBACK").await?;
+                let observed = self.read_owner(journal).await?;
+                let label = self.label(journal, ops).await?;
                 return Ok(self.resolve_conflict(journal, &label, observed));
             }
         }
         // Consecutive puts are one statement, with the last record for each place.
         let mut records = BTreeMap::new();
-        for change in changes {
-            match change {
-                Change::Put(place, record) => {
-                    records.insert(*place, &record[..]);
+        for op in ops {
+            match op {
+                WriteOp::Put(key, record) => {
+                    records.insert(*key, &record[..]);
                 }
-                Change::Remove(places) => {
+                WriteOp::DeleteRange(keys) => {
                     put(&transaction, std::mem::take(&mut records)).await?;
-                    let (a, b) = (columns(places.start()), columns(places.end()));
-                    let remove =
-                        format!("DELETE FROM greenroom_journal WHERE {}", condition(places));
-                    transaction.execute_typed(&remove, &range(&a, &b)).await?;
+                    let (start, end) = (columns(keys.start()), columns(keys.end()));
+                    let remove = format!("DELETE FROM greenroom_journal WHERE {}", condition(keys));
+                    transaction
+                        .execute_typed(&remove, &range_parameters(&start, &end))
+                        .await?;
                 }
             }
         }
         put(&transaction, records).await?;
-        transaction.end("COMMIT").await?;
+        transaction.finish("COMMIT").await?;
         Ok(Ok(()))
     }
 
     /// Names a journal in an error. Only a claimed journal has a recorded name; others get their `key`.
-    async fn label(&self, key: &str, changes: &[Change]) -> Result<String, PostgresError> {
-        let mut journals = changes.iter().map(Change::journal);
-        let place = Place {
+    async fn label(&self, key: &str, ops: &[WriteOp]) -> Result<String, PostgresError> {
+        let mut journals = ops.iter().map(WriteOp::journal);
+        let place = RecordKey {
             journal: journals
                 .find(|it| owner_key(*it) == key)
                 .unwrap_or_default(),
-            shelf: OWNER,
+            keyspace: OWNER_KEYSPACE,
             index: 0,
         };
-        let record = self.find(&(place..=place), 0).await?.pop();
-        let name = record.and_then(|(_, record)| unseal(key, place, record).ok());
+        let record = self.read_range(&(place..=place), 0).await?.pop();
+        let name = record.and_then(|(_, record)| verify_and_strip_trailer(key, place, record).ok());
         Ok(name.map_or_else(
             || key.to_owned(),
             |name| format!("journal {:?}", String::from_utf8_lossy(&name)),
@@ -254,24 +255,24 @@ impl PostgresStorage {
         }
     }
 
-    async fn find(
+    async fn read_range(
         &self,
-        places: &RangeInclusive<Place>,
-        bytes: usize,
-    ) -> Result<Vec<(Place, Vec<u8>)>, PostgresError> {
-        let (a, b) = (columns(places.start()), columns(places.end()));
-        let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
+        keys: &RangeInclusive<RecordKey>,
+        max_bytes: usize,
+    ) -> Result<Vec<(RecordKey, Vec<u8>)>, PostgresError> {
+        let (start, end) = (columns(keys.start()), columns(keys.end()));
+        let max_bytes = i64::try_from(max_bytes).unwrap_or(i64::MAX);
         // With its place and checksum, no record is shorter than 16 bytes.
-        let rows = bytes / 16 + 1;
-        let mut parameters = range(&a, &b).to_vec();
+        let rows = max_bytes / 16 + 1;
+        let mut parameters = range_parameters(&start, &end).to_vec();
         parameters.push((&rows, Type::INT8));
-        parameters.push((&bytes, Type::INT8));
+        parameters.push((&max_bytes, Type::INT8));
         let transaction = self.pool.begin().await?;
         let rows = transaction
-            .query_typed(&read_query(places), &parameters)
+            .query_typed(&read_query(keys), &parameters)
             .await?;
-        transaction.end("ROLLBACK").await?;
-        Ok(rows.iter().map(record).collect::<Result<_, _>>()?)
+        transaction.finish("ROLLBACK").await?;
+        Ok(rows.iter().map(decode_row).collect::<Result<_, _>>()?)
     }
 }
 
@@ -281,7 +282,7 @@ fn owner_key(journal: u64) -> String {
 
 type Columns = (i64, i16, i64);
 
-fn range<'a>(from: &'a Columns, to: &'a Columns) -> [(&'a (dyn ToSql + Sync), Type); 6] {
+fn range_parameters<'a>(from: &'a Columns, to: &'a Columns) -> [(&'a (dyn ToSql + Sync), Type); 6] {
     [
         (&from.0, Type::INT8),
         (&from.1, Type::INT2),
@@ -292,38 +293,38 @@ fn range<'a>(from: &'a Columns, to: &'a Columns) -> [(&'a (dyn ToSql + Sync), Ty
     ]
 }
 
-fn record(row: &Row) -> Result<(Place, Vec<u8>), tokio_postgres::Error> {
-    let place = Place {
-        journal: unsigned(row.try_get(0)?),
-        shelf: row.try_get::<_, i16>(1)? as u8,
-        index: unsigned(row.try_get(2)?),
+fn decode_row(row: &Row) -> Result<(RecordKey, Vec<u8>), tokio_postgres::Error> {
+    let key = RecordKey {
+        journal: to_unsigned(row.try_get(0)?),
+        keyspace: row.try_get::<_, i16>(1)? as u8,
+        index: to_unsigned(row.try_get(2)?),
     };
-    Ok((place, row.try_get(3)?))
+    Ok((key, row.try_get(3)?))
 }
 
 async fn put(
     transaction: &Client,
-    records: BTreeMap<Place, &[u8]>,
+    records: BTreeMap<RecordKey, &[u8]>,
 ) -> Result<(), tokio_postgres::Error> {
     if records.is_empty() {
         return Ok(());
     }
-    let (mut journals, mut shelves, mut indices, mut contents) = (vec![], vec![], vec![], vec![]);
-    for (place, record) in records {
-        let (journal, shelf, index) = columns(&place);
+    let (mut journals, mut keyspaces, mut indices, mut values) = (vec![], vec![], vec![], vec![]);
+    for (key, record) in records {
+        let (journal, keyspace, index) = columns(&key);
         journals.push(journal);
-        shelves.push(shelf);
+        keyspaces.push(keyspace);
         indices.push(index);
-        contents.push(record);
+        values.push(record);
     }
     transaction
         .execute_typed(
             PUT,
             &[
                 (&journals, Type::INT8_ARRAY),
-                (&shelves, Type::INT2_ARRAY),
+                (&keyspaces, Type::INT2_ARRAY),
                 (&indices, Type::INT8_ARRAY),
-                (&contents, Type::BYTEA_ARRAY),
+                (&values, Type::BYTEA_ARRAY),
             ],
         )
         .await
@@ -331,19 +332,19 @@ async fn put(
 }
 
 /// SQL has no numbers without a sign: with the first bit turned they have the same order.
-const fn signed(number: u64) -> i64 {
+const fn to_signed(number: u64) -> i64 {
     (number ^ 1 << 63).cast_signed()
 }
 
-const fn unsigned(number: i64) -> u64 {
+const fn to_unsigned(number: i64) -> u64 {
     number.cast_unsigned() ^ 1 << 63
 }
 
-const fn columns(place: &Place) -> Columns {
+const fn columns(key: &RecordKey) -> Columns {
     (
-        signed(place.journal),
-        place.shelf as i16,
-        signed(place.index),
+        to_signed(key.journal),
+        key.keyspace as i16,
+        to_signed(key.index),
     )
 }
 
@@ -363,17 +364,17 @@ fn block_on<T>(operation: impl Future<Output = T>) -> Result<T, StorageError> {
 }
 
 impl Storage for PostgresStorage {
-    const BLOCKS: bool = true;
+    const BLOCKING: bool = true;
 
-    fn write(&mut self, changes: Vec<Change>) -> Result<(), StorageError> {
-        block_on(self.change(&changes))?
+    fn write(&mut self, ops: Vec<WriteOp>) -> Result<(), StorageError> {
+        block_on(self.write_ops(&ops))?
     }
 
     fn read(
         &mut self,
-        places: RangeInclusive<Place>,
-        bytes: usize,
-    ) -> Result<Vec<(Place, Vec<u8>)>, StorageError> {
-        Ok(block_on(self.read_tracked(&places, bytes))??)
+        keys: RangeInclusive<RecordKey>,
+        max_bytes: usize,
+    ) -> Result<Vec<(RecordKey, Vec<u8>)>, StorageError> {
+        Ok(block_on(self.read_tracked(&keys, max_bytes))??)
     }
 }

@@ -4,54 +4,54 @@
 use crc32c::{crc32c, crc32c_append};
 use thiserror::Error;
 
-use super::storage::{Place, StorageError};
+use super::storage::{RecordKey, StorageError};
 
 /// The place, and the checksum of all before that.
-const TAIL: usize = 21;
+const TRAILER_LEN: usize = 21;
 
 /// Seeds the checksum in journal format 1. It differs from the seed of format 0 in many bits, so that
 /// a flipped bit does not turn a record of one format into the other.
-const FORMAT: u32 = u32::from_be_bytes(*b"grj1");
+const CHECKSUM_SEED: u32 = u32::from_be_bytes(*b"grj1");
 
 /// A record that is not what was written there.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("journal {journal:?}: {place} {damage}")]
-pub struct Damaged {
+#[error("journal {journal:?}: {key} {kind}")]
+pub struct CorruptRecord {
     /// The name of the journal.
     pub journal: String,
     /// Where it is.
-    pub place: Place,
+    pub key: RecordKey,
     /// What is wrong with it.
-    pub damage: Damage,
+    pub kind: CorruptionKind,
 }
 
 /// What is wrong with a record.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
-pub enum Damage {
+pub enum CorruptionKind {
     /// Its bytes are others than were written.
-    #[error("is damaged: its checksum is {found:08x}, and has to be {wanted:08x}")]
-    Sum {
+    #[error("is damaged: its checksum is {stored:08x}, and has to be {computed:08x}")]
+    ChecksumMismatch {
         /// The checksum that stands there.
-        found: u32,
+        stored: u32,
         /// That of its bytes.
-        wanted: u32,
+        computed: u32,
     },
     /// It is too short to be one.
     #[error("is damaged: it has {0} bytes, fewer than any record")]
-    Short(usize),
+    Truncated(usize),
     /// It was to be written somewhere else.
     #[error("was written over by {0}")]
-    Misplaced(Place),
+    MisdirectedWrite(RecordKey),
 }
 
 /// Refuses a storage whose `records` have format 0, which had numbered journals and positional
 /// values. It would otherwise look empty.
-pub(super) fn check_format(records: &[(Place, Vec<u8>)]) -> Result<(), StorageError> {
+pub(super) fn check_format(records: &[(RecordKey, Vec<u8>)]) -> Result<(), StorageError> {
     let mut records = records
         .iter()
         .filter_map(|(_, record)| record.split_last_chunk());
-    match records.any(|(rest, sum)| crc32c(rest) == u32::from_le_bytes(*sum)) {
+    match records.any(|(body, checksum)| crc32c(body) == u32::from_le_bytes(*checksum)) {
         true => Err(StorageError(String::from(
             "the storage has journal format 0, but this release reads format 1; no record \
              was changed: export the data with the release that wrote it, or use an empty storage",
@@ -60,46 +60,56 @@ pub(super) fn check_format(records: &[(Place, Vec<u8>)]) -> Result<(), StorageEr
     }
 }
 
-fn tail(place: Place) -> [u8; TAIL - 4] {
-    let mut tail = [0; TAIL - 4];
-    tail[..8].copy_from_slice(&place.journal.to_le_bytes());
-    tail[8] = place.shelf;
-    tail[9..].copy_from_slice(&place.index.to_le_bytes());
-    tail
+fn encode_key(key: RecordKey) -> [u8; TRAILER_LEN - 4] {
+    let mut bytes = [0; TRAILER_LEN - 4];
+    bytes[..8].copy_from_slice(&key.journal.to_le_bytes());
+    bytes[8] = key.keyspace;
+    bytes[9..].copy_from_slice(&key.index.to_le_bytes());
+    bytes
 }
 
-pub(super) fn seal(place: Place, mut record: Vec<u8>) -> Vec<u8> {
-    record.reserve_exact(TAIL);
-    record.extend_from_slice(&tail(place));
-    let sum = crc32c_append(FORMAT, &record);
-    record.extend_from_slice(&sum.to_le_bytes());
+pub(super) fn append_trailer(key: RecordKey, mut record: Vec<u8>) -> Vec<u8> {
+    record.reserve_exact(TRAILER_LEN);
+    record.extend_from_slice(&encode_key(key));
+    let checksum = crc32c_append(CHECKSUM_SEED, &record);
+    record.extend_from_slice(&checksum.to_le_bytes());
     record
 }
 
-pub(super) fn unseal(journal: &str, place: Place, mut record: Vec<u8>) -> Result<Vec<u8>, Damaged> {
-    let found = |damage| Damaged {
+pub(super) fn verify_and_strip_trailer(
+    journal: &str,
+    key: RecordKey,
+    mut record: Vec<u8>,
+) -> Result<Vec<u8>, CorruptRecord> {
+    let corrupt = |kind| CorruptRecord {
         journal: journal.to_owned(),
-        place,
-        damage,
+        key,
+        kind,
     };
-    let Some(length) = record.len().checked_sub(TAIL) else {
-        return Err(found(Damage::Short(record.len())));
+    let Some(length) = record.len().checked_sub(TRAILER_LEN) else {
+        return Err(corrupt(CorruptionKind::Truncated(record.len())));
     };
-    let (rest, sum) = record.split_last_chunk().expect("a tail is longer");
-    let (sum, wanted) = (u32::from_le_bytes(*sum), crc32c_append(FORMAT, rest));
-    if sum != wanted {
-        return Err(found(Damage::Sum { found: sum, wanted }));
+    let (body, checksum) = record.split_last_chunk().expect("a tail is longer");
+    let (checksum, computed) = (
+        u32::from_le_bytes(*checksum),
+        crc32c_append(CHECKSUM_SEED, body),
+    );
+    if checksum != computed {
+        return Err(corrupt(CorruptionKind::ChecksumMismatch {
+            stored: checksum,
+            computed,
+        }));
     }
-    let there = &rest[length..];
-    if *there != tail(place) {
-        let number = |at: usize| {
-            let bytes = there[at..].first_chunk().copied();
+    let stored_key = &body[length..];
+    if *stored_key != encode_key(key) {
+        let read_u64 = |offset: usize| {
+            let bytes = stored_key[offset..].first_chunk().copied();
             u64::from_le_bytes(bytes.unwrap_or_default())
         };
-        return Err(found(Damage::Misplaced(Place {
-            journal: number(0),
-            shelf: there[8],
-            index: number(9),
+        return Err(corrupt(CorruptionKind::MisdirectedWrite(RecordKey {
+            journal: read_u64(0),
+            keyspace: stored_key[8],
+            index: read_u64(9),
         })));
     }
     record.truncate(length);
@@ -111,22 +121,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_bit_that_changes_is_found() {
-        let place = Place {
+    fn every_single_bit_flip_is_detected() {
+        let key = RecordKey {
             journal: 3,
-            shelf: 1,
+            keyspace: 1,
             index: 7,
         };
-        let record = seal(place, b"some entries".to_vec());
+        let record = append_trailer(key, b"some entries".to_vec());
         assert_eq!(
-            unseal("orders", place, record.clone()),
+            verify_and_strip_trailer("orders", key, record.clone()),
             Ok(b"some entries".to_vec())
         );
         for bit in 0..record.len() * 8 {
             let mut record = record.clone();
             record[bit / 8] ^= 1 << (bit % 8);
-            let error = unseal("orders", place, record).expect_err("it is damaged");
-            assert!(matches!(error.damage, Damage::Sum { .. }), "{error}");
+            let error = verify_and_strip_trailer("orders", key, record).expect_err("it is damaged");
+            assert!(
+                matches!(error.kind, CorruptionKind::ChecksumMismatch { .. }),
+                "{error}"
+            );
         }
     }
 }

@@ -6,12 +6,12 @@ use std::path::Path;
 use redb::{Database, ReadOnlyDatabase, ReadableDatabase, TableDefinition, WriteTransaction};
 
 use super::record::check_format;
-use super::storage::{Change, Place, Storage, StorageError};
+use super::storage::{RecordKey, Storage, StorageError, WriteOp};
 
 /// By journal, shelf and index.
 const RECORDS: TableDefinition<'_, (u64, u8, u64), &[u8]> = TableDefinition::new("records");
 
-type Key = (u64, u8, u64);
+type TableKey = (u64, u8, u64);
 
 /// Records in one file, by the embedded database [redb](https://www.redb.org). The node that has
 /// the file is the only one that can read it.
@@ -28,13 +28,13 @@ impl RedbStorage {
     /// it has an older format.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
         // Opening for writing changes the file, so the format is checked first. If the file needs
-        // crash recovery, it cannot be read this way, and `Journals::open` refuses it instead.
+        // crash recovery, it cannot be read this way, and `JournalStore::open` refuses it instead.
         if let Ok(database) = ReadOnlyDatabase::open(&path)
-            && let Ok(records) = read(&database, &Place::ALL, 0)
+            && let Ok(records) = read(&database, &RecordKey::ALL, 0)
         {
             check_format(&records)?;
         }
-        Self::with(Database::create(path).map_err(failed)?)
+        Self::from_database(Database::create(path).map_err(storage_error)?)
     }
 
     /// Uses a database that was opened with settings of its own.
@@ -42,13 +42,13 @@ impl RedbStorage {
     /// # Errors
     ///
     /// [`StorageError`], if it is damaged.
-    pub fn with(mut database: Database) -> Result<Self, StorageError> {
-        if !database.check_integrity().map_err(failed)? {
+    pub fn from_database(mut database: Database) -> Result<Self, StorageError> {
+        if !database.check_integrity().map_err(storage_error)? {
             return Err(StorageError("the file is damaged".to_owned()));
         }
-        let begun = begin(&database)?;
-        begun.open_table(RECORDS).map_err(failed)?;
-        begun.commit().map_err(failed)?;
+        let transaction = begin_write(&database)?;
+        transaction.open_table(RECORDS).map_err(storage_error)?;
+        transaction.commit().map_err(storage_error)?;
         Ok(Self(database))
     }
 }
@@ -56,70 +56,74 @@ impl RedbStorage {
 /// Begins a write that is committed in two steps, each with a sync. With one step the database
 /// can't tell a write that was torn from one that was damaged later: it would go back to the one
 /// before, and what was acknowledged would be gone without a word.
-fn begin(database: &Database) -> Result<WriteTransaction, StorageError> {
-    let mut begun = database.begin_write().map_err(failed)?;
-    begun.set_two_phase_commit(true);
-    Ok(begun)
+fn begin_write(database: &Database) -> Result<WriteTransaction, StorageError> {
+    let mut transaction = database.begin_write().map_err(storage_error)?;
+    transaction.set_two_phase_commit(true);
+    Ok(transaction)
 }
 
-fn failed(error: impl Into<redb::Error>) -> StorageError {
-    StorageError::of(&error.into())
+fn storage_error(error: impl Into<redb::Error>) -> StorageError {
+    StorageError::from_error(&error.into())
 }
 
-const fn key(place: &Place) -> Key {
-    (place.journal, place.shelf, place.index)
+const fn table_key(key: &RecordKey) -> TableKey {
+    (key.journal, key.keyspace, key.index)
 }
 
 impl Storage for RedbStorage {
-    const BLOCKS: bool = true;
+    const BLOCKING: bool = true;
 
-    fn write(&mut self, changes: Vec<Change>) -> Result<(), StorageError> {
-        let begun = begin(&self.0)?;
-        let mut records = begun.open_table(RECORDS).map_err(failed)?;
-        for change in changes {
-            match change {
-                Change::Put(place, record) => {
-                    records.insert(key(&place), &record[..]).map_err(failed)?;
+    fn write(&mut self, ops: Vec<WriteOp>) -> Result<(), StorageError> {
+        let transaction = begin_write(&self.0)?;
+        let mut records = transaction.open_table(RECORDS).map_err(storage_error)?;
+        for op in ops {
+            match op {
+                WriteOp::Put(key, record) => {
+                    records
+                        .insert(table_key(&key), &record[..])
+                        .map_err(storage_error)?;
                 }
-                Change::Remove(places) => {
-                    let keys = key(places.start())..=key(places.end());
-                    records.retain_in(keys, |_, _| false).map_err(failed)?;
+                WriteOp::DeleteRange(key_range) => {
+                    let keys = table_key(key_range.start())..=table_key(key_range.end());
+                    records
+                        .retain_in(keys, |_, _| false)
+                        .map_err(storage_error)?;
                 }
             }
         }
         drop(records);
-        begun.commit().map_err(failed)
+        transaction.commit().map_err(storage_error)
     }
 
     fn read(
         &mut self,
-        places: RangeInclusive<Place>,
-        bytes: usize,
-    ) -> Result<Vec<(Place, Vec<u8>)>, StorageError> {
-        read(&self.0, &places, bytes)
+        key_range: RangeInclusive<RecordKey>,
+        max_bytes: usize,
+    ) -> Result<Vec<(RecordKey, Vec<u8>)>, StorageError> {
+        read(&self.0, &key_range, max_bytes)
     }
 }
 
 fn read(
     database: &impl ReadableDatabase,
-    places: &RangeInclusive<Place>,
-    mut bytes: usize,
-) -> Result<Vec<(Place, Vec<u8>)>, StorageError> {
-    let begun = database.begin_read().map_err(failed)?;
-    let table = begun.open_table(RECORDS).map_err(failed)?;
-    let keys = key(places.start())..=key(places.end());
+    key_range: &RangeInclusive<RecordKey>,
+    mut max_bytes: usize,
+) -> Result<Vec<(RecordKey, Vec<u8>)>, StorageError> {
+    let transaction = database.begin_read().map_err(storage_error)?;
+    let table = transaction.open_table(RECORDS).map_err(storage_error)?;
+    let keys = table_key(key_range.start())..=table_key(key_range.end());
     let mut records = Vec::new();
-    for record in table.range(keys).map_err(failed)? {
-        let (found, record) = record.map_err(failed)?;
-        let (journal, shelf, index) = found.value();
-        let place = Place {
+    for record in table.range(keys).map_err(storage_error)? {
+        let (stored_key, record) = record.map_err(storage_error)?;
+        let (journal, keyspace, index) = stored_key.value();
+        let key = RecordKey {
             journal,
-            shelf,
+            keyspace,
             index,
         };
-        records.push((place, record.value().to_vec()));
-        match bytes.checked_sub(record.value().len()) {
-            Some(left) => bytes = left,
+        records.push((key, record.value().to_vec()));
+        match max_bytes.checked_sub(record.value().len()) {
+            Some(remaining) => max_bytes = remaining,
             None => break,
         }
     }

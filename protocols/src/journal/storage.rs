@@ -3,38 +3,38 @@
 use std::fmt;
 use std::ops::RangeInclusive;
 
-use greenroom_protocols_core::placement::hash_of;
+use greenroom_protocols_core::sharding::stable_hash;
 use thiserror::Error;
 
 /// Where a record is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Place {
+pub struct RecordKey {
     /// The hash of its journal's name.
     pub journal: u64,
     /// What kind of record it is, by a number that the owner of the journal has given to it.
-    pub shelf: u8,
+    pub keyspace: u8,
     /// Its number among its kind.
     pub index: u64,
 }
 
-impl Place {
+impl RecordKey {
     /// Every place of a storage.
     pub(super) const ALL: RangeInclusive<Self> = Self {
         journal: 0,
-        shelf: 0,
+        keyspace: 0,
         index: 0,
     }..=Self {
         journal: u64::MAX,
-        shelf: u8::MAX,
+        keyspace: u8::MAX,
         index: u64::MAX,
     };
 
     /// Returns the place of a record in the journal named `journal`.
     #[must_use]
-    pub fn new(journal: &str, shelf: u8, index: u64) -> Self {
+    pub fn new(journal: &str, keyspace: u8, index: u64) -> Self {
         Self {
-            journal: hash_of(journal),
-            shelf,
+            journal: stable_hash(journal),
+            keyspace,
             index,
         }
     }
@@ -42,19 +42,19 @@ impl Place {
 
 /// A change of what is kept.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Change {
+pub enum WriteOp {
     /// These bytes are at this place from now on, whatever was there.
-    Put(Place, Vec<u8>),
+    Put(RecordKey, Vec<u8>),
     /// Nothing is from the first of these places to the last.
-    Remove(RangeInclusive<Place>),
+    DeleteRange(RangeInclusive<RecordKey>),
 }
 
-impl Change {
+impl WriteOp {
     /// The journal that it is in.
     pub(super) const fn journal(&self) -> u64 {
         match self {
-            Self::Put(place, _) => place.journal,
-            Self::Remove(places) => places.start().journal,
+            Self::Put(key, _) => key.journal,
+            Self::DeleteRange(keys) => keys.start().journal,
         }
     }
 
@@ -62,7 +62,7 @@ impl Change {
     pub(super) const fn size(&self) -> usize {
         match self {
             Self::Put(_, record) => record.len(),
-            Self::Remove(_) => 0,
+            Self::DeleteRange(_) => 0,
         }
     }
 }
@@ -74,7 +74,7 @@ impl Change {
 pub trait Storage: Send + 'static {
     /// Whether its calls keep their thread waiting. Then they are made on one of their own, within
     /// a tokio runtime.
-    const BLOCKS: bool;
+    const BLOCKING: bool;
 
     /// Carries out all of these changes, in their order, or none of them. When it returns they are
     /// durable: they survive a loss of power.
@@ -83,7 +83,7 @@ pub trait Storage: Send + 'static {
     ///
     /// [`StorageError`]: whether they were carried out is not known. Nothing more is asked of this
     /// storage before it was opened again.
-    fn write(&mut self, changes: Vec<Change>) -> Result<(), StorageError>;
+    fn write(&mut self, ops: Vec<WriteOp>) -> Result<(), StorageError>;
 
     /// What is from the first of these places to the last, in their order. It may end as soon as it
     /// has more than so many bytes, but has one record at least, if there is one.
@@ -93,9 +93,9 @@ pub trait Storage: Send + 'static {
     /// [`StorageError`], if it can't be read.
     fn read(
         &mut self,
-        places: RangeInclusive<Place>,
-        bytes: usize,
-    ) -> Result<Vec<(Place, Vec<u8>)>, StorageError>;
+        keys: RangeInclusive<RecordKey>,
+        max_bytes: usize,
+    ) -> Result<Vec<(RecordKey, Vec<u8>)>, StorageError>;
 }
 
 /// What a storage says of why it does not work any more.
@@ -105,7 +105,7 @@ pub struct StorageError(pub String);
 
 impl StorageError {
     /// An error that says what this one says, with all that it comes from.
-    pub fn of(error: &(dyn std::error::Error + 'static)) -> Self {
+    pub fn from_error(error: &(dyn std::error::Error + 'static)) -> Self {
         let mut text = error.to_string();
         let mut cause = error.source();
         while let Some(error) = cause {
@@ -116,11 +116,11 @@ impl StorageError {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for RecordKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
             journal,
-            shelf,
+            keyspace: shelf,
             index,
         } = self;
         write!(f, "record {index} of shelf {shelf} in journal {journal:x}")

@@ -4,34 +4,36 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use greenroom::remote::Node;
-use greenroom::supervision::ChildKind;
-use greenroom::{Phase, SpawnError, System, TopicError};
+use greenroom::supervision::RestartType;
+use greenroom::{ShutdownPhase, SpawnError, System, TopicError};
 use greenroom_machine::Machine;
-use greenroom_protocols_core::gossip::{Gossip, Input, InvalidSettings, Life, Profile, Settings};
+use greenroom_protocols_core::gossip::{
+    Gossip, GossipConfig, GossipConfigError, Input, MemberId, Metadata,
+};
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 use thiserror::Error;
 
-use super::host::Cluster;
+use super::host::GossipHost;
 use super::{Member, Membership};
 use crate::driver::Driver;
 
 /// The most bytes of news in a message: with some more for the last piece and for what the message
 /// is about, it fits into what a connection for control takes.
-const NEWS: usize = 12 << 10;
+const MAX_PIGGYBACK_BYTES: usize = 12 << 10;
 
 /// A system that shuts down waits no longer for the others to hear it.
-const LEAVING: Duration = Duration::from_secs(10);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A membership about to begin; see [`Membership::of`].
 #[derive(Debug)]
 #[must_use = "nothing begins before `start`"]
 pub struct MembershipBuilder {
     node: Node,
-    address: Option<String>,
+    advertise_address: Option<String>,
     seeds: Vec<String>,
-    profile: Profile,
-    settings: Settings,
+    metadata: Metadata,
+    config: GossipConfig,
 }
 
 /// Why a node can't be a member.
@@ -40,10 +42,10 @@ pub struct MembershipBuilder {
 pub enum MembershipError {
     /// The settings can't work.
     #[error(transparent)]
-    Settings(#[from] InvalidSettings),
+    Config(#[from] GossipConfigError),
     /// Nobody could find it.
     #[error("others can't reach a node at {0}: say by `address` where they do")]
-    Address(SocketAddr),
+    UnspecifiedAddress(SocketAddr),
     /// Its actor did not start: most likely the node is a member already.
     #[error(transparent)]
     Spawn(#[from] SpawnError),
@@ -56,17 +58,17 @@ impl MembershipBuilder {
     pub(super) fn new(node: &Node) -> Self {
         Self {
             node: node.clone(),
-            address: None,
+            advertise_address: None,
             seeds: Vec::new(),
-            profile: Profile::default(),
-            settings: Settings::default(),
+            metadata: Metadata::default(),
+            config: GossipConfig::default(),
         }
     }
 
     /// Sets where others reach this node. By default that is where it listens; one that listens at
     /// any address of the machine has to say which one others use.
-    pub fn address(mut self, address: impl Into<String>) -> Self {
-        self.address = Some(address.into());
+    pub fn advertise_address(mut self, address: impl Into<String>) -> Self {
+        self.advertise_address = Some(address.into());
         self
     }
 
@@ -81,16 +83,16 @@ impl MembershipBuilder {
     }
 
     /// Sets what the node tells of itself.
-    pub fn profile(mut self, profile: Profile) -> Self {
-        self.profile = profile;
+    pub fn metadata(mut self, metadata: Metadata) -> Self {
+        self.metadata = metadata;
         self
     }
 
     /// Sets how long gossip waits for what, and how much it says. Of the members that may be known
     /// there are never more than a node can be [connected to](Node::MAX_PEERS), and a message has
     /// 12 KiB of news at most.
-    pub fn settings(mut self, settings: Settings) -> Self {
-        self.settings = settings;
+    pub fn config(mut self, config: GossipConfig) -> Self {
+        self.config = config;
         self
     }
 
@@ -109,44 +111,54 @@ impl MembershipBuilder {
     )]
     pub async fn start(self, system: &System) -> Result<Membership, MembershipError> {
         let node = self.node;
-        let address = match (self.address, node.address()) {
+        let address = match (self.advertise_address, node.address()) {
             (Some(address), _) => address,
-            (None, own) if own.ip().is_unspecified() => return Err(MembershipError::Address(own)),
-            (None, own) => own.to_string(),
+            (None, bound) if bound.ip().is_unspecified() => {
+                return Err(MembershipError::UnspecifiedAddress(bound));
+            }
+            (None, bound) => bound.to_string(),
         };
         let name = format!("membership-of-{}", node.name());
-        let life = Life {
+        let id = MemberId {
             name: node.name().parse().expect("it is the name of a node"),
-            epoch: node.epoch(),
+            generation: node.generation(),
         };
-        let me = Member {
-            life,
+        let local_member = Member {
+            id,
             address: address.clone(),
-            profile: self.profile,
+            metadata: self.metadata,
         };
-        let rng = ChaCha8Rng::seed_from_u64(node.epoch().nonce());
-        let mut settings = self.settings;
-        settings.members = settings.members.min(Node::MAX_PEERS);
-        settings.news = settings.news.min(NEWS);
-        let mut gossip = Gossip::new(me, settings, rng)?;
+        let rng = ChaCha8Rng::seed_from_u64(node.generation().nonce());
+        let mut config = self.config;
+        config.max_members = config.max_members.min(Node::MAX_PEERS);
+        config.max_piggyback_bytes = config.max_piggyback_bytes.min(MAX_PIGGYBACK_BYTES);
+        let mut gossip = Gossip::new(local_member, config, rng)?;
         gossip.handle(Duration::ZERO, Input::Join(self.seeds));
         let events = system.topic(&name)?;
-        let (own, topic) = (node.clone(), events.clone());
+        let (host_node, topic) = (node.clone(), events.clone());
         let driver = system.spawn(name, move || {
-            Driver::new(gossip.clone(), Cluster::new(&own, &address, &topic))
+            Driver::new(
+                gossip.clone(),
+                GossipHost::new(&host_node, &address, &topic),
+            )
         });
-        let driver = driver.kind(ChildKind::Temporary).await?;
+        let driver = driver.restart(RestartType::Temporary).await?;
         let membership = Membership {
             system: system.clone(),
             node,
             driver,
             events,
         };
-        let own = membership.clone();
-        system.on_shutdown(Phase::Announce, "membership", LEAVING, async move || {
-            // It may have left before.
-            let _ = own.leave().await;
-        });
+        let handle = membership.clone();
+        system.on_shutdown(
+            ShutdownPhase::Announce,
+            "membership",
+            LEAVE_TIMEOUT,
+            async move || {
+                // It may have left before.
+                let _ = handle.leave().await;
+            },
+        );
         Ok(membership)
     }
 }

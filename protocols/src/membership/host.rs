@@ -6,49 +6,51 @@ use std::time::Duration;
 
 use greenroom::prelude::*;
 use greenroom::remote::{ConnectError, Node};
-use greenroom::supervision::ChildKind;
+use greenroom::supervision::RestartType;
 use greenroom::{Overflow, Topic};
 use greenroom_protocols_core::gossip::{
-    Event as Change, Gossip, Input, Life, Message, Output, State,
+    Event as GossipEvent, Gossip, Input, MemberId, MemberState, Message, Output,
 };
 
-use super::courier::{Courier, CourierMsg, Letter, NAME, name_at};
+use super::transport::{
+    GossipPacket, PUBLISHED_NAME, PeerSender, PeerSenderMsg, published_name_at,
+};
 use super::{Event, Member};
-use crate::driver::{Drive, Driver, Host};
-use crate::herald::Herald;
+use crate::driver::{Driver, DriverMsg, Host};
+use crate::event_publisher::EventPublisher;
 
 /// What waits for a courier that is on its way: the next messages say more.
-const WAITING: usize = 8;
+const SEND_QUEUE_CAPACITY: usize = 8;
 
 /// For so long a node that has left may go on with what it was doing for others.
-const PARTING: Duration = Duration::from_secs(10);
+const LEAVE_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 /// The cluster, as the gossip of one node reaches it.
-pub(super) struct Cluster {
+pub(super) struct GossipHost {
     node: Node,
     address: String,
     topic: Topic<Event>,
-    herald: Option<ActorRef<Event>>,
-    couriers: BTreeMap<String, ActorRef<CourierMsg>>,
+    publisher: Option<ActorRef<Event>>,
+    senders: BTreeMap<String, ActorRef<PeerSenderMsg>>,
     /// Counts couriers, for their names.
-    sent: u64,
+    senders_spawned: u64,
 }
 
 /// A member with this node's name and a later epoch.
-pub(super) struct Rival {
+pub(super) struct NameConflictProbe {
     member: Arc<Member>,
     is_running: bool,
 }
 
-impl Cluster {
+impl GossipHost {
     pub(super) fn new(node: &Node, address: &str, topic: &Topic<Event>) -> Self {
         Self {
             node: node.clone(),
             address: address.to_owned(),
             topic: topic.clone(),
-            herald: None,
-            couriers: BTreeMap::new(),
-            sent: 0,
+            publisher: None,
+            senders: BTreeMap::new(),
+            senders_spawned: 0,
         }
     }
 
@@ -58,133 +60,149 @@ impl Cluster {
         message: &Message<String>,
         ctx: &mut Context<Driver<Self>>,
     ) -> ActorResult {
-        if !self.couriers.contains_key(&to) {
-            if self.couriers.len() >= Node::MAX_PEERS {
+        if !self.senders.contains_key(&to) {
+            if self.senders.len() >= Node::MAX_PEERS {
                 // Nobody has as many members: somebody makes up addresses.
                 return Ok(());
             }
             let (node, address) = (self.node.clone(), to.clone());
-            self.sent += 1;
-            let courier = ctx.spawn(format!("courier-{}", self.sent), move || {
-                Courier::new(&node, &address)
+            self.senders_spawned += 1;
+            let sender = ctx.spawn(format!("courier-{}", self.senders_spawned), move || {
+                PeerSender::new(&node, &address)
             });
-            let courier = courier.kind(ChildKind::Temporary);
-            let courier = courier.mailbox(|it| it.capacity(WAITING).overflow(Overflow::DropOldest));
-            let courier = courier.await?;
-            ctx.watch(&courier);
-            self.couriers.insert(to.clone(), courier);
+            let sender = sender.restart(RestartType::Temporary);
+            let sender = sender.mailbox(|mailbox| {
+                mailbox
+                    .capacity(SEND_QUEUE_CAPACITY)
+                    .overflow(Overflow::DropOldest)
+            });
+            let sender = sender.await?;
+            ctx.watch(&sender);
+            self.senders.insert(to.clone(), sender);
         }
-        let letter = Letter {
+        let packet = GossipPacket {
             from: self.address.clone(),
             message: message.encode(),
         };
         // Gossip counts on no message: what finds no place is as good as lost on its way.
-        let _ = self.couriers[&to].try_tell(CourierMsg::Bring(letter));
+        let _ = self.senders[&to].try_tell(PeerSenderMsg::Send(packet));
         Ok(())
     }
 
     /// Lets a member that has left say what it has to say, and takes it for lost then: nobody would
     /// notice any more that it is.
-    fn part_with(&self, life: Life, ctx: &mut Context<Driver<Self>>) -> ActorResult {
-        let (node, timer) = (self.node.clone(), format!("part with {}", life.name));
-        let part = Drive::Look(Box::new(move |gossip: &Gossip<_>, _| {
-            if !gossip.state(&life.name).is_some_and(State::is_there) {
-                node.declare_lost(life.name.as_str(), life.epoch);
+    fn schedule_mark_down(&self, id: MemberId, ctx: &mut Context<Driver<Self>>) -> ActorResult {
+        let (node, timer) = (self.node.clone(), format!("part with {}", id.name));
+        let mark_down = DriverMsg::Query(Box::new(move |gossip: &Gossip<_>, _| {
+            if !gossip.state(&id.name).is_some_and(MemberState::is_active) {
+                node.mark_down(id.name.as_str(), id.generation);
             }
         }));
-        Ok(ctx.set_timer(timer, PARTING, part)?)
+        Ok(ctx.set_timer(timer, LEAVE_GRACE_PERIOD, mark_down)?)
     }
 
     /// Checks whether a rival is running. It may be this node's predecessor, on a host whose clock was
     /// ahead.
-    fn probe(&self, member: Arc<Member>, ctx: &mut Context<Driver<Self>>) -> ActorResult {
+    fn probe_name_conflict(
+        &self,
+        member: Arc<Member>,
+        ctx: &mut Context<Driver<Self>>,
+    ) -> ActorResult {
         let (node, address) = (self.node.clone(), member.address.clone());
         let probe = async move { node.connect_to(node.name(), &address).await };
         ctx.pipe_to_self(probe, move |result| {
             let is_running = matches!(result, Ok(Err(ConnectError::Duplicate { .. })));
-            Drive::Host(Rival { member, is_running })
+            DriverMsg::Host(NameConflictProbe { member, is_running })
         })?;
         Ok(())
     }
 
-    fn tell(&self, event: Event, ctx: &mut Context<Driver<Self>>) -> ActorResult {
+    fn handle_event(&self, event: Event, ctx: &mut Context<Driver<Self>>) -> ActorResult {
         match &event {
-            Change::Down(members) => {
-                for Life { name, epoch } in members.iter().map(|member| &member.life) {
-                    self.node.declare_lost(name.as_str(), *epoch);
+            GossipEvent::Down(members) => {
+                for MemberId {
+                    name,
+                    generation: epoch,
+                } in members.iter().map(|member| &member.id)
+                {
+                    self.node.mark_down(name.as_str(), *epoch);
                 }
             }
-            Change::Left(member) => self.part_with(member.life.clone(), ctx)?,
-            Change::Replaced(member) => return self.probe(Arc::clone(member), ctx),
-            Change::Departed => ctx.stop(),
+            GossipEvent::Left(member) => self.schedule_mark_down(member.id.clone(), ctx)?,
+            GossipEvent::NameConflict(member) => {
+                return self.probe_name_conflict(Arc::clone(member), ctx);
+            }
+            GossipEvent::LeaveCompleted => ctx.stop(),
             _ => {}
         }
-        if let Some(herald) = &self.herald {
+        if let Some(publisher) = &self.publisher {
             // With a thousand untold ones it is a dead letter.
-            let _ = herald.try_tell(event);
+            let _ = publisher.try_tell(event);
         }
         Ok(())
     }
 }
 
-impl Host for Cluster {
+impl Host for GossipHost {
     type Machine = Gossip<String>;
-    type Message = Rival;
+    type Message = NameConflictProbe;
 
     async fn started(&mut self, ctx: &mut Context<Driver<Self>>) -> ActorResult {
         let topic = self.topic.clone();
-        let herald = ctx.spawn("herald", move || Herald(topic.clone()));
-        self.herald = Some(herald.await?);
-        let inbox: ActorRef<Letter> = ctx.adapt(|letter: Letter| {
-            let Letter { from, message } = letter;
-            Drive::Input(match Message::decode(&message) {
+        let publisher = ctx.spawn("herald", move || EventPublisher(topic.clone()));
+        self.publisher = Some(publisher.await?);
+        let inbox: ActorRef<GossipPacket> = ctx.adapt(|packet: GossipPacket| {
+            let GossipPacket { from, message } = packet;
+            DriverMsg::Input(match Message::decode(&message) {
                 Ok(message) => Input::Received { from, message },
                 Err(error) => Input::Malformed { from, error },
             })
         })?;
-        self.node.publish_control(name_at(&self.address), &inbox);
-        self.node.publish_control(NAME, &inbox);
+        self.node
+            .publish_control(published_name_at(&self.address), &inbox);
+        self.node.publish_control(PUBLISHED_NAME, &inbox);
         // Entities without a log stay on a node for as long as it is a member.
-        ctx.pipe_to_self(ctx.system().failed(), |_| Drive::Input(Input::Leave))?;
+        ctx.pipe_to_self(ctx.system().failed(), |_| DriverMsg::Input(Input::Leave))?;
         Ok(())
     }
 
-    async fn told(
+    async fn handle_message(
         &mut self,
-        Rival { member, is_running }: Rival,
+        NameConflictProbe { member, is_running }: NameConflictProbe,
         _: &Gossip<String>,
         ctx: &mut Context<Driver<Self>>,
     ) -> Result<Option<Input<String>>, Failure> {
         if !is_running {
-            return Ok(Some(Input::Reclaim(member.life.epoch)));
+            return Ok(Some(Input::Reclaim(member.id.generation)));
         }
         let failure = Failure::message(format!(
             "duplicate node name {}: the process at {} has replaced this one at {}; give each \
              process its own name",
-            member.life.name, member.address, self.address
+            member.id.name, member.address, self.address
         ));
-        if let Some(herald) = &self.herald {
-            let _ = herald.try_tell(Change::Replaced(member));
+        if let Some(publisher) = &self.publisher {
+            let _ = publisher.try_tell(GossipEvent::NameConflict(member));
         }
         ctx.system().fail(failure);
         ctx.stop();
         Ok(None)
     }
 
-    async fn perform(
+    async fn handle_output(
         &mut self,
         output: Output<String>,
         ctx: &mut Context<Driver<Self>>,
     ) -> ActorResult {
         match output {
             Output::Send(to, message) => self.send(to, &message, ctx).await,
-            Output::Event(event) => self.tell(event, ctx),
+            Output::Event(event) => self.handle_event(event, ctx),
         }
     }
 
     async fn signal(&mut self, signal: Signal, _ctx: &mut Context<Driver<Self>>) -> ActorResult {
-        if let Signal::Terminated(gone) = signal {
-            self.couriers.retain(|_, courier| courier.id() != gone.id);
+        if let Signal::Terminated(terminated) = signal {
+            self.senders
+                .retain(|_, sender| sender.id() != terminated.id);
         }
         Ok(())
     }

@@ -3,9 +3,9 @@
 #![doc = include_str!("../../docs/membership.md")]
 
 mod builder;
-mod courier;
 mod host;
-mod parting;
+mod split_brain;
+mod transport;
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,18 +17,18 @@ use greenroom_machine::NodeName;
 use greenroom_protocols_core::gossip::{self, Gossip, Input};
 #[doc(inline)]
 pub use greenroom_protocols_core::gossip::{
-    Counts, InvalidSettings, Life, Notice, NoticeTooLarge, Profile, ProfileTooLarge, Settings,
-    State,
+    BroadcastPayload, BroadcastTooLarge, GossipConfig, GossipConfigError, MemberId, MemberState,
+    Metadata, MetadataTooLarge, Stats,
 };
 #[doc(inline)]
-pub use greenroom_protocols_core::partition::{Choice, Verdict};
+pub use greenroom_protocols_core::split_brain::{SplitBrainDecision, SplitBrainStrategy};
 
 use thiserror::Error;
 
 pub use builder::{MembershipBuilder, MembershipError};
-use host::Cluster;
+use host::GossipHost;
 
-use crate::driver::Drive;
+use crate::driver::DriverMsg;
 
 /// A node in one of its lives, as it describes itself, with the address at which it is reached.
 pub type Member = gossip::Member<String>;
@@ -40,7 +40,7 @@ pub type Event = gossip::Event<String>;
 /// down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("the node is no member any more")]
-pub struct NoMember;
+pub struct NotAMember;
 
 /// A node's membership of a cluster. Cheap to clone; it lasts until the node [leaves](Self::leave)
 /// or its system shuts down.
@@ -53,13 +53,13 @@ pub struct NoMember;
 pub struct Membership {
     pub(crate) system: System,
     pub(crate) node: Node,
-    driver: ActorRef<Drive<Cluster>>,
+    driver: ActorRef<DriverMsg<GossipHost>>,
     events: Topic<Event>,
 }
 
 impl Membership {
     /// Prepares the membership of a node.
-    pub fn of(node: &Node) -> MembershipBuilder {
+    pub fn builder(node: &Node) -> MembershipBuilder {
         MembershipBuilder::new(node)
     }
 
@@ -68,13 +68,13 @@ impl Membership {
     ///
     /// # Errors
     ///
-    /// [`NoMember`], once the node has left.
+    /// [`NotAMember`], once the node has left.
     ///
     /// # Cancel safety
     ///
     /// Looking changes nothing.
-    pub async fn members(&self) -> Result<Vec<Arc<Member>>, NoMember> {
-        self.look(|gossip, _| gossip.members().cloned().collect())
+    pub async fn members(&self) -> Result<Vec<Arc<Member>>, NotAMember> {
+        self.query(|gossip, _| gossip.members().cloned().collect())
             .await
     }
 
@@ -83,13 +83,13 @@ impl Membership {
     ///
     /// # Errors
     ///
-    /// [`NoMember`], once the node has left.
+    /// [`NotAMember`], once the node has left.
     ///
     /// # Cancel safety
     ///
     /// Looking changes nothing.
-    pub async fn state(&self, name: NodeName) -> Result<Option<(State, f64)>, NoMember> {
-        self.look(move |gossip, now| Some((gossip.state(&name)?, gossip.phi(now, &name)?)))
+    pub async fn state(&self, name: NodeName) -> Result<Option<(MemberState, f64)>, NotAMember> {
+        self.query(move |gossip, now| Some((gossip.state(&name)?, gossip.phi(now, &name)?)))
             .await
     }
 
@@ -97,17 +97,17 @@ impl Membership {
     ///
     /// # Errors
     ///
-    /// [`NoMember`], once the node has left.
+    /// [`NotAMember`], once the node has left.
     ///
     /// # Cancel safety
     ///
     /// Dropped, the look may be taken all the same.
-    pub async fn look<R: Send + 'static>(
+    pub async fn query<R: Send + 'static>(
         &self,
-        look: impl FnOnce(&Gossip<String>, Duration) -> R + Send + 'static,
-    ) -> Result<R, NoMember> {
-        let seen = self.driver.ask(Drive::look(look)).await;
-        seen.map_err(|_| NoMember)
+        query: impl FnOnce(&Gossip<String>, Duration) -> R + Send + 'static,
+    ) -> Result<R, NotAMember> {
+        let result = self.driver.ask(DriverMsg::query(query)).await;
+        result.map_err(|_| NotAMember)
     }
 
     /// Tells whoever subscribes what changes, from then on. Of a subscriber that keeps the others
@@ -121,13 +121,13 @@ impl Membership {
     ///
     /// # Errors
     ///
-    /// [`NoMember`], once the node has left.
+    /// [`NotAMember`], once the node has left.
     ///
     /// # Cancel safety
     ///
     /// Dropped, it may happen or not.
-    pub async fn describe(&self, profile: Profile) -> Result<(), NoMember> {
-        self.tell(Input::Describe(profile)).await
+    pub async fn set_metadata(&self, metadata: Metadata) -> Result<(), NotAMember> {
+        self.send_input(Input::SetMetadata(metadata)).await
     }
 
     /// Lets all other members hear this once: each gets it as
@@ -136,13 +136,13 @@ impl Membership {
     ///
     /// # Errors
     ///
-    /// [`NoMember`], once the node has left.
+    /// [`NotAMember`], once the node has left.
     ///
     /// # Cancel safety
     ///
     /// Dropped, it may happen or not.
-    pub async fn broadcast(&self, notice: Notice) -> Result<(), NoMember> {
-        self.tell(Input::Broadcast(notice)).await
+    pub async fn broadcast(&self, payload: BroadcastPayload) -> Result<(), NotAMember> {
+        self.send_input(Input::Broadcast(payload)).await
     }
 
     /// Takes leave: the others know that this node is not lost, and have ten seconds to end what
@@ -151,20 +151,20 @@ impl Membership {
     ///
     /// # Errors
     ///
-    /// [`NoMember`], if the node has left before.
+    /// [`NotAMember`], if the node has left before.
     ///
     /// # Cancel safety
     ///
     /// Dropped, the node leaves all the same.
-    pub async fn leave(&self) -> Result<(), NoMember> {
-        self.tell(Input::Leave).await?;
+    pub async fn leave(&self) -> Result<(), NotAMember> {
+        self.send_input(Input::Leave).await?;
         self.driver.terminated().await;
         Ok(())
     }
 
-    async fn tell(&self, input: Input<String>) -> Result<(), NoMember> {
-        let told = self.driver.tell(Drive::Input(input)).await;
-        told.map_err(|_| NoMember)
+    async fn send_input(&self, input: Input<String>) -> Result<(), NotAMember> {
+        let result = self.driver.tell(DriverMsg::Input(input)).await;
+        result.map_err(|_| NotAMember)
     }
 }
 

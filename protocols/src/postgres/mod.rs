@@ -17,7 +17,7 @@ use crate::journal::StorageError;
 pub(crate) use pool::{Pool, Transaction, retry};
 
 /// Holds the fencing state of each journal and each two-phase commit participant.
-const OWNERS: &str = "
+const OWNERS_SCHEMA_SQL: &str = "
     CREATE TABLE IF NOT EXISTS greenroom_owners (
         name text PRIMARY KEY, epoch bigint NOT NULL, sequence bigint NOT NULL
     )";
@@ -39,7 +39,7 @@ pub enum PostgresError {
     #[error("invalid PostgreSQL configuration: {0}")]
     Config(String),
     /// Connecting or a statement failed.
-    #[error("PostgreSQL request failed: {}", StorageError::of(.0))]
+    #[error("PostgreSQL request failed: {}", StorageError::from_error(.0))]
     Request(#[from] tokio_postgres::Error),
     /// The server did not respond in time.
     #[error("PostgreSQL is unavailable: {0}")]

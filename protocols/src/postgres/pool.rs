@@ -19,7 +19,7 @@ use super::{Postgres, PostgresError};
 pub(crate) struct Pool {
     connections: deadpool_postgres::Pool,
     /// `BEGIN`, and the settings of each transaction.
-    begin: String,
+    begin_sql: String,
 }
 
 impl Pool {
@@ -34,7 +34,7 @@ impl Pool {
         let attempts = config.get_hosts().len() as u32 + 1;
         let timeout = config
             .get_connect_timeout()
-            .map(|each| each.saturating_mul(attempts));
+            .map(|per_host| per_host.saturating_mul(attempts));
         let connections =
             deadpool_postgres::Pool::builder(Manager::new(config.clone(), postgres.tls.clone()))
                 .max_size(size)
@@ -44,7 +44,7 @@ impl Pool {
                 .map_err(|error| PostgresError::Config(error.to_string()))?;
         let mut pool = Self {
             connections,
-            begin: "BEGIN".to_owned(),
+            begin_sql: "BEGIN".to_owned(),
         };
         for (name, unsafe_value, fallback) in [
             ("synchronous_commit", "off", "on"),
@@ -58,7 +58,7 @@ impl Pool {
             } else {
                 &value
             };
-            pool.begin += &format!("; SET LOCAL {name} = '{value}'");
+            pool.begin_sql += &format!("; SET LOCAL {name} = '{value}'");
         }
         Ok(pool)
     }
@@ -79,12 +79,12 @@ impl Pool {
 
     /// Runs `statement` at the start of each later transaction.
     pub(crate) fn on_begin(&mut self, statement: &str) {
-        self.begin += &format!("; {statement}");
+        self.begin_sql += &format!("; {statement}");
     }
 
     pub(crate) async fn begin(&self) -> Result<Transaction, PostgresError> {
         let transaction = Transaction(Some(self.get().await?));
-        transaction.batch_execute(&self.begin).await?;
+        transaction.batch_execute(&self.begin_sql).await?;
         Ok(transaction)
     }
 
@@ -99,17 +99,18 @@ impl Pool {
             let lock = "SELECT pg_advisory_xact_lock(hashtext('greenroom'))";
             transaction.batch_execute(&format!("{lock}; {sql}")).await?;
         }
-        Ok(transaction.end("COMMIT").await?)
+        Ok(transaction.finish("COMMIT").await?)
     }
 
     /// Returns an owner epoch that is higher than all earlier ones in this database.
     pub(crate) async fn new_epoch(&self) -> Result<i64, PostgresError> {
-        self.create_table("greenroom_owners", super::OWNERS).await?;
+        self.create_table("greenroom_owners", super::OWNERS_SCHEMA_SQL)
+            .await?;
         let next = "INSERT INTO greenroom_owners AS it VALUES ('last epoch', 1, 0)
             ON CONFLICT (name) DO UPDATE SET epoch = it.epoch + 1 RETURNING epoch";
         let transaction = self.begin().await?;
         let epoch = transaction.query_typed_one(next, &[]).await?.try_get(0)?;
-        transaction.end("COMMIT").await?;
+        transaction.finish("COMMIT").await?;
         Ok(epoch)
     }
 }
@@ -119,7 +120,7 @@ pub(crate) struct Transaction(Option<Object>);
 
 impl Transaction {
     /// Runs `COMMIT`, `ROLLBACK` or `PREPARE TRANSACTION`, and returns the connection to the pool.
-    pub(crate) async fn end(mut self, statement: &str) -> Result<(), Error> {
+    pub(crate) async fn finish(mut self, statement: &str) -> Result<(), Error> {
         self.batch_execute(statement).await?;
         self.0 = None;
         Ok(())
@@ -155,14 +156,14 @@ where
     loop {
         // TCP keepalive does not detect a server that is reachable but hung.
         let limit = timeout.clamp(Duration::from_secs(15), Duration::from_secs(60));
-        let hung = |_| {
+        let timed_out = |_| {
             Err(PostgresError::Unavailable(format!(
                 "no response within {limit:?}"
             )))
         };
         match tokio::time::timeout(limit, operation())
             .await
-            .unwrap_or_else(hung)
+            .unwrap_or_else(timed_out)
         {
             Err(error) if error.is_transient() && started.elapsed() < timeout => {
                 if attempts.is_multiple_of(10) {
@@ -186,7 +187,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_hung_server_counts_as_an_outage() {
+    async fn hung_server_counts_as_outage() {
         let error = retry::<(), _>(Duration::from_secs(300), std::future::pending)
             .await
             .unwrap_err();

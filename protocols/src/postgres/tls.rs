@@ -136,8 +136,14 @@ impl ServerCertVerifier for AnyHostName {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         if let Some(roots) = &self.roots {
-            let (leaf, all) = (ParsedCertificate::try_from(leaf)?, self.algorithms.all);
-            verify_server_cert_signed_by_trust_anchor(&leaf, roots, intermediates, now, all)?;
+            let (leaf, algorithms) = (ParsedCertificate::try_from(leaf)?, self.algorithms.all);
+            verify_server_cert_signed_by_trust_anchor(
+                &leaf,
+                roots,
+                intermediates,
+                now,
+                algorithms,
+            )?;
         }
         Ok(ServerCertVerified::assertion())
     }

@@ -40,7 +40,7 @@ pub(super) fn parse(url: &str) -> Result<(Config, TlsOptions), String> {
     };
     let mut config = rest
         .parse::<Config>()
-        .map_err(|error| StorageError::of(&error).0)?;
+        .map_err(|error| StorageError::from_error(&error).0)?;
     // tokio-postgres refuses TLS without a host name, even if the name is not checked.
     if config.get_hosts().is_empty() {
         let addresses = config.get_hostaddrs().to_vec();

@@ -5,18 +5,18 @@ use std::fmt;
 use std::time::Duration;
 
 use greenroom::remote::{Node, ShareError};
-use greenroom::supervision::ChildKind;
+use greenroom::supervision::RestartType;
 use greenroom::{ActorRef, SlowSubscriber, System, Topic};
-use greenroom_protocols_core::saga::End;
+use greenroom_protocols_core::saga::SagaOutcome;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::definition::SagaDefinition;
 use super::executor::Executor;
 use super::input::SagaInput;
-use super::plan::Plan;
-use super::sagas::SagaError;
-use super::service::{Service, Told, found};
-use super::telling::News;
+use super::orchestrator::SagaError;
+use super::service::{ChoreographyService, ServiceMsg, recover};
+use super::telling::ProgressMessage;
 use crate::journal::Journal;
 
 /// Sagas that nobody leads: each service does the steps that are its own, once it hears that all is
@@ -28,15 +28,15 @@ use crate::journal::Journal;
 ///
 /// ```
 /// use greenroom::testkit;
-/// use greenroom_protocols::journal::{Journals, MemoryStorage};
-/// use greenroom_protocols::saga::{Choreography, End, Plan, StepError};
+/// use greenroom_protocols::journal::{JournalStore, MemoryStorage};
+/// use greenroom_protocols::saga::{Choreography, SagaOutcome, SagaDefinition, StepError};
 ///
-/// fn trip() -> Plan<u32> {
-///     let trip = Plan::named("trip").compensatable(
+/// fn trip() -> SagaDefinition<u32> {
+///     let trip = SagaDefinition::builder("trip").compensatable(
 ///         "hotel",
 ///         [],
 ///         // This is there if and only if the step is done.
-///         async |call| Ok::<_, StepError>(call.keep(16, 7, b"booked".to_vec())),
+///         async |call| Ok::<_, StepError>(call.persist_with_step(16, 7, b"booked".to_vec())),
 ///         async |_| Ok(()),
 ///     );
 ///     let trip = trip.retriable("payment", ["hotel"], async |_| Ok::<_, StepError>(()));
@@ -44,32 +44,32 @@ use crate::journal::Journal;
 /// }
 ///
 /// testkit::run(7, async |system| {
-///     let journals = Journals::open(&system, "journals", MemoryStorage::default()).await.unwrap();
+///     let journals = JournalStore::open(&system, "journals", MemoryStorage::default()).await.unwrap();
 ///     let (one, other) = (journals.journal("hotel"), journals.journal("bank"));
-///     let hotel = Choreography::join(&system, trip(), ["hotel"], one.clone()).await.unwrap();
-///     let bank = Choreography::join(&system, trip(), ["payment"], other).await.unwrap();
-///     assert_eq!(bank.run("ann's", 3).await.unwrap(), End::Completed);
+///     let hotel = Choreography::open(&system, trip(), ["hotel"], one.clone()).await.unwrap();
+///     let bank = Choreography::open(&system, trip(), ["payment"], other).await.unwrap();
+///     assert_eq!(bank.run("ann's", 3).await.unwrap(), SagaOutcome::Completed);
 ///     assert_eq!(one.read_all(16).await.unwrap(), [(7, b"booked".to_vec())]);
 ///     # let _ = hotel;
 /// });
 /// ```
 pub struct Choreography<I> {
-    service: ActorRef<Told<I>>,
-    topic: Topic<News>,
+    service: ActorRef<ServiceMsg<I>>,
+    topic: Topic<ProgressMessage>,
     version: u32,
 }
 
 /// Where a saga stands, as far as a service knows.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Standing {
+pub struct SagaStatus {
     /// The saga.
     pub id: String,
     /// The steps that are done.
-    pub done: Vec<String>,
+    pub completed: Vec<String>,
     /// Those that were refused, or are undone.
-    pub undone: Vec<String>,
+    pub compensated: Vec<String>,
     /// Those of which nothing is known yet.
-    pub open: Vec<String>,
+    pub pending: Vec<String>,
 }
 
 impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Choreography<I> {
@@ -89,41 +89,44 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Choreography<I> {
         clippy::missing_panics_doc,
         reason = "a temporary actor is started once"
     )]
-    pub async fn join<'a>(
+    pub async fn open<'a>(
         system: &System,
-        plan: Plan<I>,
+        definition: SagaDefinition<I>,
         steps: impl IntoIterator<Item = &'a str>,
         journal: Journal,
     ) -> Result<Self, SagaError> {
-        let place = |name: &str| {
-            let place = plan.definition.steps().position(|it| it == name);
-            place.ok_or_else(|| SagaError::Unknown {
+        let index_of = |name: &str| {
+            let index = definition.graph.steps().position(|step| step == name);
+            index.ok_or_else(|| SagaError::UnknownStep {
                 step: name.to_owned(),
-                plan: plan.definition.name().to_owned(),
+                definition: definition.graph.name().to_owned(),
             })
         };
-        let own: BTreeSet<usize> = steps.into_iter().map(place).collect::<Result<_, _>>()?;
-        let (name, version) = (plan.definition.name(), plan.version);
+        let own_steps: BTreeSet<usize> =
+            steps.into_iter().map(index_of).collect::<Result<_, _>>()?;
+        let (name, version) = (definition.graph.name(), definition.version);
         let journal = journal.claim(&format!("choreography {name:?}")).await?;
-        let found = found(&journal, &plan.definition).await?;
-        let next = found.last_key_value().map_or(0, |(number, _)| number + 1);
-        let open = found.iter().filter(|(_, head)| !head.is_over);
-        let open = open.map(|(number, _)| *number).collect();
-        let executor = Executor::open(system, name, &journal, next, open).await?;
-        let topic = system.topic(&format!("greenroom/saga/{}", plan.definition.name()))?;
+        let recovered = recover(&journal, &definition.graph).await?;
+        let next_number = recovered
+            .last_key_value()
+            .map_or(0, |(saga_number, _)| saga_number + 1);
+        let active = recovered.iter().filter(|(_, header)| !header.is_finished);
+        let active = active.map(|(saga_number, _)| *saga_number).collect();
+        let executor = Executor::open(system, name, &journal, next_number, active).await?;
+        let topic = system.topic(&format!("greenroom/saga/{}", definition.graph.name()))?;
         // There can be several in one system, each with steps of its own.
-        let first = own.first().copied().unwrap_or_default();
-        let name = format!("choreography-{}-{first}", plan.definition.name());
-        let mut service = Some(Service::new(
-            plan,
-            own,
+        let first = own_steps.first().copied().unwrap_or_default();
+        let name = format!("choreography-{}-{first}", definition.graph.name());
+        let mut service = Some(ChoreographyService::new(
+            definition,
+            own_steps,
             executor,
             journal,
             topic.clone(),
-            found,
+            recovered,
         ));
         let service = system.spawn(name, move || service.take().expect("it is started once"));
-        let service = service.kind(ChildKind::Temporary).await?;
+        let service = service.restart(RestartType::Temporary).await?;
         Ok(Self {
             service,
             topic,
@@ -132,7 +135,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Choreography<I> {
     }
 
     /// Begins a saga, and waits for its end. There is one of each id and input, wherever it was
-    /// begun, as of [`Sagas`](super::Sagas::run).
+    /// begun, as of [`Orchestrator`](super::Orchestrator::run).
     ///
     /// # Errors
     ///
@@ -141,15 +144,15 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Choreography<I> {
     /// # Cancel safety
     ///
     /// Dropped, the saga goes on by itself.
-    pub async fn run(&self, id: impl Into<String>, input: I) -> Result<End, SagaError> {
+    pub async fn run(&self, id: impl Into<String>, input: I) -> Result<SagaOutcome, SagaError> {
         let id = id.into();
-        let (written, input) = SagaInput::encode(&id, self.version, &input)?;
+        let (record, input) = SagaInput::encode(&id, self.version, &input)?;
         let run = self
             .service
-            .ask(|reply| Told::Run(id, input, written.into(), reply));
-        let end = run.timeout(Duration::MAX).await;
-        let end = end.map_err(|_| SagaError::Ended)?;
-        end.ok_or(SagaError::Taken)
+            .ask(|reply| ServiceMsg::Run(id, input, record.into(), reply));
+        let outcome = run.timeout(Duration::MAX).await;
+        let outcome = outcome.map_err(|_| SagaError::Stopped)?;
+        outcome.ok_or(SagaError::DuplicateId)
     }
 }
 
@@ -173,9 +176,9 @@ impl<I: Send + 'static> Choreography<I> {
     /// # Cancel safety
     ///
     /// Looking changes nothing.
-    pub async fn open(&self) -> Result<Vec<Standing>, SagaError> {
-        let open = self.service.ask(Told::Open).await;
-        open.map_err(|_| SagaError::Ended)
+    pub async fn in_flight(&self) -> Result<Vec<SagaStatus>, SagaError> {
+        let active = self.service.ask(ServiceMsg::InFlight).await;
+        active.map_err(|_| SagaError::Stopped)
     }
 }
 

@@ -4,17 +4,17 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use greenroom::System;
-use greenroom_protocols_core::saga::Key;
+use greenroom_protocols_core::saga::IdempotencyKey;
 use parking_lot::Mutex;
 
-use super::sagas::SagaError;
+use super::orchestrator::SagaError;
 use crate::journal::{Batch, Journal};
 
 /// On this shelf is who runs the sagas of a journal, and in which life.
-const HEAD: u8 = 2;
+const EXECUTOR_KEYSPACE: u8 = 2;
 
 /// So many older sagas can be open while those between them are forgotten.
-const OPEN: usize = 64;
+const MAX_OPEN_BELOW_WATERMARK: usize = 64;
 
 /// Who runs the sagas of a journal, and which of them are open: what the receivers of steps have to
 /// know.
@@ -22,35 +22,39 @@ const OPEN: usize = 64;
 pub(super) struct Executor {
     name: String,
     epoch: u64,
-    numbers: Mutex<Numbers>,
+    numbers: Mutex<SagaNumbers>,
 }
 
 #[derive(Debug)]
-struct Numbers {
+struct SagaNumbers {
     next: u64,
-    open: BTreeSet<u64>,
+    active: BTreeSet<u64>,
 }
 
 impl Executor {
     /// Begins a life after all before, with these sagas.
     pub(super) async fn open(
         system: &System,
-        plan: &str,
+        definition_name: &str,
         journal: &Journal,
         next: u64,
-        open: BTreeSet<u64>,
+        active: BTreeSet<u64>,
     ) -> Result<Arc<Self>, SagaError> {
-        let (name, epoch) = match &journal.read(HEAD, ..).await?[..] {
-            [] => (format!("{plan}-{:016x}", system.random()), 0),
-            [(_, head), ..] => {
-                let (name, epoch): (String, u64) = postcard::from_bytes(head)?;
+        let (name, epoch) = match &journal.read(EXECUTOR_KEYSPACE, ..).await?[..] {
+            [] => (format!("{definition_name}-{:016x}", system.random()), 0),
+            [(_, header), ..] => {
+                let (name, epoch): (String, u64) = postcard::from_bytes(header)?;
                 (name, epoch + 1)
             }
         };
         let mut batch = Batch::default();
-        batch.put(HEAD, 0, postcard::to_allocvec(&(&name, epoch))?);
+        batch.put(
+            EXECUTOR_KEYSPACE,
+            0,
+            postcard::to_allocvec(&(&name, epoch))?,
+        );
         journal.write(batch).await?;
-        let numbers = Mutex::new(Numbers { next, open });
+        let numbers = Mutex::new(SagaNumbers { next, active });
         Ok(Arc::new(Self {
             name,
             epoch,
@@ -59,36 +63,39 @@ impl Executor {
     }
 
     /// The number of a new saga.
-    pub(super) fn begin(&self) -> u64 {
+    pub(super) fn start_saga(&self) -> u64 {
         let mut numbers = self.numbers.lock();
         let number = numbers.next;
         numbers.next += 1;
-        numbers.open.insert(number);
+        numbers.active.insert(number);
         number
     }
 
     /// Whether this is the last number that was given.
-    pub(super) fn is_last(&self, saga: u64) -> bool {
+    pub(super) fn is_latest(&self, saga: u64) -> bool {
         self.numbers.lock().next == saga + 1
     }
 
     /// How a saga has ended is durable.
-    pub(super) fn end(&self, saga: u64) {
-        self.numbers.lock().open.remove(&saga);
+    pub(super) fn finish_saga(&self, saga: u64) {
+        self.numbers.lock().active.remove(&saga);
     }
 
     /// By what the receiver of a step knows it again.
-    pub(super) fn key(&self, saga: u64, step: &str) -> Key {
+    pub(super) fn idempotency_key(&self, saga: u64, step: &str) -> IdempotencyKey {
         let numbers = self.numbers.lock();
-        let open = numbers.open.iter().copied();
-        let mark = open.clone().nth(OPEN).unwrap_or(numbers.next);
-        Key {
+        let active = numbers.active.iter().copied();
+        let watermark = active
+            .clone()
+            .nth(MAX_OPEN_BELOW_WATERMARK)
+            .unwrap_or(numbers.next);
+        IdempotencyKey {
             executor: self.name.clone(),
             saga,
             step: step.to_owned(),
             epoch: self.epoch,
-            mark,
-            open: open.take(OPEN).collect(),
+            watermark,
+            open_below_watermark: active.take(MAX_OPEN_BELOW_WATERMARK).collect(),
         }
     }
 }

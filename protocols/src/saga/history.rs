@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use greenroom_protocols_core::saga::{Definition, End, Record};
+use greenroom_protocols_core::saga::{SagaLogRecord, SagaOutcome, StepGraph};
 use serde::{Deserialize, Serialize};
 
 /// Milliseconds since 1970.
@@ -11,37 +11,44 @@ use serde::{Deserialize, Serialize};
     clippy::disallowed_methods,
     reason = "people read it, and a deadline goes on while nobody runs the saga"
 )]
-pub(super) fn now() -> u64 {
-    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    since.unwrap_or_default().as_millis() as u64
+pub(super) fn unix_millis() -> u64 {
+    let elapsed = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+    elapsed.unwrap_or_default().as_millis() as u64
 }
 
 /// What was written down together, and when, in milliseconds since 1970.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Written {
-    millis: u64,
-    pub(super) records: Vec<Record<Bytes>>,
+pub(super) struct RecordBatch {
+    timestamp_millis: u64,
+    pub(super) records: Vec<SagaLogRecord<Bytes>>,
 }
 
-impl Written {
-    pub(super) fn now(records: Vec<Record<Bytes>>) -> Self {
-        let millis = now();
-        Self { millis, records }
+impl RecordBatch {
+    pub(super) fn now(records: Vec<SagaLogRecord<Bytes>>) -> Self {
+        let timestamp_millis = unix_millis();
+        Self {
+            timestamp_millis,
+            records,
+        }
     }
 
     /// What that was, for people.
-    pub(super) fn events(self, definition: &Definition) -> impl Iterator<Item = Event> {
-        let at = SystemTime::UNIX_EPOCH + Duration::from_millis(self.millis);
-        let step = |step| definition.name_of(step).to_owned();
-        self.records.into_iter().map(move |record| Event {
-            at,
-            what: match record {
-                Record::Begun(it) => What::Begun(step(it)),
-                Record::Done(it, _) => What::Done(step(it)),
-                Record::Undone(it) => What::Undone(step(it)),
-                Record::Cancelled => What::Cancelled,
-                Record::Back => What::Back,
-                Record::Ended(end) => What::Ended(end),
+    pub(super) fn into_events(self, graph: &StepGraph) -> impl Iterator<Item = HistoryEvent> {
+        let timestamp = SystemTime::UNIX_EPOCH + Duration::from_millis(self.timestamp_millis);
+        let step_name = |step| graph.name_of(step).to_owned();
+        self.records.into_iter().map(move |record| HistoryEvent {
+            timestamp,
+            kind: match record {
+                SagaLogRecord::StepStarted(step) => HistoryEventKind::StepStarted(step_name(step)),
+                SagaLogRecord::StepCompleted(step, _) => {
+                    HistoryEventKind::StepCompleted(step_name(step))
+                }
+                SagaLogRecord::StepCompensated(step) => {
+                    HistoryEventKind::StepCompensated(step_name(step))
+                }
+                SagaLogRecord::Cancelled => HistoryEventKind::Cancelled,
+                SagaLogRecord::CompensationStarted => HistoryEventKind::CompensationStarted,
+                SagaLogRecord::Finished(outcome) => HistoryEventKind::Finished(outcome),
             },
         })
     }
@@ -49,27 +56,27 @@ impl Written {
 
 /// What has happened to a saga, and when.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Event {
+pub struct HistoryEvent {
     /// By the clock of the machine that ran it then.
-    pub at: SystemTime,
+    pub timestamp: SystemTime,
     /// What.
-    pub what: What,
+    pub kind: HistoryEventKind,
 }
 
 /// What has happened to a saga, with the names of its steps.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum What {
+pub enum HistoryEventKind {
     /// This step may be done from now on.
-    Begun(String),
+    StepStarted(String),
     /// It is.
-    Done(String),
+    StepCompleted(String),
     /// It was refused, or is undone.
-    Undone(String),
+    StepCompensated(String),
     /// Somebody wanted it undone, or its time was over.
     Cancelled,
     /// From then on everything was undone.
-    Back,
+    CompensationStarted,
     /// That was its end.
-    Ended(End),
+    Finished(SagaOutcome),
 }

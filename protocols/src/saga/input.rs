@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 use siphasher::sip::SipHasher13;
 
 /// Converts an input of another schema version.
-pub(super) type Migrate<I> = fn(Stored<'_>) -> Result<I, CodecError>;
+pub(super) type MigrateFn<I> = fn(Stored<'_>) -> Result<I, CodecError>;
 
 /// A saga input in the form that recovery would produce.
 pub(super) struct SagaInput<I> {
@@ -23,7 +23,7 @@ impl<I: Serialize + DeserializeOwned> SagaInput<I> {
         input: &I,
     ) -> Result<(Vec<u8>, Self), CodecError> {
         let (record, value) =
-            codec::round_trip(version, input).map_err(|error| in_saga(error, saga))?;
+            codec::round_trip(version, input).map_err(|error| with_saga_context(error, saga))?;
         Ok((record, Self::new(value)?))
     }
 
@@ -31,10 +31,10 @@ impl<I: Serialize + DeserializeOwned> SagaInput<I> {
         saga: &str,
         record: &[u8],
         version: u32,
-        migrate: Migrate<I>,
+        migrate: MigrateFn<I>,
     ) -> Result<Self, CodecError> {
-        let value =
-            codec::decode(record, version, migrate).map_err(|error| in_saga(error, saga))?;
+        let value = codec::decode(record, version, migrate)
+            .map_err(|error| with_saga_context(error, saga))?;
         Self::new(value)
     }
 
@@ -53,6 +53,6 @@ pub(super) fn warn_unreadable(error: &CodecError) {
     );
 }
 
-fn in_saga(error: CodecError, saga: &str) -> CodecError {
+fn with_saga_context(error: CodecError, saga: &str) -> CodecError {
     error.in_record(format_args!("input of saga {saga:?}"))
 }

@@ -2,26 +2,27 @@
 //!
 #![doc = include_str!("../../docs/saga.md")]
 
-mod call;
 mod choreography;
-mod desk;
+mod context;
+mod definition;
 mod executor;
 mod history;
+mod host;
 mod input;
-mod plan;
-mod run;
-mod sagas;
+mod orchestrator;
+mod orchestrator_actor;
 mod service;
 mod stepping;
 mod telling;
 
-pub use call::{Call, StepError};
-pub use choreography::{Choreography, Standing};
-pub use desk::Open;
+pub use choreography::{Choreography, SagaStatus};
+pub use context::{StepContext, StepError};
+pub use definition::{SagaDefinition, SagaDefinitionBuilder};
 #[doc(inline)]
 pub use greenroom_protocols_core::saga::{
-    Claimed, Claims, End, InvalidDefinition, Key, NotDone, Receipts, Settings,
+    IdempotencyKey, IdempotencyTable, InvalidDefinition, LockConflict, ReceiverError, SagaConfig,
+    SagaOutcome, SemanticLocks,
 };
-pub use history::{Event, What};
-pub use plan::{Plan, PlanBuilder};
-pub use sagas::{SagaError, Sagas};
+pub use history::{HistoryEvent, HistoryEventKind};
+pub use orchestrator::{Orchestrator, SagaError};
+pub use orchestrator_actor::ActiveSaga;

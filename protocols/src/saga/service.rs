@@ -8,167 +8,184 @@ use bytes::Bytes;
 use greenroom::prelude::*;
 use greenroom::{SlowSubscriber, Topic};
 use greenroom_machine::Timers;
-use greenroom_protocols_core::saga::{Definition, End, Fact, Move, Progress};
+use greenroom_protocols_core::saga::{Progress, SagaOutcome, StepAction, StepGraph, StepStatus};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::call::{Kept, StepError};
-use super::choreography::Standing;
+use super::choreography::SagaStatus;
+use super::context::{StepError, StepWrites};
+use super::definition::SagaDefinition;
 use super::executor::Executor;
 use super::input::{SagaInput, warn_unreadable};
-use super::plan::Plan;
-use super::sagas::SagaError;
-use super::telling::News;
+use super::orchestrator::SagaError;
+use super::telling::ProgressMessage;
 use crate::journal::{Batch, Journal};
 
 /// On this shelf is each saga, by its number.
-pub(super) const SAGAS: u8 = 0;
+pub(super) const SAGAS_KEYSPACE: u8 = 0;
 /// On this one what has become of the service's own steps: after the saga's number, the step's.
-pub(super) const FACTS: u8 = 1;
+pub(super) const STEP_STATUS_KEYSPACE: u8 = 1;
 
-pub(super) const STEPS: u32 = 16;
+pub(super) const STEP_INDEX_BITS: u32 = 16;
 
 /// How often others are asked whether they know more, if nothing was heard.
-const REMIND: Duration = Duration::from_secs(1);
+const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What a service is told.
-pub(super) enum Told<I> {
-    Run(String, SagaInput<I>, Bytes, Reply<Option<End>>),
-    News(News),
+pub(super) enum ServiceMsg<I> {
+    Run(String, SagaInput<I>, Bytes, Reply<Option<SagaOutcome>>),
+    Progress(ProgressMessage),
     /// That there is this saga is durable.
-    Begun(String),
+    StartPersisted(String),
     /// This has come of a step.
-    Came(String, usize, Move, Result<Bytes, StepError>, Kept),
+    StepFinished(
+        String,
+        usize,
+        StepAction,
+        Result<Bytes, StepError>,
+        StepWrites,
+    ),
     /// That is durable.
-    Written(String, usize, Fact<Bytes>),
+    StepPersisted(String, usize, StepStatus<Bytes>),
     /// The end of a saga is durable.
-    Over(String),
+    OutcomePersisted(String),
     /// It is time to try steps again.
-    Due,
-    Remind,
-    Open(Reply<Vec<Standing>>),
-    Failed(Failure),
+    RetryTimer,
+    SyncTimer,
+    InFlight(Reply<Vec<SagaStatus>>),
+    JournalFailed(Failure),
 }
 
 /// What was found of a saga.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Head {
+pub(super) struct SagaHeader {
     pub(super) id: String,
     /// Of the plan with which it was begun.
     pub(super) fingerprint: u32,
     pub(super) input: Bytes,
-    pub(super) is_over: bool,
+    pub(super) is_finished: bool,
     pub(super) progress: Progress<Bytes>,
 }
 
 /// A saga, as this service knows it.
-pub(super) struct Known<I> {
+pub(super) struct SagaEntry<I> {
     pub(super) number: u64,
     pub(super) input: Arc<I>,
     digest: u64,
-    pub(super) head: Head,
+    pub(super) header: SagaHeader,
     /// The own steps that are under way.
-    pub(super) busy: BTreeSet<usize>,
+    pub(super) steps_in_flight: BTreeSet<usize>,
     pub(super) attempts: u32,
     /// Whether it is durable that there is this saga.
-    pub(super) is_kept: bool,
+    pub(super) is_persisted: bool,
     /// Whether its end is being written down.
-    pub(super) ends: bool,
+    pub(super) is_finishing: bool,
     /// The steps of those who have written down the end.
-    pub(super) told: BTreeSet<usize>,
+    pub(super) acked_steps: BTreeSet<usize>,
     /// Whether nothing was heard of it since the last reminder.
-    pub(super) is_quiet: bool,
-    pub(super) waiting: Vec<Reply<Option<End>>>,
+    pub(super) is_idle: bool,
+    pub(super) waiters: Vec<Reply<Option<SagaOutcome>>>,
 }
 
-pub(super) struct Service<I: Send + Sync + 'static> {
-    pub(super) plan: Plan<I>,
-    pub(super) own: BTreeSet<usize>,
+pub(super) struct ChoreographyService<I: Send + Sync + 'static> {
+    pub(super) definition: SagaDefinition<I>,
+    pub(super) own_steps: BTreeSet<usize>,
     pub(super) executor: Arc<Executor>,
     pub(super) journal: Journal,
-    pub(super) topic: Topic<News>,
-    pub(super) found: BTreeMap<u64, Head>,
-    pub(super) sagas: BTreeMap<String, Known<I>>,
-    pub(super) ended: VecDeque<String>,
+    pub(super) topic: Topic<ProgressMessage>,
+    pub(super) recovered: BTreeMap<u64, SagaHeader>,
+    pub(super) sagas: BTreeMap<String, SagaEntry<I>>,
+    pub(super) finished: VecDeque<String>,
     /// The names of ended sagas whose input no longer decodes. They must not run again.
     unreadable: BTreeSet<String>,
     /// How many steps are under way, and when which are tried again.
-    pub(super) busy: usize,
-    pub(super) again: Timers<(String, usize)>,
-    pub(super) began: Instant,
+    pub(super) steps_in_flight: usize,
+    pub(super) retries: Timers<(String, usize)>,
+    pub(super) started_at: Instant,
     /// The last saga that others were asked about.
-    pub(super) reminded: String,
+    pub(super) sync_cursor: String,
 }
 
-impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Service<I> {
+impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyService<I> {
     pub(super) fn new(
-        plan: Plan<I>,
-        own: BTreeSet<usize>,
+        definition: SagaDefinition<I>,
+        own_steps: BTreeSet<usize>,
         executor: Arc<Executor>,
         journal: Journal,
-        topic: Topic<News>,
-        found: BTreeMap<u64, Head>,
+        topic: Topic<ProgressMessage>,
+        recovered: BTreeMap<u64, SagaHeader>,
     ) -> Self {
         Self {
-            plan,
-            own,
+            definition,
+            own_steps,
             executor,
             journal,
             topic,
-            found,
+            recovered,
             sagas: BTreeMap::new(),
-            ended: VecDeque::new(),
+            finished: VecDeque::new(),
             unreadable: BTreeSet::new(),
-            busy: 0,
-            again: Timers::new(),
-            began: Instant::now(),
-            reminded: String::new(),
+            steps_in_flight: 0,
+            retries: Timers::new(),
+            started_at: Instant::now(),
+            sync_cursor: String::new(),
         }
     }
 
-    fn add(&mut self, number: u64, head: Head, input: SagaInput<I>, is_kept: bool) {
-        let known = Known {
+    fn insert_saga(
+        &mut self,
+        number: u64,
+        header: SagaHeader,
+        input: SagaInput<I>,
+        is_persisted: bool,
+    ) {
+        let entry = SagaEntry {
             number,
             input: Arc::new(input.value),
             digest: input.digest,
-            busy: BTreeSet::new(),
+            steps_in_flight: BTreeSet::new(),
             attempts: 0,
-            is_kept,
-            ends: head.is_over,
-            told: BTreeSet::new(),
-            is_quiet: false,
-            waiting: Vec::new(),
-            head,
+            is_persisted,
+            is_finishing: header.is_finished,
+            acked_steps: BTreeSet::new(),
+            is_idle: false,
+            waiters: Vec::new(),
+            header,
         };
-        self.sagas.insert(known.head.id.clone(), known);
+        self.sagas.insert(entry.header.id.clone(), entry);
     }
 
     /// Somebody has begun a saga, here or elsewhere. Nothing is done for it before that is durable,
     /// or nobody might know what to undo.
-    pub(super) fn begin(
+    pub(super) fn start_saga(
         &mut self,
         id: &str,
-        written: Bytes,
+        encoded_input: Bytes,
         input: SagaInput<I>,
         ctx: &mut Context<Self>,
     ) -> ActorResult {
-        let head = Head {
+        let header = SagaHeader {
             id: id.to_owned(),
-            fingerprint: self.plan.definition.fingerprint(),
-            input: written,
-            is_over: false,
-            progress: Progress::new(&self.plan.definition),
+            fingerprint: self.definition.graph.fingerprint(),
+            input: encoded_input,
+            is_finished: false,
+            progress: Progress::new(&self.definition.graph),
         };
-        let (number, mut batch) = (self.executor.begin(), Batch::default());
-        batch.put(SAGAS, number, postcard::to_allocvec(&head)?);
-        self.add(number, head, input, false);
-        write(&self.journal, batch, Told::Begun(id.to_owned()), ctx)
+        let (number, mut batch) = (self.executor.start_saga(), Batch::default());
+        batch.put(SAGAS_KEYSPACE, number, postcard::to_allocvec(&header)?);
+        self.insert_saga(number, header, input, false);
+        persist(
+            &self.journal,
+            batch,
+            ServiceMsg::StartPersisted(id.to_owned()),
+            ctx,
+        )
     }
 
     /// Returns the id by which services know a saga, or `None` if `name` has another input. The id
     /// includes the digest, so that concurrent starts with different inputs stay separate.
-    fn identity(&self, name: &str, digest: u64) -> Option<String> {
+    fn internal_id(&self, name: &str, digest: u64) -> Option<String> {
         if self.unreadable.contains(name) {
             return None;
         }
@@ -186,145 +203,161 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Service<I> {
             .map(|(id, _)| id.clone())
     }
 
-    fn standings(&self) -> Vec<Standing> {
-        let open = self.sagas.iter().filter(|(_, it)| !it.head.is_over);
-        let standing = |(id, known): (&String, &Known<I>)| {
-            let of = |wanted: fn(Option<&Fact<Bytes>>) -> bool| {
-                let steps = self.plan.definition.steps().enumerate();
-                let steps = steps.filter(|(step, _)| wanted(known.head.progress.get(*step)));
+    fn statuses(&self) -> Vec<SagaStatus> {
+        let active = self
+            .sagas
+            .iter()
+            .filter(|(_, entry)| !entry.header.is_finished);
+        let status_of = |(id, entry): (&String, &SagaEntry<I>)| {
+            let steps_where = |predicate: fn(Option<&StepStatus<Bytes>>) -> bool| {
+                let steps = self.definition.graph.steps().enumerate();
+                let steps = steps.filter(|(step, _)| predicate(entry.header.progress.get(*step)));
                 steps.map(|(_, name)| name.to_owned()).collect()
             };
-            Standing {
+            SagaStatus {
                 id: name_of(id).to_owned(),
-                done: of(|it| matches!(it, Some(Fact::Done(_)))),
-                undone: of(|it| matches!(it, Some(Fact::Undone))),
-                open: of(|it| it.is_none()),
+                completed: steps_where(|status| matches!(status, Some(StepStatus::Completed(_)))),
+                compensated: steps_where(|status| matches!(status, Some(StepStatus::Compensated))),
+                pending: steps_where(|status| status.is_none()),
             }
         };
-        open.map(standing).collect()
+        active.map(status_of).collect()
     }
 }
 
 /// Writes this down, and tells the service when it is durable.
-pub(super) fn write<I: Serialize + DeserializeOwned + Send + Sync + 'static>(
+pub(super) fn persist<I: Serialize + DeserializeOwned + Send + Sync + 'static>(
     journal: &Journal,
     batch: Batch,
-    then: Told<I>,
-    ctx: &mut Context<Service<I>>,
+    on_persisted: ServiceMsg<I>,
+    ctx: &mut Context<ChoreographyService<I>>,
 ) -> ActorResult {
     let journal = journal.clone();
     let write = async move { journal.write(batch).await };
-    ctx.pipe_to_self(write, |written| match written {
-        Ok(Ok(())) => then,
-        Ok(Err(error)) => Told::Failed(error.into()),
-        Err(failure) => Told::Failed(failure),
+    ctx.pipe_to_self(write, |result| match result {
+        Ok(Ok(())) => on_persisted,
+        Ok(Err(error)) => ServiceMsg::JournalFailed(error.into()),
+        Err(failure) => ServiceMsg::JournalFailed(failure),
     })?;
     Ok(())
 }
 
-impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Actor for Service<I> {
-    type Msg = Told<I>;
+impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Actor for ChoreographyService<I> {
+    type Msg = ServiceMsg<I>;
 
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
         self.topic
-            .subscribe_as(ctx, SlowSubscriber::Miss, Told::News)?;
-        for (number, head) in std::mem::take(&mut self.found) {
-            let (id, is_over) = (head.id.clone(), head.is_over);
-            let is_old = head.fingerprint != self.plan.definition.fingerprint();
-            let input = match self.plan.decode_input(name_of(&id), &head.input) {
-                Ok(input) if !is_old => input,
-                Err(error) if !is_over => return Err(error.into()),
-                Err(error) if !is_old => {
+            .subscribe_as(ctx, SlowSubscriber::Miss, ServiceMsg::Progress)?;
+        for (number, header) in std::mem::take(&mut self.recovered) {
+            let (id, is_finished) = (header.id.clone(), header.is_finished);
+            let is_outdated = header.fingerprint != self.definition.graph.fingerprint();
+            let input = match self.definition.decode_input(name_of(&id), &header.input) {
+                Ok(input) if !is_outdated => input,
+                Err(error) if !is_finished => return Err(error.into()),
+                Err(error) if !is_outdated => {
                     warn_unreadable(&error);
                     self.unreadable.insert(name_of(&id).to_owned());
                     continue;
                 }
                 // It has ended with another plan: nobody asks for it any more.
-                _ if self.executor.is_last(number) => continue,
+                _ if self.executor.is_latest(number) => continue,
                 _ => {
-                    forget(&self.journal, number).await?;
+                    delete_saga(&self.journal, number).await?;
                     continue;
                 }
             };
-            self.add(number, head, input, true);
-            match is_over {
-                true => self.ended.push_back(id),
+            self.insert_saga(number, header, input, true);
+            match is_finished {
+                true => self.finished.push_back(id),
                 false => {
-                    self.tell(&id, true).await;
-                    self.go_on(&id, ctx)?;
+                    self.publish_progress(&id, true).await;
+                    self.advance(&id, ctx)?;
                 }
             }
         }
-        ctx.set_interval("remind", REMIND, || Told::Remind)?;
+        ctx.set_interval("remind", SYNC_INTERVAL, || ServiceMsg::SyncTimer)?;
         Ok(())
     }
 
-    async fn handle(&mut self, told: Told<I>, ctx: &mut Context<Self>) -> ActorResult {
-        match told {
-            Told::Run(name, input, written, reply) => {
-                let Some(id) = self.identity(&name, input.digest) else {
+    async fn handle(&mut self, message: ServiceMsg<I>, ctx: &mut Context<Self>) -> ActorResult {
+        match message {
+            ServiceMsg::Run(name, input, encoded_input, reply) => {
+                let Some(id) = self.internal_id(&name, input.digest) else {
                     reply.send(None);
                     return Ok(());
                 };
                 if !self.sagas.contains_key(&id) {
-                    self.begin(&id, written, input, ctx)?;
+                    self.start_saga(&id, encoded_input, input, ctx)?;
                 }
-                if let Some(known) = self.sagas.get_mut(&id) {
-                    match known.head.progress.end().filter(|_| known.head.is_over) {
-                        Some(end) => reply.send(Some(end)),
-                        None => known.waiting.push(reply),
+                if let Some(entry) = self.sagas.get_mut(&id) {
+                    match entry
+                        .header
+                        .progress
+                        .outcome()
+                        .filter(|_| entry.header.is_finished)
+                    {
+                        Some(outcome) => reply.send(Some(outcome)),
+                        None => entry.waiters.push(reply),
                     }
                 }
                 Ok(())
             }
-            Told::Begun(id) => {
-                if let Some(known) = self.sagas.get_mut(&id) {
-                    known.is_kept = true;
+            ServiceMsg::StartPersisted(id) => {
+                if let Some(entry) = self.sagas.get_mut(&id) {
+                    entry.is_persisted = true;
                 }
-                self.tell(&id, false).await;
-                self.go_on(&id, ctx)
+                self.publish_progress(&id, false).await;
+                self.advance(&id, ctx)
             }
-            Told::News(news) => self.hear(Arc::unwrap_or_clone(news.0.0), ctx).await,
-            Told::Came(id, step, of, result, kept) => self.came(id, step, of, result, &kept, ctx),
-            Told::Written(id, step, fact) => {
-                if let Some(known) = self.sagas.get_mut(&id) {
-                    known.busy.remove(&step);
-                    known.attempts = 0;
-                    known.head.progress.learn(step, fact);
+            ServiceMsg::Progress(update) => {
+                self.handle_progress(Arc::unwrap_or_clone(update.0.0), ctx)
+                    .await
+            }
+            ServiceMsg::StepFinished(id, step, action, result, writes) => {
+                self.on_step_finished(id, step, action, result, &writes, ctx)
+            }
+            ServiceMsg::StepPersisted(id, step, status) => {
+                if let Some(entry) = self.sagas.get_mut(&id) {
+                    entry.steps_in_flight.remove(&step);
+                    entry.attempts = 0;
+                    entry.header.progress.record(step, status);
                 }
-                self.tell(&id, false).await;
-                self.go_on(&id, ctx)
+                self.publish_progress(&id, false).await;
+                self.advance(&id, ctx)
             }
-            Told::Over(id) => self.over(id).await,
-            Told::Due => {
-                let now = self.began.elapsed();
-                while let Some((id, step)) = self.again.pop_due(now) {
-                    if let Some(known) = self.sagas.get_mut(&id) {
-                        known.busy.remove(&step);
+            ServiceMsg::OutcomePersisted(id) => self.on_outcome_persisted(id).await,
+            ServiceMsg::RetryTimer => {
+                let now = self.started_at.elapsed();
+                while let Some((id, step)) = self.retries.pop_expired(now) {
+                    if let Some(entry) = self.sagas.get_mut(&id) {
+                        entry.steps_in_flight.remove(&step);
                     }
-                    self.go_on(&id, ctx)?;
+                    self.advance(&id, ctx)?;
                 }
-                self.wait(ctx)
+                self.set_retry_timer(ctx)
             }
-            Told::Remind => {
-                self.remind().await;
+            ServiceMsg::SyncTimer => {
+                self.sync_idle_sagas().await;
                 Ok(())
             }
-            Told::Open(reply) => {
-                reply.send(self.standings());
+            ServiceMsg::InFlight(reply) => {
+                reply.send(self.statuses());
                 Ok(())
             }
-            Told::Failed(failure) => Err(failure),
+            ServiceMsg::JournalFailed(failure) => Err(failure),
         }
     }
 }
 
 /// Takes a saga out of a journal. Should that be lost, it is known for longer.
-pub(super) async fn forget(journal: &Journal, saga: u64) -> ActorResult {
+pub(super) async fn delete_saga(journal: &Journal, saga: u64) -> ActorResult {
     let mut batch = Batch::default();
-    batch.remove(SAGAS, saga..=saga);
-    batch.remove(FACTS, saga << STEPS..(saga + 1) << STEPS);
-    drop(journal.begin(batch).await?);
+    batch.delete_range(SAGAS_KEYSPACE, saga..=saga);
+    batch.delete_range(
+        STEP_STATUS_KEYSPACE,
+        saga << STEP_INDEX_BITS..(saga + 1) << STEP_INDEX_BITS,
+    );
+    drop(journal.submit(batch).await?);
     Ok(())
 }
 
@@ -334,27 +367,28 @@ fn name_of(id: &str) -> &str {
 }
 
 /// What is in a journal: the sagas by their numbers, with what has become of the own steps.
-pub(super) async fn found(
+pub(super) async fn recover(
     journal: &Journal,
-    definition: &Definition,
-) -> Result<BTreeMap<u64, Head>, SagaError> {
-    let mut all: BTreeMap<u64, Head> = BTreeMap::new();
-    for (number, head) in journal.read_all(SAGAS).await? {
-        let head: Head = postcard::from_bytes(&head)?;
-        if !head.is_over && head.fingerprint != definition.fingerprint() {
-            return Err(SagaError::Changed {
-                id: name_of(&head.id).to_owned(),
-                plan: definition.name().to_owned(),
+    graph: &StepGraph,
+) -> Result<BTreeMap<u64, SagaHeader>, SagaError> {
+    let mut sagas: BTreeMap<u64, SagaHeader> = BTreeMap::new();
+    for (number, header) in journal.read_all(SAGAS_KEYSPACE).await? {
+        let header: SagaHeader = postcard::from_bytes(&header)?;
+        if !header.is_finished && header.fingerprint != graph.fingerprint() {
+            return Err(SagaError::DefinitionChanged {
+                id: name_of(&header.id).to_owned(),
+                definition: graph.name().to_owned(),
             });
         }
-        all.insert(number, head);
+        sagas.insert(number, header);
     }
-    for (place, fact) in journal.read_all(FACTS).await? {
-        let step = place & ((1 << STEPS) - 1);
-        if let Some(head) = all.get_mut(&(place >> STEPS)) {
-            head.progress
-                .learn(step as usize, postcard::from_bytes(&fact)?);
+    for (index, status) in journal.read_all(STEP_STATUS_KEYSPACE).await? {
+        let step = index & ((1 << STEP_INDEX_BITS) - 1);
+        if let Some(header) = sagas.get_mut(&(index >> STEP_INDEX_BITS)) {
+            header
+                .progress
+                .record(step as usize, postcard::from_bytes(&status)?);
         }
     }
-    Ok(all)
+    Ok(sagas)
 }

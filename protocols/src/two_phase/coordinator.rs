@@ -5,106 +5,132 @@ use std::time::Duration;
 
 use greenroom::{ActorResult, Context, Failure, Reply};
 use greenroom_protocols_core::two_phase::{
-    Aborted, Coordinator as Machine, Input, Output, Settings,
+    CommitError, Coordinator as Machine, CoordinatorInput, CoordinatorOutput, TwoPhaseConfig,
 };
 
-use super::book::{Book, Place};
-use super::caretaker::Office;
-use super::parties::{Mail, Name, Parties, Works};
-use crate::driver::{Drive, Driver, Host};
+use super::decision_log::{DecisionBackend, DecisionStore};
+use super::discovery::{EncodedOperations, PartyDirectory, PartyName, PeerEvent};
+use super::recovery::Recover;
+use crate::driver::{Driver, DriverMsg, Host};
 
 /// Somebody wants these to do their works, or none of them.
-pub(super) struct Begin {
-    pub(super) age: u32,
-    pub(super) works: BTreeMap<Name, Works>,
-    pub(super) end: Reply<Result<(), Aborted<Name>>>,
+pub(super) struct CommitRequest {
+    pub(super) conflict_retries: u32,
+    pub(super) operations: BTreeMap<PartyName, EncodedOperations>,
+    pub(super) reply: Reply<Result<(), CommitError<PartyName>>>,
 }
 
 /// What a coordinator is told besides what happens to its machine.
-pub(super) enum Heard {
-    Mail(Mail),
-    Begin(Begin),
+pub(super) enum CoordinatorMsg {
+    Peer(PeerEvent),
+    Commit(CommitRequest),
     /// What it has decided can't be written down.
-    Failed(Failure),
+    StoreFailed(Failure),
 }
 
 /// What is around the machine of a coordinator.
-pub(super) struct Chair {
-    parties: Parties,
-    book: Book,
+pub(super) struct CoordinatorHost {
+    directory: PartyDirectory,
+    store: DecisionStore,
     /// Who waits for the end of which transaction.
-    clients: BTreeMap<u64, Reply<Result<(), Aborted<Name>>>>,
-    next: u64,
+    waiters: BTreeMap<u64, Reply<Result<(), CommitError<PartyName>>>>,
+    last_request_id: u64,
 }
 
 /// A coordinator: where it writes down what it decides, and how long it waits for what.
-pub(super) struct Coordinates {
-    pub(super) place: Place,
-    pub(super) settings: Settings,
+pub(super) struct CoordinatorFactory {
+    pub(super) backend: DecisionBackend,
+    pub(super) config: TwoPhaseConfig,
     /// For a journal that is new.
-    pub(super) number: u64,
+    pub(super) new_journal_id: u64,
 }
 
-impl Office for Coordinates {
-    type Host = Chair;
+impl Recover for CoordinatorFactory {
+    type Host = CoordinatorHost;
 
-    async fn open(&self, name: &Name) -> Result<(Name, Driver<Chair>), Failure> {
-        let opened = Book::open(&self.place, name, self.number).await?;
-        let (me, settings) = (Name::clone(&opened.me), self.settings.clone());
-        let machine = Machine::open(Duration::ZERO, me, opened.epoch, opened.ledger, settings);
-        let chair = Chair {
-            parties: Parties::new(Name::clone(&opened.me)),
-            book: opened.book,
-            clients: BTreeMap::new(),
-            next: 0,
+    async fn recover(
+        &self,
+        name: &PartyName,
+    ) -> Result<(PartyName, Driver<CoordinatorHost>), Failure> {
+        let recovered = DecisionStore::open(&self.backend, name, self.new_journal_id).await?;
+        let (qualified_name, config) = (
+            PartyName::clone(&recovered.qualified_name),
+            self.config.clone(),
+        );
+        let machine = Machine::open(
+            Duration::ZERO,
+            qualified_name,
+            recovered.epoch,
+            recovered.log,
+            config,
+        );
+        let host = CoordinatorHost {
+            directory: PartyDirectory::new(PartyName::clone(&recovered.qualified_name)),
+            store: recovered.store,
+            waiters: BTreeMap::new(),
+            last_request_id: 0,
         };
-        Ok((opened.me, Driver::new(machine, chair)))
+        Ok((recovered.qualified_name, Driver::new(machine, host)))
     }
 }
 
-impl Host for Chair {
-    type Machine = Machine<Name, Works>;
-    type Message = Heard;
+impl Host for CoordinatorHost {
+    type Machine = Machine<PartyName, EncodedOperations>;
+    type Message = CoordinatorMsg;
 
     async fn started(&mut self, ctx: &mut Context<Driver<Self>>) -> ActorResult {
-        self.book.begin(ctx)?;
-        Parties::join(ctx, |mail| Drive::Host(Heard::Mail(mail)))
+        self.store.attach(ctx)?;
+        PartyDirectory::register(ctx, |event| DriverMsg::Host(CoordinatorMsg::Peer(event)))
     }
 
-    async fn told(
+    async fn handle_message(
         &mut self,
-        heard: Heard,
+        message: CoordinatorMsg,
         _: &Self::Machine,
         _: &mut Context<Driver<Self>>,
-    ) -> Result<Option<Input<Name, Works>>, Failure> {
-        Ok(match heard {
-            Heard::Mail(mail) => {
-                let read = self.parties.read(mail);
-                read.map(|(from, message)| Input::Received(from, message))
+    ) -> Result<Option<CoordinatorInput<PartyName, EncodedOperations>>, Failure> {
+        Ok(match message {
+            CoordinatorMsg::Peer(event) => {
+                let received = self.directory.receive(event);
+                received.map(|(from, message)| CoordinatorInput::Received(from, message))
             }
-            Heard::Begin(Begin { age, works, end }) => {
-                self.next += 1;
-                self.clients.insert(self.next, end);
-                let id = self.next;
-                Some(Input::Begin { id, age, works })
+            CoordinatorMsg::Commit(CommitRequest {
+                conflict_retries: age,
+                operations: works,
+                reply,
+            }) => {
+                self.last_request_id += 1;
+                self.waiters.insert(self.last_request_id, reply);
+                let id = self.last_request_id;
+                Some(CoordinatorInput::Begin {
+                    id,
+                    conflict_retries: age,
+                    operations: works,
+                })
             }
-            Heard::Failed(failure) => return Err(failure),
+            CoordinatorMsg::StoreFailed(failure) => return Err(failure),
         })
     }
 
-    async fn perform(
+    async fn handle_output(
         &mut self,
-        output: Output<Name, Works>,
+        output: CoordinatorOutput<PartyName, EncodedOperations>,
         ctx: &mut Context<Driver<Self>>,
     ) -> ActorResult {
         match output {
-            Output::Send(to, message) => self.parties.send(&to, message),
-            Output::Persist { number, record, .. } => {
-                self.book.write(number, record, ctx).await?;
+            CoordinatorOutput::Send(to, message) => self.directory.send(&to, message),
+            CoordinatorOutput::Persist {
+                seq: number,
+                record,
+                ..
+            } => {
+                self.store.write(number, record, ctx).await?;
             }
-            Output::Decided(id, end) => {
-                let client = self.clients.remove(&id);
-                client.into_iter().for_each(|it| it.send(end.clone()));
+            CoordinatorOutput::Decided(id, outcome) => {
+                let waiter = self.waiters.remove(&id);
+                waiter
+                    .into_iter()
+                    .for_each(|reply| reply.send(outcome.clone()));
             }
         }
         Ok(())

@@ -2,30 +2,34 @@
 
 use std::collections::BTreeSet;
 
-use greenroom_protocols_core::two_phase::{Presumption, Terms};
+use greenroom_protocols_core::two_phase::{PrepareInfo, Presumption};
 
-use super::parties::Name;
-use super::{Entry, TransactionId};
+use super::discovery::PartyName;
+use super::{ParticipantRecord, TransactionId};
 
 /// The most bytes of such a name.
-const LONGEST: usize = 199;
+const MAX_GID_LEN: usize = 199;
 
 /// How the names of a participant's transactions begin.
-pub(super) fn beginning(party: &str) -> String {
-    format!("greenroom/{party}/")
+pub(super) fn gid_prefix(participant: &str) -> String {
+    format!("greenroom/{participant}/")
 }
 
 /// The name of a transaction, with as many of the other participants as there is room for: those it
 /// can ask what has become of it.
-pub(super) fn write(party: &str, id: &TransactionId, terms: &Terms<Name>) -> String {
-    let presumption = match terms.presumption {
+pub(super) fn encode_gid(
+    participant: &str,
+    id: &TransactionId,
+    info: &PrepareInfo<PartyName>,
+) -> String {
+    let presumption = match info.presumption {
         Presumption::Abort => 'a',
         Presumption::Commit => 'c',
     };
-    let beginning = beginning(party);
-    let mut gid = format!("{beginning}{id}/{}/{presumption}/", terms.mark);
-    for other in &terms.others {
-        if gid.len() + other.len() < LONGEST {
+    let prefix = gid_prefix(participant);
+    let mut gid = format!("{prefix}{id}/{}/{presumption}/", info.low_watermark);
+    for other in &info.other_participants {
+        if gid.len() + other.len() < MAX_GID_LEN {
             gid.push_str(other);
             gid.push(',');
         }
@@ -34,28 +38,28 @@ pub(super) fn write(party: &str, id: &TransactionId, terms: &Terms<Name>) -> Str
 }
 
 /// What this participant has written so; `None` if somebody else has.
-pub(super) fn read(party: &str, gid: &str) -> Option<Entry> {
-    let mut parts = gid.strip_prefix(&beginning(party))?.split('/');
+pub(super) fn decode_gid(participant: &str, gid: &str) -> Option<ParticipantRecord> {
+    let mut parts = gid.strip_prefix(&gid_prefix(participant))?.split('/');
     let id = TransactionId {
         coordinator: parts.next()?.into(),
         epoch: parts.next()?.parse().ok()?,
         number: parts.next()?.parse().ok()?,
     };
-    let mark = parts.next()?.parse().ok()?;
+    let low_watermark = parts.next()?.parse().ok()?;
     let presumption = match parts.next()? {
         "a" => Presumption::Abort,
         "c" => Presumption::Commit,
         _ => return None,
     };
-    let others = parts.next()?.split(',').filter(|it| !it.is_empty());
-    let others: BTreeSet<Name> = others.map(Name::from).collect();
-    let terms = Terms {
-        mark,
-        age: 0,
+    let others = parts.next()?.split(',').filter(|name| !name.is_empty());
+    let others: BTreeSet<PartyName> = others.map(PartyName::from).collect();
+    let info = PrepareInfo {
+        low_watermark,
+        conflict_retries: 0,
         presumption,
-        others,
+        other_participants: others,
     };
-    Some(Entry::Prepared(id, terms))
+    Some(ParticipantRecord::Prepared(id, info))
 }
 
 #[cfg(test)]
@@ -63,24 +67,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_names_leave_room_for_another_participant() {
-        let name = |letter: &str| -> Name { letter.repeat(40).into() };
+    fn gid_with_longest_names_fits_one_other_participant() {
+        let name = |letter: &str| -> PartyName { letter.repeat(40).into() };
         let id = TransactionId {
             coordinator: name("c"),
             epoch: u64::MAX,
             number: u64::MAX,
         };
-        let terms = Terms {
-            mark: u64::MAX,
-            age: 0,
+        let info = PrepareInfo {
+            low_watermark: u64::MAX,
+            conflict_retries: 0,
             presumption: Presumption::Commit,
-            others: [name("x"), name("y")].into(),
+            other_participants: [name("x"), name("y")].into(),
         };
-        let gid = write(&name("p"), &id, &terms);
-        assert!(gid.len() <= LONGEST, "{gid}");
+        let gid = encode_gid(&name("p"), &id, &info);
+        assert!(gid.len() <= MAX_GID_LEN, "{gid}");
         let others = [name("x")].into();
-        let entry = Entry::Prepared(id, Terms { others, ..terms });
-        assert_eq!(read(&name("p"), &gid), Some(entry));
-        assert_eq!(read("p", &gid), None);
+        let record = ParticipantRecord::Prepared(
+            id,
+            PrepareInfo {
+                other_participants: others,
+                ..info
+            },
+        );
+        assert_eq!(decode_gid(&name("p"), &gid), Some(record));
+        assert_eq!(decode_gid("p", &gid), None);
     }
 }

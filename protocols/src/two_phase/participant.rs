@@ -5,159 +5,172 @@ use std::time::Duration;
 
 use greenroom::codec;
 use greenroom::{ActorResult, Context, Failure, Reply};
-use greenroom_protocols_core::two_phase::{Decision, Participant as Machine, Settings, Task, Told};
+use greenroom_protocols_core::two_phase::{
+    Decision, Participant as Machine, ParticipantInput, ParticipantOutput, TwoPhaseConfig,
+};
 use tokio::time::sleep;
 
-use super::caretaker::Office;
-use super::parties::{Mail, Name, Parties, Works};
-use super::port::Participant;
-use super::{Entry, Refusal, TransactionId, Vote};
-use crate::driver::{Drive, Driver, Host};
+use super::discovery::{EncodedOperations, PartyDirectory, PartyName, PeerEvent};
+use super::recovery::Recover;
+use super::resource::ResourceManager;
+use super::{NoVoteReason, ParticipantRecord, TransactionId, Vote};
+use crate::driver::{Driver, DriverMsg, Host};
 
 /// In so many transactions a participant takes part at a time, whatever it is set to: each may have
 /// a task. With as many under way what nobody waits for is done at once.
-const MOST: usize = 5_000;
+const MAX_IN_FLIGHT: usize = 5_000;
 
 /// Between two looks whether all has an end.
-const PAUSE: Duration = Duration::from_millis(5);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// What a participant is told besides what happens to its machine.
-pub(super) enum Heard {
-    Mail(Mail),
+pub(super) enum ParticipantMsg {
+    Peer(PeerEvent),
     /// This has become of what it wanted done, if its machine wants to know.
-    Done(Result<Option<Told<Name, Works>>, Failure>),
+    TaskFinished(Result<Option<ParticipantInput<PartyName, EncodedOperations>>, Failure>),
     /// Somebody has decided in place of a coordinator.
-    Resolve(TransactionId, Decision, Reply<()>),
+    ResolveHeuristically(TransactionId, Decision, Reply<()>),
     /// Somebody wants to know when nothing is in doubt or under way.
-    Settle(Reply<()>),
+    WaitIdle(Reply<()>),
 }
 
 /// What is around the machine of a participant.
-pub(super) struct Member<P> {
-    participant: Arc<P>,
-    parties: Parties,
+pub(super) struct ParticipantHost<P> {
+    resource: Arc<P>,
+    directory: PartyDirectory,
     /// How many works are under way.
-    busy: usize,
+    tasks_in_flight: usize,
 }
 
 /// A participant, and how long it waits for what.
-pub(super) struct Participates<P>(pub(super) Arc<P>, pub(super) Settings);
+pub(super) struct ParticipantFactory<P>(pub(super) Arc<P>, pub(super) TwoPhaseConfig);
 
-impl<P: Participant> Office for Participates<P> {
-    type Host = Member<P>;
+impl<P: ResourceManager> Recover for ParticipantFactory<P> {
+    type Host = ParticipantHost<P>;
 
-    async fn open(&self, name: &Name) -> Result<(Name, Driver<Member<P>>), Failure> {
-        let Self(participant, settings) = self;
-        let saved = participant.open(name).await?;
-        let mut settings = settings.clone();
-        settings.most = settings.most.min(MOST);
-        let machine = Machine::open(Duration::ZERO, saved, settings);
-        let member = Member {
-            participant: Arc::clone(participant),
-            parties: Parties::new(Arc::clone(name)),
-            busy: 0,
+    async fn recover(
+        &self,
+        name: &PartyName,
+    ) -> Result<(PartyName, Driver<ParticipantHost<P>>), Failure> {
+        let Self(resource, config) = self;
+        let log = resource.recover(name).await?;
+        let mut config = config.clone();
+        config.max_in_flight = config.max_in_flight.min(MAX_IN_FLIGHT);
+        let machine = Machine::open(Duration::ZERO, log, config);
+        let host = ParticipantHost {
+            resource: Arc::clone(resource),
+            directory: PartyDirectory::new(Arc::clone(name)),
+            tasks_in_flight: 0,
         };
-        Ok((Name::clone(name), Driver::new(machine, member)))
+        Ok((PartyName::clone(name), Driver::new(machine, host)))
     }
 }
 
-impl<P: Participant> Member<P> {
+impl<P: ResourceManager> ParticipantHost<P> {
     /// Does this beside what else happens.
-    fn begin(
+    fn spawn_task(
         &mut self,
-        work: impl Future<Output = Result<Option<Told<Name, Works>>, Failure>> + Send + 'static,
+        task: impl Future<
+            Output = Result<Option<ParticipantInput<PartyName, EncodedOperations>>, Failure>,
+        > + Send
+        + 'static,
         ctx: &mut Context<Driver<Self>>,
     ) -> ActorResult {
-        self.busy += 1;
-        ctx.pipe_to_self(work, |done| {
-            Drive::Host(Heard::Done(done.unwrap_or_else(Err)))
+        self.tasks_in_flight += 1;
+        ctx.pipe_to_self(task, |result| {
+            DriverMsg::Host(ParticipantMsg::TaskFinished(result.unwrap_or_else(Err)))
         })?;
         Ok(())
     }
 
     fn prepare(
         &mut self,
-        entry: Entry,
-        works: &Works,
+        record: ParticipantRecord,
+        operations: &EncodedOperations,
         ctx: &mut Context<Driver<Self>>,
     ) -> ActorResult {
-        let id = entry.id().clone();
-        let works = works
+        let id = record.id().clone();
+        let operations = operations
             .iter()
-            .map(|work| codec::decode(work, 1, |stored| stored.unsupported()));
-        let works: Result<Vec<P::Work>, _> = works.collect();
-        let participant = Arc::clone(&self.participant);
+            .map(|operation| codec::decode(operation, 1, |stored| stored.unsupported()));
+        let operations: Result<Vec<P::Operation>, _> = operations.collect();
+        let resource = Arc::clone(&self.resource);
         let prepare = async move {
-            let vote = match works {
-                Ok(works) => participant.prepare(entry, works).await?,
-                Err(error) => Vote::No(Refusal::Declined(error.to_string())),
+            let vote = match operations {
+                Ok(operations) => resource.prepare(record, operations).await?,
+                Err(error) => Vote::No(NoVoteReason::Declined(error.to_string())),
             };
-            Ok(Some(Told::Prepared(id, vote)))
+            Ok(Some(ParticipantInput::Prepared(id, vote)))
         };
-        self.begin(prepare, ctx)
+        self.spawn_task(prepare, ctx)
     }
 }
 
-impl<P: Participant> Host for Member<P> {
-    type Machine = Machine<Name, Works>;
-    type Message = Heard;
+impl<P: ResourceManager> Host for ParticipantHost<P> {
+    type Machine = Machine<PartyName, EncodedOperations>;
+    type Message = ParticipantMsg;
 
     async fn started(&mut self, ctx: &mut Context<Driver<Self>>) -> ActorResult {
-        Parties::join(ctx, |mail| Drive::Host(Heard::Mail(mail)))
+        PartyDirectory::register(ctx, |event| DriverMsg::Host(ParticipantMsg::Peer(event)))
     }
 
-    async fn told(
+    async fn handle_message(
         &mut self,
-        heard: Heard,
+        message: ParticipantMsg,
         machine: &Self::Machine,
         ctx: &mut Context<Driver<Self>>,
-    ) -> Result<Option<Told<Name, Works>>, Failure> {
-        match heard {
-            Heard::Mail(mail) => {
-                let read = self.parties.read(mail);
-                Ok(read.map(|(from, message)| Told::Received(from, message)))
+    ) -> Result<Option<ParticipantInput<PartyName, EncodedOperations>>, Failure> {
+        match message {
+            ParticipantMsg::Peer(event) => {
+                let received = self.directory.receive(event);
+                Ok(received.map(|(from, message)| ParticipantInput::Received(from, message)))
             }
-            Heard::Done(done) => {
-                self.busy -= 1;
-                done
+            ParticipantMsg::TaskFinished(result) => {
+                self.tasks_in_flight -= 1;
+                result
             }
-            Heard::Resolve(id, decision, reply) => {
+            ParticipantMsg::ResolveHeuristically(id, decision, reply) => {
                 reply.send(());
-                Ok(Some(Told::Resolved(id, decision)))
+                Ok(Some(ParticipantInput::HeuristicDecision(id, decision)))
             }
-            Heard::Settle(reply) => {
-                match self.busy == 0 && machine.is_idle() {
+            ParticipantMsg::WaitIdle(reply) => {
+                match self.tasks_in_flight == 0 && machine.is_idle() {
                     true => reply.send(()),
-                    false => {
-                        drop(ctx.pipe_to_self(sleep(PAUSE), |_| Drive::Host(Heard::Settle(reply)))?)
-                    }
+                    false => drop(ctx.pipe_to_self(sleep(IDLE_POLL_INTERVAL), |_| {
+                        DriverMsg::Host(ParticipantMsg::WaitIdle(reply))
+                    })?),
                 }
                 Ok(None)
             }
         }
     }
 
-    async fn perform(
+    async fn handle_output(
         &mut self,
-        task: Task<Name, Works>,
+        output: ParticipantOutput<PartyName, EncodedOperations>,
         ctx: &mut Context<Driver<Self>>,
     ) -> ActorResult {
-        match task {
-            Task::Send(to, message) => self.parties.send(&to, message),
-            Task::Prepare(entry, works) => self.prepare(entry, &works, ctx)?,
-            Task::Finish { entry, is_forced } => {
-                let participant = Arc::clone(&self.participant);
+        match output {
+            ParticipantOutput::Send(to, message) => self.directory.send(&to, message),
+            ParticipantOutput::Prepare(record, operations) => {
+                self.prepare(record, &operations, ctx)?
+            }
+            ParticipantOutput::Finish {
+                record: entry,
+                is_forced,
+            } => {
+                let resource = Arc::clone(&self.resource);
                 let id = entry.id().clone();
                 let finish = async move {
-                    participant.finish(entry, is_forced).await?;
-                    Ok(is_forced.then_some(Told::Finished(id)))
+                    resource.finish(entry, is_forced).await?;
+                    Ok(is_forced.then_some(ParticipantInput::Finished(id)))
                 };
-                match self.busy >= MOST && !is_forced {
+                match self.tasks_in_flight >= MAX_IN_FLIGHT && !is_forced {
                     true => drop(finish.await?),
-                    false => self.begin(finish, ctx)?,
+                    false => self.spawn_task(finish, ctx)?,
                 }
             }
-            Task::Lost(id) => tracing::error!(
+            ParticipantOutput::PreparedStateLost(id) => tracing::error!(
                 transaction = %id,
                 "it is committed, and nothing is known of it here: what was kept is lost or older. \
                  Once that is mended, or can't be, resolve it"

@@ -5,19 +5,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom::{ActorRef, AskError, SpawnError, System};
-use greenroom_protocols_core::two_phase::{Decision, Participant as Machine, Settings};
+use greenroom_protocols_core::two_phase::{Decision, Participant as Machine, TwoPhaseConfig};
 
 use super::TransactionId;
-use super::caretaker::{Care, Caretaker};
-use super::participant::{Heard, Member, Participates};
-use super::parties::{Name, Party, Works};
-use super::port::Participant;
-use crate::driver::Drive;
+use super::discovery::{EncodedOperations, ParticipantKey, PartyName};
+use super::participant::{ParticipantFactory, ParticipantHost, ParticipantMsg};
+use super::recovery::{RecoveryMsg, RecoverySupervisor};
+use super::resource::ResourceManager;
+use crate::driver::DriverMsg;
 
 /// A participant that takes part in transactions, until its system ends. Cheap to clone.
-pub struct Seat<P: Participant> {
-    participant: Arc<P>,
-    caretaker: ActorRef<Care<Member<P>>>,
+pub struct Participant<P: ResourceManager> {
+    resource: Arc<P>,
+    supervisor: ActorRef<RecoveryMsg<ParticipantHost<P>>>,
 }
 
 /// A transaction whose end a participant does not know yet, and has to wait for.
@@ -26,14 +26,14 @@ pub struct InDoubt {
     /// Which one. Its coordinator knows its end, or will decide it.
     pub id: TransactionId,
     /// Who takes part in it too, and may know its end.
-    pub others: Vec<Name>,
+    pub other_participants: Vec<PartyName>,
     /// For how long it has been in doubt here, in this life.
-    pub since: Duration,
+    pub age: Duration,
     /// What nobody else can use meanwhile.
     pub locks: Vec<String>,
 }
 
-impl<W> Party<W> {
+impl<W> ParticipantKey<W> {
     /// Takes part in transactions under this name.
     ///
     /// # Errors
@@ -43,22 +43,22 @@ impl<W> Party<W> {
     /// # Cancel safety
     ///
     /// Dropped, it takes no part.
-    pub async fn open<P: Participant<Work = W>>(
+    pub async fn open<P: ResourceManager<Operation = W>>(
         &self,
         system: &System,
-        participant: Arc<P>,
-        settings: Settings,
-    ) -> Result<Seat<P>, SpawnError> {
-        let participates = Participates(Arc::clone(&participant), settings);
-        let caretaker = Caretaker::spawn(system, self.name(), participates).await?;
-        Ok(Seat {
-            participant,
-            caretaker,
+        resource: Arc<P>,
+        config: TwoPhaseConfig,
+    ) -> Result<Participant<P>, SpawnError> {
+        let factory = ParticipantFactory(Arc::clone(&resource), config);
+        let supervisor = RecoverySupervisor::spawn(system, self.name(), factory).await?;
+        Ok(Participant {
+            resource,
+            supervisor,
         })
     }
 }
 
-impl<P: Participant> Seat<P> {
+impl<P: ResourceManager> Participant<P> {
     /// The transactions whose end it does not know, and what they have locked: the oldest first.
     ///
     /// # Errors
@@ -69,20 +69,23 @@ impl<P: Participant> Seat<P> {
     ///
     /// Looking changes nothing.
     pub async fn in_doubt(&self) -> Result<Vec<InDoubt>, AskError> {
-        let look = Drive::look(|machine: &Machine<Name, Works>, now| {
-            let in_doubt = machine.in_doubt().map(|doubt| InDoubt {
-                id: doubt.id.clone(),
-                others: doubt.others.iter().cloned().collect(),
-                since: now.saturating_sub(doubt.since),
+        let query = DriverMsg::query(|machine: &Machine<PartyName, EncodedOperations>, now| {
+            let in_doubt = machine.in_doubt().map(|transaction| InDoubt {
+                id: transaction.id.clone(),
+                other_participants: transaction.other_participants.iter().cloned().collect(),
+                age: now.saturating_sub(transaction.since),
                 locks: Vec::new(),
             });
             in_doubt.collect::<Vec<_>>()
         });
-        let mut in_doubt = self.caretaker.ask(|reply| Care::Pass(look(reply))).await?;
-        for doubt in &mut in_doubt {
-            doubt.locks = self.participant.locks(&doubt.id).await;
+        let mut in_doubt = self
+            .supervisor
+            .ask(|reply| RecoveryMsg::Forward(query(reply)))
+            .await?;
+        for transaction in &mut in_doubt {
+            transaction.locks = self.resource.locks(&transaction.id).await;
         }
-        in_doubt.sort_by_key(|it| std::cmp::Reverse(it.since));
+        in_doubt.sort_by_key(|transaction| std::cmp::Reverse(transaction.age));
         Ok(in_doubt)
     }
 
@@ -98,9 +101,17 @@ impl<P: Participant> Seat<P> {
     /// # Cancel safety
     ///
     /// Dropped, it may end so or not.
-    pub async fn resolve(&self, id: TransactionId, decision: Decision) -> Result<(), AskError> {
-        let resolve = |reply| Care::Pass(Drive::Host(Heard::Resolve(id, decision, reply)));
-        self.caretaker.ask(resolve).await
+    pub async fn resolve_heuristically(
+        &self,
+        id: TransactionId,
+        decision: Decision,
+    ) -> Result<(), AskError> {
+        let resolve = |reply| {
+            RecoveryMsg::Forward(DriverMsg::Host(ParticipantMsg::ResolveHeuristically(
+                id, decision, reply,
+            )))
+        };
+        self.supervisor.ask(resolve).await
     }
 
     /// Waits until nothing is in doubt, and nothing under way: after a restart, or before a look at
@@ -113,23 +124,26 @@ impl<P: Participant> Seat<P> {
     /// # Cancel safety
     ///
     /// Waiting changes nothing.
-    pub async fn settled(&self) -> Result<(), AskError> {
-        let settle = |reply| Care::Pass(Drive::Host(Heard::Settle(reply)));
-        self.caretaker.ask(settle).timeout(Duration::MAX).await
+    pub async fn wait_idle(&self) -> Result<(), AskError> {
+        let wait_idle =
+            |reply| RecoveryMsg::Forward(DriverMsg::Host(ParticipantMsg::WaitIdle(reply)));
+        self.supervisor.ask(wait_idle).timeout(Duration::MAX).await
     }
 }
 
-impl<P: Participant> Clone for Seat<P> {
+impl<P: ResourceManager> Clone for Participant<P> {
     fn clone(&self) -> Self {
         Self {
-            participant: Arc::clone(&self.participant),
-            caretaker: self.caretaker.clone(),
+            resource: Arc::clone(&self.resource),
+            supervisor: self.supervisor.clone(),
         }
     }
 }
 
-impl<P: Participant> fmt::Debug for Seat<P> {
+impl<P: ResourceManager> fmt::Debug for Participant<P> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Seat").field(&self.caretaker.path()).finish()
+        f.debug_tuple("Seat")
+            .field(&self.supervisor.path())
+            .finish()
     }
 }

@@ -1,4 +1,4 @@
-//! [`Transactions`]: has several participants do something, or none of them.
+//! [`Coordinator`]: has several participants do something, or none of them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,32 +8,33 @@ use std::time::Duration;
 use greenroom::codec::{self, CodecError};
 use greenroom::supervision::Backoff;
 use greenroom::{ActorRef, AskError, Outcome, SpawnError, System};
-use greenroom_protocols_core::two_phase::{Aborted, Refusal, Settings};
+use greenroom_protocols_core::two_phase::{CommitError, NoVoteReason, TwoPhaseConfig};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 use tokio::time::{Instant, sleep};
 
-use super::book::Place;
-use super::caretaker::{Care, Caretaker};
-use super::coordinator::{Begin, Chair, Coordinates, Heard};
-use super::decisions::Decisions;
-use super::parties::{InvalidName, Name, Party, Works, checked};
-use crate::driver::Drive;
+use super::coordinator::{CommitRequest, CoordinatorFactory, CoordinatorHost, CoordinatorMsg};
+use super::decision_log::DecisionBackend;
+use super::decisions::DecisionLog;
+use super::discovery::{EncodedOperations, InvalidName, ParticipantKey, PartyName, validate_name};
+use super::recovery::{RecoveryMsg, RecoverySupervisor};
+use crate::driver::DriverMsg;
 use crate::journal::Journal;
-use crate::log::Log;
+use crate::replicated_log::ReplicatedLog;
 
 /// After a transaction was refused, since others have locked what it needs. They take about a
 /// millisecond.
-const PAUSE: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_millis(200);
+const CONFLICT_BACKOFF: RangeInclusive<Duration> =
+    Duration::from_millis(1)..=Duration::from_millis(200);
 
 /// Has several participants do something, or none of them, and decides which. Cheap to clone.
 #[derive(Clone)]
-pub struct Transactions {
-    coordinator: ActorRef<Care<Chair>>,
+pub struct Coordinator {
+    supervisor: ActorRef<RecoveryMsg<CoordinatorHost>>,
     system: System,
     /// For so long a transaction is begun again.
-    patience: Duration,
+    conflict_retry_timeout: Duration,
 }
 
 /// Why a transaction was not committed.
@@ -41,49 +42,51 @@ pub struct Transactions {
 #[non_exhaustive]
 pub enum TransactionError {
     /// This participant can't do its part. Nobody does anything.
-    #[error("{by} refuses: {why}")]
+    #[error("{participant} refuses: {reason}")]
     Refused {
         /// Who.
-        by: String,
+        participant: String,
         /// Why.
-        why: Refusal,
+        reason: NoVoteReason,
     },
     /// These have not said in time that they can do their parts. Nobody does anything.
     #[error("there is no word in time of {}", .0.join(", "))]
-    Silent(Vec<String>),
+    PrepareTimeout(Vec<String>),
     /// There is more to do than there is room for. Nobody does anything.
     #[error("the coordinator has too much to do")]
-    Busy,
+    Overloaded,
     /// The coordinator has ended. Nobody does anything.
     #[error("the coordinator has ended")]
-    Ended,
+    CoordinatorStopped,
     /// The coordinator was lost, or the only participant does not answer. The transaction is done
     /// at all its participants, or at none.
     #[error("whether it was committed is not known: who decides is lost")]
     Unknown,
     /// An operation cannot be encoded and read back. The transaction was not started.
     #[error("the operation was refused: {0}")]
-    Work(#[from] CodecError),
+    Encode(#[from] CodecError),
     /// There can't be a participant of this name.
     #[error(transparent)]
-    Name(#[from] InvalidName),
+    InvalidName(#[from] InvalidName),
 }
 
-impl From<Aborted<Name>> for TransactionError {
-    fn from(aborted: Aborted<Name>) -> Self {
-        match aborted {
-            Aborted::Refused(by, why) => Self::Refused {
-                by: by.to_string(),
-                why,
+impl From<CommitError<PartyName>> for TransactionError {
+    fn from(error: CommitError<PartyName>) -> Self {
+        match error {
+            CommitError::Refused(participant, reason) => Self::Refused {
+                participant: participant.to_string(),
+                reason,
             },
-            Aborted::Busy => Self::Busy,
-            Aborted::Unknown(_) => Self::Unknown,
-            Aborted::Silent(who) => Self::Silent(who.iter().map(ToString::to_string).collect()),
+            CommitError::Overloaded => Self::Overloaded,
+            CommitError::Unknown(_) => Self::Unknown,
+            CommitError::PrepareTimeout(participants) => {
+                Self::PrepareTimeout(participants.iter().map(ToString::to_string).collect())
+            }
         }
     }
 }
 
-impl Transactions {
+impl Coordinator {
     /// Goes on with all transactions in this journal, which nobody else uses, and begins new ones,
     /// as the coordinator of this name. Participants know it by that: it is no one else's.
     ///
@@ -98,12 +101,12 @@ impl Transactions {
         system: &System,
         name: &str,
         journal: Journal,
-        settings: Settings,
+        config: TwoPhaseConfig,
     ) -> Result<Self, SpawnError> {
-        checked(name).map_err(|error| SpawnError::Failed(error.into()))?;
+        validate_name(name).map_err(|error| SpawnError::Failed(error.into()))?;
         let journal = journal.claim(&format!("coordinator {name:?}")).await;
         let journal = journal.map_err(|error| SpawnError::Failed(error.into()))?;
-        Self::at(system, name, Place::Journal(journal), settings).await
+        Self::spawn(system, name, DecisionBackend::Journal(journal), config).await
     }
 
     /// As [`open`](Self::open), with a log in place of the journal: if this node is gone, another
@@ -117,31 +120,31 @@ impl Transactions {
     /// # Cancel safety
     ///
     /// Dropped, nothing has begun.
-    pub async fn on(
+    pub async fn open_replicated(
         system: &System,
         name: &str,
-        log: &Log<Decisions>,
-        settings: Settings,
+        log: &ReplicatedLog<DecisionLog>,
+        config: TwoPhaseConfig,
     ) -> Result<Self, SpawnError> {
-        Self::at(system, name, Place::Log(log.clone()), settings).await
+        Self::spawn(system, name, DecisionBackend::Log(log.clone()), config).await
     }
 
-    async fn at(
+    async fn spawn(
         system: &System,
         name: &str,
-        place: Place,
-        settings: Settings,
+        backend: DecisionBackend,
+        config: TwoPhaseConfig,
     ) -> Result<Self, SpawnError> {
-        let patience = settings.votes;
-        let coordinates = Coordinates {
-            place,
-            settings,
-            number: system.random(),
+        let conflict_retry_timeout = config.prepare_timeout;
+        let factory = CoordinatorFactory {
+            backend,
+            config,
+            new_journal_id: system.random(),
         };
         Ok(Self {
-            coordinator: Caretaker::spawn(system, name, coordinates).await?,
+            supervisor: RecoverySupervisor::spawn(system, name, factory).await?,
             system: system.clone(),
-            patience,
+            conflict_retry_timeout,
         })
     }
 
@@ -149,25 +152,35 @@ impl Transactions {
     pub fn begin(&self) -> Transaction<'_> {
         Transaction {
             coordinator: self,
-            works: BTreeMap::new(),
+            operations: BTreeMap::new(),
             error: None,
         }
     }
 
-    async fn commit(&self, age: u32, works: BTreeMap<Name, Works>) -> Result<(), TransactionError> {
-        let begin = |end| Care::Pass(Drive::Host(Heard::Begin(Begin { age, works, end })));
-        let asked = self.coordinator.ask(begin).timeout(Duration::MAX).await;
-        match asked {
-            Ok(end) => Ok(end?),
-            Err(error) => Err(unanswered(&error)),
+    async fn commit(
+        &self,
+        conflict_retries: u32,
+        operations: BTreeMap<PartyName, EncodedOperations>,
+    ) -> Result<(), TransactionError> {
+        let request = |reply| {
+            RecoveryMsg::Forward(DriverMsg::Host(CoordinatorMsg::Commit(CommitRequest {
+                conflict_retries,
+                operations,
+                reply,
+            })))
+        };
+        let response = self.supervisor.ask(request).timeout(Duration::MAX).await;
+        match response {
+            Ok(outcome) => Ok(outcome?),
+            Err(error) => Err(map_ask_error(&error)),
         }
     }
 }
 
-fn unanswered(error: &AskError) -> TransactionError {
+fn map_ask_error(error: &AskError) -> TransactionError {
     match error.outcome() {
-        _ if matches!(error, AskError::Stopped) => TransactionError::Ended,
-        Outcome::Refused => TransactionError::Busy,
+        _ if matches!(error, AskError::Stopped) => TransactionError::CoordinatorStopped,
+        Outcome::Refused => TransactionError::Overloaded,
         _ => TransactionError::Unknown,
     }
 }
@@ -175,19 +188,26 @@ fn unanswered(error: &AskError) -> TransactionError {
 /// What several participants are to do, or none of them.
 #[must_use = "nothing begins before `commit`"]
 pub struct Transaction<'a> {
-    coordinator: &'a Transactions,
-    works: BTreeMap<Name, Works>,
+    coordinator: &'a Coordinator,
+    operations: BTreeMap<PartyName, EncodedOperations>,
     /// Why one of them can't be asked for.
     error: Option<CodecError>,
 }
 
 impl Transaction<'_> {
     /// Asks somebody to do this, after what it was asked for before.
-    pub fn ask<W: Serialize + DeserializeOwned>(mut self, whom: &Party<W>, work: &W) -> Self {
-        match codec::encode(1, work) {
-            Ok(work) => {
-                let works = self.works.entry(whom.name().into()).or_default();
-                works.push(work.into());
+    pub fn enlist<W: Serialize + DeserializeOwned>(
+        mut self,
+        participant: &ParticipantKey<W>,
+        operation: &W,
+    ) -> Self {
+        match codec::encode(1, operation) {
+            Ok(operation) => {
+                let operations = self
+                    .operations
+                    .entry(participant.name().into())
+                    .or_default();
+                operations.push(operation.into());
             }
             Err(error) => self.error = Some(error),
         }
@@ -207,37 +227,42 @@ impl Transaction<'_> {
     ///
     /// Dropped, it may be done or not, by all or by none.
     pub async fn commit(self) -> Result<(), TransactionError> {
-        let Transactions {
-            system, patience, ..
+        let Coordinator {
+            system,
+            conflict_retry_timeout: patience,
+            ..
         } = self.coordinator;
-        for name in self.works.keys() {
-            checked(name)?;
+        for name in self.operations.keys() {
+            validate_name(name)?;
         }
         if let Some(error) = self.error {
             return Err(error.into());
         }
-        let (begun, backoff) = (Instant::now(), Backoff::exponential(PAUSE));
-        let mut age = 0;
+        let (started_at, backoff) = (Instant::now(), Backoff::exponential(CONFLICT_BACKOFF));
+        let mut conflict_retries = 0;
         loop {
-            let end = self.coordinator.commit(age, self.works.clone()).await;
+            let outcome = self
+                .coordinator
+                .commit(conflict_retries, self.operations.clone())
+                .await;
             let is_conflict = |error: &TransactionError| {
-                let conflict = Refusal::Conflict;
-                matches!(error, TransactionError::Refused { why, .. } if *why == conflict)
+                let conflict = NoVoteReason::LockConflict;
+                matches!(error, TransactionError::Refused { reason, .. } if *reason == conflict)
             };
-            if !end.as_ref().is_err_and(is_conflict) || begun.elapsed() >= *patience {
-                return end;
+            if !outcome.as_ref().is_err_and(is_conflict) || started_at.elapsed() >= *patience {
+                return outcome;
             }
-            let chance = f64::from(system.random() as u32) / f64::from(u32::MAX);
-            sleep(backoff.delay(age, None, chance)).await;
-            age += 1;
+            let jitter = f64::from(system.random() as u32) / f64::from(u32::MAX);
+            sleep(backoff.delay(conflict_retries, None, jitter)).await;
+            conflict_retries += 1;
         }
     }
 }
 
-impl fmt::Debug for Transactions {
+impl fmt::Debug for Coordinator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Transactions")
-            .field(&self.coordinator.path())
+            .field(&self.supervisor.path())
             .finish()
     }
 }
@@ -245,7 +270,7 @@ impl fmt::Debug for Transactions {
 impl fmt::Debug for Transaction<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Transaction")
-            .field(&self.works.keys())
+            .field(&self.operations.keys())
             .finish()
     }
 }

@@ -8,163 +8,185 @@ use std::time::Duration;
 use futures::future::{join, join_all};
 use greenroom::System;
 use greenroom::remote::NodeBuilder;
-use greenroom::testkit::{self, Cluster, for_seeds, run_cluster};
-use greenroom_protocols::journal::{Disk, Journal, Journals, MemoryStorage};
+use greenroom::testkit::{self, TestCluster, for_seeds, run_cluster};
+use greenroom_protocols::journal::{Journal, JournalStore, MemoryDisk, MemoryStorage};
 use greenroom_protocols::membership::Membership;
-use greenroom_protocols::saga::{Call, Choreography, End, Plan, SagaError, StepError};
+use greenroom_protocols::saga::{
+    Choreography, SagaDefinition, SagaError, SagaOutcome, StepContext, StepError,
+};
 use tokio::time::{Instant, sleep, timeout};
 
 const NODES: [&str; 3] = ["hotel", "flight", "bank"];
 
 /// On this shelf each service has what it does for which trip.
-const TRIPS: u8 = 16;
+const TRIPS_KEYSPACE: u8 = 16;
 
-async fn book(trip: Call<u64>) -> Result<(), StepError> {
+async fn book(ctx: StepContext<u64>) -> Result<(), StepError> {
     sleep(Duration::from_millis(5)).await;
-    if trip.key().step == "flight" && trip.input().is_multiple_of(5) {
+    if ctx.idempotency_key().step == "flight" && ctx.input().is_multiple_of(5) {
         return Err(StepError::Refused("there is no seat".to_owned()));
     }
-    trip.keep(TRIPS, *trip.input(), vec![1]);
+    ctx.persist_with_step(TRIPS_KEYSPACE, *ctx.input(), vec![1]);
     Ok(())
 }
 
-async fn cancel(trip: Call<u64>) -> Result<(), StepError> {
-    trip.keep(TRIPS, *trip.input(), vec![0]);
+async fn cancel(ctx: StepContext<u64>) -> Result<(), StepError> {
+    ctx.persist_with_step(TRIPS_KEYSPACE, *ctx.input(), vec![0]);
     Ok(())
 }
 
-fn trip() -> Plan<u64> {
-    let trip = Plan::named("trip")
+fn trip_definition() -> SagaDefinition<u64> {
+    let builder = SagaDefinition::builder("trip")
         .compensatable("hotel", [], book, cancel)
         .compensatable("flight", [], book, cancel)
         .retriable("bank", ["hotel", "flight"], book);
-    trip.build().expect("it can be")
+    builder.build().expect("it can be")
 }
 
-type Lives = Rc<RefCell<BTreeMap<&'static str, (Choreography<u64>, Journal)>>>;
+type Services = Rc<RefCell<BTreeMap<&'static str, (Choreography<u64>, Journal)>>>;
 
-async fn start(cluster: &Cluster) -> Lives {
-    let lives = Lives::default();
+async fn start_services(cluster: &TestCluster) -> Services {
+    let services = Services::default();
     for name in NODES {
-        let (lives, disk) = (Rc::clone(&lives), Disk::default());
+        let (services, disk) = (Rc::clone(&services), MemoryDisk::default());
         let start = async move |system: System, node: NodeBuilder| {
             let node = node.start(&system).await.expect("a node starts");
-            let membership = Membership::of(&node).address(name).seeds(NODES);
+            let membership = Membership::builder(&node)
+                .advertise_address(name)
+                .seeds(NODES);
             membership.start(&system).await.expect("it begins");
-            let journals = Journals::open(&system, "journals", MemoryStorage::on(&disk)).await;
-            let journal = journals.expect("it opens").journal(1);
-            let trips = Choreography::join(&system, trip(), [name], journal.clone()).await;
+            let store =
+                JournalStore::open(&system, "journals", MemoryStorage::with_disk(&disk)).await;
+            let journal = store.expect("it opens").journal(1);
+            let trips =
+                Choreography::open(&system, trip_definition(), [name], journal.clone()).await;
             let trips = trips.expect("it is the same plan");
             trips.share(&node).await.expect("there is room");
-            lives.borrow_mut().insert(name, (trips, journal));
+            services.borrow_mut().insert(name, (trips, journal));
         };
         cluster.start(name, start).await;
     }
-    lives
+    services
 }
 
 #[test]
-fn trips_are_booked_everywhere_or_nowhere_in_any_storm() {
-    let (done, undone) = (Cell::new(0), Cell::new(0));
+fn trips_are_booked_atomically_under_random_faults() {
+    let (booked_count, cancelled_count) = (Cell::new(0), Cell::new(0));
     for_seeds(0..8, |seed| {
         run_cluster(seed, async |cluster| {
-            let lives = start(cluster).await;
-            let (begun, last) = (Instant::now(), Cell::new(0));
+            let services = start_services(cluster).await;
+            let (start_time, last_trip) = (Instant::now(), Cell::new(0));
             let client = async |name| {
-                while begun.elapsed() < Duration::from_secs(60) {
+                while start_time.elapsed() < Duration::from_secs(60) {
                     sleep(Duration::from_millis(500)).await;
-                    last.set(last.get() + 1);
-                    let (trips, _) = lives.borrow()[name].clone();
+                    last_trip.set(last_trip.get() + 1);
+                    let (trips, _) = services.borrow()[name].clone();
                     // Its node may die before it has told anybody.
-                    let _ = trips.run(format!("trip {}", last.get()), last.get()).await;
+                    let _ = trips
+                        .run(format!("trip {}", last_trip.get()), last_trip.get())
+                        .await;
                 }
             };
             let clients = join_all(NODES.map(client));
-            join(cluster.storm(Duration::from_secs(60), &NODES), clients).await;
+            join(
+                cluster.inject_random_faults(Duration::from_secs(60), &NODES),
+                clients,
+            )
+            .await;
             for name in NODES {
-                let (trips, _) = lives.borrow()[name].clone();
-                while !trips.open().await.expect("it is there").is_empty() {
+                let (trips, _) = services.borrow()[name].clone();
+                while !trips.in_flight().await.expect("it is there").is_empty() {
                     sleep(Duration::from_secs(1)).await;
                 }
             }
             let mut booked: BTreeMap<u64, Vec<u8>> = BTreeMap::new();
             for name in NODES {
-                let (_, journal) = lives.borrow()[name].clone();
-                for (trip, record) in journal.read_all(TRIPS).await.expect("it can be read") {
+                let (_, journal) = services.borrow()[name].clone();
+                for (trip, record) in journal
+                    .read_all(TRIPS_KEYSPACE)
+                    .await
+                    .expect("it can be read")
+                {
                     booked.entry(trip).or_default().extend(record);
                 }
             }
-            for (trip, services) in booked {
-                let is_booked = services.iter().sum::<u8>() == 3;
+            for (trip, statuses) in booked {
+                let is_booked = statuses.iter().sum::<u8>() == 3;
                 assert!(
-                    is_booked || services.iter().sum::<u8>() == 0,
-                    "{trip}: {services:?}"
+                    is_booked || statuses.iter().sum::<u8>() == 0,
+                    "{trip}: {statuses:?}"
                 );
                 assert_eq!(is_booked, !trip.is_multiple_of(5), "{trip}");
-                let count = if is_booked { &done } else { &undone };
+                let count = if is_booked {
+                    &booked_count
+                } else {
+                    &cancelled_count
+                };
                 count.set(count.get() + 1);
             }
         });
     });
-    let (done, undone) = (done.get(), undone.get());
+    let (booked_count, cancelled_count) = (booked_count.get(), cancelled_count.get());
     assert!(
-        done > 150 && undone > 30,
-        "{done} were booked, {undone} not"
+        booked_count > 150 && cancelled_count > 30,
+        "{booked_count} were booked, {cancelled_count} not"
     );
 }
 
 #[test]
-fn a_saga_has_the_same_end_wherever_it_was_begun_and_can_be_seen() {
+fn all_services_see_the_same_outcome_and_in_flight_status() {
     run_cluster(1, async |cluster| {
-        let lives = start(cluster).await;
-        let trips = |name| lives.borrow()[name].0.clone();
+        let services = start_services(cluster).await;
+        let trips = |name| services.borrow()[name].0.clone();
         let runs = NODES.map(async |name| trips(name).run("one", 1).await.ok());
-        assert_eq!(join_all(runs).await, [Some(End::Completed); 3]);
+        assert_eq!(join_all(runs).await, [Some(SagaOutcome::Completed); 3]);
         cluster.kill("flight");
         let run = trips("hotel");
         let run = tokio::spawn(async move { run.run("two", 2).await.ok() });
         sleep(Duration::from_secs(5)).await;
-        let open = trips("bank").open().await.expect("it is there");
-        let [standing] = &open[..] else {
-            panic!("{open:?}")
+        let in_flight = trips("bank").in_flight().await.expect("it is there");
+        let [status] = &in_flight[..] else {
+            panic!("{in_flight:?}")
         };
         assert_eq!(
-            (&*standing.id, &standing.done[..]),
+            (&*status.id, &status.completed[..]),
             ("two", &["hotel".to_owned()][..])
         );
-        assert_eq!(standing.open, ["flight", "bank"]);
+        assert_eq!(status.pending, ["flight", "bank"]);
         cluster.restart("flight").await;
-        assert_eq!(run.await.ok().flatten(), Some(End::Completed));
+        assert_eq!(run.await.ok().flatten(), Some(SagaOutcome::Completed));
         let system = System::new("other");
-        let journals = Journals::open(&system, "journals", MemoryStorage::default()).await;
-        let journal = journals.expect("it opens").journal(1);
-        let unknown = Choreography::join(&system, trip(), ["car"], journal).await;
+        let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
+        let journal = store.expect("it opens").journal(1);
+        let unknown = Choreography::open(&system, trip_definition(), ["car"], journal).await;
         assert!(
-            matches!(unknown, Err(SagaError::Unknown { .. })),
+            matches!(unknown, Err(SagaError::UnknownStep { .. })),
             "{unknown:?}"
         );
     });
 }
 
 #[test]
-fn a_service_goes_on_with_no_other_plan_than_its_sagas_have() {
+fn service_rejects_changed_definition_while_sagas_are_in_flight() {
     testkit::run(1, async |system| {
-        let disk = Disk::default();
-        let journals = Journals::open(&system, "journals", MemoryStorage::on(&disk)).await;
-        let journal = journals.expect("it opens").journal(1);
+        let disk = MemoryDisk::default();
+        let store = JournalStore::open(&system, "journals", MemoryStorage::with_disk(&disk)).await;
+        let journal = store.expect("it opens").journal(1);
         // Nobody does the other steps, so it stays open.
-        let trips = Choreography::join(&system, trip(), ["hotel"], journal.clone()).await;
+        let trips =
+            Choreography::open(&system, trip_definition(), ["hotel"], journal.clone()).await;
         let trips = trips.expect("it is new");
         let run = timeout(Duration::from_secs(1), trips.run("one", 1)).await;
         assert!(run.is_err(), "{run:?}");
-        let other = Plan::named("trip").compensatable("hotel", [], book, cancel);
-        let other = other.build().expect("it can be");
+        let changed_definition =
+            SagaDefinition::builder("trip").compensatable("hotel", [], book, cancel);
+        let changed_definition = changed_definition.build().expect("it can be");
         let system = System::new("next");
-        let journals = Journals::open(&system, "journals", MemoryStorage::on(&disk)).await;
-        let journal = journals.expect("it opens").journal(1);
-        let changed = Choreography::join(&system, other, ["hotel"], journal).await;
+        let store = JournalStore::open(&system, "journals", MemoryStorage::with_disk(&disk)).await;
+        let journal = store.expect("it opens").journal(1);
+        let changed = Choreography::open(&system, changed_definition, ["hotel"], journal).await;
         assert!(
-            matches!(changed, Err(SagaError::Changed { .. })),
+            matches!(changed, Err(SagaError::DefinitionChanged { .. })),
             "{changed:?}"
         );
     });

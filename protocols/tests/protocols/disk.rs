@@ -1,4 +1,4 @@
-//! [`Cached`]: a disk that can lose its power.
+//! [`FaultyDisk`]: a disk that can lose its power.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -11,132 +11,137 @@ use redb::StorageBackend;
 
 /// A disk with a cache that is written to it by a sync.
 #[derive(Debug, Clone)]
-pub(crate) struct Cached(Arc<Mutex<State>>);
+pub(crate) struct FaultyDisk(Arc<Mutex<State>>);
 
 #[derive(Debug)]
 struct State {
-    disk: Vec<u8>,
-    seen: Vec<u8>,
+    durable: Vec<u8>,
+    visible: Vec<u8>,
     /// What was written since the last sync, by page.
-    cache: BTreeSet<usize>,
+    dirty_sectors: BTreeSet<usize>,
     rng: ChaCha8Rng,
     /// After so many writes and syncs all fail.
-    left: u64,
+    ops_until_failure: u64,
     /// So many bytes fit onto it.
-    room: u64,
+    capacity: u64,
 }
 
 /// What a disk writes as a whole.
-const SECTOR: usize = 512;
+const SECTOR_SIZE: usize = 512;
 
 impl State {
-    fn step(&mut self) -> Result<(), io::Error> {
-        self.left = self.left.saturating_sub(1);
-        match self.left {
+    fn count_operation(&mut self) -> Result<(), io::Error> {
+        self.ops_until_failure = self.ops_until_failure.saturating_sub(1);
+        match self.ops_until_failure {
             0 => Err(io::Error::other("there is no power")),
             _ => Ok(()),
         }
     }
 }
 
-impl Cached {
+impl FaultyDisk {
     pub(crate) fn new(seed: u64) -> Self {
         Self(Arc::new(Mutex::new(State {
-            disk: Vec::new(),
-            seen: Vec::new(),
-            cache: BTreeSet::new(),
+            durable: Vec::new(),
+            visible: Vec::new(),
+            dirty_sectors: BTreeSet::new(),
             rng: ChaCha8Rng::seed_from_u64(seed),
-            left: u64::MAX,
-            room: u64::MAX,
+            ops_until_failure: u64::MAX,
+            capacity: u64::MAX,
         })))
     }
 
-    pub(crate) fn fail_soon(&self) {
+    pub(crate) fn schedule_power_loss(&self) {
         let mut state = self.0.lock();
-        state.left = 5 + u64::from(state.rng.next_u32() % 200);
+        state.ops_until_failure = 5 + u64::from(state.rng.next_u32() % 200);
     }
 
     /// The process dies: it writes nothing more, and all that it was told to be durable is there.
     pub(crate) fn kill(&self) {
-        self.0.lock().left = 0;
+        self.0.lock().ops_until_failure = 0;
     }
 
     /// Another disk with the same on it but for one bit, of those that hold something.
-    pub(crate) fn rotten(&self, seed: u64) -> Self {
-        let mut disk = self.0.lock().disk.clone();
+    pub(crate) fn with_flipped_bit(&self, seed: u64) -> Self {
+        let mut bytes = self.0.lock().durable.clone();
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         loop {
-            let at = rng.next_u64() as usize % disk.len();
-            if disk[at] != 0 {
-                disk[at] ^= 1 << (rng.next_u32() % 8);
+            let offset = rng.next_u64() as usize % bytes.len();
+            if bytes[offset] != 0 {
+                bytes[offset] ^= 1 << (rng.next_u32() % 8);
                 break;
             }
         }
-        let rotten = Self::new(seed);
-        rotten.0.lock().seen.clone_from(&disk);
-        rotten.0.lock().disk = disk;
-        rotten
+        let corrupted = Self::new(seed);
+        corrupted.0.lock().visible.clone_from(&bytes);
+        corrupted.0.lock().durable = bytes;
+        corrupted
     }
 
     /// Lets no more than so many bytes fit onto it.
-    pub(crate) fn limit(&self, room: u64) {
-        self.0.lock().room = room;
+    pub(crate) fn set_capacity(&self, capacity: u64) {
+        self.0.lock().capacity = capacity;
     }
 
     /// Some sectors were written by then, and others not.
     pub(crate) fn power_on(&self) {
         let state = &mut *self.0.lock();
-        state.disk.resize(state.seen.len().max(state.disk.len()), 0);
-        for sector in std::mem::take(&mut state.cache) {
-            let end = (sector + SECTOR).min(state.seen.len());
+        state
+            .durable
+            .resize(state.visible.len().max(state.durable.len()), 0);
+        for sector in std::mem::take(&mut state.dirty_sectors) {
+            let end = (sector + SECTOR_SIZE).min(state.visible.len());
             if sector < end && state.rng.next_u32().is_multiple_of(2) {
-                state.disk[sector..end].copy_from_slice(&state.seen[sector..end]);
+                state.durable[sector..end].copy_from_slice(&state.visible[sector..end]);
             }
         }
-        state.seen.clone_from(&state.disk);
-        state.left = u64::MAX;
+        state.visible.clone_from(&state.durable);
+        state.ops_until_failure = u64::MAX;
     }
 }
 
-impl StorageBackend for Cached {
+impl StorageBackend for FaultyDisk {
     fn len(&self) -> Result<u64, io::Error> {
-        Ok(self.0.lock().seen.len() as u64)
+        Ok(self.0.lock().visible.len() as u64)
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), io::Error> {
-        let (from, state) = (offset as usize, self.0.lock());
-        out.copy_from_slice(&state.seen[from..from + out.len()]);
+        let (start, state) = (offset as usize, self.0.lock());
+        out.copy_from_slice(&state.visible[start..start + out.len()]);
         Ok(())
     }
 
     fn set_len(&self, length: u64) -> Result<(), io::Error> {
         let mut state = self.0.lock();
-        state.step()?;
-        if length > state.room {
+        state.count_operation()?;
+        if length > state.capacity {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        state.seen.resize(length as usize, 0);
+        state.visible.resize(length as usize, 0);
         Ok(())
     }
 
     fn sync_data(&self) -> Result<(), io::Error> {
         let mut state = self.0.lock();
-        state.step()?;
+        state.count_operation()?;
         let State {
-            disk, seen, cache, ..
+            durable,
+            visible,
+            dirty_sectors,
+            ..
         } = &mut *state;
-        disk.clone_from(seen);
-        cache.clear();
+        durable.clone_from(visible);
+        dirty_sectors.clear();
         Ok(())
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> Result<(), io::Error> {
-        let (from, mut state) = (offset as usize, self.0.lock());
-        state.step()?;
-        state.seen[from..from + data.len()].copy_from_slice(data);
-        let first = from / SECTOR * SECTOR;
-        let sectors = (first..from + data.len()).step_by(SECTOR);
-        state.cache.extend(sectors);
+        let (start, mut state) = (offset as usize, self.0.lock());
+        state.count_operation()?;
+        state.visible[start..start + data.len()].copy_from_slice(data);
+        let first_sector = start / SECTOR_SIZE * SECTOR_SIZE;
+        let sectors = (first_sector..start + data.len()).step_by(SECTOR_SIZE);
+        state.dirty_sectors.extend(sectors);
         Ok(())
     }
 }

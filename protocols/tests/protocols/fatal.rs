@@ -12,7 +12,7 @@ pub(crate) fn run<T>(seed: u64, test: impl AsyncFnOnce(System) -> T) -> T {
         let result = test(system.clone()).await;
         if let Err(error) = system.shutdown().await {
             assert!(
-                error.abandoned.is_empty() && error.hooks.is_empty(),
+                error.abandoned.is_empty() && error.failed_hooks.is_empty(),
                 "{error}"
             );
         }

@@ -2,16 +2,16 @@
 
 mod choreography;
 mod disk;
-mod entities;
-mod events;
+mod event_sourcing;
 mod fatal;
 mod inspect;
 mod journal;
-mod log;
 mod membership;
 mod operations;
 #[cfg(feature = "postgres")]
 mod postgres;
+mod replicated_log;
 mod saga;
+mod sharding;
+mod stored_values;
 mod two_phase;
-mod values;

@@ -4,32 +4,33 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom::testkit::Authority;
+use greenroom::testkit::TestCa;
 use greenroom::{ActorResult, Failure, System};
-use greenroom_protocols::events::{self, PostgresEvents};
-use greenroom_protocols::journal::{Batch, Journal, JournalError, Journals, PostgresStorage};
+use greenroom_protocols::event_sourcing::{self, PostgresEventStore};
+use greenroom_protocols::journal::{Batch, Journal, JournalError, JournalStore, PostgresStorage};
 use greenroom_protocols::postgres::Postgres;
-use greenroom_protocols::saga::{End, Plan, Sagas};
+use greenroom_protocols::saga::{Orchestrator, SagaDefinition, SagaOutcome};
 use greenroom_protocols::two_phase::{
-    Database, Party, Seat, Settings, SqlWork, TransactionError, Transactions,
+    Coordinator, Participant, ParticipantKey, PostgresResource, SqlOperation, TransactionError,
+    TwoPhaseConfig,
 };
 use greenroom_support::postgres::Server;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 use tokio_postgres::{Client, NoTls};
 
-const NORTH: Party<Sql> = Party::named("north");
-const SOUTH: Party<Sql> = Party::named("south");
-const PREPARED: &str = "SELECT count(*) FROM pg_prepared_xacts";
-const ITEMS: &str = "SELECT count(*) FROM items";
+const NORTH: ParticipantKey<Sql> = ParticipantKey::from_static("north");
+const SOUTH: ParticipantKey<Sql> = ParticipantKey::from_static("south");
+const COUNT_PREPARED: &str = "SELECT count(*) FROM pg_prepared_xacts";
+const COUNT_ITEMS: &str = "SELECT count(*) FROM items";
 
 /// Runs statements. Errors are swallowed if they contain `-- ignore`.
 #[derive(Serialize, Deserialize)]
 struct Sql(String);
 
-impl SqlWork for Sql {
-    async fn perform(&self, database: &Client) -> ActorResult {
-        let result = database.batch_execute(&self.0).await;
+impl SqlOperation for Sql {
+    async fn execute(&self, client: &Client) -> ActorResult {
+        let result = client.batch_execute(&self.0).await;
         if self.0.contains("-- ignore") {
             Ok(())
         } else {
@@ -39,13 +40,13 @@ impl SqlWork for Sql {
 }
 
 async fn connect(server: &Server) -> Result<Client, Failure> {
-    let (client, connection) = tokio_postgres::connect(&server.address(), NoTls).await?;
+    let (client, connection) = tokio_postgres::connect(&server.connection_string(), NoTls).await?;
     tokio::spawn(connection);
     Ok(client)
 }
 
 async fn start(options: &str) -> Result<(Server, Client), Failure> {
-    let server = Server::with(&format!("-c max_prepared_transactions=50 {options}"))
+    let server = Server::start_with_options(&format!("-c max_prepared_transactions=50 {options}"))
         .expect("PostgreSQL is installed");
     let client = connect(&server).await?;
     client.batch_execute("SET statement_timeout = 0").await?;
@@ -65,11 +66,11 @@ async fn wait_for_count(client: &Client, query: &str, expected: i64) -> ActorRes
     timeout(Duration::from_secs(30), poll).await.expect(query)
 }
 
-async fn journals(url: &str) -> Result<(System, Journals), Failure> {
+async fn open_store(url: &str) -> Result<(System, JournalStore), Failure> {
     let system = System::new("shop");
     let storage = PostgresStorage::open(&Postgres::new(url)?).await?;
-    let journals = Journals::open(&system, "journals", storage).await?;
-    Ok((system, journals))
+    let store = JournalStore::open(&system, "journals", storage).await?;
+    Ok((system, store))
 }
 
 async fn put(journal: &Journal, index: u64, byte: u8) -> Result<(), JournalError> {
@@ -81,23 +82,32 @@ async fn put(journal: &Journal, index: u64, byte: u8) -> Result<(), JournalError
 /// A process with a coordinator and two participants, all in one database.
 struct Shop {
     system: System,
-    journals: Journals,
-    bank: Transactions,
-    north: Seat<Database<Sql>>,
+    store: JournalStore,
+    coordinator: Coordinator,
+    north: Participant<PostgresResource<Sql>>,
 }
 
 impl Shop {
     async fn open(url: &str, name: &str) -> Result<Self, Failure> {
-        let ((system, journals), postgres) = (journals(url).await?, Postgres::new(url)?);
-        let bank =
-            Transactions::open(&system, name, journals.journal(name), Settings::default()).await?;
-        let database = || Arc::new(Database::new(&postgres));
-        let north = NORTH.open(&system, database(), Settings::default()).await?;
-        SOUTH.open(&system, database(), Settings::default()).await?;
+        let ((system, store), postgres) = (open_store(url).await?, Postgres::new(url)?);
+        let coordinator = Coordinator::open(
+            &system,
+            name,
+            store.journal(name),
+            TwoPhaseConfig::default(),
+        )
+        .await?;
+        let resource = || Arc::new(PostgresResource::new(&postgres));
+        let north = NORTH
+            .open(&system, resource(), TwoPhaseConfig::default())
+            .await?;
+        SOUTH
+            .open(&system, resource(), TwoPhaseConfig::default())
+            .await?;
         Ok(Self {
             system,
-            journals,
-            bank,
+            store,
+            coordinator,
             north,
         })
     }
@@ -105,11 +115,11 @@ impl Shop {
     /// Inserts `id` through north and `-id` through south, which then runs `extra`.
     async fn insert(&self, id: i32, extra: &str) -> Result<(), TransactionError> {
         let insert = |id: i32| Sql(format!("INSERT INTO items VALUES ({id})"));
-        self.bank
+        self.coordinator
             .begin()
-            .ask(&NORTH, &insert(id))
-            .ask(&SOUTH, &insert(-id))
-            .ask(&SOUTH, &Sql(extra.into()))
+            .enlist(&NORTH, &insert(id))
+            .enlist(&SOUTH, &insert(-id))
+            .enlist(&SOUTH, &Sql(extra.into()))
             .commit()
             .await
     }
@@ -117,40 +127,44 @@ impl Shop {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires PostgreSQL"]
-async fn sagas_and_coordinators_resume_after_a_crash_of_the_server() -> ActorResult {
+async fn sagas_and_coordinators_resume_after_a_server_crash() -> ActorResult {
     let (server, _) = start("").await?;
-    let shop = Shop::open(&server.address(), "bank").await?;
-    let plan = Plan::<u32>::named("order")
+    let shop = Shop::open(&server.connection_string(), "bank").await?;
+    let definition = SagaDefinition::<u32>::builder("order")
         .retriable("ship", [], async |_| Ok(()))
         .build()?;
-    let sagas = Sagas::open(&shop.system, plan, shop.journals.journal("orders")).await?;
+    let orchestrator =
+        Orchestrator::open(&shop.system, definition, shop.store.journal("orders")).await?;
     shop.insert(1, "").await?;
     server.kill();
     assert!(
-        timeout(Duration::from_millis(500), sagas.run("1", 1))
+        timeout(Duration::from_millis(500), orchestrator.run("1", 1))
             .await
             .is_err()
     );
-    server.begin();
-    assert_eq!(sagas.run("1", 1).await?, End::Completed);
+    server.start_process();
+    assert_eq!(orchestrator.run("1", 1).await?, SagaOutcome::Completed);
     shop.insert(2, "").await?;
-    wait_for_count(&connect(&server).await?, ITEMS, 4).await
+    wait_for_count(&connect(&server).await?, COUNT_ITEMS, 4).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires PostgreSQL"]
-async fn a_journal_write_whose_response_is_lost_counts_once() -> ActorResult {
+async fn journal_write_with_lost_response_is_applied_once() -> ActorResult {
     let (server, admin) = start("").await?;
-    let journal = journals(&server.address()).await?.1.journal("orders");
+    let journal = open_store(&server.connection_string())
+        .await?
+        .1
+        .journal("orders");
     put(&journal, 0, 0).await?;
     require_standby(&admin, "absent").await?;
     // The commit is durable locally when its connection is cut.
-    let cut = "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity
+    let terminate_sql = "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity
         WHERE wait_event = 'SyncRep' AND query = 'COMMIT'";
     let mut batch = Batch::default();
     batch.put(0, 0, vec![1]);
-    let mut written = journal.begin(batch).await?;
-    wait_for_count(&admin, cut, 1).await?;
+    let mut written = journal.submit(batch).await?;
+    wait_for_count(&admin, terminate_sql, 1).await?;
     let early = timeout(Duration::from_secs(1), &mut written).await;
     assert!(early.is_err(), "acknowledged without the standby");
     require_standby(&admin, "").await?;
@@ -169,9 +183,15 @@ async fn a_journal_write_whose_response_is_lost_counts_once() -> ActorResult {
 #[ignore = "requires PostgreSQL"]
 async fn a_process_that_has_read_a_journal_can_take_it_over() -> ActorResult {
     let (server, _) = start("").await?;
-    let active = journals(&server.address()).await?.1.journal("orders");
+    let active = open_store(&server.connection_string())
+        .await?
+        .1
+        .journal("orders");
     let active = active.claim("test").await?;
-    let standby = journals(&server.address()).await?.1.journal("orders");
+    let standby = open_store(&server.connection_string())
+        .await?
+        .1
+        .journal("orders");
     standby.read_all(0).await?;
     put(&active, 0, 1).await?;
     put(&standby.claim("test").await?, 1, 2).await?;
@@ -185,7 +205,7 @@ async fn a_process_that_has_read_a_journal_can_take_it_over() -> ActorResult {
 #[ignore = "requires PostgreSQL"]
 async fn a_small_range_does_not_scan_the_whole_journal() -> ActorResult {
     let (server, admin) = start("").await?;
-    let (system, all) = journals(&server.address()).await?;
+    let (system, all) = open_store(&server.connection_string()).await?;
     let (journal, mut batch) = (all.journal("orders"), Batch::default());
     (0..20_000).for_each(|index| batch.put(0, index, vec![1]));
     journal.write(batch).await?;
@@ -193,7 +213,7 @@ async fn a_small_range_does_not_scan_the_whole_journal() -> ActorResult {
     for index in 0..50 {
         assert_eq!(journal.read(0, index..=index).await?.len(), 1);
         let mut batch = Batch::default();
-        batch.remove(0, index..=index);
+        batch.delete_range(0, index..=index);
         journal.write(batch).await?;
     }
     // A backend publishes its statistics when it exits.
@@ -230,10 +250,13 @@ async fn require_standby(admin: &Client, name: &str) -> ActorResult {
 async fn behind_pgbouncer_a_second_owner_fences_the_first() -> ActorResult {
     let (server, admin) = start("").await?;
     let pooler = server.pgbouncer();
-    let (system, first) = journals(&pooler.address).await?;
+    let (system, first) = open_store(&pooler.connection_string).await?;
     let first = first.journal("orders").claim("test").await?;
     put(&first, 0, 1).await?;
-    let second = journals(&pooler.address).await?.1.journal("orders");
+    let second = open_store(&pooler.connection_string)
+        .await?
+        .1
+        .journal("orders");
     let busy = first.clone();
     tokio::spawn(async move { while put(&busy, 0, 1).await.is_ok() {} });
     let second = second.claim("test").await?;
@@ -243,9 +266,9 @@ async fn behind_pgbouncer_a_second_owner_fences_the_first() -> ActorResult {
     assert!(error.contains(r#"taken over journal "orders""#), "{error}");
     assert_eq!(second.read_all(0).await?, [(0, vec![1]), (1, vec![2])]);
 
-    let first = Shop::open(&pooler.address, "first").await?;
+    let first = Shop::open(&pooler.connection_string, "first").await?;
     first.insert(1, "").await?;
-    let second = Shop::open(&pooler.address, "second").await?;
+    let second = Shop::open(&pooler.connection_string, "second").await?;
     assert!(first.insert(2, "").await.is_err());
     assert!(
         first
@@ -256,7 +279,7 @@ async fn behind_pgbouncer_a_second_owner_fences_the_first() -> ActorResult {
             .contains("is fenced")
     );
     second.insert(3, "").await?;
-    wait_for_count(&admin, ITEMS, 4).await?;
+    wait_for_count(&admin, COUNT_ITEMS, 4).await?;
     wait_for_count(
         &admin,
         "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'",
@@ -270,21 +293,24 @@ async fn behind_pgbouncer_a_second_owner_fences_the_first() -> ActorResult {
 async fn behind_pgbouncer_writes_are_durable_despite_asynchronous_commit() -> ActorResult {
     let (server, _) = start("-c synchronous_commit=off -c wal_writer_delay=10s").await?;
     let pooler = server.pgbouncer();
-    let postgres = Postgres::new(&pooler.address)?;
+    let postgres = Postgres::new(&pooler.connection_string)?;
     let open = async || {
         Arc::new(
-            PostgresEvents::open(&System::new("shop"), "accounts", &postgres)
+            PostgresEventStore::open(&System::new("shop"), "accounts", &postgres)
                 .await
                 .unwrap(),
         )
     };
-    events::conforms("accounts", open).await;
-    let journal = journals(&pooler.address).await?.1.journal("orders");
+    event_sourcing::run_conformance_suite("accounts", open).await;
+    let journal = open_store(&pooler.connection_string)
+        .await?
+        .1
+        .journal("orders");
     for index in 0..30 {
         put(&journal, index, 1).await?;
     }
     server.kill();
-    server.begin();
+    server.start_process();
     assert_eq!(journal.read_all(0).await?.len(), 30);
     Ok(())
 }
@@ -293,7 +319,7 @@ async fn behind_pgbouncer_writes_are_durable_despite_asynchronous_commit() -> Ac
 #[ignore = "requires PostgreSQL and PgBouncer"]
 async fn statement_timeout_does_not_cut_phase_two_short() -> ActorResult {
     let (server, admin) = start("-c statement_timeout=1s").await?;
-    let error = Shop::open(&server.pgbouncer().address, "bank")
+    let error = Shop::open(&server.pgbouncer().connection_string, "bank")
         .await
         .map(drop)
         .unwrap_err();
@@ -303,7 +329,7 @@ async fn statement_timeout_does_not_cut_phase_two_short() -> ActorResult {
     );
 
     prepare_orphan(&admin).await?;
-    let shop = Shop::open(&server.address(), "bank").await?;
+    let shop = Shop::open(&server.connection_string(), "bank").await?;
     assert_commit_waits_for_standby(&shop, &admin).await
 }
 
@@ -312,7 +338,7 @@ async fn statement_timeout_does_not_cut_phase_two_short() -> ActorResult {
 async fn settings_changed_after_the_start_do_not_cut_phase_two_short() -> ActorResult {
     let (server, admin) = start("").await?;
     prepare_orphan(&admin).await?;
-    let shop = Shop::open(&server.address(), "bank").await?;
+    let shop = Shop::open(&server.connection_string(), "bank").await?;
     for setting in ["statement_timeout = '1s'", "synchronous_commit = off"] {
         let alter = format!("ALTER SYSTEM SET {setting}");
         admin.batch_execute(&alter).await?;
@@ -324,15 +350,15 @@ async fn settings_changed_after_the_start_do_not_cut_phase_two_short() -> ActorR
 #[ignore = "requires PostgreSQL"]
 async fn a_serializable_transaction_is_recovered_after_a_crash() -> ActorResult {
     let (server, admin) = start("-c default_transaction_isolation=serializable").await?;
-    let shop = Shop::open(&server.address(), "bank").await?;
+    let shop = Shop::open(&server.connection_string(), "bank").await?;
     shop.system.shutdown().await?;
     let outcome = "BEGIN;
         INSERT INTO greenroom_transactions VALUES ('north', 'gone', 1, 0, 0, 'committed')";
     admin.batch_execute(outcome).await?;
     prepare_orphan(&admin).await?;
     server.kill();
-    server.begin();
-    let shop = Shop::open(&server.address(), "bank").await?;
+    server.start_process();
+    let shop = Shop::open(&server.connection_string(), "bank").await?;
     assert_eq!(shop.north.in_doubt().await?.len(), 1);
     Ok(())
 }
@@ -341,14 +367,14 @@ async fn a_serializable_transaction_is_recovered_after_a_crash() -> ActorResult 
 #[ignore = "requires PostgreSQL"]
 async fn a_participant_replaces_connections_that_have_become_read_only() -> ActorResult {
     let (server, admin) = start("").await?;
-    let shop = Shop::open(&server.address(), "bank").await?;
+    let shop = Shop::open(&server.connection_string(), "bank").await?;
     // Like a connection to a primary that was demoted without a restart.
     shop.insert(1, "SET default_transaction_read_only = on")
         .await?;
     let error = shop.insert(2, "").await.unwrap_err();
     assert!(error.to_string().contains("read-only"), "{error}");
     shop.insert(3, "").await?;
-    wait_for_count(&admin, ITEMS, 4).await
+    wait_for_count(&admin, COUNT_ITEMS, 4).await
 }
 
 /// Leaves north a prepared transaction whose coordinator is gone.
@@ -365,21 +391,21 @@ async fn assert_commit_waits_for_standby(shop: &Shop, admin: &Client) -> ActorRe
     require_standby(admin, "absent").await?;
     let id = shop.north.in_doubt().await?.remove(0).id;
     shop.north
-        .resolve(id, greenroom_protocols::two_phase::Decision::Commit)
+        .resolve_heuristically(id, greenroom_protocols::two_phase::Decision::Commit)
         .await?;
     let waiting = "SELECT count(*) FROM pg_stat_activity
         WHERE wait_event = 'SyncRep' AND now() - query_start > '2s'";
     wait_for_count(admin, waiting, 1).await?;
     require_standby(admin, "").await?;
-    wait_for_count(admin, ITEMS, 1).await
+    wait_for_count(admin, COUNT_ITEMS, 1).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires PostgreSQL"]
-async fn an_abort_or_a_recovery_that_overtakes_a_waiting_prepare_leaves_nothing() -> ActorResult {
+async fn abort_or_recovery_during_blocked_prepare_leaves_nothing() -> ActorResult {
     let (server, admin) = start("").await?;
     let (url, blocker) = (
-        server.address().replace("500ms", "60s"),
+        server.connection_string().replace("500ms", "60s"),
         connect(&server).await?,
     );
     let waiting = "SELECT count(*) FROM pg_locks WHERE NOT granted";
@@ -400,18 +426,18 @@ async fn an_abort_or_a_recovery_that_overtakes_a_waiting_prepare_leaves_nothing(
         } else {
             blocker.batch_execute("ROLLBACK").await?;
         }
-        shop.north.settled().await?;
-        wait_for_count(&admin, PREPARED, 0).await?;
-        wait_for_count(&admin, ITEMS, 0).await?;
+        shop.north.wait_idle().await?;
+        wait_for_count(&admin, COUNT_PREPARED, 0).await?;
+        wait_for_count(&admin, COUNT_ITEMS, 0).await?;
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires PostgreSQL"]
-async fn a_transaction_that_cannot_be_prepared_is_refused() -> ActorResult {
+async fn transaction_that_cannot_be_prepared_is_refused() -> ActorResult {
     let (server, admin) = start("-c default_transaction_isolation='repeatable read'").await?;
-    let shop = Shop::open(&server.address(), "bank").await?;
+    let shop = Shop::open(&server.connection_string(), "bank").await?;
     for (sql, cause) in [
         ("SELECT 1 / 0 -- ignore", "transaction is aborted"),
         ("ROLLBACK", "ended the transaction"),
@@ -424,54 +450,55 @@ async fn a_transaction_that_cannot_be_prepared_is_refused() -> ActorResult {
     }
     shop.insert(1, "").await?;
     let serializable = Sql("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE".into());
-    shop.bank
+    shop.coordinator
         .begin()
-        .ask(&NORTH, &serializable)
+        .enlist(&NORTH, &serializable)
         .commit()
         .await?;
-    wait_for_count(&admin, PREPARED, 0).await?;
-    wait_for_count(&admin, ITEMS, 2).await
+    wait_for_count(&admin, COUNT_PREPARED, 0).await?;
+    wait_for_count(&admin, COUNT_ITEMS, 2).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires PostgreSQL"]
-async fn sslmode_checks_what_libpq_checks() -> ActorResult {
+async fn sslmode_verification_matches_libpq() -> ActorResult {
     let port = std::net::TcpListener::bind("127.0.0.1:0")?
         .local_addr()?
         .port();
-    let server = Server::with(&format!("-h 127.0.0.1 -p {port}")).expect("PostgreSQL is installed");
+    let server = Server::start_with_options(&format!("-h 127.0.0.1 -p {port}"))
+        .expect("PostgreSQL is installed");
     let url = |host, query: &str| format!("postgres://greenroom@{host}:{port}/postgres?{query}");
     assert!(
-        journals(&url("localhost", "sslmode=require"))
+        open_store(&url("localhost", "sslmode=require"))
             .await
             .is_err()
     );
 
-    let (own, foreign) = (
-        Authority::new()?.issue("localhost")?,
-        Authority::new()?.issue("localhost")?,
+    let (trusted, untrusted) = (
+        TestCa::new()?.issue("localhost")?,
+        TestCa::new()?.issue("localhost")?,
     );
-    server.enable_tls(&own.certificate, &own.key);
-    journals(&url("localhost", "sslmode=require")).await?;
-    journals(&format!(
+    server.enable_tls(&trusted.certificate, &trusted.key);
+    open_store(&url("localhost", "sslmode=require")).await?;
+    open_store(&format!(
         "hostaddr=127.0.0.1 port={port} user=greenroom dbname=postgres"
     ))
     .await?;
     let file = tempfile::NamedTempFile::new()?;
     for (host, mode, root, connects) in [
-        ("localhost", "verify-full", &own, true),
-        ("127.0.0.1", "verify-full", &own, false),
-        ("localhost", "verify-full", &foreign, false),
-        ("127.0.0.1", "verify-ca", &own, true),
-        ("localhost", "verify-ca", &foreign, false),
-        ("localhost", "require", &foreign, false),
+        ("localhost", "verify-full", &trusted, true),
+        ("127.0.0.1", "verify-full", &trusted, false),
+        ("localhost", "verify-full", &untrusted, false),
+        ("127.0.0.1", "verify-ca", &trusted, true),
+        ("localhost", "verify-ca", &untrusted, false),
+        ("localhost", "require", &untrusted, false),
     ] {
-        fs::write(&file, &root.authority)?;
+        fs::write(&file, &root.ca_certificate)?;
         let url = url(
             host,
             &format!("sslmode={mode}&sslrootcert={}", file.path().display()),
         );
-        match journals(&url).await {
+        match open_store(&url).await {
             Ok(_) => assert!(connects, "{url}"),
             Err(error) => assert!(
                 !connects && error.to_string().contains("certificate"),
@@ -488,11 +515,12 @@ async fn sslmode_require_accepts_a_version_1_certificate() -> ActorResult {
     let port = std::net::TcpListener::bind("127.0.0.1:0")?
         .local_addr()?
         .port();
-    let server = Server::with(&format!("-h 127.0.0.1 -p {port}")).expect("PostgreSQL is installed");
+    let server = Server::start_with_options(&format!("-h 127.0.0.1 -p {port}"))
+        .expect("PostgreSQL is installed");
     // A test certificate with its RSA key, from `openssl x509 -req` without extensions.
     let pem = include_str!("postgres_x509_v1.pem");
     server.enable_tls(pem, pem);
-    journals(&format!(
+    open_store(&format!(
         "postgres://greenroom@localhost:{port}/postgres?sslmode=require"
     ))
     .await?;
@@ -507,17 +535,21 @@ async fn opening_reports_the_cause_of_a_failure() -> ActorResult {
     admin
         .batch_execute("CREATE TABLE greenroom_events (entry bytea)")
         .await?;
-    let error = PostgresEvents::open(&system, "accounts", &Postgres::new(&server.address())?)
-        .await
-        .unwrap_err();
+    let error = PostgresEventStore::open(
+        &system,
+        "accounts",
+        &Postgres::new(&server.connection_string())?,
+    )
+    .await
+    .unwrap_err();
     assert!(error.to_string().contains("older format"), "{error}");
 
-    let postgres = Postgres::new(&server.address().replace("=postgres", "=typo"))?;
+    let postgres = Postgres::new(&server.connection_string().replace("=postgres", "=typo"))?;
     let error = NORTH
         .open(
             &system,
-            Arc::new(Database::new(&postgres)),
-            Settings::default(),
+            Arc::new(PostgresResource::new(&postgres)),
+            TwoPhaseConfig::default(),
         )
         .await
         .unwrap_err();

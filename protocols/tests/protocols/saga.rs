@@ -9,9 +9,10 @@ use futures::FutureExt;
 use futures::future::join_all;
 use greenroom::System;
 use greenroom::testkit::{self, for_seeds};
-use greenroom_protocols::journal::{Disk, Journals, MemoryStorage};
+use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage};
 use greenroom_protocols::saga::{
-    Call, End, Plan, Receipts, SagaError, Sagas, Settings, StepError, What,
+    HistoryEventKind, IdempotencyTable, Orchestrator, SagaConfig, SagaDefinition, SagaError,
+    SagaOutcome, StepContext, StepError,
 };
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -20,286 +21,344 @@ use tokio::time::{sleep, timeout};
 
 /// Accounts that remember, with each change, under which key it was made.
 #[derive(Clone, Default)]
-struct Bank(Arc<Mutex<Books>>);
+struct Bank(Arc<Mutex<BankState>>);
 
 #[derive(Default)]
-struct Books {
+struct BankState {
     balances: BTreeMap<&'static str, i64>,
     /// What was done under each key; nothing, if it was refused.
-    keys: BTreeMap<String, i64>,
+    applied: BTreeMap<String, i64>,
 }
 
 impl Bank {
     /// Changes an account by this amount, once for each key, if there is enough on it.
-    async fn change(&self, account: &'static str, by: i64, key: &str) -> Result<i64, StepError> {
+    async fn adjust(&self, account: &'static str, delta: i64, key: &str) -> Result<i64, StepError> {
         sleep(Duration::from_millis(10)).await;
-        let mut books = self.0.lock();
-        let Books { balances, keys } = &mut *books;
+        let mut state = self.0.lock();
+        let BankState { balances, applied } = &mut *state;
         let balance = balances.entry(account).or_default();
-        let done = *keys.entry(key.to_owned()).or_insert_with(|| {
-            let by = if *balance + by < 0 { 0 } else { by };
-            *balance += by;
-            by
+        let applied_delta = *applied.entry(key.to_owned()).or_insert_with(|| {
+            let delta = if *balance + delta < 0 { 0 } else { delta };
+            *balance += delta;
+            delta
         });
-        match done {
+        match applied_delta {
             0 => Err(StepError::Refused(format!("{account} has not so much"))),
-            done => Ok(done),
+            applied_delta => Ok(applied_delta),
         }
     }
 
     /// Takes back what was done under a key, or refuses it for ever.
-    async fn undo(&self, account: &'static str, key: &str) {
+    async fn compensate(&self, account: &'static str, key: &str) {
         sleep(Duration::from_millis(10)).await;
-        let mut books = self.0.lock();
-        let done = books.keys.insert(key.to_owned(), 0).unwrap_or_default();
-        *books.balances.entry(account).or_default() -= done;
+        let mut state = self.0.lock();
+        let applied_delta = state.applied.insert(key.to_owned(), 0).unwrap_or_default();
+        *state.balances.entry(account).or_default() -= applied_delta;
     }
 
     fn balance(&self, account: &'static str) -> i64 {
-        let books = self.0.lock();
-        books.balances.get(account).copied().unwrap_or_default()
+        let state = self.0.lock();
+        state.balances.get(account).copied().unwrap_or_default()
     }
 }
 
 /// Takes from ann, gives to bob, who takes no more than 100 at a time, and tells both.
-fn transfer(bank: &Bank) -> Plan<i64> {
-    let [take, back, give, settle, tell] = [(); 5].map(|()| bank.clone());
-    let from = move |call: Call<i64>| {
-        let bank = take.clone();
+fn transfer_definition(bank: &Bank) -> SagaDefinition<i64> {
+    let [
+        debit_bank,
+        refund_bank,
+        credit_bank,
+        resolve_bank,
+        notify_bank,
+    ] = [(); 5].map(|()| bank.clone());
+    let debit = move |ctx: StepContext<i64>| {
+        let bank = debit_bank.clone();
         async move {
-            bank.change("ann", -call.input(), &call.key().to_string())
+            bank.adjust("ann", -ctx.input(), &ctx.idempotency_key().to_string())
                 .await
         }
     };
-    let undo = move |call: Call<i64>| {
-        let bank = back.clone();
+    let compensate = move |ctx: StepContext<i64>| {
+        let bank = refund_bank.clone();
         async move {
-            bank.undo("ann", &call.key().to_string()).await;
+            bank.compensate("ann", &ctx.idempotency_key().to_string())
+                .await;
             Ok(())
         }
     };
-    let to = move |call: Call<i64>| {
-        let bank = give.clone();
+    let credit = move |ctx: StepContext<i64>| {
+        let bank = credit_bank.clone();
         async move {
-            assert_eq!(call.result::<i64>("take")?, Some(-call.input()));
-            match *call.input() {
+            assert_eq!(ctx.output_of::<i64>("take")?, Some(-ctx.input()));
+            match *ctx.input() {
                 101.. => Err(StepError::Refused("that is too much".to_owned())),
-                amount => bank.change("bob", amount, &call.key().to_string()).await,
+                amount => {
+                    bank.adjust("bob", amount, &ctx.idempotency_key().to_string())
+                        .await
+                }
             }
         }
     };
-    let settle = move |call: Call<i64>| {
-        let bank = settle.clone();
-        async move { bank.change("bob", 0, &call.key().to_string()).await }
+    let resolve = move |ctx: StepContext<i64>| {
+        let bank = resolve_bank.clone();
+        async move {
+            bank.adjust("bob", 0, &ctx.idempotency_key().to_string())
+                .await
+        }
     };
-    let told = move |call: Call<i64>| {
-        let bank = tell.clone();
-        async move { bank.change("told", 1, &call.key().to_string()).await }
+    let notify = move |ctx: StepContext<i64>| {
+        let bank = notify_bank.clone();
+        async move {
+            bank.adjust("told", 1, &ctx.idempotency_key().to_string())
+                .await
+        }
     };
-    let plan = Plan::named("transfer")
-        .compensatable("take", [], from, undo)
-        .pivot("give", ["take"], to, settle)
-        .retriable("tell", ["give"], told);
-    plan.build().expect("it can be")
+    let definition = SagaDefinition::builder("transfer")
+        .compensatable("take", [], debit, compensate)
+        .pivot("give", ["take"], credit, resolve)
+        .retriable("tell", ["give"], notify);
+    definition.build().expect("it can be")
 }
 
 #[test]
-fn transfers_are_done_once_or_undone_whenever_their_node_dies() {
+fn transfers_complete_once_or_are_compensated_across_crashes() {
     for_seeds(0..40, |seed| {
-        let (bank, disk) = (Bank::default(), Disk::default());
+        let (bank, disk) = (Bank::default(), MemoryDisk::default());
         bank.0.lock().balances.insert("ann", 1_000);
         // At each moment of the first life, and soon after in the next one.
-        for (life, millis) in [seed, seed * 7 % 20, 600_000].into_iter().enumerate() {
-            let time = Duration::from_millis(millis);
+        for (run_index, millis) in [seed, seed * 7 % 20, 600_000].into_iter().enumerate() {
+            let crash_after = Duration::from_millis(millis);
             testkit::run(seed, async |system| {
-                let storage = MemoryStorage::on(&disk);
-                let journals = Journals::open(&system, "journals", storage).await;
-                let journal = journals.expect("it opens").journal(1);
-                let sagas = Sagas::open(&system, transfer(&bank), journal).await;
-                let sagas = sagas.expect("it is the same plan");
-                if life == 2 {
+                let storage = MemoryStorage::with_disk(&disk);
+                let store = JournalStore::open(&system, "journals", storage).await;
+                let journal = store.expect("it opens").journal(1);
+                let orchestrator =
+                    Orchestrator::open(&system, transfer_definition(&bank), journal).await;
+                let orchestrator = orchestrator.expect("it is the same plan");
+                if run_index == 2 {
                     // What was begun comes to its end, though nobody asks for it.
-                    while !sagas.in_flight().await.expect("it goes on").is_empty() {
+                    while !orchestrator
+                        .in_flight()
+                        .await
+                        .expect("it goes on")
+                        .is_empty()
+                    {
                         sleep(Duration::from_millis(10)).await;
                     }
                     assert_eq!(bank.balance("ann") + bank.balance("bob"), 1_000);
                 }
                 let amounts = [50, 200, 70, 60, 5_000];
-                let runs = amounts.map(|it| sagas.run(format!("transfer of {it}"), it));
-                let Ok(ends) = timeout(time, join_all(runs)).await else {
+                let runs =
+                    amounts.map(|amount| orchestrator.run(format!("transfer of {amount}"), amount));
+                let Ok(outcomes) = timeout(crash_after, join_all(runs)).await else {
                     return;
                 };
-                for (amount, end) in amounts.into_iter().zip(ends) {
-                    let is_done = matches!(end, Ok(End::Completed));
-                    assert_eq!(is_done, amount <= 100, "{amount}: {end:?}");
+                for (amount, outcome) in amounts.into_iter().zip(outcomes) {
+                    let is_completed = matches!(outcome, Ok(SagaOutcome::Completed));
+                    assert_eq!(is_completed, amount <= 100, "{amount}: {outcome:?}");
                 }
-                let left = sagas.in_flight().await.expect("it goes on");
-                assert!(left.is_empty(), "{left:?}");
+                let in_flight = orchestrator.in_flight().await.expect("it goes on");
+                assert!(in_flight.is_empty(), "{in_flight:?}");
             });
         }
-        let balances = ["ann", "bob", "told"].map(|it| bank.balance(it));
+        let balances = ["ann", "bob", "told"].map(|account| bank.balance(account));
         assert_eq!(balances, [820, 180, 3]);
     });
 }
 
 #[test]
-fn a_saga_goes_on_with_the_plan_with_which_it_has_begun_and_no_other() {
-    let disk = Disk::default();
+fn in_flight_saga_resumes_only_with_its_original_definition() {
+    let disk = MemoryDisk::default();
     let open = |step: &'static str| {
         testkit::run(1, async |system| {
-            let journals = Journals::open(&system, "journals", MemoryStorage::on(&disk)).await;
-            let journal = journals.expect("it opens").journal(1);
-            let never = async |_| std::future::pending::<Result<(), StepError>>().await;
-            let plan = Plan::named("waits").retriable(step, [], never).build();
-            let sagas = Sagas::open(&system, plan.expect("it can be"), journal).await?;
-            let run = timeout(Duration::from_secs(1), sagas.run("one", ())).await;
+            let store =
+                JournalStore::open(&system, "journals", MemoryStorage::with_disk(&disk)).await;
+            let journal = store.expect("it opens").journal(1);
+            let hang = async |_| std::future::pending::<Result<(), StepError>>().await;
+            let definition = SagaDefinition::builder("waits")
+                .retriable(step, [], hang)
+                .build();
+            let orchestrator =
+                Orchestrator::open(&system, definition.expect("it can be"), journal).await?;
+            let run = timeout(Duration::from_secs(1), orchestrator.run("one", ())).await;
             assert!(run.is_err(), "it has no end");
-            let open = sagas.in_flight().await.expect("it goes on").into_iter();
-            Ok::<_, SagaError>(open.map(|it| it.id).collect::<Vec<_>>())
+            let in_flight = orchestrator
+                .in_flight()
+                .await
+                .expect("it goes on")
+                .into_iter();
+            Ok::<_, SagaError>(in_flight.map(|saga| saga.id).collect::<Vec<_>>())
         })
     };
     assert_eq!(open("a").expect("it is new"), ["one"]);
     assert_eq!(open("a").expect("it is the same"), ["one"]);
     let error = open("b").expect_err("it is another plan").to_string();
-    let said = "the saga \"one\" was begun when `waits` had other steps, and has not ended";
-    assert_eq!(error, said);
+    let expected = "the saga \"one\" was begun when `waits` had other steps, and has not ended";
+    assert_eq!(error, expected);
 }
 
 #[test]
-fn sagas_end_with_their_journal_and_go_on_with_the_next() {
+fn orchestrator_stops_on_journal_failure_and_works_after_reopen() {
     crate::fatal::run(1, async |system| {
-        let (bank, disk) = (Bank::default(), Disk::default());
+        let (bank, disk) = (Bank::default(), MemoryDisk::default());
         bank.0.lock().balances.insert("ann", 100);
         let open = async |name: &str| {
-            let journals = Journals::open(&system, name, MemoryStorage::on(&disk)).await;
-            let journal = journals.expect("it opens").journal(1);
-            Sagas::open(&system, transfer(&bank), journal).await
+            let store = JournalStore::open(&system, name, MemoryStorage::with_disk(&disk)).await;
+            let journal = store.expect("it opens").journal(1);
+            Orchestrator::open(&system, transfer_definition(&bank), journal).await
         };
-        let sagas = open("first").await.expect("it is empty");
-        disk.fail(false);
-        let ended = sagas.run("one", 30).await;
-        assert!(matches!(ended, Err(SagaError::Ended)), "{ended:?}");
-        let again = open("second").await.expect("it works again");
-        assert_eq!(again.run("one", 30).await.ok(), Some(End::Completed));
+        let orchestrator = open("first").await.expect("it is empty");
+        disk.fail_next_write(false);
+        let result = orchestrator.run("one", 30).await;
+        assert!(matches!(result, Err(SagaError::Stopped)), "{result:?}");
+        let reopened = open("second").await.expect("it works again");
+        assert_eq!(
+            reopened.run("one", 30).await.ok(),
+            Some(SagaOutcome::Completed)
+        );
         assert_eq!(bank.balance("ann"), 70);
     });
 }
 
-async fn open<I>(system: &System, disk: &Disk, plan: Plan<I>) -> Result<Sagas<I>, SagaError>
+async fn open<I>(
+    system: &System,
+    disk: &MemoryDisk,
+    definition: SagaDefinition<I>,
+) -> Result<Orchestrator<I>, SagaError>
 where
     I: Serialize + DeserializeOwned + Send + Sync + 'static,
 {
     let name = format!("journals-{:x}", system.random());
-    let journals = Journals::open(system, name, MemoryStorage::on(disk)).await;
-    Sagas::open(system, plan, journals.expect("it opens").journal(1)).await
+    let store = JournalStore::open(system, name, MemoryStorage::with_disk(disk)).await;
+    Orchestrator::open(system, definition, store.expect("it opens").journal(1)).await
 }
 
-async fn done(_: Call<u8>) -> Result<(), StepError> {
+async fn succeed(_: StepContext<u8>) -> Result<(), StepError> {
     Ok(())
 }
 
-async fn never(_: Call<u8>) -> Result<(), StepError> {
+async fn hang(_: StepContext<u8>) -> Result<(), StepError> {
     std::future::pending().await
 }
 
 #[test]
-fn a_saga_that_is_cancelled_is_undone_and_its_history_says_so() {
+fn cancelled_saga_is_compensated_and_recorded_in_history() {
     testkit::run(1, async |system| {
-        let plan = Plan::named("trip")
-            .compensatable("hotel", [], done, done)
-            .compensatable("flight", ["hotel"], never, done);
-        let plan = plan.build().expect("it can be");
-        let sagas = open(&system, &Disk::default(), plan)
+        let definition = SagaDefinition::builder("trip")
+            .compensatable("hotel", [], succeed, succeed)
+            .compensatable("flight", ["hotel"], hang, succeed);
+        let definition = definition.build().expect("it can be");
+        let orchestrator = open(&system, &MemoryDisk::default(), definition)
             .await
             .expect("it is new");
-        let run = timeout(Duration::from_secs(1), sagas.run("ann's", 1)).await;
+        let run = timeout(Duration::from_secs(1), orchestrator.run("ann's", 1)).await;
         assert!(run.is_err(), "it has no end");
-        assert!(sagas.cancel("ann's").await.expect("it is there"));
-        assert_eq!(sagas.run("ann's", 1).await.ok(), Some(End::Compensated));
+        assert!(orchestrator.cancel("ann's").await.expect("it is there"));
+        assert_eq!(
+            orchestrator.run("ann's", 1).await.ok(),
+            Some(SagaOutcome::Compensated)
+        );
         assert!(
-            !sagas.cancel("ann's").await.expect("it is there"),
+            !orchestrator.cancel("ann's").await.expect("it is there"),
             "it has ended"
         );
-        let history = sagas.history("ann's").await.expect("it is there");
-        let history = history.expect("it is known").into_iter().map(|it| it.what);
+        let history = orchestrator.history("ann's").await.expect("it is there");
+        let history = history.expect("it is known").into_iter().map(|it| it.kind);
         let (hotel, flight) = (|| "hotel".to_owned(), || "flight".to_owned());
-        let all = [
-            What::Begun(hotel()),
-            What::Done(hotel()),
-            What::Begun(flight()),
-            What::Cancelled,
-            What::Back,
-            What::Undone(flight()),
-            What::Undone(hotel()),
-            What::Ended(End::Compensated),
+        let expected = [
+            HistoryEventKind::StepStarted(hotel()),
+            HistoryEventKind::StepCompleted(hotel()),
+            HistoryEventKind::StepStarted(flight()),
+            HistoryEventKind::Cancelled,
+            HistoryEventKind::CompensationStarted,
+            HistoryEventKind::StepCompensated(flight()),
+            HistoryEventKind::StepCompensated(hotel()),
+            HistoryEventKind::Finished(SagaOutcome::Compensated),
         ];
-        assert_eq!(history.collect::<Vec<_>>(), all);
-        assert_eq!(sagas.history("bob's").await.expect("it is there"), None);
+        assert_eq!(history.collect::<Vec<_>>(), expected);
+        assert_eq!(
+            orchestrator.history("bob's").await.expect("it is there"),
+            None
+        );
     });
 }
 
 #[test]
-fn older_sagas_go_on_with_the_plan_that_they_were_begun_with() {
-    let disk = Disk::default();
-    let old = || Plan::named("trip").compensatable("hotel", [], never, done);
+fn older_sagas_resume_with_the_previous_definition() {
+    let disk = MemoryDisk::default();
+    let old = || SagaDefinition::builder("trip").compensatable("hotel", [], hang, succeed);
     let old = || old().build().expect("it can be");
     testkit::run(1, async |system| {
-        let sagas = open(&system, &disk, old()).await.expect("it is new");
-        let run = timeout(Duration::from_secs(1), sagas.run("ann's", 1)).await;
+        let orchestrator = open(&system, &disk, old()).await.expect("it is new");
+        let run = timeout(Duration::from_secs(1), orchestrator.run("ann's", 1)).await;
         assert!(run.is_err(), "it has no end");
     });
     testkit::run(2, async |system| {
-        let new = Plan::named("trip").retriable("payment", [], done);
-        let new = new.build().expect("it can be").after(old());
-        let sagas = open(&system, &disk, new).await.expect("it knows both");
-        let open = sagas.in_flight().await.expect("it goes on");
-        assert_eq!(open[0].id, "ann's");
-        assert!(sagas.cancel("ann's").await.expect("it is there"));
-        assert_eq!(sagas.run("ann's", 1).await.ok(), Some(End::Compensated));
-        assert_eq!(sagas.run("bob's", 1).await.ok(), Some(End::Completed));
+        let new = SagaDefinition::builder("trip").retriable("payment", [], succeed);
+        let new = new.build().expect("it can be").with_previous_version(old());
+        let orchestrator = open(&system, &disk, new).await.expect("it knows both");
+        let in_flight = orchestrator.in_flight().await.expect("it goes on");
+        assert_eq!(in_flight[0].id, "ann's");
+        assert!(orchestrator.cancel("ann's").await.expect("it is there"));
+        assert_eq!(
+            orchestrator.run("ann's", 1).await.ok(),
+            Some(SagaOutcome::Compensated)
+        );
+        assert_eq!(
+            orchestrator.run("bob's", 1).await.ok(),
+            Some(SagaOutcome::Completed)
+        );
     });
 }
 
 #[test]
-fn a_part_is_done_and_undone_with_the_rest() {
+fn subsaga_is_executed_and_compensated_with_its_parent() {
     testkit::run(1, async |system| {
-        let done: Arc<Mutex<Vec<String>>> = Arc::default();
-        let did = |what: &'static str| {
-            let done = Arc::clone(&done);
-            move |call: Call<usize>| {
-                done.lock()
-                    .push(format!("{what} {} {}", call.key().step, call.input()));
+        let calls: Arc<Mutex<Vec<String>>> = Arc::default();
+        let recording_step = |action: &'static str| {
+            let calls = Arc::clone(&calls);
+            move |ctx: StepContext<usize>| {
+                calls.lock().push(format!(
+                    "{action} {} {}",
+                    ctx.idempotency_key().step,
+                    ctx.input()
+                ));
                 ready(Ok::<_, StepError>(()))
             }
         };
-        let seats = async |call: Call<usize>| {
+        let seats = async |ctx: StepContext<usize>| {
             assert_eq!(
-                call.result::<()>("flight"),
+                ctx.output_of::<()>("flight"),
                 Ok(Some(())),
                 "it is of the same part"
             );
             Ok(())
         };
-        let travel = Plan::<usize>::named("travel")
-            .compensatable("flight", [], did("book"), did("cancel"))
-            .compensatable("seats", ["flight"], seats, did("cancel"));
+        let travel = SagaDefinition::<usize>::builder("travel")
+            .compensatable(
+                "flight",
+                [],
+                recording_step("book"),
+                recording_step("cancel"),
+            )
+            .compensatable("seats", ["flight"], seats, recording_step("cancel"));
         let travel = travel.build().expect("it can be");
         let refuse = async |_| Err::<(), _>(StepError::Refused("no".to_owned()));
-        let trip = Plan::<String>::named("trip")
-            .part("travel", [], travel, String::len)
+        let trip = SagaDefinition::<String>::builder("trip")
+            .subsaga("travel", [], travel, String::len)
             .pivot("payment", ["travel"], refuse, refuse);
         let trip = trip.build().expect("it can be");
-        let sagas = open(&system, &Disk::default(), trip)
+        let orchestrator = open(&system, &MemoryDisk::default(), trip)
             .await
             .expect("it is new");
-        let end = sagas.run("one", "ann".to_owned()).await;
-        assert_eq!(end.ok(), Some(End::Compensated));
-        let all = [
+        let outcome = orchestrator.run("one", "ann".to_owned()).await;
+        assert_eq!(outcome.ok(), Some(SagaOutcome::Compensated));
+        let expected = [
             "book travel/flight 3",
             "cancel travel/seats 3",
             "cancel travel/flight 3",
         ];
-        assert_eq!(*done.lock(), all);
+        assert_eq!(*calls.lock(), expected);
     });
 }
 
@@ -307,87 +366,102 @@ fn a_part_is_done_and_undone_with_the_rest() {
 #[derive(Default)]
 struct Hotel {
     booked: u32,
-    receipts: Receipts<u32>,
+    idempotency: IdempotencyTable<u32>,
 }
 
 #[test]
-fn an_executor_that_another_one_has_replaced_does_nothing_more() {
+fn replaced_orchestrator_is_fenced_by_idempotency_table() {
     testkit::run(1, async |system| {
         let (disk, hotel) = (
-            Disk::default(),
+            MemoryDisk::default(),
             Arc::new(tokio::sync::Mutex::new(Hotel::default())),
         );
-        let plan = |time| {
+        let definition = |crash_after| {
             let hotel = Arc::clone(&hotel);
-            let wait = move |_: Call<u8>| sleep(time).map(Ok::<_, StepError>);
-            let book = move |call: Call<u8>| {
+            let wait = move |_: StepContext<u8>| sleep(crash_after).map(Ok::<_, StepError>);
+            let book = move |ctx: StepContext<u8>| {
                 let hotel = Arc::clone(&hotel);
                 async move {
-                    let Hotel { booked, receipts } = &mut *hotel.lock().await;
+                    let Hotel {
+                        booked,
+                        idempotency,
+                    } = &mut *hotel.lock().await;
                     let book = async {
                         *booked += 1;
                         Ok(*booked)
                     };
-                    Ok::<_, StepError>(receipts.perform(call.key(), book).await?)
+                    Ok::<_, StepError>(
+                        idempotency
+                            .execute_once(ctx.idempotency_key(), book)
+                            .await?,
+                    )
                 }
             };
-            let plan = Plan::named("trip").compensatable("wait", [], wait, done);
-            plan.retriable("book", ["wait"], book)
+            let definition =
+                SagaDefinition::builder("trip").compensatable("wait", [], wait, succeed);
+            definition
+                .retriable("book", ["wait"], book)
                 .build()
                 .expect("it can be")
         };
-        let first = open(&system, &disk, plan(Duration::from_secs(5)))
+        let first = open(&system, &disk, definition(Duration::from_secs(5)))
             .await
             .expect("it is new");
-        let begun = timeout(Duration::from_secs(1), first.run("ann's", 1)).await;
-        assert!(begun.is_err(), "it takes longer");
+        let unfinished = timeout(Duration::from_secs(1), first.run("ann's", 1)).await;
+        assert!(unfinished.is_err(), "it takes longer");
         // The first one has not noticed, and goes on.
         let other = System::new("other");
-        let second = open(&other, &disk, plan(Duration::ZERO))
+        let second = open(&other, &disk, definition(Duration::ZERO))
             .await
             .expect("it is the same plan");
-        assert_eq!(second.run("ann's", 1).await.ok(), Some(End::Completed));
-        let late = timeout(Duration::from_secs(60), first.run("ann's", 1)).await;
-        assert!(late.is_err(), "it was served: {late:?}");
+        assert_eq!(
+            second.run("ann's", 1).await.ok(),
+            Some(SagaOutcome::Completed)
+        );
+        let stale = timeout(Duration::from_secs(60), first.run("ann's", 1)).await;
+        assert!(stale.is_err(), "it was served: {stale:?}");
         assert_eq!(hotel.lock().await.booked, 1);
     });
 }
 
 #[test]
-fn a_step_that_can_not_be_undone_waits_for_somebody_and_one_that_panics_is_undone() {
+fn panicking_step_is_compensated_and_stuck_saga_waits_for_resume() {
     testkit::run(1, async |system| {
         let is_repaired = Arc::new(Mutex::new(false));
         let repaired = Arc::clone(&is_repaired);
-        let undo = move |_: Call<u8>| {
+        let compensate = move |_: StepContext<u8>| {
             ready(match *repaired.lock() {
                 true => Ok(()),
                 false => Err(StepError::Unknown("the hotel is closed".to_owned())),
             })
         };
-        let panics = |_: Call<u8>| -> std::future::Ready<Result<(), StepError>> {
+        let panicking_step = |_: StepContext<u8>| -> std::future::Ready<Result<(), StepError>> {
             panic!("there is no flight")
         };
-        let settings = Settings {
-            attempts: 2,
-            undo: 2,
-            ..Settings::default()
+        let config = SagaConfig {
+            max_attempts: 2,
+            max_compensation_attempts: 2,
+            ..SagaConfig::default()
         };
-        let plan = Plan::named("trip")
-            .settings(settings)
-            .compensatable("hotel", [], done, undo)
-            .compensatable("flight", ["hotel"], panics, done);
-        let plan = plan.build().expect("it can be");
-        let sagas = open(&system, &Disk::default(), plan)
+        let definition = SagaDefinition::builder("trip")
+            .config(config)
+            .compensatable("hotel", [], succeed, compensate)
+            .compensatable("flight", ["hotel"], panicking_step, succeed);
+        let definition = definition.build().expect("it can be");
+        let orchestrator = open(&system, &MemoryDisk::default(), definition)
             .await
             .expect("it is new");
-        let run = timeout(Duration::from_secs(10), sagas.run("ann's", 1)).await;
+        let run = timeout(Duration::from_secs(10), orchestrator.run("ann's", 1)).await;
         assert!(run.is_err(), "it has no end");
-        let open = sagas.in_flight().await.expect("it is there");
-        assert_eq!(open[0].stuck, ["hotel"]);
+        let in_flight = orchestrator.in_flight().await.expect("it is there");
+        assert_eq!(in_flight[0].failed_compensations, ["hotel"]);
         *is_repaired.lock() = true;
-        assert!(sagas.resume("ann's").await.expect("it is there"));
-        assert_eq!(sagas.run("ann's", 1).await.ok(), Some(End::Compensated));
-        let other = sagas.run("ann's", 2).await;
-        assert!(matches!(other, Err(SagaError::Taken)), "{other:?}");
+        assert!(orchestrator.resume("ann's").await.expect("it is there"));
+        assert_eq!(
+            orchestrator.run("ann's", 1).await.ok(),
+            Some(SagaOutcome::Compensated)
+        );
+        let other = orchestrator.run("ann's", 2).await;
+        assert!(matches!(other, Err(SagaError::DuplicateId)), "{other:?}");
     });
 }

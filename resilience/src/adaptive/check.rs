@@ -1,13 +1,13 @@
-//! [`AdaptiveError`]: what can be wrong with an adaptive limit, and the check for it.
+//! [`AdaptiveLimiterConfigError`]: what can be wrong with an adaptive limit, and the check for it.
 
 use thiserror::Error;
 
-use super::settings::{AdaptiveLimit, Algorithm};
+use super::config::{AdaptiveLimiterConfig, Algorithm};
 
-/// Why [`AdaptiveLimit::check`] refused settings.
+/// Why [`AdaptiveLimiterConfig::check`] refused settings.
 #[derive(Debug, Clone, Copy, PartialEq, Error)]
 #[non_exhaustive]
-pub enum AdaptiveError {
+pub enum AdaptiveLimiterConfigError {
     /// No call could ever be made. Use at least 1.
     #[error("an adaptive limit of at least 0 calls could end at none")]
     ZeroMin,
@@ -34,47 +34,54 @@ pub enum AdaptiveError {
     EmptyWindow,
     /// It is no share of calls. Use one over 0 and at most 1.
     #[error("failure rate {rate} is not over 0 and at most 1")]
-    InvalidRate {
+    InvalidFailureRate {
         /// The rate as given.
         rate: f64,
     },
     /// Every call is longer than nothing. Use a time that a healthy call keeps.
     #[error("calls longer than zero are all slow")]
-    AllSlow,
+    ZeroLatencyThreshold,
     /// Vegas and Gradient2 find out by themselves what is slow. Leave it out, or take AIMD.
     #[error("what is slow has no effect but with AIMD")]
-    UnusedSlow,
+    UnusedLatencyThreshold,
 }
 
-impl AdaptiveLimit {
+impl AdaptiveLimiterConfig {
     /// Says whether these settings make sense.
     ///
     /// # Errors
     ///
-    /// The first that applies, of [`AdaptiveError`].
-    pub fn check(&self) -> Result<(), AdaptiveError> {
+    /// The first that applies, of [`AdaptiveLimiterConfigError`].
+    pub fn validate(&self) -> Result<(), AdaptiveLimiterConfigError> {
         let &Self {
-            min, max, initial, ..
+            min_limit: min,
+            max_limit: max,
+            initial_limit: initial,
+            ..
         } = self;
         if min == 0 {
-            return Err(AdaptiveError::ZeroMin);
+            return Err(AdaptiveLimiterConfigError::ZeroMin);
         }
         if min > max {
-            return Err(AdaptiveError::EmptyRange { min, max });
+            return Err(AdaptiveLimiterConfigError::EmptyRange { min, max });
         }
         if !(min..=max).contains(&initial) {
-            return Err(AdaptiveError::InitialOutOfBounds { initial, min, max });
+            return Err(AdaptiveLimiterConfigError::InitialOutOfBounds { initial, min, max });
         }
         if self.window.is_zero() {
-            return Err(AdaptiveError::EmptyWindow);
+            return Err(AdaptiveLimiterConfigError::EmptyWindow);
         }
         let rate = self.failure_rate;
         if !(rate > 0.0 && rate <= 1.0) {
-            return Err(AdaptiveError::InvalidRate { rate });
+            return Err(AdaptiveLimiterConfigError::InvalidFailureRate { rate });
         }
-        match (self.slow, self.algorithm) {
-            (Some(slow), Algorithm::Aimd) if slow.is_zero() => Err(AdaptiveError::AllSlow),
-            (Some(_), Algorithm::Vegas | Algorithm::Gradient2) => Err(AdaptiveError::UnusedSlow),
+        match (self.latency_threshold, self.algorithm) {
+            (Some(threshold), Algorithm::Aimd) if threshold.is_zero() => {
+                Err(AdaptiveLimiterConfigError::ZeroLatencyThreshold)
+            }
+            (Some(_), Algorithm::Vegas | Algorithm::Gradient2) => {
+                Err(AdaptiveLimiterConfigError::UnusedLatencyThreshold)
+            }
             _ => Ok(()),
         }
     }

@@ -4,14 +4,14 @@
 
 mod algorithm;
 mod check;
-mod machine;
-mod settings;
-mod shell;
+mod config;
+mod limiter;
+mod state;
 
-pub use check::AdaptiveError;
-pub use machine::{AtLimit, Machine, Permit};
-pub use settings::AdaptiveLimit;
-pub use shell::AdaptiveLimiter;
+pub use check::AdaptiveLimiterConfigError;
+pub use config::AdaptiveLimiterConfig;
+pub use limiter::AdaptiveLimiter;
+pub use state::{AdaptiveLimiterCore, LimitExceeded, Permit};
 
 #[cfg(test)]
 #[cfg(not(greenroom_loom))]

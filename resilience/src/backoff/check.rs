@@ -45,7 +45,7 @@ pub enum BackoffError {
     /// maximum, which are equal: the delays would not be spread at all. Widen the range, or choose
     /// [full](Jitter::Full) or [equal](Jitter::Equal) jitter.
     #[error("decorrelated jitter has no range to draw from: every delay would be {delay:?}")]
-    NothingToDecorrelate {
+    EmptyDecorrelatedRange {
         /// The one delay that would always result.
         delay: Duration,
     },
@@ -63,7 +63,7 @@ impl Backoff {
     /// - [`InvalidFactor`](BackoffError::InvalidFactor): below 1, infinite or NaN.
     /// - [`UnusedFactor`](BackoffError::UnusedFactor): set on a constant or Fibonacci schedule or
     ///   together with decorrelated jitter.
-    /// - [`NothingToDecorrelate`](BackoffError::NothingToDecorrelate): decorrelated jitter, and the
+    /// - [`EmptyDecorrelatedRange`](BackoffError::EmptyDecorrelatedRange): decorrelated jitter, and the
     ///   range is a single delay.
     ///
     /// # Examples
@@ -74,10 +74,10 @@ impl Backoff {
     /// use greenroom_resilience::{Backoff, BackoffError};
     ///
     /// let (min, max) = (Duration::from_secs(1), Duration::from_millis(50));
-    /// let error = Backoff::exponential(min..=max).check().unwrap_err();
+    /// let error = Backoff::exponential(min..=max).validate().unwrap_err();
     /// assert_eq!(error, BackoffError::InvertedRange { min, max });
     /// ```
-    pub fn check(&self) -> Result<(), BackoffError> {
+    pub fn validate(&self) -> Result<(), BackoffError> {
         let Self {
             schedule,
             min,
@@ -100,7 +100,7 @@ impl Backoff {
             }
         }
         if jitter == Jitter::Decorrelated && min == max {
-            return Err(BackoffError::NothingToDecorrelate { delay: min });
+            return Err(BackoffError::EmptyDecorrelatedRange { delay: min });
         }
         Ok(())
     }
@@ -119,8 +119,8 @@ mod tests {
     }
 
     #[test]
-    fn check_accepts_what_makes_sense() {
-        let sensible = [
+    fn validate_accepts_valid_backoffs() {
+        let valid = [
             exponential(),
             exponential().factor(1.0),
             exponential().factor(1.5).jitter(Jitter::Equal),
@@ -130,45 +130,45 @@ mod tests {
             Backoff::constant(ms(50)).jitter(Jitter::None),
             Backoff::constant(Duration::ZERO),
         ];
-        for backoff in sensible {
-            assert_eq!(backoff.check(), Ok(()), "{backoff:?}");
+        for backoff in valid {
+            assert_eq!(backoff.validate(), Ok(()), "{backoff:?}");
         }
     }
 
     #[test]
-    fn check_refuses_an_inverted_range() {
+    fn validate_rejects_inverted_range() {
         let (min, max) = (ms(2), ms(1));
         let expected = Err(BackoffError::InvertedRange { min, max });
-        assert_eq!(Backoff::exponential(min..=max).check(), expected);
-        assert_eq!(Backoff::fibonacci(min..=max).check(), expected);
+        assert_eq!(Backoff::exponential(min..=max).validate(), expected);
+        assert_eq!(Backoff::fibonacci(min..=max).validate(), expected);
     }
 
     #[test]
-    fn check_refuses_growth_from_zero() {
+    fn validate_rejects_zero_minimum() {
         let range = Duration::ZERO..=ms(1);
         assert_eq!(
-            Backoff::exponential(range.clone()).check(),
+            Backoff::exponential(range.clone()).validate(),
             Err(BackoffError::ZeroMinimum)
         );
         assert_eq!(
-            Backoff::fibonacci(range).check(),
+            Backoff::fibonacci(range).validate(),
             Err(BackoffError::ZeroMinimum)
         );
     }
 
     #[test]
-    fn check_refuses_a_factor_that_is_below_one_or_not_finite() {
+    fn validate_rejects_factor_below_one_or_not_finite() {
         for factor in [0.999, 0.0, -2.0, f64::INFINITY, f64::NEG_INFINITY, f64::NAN] {
-            let checked = exponential().factor(factor).check();
+            let result = exponential().factor(factor).validate();
             assert!(
-                matches!(checked, Err(BackoffError::InvalidFactor { .. })),
+                matches!(result, Err(BackoffError::InvalidFactor { .. })),
                 "factor {factor}"
             );
         }
     }
 
     #[test]
-    fn check_refuses_a_factor_that_nothing_uses() {
+    fn validate_rejects_unused_factor() {
         let range = ms(1)..=ms(9);
         for backoff in [
             Backoff::constant(ms(1)).factor(3.0),
@@ -178,26 +178,26 @@ mod tests {
                 .jitter(Jitter::Decorrelated),
         ] {
             let expected = Err(BackoffError::UnusedFactor { factor: 3.0 });
-            assert_eq!(backoff.check(), expected, "{backoff:?}");
+            assert_eq!(backoff.validate(), expected, "{backoff:?}");
         }
     }
 
     #[test]
-    fn check_refuses_decorrelated_jitter_without_a_range() {
-        let expected = Err(BackoffError::NothingToDecorrelate { delay: ms(5) });
+    fn validate_rejects_decorrelated_jitter_with_empty_range() {
+        let expected = Err(BackoffError::EmptyDecorrelatedRange { delay: ms(5) });
         assert_eq!(
             Backoff::constant(ms(5))
                 .jitter(Jitter::Decorrelated)
-                .check(),
+                .validate(),
             expected
         );
         let single = Backoff::exponential(ms(5)..=ms(5)).jitter(Jitter::Decorrelated);
-        assert_eq!(single.check(), expected);
+        assert_eq!(single.validate(), expected);
     }
 
     #[test]
-    fn errors_name_the_numbers() {
-        let error = Backoff::exponential(ms(2)..=ms(1)).check().unwrap_err();
+    fn error_messages_include_values() {
+        let error = Backoff::exponential(ms(2)..=ms(1)).validate().unwrap_err();
         let expected = "backoff range is inverted: minimum 2ms is longer than maximum 1ms";
         assert_eq!(error.to_string(), expected);
     }

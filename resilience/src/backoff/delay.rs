@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rand_core::Rng;
 
-use super::jitter::{Jitter, clamp_fraction, scale, unit};
+use super::jitter::{Jitter, clamp_fraction, random_fraction, scale};
 use super::schedule::Schedule;
 
 /// The growth of an exponential backoff unless set: the customary doubling.
@@ -31,7 +31,7 @@ const DEFAULT_FACTOR: f64 = 2.0;
 ///
 /// let backoff = Backoff::exponential(Duration::from_millis(50)..=Duration::from_secs(1))
 ///     .jitter(Jitter::None);
-/// backoff.check()?;
+/// backoff.validate()?;
 ///
 /// let delays: Vec<u128> = (0..6).map(|n| backoff.delay(n, None, 0.0).as_millis()).collect();
 /// assert_eq!(delays, [50, 100, 200, 400, 800, 1000]);
@@ -111,7 +111,7 @@ impl Backoff {
     ///   first. Only [`Jitter::Decorrelated`] reads it, and it then reads no `attempt`; outside the
     ///   range it counts as the nearest end, and `None` as the range's start.
     /// - `jitter` is the random fraction, uniform in `[0, 1)`. [`Jitter::None`] does not read it.
-    ///   [`delay_with`](Self::delay_with) draws it from a generator.
+    ///   [`delay_with_rng`](Self::delay_with_rng) draws it from a generator.
     ///
     /// The result never exceeds the end of the range. It is never below the range's start with
     /// [`Jitter::None`] and [`Jitter::Decorrelated`], never below half of the ceiling with
@@ -148,11 +148,11 @@ impl Backoff {
             Jitter::Full => scale(self.ceiling(attempt), fraction),
             Jitter::Equal => {
                 let ceiling = self.ceiling(attempt);
-                let certain = ceiling / 2;
-                certain + scale(ceiling - certain, fraction)
+                let half = ceiling / 2;
+                half + scale(ceiling - half, fraction)
             }
             Jitter::Decorrelated => {
-                let min = self.floor();
+                let min = self.min_delay();
                 let previous = previous.map_or(min, |previous| previous.clamp(min, self.max));
                 let spread = previous.saturating_mul(3) - min;
                 // Capped after the draw and not before, as in the article: under lasting failure
@@ -180,13 +180,13 @@ impl Backoff {
     /// let mut rng = ChaCha8Rng::seed_from_u64(1);
     /// let mut previous = None;
     /// for attempt in 0..5 {
-    ///     let delay = backoff.delay_with(attempt, previous, &mut rng);
+    ///     let delay = backoff.delay_with_rng(attempt, previous, &mut rng);
     ///     assert!(delay <= Duration::from_millis(50));
     ///     previous = Some(delay);
     /// }
     /// ```
     #[must_use]
-    pub fn delay_with(
+    pub fn delay_with_rng(
         &self,
         attempt: u32,
         previous: Option<Duration>,
@@ -194,13 +194,13 @@ impl Backoff {
     ) -> Duration {
         let fraction = match self.jitter {
             Jitter::None => 0.0,
-            Jitter::Full | Jitter::Equal | Jitter::Decorrelated => unit(rng),
+            Jitter::Full | Jitter::Equal | Jitter::Decorrelated => random_fraction(rng),
         };
         self.delay(attempt, previous, fraction)
     }
 
     /// The start of the range, or its end if the range is inverted.
-    fn floor(&self) -> Duration {
+    fn min_delay(&self) -> Duration {
         self.min.min(self.max)
     }
 
@@ -213,7 +213,7 @@ impl Backoff {
             1.0
         };
         self.schedule
-            .ceiling(self.floor(), self.max, factor, attempt)
+            .ceiling(self.min_delay(), self.max, factor, attempt)
     }
 }
 
@@ -245,11 +245,11 @@ mod tests {
 
     #[test]
     fn each_constructor_has_its_own_schedule() {
-        let third = |backoff: Backoff| backoff.jitter(Jitter::None).delay(3, None, 0.0);
-        assert_eq!(third(exponential()), ms(400));
-        assert_eq!(third(exponential().factor(3.0)), ms(1000));
-        assert_eq!(third(Backoff::fibonacci(ms(50)..=ms(1000))), ms(150));
-        assert_eq!(third(Backoff::constant(ms(50))), ms(50));
+        let third_delay = |backoff: Backoff| backoff.jitter(Jitter::None).delay(3, None, 0.0);
+        assert_eq!(third_delay(exponential()), ms(400));
+        assert_eq!(third_delay(exponential().factor(3.0)), ms(1000));
+        assert_eq!(third_delay(Backoff::fibonacci(ms(50)..=ms(1000))), ms(150));
+        assert_eq!(third_delay(Backoff::constant(ms(50))), ms(50));
     }
 
     #[test]
@@ -261,13 +261,13 @@ mod tests {
     }
 
     #[test]
-    fn equal_jitter_of_an_odd_ceiling_reaches_it() {
+    fn equal_jitter_can_reach_odd_nanosecond_ceiling() {
         let backoff = Backoff::constant(Duration::from_nanos(3)).jitter(Jitter::Equal);
         assert_eq!(backoff.delay(0, None, 1.0), Duration::from_nanos(3));
     }
 
     #[test]
-    fn decorrelated_jitter_draws_from_the_minimum_to_thrice_the_delay_before() {
+    fn decorrelated_jitter_ranges_from_min_to_three_times_previous() {
         let backoff = exponential().jitter(Jitter::Decorrelated);
         assert_eq!(backoff.delay(0, None, 0.0), ms(50));
         assert_eq!(backoff.delay(0, None, 1.0), ms(150));
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn decorrelated_jitter_takes_a_previous_delay_out_of_range_as_the_nearest_end() {
+    fn decorrelated_jitter_clamps_previous_delay_to_range() {
         let backoff = exponential().jitter(Jitter::Decorrelated);
         assert_eq!(backoff.delay(0, Some(Duration::ZERO), 1.0), ms(150));
         let (above, end) = (Some(Duration::MAX), Some(ms(1000)));
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn jitter_out_of_range_is_clamped_and_nan_waits_longest() {
+    fn random_fraction_is_clamped_and_nan_gives_longest_delay() {
         let backoff = exponential();
         assert_eq!(backoff.delay(1, None, -1.0), Duration::ZERO);
         assert_eq!(backoff.delay(1, None, 2.0), ms(100));
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn unchecked_nonsense_does_as_documented() {
+    fn invalid_backoff_is_clamped_as_documented() {
         let inverted = Backoff::exponential(ms(1000)..=ms(50)).jitter(Jitter::None);
         assert_eq!(inverted.delay(4, None, 0.0), ms(50));
         let plain = exponential().jitter(Jitter::None);
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn no_jitter_draws_nothing_and_any_other_one_word() {
+    fn jitter_consumes_one_u64_from_rng_unless_none() {
         for jitter in [
             Jitter::None,
             Jitter::Full,
@@ -322,7 +322,9 @@ mod tests {
             Jitter::Decorrelated,
         ] {
             let mut rng = ChaCha8Rng::seed_from_u64(3);
-            let _ = exponential().jitter(jitter).delay_with(0, None, &mut rng);
+            let _ = exponential()
+                .jitter(jitter)
+                .delay_with_rng(0, None, &mut rng);
             let mut expected = ChaCha8Rng::seed_from_u64(3);
             if jitter != Jitter::None {
                 expected.next_u64();
@@ -332,12 +334,12 @@ mod tests {
     }
 
     #[test]
-    fn drawn_delays_fill_the_range_evenly() {
+    fn full_jitter_is_uniformly_distributed() {
         let mut rng = ChaCha8Rng::seed_from_u64(11);
         let backoff = Backoff::constant(ms(1000));
         let mut buckets = [0_u32; 10];
         for _ in 0..10_000 {
-            let delay = backoff.delay_with(0, None, &mut rng);
+            let delay = backoff.delay_with_rng(0, None, &mut rng);
             buckets[usize::try_from(delay.as_millis() / 100).unwrap()] += 1;
         }
         // The seed is fixed. Four standard deviations (30 each) leave room for another generator.

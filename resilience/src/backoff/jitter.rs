@@ -32,7 +32,7 @@ pub enum Jitter {
 ///
 /// The top 53 bits, as many as the mantissa of an `f64` holds: every result is exact and 1 is never
 /// rounded up to. The low bits are left out as they are the weaker ones of many generators.
-pub(crate) fn unit(rng: &mut (impl Rng + ?Sized)) -> f64 {
+pub(crate) fn random_fraction(rng: &mut (impl Rng + ?Sized)) -> f64 {
     const STEP: f64 = 1.0 / (1_u64 << 53) as f64;
     (rng.next_u64() >> 11) as f64 * STEP
 }
@@ -71,9 +71,9 @@ mod tests {
     use super::*;
 
     /// A generator that gives the same word for ever.
-    struct Fixed(u64);
+    struct FixedRng(u64);
 
-    impl TryRng for Fixed {
+    impl TryRng for FixedRng {
         type Error = Infallible;
 
         fn try_next_u32(&mut self) -> Result<u32, Infallible> {
@@ -90,22 +90,25 @@ mod tests {
     }
 
     #[test]
-    fn unit_starts_at_zero_and_stays_below_one() {
-        assert_eq!(unit(&mut Fixed(0)), 0.0);
-        assert_eq!(unit(&mut Fixed(u64::MAX)), 1.0 - f64::EPSILON / 2.0);
-        assert_eq!(unit(&mut Fixed(1 << 63)), 0.5);
+    fn random_fraction_is_in_half_open_unit_interval() {
+        assert_eq!(random_fraction(&mut FixedRng(0)), 0.0);
+        assert_eq!(
+            random_fraction(&mut FixedRng(u64::MAX)),
+            1.0 - f64::EPSILON / 2.0
+        );
+        assert_eq!(random_fraction(&mut FixedRng(1 << 63)), 0.5);
     }
 
     #[test]
-    fn unit_reads_the_top_53_bits_alone() {
-        assert_eq!(unit(&mut Fixed((1 << 11) - 1)), 0.0);
-        assert_eq!(unit(&mut Fixed(1 << 11)), f64::EPSILON / 2.0);
+    fn random_fraction_uses_only_top_53_bits() {
+        assert_eq!(random_fraction(&mut FixedRng((1 << 11) - 1)), 0.0);
+        assert_eq!(random_fraction(&mut FixedRng(1 << 11)), f64::EPSILON / 2.0);
     }
 
     #[test]
-    fn unit_takes_a_generator_behind_a_trait_object() {
-        let rng: &mut dyn Rng = &mut Fixed(1 << 63);
-        assert_eq!(unit(rng), 0.5);
+    fn random_fraction_accepts_dyn_rng() {
+        let rng: &mut dyn Rng = &mut FixedRng(1 << 63);
+        assert_eq!(random_fraction(rng), 0.5);
     }
 
     #[test]

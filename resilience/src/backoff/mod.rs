@@ -21,7 +21,7 @@ mod schedule;
 pub use check::BackoffError;
 pub use delay::Backoff;
 pub use jitter::Jitter;
-pub(crate) use jitter::unit;
+pub(crate) use jitter::random_fraction;
 
 #[cfg(test)]
 #[cfg(not(greenroom_loom))]

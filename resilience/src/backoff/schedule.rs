@@ -7,7 +7,7 @@ use std::time::Duration;
 /// A bound on the work of one call. It is out of reach in practice: from a nanosecond to the
 /// longest `Duration` it takes 6,541 steps with a factor of 1.01, 94 with a factor of 2, and 136
 /// Fibonacci numbers.
-const LAST_STEP: u32 = 8_192;
+const MAX_GROWTH_STEPS: u32 = 8_192;
 
 /// The shape of a backoff. The delays it is stretched between belong to the backoff.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,7 +37,7 @@ impl Schedule {
             factor >= 1.0 && factor.is_finite(),
             "factor {factor} is not clamped"
         );
-        let steps = attempt.min(LAST_STEP);
+        let steps = attempt.min(MAX_GROWTH_STEPS);
         match self {
             Self::Constant => min,
             Self::Exponential => exponential(min, max, factor, steps),
@@ -86,13 +86,13 @@ mod tests {
 
     use super::*;
 
-    const SHAPES: [Schedule; 3] = [
+    const SCHEDULES: [Schedule; 3] = [
         Schedule::Constant,
         Schedule::Exponential,
         Schedule::Fibonacci,
     ];
 
-    fn millis(schedule: Schedule, factor: f64, attempts: u32) -> Vec<u128> {
+    fn ceilings_ms(schedule: Schedule, factor: f64, attempts: u32) -> Vec<u128> {
         let (min, max) = (Duration::from_millis(50), Duration::from_secs(1));
         (0..attempts)
             .map(|n| schedule.ceiling(min, max, factor, n).as_millis())
@@ -116,25 +116,28 @@ mod tests {
     #[test]
     fn exponential_multiplies_until_the_maximum() {
         assert_eq!(
-            millis(Schedule::Exponential, 2.0, 7),
+            ceilings_ms(Schedule::Exponential, 2.0, 7),
             [50, 100, 200, 400, 800, 1000, 1000]
         );
-        assert_eq!(millis(Schedule::Exponential, 1.5, 4), [50, 75, 112, 168]);
+        assert_eq!(
+            ceilings_ms(Schedule::Exponential, 1.5, 4),
+            [50, 75, 112, 168]
+        );
     }
 
     #[test]
-    fn fibonacci_adds_the_two_before_until_the_maximum() {
+    fn fibonacci_grows_until_the_maximum() {
         let expected = [50, 50, 100, 150, 250, 400, 650, 1000, 1000];
-        assert_eq!(millis(Schedule::Fibonacci, 2.0, 9), expected);
+        assert_eq!(ceilings_ms(Schedule::Fibonacci, 2.0, 9), expected);
     }
 
     #[test]
-    fn constant_stays() {
-        assert_eq!(millis(Schedule::Constant, 2.0, 3), [50, 50, 50]);
+    fn constant_schedule_does_not_grow() {
+        assert_eq!(ceilings_ms(Schedule::Constant, 2.0, 3), [50, 50, 50]);
     }
 
     #[test]
-    fn last_attempt_of_the_widest_range_is_the_maximum() {
+    fn max_attempt_number_reaches_max_duration() {
         let min = Duration::from_nanos(1);
         for factor in [1.01, 2.0, f64::MAX] {
             let ceiling = Schedule::Exponential.ceiling(min, Duration::MAX, factor, u32::MAX);
@@ -145,21 +148,21 @@ mod tests {
     }
 
     #[test]
-    fn smallest_growth_ends_after_a_bounded_number_of_steps() {
+    fn tiny_factor_stops_growing_after_max_steps() {
         let factor = 1.0 + f64::EPSILON;
         let (min, max) = (Duration::from_secs(1), Duration::MAX);
         let last = Schedule::Exponential.ceiling(min, max, factor, u32::MAX);
         assert_eq!(
             last,
-            Schedule::Exponential.ceiling(min, max, factor, LAST_STEP)
+            Schedule::Exponential.ceiling(min, max, factor, MAX_GROWTH_STEPS)
         );
     }
 
     #[test]
-    fn zero_stays_zero() {
-        for shape in SHAPES {
-            let ceiling = shape.ceiling(Duration::ZERO, Duration::MAX, f64::MAX, u32::MAX);
-            assert_eq!(ceiling, Duration::ZERO, "{shape:?}");
+    fn zero_minimum_never_grows() {
+        for schedule in SCHEDULES {
+            let ceiling = schedule.ceiling(Duration::ZERO, Duration::MAX, f64::MAX, u32::MAX);
+            assert_eq!(ceiling, Duration::ZERO, "{schedule:?}");
         }
     }
 
@@ -207,18 +210,18 @@ mod tests {
         }
 
         #[test]
-        fn ceilings_start_at_min_never_fall_and_never_pass_max(
+        fn ceilings_are_monotonic_from_min_to_max(
             (min, max) in range(),
             factor in prop_oneof![1.0..1.000_001, 1.0..4.0, Just(f64::MAX)],
-            shape in prop::sample::select(&SHAPES),
+            schedule in prop::sample::select(&SCHEDULES),
             first in prop_oneof![0_u32..200, any::<u32>()],
         ) {
-            prop_assert_eq!(shape.ceiling(min, max, factor, 0), min);
-            let mut before = min;
+            prop_assert_eq!(schedule.ceiling(min, max, factor, 0), min);
+            let mut previous = min;
             for attempt in (first..=u32::MAX).take(20) {
-                let ceiling = shape.ceiling(min, max, factor, attempt);
-                prop_assert!(before <= ceiling && ceiling <= max, "{:?} at {}", ceiling, attempt);
-                before = ceiling;
+                let ceiling = schedule.ceiling(min, max, factor, attempt);
+                prop_assert!(previous <= ceiling && ceiling <= max, "{:?} at {}", ceiling, attempt);
+                previous = ceiling;
             }
         }
     }

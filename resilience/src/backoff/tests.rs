@@ -32,11 +32,11 @@ prop_compose! {
     /// Any backoff that can be written down, sensible or not.
     fn any_backoff()(
         (a, b) in (any_duration(), any_duration()),
-        shape in 0..3,
+        schedule in 0..3,
         factor in prop::option::of(prop_oneof![0.5..4.0, any::<f64>()]),
         jitter in prop::sample::select(&JITTERS),
     ) -> Backoff {
-        let backoff = match shape {
+        let backoff = match schedule {
             0 => Backoff::exponential(a..=b),
             1 => Backoff::fibonacci(a..=b),
             _ => Backoff::constant(a),
@@ -51,7 +51,7 @@ prop_compose! {
 
 proptest! {
     #[test]
-    fn any_delay_lies_within_what_its_jitter_promises(
+    fn delay_is_within_jitter_bounds(
         backoff in any_backoff(),
         attempt in prop_oneof![0_u32..100, any::<u32>()],
         previous in prop::option::of(any_duration()),
@@ -74,18 +74,18 @@ proptest! {
     }
 
     #[test]
-    fn delays_agree_with_the_articles_formulas(
+    fn delays_match_aws_jitter_formulas(
         (a, b) in (1_u64..10_000, 1_u64..100_000),
         attempt in 0_u32..20,
-        before in 0_u64..100_000,
+        previous_ms in 0_u64..100_000,
         fraction in 0.0..1.0,
         jitter in prop::sample::select(&JITTERS),
     ) {
         let (base, cap) = (a.min(b), a.max(b));
         let backoff = Backoff::exponential(ms(base)..=ms(cap)).jitter(jitter);
-        let before = before.clamp(base, cap);
+        let previous_ms = previous_ms.clamp(base, cap);
 
-        let (base, cap, sleep) = (base as f64, cap as f64, before as f64);
+        let (base, cap, sleep) = (base as f64, cap as f64, previous_ms as f64);
         let between = |low: f64, high: f64| low + fraction * (high - low);
         let ceiling = cap.min(base * 2_f64.powf(f64::from(attempt)));
         let expected = match jitter {
@@ -94,13 +94,13 @@ proptest! {
             Jitter::Equal => ceiling / 2.0 + between(0.0, ceiling / 2.0),
             Jitter::Decorrelated => cap.min(between(base, sleep * 3.0)),
         };
-        let delay = backoff.delay(attempt, Some(ms(before)), fraction);
+        let delay = backoff.delay(attempt, Some(ms(previous_ms)), fraction);
         let millis = delay.as_secs_f64() * 1e3;
         prop_assert!((millis - expected).abs() < 1e-5, "{} for {}", millis, expected);
     }
 
     #[test]
-    fn without_jitter_no_delay_is_shorter_than_the_one_before(
+    fn delays_without_jitter_are_monotonic(
         backoff in any_backoff(),
         first in prop_oneof![0_u32..200, any::<u32>()],
     ) {
@@ -111,23 +111,23 @@ proptest! {
     }
 
     #[test]
-    fn what_check_accepts_goes_from_its_minimum_to_its_maximum(backoff in any_backoff()) {
+    fn valid_backoff_grows_from_min_to_max(backoff in any_backoff()) {
         // Slower growth than this may end early.
-        let ends = backoff.factor.is_none_or(|factor| factor > 1.01);
-        if backoff.check().is_ok() && ends {
-            let plain = backoff.clone().jitter(Jitter::None);
-            prop_assert_eq!(plain.delay(0, None, 0.0), backoff.min);
-            prop_assert_eq!(plain.delay(u32::MAX, None, 0.0), backoff.max);
+        let reaches_max = backoff.factor.is_none_or(|factor| factor > 1.01);
+        if backoff.validate().is_ok() && reaches_max {
+            let unjittered = backoff.clone().jitter(Jitter::None);
+            prop_assert_eq!(unjittered.delay(0, None, 0.0), backoff.min);
+            prop_assert_eq!(unjittered.delay(u32::MAX, None, 0.0), backoff.max);
         }
     }
 
     #[test]
-    fn the_same_seed_gives_the_same_delays(backoff in any_backoff(), seed in any::<u64>()) {
+    fn same_seed_gives_same_delays(backoff in any_backoff(), seed in any::<u64>()) {
         let run = || {
             let mut rng = ChaCha8Rng::seed_from_u64(seed);
             let mut previous = None;
             let next = |attempt| {
-                let delay = backoff.delay_with(attempt, previous, &mut rng);
+                let delay = backoff.delay_with_rng(attempt, previous, &mut rng);
                 previous = Some(delay);
                 delay
             };

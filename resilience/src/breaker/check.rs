@@ -1,37 +1,37 @@
-//! [`BreakerError`]: what can be wrong with the settings of a breaker, and the check for it.
+//! [`CircuitBreakerConfigError`]: what can be wrong with the settings of a breaker, and the check for it.
 
 use std::time::Duration;
 
 use thiserror::Error;
 
-use super::settings::{Breaker, HalfOpen};
-use super::window::{CALLS_MAX, Window};
+use super::config::{CircuitBreakerConfig, HalfOpen};
+use super::window::{MAX_WINDOW_CALLS, Window};
 use crate::backoff::BackoffError;
 
 /// Why [`Breaker::check`] refused settings.
 #[derive(Debug, Clone, Copy, PartialEq, Error)]
 #[non_exhaustive]
-pub enum BreakerError {
+pub enum CircuitBreakerConfigError {
     /// A rate is no share of calls. Use one over 0 and at most 1.
-    #[error("{what} {rate} is not over 0 and at most 1")]
+    #[error("{name} {rate} is not over 0 and at most 1")]
     InvalidRate {
         /// Which rate.
-        what: &'static str,
+        name: &'static str,
         /// The rate as given.
         rate: f64,
     },
     /// Nothing opens it. Give it a rate of failures or of slow calls, or a number of failures in a
     /// row.
     #[error("nothing opens the breaker: no failure rate, no slow-call rate, no failures in a row")]
-    NoRule,
+    NoTripCondition,
     /// It would open without a failure. Use at least 1.
     #[error("a breaker needs at least 1 failure in a row to open")]
-    NoFailures,
+    ZeroConsecutiveFailures,
     /// No call is ever in the window. Give it a length.
     #[error("the window of a breaker is empty")]
     EmptyWindow,
     /// The window would take a megabyte and more. Use a window of time.
-    #[error("a window of {calls} calls is over the most, {CALLS_MAX}")]
+    #[error("a window of {calls} calls is over the most, {MAX_WINDOW_CALLS}")]
     WindowTooLarge {
         /// The calls as given.
         calls: u32,
@@ -39,7 +39,7 @@ pub enum BreakerError {
     /// The window never holds as many calls as are needed for a decision, so that it would never
     /// open. Enlarge the window or lower the minimum.
     #[error("at least {min_calls} calls are asked for in a window of {window}")]
-    MinCallsOverWindow {
+    MinCallsExceedWindow {
         /// The minimum as given.
         min_calls: u32,
         /// The window as given.
@@ -47,84 +47,90 @@ pub enum BreakerError {
     },
     /// A rate of nothing is no rate. Use at least 1.
     #[error("a rate needs at least 1 call")]
-    NoMinCalls,
+    ZeroMinCalls,
     /// Every call is longer than nothing. Use a time that a healthy call keeps.
     #[error("calls longer than zero are all slow")]
-    AllSlow,
+    ZeroSlowCallThreshold,
     /// An open breaker would let the next call in. Use a time in which a service can recover.
     #[error("an open breaker must stay open for some time")]
-    NeverOpen,
+    ZeroOpenDuration,
     /// The open times make no sense.
     #[error("open time: {0}")]
-    Open(#[from] BackoffError),
+    OpenBackoff(#[from] BackoffError),
     /// It would never find out whether the service works. Use at least 1 call, or a step of some
     /// length.
     #[error("a half-open breaker must admit at least 1 call")]
-    NoTrial,
+    ZeroHalfOpenCalls,
     /// It would open again before a trial call can end.
     #[error("the limit of half-open must not be zero")]
-    NoTrialTime,
+    ZeroHalfOpenTimeout,
 }
 
-impl Breaker {
+impl CircuitBreakerConfig {
     /// Says whether these settings make sense. For whoever takes them from a user.
     ///
     /// # Errors
     ///
-    /// The first that applies, of [`BreakerError`].
-    pub fn check(&self) -> Result<(), BreakerError> {
+    /// The first that applies, of [`CircuitBreakerConfigError`].
+    pub fn validate(&self) -> Result<(), CircuitBreakerConfigError> {
         if let Some(rate) = self.failure_rate {
-            check_rate("failure rate", rate)?;
+            validate_rate("failure rate", rate)?;
         }
-        if let Some(slow) = self.slow {
-            check_rate("slow-call rate", slow.rate)?;
-            if slow.longer_than.is_zero() {
-                return Err(BreakerError::AllSlow);
+        if let Some(slow) = self.slow_calls {
+            validate_rate("slow-call rate", slow.rate_threshold)?;
+            if slow.duration_threshold.is_zero() {
+                return Err(CircuitBreakerConfigError::ZeroSlowCallThreshold);
             }
         }
-        if !self.counts_rates() && self.consecutive.is_none() {
-            return Err(BreakerError::NoRule);
+        if !self.has_rate_threshold() && self.consecutive_failures.is_none() {
+            return Err(CircuitBreakerConfigError::NoTripCondition);
         }
-        if self.consecutive == Some(0) {
-            return Err(BreakerError::NoFailures);
+        if self.consecutive_failures == Some(0) {
+            return Err(CircuitBreakerConfigError::ZeroConsecutiveFailures);
         }
-        self.check_window()?;
-        self.open.check()?;
-        if self.open.delay(0, None, 0.0).is_zero() {
-            return Err(BreakerError::NeverOpen);
+        self.validate_window()?;
+        self.open_backoff.validate()?;
+        if self.open_backoff.delay(0, None, 0.0).is_zero() {
+            return Err(CircuitBreakerConfigError::ZeroOpenDuration);
         }
         match self.half_open {
-            HalfOpen::Calls(0) | HalfOpen::Ramp(Duration::ZERO) => Err(BreakerError::NoTrial),
-            _ if self.half_open_limit.is_zero() => Err(BreakerError::NoTrialTime),
+            HalfOpen::Calls(0) | HalfOpen::Ramp(Duration::ZERO) => {
+                Err(CircuitBreakerConfigError::ZeroHalfOpenCalls)
+            }
+            _ if self.half_open_timeout.is_zero() => {
+                Err(CircuitBreakerConfigError::ZeroHalfOpenTimeout)
+            }
             _ => Ok(()),
         }
     }
 
-    fn check_window(&self) -> Result<(), BreakerError> {
+    fn validate_window(&self) -> Result<(), CircuitBreakerConfigError> {
         let min_calls = self.min_calls;
         match self.window {
-            Window::Calls(0) | Window::Time(Duration::ZERO) => Err(BreakerError::EmptyWindow),
-            Window::Calls(calls) if calls > CALLS_MAX => {
-                Err(BreakerError::WindowTooLarge { calls })
+            Window::Calls(0) | Window::Time(Duration::ZERO) => {
+                Err(CircuitBreakerConfigError::EmptyWindow)
             }
-            Window::Calls(window) if min_calls > window && self.counts_rates() => {
-                Err(BreakerError::MinCallsOverWindow { min_calls, window })
+            Window::Calls(calls) if calls > MAX_WINDOW_CALLS => {
+                Err(CircuitBreakerConfigError::WindowTooLarge { calls })
             }
-            _ if min_calls == 0 => Err(BreakerError::NoMinCalls),
+            Window::Calls(window) if min_calls > window && self.has_rate_threshold() => {
+                Err(CircuitBreakerConfigError::MinCallsExceedWindow { min_calls, window })
+            }
+            _ if min_calls == 0 => Err(CircuitBreakerConfigError::ZeroMinCalls),
             _ => Ok(()),
         }
     }
 
     /// Whether it opens for a rate.
-    pub(super) fn counts_rates(&self) -> bool {
-        self.failure_rate.is_some() || self.slow.is_some()
+    pub(super) fn has_rate_threshold(&self) -> bool {
+        self.failure_rate.is_some() || self.slow_calls.is_some()
     }
 }
 
-fn check_rate(what: &'static str, rate: f64) -> Result<(), BreakerError> {
+fn validate_rate(name: &'static str, rate: f64) -> Result<(), CircuitBreakerConfigError> {
     if rate > 0.0 && rate <= 1.0 {
         Ok(())
     } else {
-        Err(BreakerError::InvalidRate { what, rate })
+        Err(CircuitBreakerConfigError::InvalidRate { name, rate })
     }
 }

@@ -8,31 +8,33 @@ use std::time::Duration;
 use loom::sync::Arc;
 use loom::thread;
 
-use super::{Admitted, Breaker, BreakerState, CircuitBreaker, Control, HalfOpen, Window};
-use crate::verdict::Verdict;
+use super::{
+    BreakerState, CallPermit, CircuitBreaker, CircuitBreakerConfig, HalfOpen, ManualControl, Window,
+};
+use crate::classification::Classification;
 
 /// Long enough that no clock gets there in a model.
 const HOUR: Duration = Duration::from_secs(3_600);
 
 /// Opens after so many failures in a row, and reads no clock for successes.
-fn breaker(failures: u32, open_for: Duration) -> Arc<CircuitBreaker> {
-    let settings = Breaker::consecutive(failures)
+fn breaker(failures: u32, open_duration: Duration) -> Arc<CircuitBreaker> {
+    let config = CircuitBreakerConfig::consecutive_failures(failures)
         .window(Window::calls(8))
         .half_open(HalfOpen::Calls(1))
-        .half_open_limit(HOUR)
-        .open_for(open_for);
-    Arc::new(CircuitBreaker::new(settings, 1).expect("sound settings"))
+        .half_open_timeout(HOUR)
+        .open_duration(open_duration);
+    Arc::new(CircuitBreaker::new(config, 1).expect("sound settings"))
 }
 
-fn fail(breaker: &CircuitBreaker, admitted: Admitted) {
-    breaker.record(admitted, Verdict::Unknown, None);
+fn fail(breaker: &CircuitBreaker, permit: CallPermit) {
+    breaker.record(permit, Classification::Unknown, None);
 }
 
 /// Whether it lets a call in now; the call says nothing.
-fn lets_in(breaker: &CircuitBreaker) -> bool {
+fn admits_call(breaker: &CircuitBreaker) -> bool {
     match breaker.try_acquire() {
-        Ok(admitted) => {
-            breaker.record(admitted, Verdict::Ignored, None);
+        Ok(permit) => {
+            breaker.record(permit, Classification::Ignored, None);
             true
         }
         Err(_) => false,
@@ -40,7 +42,7 @@ fn lets_in(breaker: &CircuitBreaker) -> bool {
 }
 
 #[test]
-fn after_failures_on_two_threads_it_is_open_to_all() {
+fn concurrent_failures_open_breaker() {
     loom::model(|| {
         let breaker = breaker(2, HOUR);
         let calls = [breaker.try_acquire(), breaker.try_acquire()];
@@ -52,44 +54,47 @@ fn after_failures_on_two_threads_it_is_open_to_all() {
             thread.join().expect("no panic");
         }
         assert_eq!(breaker.state(), BreakerState::Open);
-        assert!(!lets_in(&breaker), "the gate shows it");
+        assert!(!admits_call(&breaker), "the gate shows it");
     });
 }
 
 #[test]
-fn who_has_seen_it_open_or_opened_it_is_not_let_in() {
+fn thread_that_observed_open_state_is_rejected() {
     loom::model(|| {
         let breaker = breaker(1, HOUR);
         let other = Arc::clone(&breaker);
-        let looks = thread::spawn(move || {
-            let was_open = !lets_in(&other);
-            assert!(!was_open || !lets_in(&other), "it does not close by itself");
+        let observer = thread::spawn(move || {
+            let was_open = !admits_call(&other);
+            assert!(
+                !was_open || !admits_call(&other),
+                "it does not close by itself"
+            );
         });
         let call = breaker.try_acquire().expect("it is closed");
         fail(&breaker, call);
-        assert!(!lets_in(&breaker), "this thread has opened it");
-        looks.join().expect("no panic");
+        assert!(!admits_call(&breaker), "this thread has opened it");
+        observer.join().expect("no panic");
     });
 }
 
 #[test]
-fn a_call_counts_in_the_state_that_let_it_in_or_not_at_all() {
+fn call_counts_only_in_generation_that_admitted_it() {
     loom::model(|| {
         let breaker = breaker(2, HOUR);
         let other = Arc::clone(&breaker);
-        let before = breaker.try_acquire().expect("it is closed");
-        let fails = thread::spawn(move || {
-            fail(&other, before);
+        let stale_permit = breaker.try_acquire().expect("it is closed");
+        let failing_thread = thread::spawn(move || {
+            fail(&other, stale_permit);
             fail(
                 &other,
                 other.try_acquire().expect("it is closed, or disabled"),
             );
         });
-        breaker.set_control(Control::Disable);
-        breaker.set_control(Control::Automatic);
-        fails.join().expect("no panic");
+        breaker.set_control(ManualControl::Disable);
+        breaker.set_control(ManualControl::Automatic);
+        failing_thread.join().expect("no panic");
         // Of those two only one can be of this state.
-        assert!(lets_in(&breaker));
+        assert!(admits_call(&breaker));
         let call = breaker.try_acquire().expect("it is closed");
         fail(&breaker, call);
         let call = breaker.try_acquire();
@@ -107,24 +112,26 @@ fn a_call_counts_in_the_state_that_let_it_in_or_not_at_all() {
 }
 
 #[test]
-fn a_success_after_a_failure_on_another_thread_is_counted() {
+fn success_after_concurrent_failure_is_counted() {
     loom::model(|| {
-        let settings = Breaker::rate(1.0).window(Window::calls(2)).min_calls(2);
-        let breaker = CircuitBreaker::new(settings.open_for(HOUR), 1).expect("sound settings");
+        let config = CircuitBreakerConfig::failure_rate(1.0)
+            .window(Window::calls(2))
+            .min_calls(2);
+        let breaker = CircuitBreaker::new(config.open_duration(HOUR), 1).expect("sound settings");
         let breaker = Arc::new(breaker);
         let succeed = || {
             let call = breaker.try_acquire().expect("it is closed");
-            breaker.record(call, Verdict::Success, None);
+            breaker.record(call, Classification::Success, None);
         };
         succeed();
         succeed();
         // From here on a success changes nothing, until a call fails.
         let other = Arc::clone(&breaker);
-        let fails = thread::spawn(move || {
+        let failing_thread = thread::spawn(move || {
             fail(&other, other.try_acquire().expect("it is closed"));
         });
         succeed();
-        fails.join().expect("no panic");
+        failing_thread.join().expect("no panic");
         succeed();
         fail(&breaker, breaker.try_acquire().expect("it is closed"));
         let state = breaker.state();
@@ -133,22 +140,24 @@ fn a_success_after_a_failure_on_another_thread_is_counted() {
 }
 
 #[test]
-fn successes_beside_the_lock_count_as_those_under_it() {
+fn fast_path_successes_count_like_locked_ones() {
     loom::model(|| {
-        let settings = Breaker::rate(0.5).window(Window::time(HOUR)).min_calls(4);
-        let breaker = CircuitBreaker::new(settings.open_for(HOUR), 1).expect("sound settings");
+        let config = CircuitBreakerConfig::failure_rate(0.5)
+            .window(Window::time(HOUR))
+            .min_calls(4);
+        let breaker = CircuitBreaker::new(config.open_duration(HOUR), 1).expect("sound settings");
         let breaker = Arc::new(breaker);
-        let call = |breaker: &CircuitBreaker, verdict| {
+        let call = |breaker: &CircuitBreaker, classification| {
             let call = breaker.try_acquire().expect("it is closed");
-            breaker.record(call, verdict, None);
+            breaker.record(call, classification, None);
         };
         // From here on successes are counted beside the lock.
-        call(&breaker, Verdict::Success);
+        call(&breaker, Classification::Success);
         let other = Arc::clone(&breaker);
-        let succeeds = thread::spawn(move || call(&other, Verdict::Success));
-        call(&breaker, Verdict::Unknown);
-        call(&breaker, Verdict::Unknown);
-        succeeds.join().expect("no panic");
+        let succeeding_thread = thread::spawn(move || call(&other, Classification::Success));
+        call(&breaker, Classification::Unknown);
+        call(&breaker, Classification::Unknown);
+        succeeding_thread.join().expect("no panic");
         // With one call less it would not have enough, and with one more not half of them failed.
         let state = breaker.state();
         assert_eq!(state, BreakerState::Open, "two of four failed");
@@ -156,20 +165,22 @@ fn successes_beside_the_lock_count_as_those_under_it() {
 }
 
 #[test]
-fn a_success_beside_the_lock_is_not_counted_in_a_later_state() {
+fn fast_path_success_is_not_counted_in_later_generation() {
     loom::model(|| {
-        let settings = Breaker::rate(0.5).window(Window::time(HOUR)).min_calls(2);
-        let breaker = CircuitBreaker::new(settings.open_for(HOUR), 1).expect("sound settings");
+        let config = CircuitBreakerConfig::failure_rate(0.5)
+            .window(Window::time(HOUR))
+            .min_calls(2);
+        let breaker = CircuitBreaker::new(config.open_duration(HOUR), 1).expect("sound settings");
         let breaker = Arc::new(breaker);
         let succeed = |breaker: &CircuitBreaker, call| {
-            breaker.record(call, Verdict::Success, None);
+            breaker.record(call, Classification::Success, None);
         };
         succeed(&breaker, breaker.try_acquire().expect("it is closed"));
-        let before = breaker.try_acquire().expect("it is closed");
+        let stale_permit = breaker.try_acquire().expect("it is closed");
         let other = Arc::clone(&breaker);
-        let succeeds = thread::spawn(move || succeed(&other, before));
-        breaker.set_control(Control::Automatic);
-        succeeds.join().expect("no panic");
+        let succeeding_thread = thread::spawn(move || succeed(&other, stale_permit));
+        breaker.set_control(ManualControl::Automatic);
+        succeeding_thread.join().expect("no panic");
         fail(&breaker, breaker.try_acquire().expect("it is closed"));
         assert_eq!(breaker.state(), BreakerState::Closed, "this is the first");
         fail(&breaker, breaker.try_acquire().expect("it is closed"));
@@ -178,25 +189,29 @@ fn a_success_beside_the_lock_is_not_counted_in_a_later_state() {
 }
 
 #[test]
-fn the_gate_never_goes_back_to_an_earlier_state() {
+fn state_word_never_regresses() {
     loom::model(|| {
         let breaker = breaker(1, HOUR);
         let other = Arc::clone(&breaker);
-        let opens = thread::spawn(move || other.set_control(Control::ForceOpen));
-        breaker.set_control(Control::Automatic);
-        opens.join().expect("no panic");
+        let opening_thread = thread::spawn(move || other.set_control(ManualControl::ForceOpen));
+        breaker.set_control(ManualControl::Automatic);
+        opening_thread.join().expect("no panic");
         let is_closed = breaker.state() == BreakerState::Closed;
-        assert_eq!(lets_in(&breaker), is_closed, "the last one told is done");
+        assert_eq!(
+            admits_call(&breaker),
+            is_closed,
+            "the last one told is done"
+        );
         if is_closed {
             let call = breaker.try_acquire().expect("it is closed");
             fail(&breaker, call);
-            assert!(!lets_in(&breaker), "the call was of the last state");
+            assert!(!admits_call(&breaker), "the call was of the last state");
         }
     });
 }
 
 #[test]
-fn a_trial_lets_in_one_of_two_callers() {
+fn half_open_admits_one_of_two_racing_callers() {
     loom::model(|| {
         let breaker = breaker(1, Duration::from_nanos(1));
         let call = breaker.try_acquire().expect("it is closed");
@@ -205,27 +220,30 @@ fn a_trial_lets_in_one_of_two_callers() {
             let breaker = Arc::clone(&breaker);
             thread::spawn(move || breaker.try_acquire().ok())
         });
-        let admitted = threads.map(|thread| thread.join().expect("no panic"));
-        let mut admitted = admitted.into_iter().flatten();
-        let trial = admitted.next().expect("its time is up");
-        assert!(admitted.next().is_none(), "one at a time");
-        breaker.record(trial, Verdict::Success, None);
-        assert!(lets_in(&breaker) && lets_in(&breaker), "it is closed");
+        let permits = threads.map(|thread| thread.join().expect("no panic"));
+        let mut permits = permits.into_iter().flatten();
+        let trial = permits.next().expect("its time is up");
+        assert!(permits.next().is_none(), "one at a time");
+        breaker.record(trial, Classification::Success, None);
+        assert!(
+            admits_call(&breaker) && admits_call(&breaker),
+            "it is closed"
+        );
     });
 }
 
 #[test]
-fn the_last_change_that_is_told_is_the_last_that_was_made() {
+fn listener_sees_final_transition_last() {
     loom::model(|| {
-        let settings = Breaker::consecutive(1).window(Window::calls(8));
+        let config = CircuitBreakerConfig::consecutive_failures(1).window(Window::calls(8));
         let last = std::sync::Arc::new(std::sync::Mutex::new(BreakerState::Closed));
-        let told = std::sync::Arc::clone(&last);
-        let breaker = CircuitBreaker::new(settings, 1).expect("sound settings");
-        let breaker = breaker.on_change(move |change| {
-            *told.lock().expect("no panic") = change.to;
+        let listener_state = std::sync::Arc::clone(&last);
+        let breaker = CircuitBreaker::new(config, 1).expect("sound settings");
+        let breaker = breaker.on_transition(move |transition| {
+            *listener_state.lock().expect("no panic") = transition.to;
         });
         let breaker = Arc::new(breaker);
-        let controls = [Control::ForceOpen, Control::Disable];
+        let controls = [ManualControl::ForceOpen, ManualControl::Disable];
         let threads = controls.map(|control| {
             let breaker = Arc::clone(&breaker);
             thread::spawn(move || breaker.set_control(control))

@@ -3,21 +3,21 @@
 #![doc = include_str!("../../docs/breaker.md")]
 
 mod check;
-mod machine;
+mod circuit_breaker;
+mod config;
+mod fast_path;
+mod half_open;
 mod permit;
-mod settings;
-mod shell;
 mod state;
-mod successes;
-mod trial;
+mod status;
 mod window;
 
-pub use check::BreakerError;
-pub use machine::Machine;
-pub use permit::{Ended, Permit, Rejection};
-pub use settings::{Breaker, HalfOpen, OnCancel};
-pub use shell::{Admitted, CircuitBreaker};
-pub use state::{BreakerState, BreakerStatus, Change, Control};
+pub use check::CircuitBreakerConfigError;
+pub use circuit_breaker::{CallPermit, CircuitBreaker};
+pub use config::{CircuitBreakerConfig, HalfOpen, OnCancel};
+pub use permit::{CallNotPermitted, CallResult, Permit};
+pub use state::BreakerCore;
+pub use status::{BreakerState, BreakerStatus, ManualControl, StateTransition};
 pub use window::{Counts, Window};
 
 #[cfg(all(test, greenroom_loom))]

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::state::BreakerState;
-use crate::verdict::Verdict;
+use super::status::BreakerState;
+use crate::classification::Classification;
 
 /// Leave to make one call, stamped with the state that gave it.
 ///
@@ -18,7 +18,7 @@ pub struct Permit {
 impl Permit {
     /// What a state that admits every call gives without being asked.
     #[inline]
-    pub(super) const fn of(generation: u64) -> Self {
+    pub(super) const fn new(generation: u64) -> Self {
         Self { generation }
     }
 
@@ -30,18 +30,18 @@ impl Permit {
 
 /// How a call ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Ended {
+pub struct CallResult {
     /// What came of it.
-    pub verdict: Verdict,
+    pub classification: Classification,
     /// How long it took; only looked at where slow calls count.
-    pub took: Duration,
+    pub elapsed: Duration,
     /// When the service asked to be called again.
     pub retry_after: Option<Duration>,
 }
 
 /// A call that was not admitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Rejection {
+pub struct CallNotPermitted {
     /// What the breaker was.
     pub state: BreakerState,
     /// When it will try again; not known while it tries, or is forced open.

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use crate::slices::Slices;
+use crate::window::BucketedWindow;
 
 /// The most calls a window can hold, as each takes a byte.
-pub(super) const CALLS_MAX: u32 = 1_000_000;
+pub(super) const MAX_WINDOW_CALLS: u32 = 1_000_000;
 
 /// Which calls count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,7 +32,7 @@ impl Window {
 
 /// How one call counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) struct Mark {
+pub(super) struct CallSample {
     pub(super) failed: bool,
     pub(super) slow: bool,
 }
@@ -52,23 +52,23 @@ impl Counts {
     /// The share that failed, from 0 to 1; 0 where there are none.
     #[must_use]
     pub fn failure_rate(&self) -> f64 {
-        self.share(self.failed)
+        self.ratio(self.failed)
     }
 
     /// The share that took too long, from 0 to 1; 0 where there are none.
     #[must_use]
-    pub fn slow_rate(&self) -> f64 {
-        self.share(self.slow)
+    pub fn slow_call_rate(&self) -> f64 {
+        self.ratio(self.slow)
     }
 
-    fn share(&self, part: u32) -> f64 {
-        f64::from(part) / f64::from(self.calls.max(1))
+    fn ratio(&self, count: u32) -> f64 {
+        f64::from(count) / f64::from(self.calls.max(1))
     }
 
-    pub(super) fn add(&mut self, mark: Mark) {
+    pub(super) fn add(&mut self, sample: CallSample) {
         self.calls = self.calls.saturating_add(1);
-        self.failed = self.failed.saturating_add(mark.failed.into());
-        self.slow = self.slow.saturating_add(mark.slow.into());
+        self.failed = self.failed.saturating_add(sample.failed.into());
+        self.slow = self.slow.saturating_add(sample.slow.into());
     }
 
     fn add_all(&mut self, others: Self) {
@@ -77,13 +77,13 @@ impl Counts {
         self.slow = self.slow.saturating_add(others.slow);
     }
 
-    fn forget(&mut self, mark: Mark) {
+    fn remove(&mut self, sample: CallSample) {
         self.calls -= 1;
-        self.failed -= u32::from(mark.failed);
-        self.slow -= u32::from(mark.slow);
+        self.failed -= u32::from(sample.failed);
+        self.slow -= u32::from(sample.slow);
     }
 
-    fn forget_all(&mut self, older: Self) {
+    fn remove_all(&mut self, older: Self) {
         self.calls -= older.calls;
         self.failed -= older.failed;
         self.slow -= older.slow;
@@ -92,55 +92,59 @@ impl Counts {
 
 /// The calls within a window, counted exactly: each call that leaves it is subtracted.
 #[derive(Debug, Clone)]
-pub(super) struct Tally {
+pub(super) struct SlidingWindow {
     counts: Counts,
-    kept: Kept,
+    storage: WindowStorage,
 }
 
 #[derive(Debug, Clone)]
-enum Kept {
+enum WindowStorage {
     Calls {
-        marks: Box<[Mark]>,
+        samples: Box<[CallSample]>,
         /// Where the next one goes, over the oldest.
         next: usize,
     },
-    Time(Slices<Counts>),
+    Time(BucketedWindow<Counts>),
 }
 
-impl Tally {
+impl SlidingWindow {
     pub(super) fn new(window: Window) -> Self {
-        let kept = match window {
-            Window::Calls(calls) => Kept::Calls {
-                marks: vec![Mark::default(); calls.clamp(1, CALLS_MAX) as usize].into(),
+        let storage = match window {
+            Window::Calls(calls) => WindowStorage::Calls {
+                samples: vec![CallSample::default(); calls.clamp(1, MAX_WINDOW_CALLS) as usize]
+                    .into(),
                 next: 0,
             },
-            Window::Time(period) => Kept::Time(Slices::new(period)),
+            Window::Time(period) => WindowStorage::Time(BucketedWindow::new(period)),
         };
         Self {
             counts: Counts::default(),
-            kept,
+            storage,
         }
     }
 
     /// Counts a call that ended now, and forgets those that are out of the window.
     #[inline]
-    pub(super) fn add(&mut self, mark: Mark, now: Duration) -> Counts {
-        self.slide(now);
-        match &mut self.kept {
-            Kept::Calls { marks, next } => {
+    pub(super) fn add(&mut self, sample: CallSample, now: Duration) -> Counts {
+        self.advance(now);
+        match &mut self.storage {
+            WindowStorage::Calls {
+                samples: marks,
+                next,
+            } => {
                 if self.counts.calls as usize == marks.len() {
-                    self.counts.forget(marks[*next]);
+                    self.counts.remove(marks[*next]);
                 }
-                marks[*next] = mark;
+                marks[*next] = sample;
                 *next = if *next + 1 == marks.len() {
                     0
                 } else {
                     *next + 1
                 };
             }
-            Kept::Time(slices) => slices.newest().add(mark),
+            WindowStorage::Time(buckets) => buckets.current_mut().add(sample),
         }
-        self.counts.add(mark);
+        self.counts.add(sample);
         self.counts
     }
 
@@ -150,17 +154,17 @@ impl Tally {
             calls,
             ..Counts::default()
         };
-        if let Kept::Time(slices) = &mut self.kept {
-            slices.newest().add_all(counts);
+        if let WindowStorage::Time(buckets) = &mut self.storage {
+            buckets.current_mut().add_all(counts);
             self.counts.add_all(counts);
         }
     }
 
     /// Until when the newest slice of a window of time is the newest.
-    pub(super) fn slice_until(&self) -> Option<Duration> {
-        match &self.kept {
-            Kept::Calls { .. } => None,
-            Kept::Time(slices) => Some(slices.until()),
+    pub(super) fn current_bucket_end(&self) -> Option<Duration> {
+        match &self.storage {
+            WindowStorage::Calls { .. } => None,
+            WindowStorage::Time(buckets) => Some(buckets.current_end()),
         }
     }
 
@@ -171,74 +175,85 @@ impl Tally {
             failed,
             slow,
         } = self.counts;
-        let is_full = match &self.kept {
-            Kept::Calls { marks, .. } => calls as usize == marks.len(),
-            Kept::Time(_) => false,
+        let is_full = match &self.storage {
+            WindowStorage::Calls { samples: marks, .. } => calls as usize == marks.len(),
+            WindowStorage::Time(_) => false,
         };
         is_full && failed == 0 && slow == 0
     }
 
     /// What was in the window when it was last looked at.
-    pub(super) fn latest(&self) -> Counts {
+    pub(super) fn last_counts(&self) -> Counts {
         self.counts
     }
 
     /// What is in the window now.
     pub(super) fn counts(&mut self, now: Duration) -> Counts {
-        self.slide(now);
+        self.advance(now);
         self.counts
     }
 
     /// What of it fits into another window. A window of the other kind begins empty.
     pub(super) fn resized(&mut self, window: Window, now: Duration) -> Self {
-        self.slide(now);
-        let mut other = Self::new(window);
-        match (&self.kept, &mut other.kept, window) {
-            (Kept::Calls { marks, next }, Kept::Calls { .. }, _) => {
+        self.advance(now);
+        let mut resized = Self::new(window);
+        match (&self.storage, &mut resized.storage, window) {
+            (
+                WindowStorage::Calls {
+                    samples: marks,
+                    next,
+                },
+                WindowStorage::Calls { .. },
+                _,
+            ) => {
                 let (newer, older) = marks.split_at(*next);
                 let is_full = self.counts.calls as usize == marks.len();
                 let older = if is_full { older } else { &[] };
-                for &mark in older.iter().chain(newer) {
-                    other.add(mark, now);
+                for &sample in older.iter().chain(newer) {
+                    resized.add(sample, now);
                 }
             }
-            (Kept::Time(slices), Kept::Time(others), Window::Time(period)) => {
-                let sum = &mut other.counts;
-                *others = slices.refitted(period, now, |slice, counts| {
-                    slice.add_all(counts);
+            (
+                WindowStorage::Time(buckets),
+                WindowStorage::Time(new_buckets),
+                Window::Time(period),
+            ) => {
+                let sum = &mut resized.counts;
+                *new_buckets = buckets.resized(period, now, |bucket, counts| {
+                    bucket.add_all(counts);
                     sum.add_all(counts);
                 });
             }
             _ => {}
         }
-        other
+        resized
     }
 
     /// Forgets everything.
     pub(super) fn clear(&mut self) {
         self.counts = Counts::default();
-        match &mut self.kept {
-            Kept::Calls { next, .. } => *next = 0,
-            Kept::Time(slices) => slices.clear(),
+        match &mut self.storage {
+            WindowStorage::Calls { next, .. } => *next = 0,
+            WindowStorage::Time(buckets) => buckets.clear(),
         }
     }
 
     /// Whether it has to know the time.
-    pub(super) fn is_timed(&self) -> bool {
-        matches!(self.kept, Kept::Time(_))
+    pub(super) fn is_time_based(&self) -> bool {
+        matches!(self.storage, WindowStorage::Time(_))
     }
 
     #[inline]
-    fn slide(&mut self, now: Duration) {
-        if let Kept::Time(slices) = &mut self.kept {
+    fn advance(&mut self, now: Duration) {
+        if let WindowStorage::Time(buckets) = &mut self.storage {
             // A sum that has reached the most says no more how much of it is left.
-            let mut is_unknown = false;
-            slices.slide(now, |older| match self.counts.calls {
-                u32::MAX => is_unknown = true,
-                _ => self.counts.forget_all(older),
+            let mut is_saturated = false;
+            buckets.advance(now, |older| match self.counts.calls {
+                u32::MAX => is_saturated = true,
+                _ => self.counts.remove_all(older),
             });
-            if is_unknown {
-                self.counts = slices.sum(Counts::add_all);
+            if is_saturated {
+                self.counts = buckets.sum(Counts::add_all);
             }
         }
     }
@@ -252,7 +267,7 @@ mod tests {
 
     use super::*;
 
-    const FAILED: Mark = Mark {
+    const FAILED: CallSample = CallSample {
         failed: true,
         slow: false,
     };
@@ -262,132 +277,137 @@ mod tests {
     }
 
     #[test]
-    fn last_calls_slide_one_by_one() {
-        let mut tally = Tally::new(Window::calls(3));
+    fn count_window_evicts_oldest_call() {
+        let mut window = SlidingWindow::new(Window::calls(3));
         for _ in 0..10 {
-            tally.add(Mark::default(), ms(0));
+            window.add(CallSample::default(), ms(0));
         }
-        let failed: Vec<_> = (0..4).map(|_| tally.add(FAILED, ms(0)).failed).collect();
+        let failed: Vec<_> = (0..4).map(|_| window.add(FAILED, ms(0)).failed).collect();
         assert_eq!(failed, [1, 2, 3, 3]);
-        assert_eq!(tally.counts(ms(0)).calls, 3);
+        assert_eq!(window.counts(ms(0)).calls, 3);
     }
 
     #[test]
-    fn calls_leave_a_window_of_time_by_tenths() {
-        let mut tally = Tally::new(Window::time(ms(1_000)));
-        tally.add(FAILED, ms(50));
-        tally.add(FAILED, ms(150));
-        assert_eq!(tally.counts(ms(999)).failed, 2);
-        assert_eq!(tally.counts(ms(1_000)).failed, 1);
-        assert_eq!(tally.counts(ms(1_100)).failed, 0);
+    fn time_window_expires_calls_per_bucket() {
+        let mut window = SlidingWindow::new(Window::time(ms(1_000)));
+        window.add(FAILED, ms(50));
+        window.add(FAILED, ms(150));
+        assert_eq!(window.counts(ms(999)).failed, 2);
+        assert_eq!(window.counts(ms(1_000)).failed, 1);
+        assert_eq!(window.counts(ms(1_100)).failed, 0);
     }
 
     #[test]
-    fn a_clock_that_jumps_far_or_back_loses_no_exactness() {
-        let mut tally = Tally::new(Window::time(ms(1_000)));
-        tally.add(FAILED, ms(50));
+    fn counts_stay_exact_across_clock_jumps() {
+        let mut window = SlidingWindow::new(Window::time(ms(1_000)));
+        window.add(FAILED, ms(50));
         let later = Duration::from_secs(60 * 60 * 24 * 365 * 30);
-        assert_eq!(tally.add(FAILED, later).calls, 1);
-        assert_eq!(tally.add(FAILED, ms(0)).calls, 2, "it counts as of now");
-        assert_eq!(tally.counts(Duration::MAX).calls, 0);
+        assert_eq!(window.add(FAILED, later).calls, 1);
+        assert_eq!(window.add(FAILED, ms(0)).calls, 2, "it counts as of now");
+        assert_eq!(window.counts(Duration::MAX).calls, 0);
     }
 
     #[test]
-    fn the_shortest_window_is_a_window() {
-        let mut tally = Tally::new(Window::time(Duration::ZERO));
-        tally.add(FAILED, ms(0));
-        assert_eq!(tally.counts(ms(1)).calls, 0);
-        assert_eq!(Tally::new(Window::calls(0)).add(FAILED, ms(0)).calls, 1);
+    fn zero_sized_window_is_clamped_to_minimum() {
+        let mut window = SlidingWindow::new(Window::time(Duration::ZERO));
+        window.add(FAILED, ms(0));
+        assert_eq!(window.counts(ms(1)).calls, 0);
+        assert_eq!(
+            SlidingWindow::new(Window::calls(0))
+                .add(FAILED, ms(0))
+                .calls,
+            1
+        );
     }
 
-    fn mark() -> impl Strategy<Value = Mark> {
-        (any::<bool>(), any::<bool>()).prop_map(|(failed, slow)| Mark { failed, slow })
+    fn any_sample() -> impl Strategy<Value = CallSample> {
+        (any::<bool>(), any::<bool>()).prop_map(|(failed, slow)| CallSample { failed, slow })
     }
 
-    fn sum<'a>(marks: impl Iterator<Item = &'a Mark>) -> Counts {
+    fn sum<'a>(samples: impl Iterator<Item = &'a CallSample>) -> Counts {
         let mut counts = Counts::default();
-        marks.for_each(|&mark| counts.add(mark));
+        samples.for_each(|&sample| counts.add(sample));
         counts
     }
 
     proptest! {
         #[test]
-        fn calls_agree_with_a_list(
+        fn count_window_matches_model(
             size in 1_u32..20,
-            marks in prop::collection::vec(mark(), 0..100),
+            samples in prop::collection::vec(any_sample(), 0..100),
         ) {
-            let mut tally = Tally::new(Window::calls(size));
+            let mut window = SlidingWindow::new(Window::calls(size));
             let mut list = VecDeque::new();
-            for mark in marks {
-                list.push_back(mark);
+            for sample in samples {
+                list.push_back(sample);
                 if list.len() > size as usize {
                     list.pop_front();
                 }
-                prop_assert_eq!(tally.add(mark, Duration::ZERO), sum(list.iter()));
+                prop_assert_eq!(window.add(sample, Duration::ZERO), sum(list.iter()));
             }
         }
 
         #[test]
-        fn another_number_of_calls_keeps_the_newest(
-            sizes in prop::collection::vec((1_u32..20, prop::collection::vec(mark(), 0..30)), 1..6),
+        fn resizing_count_window_keeps_newest_calls(
+            sizes in prop::collection::vec((1_u32..20, prop::collection::vec(any_sample(), 0..30)), 1..6),
         ) {
-            let mut tally = Tally::new(Window::calls(sizes[0].0));
+            let mut window = SlidingWindow::new(Window::calls(sizes[0].0));
             let mut list = VecDeque::new();
-            for (size, marks) in sizes {
-                tally = tally.resized(Window::calls(size), Duration::ZERO);
-                for mark in marks {
-                    list.push_back(mark);
-                    tally.add(mark, Duration::ZERO);
+            for (size, samples) in sizes {
+                window = window.resized(Window::calls(size), Duration::ZERO);
+                for sample in samples {
+                    list.push_back(sample);
+                    window.add(sample, Duration::ZERO);
                 }
                 while list.len() > size as usize {
                     list.pop_front();
                 }
-                prop_assert_eq!(tally.counts(Duration::ZERO), sum(list.iter()));
+                prop_assert_eq!(window.counts(Duration::ZERO), sum(list.iter()));
             }
         }
 
         #[test]
-        fn another_time_keeps_what_it_covers(
-            marks in prop::collection::vec((mark(), 0_u64..400), 0..50),
-            pause in 0_u64..400,
+        fn resizing_time_window_keeps_calls_in_range(
+            samples in prop::collection::vec((any_sample(), 0_u64..400), 0..50),
+            gap in 0_u64..400,
             period in 10_u64..4_000,
         ) {
-            let mut tally = Tally::new(Window::time(ms(1_000)));
+            let mut window = SlidingWindow::new(Window::time(ms(1_000)));
             let (mut list, mut now) = (Vec::new(), 0);
-            for (mark, pause) in marks {
-                now += pause;
-                list.push((mark, now));
-                tally.add(mark, ms(now));
+            for (sample, gap) in samples {
+                now += gap;
+                list.push((sample, now));
+                window.add(sample, ms(now));
             }
-            now += pause;
-            let kept = tally.counts(ms(now));
-            let mut tally = tally.resized(Window::time(ms(period)), ms(now));
-            let counts = tally.counts(ms(now));
+            now += gap;
+            let before_resize = window.counts(ms(now));
+            let mut window = window.resized(Window::time(ms(period)), ms(now));
+            let counts = window.counts(ms(now));
             let within = |period: u64| {
                 let younger = list.iter().filter(|(_, at)| now - at < period);
-                sum(younger.map(|(mark, _)| mark))
+                sum(younger.map(|(sample, _)| sample))
             };
             // Exact to a slice of either window; what the old one had forgotten is gone.
-            let least = within((period - period / 10).min(900)).calls;
-            let most = within(period + 100).calls.min(kept.calls);
-            prop_assert!((least..=most).contains(&counts.calls), "{least} {counts:?} {most}");
-            let gone = tally.counts(ms(now + period + 100));
-            prop_assert_eq!(gone, Counts::default());
+            let min = within((period - period / 10).min(900)).calls;
+            let max = within(period + 100).calls.min(before_resize.calls);
+            prop_assert!((min..=max).contains(&counts.calls), "{min} {counts:?} {max}");
+            let after_expiry = window.counts(ms(now + period + 100));
+            prop_assert_eq!(after_expiry, Counts::default());
             if period == 1_000 {
-                prop_assert_eq!(counts, kept);
+                prop_assert_eq!(counts, before_resize);
             }
         }
 
         #[test]
-        fn time_agrees_with_a_list(marks in prop::collection::vec((mark(), 0_u64..400), 0..200)) {
-            let mut tally = Tally::new(Window::time(ms(1_000)));
+        fn time_window_matches_model(samples in prop::collection::vec((any_sample(), 0_u64..400), 0..200)) {
+            let mut window = SlidingWindow::new(Window::time(ms(1_000)));
             let (mut list, mut now) = (Vec::new(), 0);
-            for (mark, pause) in marks {
-                now += pause;
-                list.push((mark, now / 100));
-                let within = |slice: u64| now / 100 - slice < 10;
-                let expected = sum(list.iter().filter(|(_, at)| within(*at)).map(|(mark, _)| mark));
-                prop_assert_eq!(tally.add(mark, ms(now)), expected);
+            for (sample, gap) in samples {
+                now += gap;
+                list.push((sample, now / 100));
+                let within = |bucket: u64| now / 100 - bucket < 10;
+                let expected = sum(list.iter().filter(|(_, at)| within(*at)).map(|(sample, _)| sample));
+                prop_assert_eq!(window.add(sample, ms(now)), expected);
             }
         }
     }

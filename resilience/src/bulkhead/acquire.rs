@@ -6,9 +6,9 @@ use std::task::{Context, Poll, ready};
 use pin_project::pin_project;
 use tokio::time::{Sleep, sleep_until};
 
-use super::gate::{Entered, Gate, Rejected};
-use super::machine::Permit;
-use super::waiting::Waiting;
+use super::semaphore::{AcquireError, Admission, Bulkhead};
+use super::state::RawPermit;
+use super::waiter::Waiter;
 use crate::Deadline;
 
 /// A future that waits for a place: made by [`Gate::acquire`], which says what it does.
@@ -19,7 +19,7 @@ use crate::Deadline;
 #[derive(Debug)]
 #[must_use = "futures do nothing unless polled"]
 pub struct Acquire {
-    gate: Gate,
+    bulkhead: Bulkhead,
     priority: u8,
     stage: Stage,
     /// Set only where there is a wait.
@@ -29,55 +29,55 @@ pub struct Acquire {
 
 #[derive(Debug)]
 enum Stage {
-    Outside,
-    Waiting(Waiting),
+    Initial,
+    Waiting(Waiter),
     Done,
 }
 
 impl Acquire {
-    pub(super) const fn new(gate: Gate, priority: u8) -> Self {
+    pub(super) const fn new(bulkhead: Bulkhead, priority: u8) -> Self {
         Self {
-            gate,
+            bulkhead,
             priority,
-            stage: Stage::Outside,
+            stage: Stage::Initial,
             timer: None,
         }
     }
 }
 
 impl Future for Acquire {
-    type Output = Result<Guard, Rejected>;
+    type Output = Result<BulkheadPermit, AcquireError>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let mut this = self.project();
-        if let Stage::Outside = this.stage {
+        if let Stage::Initial = this.stage {
             *this.stage = Stage::Done;
-            match this.gate.enter(*this.priority) {
-                Ok(Entered::Permit(permit)) => {
-                    return Poll::Ready(Ok(Guard::new(this.gate.clone(), permit)));
+            match this.bulkhead.acquire_or_enqueue(*this.priority) {
+                Ok(Admission::Acquired(permit)) => {
+                    return Poll::Ready(Ok(BulkheadPermit::new(this.bulkhead.clone(), permit)));
                 }
-                Ok(Entered::Waiting(waiting)) => {
-                    let until = Deadline::after(waiting.wait()).instant();
-                    *this.stage = Stage::Waiting(waiting);
-                    this.timer.set(Some(sleep_until(until)));
+                Ok(Admission::Queued(waiter)) => {
+                    let deadline = Deadline::after(waiter.max_wait()).instant();
+                    *this.stage = Stage::Waiting(waiter);
+                    this.timer.set(Some(sleep_until(deadline)));
                 }
-                Err(rejected) => return Poll::Ready(Err(rejected)),
+                Err(error) => return Poll::Ready(Err(error)),
             }
         }
-        let Stage::Waiting(waiting) = this.stage else {
+        let Stage::Waiting(waiter) = this.stage else {
             panic!("a place was waited for after the end of the wait");
         };
-        let result = match waiting.poll_acquire(cx) {
+        let result = match waiter.poll_acquire(cx) {
             Poll::Ready(result) => result,
             Poll::Pending => {
                 let timer = this.timer.as_mut().as_pin_mut();
                 ready!(timer.expect("whoever waits has a timer").poll(cx));
-                waiting.expire()
+                waiter.expire()
             }
         };
         *this.stage = Stage::Done;
         this.timer.set(None);
-        Poll::Ready(result.map(|permit| Guard::new(this.gate.clone(), permit)))
+        Poll::Ready(result.map(|permit| BulkheadPermit::new(this.bulkhead.clone(), permit)))
     }
 }
 
@@ -86,25 +86,25 @@ impl Future for Acquire {
 /// Hold it for as long as the call runs, and no longer.
 #[derive(Debug)]
 #[must_use = "the place is left as soon as the guard is dropped"]
-pub struct Guard {
-    gate: Gate,
+pub struct BulkheadPermit {
+    bulkhead: Bulkhead,
     /// `None` only while it is dropped.
-    permit: Option<Permit>,
+    permit: Option<RawPermit>,
 }
 
-impl Guard {
-    pub(super) const fn new(gate: Gate, permit: Permit) -> Self {
+impl BulkheadPermit {
+    pub(super) const fn new(bulkhead: Bulkhead, permit: RawPermit) -> Self {
         Self {
-            gate,
+            bulkhead,
             permit: Some(permit),
         }
     }
 }
 
-impl Drop for Guard {
+impl Drop for BulkheadPermit {
     fn drop(&mut self) {
         if let Some(permit) = self.permit.take() {
-            self.gate.leave(permit);
+            self.bulkhead.release(permit);
         }
     }
 }

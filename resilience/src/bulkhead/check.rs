@@ -1,33 +1,33 @@
-//! [`BulkheadError`]: what can be wrong with a bulkhead, and the check for it.
+//! [`BulkheadConfigError`]: what can be wrong with a bulkhead, and the check for it.
 
 use std::time::Duration;
 
 use thiserror::Error;
 
-use super::settings::{Bulkhead, MAX_QUEUE, Order};
+use super::config::{BulkheadConfig, MAX_QUEUE_LEN, QueueOrder};
 
 /// Why [`Bulkhead::check`](Bulkhead::check) refused a bulkhead. No gate was made or changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
-pub enum BulkheadError {
+pub enum BulkheadConfigError {
     /// There is no place at all, so that every call would be rejected. Give at least one.
     #[error("bulkhead has no places: every call would be rejected")]
-    NoPlaces,
-    /// The queue is longer than [`MAX_QUEUE`]. Make it shorter: what is called could not serve so
+    ZeroConcurrency,
+    /// The queue is longer than [`MAX_QUEUE_LEN`]. Make it shorter: what is called could not serve so
     /// many within anybody's patience.
-    #[error("bulkhead queue of {queue} callers is longer than {max}")]
+    #[error("bulkhead queue of {max_queued} callers is longer than {max}")]
     QueueTooLong {
         /// The queue as given.
-        queue: usize,
+        max_queued: usize,
         /// The longest there may be.
         max: usize,
     },
     /// There is a queue, but nobody may wait in it: no wait was set, or a wait of zero. Set
     /// [`Bulkhead::max_wait`], or leave the queue out.
-    #[error("bulkhead has a queue of {queue} callers but no time to wait in it")]
+    #[error("bulkhead has a queue of {max_queued} callers but no time to wait in it")]
     QueueWithoutWait {
         /// The queue as given.
-        queue: usize,
+        max_queued: usize,
     },
     /// A wait was set, but there is no queue to wait in. Set [`Bulkhead::queue`], or leave the wait
     /// out.
@@ -42,61 +42,65 @@ pub enum BulkheadError {
     OrderWithoutQueue,
 }
 
-impl Bulkhead {
+impl BulkheadConfig {
     /// Says whether this bulkhead makes sense.
     ///
     /// # Errors
     ///
-    /// The first that applies, of [`BulkheadError`]:
+    /// The first that applies, of [`BulkheadConfigError`]:
     ///
-    /// - [`NoPlaces`](BulkheadError::NoPlaces): no call could ever run.
-    /// - [`QueueTooLong`](BulkheadError::QueueTooLong): longer than [`MAX_QUEUE`].
-    /// - [`QueueWithoutWait`](BulkheadError::QueueWithoutWait): nobody may wait in the queue.
-    /// - [`WaitWithoutQueue`](BulkheadError::WaitWithoutQueue): nothing to wait in.
-    /// - [`OrderWithoutQueue`](BulkheadError::OrderWithoutQueue): nothing to be in order.
+    /// - [`NoPlaces`](BulkheadConfigError::NoPlaces): no call could ever run.
+    /// - [`QueueTooLong`](BulkheadConfigError::QueueTooLong): longer than [`MAX_QUEUE_LEN`].
+    /// - [`QueueWithoutWait`](BulkheadConfigError::QueueWithoutWait): nobody may wait in the queue.
+    /// - [`WaitWithoutQueue`](BulkheadConfigError::WaitWithoutQueue): nothing to wait in.
+    /// - [`OrderWithoutQueue`](BulkheadConfigError::OrderWithoutQueue): nothing to be in order.
     ///
     /// # Examples
     ///
     /// ```
-    /// use greenroom_resilience::{Bulkhead, bulkhead::BulkheadError};
+    /// use greenroom_resilience::{BulkheadConfig, bulkhead::BulkheadConfigError};
     ///
-    /// let error = Bulkhead::concurrent(4).queue(8).check().unwrap_err();
-    /// assert_eq!(error, BulkheadError::QueueWithoutWait { queue: 8 });
+    /// let error = BulkheadConfig::max_concurrent_calls(4).max_queued(8).validate().unwrap_err();
+    /// assert_eq!(error, BulkheadConfigError::QueueWithoutWait { max_queued: 8 });
     /// ```
-    pub fn check(&self) -> Result<(), BulkheadError> {
+    pub fn validate(&self) -> Result<(), BulkheadConfigError> {
         let Self {
-            places,
-            queue,
+            max_concurrent: places,
+            max_queued: queue,
             max_wait,
             order,
         } = *self;
-        check_places(places)?;
-        if queue > MAX_QUEUE {
-            return Err(BulkheadError::QueueTooLong {
-                queue,
-                max: MAX_QUEUE,
+        validate_max_concurrent(places)?;
+        if queue > MAX_QUEUE_LEN {
+            return Err(BulkheadConfigError::QueueTooLong {
+                max_queued: queue,
+                max: MAX_QUEUE_LEN,
             });
         }
         if queue > 0 {
             return match max_wait {
-                None | Some(Duration::ZERO) => Err(BulkheadError::QueueWithoutWait { queue }),
+                None | Some(Duration::ZERO) => {
+                    Err(BulkheadConfigError::QueueWithoutWait { max_queued: queue })
+                }
                 Some(_) => Ok(()),
             };
         }
         if let Some(max_wait) = max_wait {
-            return Err(BulkheadError::WaitWithoutQueue { max_wait });
+            return Err(BulkheadConfigError::WaitWithoutQueue { max_wait });
         }
-        if order == Order::NewestFirst {
-            return Err(BulkheadError::OrderWithoutQueue);
+        if order == QueueOrder::Lifo {
+            return Err(BulkheadConfigError::OrderWithoutQueue);
         }
         Ok(())
     }
 }
 
 /// The part of the check that concerns a number of places alone.
-pub(super) const fn check_places(places: usize) -> Result<(), BulkheadError> {
-    if places == 0 {
-        return Err(BulkheadError::NoPlaces);
+pub(super) const fn validate_max_concurrent(
+    max_concurrent: usize,
+) -> Result<(), BulkheadConfigError> {
+    if max_concurrent == 0 {
+        return Err(BulkheadConfigError::ZeroConcurrency);
     }
     Ok(())
 }
@@ -108,62 +112,88 @@ mod tests {
     const WAIT: Duration = Duration::from_millis(50);
 
     #[test]
-    fn check_accepts_what_makes_sense() {
-        for bulkhead in [
-            Bulkhead::concurrent(1),
-            Bulkhead::concurrent(usize::MAX),
-            Bulkhead::concurrent(1).queue(1).max_wait(WAIT),
-            Bulkhead::concurrent(1)
-                .queue(MAX_QUEUE)
+    fn validate_accepts_valid_configs() {
+        for config in [
+            BulkheadConfig::max_concurrent_calls(1),
+            BulkheadConfig::max_concurrent_calls(usize::MAX),
+            BulkheadConfig::max_concurrent_calls(1)
+                .max_queued(1)
+                .max_wait(WAIT),
+            BulkheadConfig::max_concurrent_calls(1)
+                .max_queued(MAX_QUEUE_LEN)
                 .max_wait(Duration::MAX),
-            Bulkhead::concurrent(64).queue(128).max_wait(WAIT).lifo(),
+            BulkheadConfig::max_concurrent_calls(64)
+                .max_queued(128)
+                .max_wait(WAIT)
+                .lifo(),
         ] {
-            assert_eq!(bulkhead.check(), Ok(()), "{bulkhead:?}");
+            assert_eq!(config.validate(), Ok(()), "{config:?}");
         }
     }
 
     #[test]
-    fn check_refuses_a_bulkhead_without_places() {
-        let closed = Bulkhead::concurrent(0).queue(1).max_wait(WAIT);
-        assert_eq!(closed.check(), Err(BulkheadError::NoPlaces));
+    fn validate_rejects_zero_concurrency() {
+        let closed = BulkheadConfig::max_concurrent_calls(0)
+            .max_queued(1)
+            .max_wait(WAIT);
+        assert_eq!(closed.validate(), Err(BulkheadConfigError::ZeroConcurrency));
     }
 
     #[test]
-    fn check_refuses_a_queue_that_is_too_long() {
-        let (queue, max) = (MAX_QUEUE + 1, MAX_QUEUE);
-        let long = Bulkhead::concurrent(1).queue(queue).max_wait(WAIT);
-        let expected = Err(BulkheadError::QueueTooLong { queue, max });
-        assert_eq!(long.check(), expected);
+    fn validate_rejects_oversized_queue() {
+        let (max_queued, max) = (MAX_QUEUE_LEN + 1, MAX_QUEUE_LEN);
+        let long = BulkheadConfig::max_concurrent_calls(1)
+            .max_queued(max_queued)
+            .max_wait(WAIT);
+        let expected = Err(BulkheadConfigError::QueueTooLong { max_queued, max });
+        assert_eq!(long.validate(), expected);
     }
 
     #[test]
-    fn check_refuses_a_queue_that_nobody_may_wait_in() {
-        let expected = Err(BulkheadError::QueueWithoutWait { queue: 3 });
-        let unset = Bulkhead::concurrent(1).queue(3);
-        assert_eq!(unset.check(), expected);
-        assert_eq!(unset.max_wait(Duration::ZERO).check(), expected);
+    fn validate_rejects_queue_without_max_wait() {
+        let expected = Err(BulkheadConfigError::QueueWithoutWait { max_queued: 3 });
+        let unset = BulkheadConfig::max_concurrent_calls(1).max_queued(3);
+        assert_eq!(unset.validate(), expected);
+        assert_eq!(unset.max_wait(Duration::ZERO).validate(), expected);
     }
 
     #[test]
-    fn check_refuses_a_wait_without_a_queue() {
-        let expected = Err(BulkheadError::WaitWithoutQueue { max_wait: WAIT });
-        assert_eq!(Bulkhead::concurrent(1).max_wait(WAIT).check(), expected);
-        let emptied = Bulkhead::concurrent(1).queue(5).max_wait(WAIT).queue(0);
-        assert_eq!(emptied.check(), expected);
+    fn validate_rejects_max_wait_without_queue() {
+        let expected = Err(BulkheadConfigError::WaitWithoutQueue { max_wait: WAIT });
+        assert_eq!(
+            BulkheadConfig::max_concurrent_calls(1)
+                .max_wait(WAIT)
+                .validate(),
+            expected
+        );
+        let emptied = BulkheadConfig::max_concurrent_calls(1)
+            .max_queued(5)
+            .max_wait(WAIT)
+            .max_queued(0);
+        assert_eq!(emptied.validate(), expected);
     }
 
     #[test]
-    fn check_refuses_an_order_without_a_queue() {
-        let expected = Err(BulkheadError::OrderWithoutQueue);
-        assert_eq!(Bulkhead::concurrent(1).lifo().check(), expected);
+    fn validate_rejects_lifo_without_queue() {
+        let expected = Err(BulkheadConfigError::OrderWithoutQueue);
+        assert_eq!(
+            BulkheadConfig::max_concurrent_calls(1).lifo().validate(),
+            expected
+        );
     }
 
     #[test]
-    fn errors_name_the_numbers() {
-        let error = Bulkhead::concurrent(1).queue(3).check().unwrap_err();
+    fn error_messages_include_values() {
+        let error = BulkheadConfig::max_concurrent_calls(1)
+            .max_queued(3)
+            .validate()
+            .unwrap_err();
         let expected = "bulkhead has a queue of 3 callers but no time to wait in it";
         assert_eq!(error.to_string(), expected);
-        let error = Bulkhead::concurrent(1).max_wait(WAIT).check().unwrap_err();
+        let error = BulkheadConfig::max_concurrent_calls(1)
+            .max_wait(WAIT)
+            .validate()
+            .unwrap_err();
         let expected = "bulkhead has a wait of 50ms but no queue to wait in";
         assert_eq!(error.to_string(), expected);
     }

@@ -4,19 +4,19 @@
 
 mod acquire;
 mod check;
-mod gate;
-mod machine;
-mod settings;
-mod waiters;
-mod waiting;
+mod config;
+mod semaphore;
+mod state;
+mod wait_queue;
+mod waiter;
 
-pub use acquire::{Acquire, Guard};
-pub use check::BulkheadError;
-pub(crate) use gate::Entered;
-pub use gate::{Gate, Occupancy, Rejected};
-pub(crate) use machine::Permit;
-pub use settings::{Bulkhead, HIGHEST_PRIORITY, MAX_QUEUE};
-pub(crate) use waiting::Waiting;
+pub use acquire::{Acquire, BulkheadPermit};
+pub use check::BulkheadConfigError;
+pub use config::{BulkheadConfig, HIGHEST_PRIORITY, MAX_QUEUE_LEN};
+pub(crate) use semaphore::Admission;
+pub use semaphore::{AcquireError, Bulkhead, Occupancy};
+pub(crate) use state::RawPermit;
+pub(crate) use waiter::Waiter;
 
 #[cfg(test)]
 #[cfg(not(greenroom_loom))]

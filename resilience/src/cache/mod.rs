@@ -2,11 +2,11 @@
 //!
 #![doc = include_str!("../../docs/cache.md")]
 
-mod calls;
-mod settings;
+mod config;
+mod read_through;
 
-pub use calls::{CallCache, Stats};
-pub use settings::{Cache, CacheError};
+pub use config::{CacheConfig, CacheConfigError};
+pub use read_through::{Cache, Stats};
 
 #[cfg(test)]
 #[cfg(not(greenroom_loom))]

@@ -1,74 +1,74 @@
-//! [`ChaosError`]: what can be wrong with chaos, and the check for it.
+//! [`ChaosConfigError`]: what can be wrong with chaos, and the check for it.
 
 use std::time::Duration;
 
 use thiserror::Error;
 
-use super::settings::Chaos;
+use super::config::ChaosConfig;
 
 /// Why [`Chaos::check`] refused settings.
 ///
 /// Compares by value, so an error about a share that is NaN does not equal itself.
 #[derive(Debug, Clone, Copy, PartialEq, Error)]
 #[non_exhaustive]
-pub enum ChaosError {
+pub enum ChaosConfigError {
     /// A share of calls is none. Use one from 0 to 1.
-    #[error("the share {share} of calls that are {what} is not between 0 and 1")]
-    InvalidShare {
+    #[error("the share {rate} of calls that are {name} is not between 0 and 1")]
+    InvalidRate {
         /// What is to become of them.
-        what: &'static str,
+        name: &'static str,
         /// The share as given.
-        share: f64,
+        rate: f64,
     },
     /// More calls are to fail than there are: the shares of those refused and of those of unknown
     /// outcome are over 1 together. Lower one.
     #[error("the shares of failures, {refused} refused and {unknown} unknown, are over 1 together")]
-    TooManyFaults {
+    FaultRatesExceedOne {
         /// The share of those refused.
         refused: f64,
         /// The share of those of unknown outcome.
         unknown: f64,
     },
     /// The shortest delay is longer than the longest. Swap them.
-    #[error("the latency from {shortest:?} to {longest:?} is inverted")]
+    #[error("the latency from {min:?} to {max:?} is inverted")]
     InvertedLatency {
         /// The start of the range.
-        shortest: Duration,
+        min: Duration,
         /// Its end.
-        longest: Duration,
+        max: Duration,
     },
     /// Calls are to be late, by nothing. Give the range a length, or leave it out.
     #[error("calls are to be late by no time")]
-    NoLatency,
+    ZeroLatency,
 }
 
-impl Chaos {
+impl ChaosConfig {
     /// Says whether these settings make sense.
     ///
     /// # Errors
     ///
-    /// The first of [`ChaosError`] that applies.
-    pub fn check(&self) -> Result<(), ChaosError> {
+    /// The first of [`ChaosConfigError`] that applies.
+    pub fn validate(&self) -> Result<(), ChaosConfigError> {
         let Self {
-            refused,
-            unknown,
-            late,
+            refused_rate: refused,
+            unknown_rate: unknown,
+            latency_rate: late,
             ..
         } = *self;
-        for (what, share) in [("refused", refused), ("unknown", unknown), ("late", late)] {
-            if !(0.0..=1.0).contains(&share) {
-                return Err(ChaosError::InvalidShare { what, share });
+        for (name, rate) in [("refused", refused), ("unknown", unknown), ("late", late)] {
+            if !(0.0..=1.0).contains(&rate) {
+                return Err(ChaosConfigError::InvalidRate { name, rate });
             }
         }
         if refused + unknown > 1.0 {
-            return Err(ChaosError::TooManyFaults { refused, unknown });
+            return Err(ChaosConfigError::FaultRatesExceedOne { refused, unknown });
         }
-        let (shortest, longest) = (*self.latency.start(), *self.latency.end());
-        if shortest > longest {
-            return Err(ChaosError::InvertedLatency { shortest, longest });
+        let (min, max) = (*self.latency.start(), *self.latency.end());
+        if min > max {
+            return Err(ChaosConfigError::InvertedLatency { min, max });
         }
-        if late > 0.0 && longest.is_zero() {
-            return Err(ChaosError::NoLatency);
+        if late > 0.0 && max.is_zero() {
+            return Err(ChaosConfigError::ZeroLatency);
         }
         Ok(())
     }

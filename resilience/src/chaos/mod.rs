@@ -3,14 +3,14 @@
 #![doc = include_str!("../../docs/chaos.md")]
 
 mod check;
-mod machine;
-mod settings;
-mod shell;
+mod config;
+mod fault;
+mod injector;
 
-pub use check::ChaosError;
-pub use machine::Prank;
-pub use settings::Chaos;
-pub(crate) use shell::Trickster;
+pub use check::ChaosConfigError;
+pub use config::ChaosConfig;
+pub use fault::InjectedFault;
+pub(crate) use injector::FaultInjector;
 
 #[cfg(test)]
 #[cfg(not(greenroom_loom))]

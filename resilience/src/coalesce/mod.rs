@@ -2,14 +2,14 @@
 //!
 #![doc = include_str!("../../docs/coalesce.md")]
 
-mod flights;
-mod seat;
-mod settings;
+mod config;
+mod single_flight;
+mod state;
 
-pub use flights::{Flights, Stats};
+pub use config::{SingleFlightConfig, SingleFlightConfigError};
+pub use single_flight::{SingleFlight, Stats};
 #[cfg(feature = "cache")]
-pub(crate) use seat::Ticket;
-pub use settings::{Coalesce, CoalesceError};
+pub(crate) use state::ValidityToken;
 
 #[cfg(test)]
 #[cfg(not(greenroom_loom))]

@@ -2,12 +2,12 @@
 //!
 #![doc = include_str!("../../docs/deadline.md")]
 
-mod point;
+mod instant;
 mod scope;
 
-pub use point::Deadline;
-pub(crate) use point::FAR;
-pub(crate) use scope::Entered;
+pub use instant::Deadline;
+pub(crate) use instant::FAR_FUTURE;
+pub(crate) use scope::ScopeGuard;
 pub use scope::{Scoped, none};
 
 #[cfg(test)]

@@ -12,12 +12,12 @@ use super::Deadline;
 thread_local! {
     // A plain value with a constant start and no destructor: reading it is one load, it needs no
     // allocation, and it can be read even while the thread is being torn down.
-    static CURRENT: Cell<Option<Limit>> = const { Cell::new(None) };
+    static CURRENT: Cell<Option<ScopeDeadline>> = const { Cell::new(None) };
 }
 
 /// The deadline of a scope.
 #[derive(Debug, Clone, Copy)]
-struct Limit {
+struct ScopeDeadline {
     deadline: Deadline,
     /// Whether somebody around the scope stops the work in it then, and says why.
     enforced: bool,
@@ -25,41 +25,41 @@ struct Limit {
 
 /// What a scope does to the deadline around it.
 #[derive(Debug, Clone, Copy)]
-enum Change {
-    Shrink(Deadline),
+enum ScopeAction {
+    Tighten(Deadline),
     Clear,
 }
 
 /// Keeps a scope open on this thread, and closes it when dropped: also when the code inside panics.
 #[derive(Debug)]
 #[must_use = "the scope is closed as soon as this is dropped"]
-pub(crate) struct Entered {
-    outside: Option<Limit>,
+pub(crate) struct ScopeGuard {
+    previous: Option<ScopeDeadline>,
 }
 
-impl Entered {
-    fn new(change: Change) -> Self {
-        match change {
-            Change::Shrink(deadline) => Self::shrink(deadline, false),
-            Change::Clear => Self {
-                outside: CURRENT.take(),
+impl ScopeGuard {
+    fn new(action: ScopeAction) -> Self {
+        match action {
+            ScopeAction::Tighten(deadline) => Self::tighten(deadline, false),
+            ScopeAction::Clear => Self {
+                previous: CURRENT.take(),
             },
         }
     }
 
     #[inline]
-    fn shrink(deadline: Deadline, enforced: bool) -> Self {
-        let outside = CURRENT.get();
-        if outside.is_none_or(|outside| deadline < outside.deadline) {
-            CURRENT.set(Some(Limit { deadline, enforced }));
+    fn tighten(deadline: Deadline, enforced: bool) -> Self {
+        let previous = CURRENT.get();
+        if previous.is_none_or(|previous| deadline < previous.deadline) {
+            CURRENT.set(Some(ScopeDeadline { deadline, enforced }));
         }
-        Self { outside }
+        Self { previous }
     }
 }
 
-impl Drop for Entered {
+impl Drop for ScopeGuard {
     fn drop(&mut self) {
-        CURRENT.set(self.outside);
+        CURRENT.set(self.previous);
     }
 }
 
@@ -70,14 +70,14 @@ impl Deadline {
     /// [`is_expired`](Self::is_expired).
     #[must_use]
     pub fn current() -> Option<Self> {
-        CURRENT.get().map(|limit| limit.deadline)
+        CURRENT.get().map(|scope| scope.deadline)
     }
 
     /// The current one, unless a pipeline around stops the work when it passes: who ended a wait
     /// at the same time would take the word from it.
-    pub(crate) fn unenforced() -> Option<Self> {
-        let limit = CURRENT.get().filter(|limit| !limit.enforced);
-        limit.map(|limit| limit.deadline)
+    pub(crate) fn current_unenforced() -> Option<Self> {
+        let scope = CURRENT.get().filter(|scope| !scope.enforced);
+        scope.map(|scope| scope.deadline)
     }
 
     /// Runs a future under this deadline.
@@ -120,7 +120,7 @@ impl Deadline {
     pub fn scope<F: Future>(self, future: F) -> Scoped<F> {
         Scoped {
             future,
-            change: Change::Shrink(self),
+            action: ScopeAction::Tighten(self),
         }
     }
 
@@ -145,15 +145,15 @@ impl Deadline {
     /// assert_eq!(Deadline::current(), None);
     /// ```
     pub fn sync_scope<R>(self, f: impl FnOnce() -> R) -> R {
-        let _entered = Entered::shrink(self, false);
+        let _guard = ScopeGuard::tighten(self, false);
         f()
     }
 
     /// Opens the scope on this thread, to be closed within the same poll, for who stops the work in
     /// it when the deadline passes.
     #[inline]
-    pub(crate) fn enforce(self) -> Entered {
-        Entered::shrink(self, true)
+    pub(crate) fn enter_enforced(self) -> ScopeGuard {
+        ScopeGuard::tighten(self, true)
     }
 }
 
@@ -187,7 +187,7 @@ impl Deadline {
 pub fn none<F: Future>(future: F) -> Scoped<F> {
     Scoped {
         future,
-        change: Change::Clear,
+        action: ScopeAction::Clear,
     }
 }
 
@@ -209,7 +209,7 @@ pub fn none<F: Future>(future: F) -> Scoped<F> {
 pub struct Scoped<F> {
     #[pin]
     future: F,
-    change: Change,
+    action: ScopeAction,
 }
 
 impl<F: Future> Future for Scoped<F> {
@@ -217,7 +217,7 @@ impl<F: Future> Future for Scoped<F> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
         let this = self.project();
-        let _entered = Entered::new(*this.change);
+        let _guard = ScopeGuard::new(*this.action);
         this.future.poll(cx)
     }
 }

@@ -21,12 +21,12 @@ fn poll_once<F: Future>(future: Pin<&mut F>) -> Poll<F::Output> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_scope_has_no_deadline() {
+async fn current_is_none_outside_scope() {
     assert_eq!(Deadline::current(), None);
 }
 
 #[tokio::test(start_paused = true)]
-async fn scope_sets_the_deadline_at_every_poll_and_not_between() {
+async fn scope_sets_deadline_only_while_polled() {
     let deadline = secs(1);
     let mut scoped = pin!(deadline.scope(async {
         let first = Deadline::current();
@@ -40,7 +40,7 @@ async fn scope_sets_the_deadline_at_every_poll_and_not_between() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn making_a_scope_does_not_enter_it() {
+async fn creating_scope_does_not_enter_it() {
     let _scoped = secs(1).scope(async {});
     assert_eq!(Deadline::current(), None);
 }
@@ -63,16 +63,16 @@ async fn nested_scope_shrinks_and_never_extends() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn surroundings_count_at_the_poll_and_not_at_the_making() {
+async fn outer_deadline_applies_at_poll_not_at_creation() {
     let (near, far) = (secs(1), secs(2));
-    let made_inside = near.sync_scope(|| far.scope(async { Deadline::current() }));
-    assert_eq!(made_inside.await, Some(far));
-    let made_outside = far.scope(async { Deadline::current() });
-    assert_eq!(near.scope(made_outside).await, Some(near));
+    let created_inside = near.sync_scope(|| far.scope(async { Deadline::current() }));
+    assert_eq!(created_inside.await, Some(far));
+    let created_outside = far.scope(async { Deadline::current() });
+    assert_eq!(near.scope(created_outside).await, Some(near));
 }
 
 #[tokio::test(start_paused = true)]
-async fn none_hides_the_surrounding_deadline_and_gives_it_back() {
+async fn none_clears_and_restores_outer_deadline() {
     let deadline = secs(1);
     deadline
         .scope(async {
@@ -88,7 +88,7 @@ async fn none_hides_the_surrounding_deadline_and_gives_it_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn scope_within_none_starts_afresh() {
+async fn scope_inside_none_ignores_outer_deadline() {
     let (near, far) = (secs(1), secs(2));
     let current = near
         .scope(none(far.scope(async { Deadline::current() })))
@@ -106,7 +106,7 @@ async fn spawned_task_inherits_no_deadline() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn scopes_polled_in_turn_do_not_mix() {
+async fn interleaved_scopes_are_isolated() {
     let (one, two) = (secs(1), secs(2));
     let body = |expected| async move {
         for _ in 0..5 {
@@ -124,7 +124,7 @@ async fn scopes_polled_in_turn_do_not_mix() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn panic_in_a_scope_restores_what_was_before() {
+async fn panic_in_scope_restores_outer_deadline() {
     let (near, far) = (secs(1), secs(2));
     far.sync_scope(|| {
         let caught = catch_unwind(|| near.sync_scope(|| panic!("on purpose")));
@@ -140,7 +140,7 @@ async fn panic_in_a_scope_restores_what_was_before() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn panic_without_a_deadline_restores_what_was_before() {
+async fn panic_in_none_restores_outer_deadline() {
     let deadline = secs(1);
     deadline.sync_scope(|| {
         let mut scoped = pin!(none(async { panic!("on purpose") }));
@@ -166,14 +166,14 @@ async fn deadline_follows_a_future_to_another_thread() {
 
 #[tokio::test(start_paused = true)]
 async fn destructors_of_a_cancelled_scope_run_outside_of_it() {
-    struct Check;
-    impl Drop for Check {
+    struct AssertNoDeadlineOnDrop;
+    impl Drop for AssertNoDeadlineOnDrop {
         fn drop(&mut self) {
             assert_eq!(Deadline::current(), None);
         }
     }
     let mut scoped = Box::pin(secs(1).scope(async {
-        let _check = Check;
+        let _check = AssertNoDeadlineOnDrop;
         std::future::pending::<()>().await;
     }));
     assert!(poll_once(scoped.as_mut()).is_pending());
@@ -181,7 +181,7 @@ async fn destructors_of_a_cancelled_scope_run_outside_of_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn passed_deadline_is_current_still() {
+async fn expired_deadline_remains_current() {
     let deadline = secs(1);
     deadline
         .scope(async {
@@ -194,7 +194,7 @@ async fn passed_deadline_is_current_still() {
 }
 
 #[test]
-fn scope_is_as_large_as_its_future_and_a_deadline() {
+fn scoped_future_adds_only_size_of_deadline() {
     let limit = size_of::<Option<Deadline>>() + size_of::<u64>();
     assert!(size_of::<Scoped<std::future::Ready<()>>>() <= limit);
 }
@@ -220,7 +220,7 @@ async fn nest(start: Instant, scopes: &[Option<u64>], expected: Option<u64>) {
 
 proptest! {
     #[test]
-    fn nested_scopes_agree_with_the_smallest_since_the_last_none(
+    fn nested_scopes_use_earliest_deadline_since_last_none(
         scopes in prop::collection::vec(prop::option::weighted(0.8, 0_u64..1000), 0..12),
     ) {
         let start = Instant::now();

@@ -35,7 +35,7 @@ pub struct FallbackCall<C, G, Fut> {
 enum Stage<C, Fut> {
     Calling(#[pin] C),
     FallingBack(#[pin] Fut),
-    Ended,
+    Done,
 }
 
 impl<C, G, Fut> FallbackCall<C, G, Fut> {
@@ -64,9 +64,9 @@ where
             let result = match this.stage.as_mut().project() {
                 StageProjection::Calling(mut call) => match ready!(call.as_mut().poll(cx)) {
                     Err(failure) if failure.outcome() != Outcome::Done => {
-                        call.pipeline().fell_back();
+                        call.pipeline().emit_fallback();
                         // Before the closure runs, so that it finds the permits of the call free.
-                        this.stage.set(Stage::Ended);
+                        this.stage.set(Stage::Done);
                         let fallback = this.fallback.take().expect("a call ends once");
                         this.stage.set(Stage::FallingBack(fallback(failure)));
                         continue;
@@ -74,9 +74,9 @@ where
                     result => result,
                 },
                 StageProjection::FallingBack(fallback) => ready!(fallback.poll(cx)),
-                StageProjection::Ended => panic!("polled again after it was ready"),
+                StageProjection::Done => panic!("polled again after it was ready"),
             };
-            this.stage.set(Stage::Ended);
+            this.stage.set(Stage::Done);
             return Poll::Ready(result);
         }
     }
@@ -87,7 +87,7 @@ impl<C: fmt::Debug, G, Fut> fmt::Debug for FallbackCall<C, G, Fut> {
         let stage: &dyn fmt::Debug = match &self.stage {
             Stage::Calling(call) => call,
             Stage::FallingBack(_) => &"falling back",
-            Stage::Ended => &"ended",
+            Stage::Done => &"ended",
         };
         f.debug_tuple("FallbackCall").field(stage).finish()
     }

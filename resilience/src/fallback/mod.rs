@@ -2,11 +2,11 @@
 //!
 #![doc = include_str!("../../docs/fallback.md")]
 
+mod builder;
 mod call;
-mod with;
 
+pub use builder::WithFallback;
 pub use call::FallbackCall;
-pub use with::WithFallback;
 
 #[cfg(test)]
 #[cfg(not(greenroom_loom))]

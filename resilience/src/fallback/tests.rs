@@ -7,13 +7,13 @@ use std::time::Duration;
 use futures::poll;
 use tokio::time::{Instant, sleep};
 
-use crate::bulkhead::Bulkhead;
+use crate::bulkhead::BulkheadConfig;
+use crate::classification::Classification;
 use crate::outcome::Outcome;
-use crate::pipeline::{CallError, Pipeline, PipelineBuilder, Reason};
-use crate::verdict::Verdict;
+use crate::pipeline::{CallError, Pipeline, PipelineBuilder, RejectReason};
 
-type Answer = Result<u32, &'static str>;
-type Told = CallError<&'static str>;
+type TestResult = Result<u32, &'static str>;
+type TestError = CallError<&'static str>;
 
 fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -30,65 +30,81 @@ fn builder() -> PipelineBuilder {
 #[tokio::test(start_paused = true)]
 async fn failures_and_rejections_fall_back() {
     let pipeline = build(builder().timeout(ms(100)));
-    let with = || pipeline.with().fallback_value(9);
-    assert_eq!(with().call(|| async { Answer::Ok(7) }).await, Ok(7));
-    assert_eq!(with().call(|| async { Answer::Err("down") }).await, Ok(9));
-    assert_eq!(with().call(pending::<Answer>).await, Ok(9));
+    let call_builder = || pipeline.call_builder().fallback_value(9);
+    assert_eq!(
+        call_builder().call(|| async { TestResult::Ok(7) }).await,
+        Ok(7)
+    );
+    assert_eq!(
+        call_builder()
+            .call(|| async { TestResult::Err("down") })
+            .await,
+        Ok(9)
+    );
+    assert_eq!(call_builder().call(pending::<TestResult>).await, Ok(9));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_fallback_is_told_why_and_may_pass_it_on() {
+async fn fallback_receives_error_and_can_propagate_it() {
     let pipeline = build(builder().timeout(ms(100)));
-    let with = || {
-        pipeline.with().fallback(|failure: Told| async {
-            match failure {
-                CallError::Rejected(rejected) => match rejected.reason {
-                    Reason::Timeout(limit) => Ok(limit.subsec_millis()),
-                    _ => Ok(0),
-                },
-                inner @ CallError::Inner(..) => Err(inner),
-            }
-        })
+    let call_builder = || {
+        pipeline
+            .call_builder()
+            .fallback(|failure: TestError| async {
+                match failure {
+                    CallError::Rejected(rejected) => match rejected.reason {
+                        RejectReason::Timeout(limit) => Ok(limit.subsec_millis()),
+                        _ => Ok(0),
+                    },
+                    inner @ CallError::Inner(..) => Err(inner),
+                }
+            })
     };
-    assert_eq!(with().call(pending::<Answer>).await, Ok(100));
+    assert_eq!(call_builder().call(pending::<TestResult>).await, Ok(100));
     let error = CallError::Inner("down", Outcome::Unknown);
-    let answer = with().call_with(|_| async { Answer::Err("down") });
-    assert_eq!(answer.await, Err(error));
+    let result = call_builder().call_with(|_| async { TestResult::Err("down") });
+    assert_eq!(result.await, Err(error));
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_the_classifier_does_not_take_for_a_failure_does_not_fall_back() {
+async fn fallback_is_skipped_for_non_failures_and_ok_results() {
     let pipeline = build(builder());
-    for verdict in [Verdict::Success, Verdict::Ignored] {
-        let with = pipeline.with().classify(move |_: &Answer| verdict);
-        let answer = with.fallback_value(9);
-        let answer = answer.call(|| async { Answer::Err("not found") }).await;
-        assert_eq!(answer, Err(CallError::Inner("not found", Outcome::Done)));
+    for classification in [Classification::Success, Classification::Ignored] {
+        let call_builder = pipeline
+            .call_builder()
+            .classify(move |_: &TestResult| classification);
+        let result = call_builder.fallback_value(9);
+        let result = result.call(|| async { TestResult::Err("not found") }).await;
+        assert_eq!(result, Err(CallError::Inner("not found", Outcome::Done)));
     }
-    let with = pipeline.with().classify(|_: &Answer| Verdict::Refused);
-    let answer = with.fallback_value(9).call(|| async { Answer::Ok(503) });
-    assert_eq!(answer.await, Ok(503), "an answer is an answer");
+    let call_builder = pipeline
+        .call_builder()
+        .classify(|_: &TestResult| Classification::Refused);
+    let result = call_builder
+        .fallback_value(9)
+        .call(|| async { TestResult::Ok(503) });
+    assert_eq!(result.await, Ok(503), "an answer is an answer");
 }
 
 #[tokio::test(start_paused = true)]
 async fn another_pipeline_can_be_the_fallback() {
-    let near = build(builder().timeout(ms(100)));
-    let far = build(Pipeline::builder("far").timeout(ms(200)));
-    let call = async |works: bool| {
+    let primary = build(builder().timeout(ms(100)));
+    let secondary = build(Pipeline::builder("far").timeout(ms(200)));
+    let call = async |succeeds: bool| {
         let work = || async move {
             sleep(ms(150)).await;
-            if works {
-                Answer::Ok(7)
+            if succeeds {
+                TestResult::Ok(7)
             } else {
                 pending().await
             }
         };
-        let with = near.with().fallback(|_| far.call(work));
-        with.call(pending::<Answer>).await
+        let call_builder = primary.call_builder().fallback(|_| secondary.call(work));
+        call_builder.call(pending::<TestResult>).await
     };
-    let began = Instant::now();
+    let started_at = Instant::now();
     assert_eq!(call(true).await, Ok(7));
-    assert_eq!(began.elapsed(), ms(250), "each has its own time");
+    assert_eq!(started_at.elapsed(), ms(250), "each has its own time");
     let Err(CallError::Rejected(rejected)) = call(false).await else {
         panic!("both timed out");
     };
@@ -96,49 +112,51 @@ async fn another_pipeline_can_be_the_fallback() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_call_has_ended_when_its_fallback_begins() {
-    let pipeline = build(builder().bulkhead(Bulkhead::concurrent(1)));
-    let inside = Cell::new(false);
-    let with = pipeline.with().fallback(|_: Told| {
-        inside.set(true);
-        pipeline.call(|| async { Answer::Ok(7) })
+async fn permits_are_released_before_fallback_runs() {
+    let pipeline = build(builder().bulkhead(BulkheadConfig::max_concurrent_calls(1)));
+    let fallback_ran = Cell::new(false);
+    let call_builder = pipeline.call_builder().fallback(|_: TestError| {
+        fallback_ran.set(true);
+        pipeline.call(|| async { TestResult::Ok(7) })
     });
-    let answer = with.call(|| async { Answer::Err("down") }).await;
-    assert_eq!(answer, Ok(7), "the one place is free again");
-    assert!(inside.get());
+    let result = call_builder
+        .call(|| async { TestResult::Err("down") })
+        .await;
+    assert_eq!(result, Ok(7), "the one place is free again");
+    assert!(fallback_ran.get());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dropped_fallback_leaves_nothing_behind() {
-    let pipeline = build(builder().bulkhead(Bulkhead::concurrent(1)));
-    let with = pipeline.with();
-    let with = with.fallback(|_: Told| pipeline.call(pending::<Answer>));
-    let mut call = Box::pin(with.call(|| async { Answer::Err("down") }));
+async fn dropping_fallback_releases_its_permits() {
+    let pipeline = build(builder().bulkhead(BulkheadConfig::max_concurrent_calls(1)));
+    let call_builder = pipeline.call_builder();
+    let call_builder = call_builder.fallback(|_: TestError| pipeline.call(pending::<TestResult>));
+    let mut call = Box::pin(call_builder.call(|| async { TestResult::Err("down") }));
     assert!(poll!(&mut call).is_pending());
-    let full = pipeline.call(|| async { Answer::Ok(7) }).await;
+    let full = pipeline.call(|| async { TestResult::Ok(7) }).await;
     assert!(full.is_err(), "the fallback has the place");
     drop(call);
-    let free = pipeline.call(|| async { Answer::Ok(7) }).await;
+    let free = pipeline.call(|| async { TestResult::Ok(7) }).await;
     assert_eq!(free, Ok(7));
 }
 
 #[test]
-fn a_call_with_a_fallback_is_no_larger_than_the_call() {
+fn fallback_adds_little_to_future_size() {
     let pipeline = build(builder());
-    let work = || async { Answer::Ok(7) };
-    let plain = size_of_val(&pipeline.with().call(work));
-    let with = pipeline.with().fallback_value(9).call(work);
-    assert!(size_of_val(&with) <= plain + 16);
+    let work = || async { TestResult::Ok(7) };
+    let plain = size_of_val(&pipeline.call_builder().call(work));
+    let with_fallback = pipeline.call_builder().fallback_value(9).call(work);
+    assert!(size_of_val(&with_fallback) <= plain + 16);
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_fallback_that_is_asked_is_an_event() {
+async fn fallback_emits_event() {
     let pipeline = build(builder());
     let mut events = pipeline.subscribe();
-    for answer in [Answer::Ok(7), Answer::Err("down")] {
-        let with = pipeline.with().fallback_value(9);
-        let answer = with.call(|| async { answer }).await;
-        assert!(answer.is_ok());
+    for result in [TestResult::Ok(7), TestResult::Err("down")] {
+        let call_builder = pipeline.call_builder().fallback_value(9);
+        let result = call_builder.call(|| async { result }).await;
+        assert!(result.is_ok());
     }
     let event = events.try_recv().expect("one of the two failed");
     assert_eq!(

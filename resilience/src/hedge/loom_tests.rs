@@ -3,22 +3,22 @@
 use loom::sync::Arc;
 use loom::thread;
 
-use super::Hedge;
-use super::latencies::MIN_CALLS;
-use super::shell::Hedger;
-use crate::clock::Now;
-use crate::verdict::Verdict;
+use super::HedgeConfig;
+use super::hedger::Hedger;
+use super::latencies::MIN_SAMPLES;
+use crate::classification::Classification;
+use crate::clock::CachedNow;
 
 #[test]
-fn the_delay_is_that_of_all_latencies_after_calls_that_end_together() {
+fn delay_reflects_all_concurrently_recorded_latencies() {
     loom::model(|| {
-        let settings = Hedge::quantile(0.9);
-        let hedger = Arc::new(Hedger::new(settings).expect("sound settings"));
+        let config = HedgeConfig::quantile(0.9);
+        let hedger = Arc::new(Hedger::new(config).expect("sound settings"));
         let call = |hedger: &Hedger| {
-            let hedging = hedger.begin(true, &mut Now::default());
-            hedger.end(&hedging, Some(Verdict::Success));
+            let schedule = hedger.start_call(true, &mut CachedNow::default());
+            hedger.finish_call(&schedule, Some(Classification::Success));
         };
-        for _ in 0..MIN_CALLS - 2 {
+        for _ in 0..MIN_SAMPLES - 2 {
             call(&hedger);
         }
         assert_eq!(hedger.delay(), None);
@@ -27,7 +27,7 @@ fn the_delay_is_that_of_all_latencies_after_calls_that_end_together() {
         call(&hedger);
         second.join().expect("no panic");
         assert!(hedger.delay().is_some());
-        let anew = hedger.reconfigured(settings).expect("sound settings");
-        assert_eq!(hedger.delay(), anew.delay());
+        let recomputed = hedger.reconfigured(config).expect("sound settings");
+        assert_eq!(hedger.delay(), recomputed.delay());
     });
 }

@@ -3,13 +3,13 @@
 #![doc = include_str!("../../docs/hedge.md")]
 
 mod check;
+mod config;
+mod hedger;
 mod latencies;
-mod settings;
-mod shell;
 
-pub use check::HedgeError;
-pub use settings::Hedge;
-pub(crate) use shell::{Hedger, Hedging};
+pub use check::HedgeConfigError;
+pub use config::HedgeConfig;
+pub(crate) use hedger::{HedgeSchedule, Hedger};
 
 #[cfg(test)]
 #[cfg(not(greenroom_loom))]

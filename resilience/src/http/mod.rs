@@ -2,14 +2,14 @@
 //!
 #![doc = include_str!("../../docs/http.md")]
 
-mod answer;
-mod by_status;
-mod requests;
+mod classifier;
+mod rejection;
+mod request;
 mod retry_after;
 
-pub use answer::answer;
-pub use by_status::{ByStatus, ByStatusOrError};
-pub use requests::options;
+pub use classifier::{StatusClassifier, StatusOrErrorClassifier};
+pub use rejection::rejection_response;
+pub use request::call_options;
 pub use retry_after::retry_after;
 
 #[cfg(test)]

@@ -15,13 +15,13 @@ use httpdate::parse_http_date;
 /// The value is the server's word: policies bound it, each for itself.
 #[must_use]
 pub fn retry_after(headers: &HeaderMap) -> Option<Duration> {
-    let text = |name: HeaderName| headers.get(name)?.to_str().ok();
-    let asked = text(RETRY_AFTER)?.trim();
-    if asked.bytes().all(|byte| byte.is_ascii_digit()) {
+    let header_str = |name: HeaderName| headers.get(name)?.to_str().ok();
+    let value = header_str(RETRY_AFTER)?.trim();
+    if value.bytes().all(|byte| byte.is_ascii_digit()) {
         // A number that no `u64` holds is no time.
-        return asked.parse().ok().map(Duration::from_secs);
+        return value.parse().ok().map(Duration::from_secs);
     }
-    let until = parse_http_date(asked).ok()?;
-    let sent = parse_http_date(text(DATE)?).ok()?;
-    Some(until.duration_since(sent).unwrap_or_default())
+    let retry_at = parse_http_date(value).ok()?;
+    let sent_at = parse_http_date(header_str(DATE)?).ok()?;
+    Some(retry_at.duration_since(sent_at).unwrap_or_default())
 }

@@ -9,22 +9,22 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::pipeline::{CallError, Classify, Pipeline, PipelineBuilder, Rejected};
-use crate::{Bulkhead, Outcome, RateLimit, Verdict};
+use crate::{BulkheadConfig, Classification, Outcome, RateLimiterConfig};
 
 const fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
 }
 
-fn headers(asked: &str, date: Option<&str>) -> HeaderMap {
+fn headers(header: &str, date: Option<&str>) -> HeaderMap {
     let value = |text| HeaderValue::from_str(text).expect("a header");
     let date = date.map(|date| (DATE, value(date)));
     date.into_iter()
-        .chain([(RETRY_AFTER, value(asked))])
+        .chain([(RETRY_AFTER, value(header))])
         .collect()
 }
 
 #[test]
-fn a_wait_is_a_number_of_seconds_or_a_date_after_that_of_the_response() {
+fn retry_after_parses_seconds_and_date_relative_to_date_header() {
     const NOON: &str = "Fri, 13 Nov 2026 12:00:00 GMT";
     const SOON: &str = "Fri, 13 Nov 2026 12:00:09 GMT";
     let table = [
@@ -44,18 +44,18 @@ fn a_wait_is_a_number_of_seconds_or_a_date_after_that_of_the_response() {
         (SOON, None, None),
         (SOON, Some("yesterday"), None),
     ];
-    for (asked, date, expected) in table {
-        let found = retry_after(&headers(asked, date));
-        assert_eq!(found, expected, "{asked:?} at {date:?}");
+    for (header, date, expected) in table {
+        let found = retry_after(&headers(header, date));
+        assert_eq!(found, expected, "{header:?} at {date:?}");
     }
     assert_eq!(retry_after(&HeaderMap::new()), None);
 }
 
 proptest! {
     #[test]
-    fn no_header_panics(asked: Vec<u8>, date: Vec<u8>) {
+    fn arbitrary_headers_do_not_panic(header: Vec<u8>, date: Vec<u8>) {
         let mut map = HeaderMap::new();
-        for (name, bytes) in [(RETRY_AFTER, asked), (DATE, date)] {
+        for (name, bytes) in [(RETRY_AFTER, header), (DATE, date)] {
             if let Ok(value) = HeaderValue::from_bytes(&bytes) {
                 map.insert(name, value);
             }
@@ -64,50 +64,70 @@ proptest! {
     }
 }
 
-fn response(status: u16, after: Option<u32>) -> Result<Response<()>, &'static str> {
+fn response(status: u16, delay: Option<u32>) -> Result<Response<()>, &'static str> {
     let mut response = Response::builder().status(status);
-    if let Some(after) = after {
-        response = response.header(RETRY_AFTER, after);
+    if let Some(delay) = delay {
+        response = response.header(RETRY_AFTER, delay);
     }
     Ok(response.body(()).expect("a response"))
 }
 
 #[test]
-fn a_status_says_whether_the_service_failed_and_whether_it_did_its_work() {
+fn status_code_determines_classification() {
     let table = [
-        (response(200, None), Verdict::Success, None),
-        (response(404, None), Verdict::Success, None),
-        (response(301, Some(9)), Verdict::Success, None),
-        (response(429, None), Verdict::Refused, None),
-        (response(429, Some(9)), Verdict::Refused, Some(secs(9))),
-        (response(503, Some(9)), Verdict::Refused, Some(secs(9))),
-        (response(503, None), Verdict::Unknown, None),
-        (response(500, Some(9)), Verdict::Unknown, Some(secs(9))),
-        (response(504, None), Verdict::Unknown, None),
-        (Err("no answer"), Verdict::Unknown, None),
+        (response(200, None), Classification::Success, None),
+        (response(404, None), Classification::Success, None),
+        (response(301, Some(9)), Classification::Success, None),
+        (response(429, None), Classification::Refused, None),
+        (
+            response(429, Some(9)),
+            Classification::Refused,
+            Some(secs(9)),
+        ),
+        (
+            response(503, Some(9)),
+            Classification::Refused,
+            Some(secs(9)),
+        ),
+        (response(503, None), Classification::Unknown, None),
+        (
+            response(500, Some(9)),
+            Classification::Unknown,
+            Some(secs(9)),
+        ),
+        (response(504, None), Classification::Unknown, None),
+        (Err("no answer"), Classification::Unknown, None),
     ];
-    for (result, verdict, after) in table {
-        assert_eq!(ByStatus.verdict(&result), verdict, "{result:?}");
-        assert_eq!(ByStatus.retry_after(&result), after, "{result:?}");
+    for (result, classification, delay) in table {
+        assert_eq!(
+            StatusClassifier.classify(&result),
+            classification,
+            "{result:?}"
+        );
+        assert_eq!(StatusClassifier.retry_after(&result), delay, "{result:?}");
     }
 }
 
 #[test]
-fn an_error_can_say_that_the_request_was_not_sent() {
-    let classify = ByStatus.refused(|error: &&str| *error == "no connection");
+fn error_predicate_classifies_unsent_request_as_refused() {
+    let classifier = StatusClassifier.refused_if(|error: &&str| *error == "no connection");
     let table = [
-        (Err("no connection"), Verdict::Refused, None),
-        (Err("no answer"), Verdict::Unknown, None),
-        (response(503, Some(9)), Verdict::Refused, Some(secs(9))),
+        (Err("no connection"), Classification::Refused, None),
+        (Err("no answer"), Classification::Unknown, None),
+        (
+            response(503, Some(9)),
+            Classification::Refused,
+            Some(secs(9)),
+        ),
     ];
-    for (result, verdict, after) in table {
-        assert_eq!(classify.verdict(&result), verdict, "{result:?}");
-        assert_eq!(classify.retry_after(&result), after, "{result:?}");
+    for (result, classification, delay) in table {
+        assert_eq!(classifier.classify(&result), classification, "{result:?}");
+        assert_eq!(classifier.retry_after(&result), delay, "{result:?}");
     }
 }
 
 /// What a pipeline says to the second of two calls that take no end, and how that is answered.
-async fn second(policies: PipelineBuilder) -> (Rejected, Response<String>) {
+async fn reject_second_call(policies: PipelineBuilder) -> (Rejected, Response<String>) {
     let pipeline = policies.build().expect("sound policies");
     let call = || Box::pin(pipeline.call(std::future::pending::<Result<(), ()>>));
     let mut first = call();
@@ -115,41 +135,45 @@ async fn second(policies: PipelineBuilder) -> (Rejected, Response<String>) {
     let Err(CallError::Rejected(rejected)) = call().await else {
         panic!("it is not let in, or times out");
     };
-    (rejected.clone(), answer(rejected))
+    (rejected.clone(), rejection_response(rejected))
 }
 
-fn asks(response: &Response<String>) -> Option<&str> {
+fn retry_after_header(response: &Response<String>) -> Option<&str> {
     response.headers().get(RETRY_AFTER)?.to_str().ok()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rejection_is_a_status_by_what_is_known_of_the_call() {
+async fn rejection_maps_to_status_and_retry_after() {
     let shop = || Pipeline::builder("shop");
-    let (_, full) = second(shop().bulkhead(Bulkhead::concurrent(1))).await;
+    let (_, full) =
+        reject_second_call(shop().bulkhead(BulkheadConfig::max_concurrent_calls(1))).await;
     assert_eq!(full.status(), StatusCode::SERVICE_UNAVAILABLE);
-    assert_eq!(asks(&full), Some("1"), "it knows no time");
-    let limit = RateLimit::per(1, Duration::from_millis(2_500)).burst(1);
-    let (_, used_up) = second(shop().rate_limit(limit)).await;
-    assert_eq!(used_up.status(), StatusCode::TOO_MANY_REQUESTS);
-    assert_eq!(asks(&used_up), Some("3"), "rounded up");
-    let (rejected, timed_out) = second(shop().timeout(secs(1))).await;
+    assert_eq!(retry_after_header(&full), Some("1"), "it knows no time");
+    let limit = RateLimiterConfig::per(1, Duration::from_millis(2_500)).burst(1);
+    let (_, rate_limited) = reject_second_call(shop().rate_limit(limit)).await;
+    assert_eq!(rate_limited.status(), StatusCode::TOO_MANY_REQUESTS);
+    assert_eq!(retry_after_header(&rate_limited), Some("3"), "rounded up");
+    let (rejected, timed_out) = reject_second_call(shop().timeout(secs(1))).await;
     assert_eq!(rejected.outcome(), Outcome::Unknown);
     assert_eq!(timed_out.status(), StatusCode::GATEWAY_TIMEOUT);
-    assert_eq!(asks(&timed_out), None);
+    assert_eq!(retry_after_header(&timed_out), None);
     assert!(timed_out.body().is_empty(), "the outside is told no more");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_caller_that_is_answered_by_a_policy_knows_what_the_policy_knows() {
+async fn classifying_rejection_response_preserves_outcome_and_delay() {
     let shop = || Pipeline::builder("shop");
     for policies in [
-        shop().bulkhead(Bulkhead::concurrent(1)),
-        shop().rate_limit(RateLimit::per_second(1).burst(1)),
+        shop().bulkhead(BulkheadConfig::max_concurrent_calls(1)),
+        shop().rate_limit(RateLimiterConfig::per_second(1).burst(1)),
         shop().timeout(secs(1)),
     ] {
-        let (rejected, answer) = second(policies).await;
-        let result: Result<_, ()> = Ok(answer);
-        assert_eq!(ByStatus.verdict(&result).outcome(), rejected.outcome());
-        assert!(ByStatus.retry_after(&result) >= rejected.retry_after);
+        let (rejected, rejection) = reject_second_call(policies).await;
+        let result: Result<_, ()> = Ok(rejection);
+        assert_eq!(
+            StatusClassifier.classify(&result).outcome(),
+            rejected.outcome()
+        );
+        assert!(StatusClassifier.retry_after(&result) >= rejected.retry_after);
     }
 }

@@ -5,15 +5,15 @@ use std::future::Future;
 use std::pin::Pin;
 use std::time::Duration;
 
-use super::rejected::CallError;
+use super::error::CallError;
 use crate::deadline::Deadline;
 
-/// One attempt of a call, as [`With::call_with`](super::With::call_with) shows it to the closure
+/// One attempt of a call, as [`CallBuilder::call_with`](super::CallBuilder::call_with) shows it to the closure
 /// that makes it.
 #[derive(Debug)]
 pub struct Attempt<'a, E> {
     number: u32,
-    last: Option<&'a CallError<E>>,
+    last_error: Option<&'a CallError<E>>,
 }
 
 impl<'a, E> Attempt<'a, E> {
@@ -28,7 +28,7 @@ impl<'a, E> Attempt<'a, E> {
     /// took for a failure.
     #[must_use]
     pub const fn last_error(&self) -> Option<&'a CallError<E>> {
-        self.last
+        self.last_error
     }
 
     /// The time left for this attempt: until the first of the time-outs around it, or the
@@ -51,23 +51,23 @@ pub trait MakeAttempt<T, E> {
 
     /// Makes an attempt. `number` counts from 1; `more` says whether the policies may have it
     /// followed by another.
-    fn make(&mut self, number: u32, more: impl FnOnce() -> bool) -> Self::Future;
+    fn make_attempt(&mut self, number: u32, may_retry: impl FnOnce() -> bool) -> Self::Future;
 
     /// An attempt is over, done or stopped by a policy, and is about to be dropped: what it still
     /// has can be taken back. Says whether it came as far as the service; one that did not
     /// certainly had no effect.
-    fn take_back(&mut self, _attempt: Pin<&mut Self::Future>) -> bool {
+    fn reclaim(&mut self, _attempt: Pin<&mut Self::Future>) -> bool {
         true
     }
 
     /// Whether there is what another attempt needs; where there is not, none is made.
-    fn has_more(&self) -> bool {
+    fn can_retry(&self) -> bool {
         true
     }
 
     /// Takes what an attempt ended with that is tried again.
-    fn failed(&mut self, failure: Option<CallError<E>>) {
-        drop(failure);
+    fn on_retry(&mut self, error: Option<CallError<E>>) {
+        drop(error);
     }
 }
 
@@ -79,44 +79,47 @@ where
     type Future = Fut;
 
     #[inline]
-    fn make(&mut self, _: u32, _: impl FnOnce() -> bool) -> Fut {
+    fn make_attempt(&mut self, _: u32, _: impl FnOnce() -> bool) -> Fut {
         self()
     }
 }
 
 /// A closure that is told about each [`Attempt`].
-pub struct Informed<F, E> {
-    make: F,
-    last: Option<CallError<E>>,
+pub struct WithAttempt<F, E> {
+    make_attempt: F,
+    last_error: Option<CallError<E>>,
 }
 
-impl<F, E> Informed<F, E> {
-    pub(super) const fn new(make: F) -> Self {
-        Self { make, last: None }
+impl<F, E> WithAttempt<F, E> {
+    pub(super) const fn new(make_attempt: F) -> Self {
+        Self {
+            make_attempt,
+            last_error: None,
+        }
     }
 }
 
-impl<F, Fut, T, E> MakeAttempt<T, E> for Informed<F, E>
+impl<F, Fut, T, E> MakeAttempt<T, E> for WithAttempt<F, E>
 where
     F: FnMut(Attempt<'_, E>) -> Fut,
     Fut: Future<Output = Result<T, E>>,
 {
     type Future = Fut;
 
-    fn make(&mut self, number: u32, _: impl FnOnce() -> bool) -> Fut {
-        let last = self.last.as_ref();
-        (self.make)(Attempt { number, last })
+    fn make_attempt(&mut self, number: u32, _: impl FnOnce() -> bool) -> Fut {
+        let last_error = self.last_error.as_ref();
+        (self.make_attempt)(Attempt { number, last_error })
     }
 
-    fn failed(&mut self, failure: Option<CallError<E>>) {
-        self.last = failure;
+    fn on_retry(&mut self, error: Option<CallError<E>>) {
+        self.last_error = error;
     }
 }
 
-impl<F, E: fmt::Debug> fmt::Debug for Informed<F, E> {
+impl<F, E: fmt::Debug> fmt::Debug for WithAttempt<F, E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Informed")
-            .field("last", &self.last)
+            .field("last", &self.last_error)
             .finish_non_exhaustive()
     }
 }

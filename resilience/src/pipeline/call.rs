@@ -10,11 +10,11 @@ use pin_project::{pin_project, pinned_drop};
 
 use super::attempt::MakeAttempt;
 use super::classify::Classify;
-use super::journey::Journey;
-use super::live::Held;
-use super::options::Options;
+use super::error::CallError;
+use super::execution::Execution;
+use super::options::CallOptions;
 use super::pipeline::Pipeline;
-use super::rejected::CallError;
+use super::reloadable::PolicyGuard;
 
 /// A call on its way through a pipeline: made by [`Pipeline::call`].
 ///
@@ -33,20 +33,20 @@ use super::rejected::CallError;
 #[must_use = "futures do nothing unless polled"]
 pub struct Call<P: Borrow<Pipeline>, K, M, Fut> {
     pipeline: P,
-    held: Held,
+    policy_guard: PolicyGuard,
     #[pin]
-    journey: Journey<K, M, Fut>,
+    execution: Execution<K, M, Fut>,
 }
 
 impl<P: Borrow<Pipeline>, K, M, Fut> Call<P, K, M, Fut> {
     /// A call whose attempts `make` makes, where there is more to say of them than a closure can;
     /// see [`Pipeline::call`].
     #[inline]
-    pub fn new(pipeline: P, options: Options, classify: K, make: M) -> Self {
+    pub fn new(pipeline: P, options: CallOptions, classifier: K, attempt_factory: M) -> Self {
         Self {
-            held: Held::default(),
+            policy_guard: PolicyGuard::default(),
             pipeline,
-            journey: Journey::new(options, classify, make),
+            execution: Execution::new(options, classifier, attempt_factory),
         }
     }
 
@@ -56,8 +56,8 @@ impl<P: Borrow<Pipeline>, K, M, Fut> Call<P, K, M, Fut> {
 
     /// What makes its attempts: with what they have left, once it has ended.
     #[must_use]
-    pub fn maker(self: Pin<&mut Self>) -> &mut M {
-        self.project().journey.maker()
+    pub fn attempt_factory(self: Pin<&mut Self>) -> &mut M {
+        self.project().execution.attempt_factory()
     }
 
     /// Goes as far as it comes without a wait, for an attempt that is ready at once; `None` where
@@ -70,13 +70,13 @@ impl<P: Borrow<Pipeline>, K, M, Fut> Call<P, K, M, Fut> {
         K: Classify<T, E>,
     {
         let this = self.project();
-        let shared = this.held.policies((*this.pipeline).borrow());
+        let shared = this.policy_guard.load((*this.pipeline).borrow());
         let cx = &mut Context::from_waker(Waker::noop());
-        let mut journey = this.journey;
+        let mut execution = this.execution;
         // Who does not wait takes nobody's place in a queue.
-        let priority = journey.as_mut().replace_priority(0);
-        let polled = journey.as_mut().poll(shared, cx, false);
-        journey.replace_priority(priority);
+        let priority = execution.as_mut().replace_priority(0);
+        let polled = execution.as_mut().poll(shared, cx, false);
+        execution.replace_priority(priority);
         match polled {
             Poll::Ready(result) => Some(result),
             Poll::Pending => None,
@@ -96,8 +96,8 @@ where
     #[inline]
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.project();
-        let shared = this.held.policies((*this.pipeline).borrow());
-        this.journey.poll(shared, cx, true)
+        let shared = this.policy_guard.load((*this.pipeline).borrow());
+        this.execution.poll(shared, cx, true)
     }
 }
 
@@ -105,9 +105,9 @@ where
 impl<P: Borrow<Pipeline>, K, M, Fut> PinnedDrop for Call<P, K, M, Fut> {
     fn drop(self: Pin<&mut Self>) {
         let this = self.project();
-        if !this.journey.has_ended() {
-            let shared = this.held.policies((*this.pipeline).borrow());
-            this.journey.cancel(shared);
+        if !this.execution.is_finished() {
+            let shared = this.policy_guard.load((*this.pipeline).borrow());
+            this.execution.cancel(shared);
         }
     }
 }
@@ -116,7 +116,7 @@ impl<P: Borrow<Pipeline>, K, M, Fut> fmt::Debug for Call<P, K, M, Fut> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Call")
             .field("pipeline", &self.pipeline.borrow().name())
-            .field("journey", &self.journey)
+            .field("journey", &self.execution)
             .finish_non_exhaustive()
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::verdict::Verdict;
+use crate::classification::Classification;
 
 /// Says what came of a call.
 ///
@@ -12,7 +12,7 @@ use crate::verdict::Verdict;
 /// as those of a dropped call.
 pub trait Classify<T, E> {
     /// The verdict on a result.
-    fn verdict(&self, result: &Result<T, E>) -> Verdict;
+    fn classify(&self, result: &Result<T, E>) -> Classification;
 
     /// When the service asked to be called again: the `Retry-After` of HTTP.
     fn retry_after(&self, result: &Result<T, E>) -> Option<Duration> {
@@ -27,23 +27,23 @@ pub struct Unclassified;
 
 impl<T, E> Classify<T, E> for Unclassified {
     #[inline]
-    fn verdict(&self, result: &Result<T, E>) -> Verdict {
-        Verdict::of(result)
+    fn classify(&self, result: &Result<T, E>) -> Classification {
+        Classification::from_result(result)
     }
 }
 
-impl<T, E, F: Fn(&Result<T, E>) -> Verdict> Classify<T, E> for F {
-    fn verdict(&self, result: &Result<T, E>) -> Verdict {
+impl<T, E, F: Fn(&Result<T, E>) -> Classification> Classify<T, E> for F {
+    fn classify(&self, result: &Result<T, E>) -> Classification {
         self(result)
     }
 }
 
 /// A classifier, and a closure that finds when the service asked to be called again; made by
-/// [`With::retry_after`](super::With::retry_after).
+/// [`CallBuilder::retry_after`](super::CallBuilder::retry_after).
 #[derive(Debug, Clone, Copy)]
 pub struct RetryAfter<K, H> {
-    pub(crate) classify: K,
-    pub(crate) find: H,
+    pub(crate) classifier: K,
+    pub(crate) extract: H,
 }
 
 impl<T, E, K, H> Classify<T, E> for RetryAfter<K, H>
@@ -51,11 +51,11 @@ where
     K: Classify<T, E>,
     H: Fn(&Result<T, E>) -> Option<Duration>,
 {
-    fn verdict(&self, result: &Result<T, E>) -> Verdict {
-        self.classify.verdict(result)
+    fn classify(&self, result: &Result<T, E>) -> Classification {
+        self.classifier.classify(result)
     }
 
     fn retry_after(&self, result: &Result<T, E>) -> Option<Duration> {
-        (self.find)(result)
+        (self.extract)(result)
     }
 }

@@ -8,14 +8,14 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::builder::PipelineBuilder;
-use super::check::PipelineError;
-use super::events::{Events, Hub};
-use super::live::Held;
+use super::events::{EventBus, Events};
 use super::pipeline::Pipeline;
-use super::policy::Loss;
-use crate::clock::Now;
-use crate::lock::lock_busy;
-use crate::recency::{KEYS_MAX, Recency};
+use super::policy::EvictionCost;
+use super::reloadable::PolicyGuard;
+use super::validate::PipelineError;
+use crate::clock::CachedNow;
+use crate::lock::lock_with_backoff;
+use crate::lru::{LruMap, MAX_KEYS};
 
 /// A pipeline for each key, all from one builder, in bounded memory: a breaker for each host, a
 /// bulkhead for each tenant, a rate limit for each client.
@@ -45,15 +45,15 @@ use crate::recency::{KEYS_MAX, Recency};
 /// # Examples
 ///
 /// ```
-/// use greenroom_resilience::pipeline::{CallError, Keyed, Pipeline};
-/// use greenroom_resilience::{Breaker, Bulkhead};
+/// use greenroom_resilience::pipeline::{CallError, KeyedPipeline, Pipeline};
+/// use greenroom_resilience::{CircuitBreakerConfig, BulkheadConfig};
 ///
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// let each = Pipeline::builder("shards")
-///     .circuit_breaker(Breaker::consecutive(1))
-///     .bulkhead(Bulkhead::concurrent(16));
-/// let shards = Keyed::<String>::new(each, 1_000)?;
+///     .circuit_breaker(CircuitBreakerConfig::consecutive_failures(1))
+///     .bulkhead(BulkheadConfig::max_concurrent_calls(16));
+/// let shards = KeyedPipeline::<String>::new(each, 1_000)?;
 ///
 /// let failed = shards.get("north").call(|| async { Err::<u32, _>("down") }).await;
 /// assert!(matches!(failed, Err(CallError::Inner("down", _))));
@@ -64,21 +64,21 @@ use crate::recency::{KEYS_MAX, Recency};
 /// # Ok(())
 /// # }
 /// ```
-pub struct Keyed<K> {
+pub struct KeyedPipeline<K> {
     builder: PipelineBuilder,
     /// Of all keys together.
-    hub: Arc<Hub>,
+    event_bus: Arc<EventBus>,
     capacity: usize,
     table: Mutex<Table<K>>,
 }
 
 struct Table<K> {
-    keys: Recency<K, Pipeline>,
-    made: u64,
+    entries: LruMap<K, Pipeline>,
+    created: u64,
     evicted: u64,
 }
 
-impl<K: Hash + Eq> Keyed<K> {
+impl<K: Hash + Eq> KeyedPipeline<K> {
     /// Pipelines as of `builder`, for at most so many keys at a time. Room is taken as keys come;
     /// what each takes is decided by its policies: from some hundred bytes for a bulkhead to a few
     /// kilobytes for a retry with its budget.
@@ -89,17 +89,17 @@ impl<K: Hash + Eq> Keyed<K> {
     /// [`InvalidCapacity`](PipelineError::InvalidCapacity): room for no key, or for more than
     /// `u32::MAX` less one.
     pub fn new(builder: PipelineBuilder, capacity: usize) -> Result<Self, PipelineError> {
-        if !(1..=KEYS_MAX).contains(&capacity) {
+        if !(1..=MAX_KEYS).contains(&capacity) {
             return Err(PipelineError::InvalidCapacity { capacity });
         }
         builder.clone().build()?;
         let table = Table {
-            keys: Recency::new(),
-            made: 0,
+            entries: LruMap::new(),
+            created: 0,
             evicted: 0,
         };
         Ok(Self {
-            hub: Arc::new(Hub::new(builder.name())),
+            event_bus: Arc::new(EventBus::new(builder.name())),
             builder,
             capacity,
             table: Mutex::new(table),
@@ -114,22 +114,22 @@ impl<K: Hash + Eq> Keyed<K> {
         K: Borrow<Q>,
         Q: Hash + Eq + ToOwned<Owned = K> + ?Sized,
     {
-        let number = {
-            let mut table = lock_busy(&self.table);
+        let seed_offset = {
+            let mut table = lock_with_backoff(&self.table);
             if let Some(pipeline) = table.find(key) {
                 return pipeline;
             }
-            table.made += 1;
-            table.made - 1
+            table.created += 1;
+            table.created - 1
         };
-        let (key, pipeline) = (key.to_owned(), self.make(number));
-        let mut table = lock_busy(&self.table);
+        let (key, pipeline) = (key.to_owned(), self.build_pipeline(seed_offset));
+        let mut table = lock_with_backoff(&self.table);
         // Another caller may have been quicker.
         if let Some(pipeline) = table.find(key.borrow()) {
             return pipeline;
         }
-        let evicted = table.make_room(self.capacity);
-        table.keys.insert(key, pipeline.clone());
+        let evicted = table.evict_if_full(self.capacity);
+        table.entries.insert(key, pipeline.clone());
         // A key is the user's: none is dropped under the lock.
         drop(table);
         drop(evicted);
@@ -139,13 +139,13 @@ impl<K: Hash + Eq> Keyed<K> {
     /// Hears from now on what the pipelines of all keys do; see [`events`](super::events). An event
     /// does not name its key.
     pub fn subscribe(&self) -> Events {
-        self.hub.subscribe()
+        self.event_bus.subscribe()
     }
 
     /// How many keys are remembered, at most the capacity.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.table.lock().keys.len()
+        self.table.lock().entries.len()
     }
 
     /// Whether no key is remembered.
@@ -160,9 +160,9 @@ impl<K: Hash + Eq> Keyed<K> {
         self.table.lock().evicted
     }
 
-    fn make(&self, number: u64) -> Pipeline {
-        let builder = self.builder.clone().seed_plus(number);
-        let built = builder.build_telling(&self.hub);
+    fn build_pipeline(&self, seed_offset: u64) -> Pipeline {
+        let builder = self.builder.clone().with_seed_offset(seed_offset);
+        let built = builder.build_with_event_bus(&self.event_bus);
         built.expect("one was built with these settings")
     }
 }
@@ -173,37 +173,37 @@ impl<K: Hash + Eq> Table<K> {
         K: Borrow<Q>,
         Q: Hash + Eq + ?Sized,
     {
-        let slot = self.keys.find(key)?;
-        self.keys.touch(slot);
-        Some(self.keys.value(slot).clone())
+        let slot = self.entries.find(key)?;
+        self.entries.touch(slot);
+        Some(self.entries.value(slot).clone())
     }
 
     /// Gives up one key if there is no room for another.
-    fn make_room(&mut self, capacity: usize) -> Option<(K, Pipeline)> {
-        if self.keys.len() < capacity {
+    fn evict_if_full(&mut self, capacity: usize) -> Option<(K, Pipeline)> {
+        if self.entries.len() < capacity {
             return None;
         }
-        let (slot, loss) = self.keys.cheapest(loss)?;
-        self.evicted += u64::from(loss != Loss::Nothing);
-        Some(self.keys.remove(slot))
+        let (slot, cost) = self.entries.eviction_candidate(eviction_cost)?;
+        self.evicted += u64::from(cost != EvictionCost::Free);
+        Some(self.entries.remove(slot))
     }
 }
 
 /// What is lost with a pipeline. Takes the locks of its policies, one after the other.
-fn loss(pipeline: &Pipeline) -> Loss {
+fn eviction_cost(pipeline: &Pipeline) -> EvictionCost {
     // It is cloned under the lock of the table alone, or from a clone.
     if pipeline.is_shared() {
-        return Loss::State;
+        return EvictionCost::ActiveState;
     }
-    let mut now = Now::default();
-    let mut held = Held::default();
-    let policies = &held.policies(pipeline).policies;
-    let losses = policies.iter().map(|policy| policy.loss(&mut now));
-    losses.max().unwrap_or_default()
+    let mut now = CachedNow::default();
+    let mut guard = PolicyGuard::default();
+    let policies = &guard.load(pipeline).policies;
+    let costs = policies.iter().map(|policy| policy.eviction_cost(&mut now));
+    costs.max().unwrap_or_default()
 }
 
 /// Shows how full it is, and no keys: these may be addresses or names of people.
-impl<K> fmt::Debug for Keyed<K> {
+impl<K> fmt::Debug for KeyedPipeline<K> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Keyed")
             .field("builder", &self.builder)

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::builder::Spec;
-use crate::retry::Retry;
+use super::builder::PolicySpec;
+use crate::retry::RetryConfig;
 
 /// Something doubtful about a pipeline: it works, but hardly as it was meant.
 ///
@@ -15,124 +15,134 @@ use crate::retry::Retry;
 pub enum Lint {
     /// All attempts together, with the pauses between them, can take longer than the whole call
     /// may: the last ones would be cut short, or not be made.
-    AttemptsOutlastCall {
+    AttemptsExceedTimeout {
         /// How many attempts the retry makes.
-        attempts: u32,
+        max_attempts: u32,
         /// The time-out of each.
-        attempt: Duration,
+        attempt_timeout: Duration,
         /// All pauses between them, each as long as it can be.
-        pauses: Duration,
+        total_backoff: Duration,
         /// The time-out of the call.
-        overall: Duration,
+        timeout: Duration,
     },
     /// A pause of the retry can be as long as the whole call may be.
-    PauseOutlastsCall {
+    BackoffExceedsTimeout {
         /// The longest pause.
-        pause: Duration,
+        max_backoff: Duration,
         /// The time-out of the call.
-        overall: Duration,
+        timeout: Duration,
     },
     /// One attempt may use the whole time of the call: what hangs is never tried again. Give the
     /// attempts an `attempt_timeout`, unless what is called has a time-out of its own.
-    AttemptUnbounded {
+    MissingAttemptTimeout {
         /// How many attempts the retry makes.
-        attempts: u32,
+        max_attempts: u32,
         /// The time-out of the call.
-        overall: Duration,
+        timeout: Duration,
     },
     /// A call may have to wait for its turn as long as it may take as a whole.
-    WaitOutlastsCall {
+    WaitExceedsTimeout {
         /// Which policy makes it wait.
         policy: &'static str,
         /// How long.
-        wait: Duration,
+        max_wait: Duration,
         /// The time-out of the call.
-        overall: Duration,
+        timeout: Duration,
     },
     /// A call keeps its place in the bulkhead during the pauses between its attempts, when it does
     /// nothing. Name the bulkhead after the retry.
-    PlaceHeldInPauses {
+    PermitHeldDuringBackoff {
         /// All pauses between the attempts, each as long as it can be.
-        pauses: Duration,
+        total_backoff: Duration,
     },
     /// Repeats are not counted against the rate limit. Name it after the retry.
-    RepeatsUnlimited {
+    RetriesBypassRateLimit {
         /// How many attempts the retry makes for one permit.
-        attempts: u32,
+        max_attempts: u32,
     },
     /// No call can be slow in the eyes of the circuit breaker: it times out before.
-    SlowUnseen {
+    SlowThresholdAboveTimeout {
         /// From which time on a call would be slow.
-        slow: Duration,
+        threshold: Duration,
         /// Which time-out ends it.
         policy: &'static str,
         /// And when.
-        limit: Duration,
+        timeout: Duration,
     },
     /// A hedge never begins another attempt: the call times out before.
-    HedgeTooLate {
+    HedgeDelayExceedsTimeout {
         /// The shortest time after which it would.
         delay: Duration,
         /// Which time-out ends the call.
         policy: &'static str,
         /// And when.
-        limit: Duration,
+        timeout: Duration,
     },
 }
 
 impl fmt::Display for Lint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::AttemptsOutlastCall {
-                attempts,
-                attempt,
-                pauses,
-                overall,
+            Self::AttemptsExceedTimeout {
+                max_attempts: attempts,
+                attempt_timeout: attempt,
+                total_backoff: pauses,
+                timeout: overall,
             } => write!(
                 f,
                 "retry: {attempts} attempts of attempt_timeout {attempt:?} and {pauses:?} of \
                  pauses are over timeout {overall:?}"
             ),
-            Self::PauseOutlastsCall { pause, overall } => write!(
+            Self::BackoffExceedsTimeout {
+                max_backoff: pause,
+                timeout: overall,
+            } => write!(
                 f,
                 "retry: a pause of {pause:?} leaves nothing of timeout {overall:?}"
             ),
-            Self::AttemptUnbounded { attempts, overall } => write!(
+            Self::MissingAttemptTimeout {
+                max_attempts: attempts,
+                timeout: overall,
+            } => write!(
                 f,
                 "retry: without attempt_timeout, the first of {attempts} attempts that hangs takes \
                  all of timeout {overall:?}"
             ),
-            Self::WaitOutlastsCall {
+            Self::WaitExceedsTimeout {
                 policy,
-                wait,
-                overall,
+                max_wait: wait,
+                timeout: overall,
             } => write!(
                 f,
                 "{policy}: a wait of {wait:?} leaves nothing of timeout {overall:?}"
             ),
-            Self::PlaceHeldInPauses { pauses } => write!(
+            Self::PermitHeldDuringBackoff {
+                total_backoff: pauses,
+            } => write!(
                 f,
                 "bulkhead comes before retry: a place is held in up to {pauses:?} of pauses"
             ),
-            Self::RepeatsUnlimited { attempts } => write!(
+            Self::RetriesBypassRateLimit {
+                max_attempts: attempts,
+            } => write!(
                 f,
                 "rate_limit comes before retry: one permit is good for {attempts} attempts"
             ),
-            Self::SlowUnseen {
-                slow,
+            Self::SlowThresholdAboveTimeout {
+                threshold: slow,
                 policy,
-                limit,
+                timeout,
             } => write!(
                 f,
-                "circuit_breaker: no call is slow after {slow:?}, {policy} ends it after {limit:?}"
+                "circuit_breaker: no call is slow after {slow:?}, {policy} ends it after {timeout:?}"
             ),
-            Self::HedgeTooLate {
+            Self::HedgeDelayExceedsTimeout {
                 delay,
                 policy,
-                limit,
+                timeout,
             } => write!(
                 f,
-                "hedge: nothing is begun after {delay:?}, {policy} ends the call after {limit:?}"
+                "hedge: nothing is begun after {delay:?}, {policy} ends the call after {timeout:?}"
             ),
         }
     }
@@ -140,123 +150,134 @@ impl fmt::Display for Lint {
 
 /// What a search has to know of all policies.
 #[derive(Debug, Clone, Copy)]
-struct Limits<'s> {
-    overall: Option<Duration>,
-    attempt: Option<Duration>,
-    retry: Option<&'s Retry>,
+struct LintContext<'s> {
+    timeout: Option<Duration>,
+    attempt_timeout: Option<Duration>,
+    retry: Option<&'s RetryConfig>,
 }
 
 /// Looks for what is doubtful, in the order of the policies.
-pub(super) fn lints(specs: &[Spec]) -> Vec<Lint> {
-    let mut limits = Limits {
-        overall: None,
-        attempt: None,
+pub(super) fn lints(specs: &[PolicySpec]) -> Vec<Lint> {
+    let mut context = LintContext {
+        timeout: None,
+        attempt_timeout: None,
         retry: None,
     };
     for spec in specs {
         match spec {
-            Spec::Timeout(limit) => limits.overall = Some(*limit),
-            Spec::AttemptTimeout(limit) => limits.attempt = Some(*limit),
-            Spec::Retry(retry) if retry.most_attempts() > 1 => limits.retry = Some(retry),
+            PolicySpec::Timeout(limit) => context.timeout = Some(*limit),
+            PolicySpec::AttemptTimeout(limit) => context.attempt_timeout = Some(*limit),
+            PolicySpec::Retry(retry) if retry.attempt_limit() > 1 => context.retry = Some(retry),
             _ => {}
         }
     }
-    let mut found = Vec::new();
+    let mut warnings = Vec::new();
     for (index, spec) in specs.iter().enumerate() {
-        let outside_retry = specs[index..].iter().any(|it| matches!(it, Spec::Retry(_)));
-        limits.look_at(spec, outside_retry, &mut found);
+        let outside_retry = specs[index..]
+            .iter()
+            .any(|other| matches!(other, PolicySpec::Retry(_)));
+        context.lint_policy(spec, outside_retry, &mut warnings);
     }
-    found
+    warnings
 }
 
-impl Limits<'_> {
-    fn look_at(self, spec: &Spec, outside_retry: bool, found: &mut Vec<Lint>) {
-        let wait = match spec {
-            Spec::Retry(_) => {
-                found.extend(self.retry());
+impl LintContext<'_> {
+    fn lint_policy(self, spec: &PolicySpec, outside_retry: bool, warnings: &mut Vec<Lint>) {
+        let max_wait = match spec {
+            PolicySpec::Retry(_) => {
+                warnings.extend(self.lint_retry());
                 None
             }
-            Spec::Bulkhead(bulkhead) => {
-                let pauses = self.pauses();
-                if outside_retry && !pauses.is_zero() {
-                    found.push(Lint::PlaceHeldInPauses { pauses });
+            PolicySpec::Bulkhead(bulkhead) => {
+                let total_backoff = self.total_backoff();
+                if outside_retry && !total_backoff.is_zero() {
+                    warnings.push(Lint::PermitHeldDuringBackoff { total_backoff });
                 }
-                bulkhead.longest_wait()
+                bulkhead.finite_max_wait()
             }
-            Spec::RateLimit(limit) => {
+            PolicySpec::RateLimit(limit) => {
                 if let Some(retry) = self.retry.filter(|_| outside_retry) {
-                    let attempts = retry.most_attempts();
-                    found.push(Lint::RepeatsUnlimited { attempts });
+                    let max_attempts = retry.attempt_limit();
+                    warnings.push(Lint::RetriesBypassRateLimit { max_attempts });
                 }
-                Some(limit.longest_wait())
+                Some(limit.wait_limit())
             }
-            Spec::Breaker(breaker) => {
-                let slow = breaker.slow_after();
-                found.extend(slow.and_then(|slow| {
-                    let (policy, limit) = self.ended_at(slow)?;
-                    Some(Lint::SlowUnseen {
-                        slow,
+            PolicySpec::Breaker(breaker) => {
+                let threshold = breaker.slow_call_threshold();
+                warnings.extend(threshold.and_then(|threshold| {
+                    let (policy, timeout) = self.exceeded_timeout(threshold)?;
+                    Some(Lint::SlowThresholdAboveTimeout {
+                        threshold,
                         policy,
-                        limit,
+                        timeout,
                     })
                 }));
                 None
             }
-            Spec::Hedge(hedge) => {
-                let delay = hedge.least_delay();
-                found.extend(
-                    self.ended_at(delay)
-                        .map(|(policy, limit)| Lint::HedgeTooLate {
-                            delay,
-                            policy,
-                            limit,
-                        }),
-                );
+            PolicySpec::Hedge(hedge) => {
+                let delay = hedge.shortest_delay();
+                warnings.extend(self.exceeded_timeout(delay).map(|(policy, timeout)| {
+                    Lint::HedgeDelayExceedsTimeout {
+                        delay,
+                        policy,
+                        timeout,
+                    }
+                }));
                 None
             }
             _ => None,
         };
-        if let (Some(wait), Some(overall)) = (wait, self.overall)
-            && wait >= overall
+        if let (Some(max_wait), Some(timeout)) = (max_wait, self.timeout)
+            && max_wait >= timeout
         {
             let policy = spec.name();
-            found.push(Lint::WaitOutlastsCall {
+            warnings.push(Lint::WaitExceedsTimeout {
                 policy,
-                wait,
-                overall,
+                max_wait,
+                timeout,
             });
         }
     }
 
-    fn retry(self) -> Option<Lint> {
-        let (retry, overall) = (self.retry?, self.overall?);
-        let (attempts, pauses) = (retry.most_attempts(), self.pauses());
-        let longest = retry.longest_pauses().max().unwrap_or_default();
-        if longest >= overall {
-            let pause = longest;
-            return Some(Lint::PauseOutlastsCall { pause, overall });
+    fn lint_retry(self) -> Option<Lint> {
+        let (retry, timeout) = (self.retry?, self.timeout?);
+        let (max_attempts, total_backoff) = (retry.attempt_limit(), self.total_backoff());
+        let longest = retry.max_delays().max().unwrap_or_default();
+        if longest >= timeout {
+            let max_backoff = longest;
+            return Some(Lint::BackoffExceedsTimeout {
+                max_backoff,
+                timeout,
+            });
         }
-        let Some(attempt) = self.attempt else {
-            return Some(Lint::AttemptUnbounded { attempts, overall });
+        let Some(attempt_timeout) = self.attempt_timeout else {
+            return Some(Lint::MissingAttemptTimeout {
+                max_attempts,
+                timeout,
+            });
         };
-        let all = attempt.saturating_mul(attempts).saturating_add(pauses);
-        (all > overall).then_some(Lint::AttemptsOutlastCall {
-            attempts,
-            attempt,
-            pauses,
-            overall,
+        let worst_case = attempt_timeout
+            .saturating_mul(max_attempts)
+            .saturating_add(total_backoff);
+        (worst_case > timeout).then_some(Lint::AttemptsExceedTimeout {
+            max_attempts,
+            attempt_timeout,
+            total_backoff,
+            timeout,
         })
     }
 
     /// What has ended an attempt that took so long.
-    fn ended_at(self, took: Duration) -> Option<(&'static str, Duration)> {
-        let attempt = self.attempt.map(|limit| ("attempt_timeout", limit));
-        let overall = self.overall.map(|limit| ("timeout", limit));
-        attempt.or(overall).filter(|(_, limit)| took >= *limit)
+    fn exceeded_timeout(self, elapsed: Duration) -> Option<(&'static str, Duration)> {
+        let attempt_timeout = self.attempt_timeout.map(|limit| ("attempt_timeout", limit));
+        let timeout = self.timeout.map(|limit| ("timeout", limit));
+        attempt_timeout
+            .or(timeout)
+            .filter(|(_, limit)| elapsed >= *limit)
     }
 
-    fn pauses(self) -> Duration {
-        let pauses = self.retry.into_iter().flat_map(Retry::longest_pauses);
-        pauses.fold(Duration::ZERO, Duration::saturating_add)
+    fn total_backoff(self) -> Duration {
+        let delays = self.retry.into_iter().flat_map(RetryConfig::max_delays);
+        delays.fold(Duration::ZERO, Duration::saturating_add)
     }
 }

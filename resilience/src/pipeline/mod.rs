@@ -5,38 +5,38 @@
 mod attempt;
 mod builder;
 mod call;
-mod check;
+mod call_builder;
+mod call_state;
 mod classify;
-mod course;
+mod error;
 pub mod events;
-mod journey;
+mod execution;
+mod hedged_attempts;
 mod keyed;
 mod lint;
-mod live;
 mod options;
 mod permits;
 #[expect(clippy::module_inception, reason = "the main type of the folder")]
 mod pipeline;
 mod policy;
-mod race;
-mod refusal;
-mod rejected;
+mod rejection;
+mod reloadable;
 mod snapshot;
-mod with;
+mod validate;
 
-pub use attempt::{Attempt, Informed, MakeAttempt};
+pub use attempt::{Attempt, MakeAttempt, WithAttempt};
 pub use builder::PipelineBuilder;
 pub use call::Call;
-pub use check::PipelineError;
+pub use call_builder::CallBuilder;
 pub use classify::{Classify, RetryAfter, Unclassified};
+pub use error::{CallError, RejectReason, Rejected};
 pub use events::{Event, EventKind, Events};
-pub use keyed::Keyed;
+pub use keyed::KeyedPipeline;
 pub use lint::Lint;
-pub use options::Options;
+pub use options::CallOptions;
 pub use pipeline::Pipeline;
-pub use rejected::{CallError, Reason, Rejected};
 pub use snapshot::{Concurrency, Snapshot};
-pub use with::With;
+pub use validate::PipelineError;
 
 #[cfg(test)]
 #[cfg(not(greenroom_loom))]

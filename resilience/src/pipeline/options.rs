@@ -7,8 +7,8 @@ use crate::shed::Criticality;
 
 /// What one call asks of the policies of a [`Pipeline`](super::Pipeline): plain data.
 ///
-/// Said at the call with the methods of [`With`](super::With) of the same names, or made once and
-/// handed to [`With::options`](super::With::options). What no policy of the pipeline looks at has
+/// Said at the call with the methods of [`CallBuilder`](super::CallBuilder) of the same names, or made once and
+/// handed to [`CallBuilder::options`](super::CallBuilder::options). What no policy of the pipeline looks at has
 /// no effect.
 ///
 /// # Examples
@@ -17,22 +17,22 @@ use crate::shed::Criticality;
 /// use std::time::Duration;
 ///
 /// use greenroom_resilience::Pipeline;
-/// use greenroom_resilience::pipeline::Options;
+/// use greenroom_resilience::pipeline::CallOptions;
 ///
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// const READ: Options = Options::new().idempotent();
-/// const EXPORT: Options = READ.cost(20).timeout(Duration::from_secs(60));
+/// const READ: CallOptions = CallOptions::new().idempotent();
+/// const EXPORT: CallOptions = READ.cost(20).timeout(Duration::from_secs(60));
 ///
 /// let shop = Pipeline::builder("shop").timeout(Duration::from_secs(2)).build()?;
-/// let export = shop.with().options(EXPORT).call(|| async { Ok::<_, ()>(7) });
+/// let export = shop.call_builder().options(EXPORT).call(|| async { Ok::<_, ()>(7) });
 /// assert_eq!(export.await, Ok(7));
 /// # Ok(())
 /// # }
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use = "options do nothing until a call is made with them"]
-pub struct Options {
+pub struct CallOptions {
     /// `None` as the pipeline has it.
     pub(super) idempotent: Option<bool>,
     pub(super) timeout: Option<Duration>,
@@ -41,7 +41,7 @@ pub struct Options {
     pub(super) criticality: Criticality,
 }
 
-impl Options {
+impl CallOptions {
     /// What a call has about which nothing is said: the pipeline's marks and time-outs, a cost of
     /// 1, the lowest priority; and it is [critical](Criticality).
     pub const fn new() -> Self {
@@ -63,7 +63,7 @@ impl Options {
 
     /// Says that this call must not have its effect twice, whatever the pipeline says: it is
     /// repeated only where it was certainly refused.
-    pub const fn only_refused(mut self) -> Self {
+    pub const fn non_idempotent(mut self) -> Self {
         self.idempotent = Some(false);
         self
     }
@@ -73,8 +73,8 @@ impl Options {
     ///
     /// It may be longer than the pipeline's. The time-out of an attempt stays as it is. Zero leaves
     /// time only for what is ready at once.
-    pub const fn timeout(mut self, limit: Duration) -> Self {
-        self.timeout = Some(limit);
+    pub const fn timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = Some(timeout);
         self
     }
 
@@ -106,7 +106,7 @@ impl Options {
     }
 }
 
-impl Default for Options {
+impl Default for CallOptions {
     fn default() -> Self {
         Self::new()
     }

@@ -5,64 +5,64 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::builder::Spec;
-use super::check::PipelineError;
-use super::events::Hub;
-use super::options::Options;
-use super::permits::{Permits, Tries};
+use super::builder::PolicySpec;
+use super::events::EventBus;
+use super::options::CallOptions;
+use super::permits::{Permits, RetryState};
 use super::pipeline::Shared;
-use super::refusal::Refusal;
+use super::rejection::PolicyRejection;
+use super::validate::PipelineError;
 use crate::adaptive::AdaptiveLimiter;
 use crate::breaker::{BreakerState, CircuitBreaker};
-use crate::bulkhead::Gate;
+use crate::bulkhead::Bulkhead;
 #[cfg(feature = "chaos")]
-use crate::chaos::Trickster;
-use crate::clock::Now;
+use crate::chaos::FaultInjector;
+use crate::classification::Classification;
+use crate::clock::CachedNow;
 use crate::hedge::Hedger;
 use crate::outcome::Outcome;
-use crate::rate_limit::SharedLimiter;
-use crate::retry::Repeater;
-use crate::shed::Shedder;
-use crate::throttle::Throttler;
-use crate::verdict::Verdict;
+use crate::rate_limit::RateLimiter;
+use crate::retry::Retrier;
+use crate::shed::LoadShedder;
+use crate::throttle::Throttle;
 
 /// Clones are the same policy, with the same state.
 #[derive(Debug, Clone)]
 pub(super) enum Policy {
     Timeout(Duration),
     AttemptTimeout(Duration),
-    Retry(Arc<Repeater>),
+    Retry(Arc<Retrier>),
     Breaker(Arc<CircuitBreaker>),
-    RateLimit(Arc<SharedLimiter>),
-    Bulkhead(Gate),
-    LoadShed(Arc<Shedder>),
-    Throttle(Arc<Throttler>),
+    RateLimit(Arc<RateLimiter>),
+    Bulkhead(Bulkhead),
+    LoadShed(Arc<LoadShedder>),
+    Throttle(Arc<Throttle>),
     Adaptive(Arc<AdaptiveLimiter>),
     Hedge(Arc<Hedger>),
     #[cfg(feature = "chaos")]
-    Chaos(Arc<Trickster>),
+    Chaos(Arc<FaultInjector>),
 }
 
 /// How a call ended, on its way out.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Ending {
+pub(super) struct Completion {
     /// `None` where it was dropped before its end.
-    pub(super) verdict: Option<Verdict>,
+    pub(super) classification: Option<Classification>,
     /// When the service, or the policy that ended it, would have it come again.
     pub(super) retry_after: Option<Duration>,
     /// Whether the attempt was made. Where it was not, a policy of this pipeline ended the call.
-    pub(super) started: bool,
+    pub(super) attempted: bool,
     /// Whether the attempt came as far as the service.
-    pub(super) begun: bool,
+    pub(super) reached_service: bool,
 }
 
-impl Ending {
+impl Completion {
     /// What is known of the effect of a call that failed, and that a retry may therefore repeat.
     #[inline]
-    pub(super) fn failure(&self) -> Option<Outcome> {
-        match self.verdict {
-            _ if !self.started => Some(Outcome::Refused),
-            Some(verdict) if verdict.is_failure() => Some(verdict.outcome()),
+    pub(super) fn failure_outcome(&self) -> Option<Outcome> {
+        match self.classification {
+            _ if !self.attempted => Some(Outcome::Refused),
+            Some(classification) if classification.is_failure() => Some(classification.outcome()),
             _ => None,
         }
     }
@@ -70,37 +70,49 @@ impl Ending {
 
 /// What is lost where a policy is replaced by a new one, the least first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub(super) enum Loss {
+pub(super) enum EvictionCost {
     /// A new one would act alike.
     #[default]
-    Nothing,
+    Free,
     /// What was counted.
-    Counts,
+    Statistics,
     /// What holds calls off, or in.
-    State,
+    ActiveState,
 }
 
 impl Policy {
-    pub(super) fn new(spec: &Spec, seed: u64, hub: &Arc<Hub>) -> Result<Self, PipelineError> {
+    pub(super) fn new(
+        spec: &PolicySpec,
+        seed: u64,
+        event_bus: &Arc<EventBus>,
+    ) -> Result<Self, PipelineError> {
         Ok(match spec {
-            Spec::Timeout(limit) => Self::Timeout(*limit),
-            Spec::AttemptTimeout(limit) => Self::AttemptTimeout(*limit),
-            Spec::Retry(retry) => {
-                retry.check()?;
-                Self::Retry(Arc::new(Repeater::new(retry.clone(), seed)))
+            PolicySpec::Timeout(timeout) => Self::Timeout(*timeout),
+            PolicySpec::AttemptTimeout(timeout) => Self::AttemptTimeout(*timeout),
+            PolicySpec::Retry(config) => {
+                config.validate()?;
+                Self::Retry(Arc::new(Retrier::new(config.clone(), seed)))
             }
-            Spec::RateLimit(limit) => Self::RateLimit(Arc::new(SharedLimiter::new(limit)?)),
-            Spec::Bulkhead(bulkhead) => Self::Bulkhead(Gate::new(bulkhead)?),
-            Spec::LoadShed(shed) => Self::LoadShed(Arc::new(Shedder::new(shed, seed)?)),
-            Spec::Throttle(throttle) => Self::Throttle(Arc::new(Throttler::new(*throttle, seed)?)),
-            Spec::Adaptive(limit) => Self::Adaptive(Arc::new(AdaptiveLimiter::new(*limit)?)),
-            Spec::Hedge(hedge) => Self::Hedge(Arc::new(Hedger::new(*hedge)?)),
+            PolicySpec::RateLimit(config) => Self::RateLimit(Arc::new(RateLimiter::new(config)?)),
+            PolicySpec::Bulkhead(config) => Self::Bulkhead(Bulkhead::new(config)?),
+            PolicySpec::LoadShed(config) => {
+                Self::LoadShed(Arc::new(LoadShedder::new(config, seed)?))
+            }
+            PolicySpec::Throttle(config) => Self::Throttle(Arc::new(Throttle::new(*config, seed)?)),
+            PolicySpec::Adaptive(config) => {
+                Self::Adaptive(Arc::new(AdaptiveLimiter::new(*config)?))
+            }
+            PolicySpec::Hedge(config) => Self::Hedge(Arc::new(Hedger::new(*config)?)),
             #[cfg(feature = "chaos")]
-            Spec::Chaos(chaos) => Self::Chaos(Arc::new(Trickster::new(chaos.clone(), seed)?)),
-            Spec::Breaker(breaker) => {
-                let (name, hub) = (spec.name(), Arc::clone(hub));
-                let breaker = CircuitBreaker::new(breaker.clone(), seed)?;
-                let breaker = breaker.on_change(move |change| hub.announce(name, change.into()));
+            PolicySpec::Chaos(config) => {
+                Self::Chaos(Arc::new(FaultInjector::new(config.clone(), seed)?))
+            }
+            PolicySpec::Breaker(config) => {
+                let (name, event_bus) = (spec.name(), Arc::clone(event_bus));
+                let breaker = CircuitBreaker::new(config.clone(), seed)?;
+                let breaker = breaker.on_transition(move |transition| {
+                    event_bus.emit_and_log(name, transition.into())
+                });
                 Self::Breaker(Arc::new(breaker))
             }
         })
@@ -110,81 +122,86 @@ impl Policy {
     /// it what they have. A policy of another kind begins anew.
     pub(super) fn reconfigured(
         &self,
-        spec: &Spec,
+        spec: &PolicySpec,
         seed: u64,
-        hub: &Arc<Hub>,
+        event_bus: &Arc<EventBus>,
     ) -> Result<Self, PipelineError> {
         Ok(match (self, spec) {
-            (Self::Retry(repeater), Spec::Retry(retry)) => {
-                repeater.reconfigure(retry)?;
-                Self::Retry(Arc::clone(repeater))
+            (Self::Retry(retrier), PolicySpec::Retry(config)) => {
+                retrier.reconfigure(config)?;
+                Self::Retry(Arc::clone(retrier))
             }
-            (Self::Breaker(breaker), Spec::Breaker(settings)) => {
-                breaker.reconfigure(settings.clone())?;
+            (Self::Breaker(breaker), PolicySpec::Breaker(config)) => {
+                breaker.reconfigure(config.clone())?;
                 Self::Breaker(Arc::clone(breaker))
             }
-            (Self::RateLimit(limiter), Spec::RateLimit(limit)) => {
-                limiter.reconfigure(limit)?;
+            (Self::RateLimit(limiter), PolicySpec::RateLimit(config)) => {
+                limiter.reconfigure(config)?;
                 Self::RateLimit(Arc::clone(limiter))
             }
-            (Self::Bulkhead(gate), Spec::Bulkhead(bulkhead)) => {
-                gate.reconfigure(bulkhead)?;
-                Self::Bulkhead(gate.clone())
+            (Self::Bulkhead(bulkhead), PolicySpec::Bulkhead(config)) => {
+                bulkhead.reconfigure(config)?;
+                Self::Bulkhead(bulkhead.clone())
             }
-            (Self::LoadShed(shedder), Spec::LoadShed(shed)) => {
-                Self::LoadShed(Arc::new(shedder.reconfigured(shed, seed)?))
+            (Self::LoadShed(shedder), PolicySpec::LoadShed(config)) => {
+                Self::LoadShed(Arc::new(shedder.reconfigured(config, seed)?))
             }
-            (Self::Throttle(throttler), Spec::Throttle(throttle))
-                if throttler.reconfigure(*throttle)? =>
+            (Self::Throttle(throttler), PolicySpec::Throttle(config))
+                if throttler.reconfigure(*config)? =>
             {
                 Self::Throttle(Arc::clone(throttler))
             }
-            (Self::Adaptive(limiter), Spec::Adaptive(limit)) => {
-                limiter.reconfigure(*limit)?;
+            (Self::Adaptive(limiter), PolicySpec::Adaptive(config)) => {
+                limiter.reconfigure(*config)?;
                 Self::Adaptive(Arc::clone(limiter))
             }
-            (Self::Hedge(hedger), Spec::Hedge(hedge)) => {
-                Self::Hedge(Arc::new(hedger.reconfigured(*hedge)?))
+            (Self::Hedge(hedger), PolicySpec::Hedge(config)) => {
+                Self::Hedge(Arc::new(hedger.reconfigured(*config)?))
             }
-            (_, spec) => Self::new(spec, seed, hub)?,
+            (_, spec) => Self::new(spec, seed, event_bus)?,
         })
     }
 
     /// Lets a call in. Says until when it has to wait before it goes on.
     #[inline(always)]
-    pub(super) fn enter(
+    pub(super) fn acquire(
         &self,
         shared: &Shared,
         permits: &mut Permits,
-        options: &Options,
-        now: &mut Now,
-    ) -> Result<Option<Instant>, Refusal> {
+        options: &CallOptions,
+        now: &mut CachedNow,
+    ) -> Result<Option<Instant>, PolicyRejection> {
         match self {
             // The call may have brought its own.
-            Self::Timeout(limit) => {
-                permits.ends().call.get_or_insert_with(|| now.after(*limit));
+            Self::Timeout(timeout) => {
+                permits
+                    .deadlines_mut()
+                    .call
+                    .get_or_insert_with(|| now.deadline_after(*timeout));
             }
-            Self::AttemptTimeout(limit) => permits.ends().attempt = Some(now.after(*limit)),
-            Self::Retry(_) => permits.retry = Some(Tries::first(now.instant())),
+            Self::AttemptTimeout(timeout) => {
+                permits.deadlines_mut().attempt = Some(now.deadline_after(*timeout))
+            }
+            Self::Retry(_) => permits.retry = Some(RetryState::new(now.instant())),
             Self::Breaker(breaker) => {
-                permits.breaker = breaker.admit(now);
+                permits.breaker = breaker.try_acquire_fast(now);
                 if permits.breaker.is_none() {
-                    permits.ask(breaker, now)?;
+                    permits.acquire_breaker_slow(breaker, now)?;
                 }
             }
             Self::RateLimit(limiter) => {
-                let after = limiter.enter(options.cost, now, &mut permits.rate_limit)?;
-                if !after.is_zero() {
-                    return permits.wait_for_turn(limiter, after, now).map(Some);
+                let delay = limiter.reserve_into(options.cost, now, &mut permits.rate_limit)?;
+                if !delay.is_zero() {
+                    return permits.reservation_ready_at(limiter, delay, now).map(Some);
                 }
             }
-            Self::Bulkhead(gate) => {
-                permits.bulkhead = gate.try_enter();
+            Self::Bulkhead(bulkhead) => {
+                permits.bulkhead = bulkhead.try_acquire_raw();
                 if permits.bulkhead.is_none() {
-                    return permits.queue(gate, options.priority, now);
+                    return permits.acquire_bulkhead_slow(bulkhead, options.priority, now);
                 }
             }
-            _ => return self.enter_rare(shared, permits, options, now),
+            _ => return self.acquire_cold(shared, permits, options, now),
         }
         Ok(None)
     }
@@ -192,34 +209,39 @@ impl Policy {
     /// Lets a call in where the policy is of a rare kind, which would take the registers of the
     /// others.
     #[inline(never)]
-    fn enter_rare(
+    fn acquire_cold(
         &self,
         shared: &Shared,
         permits: &mut Permits,
-        options: &Options,
-        now: &mut Now,
-    ) -> Result<Option<Instant>, Refusal> {
+        options: &CallOptions,
+        now: &mut CachedNow,
+    ) -> Result<Option<Instant>, PolicyRejection> {
         match self {
             Self::LoadShed(shedder) => {
-                let since = permits.rare().since;
-                let waited = since.map(|since| now.instant().saturating_duration_since(since));
-                shedder.try_enter_at(options.criticality, waited.unwrap_or_default(), now)?;
+                let queued_at = permits.cold_mut().queued_at;
+                let queue_delay =
+                    queued_at.map(|queued_at| now.instant().saturating_duration_since(queued_at));
+                shedder.try_acquire_at(
+                    options.criticality,
+                    queue_delay.unwrap_or_default(),
+                    now,
+                )?;
             }
             Self::Throttle(throttler) => {
                 let permit = throttler.try_acquire_at(options.criticality, now)?;
-                permits.rare().throttle = Some(permit);
+                permits.cold_mut().throttle = Some(permit);
             }
             Self::Adaptive(limiter) => {
-                permits.rare().adaptive = Some(limiter.try_acquire_at(now)?);
+                permits.cold_mut().adaptive = Some(limiter.try_acquire_at(now)?);
             }
             Self::Hedge(hedger) => {
-                let hedging = hedger.begin(options.is_idempotent(shared), now);
-                permits.rare().hedge = Some(hedging);
+                let schedule = hedger.start_call(options.is_idempotent(shared), now);
+                permits.cold_mut().hedge = Some(schedule);
             }
             #[cfg(feature = "chaos")]
-            Self::Chaos(trickster) => {
-                let late = permits.rare().chaos.insert(trickster.draw()).late;
-                return Ok((!late.is_zero()).then(|| now.after(late)));
+            Self::Chaos(injector) => {
+                let latency = permits.cold_mut().chaos.insert(injector.sample()).latency;
+                return Ok((!latency.is_zero()).then(|| now.deadline_after(latency)));
             }
             Self::Timeout(_)
             | Self::AttemptTimeout(_)
@@ -234,93 +256,105 @@ impl Policy {
     /// Tells it how a call ended that it had let in, and gives back what the call has of it.
     // Of a success little of it is left, where that is known.
     #[inline(always)]
-    pub(super) fn leave(&self, permits: &mut Permits, ending: &Ending) {
+    pub(super) fn release(&self, permits: &mut Permits, completion: &Completion) {
         match self {
             // The call is over with it.
             Self::Timeout(_) => {}
-            Self::AttemptTimeout(_) => permits.ends().attempt = None,
-            Self::Retry(repeater) => {
-                if let Some(tries) = &mut permits.retry {
-                    tries.give_back(repeater);
+            Self::AttemptTimeout(_) => permits.deadlines_mut().attempt = None,
+            Self::Retry(retrier) => {
+                if let Some(retry_state) = &mut permits.retry {
+                    retry_state.refund(retrier);
                 }
             }
             Self::Breaker(breaker) => {
                 // Not taken out, which takes longer than a success that changes nothing: a call
                 // that comes in again is given another one.
-                if let Some(admitted) = &permits.breaker {
-                    breaker.end(admitted, ending.verdict, ending.retry_after);
+                if let Some(call_permit) = &permits.breaker {
+                    breaker.complete(
+                        call_permit,
+                        completion.classification,
+                        completion.retry_after,
+                    );
                 }
             }
             Self::RateLimit(limiter) => {
-                if !ending.begun
-                    && let Some(permit) = permits.rate_limit.take()
+                if !completion.reached_service
+                    && let Some(reservation) = permits.rate_limit.take()
                 {
-                    limiter.refund(permit);
+                    limiter.refund(reservation);
                 }
             }
-            Self::Bulkhead(gate) => match permits.bulkhead.take() {
-                Some(permit) => gate.leave(permit),
-                None => drop(permits.leave_queue()),
+            Self::Bulkhead(bulkhead) => match permits.bulkhead.take() {
+                Some(permit) => bulkhead.release(permit),
+                None => drop(permits.take_bulkhead_waiter()),
             },
-            Self::LoadShed(shedder) => shedder.leave(),
-            Self::Throttle(throttler) => match (permits.rare().throttle.take(), ending.verdict) {
-                (Some(permit), Some(verdict)) => throttler.record(permit, verdict),
+            Self::LoadShed(shedder) => shedder.release(),
+            Self::Throttle(throttler) => match (
+                permits.cold_mut().throttle.take(),
+                completion.classification,
+            ) {
+                (Some(permit), Some(classification)) => throttler.record(permit, classification),
                 (Some(permit), None) => throttler.cancel(permit),
                 (None, _) => {}
             },
-            Self::Adaptive(limiter) => match (permits.rare().adaptive.take(), ending.verdict) {
-                (Some(permit), Some(verdict)) => limiter.record(permit, verdict),
+            Self::Adaptive(limiter) => match (
+                permits.cold_mut().adaptive.take(),
+                completion.classification,
+            ) {
+                (Some(permit), Some(classification)) => limiter.record(permit, classification),
                 (Some(permit), None) => limiter.cancel(permit),
                 (None, _) => {}
             },
             Self::Hedge(hedger) => {
-                if let Some(hedging) = permits.rare().hedge.take() {
-                    hedger.end(&hedging, ending.verdict);
+                if let Some(schedule) = permits.cold_mut().hedge.take() {
+                    hedger.finish_call(&schedule, completion.classification);
                 }
             }
             #[cfg(feature = "chaos")]
-            Self::Chaos(_) => permits.rare().chaos = None,
+            Self::Chaos(_) => permits.cold_mut().chaos = None,
         }
     }
 
-    pub(super) const fn repeater(&self) -> Option<&Arc<Repeater>> {
+    pub(super) const fn as_retrier(&self) -> Option<&Arc<Retrier>> {
         match self {
-            Self::Retry(repeater) => Some(repeater),
+            Self::Retry(retrier) => Some(retrier),
             _ => None,
         }
     }
 
     /// What it knows that a new one would not, apart from calls that are inside of it.
-    pub(super) fn loss(&self, now: &mut Now) -> Loss {
-        let keeps_counts = match self {
+    pub(super) fn eviction_cost(&self, now: &mut CachedNow) -> EvictionCost {
+        let has_statistics = match self {
             Self::Timeout(_) | Self::AttemptTimeout(_) | Self::Bulkhead(_) | Self::LoadShed(_) => {
                 false
             }
             #[cfg(feature = "chaos")]
             Self::Chaos(_) => false,
             Self::Breaker(breaker) if breaker.state() != BreakerState::Closed => {
-                return Loss::State;
+                return EvictionCost::ActiveState;
             }
-            Self::Breaker(breaker) => breaker.has_seen_failures(now),
-            Self::Retry(repeater) => repeater.has_repeats(now),
-            Self::Hedge(hedger) => hedger.has_learnt(now),
-            Self::RateLimit(limiter) => !limiter.is_unused(now),
-            Self::Throttle(throttler) => throttler.has_seen_failures(now),
-            Self::Adaptive(limiter) => limiter.has_moved(),
+            Self::Breaker(breaker) => breaker.has_failures(now),
+            Self::Retry(retrier) => retrier.has_retries(now),
+            Self::Hedge(hedger) => hedger.has_history(now),
+            Self::RateLimit(limiter) => !limiter.is_idle(now),
+            Self::Throttle(throttler) => throttler.has_failures(now),
+            Self::Adaptive(limiter) => limiter.has_limit_changed(),
         };
-        if keeps_counts {
-            Loss::Counts
+        if has_statistics {
+            EvictionCost::Statistics
         } else {
-            Loss::Nothing
+            EvictionCost::Free
         }
     }
 
     /// Whether a call may be tried again at all, should this attempt fail.
-    pub(super) fn may_repeat(&self, permits: &Permits) -> bool {
+    pub(super) fn may_retry(&self, permits: &Permits) -> bool {
         match self {
-            Self::Retry(repeater) => {
-                let tries = permits.retry.as_ref();
-                tries.is_some_and(|tries| repeater.may_repeat(tries.number))
+            Self::Retry(retrier) => {
+                let retry_state = permits.retry.as_ref();
+                retry_state.is_some_and(|retry_state| {
+                    retrier.has_attempts_left(retry_state.attempt_number)
+                })
             }
             Self::Hedge(_) => permits.next_hedge().is_some(),
             _ => false,

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::live::Held;
 use super::pipeline::Pipeline;
 use super::policy::Policy;
+use super::reloadable::PolicyGuard;
 use crate::adaptive::AdaptiveLimiter;
 use crate::breaker::{BreakerStatus, CircuitBreaker};
-use crate::bulkhead::{Gate, Occupancy};
-use crate::clock::Now;
+use crate::bulkhead::{Bulkhead, Occupancy};
+use crate::clock::CachedNow;
 use crate::shed::Criticality;
 
 /// What the policies of a pipeline are at one moment, for a live view or for gauges: made by
@@ -24,19 +24,19 @@ pub struct Snapshot {
     /// How full the bulkhead is.
     pub bulkhead: Option<Occupancy>,
     /// How many permits the rate limit has now. Zero while calls wait for their turns.
-    pub permits: Option<u32>,
+    pub rate_limit_permits_available: Option<u32>,
     /// How many repeats the budget of the retry has room for now.
-    pub budget: Option<u64>,
+    pub retry_budget_available: Option<u64>,
     /// The limit that the adaptive one has found, and how many calls run.
     pub adaptive: Option<Concurrency>,
     /// How loaded the load shedder takes the service for: see
-    /// [`Shedder::utilization`](crate::shed::Shedder::utilization).
+    /// [`LoadShedder::utilization`](crate::shed::LoadShedder::utilization).
     pub utilization: Option<f64>,
     /// The share of calls that the throttle does not make, from 0 to 1: that of the class that
     /// fares worst.
-    pub throttled: Option<f64>,
+    pub throttle_rejection_ratio: Option<f64>,
     /// After which time the hedge begins another attempt. A quantile is not known from the start.
-    pub hedge_after: Option<Duration>,
+    pub hedge_delay: Option<Duration>,
 }
 
 /// How many calls may run at once, and how many do.
@@ -56,11 +56,11 @@ impl Pipeline {
     ///
     /// ```
     /// use greenroom_resilience::breaker::BreakerState;
-    /// use greenroom_resilience::{Breaker, Bulkhead, Pipeline};
+    /// use greenroom_resilience::{CircuitBreakerConfig, BulkheadConfig, Pipeline};
     ///
     /// let shop = Pipeline::builder("shop")
-    ///     .circuit_breaker(Breaker::rate(0.5))
-    ///     .bulkhead(Bulkhead::concurrent(8))
+    ///     .circuit_breaker(CircuitBreakerConfig::failure_rate(0.5))
+    ///     .bulkhead(BulkheadConfig::max_concurrent_calls(8))
     ///     .build()?;
     /// let now = shop.snapshot();
     /// assert_eq!(now.breaker.map(|breaker| breaker.state), Some(BreakerState::Closed));
@@ -69,22 +69,22 @@ impl Pipeline {
     /// ```
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
-        let mut held = Held::default();
-        let shared = held.policies(self);
+        let mut guard = PolicyGuard::default();
+        let shared = guard.load(self);
         let mut snapshot = Snapshot {
-            pipeline: Arc::clone(shared.hub.pipeline()),
+            pipeline: Arc::clone(shared.event_bus.pipeline_name()),
             breaker: None,
             bulkhead: None,
-            permits: None,
-            budget: None,
+            rate_limit_permits_available: None,
+            retry_budget_available: None,
             adaptive: None,
             utilization: None,
-            throttled: None,
-            hedge_after: None,
+            throttle_rejection_ratio: None,
+            hedge_delay: None,
         };
-        let mut now = Now::default();
+        let mut now = CachedNow::default();
         for policy in &shared.policies {
-            snapshot.look_at(policy, &mut now);
+            snapshot.record_policy(policy, &mut now);
         }
         snapshot
     }
@@ -93,7 +93,7 @@ impl Pipeline {
     /// pipeline's as long as that has one, also after a registry has changed its settings.
     #[must_use]
     pub fn breaker(&self) -> Option<Arc<CircuitBreaker>> {
-        self.find(|policy| match policy {
+        self.find_policy(|policy| match policy {
             Policy::Breaker(breaker) => Some(Arc::clone(breaker)),
             _ => None,
         })
@@ -102,38 +102,40 @@ impl Pipeline {
     /// Its bulkhead, to [change](Gate::resize) the number of places; other settings of a registry
     /// change it again.
     #[must_use]
-    pub fn bulkhead(&self) -> Option<Gate> {
-        self.find(|policy| match policy {
-            Policy::Bulkhead(gate) => Some(gate.clone()),
+    pub fn bulkhead(&self) -> Option<Bulkhead> {
+        self.find_policy(|policy| match policy {
+            Policy::Bulkhead(bulkhead) => Some(bulkhead.clone()),
             _ => None,
         })
     }
 
     /// Its adaptive limit, to [tell it](AdaptiveLimiter::observe) how full a queue further on is.
     #[must_use]
-    pub fn adaptive_limit(&self) -> Option<Arc<AdaptiveLimiter>> {
-        self.find(|policy| match policy {
+    pub fn adaptive_limiter(&self) -> Option<Arc<AdaptiveLimiter>> {
+        self.find_policy(|policy| match policy {
             Policy::Adaptive(limiter) => Some(Arc::clone(limiter)),
             _ => None,
         })
     }
 
-    fn find<R>(&self, which: impl FnMut(&Policy) -> Option<R>) -> Option<R> {
-        Held::default()
-            .policies(self)
+    fn find_policy<R>(&self, select: impl FnMut(&Policy) -> Option<R>) -> Option<R> {
+        PolicyGuard::default()
+            .load(self)
             .policies
             .iter()
-            .find_map(which)
+            .find_map(select)
     }
 }
 
 impl Snapshot {
-    fn look_at(&mut self, policy: &Policy, now: &mut Now) {
+    fn record_policy(&mut self, policy: &Policy, now: &mut CachedNow) {
         match policy {
             Policy::Breaker(breaker) => self.breaker = Some(breaker.status()),
-            Policy::Bulkhead(gate) => self.bulkhead = Some(gate.occupancy()),
-            Policy::RateLimit(limiter) => self.permits = Some(limiter.available_at(now)),
-            Policy::Retry(repeater) => self.budget = repeater.budget_left(now),
+            Policy::Bulkhead(bulkhead) => self.bulkhead = Some(bulkhead.occupancy()),
+            Policy::RateLimit(limiter) => {
+                self.rate_limit_permits_available = Some(limiter.available_at(now))
+            }
+            Policy::Retry(retrier) => self.retry_budget_available = retrier.budget_available(now),
             Policy::Adaptive(limiter) => {
                 self.adaptive = Some(Concurrency {
                     limit: limiter.limit(),
@@ -142,10 +144,11 @@ impl Snapshot {
             }
             Policy::LoadShed(shedder) => self.utilization = Some(shedder.utilization()),
             Policy::Throttle(throttler) => {
-                let shares = Criticality::ALL.map(|class| throttler.share_throttled(class));
-                self.throttled = Some(shares.into_iter().fold(0.0, f64::max));
+                let probabilities = Criticality::ALL
+                    .map(|criticality| throttler.rejection_probability(criticality));
+                self.throttle_rejection_ratio = Some(probabilities.into_iter().fold(0.0, f64::max));
             }
-            Policy::Hedge(hedger) => self.hedge_after = hedger.delay(),
+            Policy::Hedge(hedger) => self.hedge_delay = hedger.delay(),
             Policy::Timeout(_) | Policy::AttemptTimeout(_) => {}
             #[cfg(feature = "chaos")]
             Policy::Chaos(_) => {}

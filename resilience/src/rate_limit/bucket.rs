@@ -3,8 +3,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use super::permit::{Permit, RateRejected};
-use super::rate::{Meter, Rate, Used};
+use super::rate::{Meter, Rate, Usage};
+use super::reservation::{RateLimited, Reservation};
 
 /// A token bucket, by the virtual scheduling of GCRA (ITU-T I.371, annex A).
 ///
@@ -12,62 +12,70 @@ use super::rate::{Meter, Rate, Used};
 /// *theoretical arrival time*. In the past it means a full bucket, and more than `depth` ahead one
 /// whose permits are reserved already, for calls that wait.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Bucket {
+pub(super) struct TokenBucket {
     full_at: u128,
 }
 
-impl Meter for Bucket {
+impl Meter for TokenBucket {
     #[inline]
-    fn take(&mut self, rate: &Rate, cost: u32, now: Duration) -> Result<Permit, RateRejected> {
-        let now = rate.ticks(now);
-        let full_at = self.full_at.max(now) + rate.ticks_of(cost);
-        let in_depth = now + rate.depth;
-        if full_at <= in_depth {
+    fn reserve(
+        &mut self,
+        rate: &Rate,
+        cost: u32,
+        now: Duration,
+    ) -> Result<Reservation, RateLimited> {
+        let now = rate.to_ticks(now);
+        let full_at = self.full_at.max(now) + rate.cost_to_ticks(cost);
+        let burst_limit = now + rate.capacity_ticks;
+        if full_at <= burst_limit {
             self.full_at = full_at;
-            return Ok(Permit {
+            return Ok(Reservation {
                 cost,
-                after: Duration::ZERO,
-                mark: full_at,
+                delay: Duration::ZERO,
+                position: full_at,
                 generation: 0,
             });
         }
-        let late = full_at - in_depth;
-        let after = rate.time(late);
-        if late > rate.patience {
-            return Err(RateRejected::Exhausted { retry_after: after });
+        let wait_ticks = full_at - burst_limit;
+        let delay = rate.ticks_to_duration(wait_ticks);
+        if wait_ticks > rate.max_wait_ticks {
+            return Err(RateLimited::Exhausted { retry_after: delay });
         }
         self.full_at = full_at;
-        Ok(Permit {
+        Ok(Reservation {
             cost,
-            after,
-            mark: full_at,
+            delay,
+            position: full_at,
             generation: 0,
         })
     }
 
     /// All of it if no call was admitted after this one, else nothing: the turns after it are given
     /// away, and a permit that came back behind them could be taken together with theirs.
-    fn give_back(&mut self, rate: &Rate, permit: &Permit) {
-        if self.full_at == permit.mark {
-            self.full_at = taken(rate, permit).start;
+    fn refund(&mut self, rate: &Rate, reservation: &Reservation) {
+        if self.full_at == reservation.position {
+            self.full_at = reserved_range(rate, reservation).start;
         }
     }
 
-    fn is_unused(&self, rate: &Rate, now: Duration) -> bool {
-        self.full_at <= rate.ticks(now)
+    fn is_idle(&self, rate: &Rate, now: Duration) -> bool {
+        self.full_at <= rate.to_ticks(now)
     }
 
     fn available(&self, rate: &Rate, now: Duration) -> u32 {
-        let now = rate.ticks(now);
-        let missing = self.full_at.max(now) - now;
-        let permits = rate.depth.saturating_sub(missing) / rate.period;
-        u32::try_from(permits).unwrap_or(rate.most)
+        let now = rate.to_ticks(now);
+        let deficit = self.full_at.max(now) - now;
+        let permits = rate.capacity_ticks.saturating_sub(deficit) / rate.period;
+        u32::try_from(permits).unwrap_or(rate.capacity)
     }
 }
 
 /// The ticks by which a permit has put off the instant at which its bucket is full.
-fn taken(rate: &Rate, permit: &Permit) -> Range<u128> {
-    permit.mark - rate.ticks_of(permit.cost).min(permit.mark)..permit.mark
+fn reserved_range(rate: &Rate, reservation: &Reservation) -> Range<u128> {
+    reservation.position
+        - rate
+            .cost_to_ticks(reservation.cost)
+            .min(reservation.position)..reservation.position
 }
 
 /// A bucket whose waiting calls may be cancelled in any order.
@@ -76,64 +84,70 @@ fn taken(rate: &Rate, permit: &Permit) -> Range<u128> {
 /// then keep all turns but the last as used. This one remembers one stretch of turns that were
 /// given back behind others, and returns it as a whole once the calls after it are gone too.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Queue {
-    bucket: Bucket,
+pub(super) struct RefundableBucket {
+    bucket: TokenBucket,
     /// Given back, and still counted in `bucket`. Empty if there is none.
-    gap: Range<u128>,
+    pending_refund: Range<u128>,
 }
 
-impl Queue {
+impl RefundableBucket {
     /// How much of it is used, whatever the rate.
-    pub(super) fn used(&self, rate: &Rate, now: Duration) -> Used {
-        let now = rate.ticks(now);
-        let missing = self.bucket.full_at.max(now) - now;
-        let late = missing.saturating_sub(rate.depth);
-        Used {
-            share: missing.min(rate.depth) as f64 / rate.depth as f64,
-            wait: rate.time(late),
+    pub(super) fn usage(&self, rate: &Rate, now: Duration) -> Usage {
+        let now = rate.to_ticks(now);
+        let deficit = self.bucket.full_at.max(now) - now;
+        let wait_ticks = deficit.saturating_sub(rate.capacity_ticks);
+        Usage {
+            fraction: deficit.min(rate.capacity_ticks) as f64 / rate.capacity_ticks as f64,
+            backlog: rate.ticks_to_duration(wait_ticks),
         }
     }
 
     /// One of which so much is used.
-    pub(super) fn with(used: Used, rate: &Rate, now: Duration) -> Self {
+    pub(super) fn from_usage(usage: Usage, rate: &Rate, now: Duration) -> Self {
         // No product overflows: see `Rate`. An `f64` is exact to a part in 10^15 of the burst.
-        let missing = (used.share * rate.depth as f64).ceil() as u128;
-        let full_at = rate.ticks(now) + missing.min(rate.depth) + rate.ticks(used.wait);
+        let deficit = (usage.fraction * rate.capacity_ticks as f64).ceil() as u128;
+        let full_at =
+            rate.to_ticks(now) + deficit.min(rate.capacity_ticks) + rate.to_ticks(usage.backlog);
         Self {
-            bucket: Bucket { full_at },
-            gap: 0..0,
+            bucket: TokenBucket { full_at },
+            pending_refund: 0..0,
         }
     }
 }
 
-impl Meter for Queue {
+impl Meter for RefundableBucket {
     #[inline]
-    fn take(&mut self, rate: &Rate, cost: u32, now: Duration) -> Result<Permit, RateRejected> {
-        self.bucket.take(rate, cost, now)
+    fn reserve(
+        &mut self,
+        rate: &Rate,
+        cost: u32,
+        now: Duration,
+    ) -> Result<Reservation, RateLimited> {
+        self.bucket.reserve(rate, cost, now)
     }
 
-    fn give_back(&mut self, rate: &Rate, permit: &Permit) {
-        let taken = taken(rate, permit);
-        let (full_at, gap) = (&mut self.bucket.full_at, &mut self.gap);
-        if taken.end == *full_at {
-            *full_at = taken.start;
-        } else if taken.end > *full_at {
+    fn refund(&mut self, rate: &Rate, reservation: &Reservation) {
+        let reserved = reserved_range(rate, reservation);
+        let (full_at, pending_refund) = (&mut self.bucket.full_at, &mut self.pending_refund);
+        if reserved.end == *full_at {
+            *full_at = reserved.start;
+        } else if reserved.end > *full_at {
             return; // not from here
-        } else if taken.end == gap.start {
-            gap.start = taken.start;
-        } else if taken.start == gap.end {
-            gap.end = taken.end;
-        } else if taken.end > gap.end {
-            *gap = taken; // of two gaps the later one may yet reach the end
+        } else if reserved.end == pending_refund.start {
+            pending_refund.start = reserved.start;
+        } else if reserved.start == pending_refund.end {
+            pending_refund.end = reserved.end;
+        } else if reserved.end > pending_refund.end {
+            *pending_refund = reserved; // of two gaps the later one may yet reach the end
         }
-        if gap.end == *full_at {
-            *full_at = gap.start;
-            *gap = 0..0;
+        if pending_refund.end == *full_at {
+            *full_at = pending_refund.start;
+            *pending_refund = 0..0;
         }
     }
 
-    fn is_unused(&self, rate: &Rate, now: Duration) -> bool {
-        self.bucket.is_unused(rate, now)
+    fn is_idle(&self, rate: &Rate, now: Duration) -> bool {
+        self.bucket.is_idle(rate, now)
     }
 
     fn available(&self, rate: &Rate, now: Duration) -> u32 {

@@ -1,18 +1,18 @@
-//! [`RateLimitError`]: what can be wrong with a rate limit, and the check for it.
+//! [`RateLimiterConfigError`]: what can be wrong with a rate limit, and the check for it.
 
 use std::time::Duration;
 
 use thiserror::Error;
 
-use super::settings::{Kind, RateLimit};
+use super::config::{Algorithm, RateLimiterConfig};
 
 /// How many calls a sliding window may have to remember: 3.2 MB, for a limit of 100,000 in its
 /// period. Whoever needs more does not need it exact to the call.
-const MOST_REMEMBERED: u64 = 100_000;
+const MAX_LOG_ENTRIES: u64 = 100_000;
 
 /// How many calls the sliding windows of all keys together may have to remember: 320 MB, when
 /// every key there is room for uses its limit up.
-const MOST_REMEMBERED_BY_KEYS: u64 = 10_000_000;
+const MAX_KEYED_LOG_ENTRIES: u64 = 10_000_000;
 
 /// Why [`RateLimit::check`], or what makes a limiter, refused a rate limit.
 ///
@@ -20,7 +20,7 @@ const MOST_REMEMBERED_BY_KEYS: u64 = 10_000_000;
 /// largest of its type, and all of them at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
-pub enum RateLimitError {
+pub enum RateLimiterConfigError {
     /// The rate is zero, so no call would ever be admitted. Use a rate of at least 1, over a longer
     /// period if it is to be a low one.
     #[error("rate limit admits nothing: 0 permits per {period:?}")]
@@ -47,12 +47,12 @@ pub enum RateLimitError {
     /// The sliding window would have to remember too many calls: its permits, once more for each
     /// period that a call may wait, and that for each key. Use a token bucket, which remembers one
     /// number, or a shorter period or wait, or fewer keys.
-    #[error("sliding window would remember {calls} calls, more than {most}")]
-    WindowTooLong {
+    #[error("sliding window would remember {calls} calls, more than {limit}")]
+    WindowTooLarge {
         /// What it would remember, at most `u64::MAX`.
         calls: u64,
         /// What it may.
-        most: u64,
+        limit: u64,
     },
     /// A keyed limiter has room for no key, or for more than `u32::MAX` less one. Give it room for
     /// as many clients as are active at a time.
@@ -63,79 +63,83 @@ pub enum RateLimitError {
     },
 }
 
-impl RateLimit {
+impl RateLimiterConfig {
     /// Says whether this limit makes sense. For whoever takes one from a user.
     ///
     /// # Errors
     ///
-    /// The first that applies, of [`RateLimitError`]:
+    /// The first that applies, of [`RateLimiterConfigError`]:
     ///
-    /// - [`ZeroRate`](RateLimitError::ZeroRate): no permits in a period.
-    /// - [`ZeroPeriod`](RateLimitError::ZeroPeriod): a period without length.
-    /// - [`UnusedBurst`](RateLimitError::UnusedBurst): a burst of a sliding window.
-    /// - [`ZeroBurst`](RateLimitError::ZeroBurst): a bucket that holds nothing.
-    /// - [`WindowTooLong`](RateLimitError::WindowTooLong): a sliding window of over 100,000 calls.
+    /// - [`ZeroRate`](RateLimiterConfigError::ZeroRate): no permits in a period.
+    /// - [`ZeroPeriod`](RateLimiterConfigError::ZeroPeriod): a period without length.
+    /// - [`UnusedBurst`](RateLimiterConfigError::UnusedBurst): a burst of a sliding window.
+    /// - [`ZeroBurst`](RateLimiterConfigError::ZeroBurst): a bucket that holds nothing.
+    /// - [`WindowTooLarge`](RateLimiterConfigError::WindowTooLarge): a sliding window of over 100,000 calls.
     ///
     /// # Examples
     ///
     /// ```
     /// use std::time::Duration;
     ///
-    /// use greenroom_resilience::RateLimit;
-    /// use greenroom_resilience::rate_limit::RateLimitError;
+    /// use greenroom_resilience::RateLimiterConfig;
+    /// use greenroom_resilience::rate_limit::RateLimiterConfigError;
     ///
-    /// let error = RateLimit::per_second(0).check().unwrap_err();
-    /// assert_eq!(error, RateLimitError::ZeroRate { period: Duration::from_secs(1) });
+    /// let error = RateLimiterConfig::per_second(0).validate().unwrap_err();
+    /// assert_eq!(error, RateLimiterConfigError::ZeroRate { period: Duration::from_secs(1) });
     /// ```
-    pub fn check(&self) -> Result<(), RateLimitError> {
+    pub fn validate(&self) -> Result<(), RateLimiterConfigError> {
         let &Self {
             permits,
             period,
             burst,
-            kind,
+            algorithm: kind,
             ..
         } = self;
         if permits == 0 {
-            return Err(RateLimitError::ZeroRate { period });
+            return Err(RateLimiterConfigError::ZeroRate { period });
         }
         if period.is_zero() {
-            return Err(RateLimitError::ZeroPeriod { permits });
+            return Err(RateLimiterConfigError::ZeroPeriod { permits });
         }
         match (kind, burst) {
-            (Kind::SlidingWindow, Some(burst)) => Err(RateLimitError::UnusedBurst { burst }),
-            (Kind::TokenBucket, Some(0)) => Err(RateLimitError::ZeroBurst),
-            (Kind::SlidingWindow, None) => remembers_at_most(self.remembered(), MOST_REMEMBERED),
-            (Kind::TokenBucket, _) => Ok(()),
+            (Algorithm::SlidingWindow, Some(burst)) => {
+                Err(RateLimiterConfigError::UnusedBurst { burst })
+            }
+            (Algorithm::TokenBucket, Some(0)) => Err(RateLimiterConfigError::ZeroBurst),
+            (Algorithm::SlidingWindow, None) => {
+                validate_log_size(self.max_log_entries(), MAX_LOG_ENTRIES)
+            }
+            (Algorithm::TokenBucket, _) => Ok(()),
         }
     }
 
     /// As [`check`](Self::check), for a limiter with room for `capacity` keys.
-    pub(super) fn check_keyed(&self, capacity: usize) -> Result<(), RateLimitError> {
-        self.check()?;
-        let refused = RateLimitError::InvalidCapacity { capacity };
+    pub(super) fn validate_keyed(&self, capacity: usize) -> Result<(), RateLimiterConfigError> {
+        self.validate()?;
+        let error = RateLimiterConfigError::InvalidCapacity { capacity };
         let keys = match u32::try_from(capacity) {
             Ok(keys) if keys > 0 && keys < u32::MAX => keys,
-            _ => return Err(refused),
+            _ => return Err(error),
         };
-        if self.kind == Kind::SlidingWindow {
-            let calls = self.remembered().saturating_mul(u64::from(keys));
-            remembers_at_most(calls, MOST_REMEMBERED_BY_KEYS)?;
+        if self.algorithm == Algorithm::SlidingWindow {
+            let calls = self.max_log_entries().saturating_mul(u64::from(keys));
+            validate_log_size(calls, MAX_KEYED_LOG_ENTRIES)?;
         }
         Ok(())
     }
 
     /// How many calls a sliding window has to remember: each stretch of one period holds `permits`
     /// at most, and it looks one period back and `max_wait` ahead.
-    fn remembered(&self) -> u64 {
-        let ahead = self.max_wait.as_nanos().div_ceil(self.period.as_nanos());
-        let calls = (ahead + 1).saturating_mul(u128::from(self.permits));
+    fn max_log_entries(&self) -> u64 {
+        let periods_ahead = self.max_wait.as_nanos().div_ceil(self.period.as_nanos());
+        let calls = (periods_ahead + 1).saturating_mul(u128::from(self.permits));
         u64::try_from(calls).unwrap_or(u64::MAX)
     }
 }
 
-fn remembers_at_most(calls: u64, most: u64) -> Result<(), RateLimitError> {
-    if calls > most {
-        return Err(RateLimitError::WindowTooLong { calls, most });
+fn validate_log_size(calls: u64, limit: u64) -> Result<(), RateLimiterConfigError> {
+    if calls > limit {
+        return Err(RateLimiterConfigError::WindowTooLarge { calls, limit });
     }
     Ok(())
 }
@@ -147,79 +151,101 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3_600);
 
     #[test]
-    fn check_accepts_what_makes_sense() {
-        let sensible = [
-            RateLimit::per_second(1),
-            RateLimit::per_second(100).burst(1).max_wait(HOUR),
-            RateLimit::per_second(1).burst(1_000),
-            RateLimit::per(u32::MAX, Duration::MAX)
+    fn validate_accepts_valid_configs() {
+        let valid = [
+            RateLimiterConfig::per_second(1),
+            RateLimiterConfig::per_second(100).burst(1).max_wait(HOUR),
+            RateLimiterConfig::per_second(1).burst(1_000),
+            RateLimiterConfig::per(u32::MAX, Duration::MAX)
                 .burst(u32::MAX)
                 .max_wait(Duration::MAX),
-            RateLimit::per(u32::MAX, Duration::from_nanos(1)),
-            RateLimit::per(100_000, HOUR).sliding_window(),
-            RateLimit::per(50_000, HOUR).sliding_window().max_wait(HOUR),
+            RateLimiterConfig::per(u32::MAX, Duration::from_nanos(1)),
+            RateLimiterConfig::per(100_000, HOUR).sliding_window(),
+            RateLimiterConfig::per(50_000, HOUR)
+                .sliding_window()
+                .max_wait(HOUR),
         ];
-        for limit in sensible {
-            assert_eq!(limit.check(), Ok(()), "{limit:?}");
+        for config in valid {
+            assert_eq!(config.validate(), Ok(()), "{config:?}");
         }
     }
 
     #[test]
-    fn check_refuses_what_admits_nothing_or_everything() {
-        let zero_rate = Err(RateLimitError::ZeroRate { period: HOUR });
-        assert_eq!(RateLimit::per(0, HOUR).check(), zero_rate);
-        assert_eq!(RateLimit::per(0, HOUR).sliding_window().check(), zero_rate);
-        let zero_period = Err(RateLimitError::ZeroPeriod { permits: 7 });
-        assert_eq!(RateLimit::per(7, Duration::ZERO).check(), zero_period);
-        let zero_burst = Err(RateLimitError::ZeroBurst);
-        assert_eq!(RateLimit::per_second(1).burst(0).check(), zero_burst);
+    fn validate_rejects_zero_rate_period_or_burst() {
+        let zero_rate = Err(RateLimiterConfigError::ZeroRate { period: HOUR });
+        assert_eq!(RateLimiterConfig::per(0, HOUR).validate(), zero_rate);
+        assert_eq!(
+            RateLimiterConfig::per(0, HOUR).sliding_window().validate(),
+            zero_rate
+        );
+        let zero_period = Err(RateLimiterConfigError::ZeroPeriod { permits: 7 });
+        assert_eq!(
+            RateLimiterConfig::per(7, Duration::ZERO).validate(),
+            zero_period
+        );
+        let zero_burst = Err(RateLimiterConfigError::ZeroBurst);
+        assert_eq!(
+            RateLimiterConfig::per_second(1).burst(0).validate(),
+            zero_burst
+        );
     }
 
     #[test]
-    fn check_refuses_a_burst_that_nothing_uses() {
+    fn validate_rejects_burst_on_sliding_window() {
         for burst in [0, 5] {
-            let limit = RateLimit::per_second(1).burst(burst).sliding_window();
-            assert_eq!(limit.check(), Err(RateLimitError::UnusedBurst { burst }));
+            let config = RateLimiterConfig::per_second(1)
+                .burst(burst)
+                .sliding_window();
+            assert_eq!(
+                config.validate(),
+                Err(RateLimiterConfigError::UnusedBurst { burst })
+            );
         }
     }
 
     #[test]
-    fn check_refuses_a_window_that_remembers_too_much() {
-        let most = 100_000;
-        let window = |permits| RateLimit::per(permits, HOUR).sliding_window();
-        let too_long = |calls| Err(RateLimitError::WindowTooLong { calls, most });
-        assert_eq!(window(100_001).check(), too_long(100_001));
-        assert_eq!(window(40_000).max_wait(HOUR * 2).check(), too_long(120_000));
+    fn validate_rejects_oversized_sliding_window() {
+        let limit = 100_000;
+        let window = |permits| RateLimiterConfig::per(permits, HOUR).sliding_window();
+        let too_large = |calls| Err(RateLimiterConfigError::WindowTooLarge { calls, limit });
+        assert_eq!(window(100_001).validate(), too_large(100_001));
+        assert_eq!(
+            window(40_000).max_wait(HOUR * 2).validate(),
+            too_large(120_000)
+        );
         let longer = HOUR + Duration::from_nanos(1);
-        assert_eq!(window(40_000).max_wait(longer).check(), too_long(120_000));
-        let endless = RateLimit::per(u32::MAX, Duration::from_nanos(1))
+        assert_eq!(
+            window(40_000).max_wait(longer).validate(),
+            too_large(120_000)
+        );
+        let unbounded = RateLimiterConfig::per(u32::MAX, Duration::from_nanos(1))
             .sliding_window()
             .max_wait(Duration::MAX);
-        assert_eq!(endless.check(), too_long(u64::MAX));
+        assert_eq!(unbounded.validate(), too_large(u64::MAX));
     }
 
     #[test]
-    fn check_refuses_keys_without_room_or_with_too_much() {
-        let limit = RateLimit::per_second(1);
+    fn validate_keyed_rejects_invalid_capacity() {
+        let config = RateLimiterConfig::per_second(1);
         for capacity in [0, u32::MAX as usize, usize::MAX] {
-            let expected = Err(RateLimitError::InvalidCapacity { capacity });
-            assert_eq!(limit.check_keyed(capacity), expected);
+            let expected = Err(RateLimiterConfigError::InvalidCapacity { capacity });
+            assert_eq!(config.validate_keyed(capacity), expected);
         }
-        assert_eq!(limit.check_keyed(1), Ok(()));
-        assert_eq!(limit.check_keyed(u32::MAX as usize - 1), Ok(()));
+        assert_eq!(config.validate_keyed(1), Ok(()));
+        assert_eq!(config.validate_keyed(u32::MAX as usize - 1), Ok(()));
 
-        let window = RateLimit::per_second(101).sliding_window();
-        let (calls, most) = (10_100_000, 10_000_000);
+        let window = RateLimiterConfig::per_second(101).sliding_window();
+        let (calls, limit) = (10_100_000, 10_000_000);
         assert_eq!(
-            window.check_keyed(100_000),
-            Err(RateLimitError::WindowTooLong { calls, most })
+            window.validate_keyed(100_000),
+            Err(RateLimiterConfigError::WindowTooLarge { calls, limit })
         );
-        assert_eq!(window.check_keyed(99_000), Ok(()));
+        assert_eq!(window.validate_keyed(99_000), Ok(()));
     }
 
     #[test]
-    fn errors_name_the_numbers() {
-        let error = RateLimit::per_second(0).check().unwrap_err();
+    fn error_messages_include_values() {
+        let error = RateLimiterConfig::per_second(0).validate().unwrap_err();
         assert_eq!(
             error.to_string(),
             "rate limit admits nothing: 0 permits per 1s"

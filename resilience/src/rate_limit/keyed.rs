@@ -5,13 +5,13 @@ use std::fmt;
 use std::hash::Hash;
 use std::time::Duration;
 
-use super::bucket::Bucket;
-use super::check::RateLimitError;
-use super::permit::{Permit, RateRejected};
+use super::bucket::TokenBucket;
+use super::check::RateLimiterConfigError;
+use super::config::{Algorithm, RateLimiterConfig};
 use super::rate::{Meter, Rate};
-use super::settings::{Kind, RateLimit};
-use super::window::Window;
-use crate::recency::Recency;
+use super::reservation::{RateLimited, Reservation};
+use super::window::SlidingWindow;
+use crate::lru::LruMap;
 
 /// Keys a limiter has room for unless said otherwise: more clients than one process serves within
 /// the time in which a bucket refills, in some 5 MB for keys that are integers.
@@ -34,10 +34,10 @@ const DEFAULT_CAPACITY: usize = 100_000;
 /// ```
 /// use std::time::Duration;
 ///
-/// use greenroom_resilience::RateLimit;
-/// use greenroom_resilience::rate_limit::{Keyed, RateRejected};
+/// use greenroom_resilience::RateLimiterConfig;
+/// use greenroom_resilience::rate_limit::{KeyedRateLimiter, RateLimited};
 ///
-/// let mut clients = Keyed::<String>::new(&RateLimit::per_second(10).burst(1))?;
+/// let mut clients = KeyedRateLimiter::<String>::new(&RateLimiterConfig::per_second(10).burst(1))?;
 ///
 /// let now = Duration::from_secs(5);
 /// assert!(clients.try_acquire("ann", 1, now).is_ok());
@@ -46,39 +46,39 @@ const DEFAULT_CAPACITY: usize = 100_000;
 /// assert_eq!(error.retry_after(), Some(Duration::from_millis(100)));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
-pub struct Keyed<K> {
+pub struct KeyedRateLimiter<K> {
     rate: Rate,
-    latest: Duration,
+    last_now: Duration,
     capacity: usize,
     evicted: u64,
-    keys: Keys<K>,
+    keys: KeyMap<K>,
 }
 
 /// One kind for all keys, so that a bucket takes no more room than its number.
-enum Keys<K> {
-    Bucket(Recency<K, Bucket>),
-    Window(Recency<K, Window>),
+enum KeyMap<K> {
+    Bucket(LruMap<K, TokenBucket>),
+    Window(LruMap<K, SlidingWindow>),
 }
 
 /// Runs the same code for either kind of keys.
-macro_rules! either {
+macro_rules! with_key_map {
     ($keys:expr, $each:ident => $code:expr) => {
         match $keys {
-            Keys::Bucket($each) => $code,
-            Keys::Window($each) => $code,
+            KeyMap::Bucket($each) => $code,
+            KeyMap::Window($each) => $code,
         }
     };
 }
 
-impl<K: Hash + Eq> Keyed<K> {
+impl<K: Hash + Eq> KeyedRateLimiter<K> {
     /// A limiter with room for 100,000 keys: some 5 MB for keys that are integers, and more
     /// clients than most processes have active at a time. Room is taken as keys come.
     ///
     /// # Errors
     ///
     /// Those of [`with_capacity`](Self::with_capacity).
-    pub fn new(limit: &RateLimit) -> Result<Self, RateLimitError> {
-        Self::with_capacity(limit, DEFAULT_CAPACITY)
+    pub fn new(config: &RateLimiterConfig) -> Result<Self, RateLimiterConfigError> {
+        Self::with_capacity(config, DEFAULT_CAPACITY)
     }
 
     /// A limiter with room for so many keys: as many as are active within the time in which a
@@ -88,20 +88,23 @@ impl<K: Hash + Eq> Keyed<K> {
     ///
     /// What [`RateLimit::check`] finds, and:
     ///
-    /// - [`InvalidCapacity`](RateLimitError::InvalidCapacity): room for no key, or for more than
+    /// - [`InvalidCapacity`](RateLimiterConfigError::InvalidCapacity): room for no key, or for more than
     ///   `u32::MAX` less one.
-    /// - [`WindowTooLong`](RateLimitError::WindowTooLong): sliding windows that would remember
+    /// - [`WindowTooLarge`](RateLimiterConfigError::WindowTooLarge): sliding windows that would remember
     ///   more than 10,000,000 calls together.
-    pub fn with_capacity(limit: &RateLimit, capacity: usize) -> Result<Self, RateLimitError> {
-        limit.check_keyed(capacity)?;
+    pub fn with_capacity(
+        config: &RateLimiterConfig,
+        capacity: usize,
+    ) -> Result<Self, RateLimiterConfigError> {
+        config.validate_keyed(capacity)?;
         Ok(Self {
-            rate: Rate::new(limit),
-            latest: Duration::ZERO,
+            rate: Rate::new(config),
+            last_now: Duration::ZERO,
             capacity,
             evicted: 0,
-            keys: match limit.kind {
-                Kind::TokenBucket => Keys::Bucket(Recency::new()),
-                Kind::SlidingWindow => Keys::Window(Recency::new()),
+            keys: match config.algorithm {
+                Algorithm::TokenBucket => KeyMap::Bucket(LruMap::new()),
+                Algorithm::SlidingWindow => KeyMap::Window(LruMap::new()),
             },
         })
     }
@@ -115,34 +118,34 @@ impl<K: Hash + Eq> Keyed<K> {
     ///
     /// The call takes nothing, and must not start:
     ///
-    /// - [`Exhausted`](RateRejected::Exhausted): its turn would come too late.
-    /// - [`TooCostly`](RateRejected::TooCostly): its turn would never come.
+    /// - [`Exhausted`](RateLimited::Exhausted): its turn would come too late.
+    /// - [`InsufficientCapacity`](RateLimited::InsufficientCapacity): its turn would never come.
     pub fn try_acquire<Q>(
         &mut self,
         key: &Q,
         cost: u32,
         now: Duration,
-    ) -> Result<Permit, RateRejected>
+    ) -> Result<Reservation, RateLimited>
     where
         K: Borrow<Q>,
         Q: Hash + Eq + ToOwned<Owned = K> + ?Sized,
     {
-        self.latest = self.latest.max(now);
-        let (rate, now) = (&self.rate, self.latest);
+        self.last_now = self.last_now.max(now);
+        let (rate, now) = (&self.rate, self.last_now);
         let (capacity, evicted) = (self.capacity, &mut self.evicted);
-        either!(&mut self.keys, keys => {
+        with_key_map!(&mut self.keys, keys => {
             if let Some(slot) = keys.find(key) {
                 keys.touch(slot);
-                return keys.value_mut(slot).try_take(rate, cost, now);
+                return keys.value_mut(slot).try_reserve(rate, cost, now);
             }
-            let (permit, meter) = first(rate, cost, now)?;
-            if permit.cost > 0 {
+            let (reservation, meter) = reserve_for_new_key(rate, cost, now)?;
+            if reservation.cost > 0 {
                 if keys.len() >= capacity {
-                    *evicted += u64::from(make_room(keys, rate, now));
+                    *evicted += u64::from(evict_one(keys, rate, now));
                 }
                 keys.insert(key.to_owned(), meter);
             }
-            Ok(permit)
+            Ok(reservation)
         })
     }
 
@@ -155,18 +158,18 @@ impl<K: Hash + Eq> Keyed<K> {
     ///
     /// The permit must come from this limiter and this key.
     #[expect(clippy::needless_pass_by_value, reason = "a permit is given back once")]
-    pub fn refund<Q>(&mut self, key: &Q, permit: Permit, now: Duration)
+    pub fn refund<Q>(&mut self, key: &Q, reservation: Reservation, now: Duration)
     where
         K: Borrow<Q>,
         Q: Hash + Eq + ?Sized,
     {
-        self.latest = self.latest.max(now);
-        if permit.cost == 0 {
+        self.last_now = self.last_now.max(now);
+        if reservation.cost == 0 {
             return;
         }
-        either!(&mut self.keys, keys => {
+        with_key_map!(&mut self.keys, keys => {
             if let Some(slot) = keys.find(key) {
-                keys.value_mut(slot).give_back(&self.rate, &permit);
+                keys.value_mut(slot).refund(&self.rate, &reservation);
             }
         });
     }
@@ -175,14 +178,14 @@ impl<K: Hash + Eq> Keyed<K> {
     /// differently; for whoever wants [`len`](Self::len) to say how many are active.
     ///
     /// Looks at every key, so not for each call.
-    pub fn forget_unused(&mut self, now: Duration) -> usize {
-        self.latest = self.latest.max(now);
-        let (rate, now) = (&self.rate, self.latest);
-        either!(&mut self.keys, keys => {
+    pub fn evict_idle(&mut self, now: Duration) -> usize {
+        self.last_now = self.last_now.max(now);
+        let (rate, now) = (&self.rate, self.last_now);
+        with_key_map!(&mut self.keys, keys => {
             let before = keys.len();
             // From the last slot on, so that a slot that takes another's index was looked at.
             for slot in (0..before as u32).rev() {
-                if keys.value(slot).is_unused(rate, now) {
+                if keys.value(slot).is_idle(rate, now) {
                     keys.remove(slot);
                 }
             }
@@ -197,8 +200,8 @@ impl<K: Hash + Eq> Keyed<K> {
         K: Borrow<Q>,
         Q: Hash + Eq + ?Sized,
     {
-        let now = self.latest.max(now);
-        either!(&self.keys, keys => keys.find(key).map_or(self.rate.most, |slot| {
+        let now = self.last_now.max(now);
+        with_key_map!(&self.keys, keys => keys.find(key).map_or(self.rate.capacity, |slot| {
             keys.value(slot).available(&self.rate, now)
         }))
     }
@@ -206,7 +209,7 @@ impl<K: Hash + Eq> Keyed<K> {
     /// How many keys are remembered, at most the capacity.
     #[must_use]
     pub fn len(&self) -> usize {
-        either!(&self.keys, keys => keys.len())
+        with_key_map!(&self.keys, keys => keys.len())
     }
 
     /// Whether no key is remembered.
@@ -223,16 +226,20 @@ impl<K: Hash + Eq> Keyed<K> {
 }
 
 /// The first call of a key that is not remembered.
-fn first<M: Meter>(rate: &Rate, cost: u32, now: Duration) -> Result<(Permit, M), RateRejected> {
+fn reserve_for_new_key<M: Meter>(
+    rate: &Rate,
+    cost: u32,
+    now: Duration,
+) -> Result<(Reservation, M), RateLimited> {
     let mut meter = M::default();
-    let permit = meter.try_take(rate, cost, now)?;
-    Ok((permit, meter))
+    let reservation = meter.try_reserve(rate, cost, now)?;
+    Ok((reservation, meter))
 }
 
 /// Removes one key, and says whether its limit was in use.
-fn make_room<K: Hash + Eq, M: Meter>(keys: &mut Recency<K, M>, rate: &Rate, now: Duration) -> bool {
-    let is_in_use = |meter: &M| !meter.is_unused(rate, now);
-    let Some((slot, was_in_use)) = keys.cheapest(is_in_use) else {
+fn evict_one<K: Hash + Eq, M: Meter>(keys: &mut LruMap<K, M>, rate: &Rate, now: Duration) -> bool {
+    let is_in_use = |meter: &M| !meter.is_idle(rate, now);
+    let Some((slot, was_in_use)) = keys.eviction_candidate(is_in_use) else {
         return false;
     };
     keys.remove(slot);
@@ -240,7 +247,7 @@ fn make_room<K: Hash + Eq, M: Meter>(keys: &mut Recency<K, M>, rate: &Rate, now:
 }
 
 /// Shows how full it is, and no keys: these may be addresses or names of people.
-impl<K> fmt::Debug for Keyed<K> {
+impl<K> fmt::Debug for KeyedRateLimiter<K> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Keyed")
             .field("capacity", &self.capacity)

@@ -4,20 +4,20 @@
 
 mod bucket;
 mod check;
+mod config;
 mod keyed;
-mod machine;
-mod permit;
+mod limiter;
 mod rate;
-mod settings;
-mod shell;
+mod reservation;
+mod state;
 mod window;
 
-pub use check::RateLimitError;
-pub use keyed::Keyed;
-pub use machine::RateLimiter;
-pub use permit::{Permit, RateRejected};
-pub use settings::RateLimit;
-pub use shell::SharedLimiter;
+pub use check::RateLimiterConfigError;
+pub use config::RateLimiterConfig;
+pub use keyed::KeyedRateLimiter;
+pub use limiter::RateLimiter;
+pub use reservation::{RateLimited, Reservation};
+pub use state::RateLimiterCore;
 
 #[cfg(test)]
 #[cfg(not(greenroom_loom))]

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::permit::{Permit, RateRejected};
-use super::settings::RateLimit;
+use super::config::RateLimiterConfig;
+use super::reservation::{RateLimited, Reservation};
 
 const NANOS_PER_SEC: u128 = 1_000_000_000;
 
@@ -20,79 +20,83 @@ pub(super) struct Rate {
     /// Nanoseconds of a window, and ticks in which a permit comes back.
     pub(super) period: u128,
     /// What can be taken at one instant.
-    pub(super) most: u32,
+    pub(super) capacity: u32,
     /// Ticks in which an empty bucket fills.
-    pub(super) depth: u128,
+    pub(super) capacity_ticks: u128,
     /// Ticks that a call may wait.
-    pub(super) patience: u128,
+    pub(super) max_wait_ticks: u128,
     /// Nanoseconds that a call may wait.
-    pub(super) max_wait: u128,
+    pub(super) max_wait_nanos: u128,
 }
 
 impl Rate {
     /// `limit` has been checked.
-    pub(super) fn new(limit: &RateLimit) -> Self {
-        debug_assert!(limit.check().is_ok(), "{limit:?} was not checked");
-        let (permits, period) = (u128::from(limit.permits), limit.period.as_nanos());
-        let most = limit.most_at_once();
-        let max_wait = limit.max_wait.as_nanos();
+    pub(super) fn new(config: &RateLimiterConfig) -> Self {
+        debug_assert!(config.validate().is_ok(), "{config:?} was not checked");
+        let (permits, period) = (u128::from(config.permits), config.period.as_nanos());
+        let capacity = config.capacity();
+        let max_wait_nanos = config.max_wait.as_nanos();
         Self {
             permits,
             period,
-            most,
-            depth: u128::from(most) * period,
-            patience: max_wait * permits,
-            max_wait,
+            capacity,
+            capacity_ticks: u128::from(capacity) * period,
+            max_wait_ticks: max_wait_nanos * permits,
+            max_wait_nanos,
         }
     }
 
     /// Whether a bucket of the one is a bucket of the other: they differ in the wait at most.
-    pub(super) fn meters_as(&self, other: &Self) -> bool {
-        (self.permits, self.period, self.depth) == (other.permits, other.period, other.depth)
+    pub(super) fn has_same_bucket(&self, other: &Self) -> bool {
+        (self.permits, self.period, self.capacity_ticks)
+            == (other.permits, other.period, other.capacity_ticks)
     }
 
     #[inline]
-    pub(super) fn ticks(&self, time: Duration) -> u128 {
+    pub(super) fn to_ticks(&self, time: Duration) -> u128 {
         time.as_nanos() * self.permits
     }
 
     /// Ticks in which so many permits come back.
     #[inline]
-    pub(super) fn ticks_of(&self, cost: u32) -> u128 {
+    pub(super) fn cost_to_ticks(&self, cost: u32) -> u128 {
         u128::from(cost) * self.period
     }
 
     /// The time until so many ticks have passed, rounded up: whoever waits for it is not early.
-    pub(super) fn time(&self, ticks: u128) -> Duration {
+    pub(super) fn ticks_to_duration(&self, ticks: u128) -> Duration {
         // Nearly always both fit, and a division of 64 bits takes a fifth of the time.
         match (u64::try_from(ticks), u64::try_from(self.permits)) {
             (Ok(ticks), Ok(permits)) => Duration::from_nanos(ticks.div_ceil(permits)),
-            _ => duration(ticks.div_ceil(self.permits)),
+            _ => saturating_duration(ticks.div_ceil(self.permits)),
         }
     }
 
     /// What a call of such a cost is told without a look at the state, if that is enough.
     #[inline]
-    fn foregone(&self, cost: u32) -> Option<Result<Permit, RateRejected>> {
+    fn precheck(&self, cost: u32) -> Option<Result<Reservation, RateLimited>> {
         if cost == 0 {
-            return Some(Ok(Permit::FREE));
+            return Some(Ok(Reservation::ZERO_COST));
         }
-        let most = self.most;
-        (cost > most).then_some(Err(RateRejected::TooCostly { cost, most }))
+        let capacity = self.capacity;
+        (cost > capacity).then_some(Err(RateLimited::InsufficientCapacity {
+            cost,
+            limit: capacity,
+        }))
     }
 }
 
 /// How much of a limit is used, whatever its rate and kind.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Used {
+pub(super) struct Usage {
     /// Of what can be taken at one instant, from 0 to 1.
-    pub(super) share: f64,
+    pub(super) fraction: f64,
     /// How long until the last turn that was given to a call that waits.
-    pub(super) wait: Duration,
+    pub(super) backlog: Duration,
 }
 
 /// As a `Duration`, the longest where it does not fit.
-pub(super) fn duration(nanos: u128) -> Duration {
+pub(super) fn saturating_duration(nanos: u128) -> Duration {
     let Ok(secs) = u64::try_from(nanos / NANOS_PER_SEC) else {
         return Duration::MAX;
     };
@@ -104,22 +108,32 @@ pub(super) fn duration(nanos: u128) -> Duration {
 /// has used. Each `now` is at least the one before.
 pub(super) trait Meter: Default {
     /// Takes a place, unless the wait for it is too long. `cost` is at least 1 and fits.
-    fn take(&mut self, rate: &Rate, cost: u32, now: Duration) -> Result<Permit, RateRejected>;
+    fn reserve(
+        &mut self,
+        rate: &Rate,
+        cost: u32,
+        now: Duration,
+    ) -> Result<Reservation, RateLimited>;
 
     /// Gives back what a call took that did not start.
-    fn give_back(&mut self, rate: &Rate, permit: &Permit);
+    fn refund(&mut self, rate: &Rate, reservation: &Reservation);
 
     /// Whether there is nothing to remember: a new one would decide alike from now on.
-    fn is_unused(&self, rate: &Rate, now: Duration) -> bool;
+    fn is_idle(&self, rate: &Rate, now: Duration) -> bool;
 
     /// How much could be taken now without a wait.
     fn available(&self, rate: &Rate, now: Duration) -> u32;
 
     #[inline]
-    fn try_take(&mut self, rate: &Rate, cost: u32, now: Duration) -> Result<Permit, RateRejected> {
-        match rate.foregone(cost) {
-            Some(answer) => answer,
-            None => self.take(rate, cost, now),
+    fn try_reserve(
+        &mut self,
+        rate: &Rate,
+        cost: u32,
+        now: Duration,
+    ) -> Result<Reservation, RateLimited> {
+        match rate.precheck(cost) {
+            Some(result) => result,
+            None => self.reserve(rate, cost, now),
         }
     }
 }

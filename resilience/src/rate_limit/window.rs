@@ -3,14 +3,14 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::permit::{Permit, RateRejected};
-use super::rate::{Meter, Rate, Used, duration};
+use super::rate::{Meter, Rate, Usage, saturating_duration};
+use super::reservation::{RateLimited, Reservation};
 
 /// Calls that start at the same instant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Entry {
     /// Nanoseconds since the clock's origin; ahead of now for calls that wait.
-    at: u128,
+    start_at: u128,
     cost: u32,
 }
 
@@ -20,37 +20,37 @@ struct Entry {
 /// window, wherever it begins, holds more than `most`; so the log has at most that many entries for
 /// each period that it covers, and [`RateLimit::check`](super::RateLimit::check) bounds the sum.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Window {
+pub(super) struct SlidingWindow {
     log: VecDeque<Entry>,
     /// The sum of the log.
     used: u64,
 }
 
-impl Window {
+impl SlidingWindow {
     /// How much of it is used, whatever the rate.
-    pub(super) fn used(&self, rate: &Rate, now: Duration) -> Used {
-        let left = self.available(rate, now);
-        let last = self.log.back().map_or(0, |last| last.at);
-        Used {
-            share: f64::from(rate.most - left) / f64::from(rate.most),
-            wait: duration(last.saturating_sub(now.as_nanos())),
+    pub(super) fn usage(&self, rate: &Rate, now: Duration) -> Usage {
+        let remaining = self.available(rate, now);
+        let last = self.log.back().map_or(0, |last| last.start_at);
+        Usage {
+            fraction: f64::from(rate.capacity - remaining) / f64::from(rate.capacity),
+            backlog: saturating_duration(last.saturating_sub(now.as_nanos())),
         }
     }
 
     /// One of which so much is used, as of the last turn that was given.
-    pub(super) fn with(used: Used, rate: &Rate, now: Duration) -> Self {
-        let cost = (used.share * f64::from(rate.most)).ceil() as u32;
-        let at = now.as_nanos() + used.wait.as_nanos();
-        let log = (cost > 0).then_some(Entry { at, cost });
+    pub(super) fn from_usage(usage: Usage, rate: &Rate, now: Duration) -> Self {
+        let cost = (usage.fraction * f64::from(rate.capacity)).ceil() as u32;
+        let start_at = now.as_nanos() + usage.backlog.as_nanos();
+        let log = (cost > 0).then_some(Entry { start_at, cost });
         Self {
             log: log.into_iter().collect(),
             used: u64::from(cost),
         }
     }
 
-    fn forget_before(&mut self, rate: &Rate, now: u128) {
+    fn evict_expired(&mut self, rate: &Rate, now: u128) {
         while let Some(oldest) = self.log.front().copied() {
-            if oldest.at + rate.period > now {
+            if oldest.start_at + rate.period > now {
                 break;
             }
             self.used -= u64::from(oldest.cost);
@@ -62,76 +62,83 @@ impl Window {
     ///
     /// One step for each call of the log that has to leave the window first: one, unless calls are
     /// waiting or cost more than those before.
-    fn turn(&self, rate: &Rate, cost: u32, now: u128) -> u128 {
-        let mut turn = self.log.back().map_or(now, |last| last.at.max(now));
-        let mut excess = (self.used + u64::from(cost)).saturating_sub(u64::from(rate.most));
+    fn earliest_start(&self, rate: &Rate, cost: u32, now: u128) -> u128 {
+        let mut start_at = self.log.back().map_or(now, |last| last.start_at.max(now));
+        let mut excess = (self.used + u64::from(cost)).saturating_sub(u64::from(rate.capacity));
         for entry in &self.log {
             if excess == 0 {
                 break;
             }
             excess = excess.saturating_sub(u64::from(entry.cost));
-            turn = turn.max(entry.at + rate.period);
+            start_at = start_at.max(entry.start_at + rate.period);
         }
-        turn
+        start_at
     }
 }
 
-impl Meter for Window {
-    fn take(&mut self, rate: &Rate, cost: u32, now: Duration) -> Result<Permit, RateRejected> {
+impl Meter for SlidingWindow {
+    fn reserve(
+        &mut self,
+        rate: &Rate,
+        cost: u32,
+        now: Duration,
+    ) -> Result<Reservation, RateLimited> {
         let now = now.as_nanos();
-        self.forget_before(rate, now);
-        let turn = self.turn(rate, cost, now);
-        let wait = turn - now;
-        if wait > rate.max_wait {
-            let retry_after = duration(wait);
-            return Err(RateRejected::Exhausted { retry_after });
+        self.evict_expired(rate, now);
+        let start_at = self.earliest_start(rate, cost, now);
+        let wait = start_at - now;
+        if wait > rate.max_wait_nanos {
+            let retry_after = saturating_duration(wait);
+            return Err(RateLimited::Exhausted { retry_after });
         }
         match self.log.back_mut() {
-            Some(last) if last.at == turn => last.cost += cost,
-            _ => self.log.push_back(Entry { at: turn, cost }),
+            Some(last) if last.start_at == start_at => last.cost += cost,
+            _ => self.log.push_back(Entry { start_at, cost }),
         }
         self.used += u64::from(cost);
-        Ok(Permit {
+        Ok(Reservation {
             cost,
-            after: duration(wait),
-            mark: turn,
+            delay: saturating_duration(wait),
+            position: start_at,
             generation: 0,
         })
     }
 
-    fn give_back(&mut self, _rate: &Rate, permit: &Permit) {
-        let Ok(at) = self
+    fn refund(&mut self, _rate: &Rate, reservation: &Reservation) {
+        let Ok(index) = self
             .log
-            .binary_search_by_key(&permit.mark, |entry| entry.at)
+            .binary_search_by_key(&reservation.position, |entry| entry.start_at)
         else {
             return; // it has left the window
         };
-        let entry = &mut self.log[at];
-        let cost = permit.cost.min(entry.cost);
+        let entry = &mut self.log[index];
+        let cost = reservation.cost.min(entry.cost);
         entry.cost -= cost;
         self.used -= u64::from(cost);
         if entry.cost == 0 {
-            self.log.remove(at);
+            self.log.remove(index);
         }
     }
 
-    fn is_unused(&self, rate: &Rate, now: Duration) -> bool {
+    fn is_idle(&self, rate: &Rate, now: Duration) -> bool {
         let now = now.as_nanos();
         self.log
             .back()
-            .is_none_or(|last| last.at + rate.period <= now)
+            .is_none_or(|last| last.start_at + rate.period <= now)
     }
 
     fn available(&self, rate: &Rate, now: Duration) -> u32 {
         let now = now.as_nanos();
-        if self.log.back().is_some_and(|last| last.at > now) {
+        if self.log.back().is_some_and(|last| last.start_at > now) {
             return 0; // calls wait, and go first
         }
-        let within = self
+        let in_window = self
             .log
             .iter()
             .rev()
-            .take_while(|entry| entry.at + rate.period > now);
-        within.fold(rate.most, |left, entry| left.saturating_sub(entry.cost))
+            .take_while(|entry| entry.start_at + rate.period > now);
+        in_window.fold(rate.capacity, |remaining, entry| {
+            remaining.saturating_sub(entry.cost)
+        })
     }
 }

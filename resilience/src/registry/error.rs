@@ -13,14 +13,14 @@ pub enum RegistryError {
     /// There is a pipeline of this name. Choose another name, or [update](super::Registry::update)
     /// the one that is there.
     #[error("there is a pipeline {0:?} already")]
-    Taken(Arc<str>),
+    AlreadyExists(Arc<str>),
     /// There is no pipeline of this name to be updated. [Insert](super::Registry::insert) it.
     #[error("there is no pipeline {0:?}")]
-    Unknown(Arc<str>),
+    NotFound(Arc<str>),
     /// The pipeline is what a configuration file says, and the next change of the file would undo
     /// the update. Change the file.
     #[error("pipeline {name:?} is configured by {file}")]
-    OfFile {
+    ManagedByFile {
         /// The name of the pipeline.
         name: Arc<str>,
         /// The file.

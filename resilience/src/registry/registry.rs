@@ -19,13 +19,13 @@ use crate::pipeline::{Pipeline, PipelineBuilder};
 ///
 /// ```
 /// use greenroom_resilience::registry::Registry;
-/// use greenroom_resilience::{Breaker, Bulkhead, Pipeline};
+/// use greenroom_resilience::{CircuitBreakerConfig, BulkheadConfig, Pipeline};
 ///
 /// let registry = Registry::new();
-/// let builder = Pipeline::builder("inventory").bulkhead(Bulkhead::concurrent(8));
+/// let builder = Pipeline::builder("inventory").bulkhead(BulkheadConfig::max_concurrent_calls(8));
 /// let inventory = registry.insert(builder.clone())?;
 ///
-/// registry.update(builder.circuit_breaker(Breaker::rate(0.5)))?;
+/// registry.update(builder.circuit_breaker(CircuitBreakerConfig::failure_rate(0.5)))?;
 /// assert!(registry.get("inventory").is_some());
 /// # drop(inventory); // it has a breaker now
 /// # Ok::<(), greenroom_resilience::registry::RegistryError>(())
@@ -47,7 +47,7 @@ pub(super) struct Entry {
     pub(super) pipeline: Pipeline,
     /// Of one that a file configures.
     #[cfg(feature = "config")]
-    pub(super) written: Option<super::config::Written>,
+    pub(super) file_config: Option<super::config::FileConfig>,
 }
 
 impl Entry {
@@ -55,9 +55,9 @@ impl Entry {
     fn file(&self) -> Option<Arc<str>> {
         #[cfg(feature = "config")]
         let file = self
-            .written
+            .file_config
             .as_ref()
-            .map(|written| Arc::clone(&written.file));
+            .map(|file_config| Arc::clone(&file_config.file));
         #[cfg(not(feature = "config"))]
         let file = None;
         file
@@ -81,14 +81,14 @@ impl Registry {
         let name = Arc::clone(builder.name());
         let mut entries = self.shared.entries.lock();
         if entries.contains_key(&name) {
-            return Err(RegistryError::Taken(name));
+            return Err(RegistryError::AlreadyExists(name));
         }
-        let pipeline = Pipeline::live(builder)
+        let pipeline = Pipeline::new_reloadable(builder)
             .map_err(|error| RegistryError::Pipeline(Arc::clone(&name), error))?;
         let entry = Entry {
             pipeline: pipeline.clone(),
             #[cfg(feature = "config")]
-            written: None,
+            file_config: None,
         };
         entries.insert(name, entry);
         Ok(pipeline)
@@ -101,20 +101,20 @@ impl Registry {
     ///
     /// # Errors
     ///
-    /// [`Unknown`](RegistryError::Unknown), [`OfFile`](RegistryError::OfFile), and
+    /// [`Unknown`](RegistryError::Unknown), [`ManagedByFile`](RegistryError::ManagedByFile), and
     /// [`Pipeline`](RegistryError::Pipeline) where its policies can't work.
     #[expect(clippy::needless_pass_by_value, reason = "as `insert` has it")]
     pub fn update(&self, builder: PipelineBuilder) -> Result<(), RegistryError> {
         let name = Arc::clone(builder.name());
         let entries = self.shared.entries.lock();
         let Some(entry) = entries.get(&name) else {
-            return Err(RegistryError::Unknown(name));
+            return Err(RegistryError::NotFound(name));
         };
         if let Some(file) = entry.file() {
-            return Err(RegistryError::OfFile { name, file });
+            return Err(RegistryError::ManagedByFile { name, file });
         }
-        let done = entry.pipeline.reconfigure(&builder);
-        done.map_err(|error| RegistryError::Pipeline(name, error))
+        let result = entry.pipeline.reconfigure(&builder);
+        result.map_err(|error| RegistryError::Pipeline(name, error))
     }
 
     /// The pipeline of this name. Whoever calls often keeps it.

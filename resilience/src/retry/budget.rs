@@ -2,11 +2,11 @@
 
 /// The default share: with it a service that fails every call gets 1.2 times its usual load, and
 /// not the multiple that the attempts of one call would make of it.
-const DEFAULT_SHARE: f64 = 0.2;
+const DEFAULT_RATIO: f64 = 0.2;
 
 /// The default floor, in repeats a second: without one, a client with fewer than five calls in the
 /// window could not repeat even one of them.
-const DEFAULT_FLOOR: u32 = 3;
+const DEFAULT_MIN_PER_SECOND: u32 = 3;
 
 /// How many repeats there may be: a share of the first attempts, and at least so many a second.
 ///
@@ -29,30 +29,30 @@ const DEFAULT_FLOOR: u32 = 3;
 /// ```
 /// use std::time::Duration;
 ///
-/// use greenroom_resilience::Retry;
-/// use greenroom_resilience::retry::Budget;
+/// use greenroom_resilience::RetryConfig;
+/// use greenroom_resilience::retry::RetryBudgetConfig;
 ///
-/// let retry = Retry::constant(Duration::from_millis(20))
-///     .budget(Budget::share(0.1).at_least_per_second(1));
-/// assert_eq!(retry.check(), Ok(()));
+/// let retry = RetryConfig::constant(Duration::from_millis(20))
+///     .budget(RetryBudgetConfig::ratio(0.1).min_per_second(1));
+/// assert_eq!(retry.validate(), Ok(()));
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Budget {
-    pub(super) share: f64,
-    pub(super) per_second: u32,
+pub struct RetryBudgetConfig {
+    pub(super) ratio: f64,
+    pub(super) min_per_second: u32,
 }
 
-impl Budget {
+impl RetryBudgetConfig {
     /// A budget of `share` repeats for each first attempt, from 0 to 1, and of at least 3 a second.
     ///
     /// The share counts in millionths. Building one cannot fail;
     /// [`Retry::check`](super::Retry::check) says what is wrong. An unchecked share below 0 or NaN
     /// counts as 0, one above 1 as 1.
     #[must_use]
-    pub const fn share(share: f64) -> Self {
+    pub const fn ratio(ratio: f64) -> Self {
         Self {
-            share,
-            per_second: DEFAULT_FLOOR,
+            ratio,
+            min_per_second: DEFAULT_MIN_PER_SECOND,
         }
     }
 
@@ -61,39 +61,39 @@ impl Budget {
     ///
     /// With zero, a client can repeat nothing until it has made 1 / share calls within 10 s.
     #[must_use]
-    pub const fn at_least_per_second(mut self, repeats: u32) -> Self {
-        self.per_second = repeats;
+    pub const fn min_per_second(mut self, retries: u32) -> Self {
+        self.min_per_second = retries;
         self
     }
 
     /// The share, where it is none.
-    pub(crate) fn invalid_share(self) -> Option<f64> {
-        let valid = (0.0..=1.0).contains(&self.share);
-        (!valid).then_some(self.share)
+    pub(crate) fn invalid_ratio(self) -> Option<f64> {
+        let valid = (0.0..=1.0).contains(&self.ratio);
+        (!valid).then_some(self.ratio)
     }
 
     /// Whether it never grants anything.
     pub(crate) fn is_empty(self) -> bool {
-        self.millionths() == 0 && self.per_second == 0
+        self.ratio_ppm() == 0 && self.min_per_second == 0
     }
 
     /// The share in millionths, so that the counting needs no fractions.
-    pub(super) fn millionths(self) -> u64 {
+    pub(super) fn ratio_ppm(self) -> u64 {
         // The conversion makes 0 of NaN.
-        (self.share.clamp(0.0, 1.0) * 1e6).round() as u64
+        (self.ratio.clamp(0.0, 1.0) * 1e6).round() as u64
     }
 }
 
 /// A share of 20 %, at least 3 a second.
-impl Default for Budget {
+impl Default for RetryBudgetConfig {
     fn default() -> Self {
         Self::DEFAULT
     }
 }
 
-impl Budget {
+impl RetryBudgetConfig {
     /// The default, for constant contexts.
-    pub(super) const DEFAULT: Self = Self::share(DEFAULT_SHARE);
+    pub(super) const DEFAULT: Self = Self::ratio(DEFAULT_RATIO);
 }
 
 #[cfg(test)]
@@ -101,34 +101,43 @@ mod tests {
     use super::*;
 
     #[test]
-    fn default_is_a_fifth_and_at_least_three_a_second() {
-        assert_eq!(Budget::default(), Budget::share(0.2).at_least_per_second(3));
+    fn default_is_20_percent_and_three_per_second() {
+        assert_eq!(
+            RetryBudgetConfig::default(),
+            RetryBudgetConfig::ratio(0.2).min_per_second(3)
+        );
     }
 
     #[test]
-    fn share_counts_in_millionths() {
-        for (share, expected) in [
+    fn ratio_converts_to_ppm() {
+        for (ratio, expected) in [
             (0.0, 0),
             (1e-6, 1),
             (0.000249, 249),
             (0.2, 200_000),
             (1.0, 1_000_000),
         ] {
-            assert_eq!(Budget::share(share).millionths(), expected, "{share}");
+            assert_eq!(
+                RetryBudgetConfig::ratio(ratio).ratio_ppm(),
+                expected,
+                "{ratio}"
+            );
         }
     }
 
     #[test]
-    fn unchecked_share_is_forced_between_none_and_all() {
-        let none = [-0.1, f64::NEG_INFINITY, f64::NAN];
+    fn invalid_ratio_is_clamped() {
+        let clamped_to_zero = [-0.1, f64::NEG_INFINITY, f64::NAN];
         assert!(
-            none.iter()
-                .all(|share| Budget::share(*share).millionths() == 0)
+            clamped_to_zero
+                .iter()
+                .all(|ratio| RetryBudgetConfig::ratio(*ratio).ratio_ppm() == 0)
         );
-        let all = [1.1, f64::INFINITY];
+        let clamped_to_one = [1.1, f64::INFINITY];
         assert!(
-            all.iter()
-                .all(|share| Budget::share(*share).millionths() == 1_000_000)
+            clamped_to_one
+                .iter()
+                .all(|ratio| RetryBudgetConfig::ratio(*ratio).ratio_ppm() == 1_000_000)
         );
     }
 }

@@ -1,10 +1,10 @@
-//! [`RetryError`]: what can be wrong with a retry policy, and the check for it.
+//! [`RetryConfigError`]: what can be wrong with a retry policy, and the check for it.
 
 use std::time::Duration;
 
 use thiserror::Error;
 
-use super::settings::Retry;
+use super::config::RetryConfig;
 use crate::backoff::BackoffError;
 
 /// The most attempts that [`Retry::check`] lets pass. A call that fails for the hundredth time does
@@ -17,7 +17,7 @@ const MAX_ATTEMPTS: u32 = 100;
 /// Compares by value, so an error about a share that is NaN does not equal itself.
 #[derive(Debug, Clone, Copy, PartialEq, Error)]
 #[non_exhaustive]
-pub enum RetryError {
+pub enum RetryConfigError {
     /// The backoff makes no sense; the inner error says what to do.
     #[error("retry has no usable delays: {0}")]
     Backoff(#[from] BackoffError),
@@ -40,10 +40,10 @@ pub enum RetryError {
     /// The budget's share is not one. Give a number from 0 to 1: 0.2 is one repeat for five calls.
     /// For more than one repeat a call, leave the budget out with
     /// [`no_budget`](Retry::no_budget).
-    #[error("retry budget's share {share} is not between 0 and 1")]
-    InvalidShare {
+    #[error("retry budget's share {ratio} is not between 0 and 1")]
+    InvalidBudgetRatio {
         /// The share as given.
-        share: f64,
+        ratio: f64,
     },
     /// The budget grants nothing: neither a share of the calls nor any repeat a second. The share
     /// counts in millionths. Raise one of the two, or say 1 attempt if nothing is to be repeated.
@@ -51,52 +51,52 @@ pub enum RetryError {
     EmptyBudget,
 }
 
-impl Retry {
+impl RetryConfig {
     /// Says whether this policy makes sense. For whoever takes one from a user.
     ///
     /// # Errors
     ///
-    /// The first that applies, of [`RetryError`]:
+    /// The first that applies, of [`RetryConfigError`]:
     ///
-    /// - [`Backoff`](RetryError::Backoff): the backoff's own [check](crate::Backoff::check) fails,
+    /// - [`Backoff`](RetryConfigError::Backoff): the backoff's own [check](crate::Backoff::check) fails,
     ///   for instance since its range is inverted.
-    /// - [`ZeroAttempts`](RetryError::ZeroAttempts): not even the first attempt is allowed.
-    /// - [`TooManyAttempts`](RetryError::TooManyAttempts): more than 100.
-    /// - [`ZeroMaxElapsed`](RetryError::ZeroMaxElapsed): no repeat could ever begin.
-    /// - [`InvalidShare`](RetryError::InvalidShare): below 0, above 1 or NaN.
-    /// - [`EmptyBudget`](RetryError::EmptyBudget): no share and no floor.
+    /// - [`ZeroAttempts`](RetryConfigError::ZeroAttempts): not even the first attempt is allowed.
+    /// - [`TooManyAttempts`](RetryConfigError::TooManyAttempts): more than 100.
+    /// - [`ZeroMaxElapsed`](RetryConfigError::ZeroMaxElapsed): no repeat could ever begin.
+    /// - [`InvalidShare`](RetryConfigError::InvalidShare): below 0, above 1 or NaN.
+    /// - [`EmptyBudget`](RetryConfigError::EmptyBudget): no share and no floor.
     ///
     /// # Examples
     ///
     /// ```
     /// use std::time::Duration;
     ///
-    /// use greenroom_resilience::Retry;
-    /// use greenroom_resilience::retry::RetryError;
+    /// use greenroom_resilience::RetryConfig;
+    /// use greenroom_resilience::retry::RetryConfigError;
     ///
-    /// let retry = Retry::constant(Duration::from_millis(5)).attempts(0);
-    /// assert_eq!(retry.check(), Err(RetryError::ZeroAttempts));
+    /// let retry = RetryConfig::constant(Duration::from_millis(5)).max_attempts(0);
+    /// assert_eq!(retry.validate(), Err(RetryConfigError::ZeroAttempts));
     /// ```
-    pub fn check(&self) -> Result<(), RetryError> {
-        self.backoff.check()?;
-        if self.attempts == 0 {
-            return Err(RetryError::ZeroAttempts);
+    pub fn validate(&self) -> Result<(), RetryConfigError> {
+        self.backoff.validate()?;
+        if self.max_attempts == 0 {
+            return Err(RetryConfigError::ZeroAttempts);
         }
-        if self.attempts > MAX_ATTEMPTS {
-            return Err(RetryError::TooManyAttempts {
-                attempts: self.attempts,
+        if self.max_attempts > MAX_ATTEMPTS {
+            return Err(RetryConfigError::TooManyAttempts {
+                attempts: self.max_attempts,
                 max: MAX_ATTEMPTS,
             });
         }
         if self.max_elapsed == Some(Duration::ZERO) {
-            return Err(RetryError::ZeroMaxElapsed);
+            return Err(RetryConfigError::ZeroMaxElapsed);
         }
         if let Some(budget) = self.budget {
-            if let Some(share) = budget.invalid_share() {
-                return Err(RetryError::InvalidShare { share });
+            if let Some(ratio) = budget.invalid_ratio() {
+                return Err(RetryConfigError::InvalidBudgetRatio { ratio });
             }
             if budget.is_empty() {
-                return Err(RetryError::EmptyBudget);
+                return Err(RetryConfigError::EmptyBudget);
             }
         }
         Ok(())
@@ -106,89 +106,95 @@ impl Retry {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::retry::Budget;
+    use crate::retry::RetryBudgetConfig;
 
-    fn retry() -> Retry {
-        Retry::exponential(Duration::from_millis(50)..=Duration::from_secs(1))
+    fn retry() -> RetryConfig {
+        RetryConfig::exponential(Duration::from_millis(50)..=Duration::from_secs(1))
     }
 
     #[test]
-    fn check_accepts_what_makes_sense() {
-        let sensible = [
+    fn validate_accepts_valid_configs() {
+        let valid = [
             retry(),
-            retry().attempts(1),
-            retry().attempts(MAX_ATTEMPTS),
+            retry().max_attempts(1),
+            retry().max_attempts(MAX_ATTEMPTS),
             retry().max_elapsed(Duration::from_nanos(1)),
-            retry().retry_after_max(Duration::ZERO),
+            retry().max_retry_after(Duration::ZERO),
             retry().no_budget(),
-            retry().budget(Budget::share(0.0)),
-            retry().budget(Budget::share(1.0).at_least_per_second(0)),
-            retry().budget(Budget::share(0.1).at_least_per_second(u32::MAX)),
-            Retry::constant(Duration::ZERO),
+            retry().budget(RetryBudgetConfig::ratio(0.0)),
+            retry().budget(RetryBudgetConfig::ratio(1.0).min_per_second(0)),
+            retry().budget(RetryBudgetConfig::ratio(0.1).min_per_second(u32::MAX)),
+            RetryConfig::constant(Duration::ZERO),
         ];
-        for retry in sensible {
-            assert_eq!(retry.check(), Ok(()), "{retry:?}");
+        for retry in valid {
+            assert_eq!(retry.validate(), Ok(()), "{retry:?}");
         }
     }
 
     #[test]
-    fn check_refuses_a_backoff_that_makes_no_sense() {
+    fn validate_rejects_invalid_backoff() {
         let (min, max) = (Duration::from_secs(2), Duration::from_secs(1));
         let inverted = BackoffError::InvertedRange { min, max };
-        for retry in [Retry::exponential(min..=max), Retry::fibonacci(min..=max)] {
-            assert_eq!(retry.check(), Err(RetryError::Backoff(inverted)));
+        for retry in [
+            RetryConfig::exponential(min..=max),
+            RetryConfig::fibonacci(min..=max),
+        ] {
+            assert_eq!(retry.validate(), Err(RetryConfigError::Backoff(inverted)));
         }
     }
 
     #[test]
-    fn check_refuses_zero_attempts() {
-        assert_eq!(retry().attempts(0).check(), Err(RetryError::ZeroAttempts));
+    fn validate_rejects_zero_attempts() {
+        assert_eq!(
+            retry().max_attempts(0).validate(),
+            Err(RetryConfigError::ZeroAttempts)
+        );
     }
 
     #[test]
-    fn check_refuses_more_attempts_than_the_cap() {
+    fn validate_rejects_too_many_attempts() {
         for attempts in [MAX_ATTEMPTS + 1, u32::MAX] {
             let max = MAX_ATTEMPTS;
             assert_eq!(
-                retry().attempts(attempts).check(),
-                Err(RetryError::TooManyAttempts { attempts, max })
+                retry().max_attempts(attempts).validate(),
+                Err(RetryConfigError::TooManyAttempts { attempts, max })
             );
         }
     }
 
     #[test]
-    fn check_refuses_a_time_within_which_nothing_can_begin() {
-        let checked = retry().max_elapsed(Duration::ZERO).check();
-        assert_eq!(checked, Err(RetryError::ZeroMaxElapsed));
+    fn validate_rejects_zero_max_elapsed() {
+        let result = retry().max_elapsed(Duration::ZERO).validate();
+        assert_eq!(result, Err(RetryConfigError::ZeroMaxElapsed));
     }
 
     #[test]
-    fn check_refuses_what_is_no_share() {
-        for share in [-0.01, 1.01, f64::INFINITY, f64::NEG_INFINITY, f64::NAN] {
-            let checked = retry().budget(Budget::share(share)).check();
+    fn validate_rejects_invalid_budget_ratio() {
+        for ratio in [-0.01, 1.01, f64::INFINITY, f64::NEG_INFINITY, f64::NAN] {
+            let result = retry().budget(RetryBudgetConfig::ratio(ratio)).validate();
             assert!(
-                matches!(checked, Err(RetryError::InvalidShare { .. })),
-                "share {share}"
+                matches!(result, Err(RetryConfigError::InvalidBudgetRatio { .. })),
+                "share {ratio}"
             );
         }
     }
 
     #[test]
-    fn check_refuses_a_budget_that_grants_nothing() {
-        for share in [0.0, 1e-9] {
-            let budget = Budget::share(share).at_least_per_second(0);
-            let checked = retry().budget(budget).check();
-            assert_eq!(checked, Err(RetryError::EmptyBudget), "share {share}");
+    fn validate_rejects_empty_budget() {
+        for ratio in [0.0, 1e-9] {
+            let budget = RetryBudgetConfig::ratio(ratio).min_per_second(0);
+            let result = retry().budget(budget).validate();
+            assert_eq!(result, Err(RetryConfigError::EmptyBudget), "share {ratio}");
         }
     }
 
     #[test]
-    fn errors_name_the_numbers() {
-        let error = retry().attempts(101).check().unwrap_err();
+    fn error_messages_include_values() {
+        let error = retry().max_attempts(101).validate().unwrap_err();
         let expected = "retry allows 101 attempts, more than the 100 that a call may have";
         assert_eq!(error.to_string(), expected);
         let range = Duration::from_millis(2)..=Duration::from_millis(1);
-        let error = Retry::exponential(range).check().unwrap_err();
+        let error = RetryConfig::exponential(range).validate().unwrap_err();
         let expected = "retry has no usable delays: \
                         backoff range is inverted: minimum 2ms is longer than maximum 1ms";
         assert_eq!(error.to_string(), expected);

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use rand_core::Rng;
 
-use super::ledger::Ledger;
-use super::settings::Retry;
+use super::config::RetryConfig;
+use super::ledger::RetryBudget;
 use crate::outcome::Outcome;
 
 /// An attempt that failed, and what is known of its call: all that [`Retry::decide`] looks at.
@@ -36,7 +36,7 @@ pub struct FailedAttempt {
     pub idempotent: bool,
     /// Whether the error was a rejection by the caller's own pipeline (an open breaker, a full
     /// bulkhead), so that nothing was sent.
-    pub own_rejection: bool,
+    pub rejected_by_pipeline: bool,
     /// How long to wait before coming back, if the server said so in a `Retry-After`, or the own
     /// pipeline in its rejection.
     pub retry_after: Option<Duration>,
@@ -59,7 +59,7 @@ impl FailedAttempt {
             number,
             outcome,
             idempotent: false,
-            own_rejection: false,
+            rejected_by_pipeline: false,
             retry_after: None,
             elapsed: Duration::ZERO,
             remaining: None,
@@ -68,7 +68,7 @@ impl FailedAttempt {
         }
     }
 
-    fn is_safe_to_repeat(&self) -> bool {
+    fn is_safe_to_retry(&self) -> bool {
         match self.outcome {
             Outcome::Done => false,
             Outcome::Refused => true,
@@ -76,7 +76,7 @@ impl FailedAttempt {
         }
     }
 
-    fn is_in_time(&self, delay: Duration) -> bool {
+    fn fits_deadline(&self, delay: Duration) -> bool {
         self.remaining.is_none_or(|remaining| delay < remaining)
     }
 }
@@ -88,50 +88,50 @@ pub enum Decision {
     /// Attempt again.
     Retry {
         /// How long to wait first, counted from the decision.
-        after: Duration,
+        delay: Duration,
     },
     /// Hand the error to the caller.
-    GiveUp(Why),
+    GiveUp(GiveUpReason),
 }
 
 /// Why a call is not attempted again. Of several reasons the first of this list is given.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
-pub enum Why {
+pub enum GiveUpReason {
     /// The call was carried out, or may have been and is not marked as idempotent: a repeat could
     /// give it a second effect.
-    NotSafeToRepeat,
+    NotRetryable,
     /// The call's own pipeline rejected it, and would again: the rejection names no time to come
     /// back, or one that is past the deadline or longer than
     /// [`retry_after_max`](Retry::retry_after_max).
-    OwnRejection,
+    RejectedByPipeline,
     /// There were as many attempts as there [may be](Retry::attempts).
-    AttemptsUsedUp,
+    AttemptsExhausted,
     /// The next attempt would begin after the [time](Retry::max_elapsed) for it.
-    MaxElapsed,
+    MaxElapsedExceeded,
     /// The time left until the deadline is not longer than the delay: the next attempt would have
     /// no time at all.
     DeadlineTooNear,
     /// Calls to this place were repeated as often as the [budget](Retry::budget) allows.
-    BudgetEmpty,
+    BudgetExhausted,
 }
 
 /// Writes the reason in lower case: `attempts used up`.
-impl fmt::Display for Why {
+impl fmt::Display for GiveUpReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // `pad` and not `write_str`, so that width and alignment work in tables.
         f.pad(match self {
-            Self::NotSafeToRepeat => "not safe to repeat",
-            Self::OwnRejection => "rejected by the own pipeline",
-            Self::AttemptsUsedUp => "attempts used up",
-            Self::MaxElapsed => "too long since the first attempt",
+            Self::NotRetryable => "not safe to repeat",
+            Self::RejectedByPipeline => "rejected by the own pipeline",
+            Self::AttemptsExhausted => "attempts used up",
+            Self::MaxElapsedExceeded => "too long since the first attempt",
             Self::DeadlineTooNear => "deadline too near",
-            Self::BudgetEmpty => "budget empty",
+            Self::BudgetExhausted => "budget empty",
         })
     }
 }
 
-impl Retry {
+impl RetryConfig {
     /// Says whether to attempt a call again, and when.
     ///
     /// The delay is what the backoff draws from `rng`. A `retry_after` is the floor of it: the draw
@@ -153,68 +153,70 @@ impl Retry {
     /// ```
     /// use std::time::Duration;
     ///
-    /// use greenroom_resilience::retry::{Decision, FailedAttempt, Why};
-    /// use greenroom_resilience::{Jitter, Outcome, Retry};
+    /// use greenroom_resilience::retry::{Decision, FailedAttempt, GiveUpReason};
+    /// use greenroom_resilience::{Jitter, Outcome, RetryConfig};
     /// use rand_chacha::ChaCha8Rng;
     /// use rand_core::SeedableRng;
     ///
     /// let pause = Duration::from_millis(20);
-    /// let retry = Retry::constant(pause).jitter(Jitter::None);
-    /// let mut ledger = retry.ledger();
+    /// let retry = RetryConfig::constant(pause).jitter(Jitter::None);
+    /// let mut ledger = retry.new_budget();
     /// let mut rng = ChaCha8Rng::seed_from_u64(7);
     ///
     /// let refused = FailedAttempt::new(1, Outcome::Refused);
     /// let decision = retry.decide(&refused, ledger.as_mut(), &mut rng);
-    /// assert_eq!(decision, Decision::Retry { after: pause });
+    /// assert_eq!(decision, Decision::Retry { delay: pause });
     ///
     /// let unknown = FailedAttempt::new(1, Outcome::Unknown);
     /// let decision = retry.decide(&unknown, ledger.as_mut(), &mut rng);
-    /// assert_eq!(decision, Decision::GiveUp(Why::NotSafeToRepeat));
+    /// assert_eq!(decision, Decision::GiveUp(GiveUpReason::NotRetryable));
     /// ```
     pub fn decide(
         &self,
         failed: &FailedAttempt,
-        ledger: Option<&mut Ledger>,
+        budget: Option<&mut RetryBudget>,
         rng: &mut (impl Rng + ?Sized),
     ) -> Decision {
-        if !failed.is_safe_to_repeat() {
-            return Decision::GiveUp(Why::NotSafeToRepeat);
+        if !failed.is_safe_to_retry() {
+            return Decision::GiveUp(GiveUpReason::NotRetryable);
         }
-        let Some(floor) = self.floor(failed) else {
-            return Decision::GiveUp(Why::OwnRejection);
+        let Some(min_delay) = self.min_delay(failed) else {
+            return Decision::GiveUp(GiveUpReason::RejectedByPipeline);
         };
-        if failed.number >= self.attempts {
-            return Decision::GiveUp(Why::AttemptsUsedUp);
+        if failed.number >= self.max_attempts {
+            return Decision::GiveUp(GiveUpReason::AttemptsExhausted);
         }
-        let after = floor.saturating_add(self.backoff.delay_with(
+        let delay = min_delay.saturating_add(self.backoff.delay_with_rng(
             failed.number.saturating_sub(1),
             failed.previous_delay,
             rng,
         ));
-        let start = failed.elapsed.saturating_add(after);
+        let start = failed.elapsed.saturating_add(delay);
         if self.max_elapsed.is_some_and(|max| start >= max) {
-            return Decision::GiveUp(Why::MaxElapsed);
+            return Decision::GiveUp(GiveUpReason::MaxElapsedExceeded);
         }
-        if !failed.is_in_time(after) {
-            return Decision::GiveUp(Why::DeadlineTooNear);
+        if !failed.fits_deadline(delay) {
+            return Decision::GiveUp(GiveUpReason::DeadlineTooNear);
         }
-        if ledger.is_some_and(|ledger| !ledger.try_withdraw(failed.now)) {
-            return Decision::GiveUp(Why::BudgetEmpty);
+        if budget.is_some_and(|budget| !budget.try_withdraw(failed.now)) {
+            return Decision::GiveUp(GiveUpReason::BudgetExhausted);
         }
-        Decision::Retry { after }
+        Decision::Retry { delay }
     }
 
     /// The shortest delay there may be, `None` for a rejection of the own pipeline that is not to
     /// be repeated.
-    fn floor(&self, failed: &FailedAttempt) -> Option<Duration> {
-        if !failed.own_rejection {
-            let asked = failed.retry_after.unwrap_or_default();
-            return Some(asked.min(self.retry_after_max));
+    fn min_delay(&self, failed: &FailedAttempt) -> Option<Duration> {
+        if !failed.rejected_by_pipeline {
+            let requested = failed.retry_after.unwrap_or_default();
+            return Some(requested.min(self.max_retry_after));
         }
         // Not shortened: the own pipeline would reject whoever comes earlier.
         failed
             .retry_after
-            .filter(|asked| *asked <= self.retry_after_max && failed.is_in_time(*asked))
+            .filter(|requested| {
+                *requested <= self.max_retry_after && failed.fits_deadline(*requested)
+            })
             // Who has set no limit to the wait has not asked for one.
             .filter(|_| failed.remaining.is_some())
     }
@@ -227,70 +229,71 @@ mod tests {
 
     use super::*;
     use crate::backoff::Jitter;
-    use crate::retry::Budget;
+    use crate::retry::RetryBudgetConfig;
 
     const DELAY: Duration = Duration::from_millis(100);
 
     /// All reasons, the first of which is given.
-    const REASONS: [Why; 6] = [
-        Why::NotSafeToRepeat,
-        Why::OwnRejection,
-        Why::AttemptsUsedUp,
-        Why::MaxElapsed,
-        Why::DeadlineTooNear,
-        Why::BudgetEmpty,
+    const REASONS: [GiveUpReason; 6] = [
+        GiveUpReason::NotRetryable,
+        GiveUpReason::RejectedByPipeline,
+        GiveUpReason::AttemptsExhausted,
+        GiveUpReason::MaxElapsedExceeded,
+        GiveUpReason::DeadlineTooNear,
+        GiveUpReason::BudgetExhausted,
     ];
 
     fn ms(millis: u64) -> Duration {
         Duration::from_millis(millis)
     }
 
-    fn retry() -> Retry {
-        Retry::constant(DELAY).jitter(Jitter::None)
+    fn retry() -> RetryConfig {
+        RetryConfig::constant(DELAY).jitter(Jitter::None)
     }
 
     fn refused() -> FailedAttempt {
         FailedAttempt::new(1, Outcome::Refused)
     }
 
-    fn decide(retry: &Retry, failed: FailedAttempt) -> Decision {
+    fn decide(retry: &RetryConfig, failed: FailedAttempt) -> Decision {
         let mut rng = ChaCha8Rng::seed_from_u64(1);
-        retry.decide(&failed, retry.ledger().as_mut(), &mut rng)
+        retry.decide(&failed, retry.new_budget().as_mut(), &mut rng)
     }
 
-    fn after(delay: Duration) -> Decision {
-        Decision::Retry { after: delay }
+    fn retry_in(delay: Duration) -> Decision {
+        Decision::Retry { delay }
     }
 
     #[test]
-    fn of_several_reasons_the_first_is_given() {
+    fn first_applicable_give_up_reason_is_reported() {
         for set in 0_u32..1 << REASONS.len() {
-            let given = |why: &&Why| {
-                let place = REASONS.iter().position(|reason| reason == *why);
-                place.is_some_and(|place| set >> place & 1 == 1)
+            let is_selected = |reason: &&GiveUpReason| {
+                let index = REASONS.iter().position(|candidate| candidate == *reason);
+                index.is_some_and(|index| set >> index & 1 == 1)
             };
             let (mut retry, mut failed) = (retry().max_elapsed(ms(1_000)), refused());
             failed.remaining = Some(DELAY + ms(1));
-            for why in REASONS.iter().filter(given) {
-                match why {
-                    Why::NotSafeToRepeat => failed.outcome = Outcome::Unknown,
-                    Why::OwnRejection => failed.own_rejection = true,
-                    Why::AttemptsUsedUp => failed.number = 3,
-                    Why::MaxElapsed => failed.elapsed = ms(900),
-                    Why::DeadlineTooNear => failed.remaining = Some(DELAY),
-                    Why::BudgetEmpty => {
-                        retry = retry.budget(Budget::share(0.2).at_least_per_second(0));
+            for reason in REASONS.iter().filter(is_selected) {
+                match reason {
+                    GiveUpReason::NotRetryable => failed.outcome = Outcome::Unknown,
+                    GiveUpReason::RejectedByPipeline => failed.rejected_by_pipeline = true,
+                    GiveUpReason::AttemptsExhausted => failed.number = 3,
+                    GiveUpReason::MaxElapsedExceeded => failed.elapsed = ms(900),
+                    GiveUpReason::DeadlineTooNear => failed.remaining = Some(DELAY),
+                    GiveUpReason::BudgetExhausted => {
+                        retry = retry.budget(RetryBudgetConfig::ratio(0.2).min_per_second(0));
                     }
                 }
             }
-            let expected = REASONS.iter().find(given);
-            let expected = expected.map_or_else(|| after(DELAY), |why| Decision::GiveUp(*why));
+            let expected = REASONS.iter().find(is_selected);
+            let expected =
+                expected.map_or_else(|| retry_in(DELAY), |reason| Decision::GiveUp(*reason));
             assert_eq!(decide(&retry, failed), expected, "{failed:?}");
         }
     }
 
     #[test]
-    fn only_what_had_no_effect_or_may_have_it_twice_is_repeated() {
+    fn retries_only_refused_or_idempotent_unknown_outcomes() {
         let table = [
             (Outcome::Refused, false, true),
             (Outcome::Refused, true, true),
@@ -299,15 +302,15 @@ mod tests {
             (Outcome::Done, false, false),
             (Outcome::Done, true, false),
         ];
-        for (outcome, idempotent, repeated) in table {
+        for (outcome, idempotent, retried) in table {
             let failed = FailedAttempt {
                 idempotent,
                 ..FailedAttempt::new(1, outcome)
             };
-            let expected = if repeated {
-                after(DELAY)
+            let expected = if retried {
+                retry_in(DELAY)
             } else {
-                Decision::GiveUp(Why::NotSafeToRepeat)
+                Decision::GiveUp(GiveUpReason::NotRetryable)
             };
             let decision = decide(&retry(), failed);
             assert_eq!(decision, expected, "{outcome}, idempotent: {idempotent}");
@@ -315,46 +318,50 @@ mod tests {
     }
 
     #[test]
-    fn attempts_count_the_first_one() {
-        let used_up = Decision::GiveUp(Why::AttemptsUsedUp);
+    fn max_attempts_includes_first_attempt() {
+        let exhausted = Decision::GiveUp(GiveUpReason::AttemptsExhausted);
         let table = [
-            (1, 1, used_up),
-            (2, 1, after(DELAY)),
-            (2, 2, used_up),
-            (3, 2, after(DELAY)),
-            (3, 4, used_up),
-            (0, 0, used_up),
-            (1, 0, after(DELAY)),
-            (u32::MAX, u32::MAX - 1, after(DELAY)),
-            (u32::MAX, u32::MAX, used_up),
+            (1, 1, exhausted),
+            (2, 1, retry_in(DELAY)),
+            (2, 2, exhausted),
+            (3, 2, retry_in(DELAY)),
+            (3, 4, exhausted),
+            (0, 0, exhausted),
+            (1, 0, retry_in(DELAY)),
+            (u32::MAX, u32::MAX - 1, retry_in(DELAY)),
+            (u32::MAX, u32::MAX, exhausted),
         ];
         for (attempts, number, expected) in table {
             let failed = FailedAttempt {
                 number,
                 ..refused()
             };
-            let decision = decide(&retry().attempts(attempts), failed);
+            let decision = decide(&retry().max_attempts(attempts), failed);
             assert_eq!(decision, expected, "attempt {number} of {attempts}");
         }
     }
 
     #[test]
-    fn first_repeat_waits_the_first_delay_of_the_backoff() {
-        let retry = Retry::exponential(ms(10)..=ms(50))
+    fn retry_delays_follow_backoff_from_first_step() {
+        let retry = RetryConfig::exponential(ms(10)..=ms(50))
             .jitter(Jitter::None)
-            .attempts(9);
+            .max_attempts(9);
         for (number, delay) in [(1, 10), (2, 20), (3, 40), (4, 50), (5, 50)] {
             let failed = FailedAttempt {
                 number,
                 ..refused()
             };
-            assert_eq!(decide(&retry, failed), after(ms(delay)), "attempt {number}");
+            assert_eq!(
+                decide(&retry, failed),
+                retry_in(ms(delay)),
+                "attempt {number}"
+            );
         }
     }
 
     #[test]
-    fn delay_before_is_handed_to_the_backoff() {
-        let retry = Retry::exponential(ms(10)..=ms(100_000)).jitter(Jitter::Decorrelated);
+    fn previous_delay_is_passed_to_backoff() {
+        let retry = RetryConfig::exponential(ms(10)..=ms(100_000)).jitter(Jitter::Decorrelated);
         let delay = |previous_delay| {
             let failed = FailedAttempt {
                 previous_delay,
@@ -366,8 +373,8 @@ mod tests {
     }
 
     #[test]
-    fn retry_after_is_the_floor_up_to_its_cap() {
-        let retry = retry().retry_after_max(ms(2_000));
+    fn retry_after_is_added_to_delay_up_to_max() {
+        let retry = retry().max_retry_after(ms(2_000));
         let table = [
             (0, 100),
             (1, 101),
@@ -375,22 +382,22 @@ mod tests {
             (2_000, 2_100),
             (9_999, 2_100),
         ];
-        for (asked, delay) in table {
+        for (requested, delay) in table {
             let failed = FailedAttempt {
-                retry_after: Some(ms(asked)),
+                retry_after: Some(ms(requested)),
                 ..refused()
             };
             assert_eq!(
                 decide(&retry, failed),
-                after(ms(delay)),
-                "asked for {asked} ms"
+                retry_in(ms(delay)),
+                "asked for {requested} ms"
             );
         }
     }
 
     #[test]
-    fn callers_who_were_told_the_same_time_come_at_different_times() {
-        let retry = Retry::constant(DELAY).no_budget();
+    fn jitter_spreads_callers_with_same_retry_after() {
+        let retry = RetryConfig::constant(DELAY).no_budget();
         let failed = FailedAttempt {
             retry_after: Some(ms(2_000)),
             ..refused()
@@ -400,45 +407,45 @@ mod tests {
     }
 
     #[test]
-    fn own_rejection_is_repeated_only_if_its_time_fits() {
-        let give_up = Decision::GiveUp(Why::OwnRejection);
-        let too_near = Decision::GiveUp(Why::DeadlineTooNear);
+    fn pipeline_rejection_is_retried_only_if_retry_after_fits() {
+        let give_up = Decision::GiveUp(GiveUpReason::RejectedByPipeline);
+        let too_near = Decision::GiveUp(GiveUpReason::DeadlineTooNear);
         let table = [
             (None, None, give_up),
             (None, Some(60_000), give_up),
             (Some(500), None, give_up),
-            (Some(500), Some(601), after(ms(600))),
+            (Some(500), Some(601), retry_in(ms(600))),
             (Some(500), Some(600), too_near),
             (Some(500), Some(501), too_near),
             (Some(500), Some(500), give_up),
-            (Some(2_000), Some(60_000), after(ms(2_100))),
+            (Some(2_000), Some(60_000), retry_in(ms(2_100))),
             (Some(2_001), Some(60_000), give_up),
         ];
-        let retry = retry().retry_after_max(ms(2_000));
-        for (asked, remaining, expected) in table {
+        let retry = retry().max_retry_after(ms(2_000));
+        for (requested, remaining, expected) in table {
             let failed = FailedAttempt {
-                own_rejection: true,
-                retry_after: asked.map(ms),
+                rejected_by_pipeline: true,
+                retry_after: requested.map(ms),
                 remaining: remaining.map(ms),
                 ..refused()
             };
             assert_eq!(
                 decide(&retry, failed),
                 expected,
-                "{asked:?} of {remaining:?} ms"
+                "{requested:?} of {remaining:?} ms"
             );
         }
     }
 
     #[test]
-    fn repeat_needs_more_time_than_its_delay() {
-        let too_near = Decision::GiveUp(Why::DeadlineTooNear);
+    fn retry_requires_deadline_beyond_delay() {
+        let too_near = Decision::GiveUp(GiveUpReason::DeadlineTooNear);
         let nano = Duration::from_nanos(1);
         let table = [
             (Duration::ZERO, too_near),
             (DELAY - nano, too_near),
             (DELAY, too_near),
-            (DELAY + nano, after(DELAY)),
+            (DELAY + nano, retry_in(DELAY)),
         ];
         for (remaining, expected) in table {
             let failed = FailedAttempt {
@@ -450,25 +457,25 @@ mod tests {
     }
 
     #[test]
-    fn expired_deadline_ends_repeats_without_a_delay() {
-        let retry = Retry::constant(Duration::ZERO);
+    fn expired_deadline_prevents_zero_delay_retry() {
+        let retry = RetryConfig::constant(Duration::ZERO);
         let failed = FailedAttempt {
             remaining: Some(Duration::ZERO),
             ..refused()
         };
         assert_eq!(
             decide(&retry, failed),
-            Decision::GiveUp(Why::DeadlineTooNear)
+            Decision::GiveUp(GiveUpReason::DeadlineTooNear)
         );
-        assert_eq!(decide(&retry, refused()), after(Duration::ZERO));
+        assert_eq!(decide(&retry, refused()), retry_in(Duration::ZERO));
     }
 
     #[test]
-    fn elapsed_time_counts_the_delay_to_come() {
+    fn max_elapsed_includes_next_delay() {
         let retry = retry().max_elapsed(ms(1_000));
-        let too_long = Decision::GiveUp(Why::MaxElapsed);
+        let too_long = Decision::GiveUp(GiveUpReason::MaxElapsedExceeded);
         let table = [
-            (ms(899), after(DELAY)),
+            (ms(899), retry_in(DELAY)),
             (ms(900), too_long),
             (ms(1_001), too_long),
             (Duration::MAX, too_long),
@@ -483,47 +490,50 @@ mod tests {
     }
 
     #[test]
-    fn longest_times_do_not_overflow() {
-        let retry = Retry::constant(Duration::MAX)
+    fn max_durations_do_not_overflow() {
+        let retry = RetryConfig::constant(Duration::MAX)
             .jitter(Jitter::None)
-            .retry_after_max(Duration::MAX);
+            .max_retry_after(Duration::MAX);
         let failed = FailedAttempt {
             retry_after: Some(Duration::MAX),
             elapsed: Duration::MAX,
             now: Duration::MAX,
             ..refused()
         };
-        assert_eq!(decide(&retry, failed), after(Duration::MAX));
+        assert_eq!(decide(&retry, failed), retry_in(Duration::MAX));
     }
 
     #[test]
-    fn budget_is_asked_for_the_time_of_the_decision() {
-        let retry = retry().budget(Budget::share(0.0).at_least_per_second(1));
-        let mut ledger = retry.ledger();
+    fn budget_is_charged_at_decision_time() {
+        let retry = retry().budget(RetryBudgetConfig::ratio(0.0).min_per_second(1));
+        let mut budget = retry.new_budget();
         let mut rng = ChaCha8Rng::seed_from_u64(1);
-        let empty = Decision::GiveUp(Why::BudgetEmpty);
-        for (now, expected) in [(0, after(DELAY)), (900, empty), (1_000, after(DELAY))] {
+        let empty = Decision::GiveUp(GiveUpReason::BudgetExhausted);
+        for (now, expected) in [(0, retry_in(DELAY)), (900, empty), (1_000, retry_in(DELAY))] {
             let failed = FailedAttempt {
                 now: ms(now),
                 ..refused()
             };
-            let decision = retry.decide(&failed, ledger.as_mut(), &mut rng);
+            let decision = retry.decide(&failed, budget.as_mut(), &mut rng);
             assert_eq!(decision, expected, "at {now} ms");
         }
     }
 
     #[test]
-    fn without_a_ledger_no_budget_is_asked() {
-        let retry = retry().budget(Budget::share(0.0).at_least_per_second(0));
+    fn budget_is_skipped_when_none_is_passed() {
+        let retry = retry().budget(RetryBudgetConfig::ratio(0.0).min_per_second(0));
         let mut rng = ChaCha8Rng::seed_from_u64(1);
-        assert_eq!(retry.decide(&refused(), None, &mut rng), after(DELAY));
+        assert_eq!(retry.decide(&refused(), None, &mut rng), retry_in(DELAY));
     }
 
     #[test]
     fn reasons_display_in_lower_case_and_honour_width() {
-        for why in REASONS {
-            assert!(!why.to_string().contains(char::is_uppercase), "{why}");
+        for reason in REASONS {
+            assert!(!reason.to_string().contains(char::is_uppercase), "{reason}");
         }
-        assert_eq!(format!("[{:<13}]", Why::BudgetEmpty), "[budget empty ]");
+        assert_eq!(
+            format!("[{:<13}]", GiveUpReason::BudgetExhausted),
+            "[budget empty ]"
+        );
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::budget::Budget;
+use super::budget::RetryBudgetConfig;
 
 /// How many buckets make a second. The window slides by one of them at a time, so it is at most a
 /// tenth of a second shorter than it says.
@@ -32,69 +32,69 @@ const MILLION: u64 = 1_000_000;
 /// ```
 /// use std::time::Duration;
 ///
-/// use greenroom_resilience::retry::{Budget, Ledger};
+/// use greenroom_resilience::retry::{RetryBudgetConfig, RetryBudget};
 ///
-/// let mut ledger = Ledger::new(Budget::share(0.5).at_least_per_second(0));
+/// let mut ledger = RetryBudget::new(RetryBudgetConfig::ratio(0.5).min_per_second(0));
 /// let now = Duration::from_secs(7);
 /// for _ in 0..4 {
-///     ledger.record_call(now);
+///     ledger.deposit(now);
 /// }
 /// assert!(ledger.try_withdraw(now));
 /// assert!(ledger.try_withdraw(now));
 /// assert!(!ledger.try_withdraw(now), "two repeats are half of four calls");
 /// ```
 #[derive(Clone)]
-pub struct Ledger {
-    millionths: u64,
-    per_second: u64,
+pub struct RetryBudget {
+    ratio_ppm: u64,
+    min_per_second: u64,
     /// The number of the newest bucket, counted from the clock's origin. Never falls.
-    newest: u64,
+    current_index: u64,
     /// Bucket `n` is at `n % BUCKETS`; those that are too old are zero.
     buckets: [Bucket; BUCKETS],
     /// The sum of all buckets.
     calls: u64,
     /// The sum of all buckets.
-    repeats: u64,
+    retries: u64,
 }
 
 /// What began within a tenth of a second. Counts stop at their maximum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Bucket {
     calls: u32,
-    repeats: u32,
+    retries: u32,
 }
 
 impl Bucket {
     const EMPTY: Self = Self {
         calls: 0,
-        repeats: 0,
+        retries: 0,
     };
 }
 
-impl Ledger {
+impl RetryBudget {
     /// A ledger without entries.
     #[must_use]
-    pub fn new(budget: Budget) -> Self {
+    pub fn new(config: RetryBudgetConfig) -> Self {
         Self {
-            millionths: budget.millionths(),
-            per_second: u64::from(budget.per_second),
-            newest: 0,
+            ratio_ppm: config.ratio_ppm(),
+            min_per_second: u64::from(config.min_per_second),
+            current_index: 0,
             buckets: [Bucket::EMPTY; BUCKETS],
             calls: 0,
-            repeats: 0,
+            retries: 0,
         }
     }
 
     /// Grants by another budget from now on. What was recorded and withdrawn counts against it.
-    pub fn set_budget(&mut self, budget: Budget) {
-        self.millionths = budget.millionths();
-        self.per_second = u64::from(budget.per_second);
+    pub fn reconfigure(&mut self, config: RetryBudgetConfig) {
+        self.ratio_ppm = config.ratio_ppm();
+        self.min_per_second = u64::from(config.min_per_second);
     }
 
     /// Records that a call was made: its first attempt, and none of its repeats.
-    pub fn record_call(&mut self, now: Duration) {
+    pub fn deposit(&mut self, now: Duration) {
         self.advance(now);
-        let bucket = &mut self.buckets[slot(self.newest)];
+        let bucket = &mut self.buckets[slot(self.current_index)];
         if let Some(calls) = bucket.calls.checked_add(1) {
             bucket.calls = calls;
             self.calls += 1;
@@ -110,16 +110,16 @@ impl Ledger {
     pub fn try_withdraw(&mut self, now: Duration) -> bool {
         self.advance(now);
         // Neither product overflows: a sum is at most BUCKETS × u32::MAX.
-        let within_share = (self.repeats + 1) * MILLION <= self.calls * self.millionths;
-        if !within_share && self.repeats_of_the_last_second() >= self.per_second {
+        let within_ratio = (self.retries + 1) * MILLION <= self.calls * self.ratio_ppm;
+        if !within_ratio && self.retries_in_last_second() >= self.min_per_second {
             return false;
         }
-        let bucket = &mut self.buckets[slot(self.newest)];
-        let Some(repeats) = bucket.repeats.checked_add(1) else {
+        let bucket = &mut self.buckets[slot(self.current_index)];
+        let Some(retries) = bucket.retries.checked_add(1) else {
             return false;
         };
-        bucket.repeats = repeats;
-        self.repeats += 1;
+        bucket.retries = retries;
+        self.retries += 1;
         self.assert_sums();
         true
     }
@@ -129,17 +129,17 @@ impl Ledger {
     ///
     /// What has left the window counts no more, and nothing is given back for it. Of repeats
     /// withdrawn within the same tenth of a second any one is as good as the other.
-    pub fn give_back(&mut self, withdrawn: Duration) {
-        let first = number(withdrawn).min(self.newest);
-        if self.newest - first >= BUCKETS as u64 {
+    pub fn refund(&mut self, withdrawn_at: Duration) {
+        let first = bucket_index(withdrawn_at).min(self.current_index);
+        if self.current_index - first >= BUCKETS as u64 {
             return;
         }
         // A time that lay before one seen already was booked later than it says.
-        for number in first..=self.newest {
-            let bucket = &mut self.buckets[slot(number)];
-            if bucket.repeats > 0 {
-                bucket.repeats -= 1;
-                self.repeats -= 1;
+        for index in first..=self.current_index {
+            let bucket = &mut self.buckets[slot(index)];
+            if bucket.retries > 0 {
+                bucket.retries -= 1;
+                self.retries -= 1;
                 break;
             }
         }
@@ -150,40 +150,40 @@ impl Ledger {
     #[must_use]
     pub fn available(&mut self, now: Duration) -> u64 {
         self.advance(now);
-        let share = (self.calls * self.millionths / MILLION).saturating_sub(self.repeats);
-        let floor = self
-            .per_second
-            .saturating_sub(self.repeats_of_the_last_second());
+        let by_ratio = (self.calls * self.ratio_ppm / MILLION).saturating_sub(self.retries);
+        let by_minimum = self
+            .min_per_second
+            .saturating_sub(self.retries_in_last_second());
         // Whichever grants a repeat, it counts against both.
-        share.max(floor)
+        by_ratio.max(by_minimum)
     }
 
     /// Whether there were repeats within the window.
-    pub(crate) fn has_repeats(&mut self, now: Duration) -> bool {
+    pub(crate) fn has_retries(&mut self, now: Duration) -> bool {
         self.advance(now);
-        self.repeats > 0
+        self.retries > 0
     }
 
     /// Empties the buckets that leave the window until `now`.
     fn advance(&mut self, now: Duration) {
-        let newest = number(now).max(self.newest);
+        let current_index = bucket_index(now).max(self.current_index);
         // Past a whole window, every bucket is emptied once and none twice.
-        let first = newest
+        let first = current_index
             .saturating_sub(BUCKETS as u64 - 1)
-            .max(self.newest + 1);
-        for number in first..=newest {
-            let bucket = &mut self.buckets[slot(number)];
+            .max(self.current_index + 1);
+        for index in first..=current_index {
+            let bucket = &mut self.buckets[slot(index)];
             self.calls -= u64::from(bucket.calls);
-            self.repeats -= u64::from(bucket.repeats);
+            self.retries -= u64::from(bucket.retries);
             *bucket = Bucket::EMPTY;
         }
-        self.newest = newest;
+        self.current_index = current_index;
     }
 
-    fn repeats_of_the_last_second(&self) -> u64 {
-        let first = self.newest.saturating_sub(BUCKETS_PER_SECOND - 1);
-        (first..=self.newest)
-            .map(|number| u64::from(self.buckets[slot(number)].repeats))
+    fn retries_in_last_second(&self) -> u64 {
+        let first = self.current_index.saturating_sub(BUCKETS_PER_SECOND - 1);
+        (first..=self.current_index)
+            .map(|index| u64::from(self.buckets[slot(index)].retries))
             .sum()
     }
 
@@ -196,34 +196,34 @@ impl Ledger {
                 .sum()
         };
         debug_assert_eq!(self.calls, sum(|bucket| bucket.calls));
-        debug_assert_eq!(self.repeats, sum(|bucket| bucket.repeats));
+        debug_assert_eq!(self.retries, sum(|bucket| bucket.retries));
     }
 }
 
 /// Shows what the window holds as of the last time seen, without the single buckets.
-impl fmt::Debug for Ledger {
+impl fmt::Debug for RetryBudget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Ledger")
             .field("calls", &self.calls)
-            .field("repeats", &self.repeats)
+            .field("repeats", &self.retries)
             .finish_non_exhaustive()
     }
 }
 
 /// The number of the bucket of a time. The last number takes all that is after it, which begins in
 /// some fifty thousand million years.
-fn number(now: Duration) -> u64 {
+fn bucket_index(now: Duration) -> u64 {
     // Below one second, so the division gives less than BUCKETS_PER_SECOND.
-    let within = u64::from(now.subsec_nanos()) * BUCKETS_PER_SECOND / 1_000_000_000;
+    let subsec_index = u64::from(now.subsec_nanos()) * BUCKETS_PER_SECOND / 1_000_000_000;
     now.as_secs()
         .saturating_mul(BUCKETS_PER_SECOND)
-        .saturating_add(within)
+        .saturating_add(subsec_index)
         .min(u64::MAX - 1)
 }
 
-fn slot(number: u64) -> usize {
+fn slot(index: u64) -> usize {
     // Less than BUCKETS, so it fits.
-    (number % BUCKETS as u64) as usize
+    (index % BUCKETS as u64) as usize
 }
 
 #[cfg(test)]
@@ -240,242 +240,243 @@ mod tests {
         Duration::from_secs(secs)
     }
 
-    fn after_calls(budget: Budget, calls: u32, now: Duration) -> Ledger {
-        let mut ledger = Ledger::new(budget);
+    fn budget_with_deposits(config: RetryBudgetConfig, calls: u32, now: Duration) -> RetryBudget {
+        let mut budget = RetryBudget::new(config);
         for _ in 0..calls {
-            ledger.record_call(now);
+            budget.deposit(now);
         }
-        ledger
+        budget
     }
 
     /// How many repeats are granted at once, at most `limit`.
-    fn drain(ledger: &mut Ledger, now: Duration, limit: usize) -> usize {
-        (0..limit).take_while(|_| ledger.try_withdraw(now)).count()
+    fn drain(budget: &mut RetryBudget, now: Duration, limit: usize) -> usize {
+        (0..limit).take_while(|_| budget.try_withdraw(now)).count()
     }
 
-    fn share_alone(share: f64) -> Budget {
-        Budget::share(share).at_least_per_second(0)
-    }
-
-    #[test]
-    fn another_budget_counts_what_was_recorded_and_withdrawn() {
-        let mut ledger = after_calls(share_alone(0.2), 100, secs(3));
-        assert_eq!(drain(&mut ledger, secs(3), 999), 20);
-        ledger.set_budget(share_alone(0.5));
-        assert_eq!(drain(&mut ledger, secs(3), 999), 30);
-        ledger.set_budget(share_alone(0.4));
-        assert_eq!(drain(&mut ledger, secs(3), 999), 0);
+    fn ratio_only(ratio: f64) -> RetryBudgetConfig {
+        RetryBudgetConfig::ratio(ratio).min_per_second(0)
     }
 
     #[test]
-    fn busy_client_repeats_its_share_and_no_more() {
+    fn reconfigure_keeps_deposits_and_withdrawals() {
+        let mut budget = budget_with_deposits(ratio_only(0.2), 100, secs(3));
+        assert_eq!(drain(&mut budget, secs(3), 999), 20);
+        budget.reconfigure(ratio_only(0.5));
+        assert_eq!(drain(&mut budget, secs(3), 999), 30);
+        budget.reconfigure(ratio_only(0.4));
+        assert_eq!(drain(&mut budget, secs(3), 999), 0);
+    }
+
+    #[test]
+    fn retries_are_limited_to_ratio_of_calls() {
         for (calls, granted) in [(0, 0), (4, 0), (5, 1), (9, 1), (10, 2), (1_000, 200)] {
-            let mut ledger = after_calls(share_alone(0.2), calls, secs(3));
-            assert_eq!(drain(&mut ledger, secs(3), 999), granted, "{calls} calls");
+            let mut budget = budget_with_deposits(ratio_only(0.2), calls, secs(3));
+            assert_eq!(drain(&mut budget, secs(3), 999), granted, "{calls} calls");
         }
     }
 
     #[test]
-    fn quiet_client_repeats_so_many_a_second() {
-        let mut ledger = after_calls(Budget::share(0.2), 1, secs(0));
+    fn low_traffic_gets_min_per_second() {
+        let mut budget = budget_with_deposits(RetryBudgetConfig::ratio(0.2), 1, secs(0));
         for second in 0..40 {
-            assert_eq!(drain(&mut ledger, secs(second), 99), 3, "second {second}");
+            assert_eq!(drain(&mut budget, secs(second), 99), 3, "second {second}");
         }
     }
 
     #[test]
-    fn floor_slides_and_does_not_start_anew_at_each_second() {
-        let mut ledger = Ledger::new(Budget::share(0.0));
-        assert_eq!(drain(&mut ledger, ms(900), 99), 3);
-        assert_eq!(drain(&mut ledger, ms(1_000), 99), 0);
-        assert_eq!(drain(&mut ledger, ms(1_899), 99), 0);
-        assert_eq!(drain(&mut ledger, ms(1_900), 99), 3);
+    fn min_per_second_uses_sliding_window() {
+        let mut budget = RetryBudget::new(RetryBudgetConfig::ratio(0.0));
+        assert_eq!(drain(&mut budget, ms(900), 99), 3);
+        assert_eq!(drain(&mut budget, ms(1_000), 99), 0);
+        assert_eq!(drain(&mut budget, ms(1_899), 99), 0);
+        assert_eq!(drain(&mut budget, ms(1_900), 99), 3);
     }
 
     #[test]
-    fn share_and_floor_are_not_added_up() {
-        let mut ledger = after_calls(Budget::share(0.2), 100, secs(5));
-        assert_eq!(drain(&mut ledger, secs(5), 99), 20);
-        let mut ledger = after_calls(Budget::share(0.2), 10, secs(5));
-        assert_eq!(drain(&mut ledger, secs(5), 99), 3);
+    fn ratio_and_minimum_are_not_additive() {
+        let mut budget = budget_with_deposits(RetryBudgetConfig::ratio(0.2), 100, secs(5));
+        assert_eq!(drain(&mut budget, secs(5), 99), 20);
+        let mut budget = budget_with_deposits(RetryBudgetConfig::ratio(0.2), 10, secs(5));
+        assert_eq!(drain(&mut budget, secs(5), 99), 3);
     }
 
     #[test]
-    fn floor_is_there_after_the_share_is_used_up() {
-        let mut ledger = after_calls(Budget::share(0.2), 100, secs(5));
-        assert_eq!(drain(&mut ledger, secs(5), 99), 20);
-        assert_eq!(drain(&mut ledger, secs(6), 99), 3);
+    fn minimum_applies_after_ratio_is_exhausted() {
+        let mut budget = budget_with_deposits(RetryBudgetConfig::ratio(0.2), 100, secs(5));
+        assert_eq!(drain(&mut budget, secs(5), 99), 20);
+        assert_eq!(drain(&mut budget, secs(6), 99), 3);
     }
 
     #[test]
-    fn calls_and_repeats_leave_the_window_after_ten_seconds() {
-        let mut ledger = after_calls(share_alone(1.0), 2, ms(50));
-        assert!(ledger.try_withdraw(ms(9_999)));
+    fn calls_and_retries_expire_after_ten_seconds() {
+        let mut budget = budget_with_deposits(ratio_only(1.0), 2, ms(50));
+        assert!(budget.try_withdraw(ms(9_999)));
         assert!(
-            !ledger.clone().try_withdraw(ms(10_000)),
+            !budget.clone().try_withdraw(ms(10_000)),
             "the calls are gone"
         );
         for _ in 0..2 {
-            ledger.record_call(ms(19_800));
+            budget.deposit(ms(19_800));
         }
-        assert_eq!(drain(&mut ledger.clone(), ms(19_899), 99), 1);
-        assert_eq!(drain(&mut ledger, ms(19_900), 99), 2, "the repeat is gone");
+        assert_eq!(drain(&mut budget.clone(), ms(19_899), 99), 1);
+        assert_eq!(drain(&mut budget, ms(19_900), 99), 2, "the repeat is gone");
     }
 
     #[test]
-    fn refused_withdrawal_changes_nothing() {
-        let mut ledger = after_calls(share_alone(0.5), 3, secs(1));
-        assert_eq!(drain(&mut ledger, secs(1), 99), 1);
+    fn failed_withdrawal_changes_nothing() {
+        let mut budget = budget_with_deposits(ratio_only(0.5), 3, secs(1));
+        assert_eq!(drain(&mut budget, secs(1), 99), 1);
         for _ in 0..50 {
-            assert!(!ledger.try_withdraw(secs(1)));
+            assert!(!budget.try_withdraw(secs(1)));
         }
-        ledger.record_call(secs(1));
-        assert!(ledger.try_withdraw(secs(1)));
+        budget.deposit(secs(1));
+        assert!(budget.try_withdraw(secs(1)));
     }
 
     #[test]
-    fn what_is_given_back_can_be_withdrawn_again() {
-        let mut ledger = Ledger::new(Budget::share(0.0));
-        assert_eq!(drain(&mut ledger, secs(1), 99), 3);
-        ledger.give_back(secs(1));
-        assert_eq!(drain(&mut ledger, ms(1_500), 99), 1);
+    fn refunded_retry_can_be_withdrawn_again() {
+        let mut budget = RetryBudget::new(RetryBudgetConfig::ratio(0.0));
+        assert_eq!(drain(&mut budget, secs(1), 99), 3);
+        budget.refund(secs(1));
+        assert_eq!(drain(&mut budget, ms(1_500), 99), 1);
     }
 
     #[test]
-    fn what_has_left_the_window_gives_nothing_back() {
-        let mut ledger = after_calls(share_alone(1.0), 1, secs(1));
-        assert!(ledger.try_withdraw(secs(1)));
-        ledger.record_call(secs(11));
-        assert!(ledger.try_withdraw(secs(11)));
-        ledger.give_back(secs(1));
-        assert!(!ledger.try_withdraw(secs(11)));
+    fn refund_of_expired_withdrawal_is_ignored() {
+        let mut budget = budget_with_deposits(ratio_only(1.0), 1, secs(1));
+        assert!(budget.try_withdraw(secs(1)));
+        budget.deposit(secs(11));
+        assert!(budget.try_withdraw(secs(11)));
+        budget.refund(secs(1));
+        assert!(!budget.try_withdraw(secs(11)));
     }
 
     #[test]
-    fn giving_back_what_was_not_withdrawn_grants_nothing() {
-        let mut ledger = after_calls(share_alone(1.0), 1, secs(1));
-        ledger.give_back(secs(1));
-        ledger.give_back(Duration::MAX);
-        assert_eq!(drain(&mut ledger, secs(1), 99), 1);
+    fn refund_without_withdrawal_is_ignored() {
+        let mut budget = budget_with_deposits(ratio_only(1.0), 1, secs(1));
+        budget.refund(secs(1));
+        budget.refund(Duration::MAX);
+        assert_eq!(drain(&mut budget, secs(1), 99), 1);
     }
 
     #[test]
-    fn withdrawal_of_a_clock_that_went_back_can_be_given_back() {
-        let mut ledger = after_calls(share_alone(1.0), 1, secs(5));
-        assert!(ledger.try_withdraw(secs(2)));
-        ledger.give_back(secs(2));
-        assert!(ledger.try_withdraw(secs(5)));
+    fn withdrawal_with_stale_timestamp_can_be_refunded() {
+        let mut budget = budget_with_deposits(ratio_only(1.0), 1, secs(5));
+        assert!(budget.try_withdraw(secs(2)));
+        budget.refund(secs(2));
+        assert!(budget.try_withdraw(secs(5)));
     }
 
     #[test]
-    fn clock_that_stands_still_neither_frees_nor_loses() {
-        let mut ledger = after_calls(Budget::share(0.2), 100_000, Duration::ZERO);
-        assert_eq!(drain(&mut ledger, Duration::ZERO, 1_000_000), 20_000);
+    fn stalled_clock_keeps_exact_balance() {
+        let mut budget =
+            budget_with_deposits(RetryBudgetConfig::ratio(0.2), 100_000, Duration::ZERO);
+        assert_eq!(drain(&mut budget, Duration::ZERO, 1_000_000), 20_000);
     }
 
     #[test]
-    fn clock_that_goes_back_counts_as_the_latest_seen() {
-        let mut ledger = after_calls(share_alone(0.2), 5, secs(100));
-        assert!(ledger.try_withdraw(secs(1)));
+    fn backward_clock_is_clamped_to_latest() {
+        let mut budget = budget_with_deposits(ratio_only(0.2), 5, secs(100));
+        assert!(budget.try_withdraw(secs(1)));
         assert!(
-            !ledger.try_withdraw(secs(100)),
+            !budget.try_withdraw(secs(100)),
             "booked at 100 s and not at 1 s"
         );
         for _ in 0..5 {
-            ledger.record_call(Duration::ZERO);
+            budget.deposit(Duration::ZERO);
         }
-        assert!(ledger.try_withdraw(secs(109)));
+        assert!(budget.try_withdraw(secs(109)));
     }
 
     #[test]
-    fn clock_that_jumps_by_years_begins_a_new_window() {
+    fn large_clock_jump_clears_window() {
         let year = secs(365 * 24 * 60 * 60);
         for jump in [secs(10), secs(11), year, 1_000 * year, Duration::MAX] {
-            let mut ledger = after_calls(share_alone(1.0), 7, ms(10));
-            assert_eq!(drain(&mut ledger, ms(10), 3), 3);
-            assert!(!ledger.try_withdraw(jump), "jump of {jump:?}");
-            ledger.record_call(jump);
-            assert_eq!(drain(&mut ledger, jump, 99), 1, "jump of {jump:?}");
-            ledger.give_back(jump);
-            assert_eq!(drain(&mut ledger, jump, 99), 1, "jump of {jump:?}");
+            let mut budget = budget_with_deposits(ratio_only(1.0), 7, ms(10));
+            assert_eq!(drain(&mut budget, ms(10), 3), 3);
+            assert!(!budget.try_withdraw(jump), "jump of {jump:?}");
+            budget.deposit(jump);
+            assert_eq!(drain(&mut budget, jump, 99), 1, "jump of {jump:?}");
+            budget.refund(jump);
+            assert_eq!(drain(&mut budget, jump, 99), 1, "jump of {jump:?}");
         }
     }
 
     #[test]
-    fn full_bucket_refuses_and_keeps_the_sums() {
-        let mut ledger = Ledger::new(Budget::share(1.0));
+    fn saturated_bucket_rejects_and_keeps_totals_consistent() {
+        let mut budget = RetryBudget::new(RetryBudgetConfig::ratio(1.0));
         let full = u32::MAX;
-        for bucket in &mut ledger.buckets[..2] {
+        for bucket in &mut budget.buckets[..2] {
             bucket.calls = full;
         }
-        ledger.buckets[1].repeats = full;
-        ledger.newest = 1;
-        (ledger.calls, ledger.repeats) = (2 * u64::from(full), u64::from(full));
-        ledger.record_call(ms(100));
-        assert!(!ledger.try_withdraw(ms(100)));
-        assert!(ledger.try_withdraw(ms(200)), "the next bucket has room");
-        ledger.record_call(secs(20));
-        assert_eq!((ledger.calls, ledger.repeats), (1, 0));
+        budget.buckets[1].retries = full;
+        budget.current_index = 1;
+        (budget.calls, budget.retries) = (2 * u64::from(full), u64::from(full));
+        budget.deposit(ms(100));
+        assert!(!budget.try_withdraw(ms(100)));
+        assert!(budget.try_withdraw(ms(200)), "the next bucket has room");
+        budget.deposit(secs(20));
+        assert_eq!((budget.calls, budget.retries), (1, 0));
     }
 
     #[test]
     fn largest_counts_do_not_overflow() {
-        let mut ledger = Ledger::new(Budget::share(1.0).at_least_per_second(u32::MAX));
+        let mut budget = RetryBudget::new(RetryBudgetConfig::ratio(1.0).min_per_second(u32::MAX));
         let full = u32::MAX;
-        ledger.buckets = [Bucket {
+        budget.buckets = [Bucket {
             calls: full,
-            repeats: full,
+            retries: full,
         }; BUCKETS];
         let sum = BUCKETS as u64 * u64::from(full);
-        (ledger.calls, ledger.repeats, ledger.newest) = (sum, sum, 99);
-        assert!(!ledger.try_withdraw(ms(9_900)));
+        (budget.calls, budget.retries, budget.current_index) = (sum, sum, 99);
+        assert!(!budget.try_withdraw(ms(9_900)));
     }
 
     #[test]
     fn debug_output_shows_the_sums() {
-        let ledger = after_calls(Budget::default(), 2, secs(1));
-        assert_eq!(format!("{ledger:?}"), "Ledger { calls: 2, repeats: 0, .. }");
+        let budget = budget_with_deposits(RetryBudgetConfig::default(), 2, secs(1));
+        assert_eq!(format!("{budget:?}"), "Ledger { calls: 2, repeats: 0, .. }");
     }
 
     /// The definition: a list of instants, in nanoseconds, that is searched through each time.
     #[derive(Clone)]
-    struct Naive {
-        budget: Budget,
-        latest: u128,
+    struct Model {
+        config: RetryBudgetConfig,
+        last_now: u128,
         calls: Vec<u128>,
-        repeats: Vec<u128>,
+        retries: Vec<u128>,
     }
 
     const TENTH: u128 = 100_000_000;
 
-    impl Naive {
-        fn new(budget: Budget) -> Self {
+    impl Model {
+        fn new(config: RetryBudgetConfig) -> Self {
             Self {
-                budget,
-                latest: 0,
+                config,
+                last_now: 0,
                 calls: Vec::new(),
-                repeats: Vec::new(),
+                retries: Vec::new(),
             }
         }
 
-        fn see(&mut self, now: Duration) -> u128 {
-            self.latest = self.latest.max(now.as_nanos());
-            self.latest
+        fn advance_clock(&mut self, now: Duration) -> u128 {
+            self.last_now = self.last_now.max(now.as_nanos());
+            self.last_now
         }
 
         /// How many lie within so many tenths of a second, of which the latest is the last.
-        fn within(&self, instants: &[u128], tenths: u128) -> u128 {
-            let recent = |at: &&u128| **at / TENTH + tenths > self.latest / TENTH;
+        fn count_within(&self, instants: &[u128], tenths: u128) -> u128 {
+            let recent = |at: &&u128| **at / TENTH + tenths > self.last_now / TENTH;
             instants.iter().filter(recent).count() as u128
         }
 
         fn try_withdraw(&mut self, now: Duration) -> bool {
-            let now = self.see(now);
-            let allowed = self.within(&self.calls, 100) * u128::from(self.budget.millionths());
-            let granted = (self.within(&self.repeats, 100) + 1) * 1_000_000 <= allowed
-                || self.within(&self.repeats, 10) < u128::from(self.budget.per_second);
+            let now = self.advance_clock(now);
+            let allowed = self.count_within(&self.calls, 100) * u128::from(self.config.ratio_ppm());
+            let granted = (self.count_within(&self.retries, 100) + 1) * 1_000_000 <= allowed
+                || self.count_within(&self.retries, 10) < u128::from(self.config.min_per_second);
             if granted {
-                self.repeats.push(now);
+                self.retries.push(now);
             }
             granted
         }
@@ -483,62 +484,62 @@ mod tests {
 
     #[derive(Debug, Clone, Copy)]
     enum Step {
-        Call,
+        Deposit,
         Withdraw,
         /// Gives back one of the withdrawals, by its place in the list.
-        GiveBack(usize),
+        Refund(usize),
         Forward(u64),
         Back(u64),
     }
 
     /// The machine and its definition, taking the same steps.
     #[derive(Clone)]
-    struct Both {
-        ledger: Ledger,
-        naive: Naive,
+    struct Harness {
+        budget: RetryBudget,
+        model: Model,
         now: Duration,
     }
 
-    impl Both {
-        fn new(budget: Budget) -> Self {
+    impl Harness {
+        fn new(config: RetryBudgetConfig) -> Self {
             Self {
-                ledger: Ledger::new(budget),
-                naive: Naive::new(budget),
+                budget: RetryBudget::new(config),
+                model: Model::new(config),
                 now: Duration::ZERO,
             }
         }
 
-        fn take(&mut self, step: Step) {
-            let (ledger, naive) = (&mut self.ledger, &mut self.naive);
+        fn apply(&mut self, step: Step) {
+            let (budget, model) = (&mut self.budget, &mut self.model);
             match step {
-                Step::Call => {
-                    ledger.record_call(self.now);
-                    let seen = naive.see(self.now);
-                    naive.calls.push(seen);
+                Step::Deposit => {
+                    budget.deposit(self.now);
+                    let clamped = model.advance_clock(self.now);
+                    model.calls.push(clamped);
                 }
                 Step::Withdraw => {
-                    assert_eq!(ledger.try_withdraw(self.now), naive.try_withdraw(self.now));
+                    assert_eq!(budget.try_withdraw(self.now), model.try_withdraw(self.now));
                 }
-                Step::GiveBack(index) if !naive.repeats.is_empty() => {
-                    let index = index % naive.repeats.len();
-                    let at = naive.repeats.remove(index);
-                    ledger.give_back(Duration::from_nanos(at as u64));
+                Step::Refund(index) if !model.retries.is_empty() => {
+                    let index = index % model.retries.len();
+                    let at = model.retries.remove(index);
+                    budget.refund(Duration::from_nanos(at as u64));
                 }
-                Step::GiveBack(_) => {}
+                Step::Refund(_) => {}
                 Step::Forward(millis) => self.now += ms(millis),
                 Step::Back(millis) => self.now = self.now.saturating_sub(ms(millis)),
             }
-            let within = |instants| naive.within(instants, 100);
-            assert_eq!(u128::from(ledger.calls), within(&naive.calls));
-            assert_eq!(u128::from(ledger.repeats), within(&naive.repeats));
+            let in_window = |instants| model.count_within(instants, 100);
+            assert_eq!(u128::from(budget.calls), in_window(&model.calls));
+            assert_eq!(u128::from(budget.retries), in_window(&model.retries));
         }
 
         /// Follows all runs of so many steps from here, and counts them.
         fn explore(&self, depth: usize) -> usize {
             const STEPS: [Step; 6] = [
-                Step::Call,
+                Step::Deposit,
                 Step::Withdraw,
-                Step::GiveBack(0),
+                Step::Refund(0),
                 Step::Forward(100),
                 Step::Forward(900),
                 Step::Forward(9_000),
@@ -548,7 +549,7 @@ mod tests {
             }
             let next = STEPS.map(|step| {
                 let mut next = self.clone();
-                next.take(step);
+                next.apply(step);
                 next.explore(depth - 1)
             });
             next.into_iter().sum()
@@ -556,18 +557,18 @@ mod tests {
     }
 
     #[test]
-    fn every_short_run_agrees_with_a_list_of_instants() {
-        for (share, floor) in [(0.5, 0), (0.0, 1), (1.0, 1)] {
-            let budget = Budget::share(share).at_least_per_second(floor);
-            assert_eq!(Both::new(budget).explore(6), 46_656);
+    fn all_short_sequences_match_model() {
+        for (ratio, min_per_second) in [(0.5, 0), (0.0, 1), (1.0, 1)] {
+            let config = RetryBudgetConfig::ratio(ratio).min_per_second(min_per_second);
+            assert_eq!(Harness::new(config).explore(6), 46_656);
         }
     }
 
     fn any_step() -> impl Strategy<Value = Step> {
         prop_oneof![
-            4 => Just(Step::Call),
+            4 => Just(Step::Deposit),
             4 => Just(Step::Withdraw),
-            1 => any::<usize>().prop_map(Step::GiveBack),
+            1 => any::<usize>().prop_map(Step::Refund),
             3 => (0_u64..700).prop_map(Step::Forward),
             1 => (700_u64..15_000).prop_map(Step::Forward),
             1 => (0_u64..3_000).prop_map(Step::Back),
@@ -576,61 +577,61 @@ mod tests {
 
     proptest! {
         #[test]
-        fn ledger_agrees_with_a_list_of_instants(
-            share in prop_oneof![Just(0.0), Just(0.2), 0.0..1.0, Just(1.0)],
-            floor in 0_u32..5,
+        fn random_sequences_match_model(
+            ratio in prop_oneof![Just(0.0), Just(0.2), 0.0..1.0, Just(1.0)],
+            min_per_second in 0_u32..5,
             steps in prop::collection::vec(any_step(), 0..400),
         ) {
-            let budget = Budget::share(share).at_least_per_second(floor);
-            let mut both = Both::new(budget);
+            let config = RetryBudgetConfig::ratio(ratio).min_per_second(min_per_second);
+            let mut harness = Harness::new(config);
             for step in steps {
-                both.take(step);
+                harness.apply(step);
             }
-            let Both { mut ledger, now, .. } = both;
-            let available = ledger.available(now);
-            let withdrawn = (0..).take_while(|_| ledger.try_withdraw(now)).count();
+            let Harness { mut budget, now, .. } = harness;
+            let available = budget.available(now);
+            let withdrawn = (0..).take_while(|_| budget.try_withdraw(now)).count();
             prop_assert_eq!(available, withdrawn as u64);
         }
 
         #[test]
-        fn repeats_of_a_second_stay_within_share_or_floor(
-            floor in 0_u32..5,
+        fn retries_stay_within_ratio_or_minimum(
+            min_per_second in 0_u32..5,
             steps in prop::collection::vec((0_u64..400, 0_u32..8, 0_u32..8), 1..200),
         ) {
-            let budget = Budget::share(0.2).at_least_per_second(floor);
-            let mut ledger = Ledger::new(budget);
-            let (mut now, mut calls, mut repeats) = (secs(20), Vec::new(), Vec::new());
-            for (pause, called, asked) in steps {
-                now += ms(pause);
-                for _ in 0..called {
-                    ledger.record_call(now);
+            let config = RetryBudgetConfig::ratio(0.2).min_per_second(min_per_second);
+            let mut budget = RetryBudget::new(config);
+            let (mut now, mut calls, mut retries) = (secs(20), Vec::new(), Vec::new());
+            for (gap, deposits, withdrawals) in steps {
+                now += ms(gap);
+                for _ in 0..deposits {
+                    budget.deposit(now);
                     calls.push(now);
                 }
-                for _ in 0..asked {
-                    if ledger.try_withdraw(now) {
-                        repeats.push(now);
+                for _ in 0..withdrawals {
+                    if budget.try_withdraw(now) {
+                        retries.push(now);
                         // On the exact times: the window is shorter than 10 s, so calls are those
                         // of 10 s at most; of repeats a tenth of a second may be forgotten.
-                        let since = |list: &[Duration], window| {
+                        let count_since = |list: &[Duration], window| {
                             list.iter().filter(|at| now - **at < window).count() as u32
                         };
-                        let share = since(&repeats, ms(9_900)) * 5 <= since(&calls, secs(10));
-                        prop_assert!(share || since(&repeats, ms(900)) <= floor);
+                        let within_ratio = count_since(&retries, ms(9_900)) * 5 <= count_since(&calls, secs(10));
+                        prop_assert!(within_ratio || count_since(&retries, ms(900)) <= min_per_second);
                     }
                 }
             }
         }
 
         #[test]
-        fn no_time_panics(
+        fn arbitrary_timestamps_do_not_panic(
             times in prop::collection::vec((any::<u64>(), 0_u32..64, 0_u32..1_000_000_000), 0..40),
         ) {
-            let mut ledger = Ledger::new(Budget::default());
+            let mut budget = RetryBudget::new(RetryBudgetConfig::default());
             for (secs, shift, nanos) in times {
                 let now = Duration::new(secs >> shift, nanos);
-                ledger.record_call(now);
-                let _ = ledger.try_withdraw(now);
-                ledger.give_back(now);
+                budget.deposit(now);
+                let _ = budget.try_withdraw(now);
+                budget.refund(now);
             }
         }
     }

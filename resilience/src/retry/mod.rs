@@ -4,17 +4,17 @@
 
 mod budget;
 mod check;
+mod config;
 mod decision;
 mod ledger;
-mod settings;
-mod shell;
+mod retrier;
 
-pub use budget::Budget;
-pub use check::RetryError;
-pub use decision::{Decision, FailedAttempt, Why};
-pub use ledger::Ledger;
-pub use settings::Retry;
-pub(crate) use shell::Repeater;
+pub use budget::RetryBudgetConfig;
+pub use check::RetryConfigError;
+pub use config::RetryConfig;
+pub use decision::{Decision, FailedAttempt, GiveUpReason};
+pub use ledger::RetryBudget;
+pub(crate) use retrier::Retrier;
 
 #[cfg(test)]
 #[cfg(not(greenroom_loom))]

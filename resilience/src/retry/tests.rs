@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 
-use super::{Budget, Decision, FailedAttempt, Ledger, Retry};
+use super::{Decision, FailedAttempt, RetryBudget, RetryBudgetConfig, RetryConfig};
 use crate::backoff::{Backoff, Jitter};
 use crate::outcome::Outcome;
 
@@ -31,24 +31,24 @@ prop_compose! {
     /// Any policy that can be written down, sensible or not.
     fn any_retry()(
         (a, b) in (any_duration(), any_duration()),
-        shape in 0..3,
+        schedule in 0..3,
         jitter in prop::sample::select(&JITTERS),
         attempts in prop_oneof![4 => 0_u32..8, 1 => Just(u32::MAX)],
         max_elapsed in prop::option::of(any_duration()),
-        cap in any_duration(),
-        share in prop_oneof![Just(0.2), any::<f64>()],
-        floor in 0_u32..4,
-    ) -> Retry {
-        let backoff = match shape {
+        max_retry_after in any_duration(),
+        ratio in prop_oneof![Just(0.2), any::<f64>()],
+        min_per_second in 0_u32..4,
+    ) -> RetryConfig {
+        let backoff = match schedule {
             0 => Backoff::exponential(a..=b),
             1 => Backoff::fibonacci(a..=b),
             _ => Backoff::constant(a),
         };
-        let retry = Retry::backoff(backoff)
+        let retry = RetryConfig::backoff(backoff)
             .jitter(jitter)
-            .attempts(attempts)
-            .retry_after_max(cap)
-            .budget(Budget::share(share).at_least_per_second(floor));
+            .max_attempts(attempts)
+            .max_retry_after(max_retry_after)
+            .budget(RetryBudgetConfig::ratio(ratio).min_per_second(min_per_second));
         match max_elapsed {
             Some(max) => retry.max_elapsed(max),
             None => retry,
@@ -60,7 +60,7 @@ prop_compose! {
     fn any_failure()(
         number in prop_oneof![8 => 0_u32..8, 1 => any::<u32>()],
         outcome in prop::sample::select(&OUTCOMES),
-        (idempotent, own_rejection) in any::<(bool, bool)>(),
+        (idempotent, rejected_by_pipeline) in any::<(bool, bool)>(),
         retry_after in prop::option::of(any_duration()),
         elapsed in any_duration(),
         remaining in prop::option::of(any_duration()),
@@ -71,7 +71,7 @@ prop_compose! {
             number,
             outcome,
             idempotent,
-            own_rejection,
+            rejected_by_pipeline,
             retry_after,
             elapsed,
             remaining,
@@ -82,12 +82,12 @@ prop_compose! {
 }
 
 /// What the ledger holds, as far as it can be seen.
-fn shown(ledger: Option<&Ledger>) -> String {
-    format!("{ledger:?}")
+fn debug_string(budget: Option<&RetryBudget>) -> String {
+    format!("{budget:?}")
 }
 
 /// The delays of one call all of whose attempts are refused and take no time.
-fn delays(retry: &Retry, rng: &mut ChaCha8Rng) -> Vec<Duration> {
+fn delays(retry: &RetryConfig, rng: &mut ChaCha8Rng) -> Vec<Duration> {
     let mut delays = Vec::new();
     for number in 1.. {
         let failed = FailedAttempt {
@@ -95,7 +95,7 @@ fn delays(retry: &Retry, rng: &mut ChaCha8Rng) -> Vec<Duration> {
             ..FailedAttempt::new(number, Outcome::Refused)
         };
         match retry.decide(&failed, None, rng) {
-            Decision::Retry { after } => delays.push(after),
+            Decision::Retry { delay: after } => delays.push(after),
             Decision::GiveUp(_) => break,
         }
     }
@@ -103,14 +103,14 @@ fn delays(retry: &Retry, rng: &mut ChaCha8Rng) -> Vec<Duration> {
 }
 
 #[test]
-fn calls_with_generators_of_different_seeds_part() {
+fn different_seeds_give_different_delays() {
     let range = Duration::from_millis(50)..=Duration::from_secs(1);
     for jitter in [Jitter::Full, Jitter::Equal, Jitter::Decorrelated] {
-        let retry = Retry::exponential(range.clone()).jitter(jitter);
-        let of_seed = |seed| delays(&retry, &mut ChaCha8Rng::seed_from_u64(seed));
-        let all: Vec<_> = (0..50).map(of_seed).collect();
-        for (place, one) in all.iter().enumerate() {
-            assert!(!all[..place].contains(one), "{jitter:?}: {one:?} twice");
+        let retry = RetryConfig::exponential(range.clone()).jitter(jitter);
+        let delays_for_seed = |seed| delays(&retry, &mut ChaCha8Rng::seed_from_u64(seed));
+        let runs: Vec<_> = (0..50).map(delays_for_seed).collect();
+        for (index, run) in runs.iter().enumerate() {
+            assert!(!runs[..index].contains(run), "{jitter:?}: {run:?} twice");
         }
     }
 }
@@ -118,24 +118,24 @@ fn calls_with_generators_of_different_seeds_part() {
 /// A policy that is cloned for each call and brings its generator along, as tower's maker of
 /// backoffs does, gives every call the same delays.
 #[test]
-fn calls_by_clones_of_one_policy_draw_different_delays() {
-    let retry = Retry::exponential(Duration::from_millis(50)..=Duration::from_secs(1));
+fn cloned_configs_sharing_rng_give_different_delays() {
+    let retry = RetryConfig::exponential(Duration::from_millis(50)..=Duration::from_secs(1));
     let mut rng = ChaCha8Rng::seed_from_u64(7);
-    let all: Vec<_> = (0..50).map(|_| delays(&retry.clone(), &mut rng)).collect();
-    for (place, one) in all.iter().enumerate() {
-        assert!(!all[..place].contains(one), "{one:?} twice");
+    let runs: Vec<_> = (0..50).map(|_| delays(&retry.clone(), &mut rng)).collect();
+    for (index, run) in runs.iter().enumerate() {
+        assert!(!runs[..index].contains(run), "{run:?} twice");
     }
 }
 
 #[test]
-fn service_that_is_down_gets_a_fifth_more_and_not_thrice_the_load() {
-    let retry = Retry::constant(Duration::ZERO);
+fn budget_limits_extra_load_to_20_percent_during_outage() {
+    let retry = RetryConfig::constant(Duration::ZERO);
     let mut rng = ChaCha8Rng::seed_from_u64(7);
-    let mut ledger = retry.ledger().expect("there is a budget by default");
+    let mut budget = retry.new_budget().expect("there is a budget by default");
     let (mut calls, mut attempts) = (0_u32, 0_u32);
     for millis in 0..60_000 {
         let now = Duration::from_millis(millis);
-        ledger.record_call(now);
+        budget.deposit(now);
         calls += 1;
         for number in 1.. {
             attempts += 1;
@@ -143,7 +143,7 @@ fn service_that_is_down_gets_a_fifth_more_and_not_thrice_the_load() {
                 now,
                 ..FailedAttempt::new(number, Outcome::Refused)
             };
-            let decision = retry.decide(&failed, Some(&mut ledger), &mut rng);
+            let decision = retry.decide(&failed, Some(&mut budget), &mut rng);
             if matches!(decision, Decision::GiveUp(_)) {
                 break;
             }
@@ -157,52 +157,52 @@ fn service_that_is_down_gets_a_fifth_more_and_not_thrice_the_load() {
 
 proptest! {
     #[test]
-    fn repeat_keeps_to_every_bound(
+    fn retry_decision_respects_all_limits(
         retry in any_retry(),
         failed in any_failure(),
         seed in any::<u64>(),
     ) {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
-        if let Decision::Retry { after } = retry.decide(&failed, None, &mut rng) {
-            prop_assert!(failed.number < retry.attempts);
-            prop_assert!(failed.remaining.is_none_or(|remaining| after < remaining));
-            let begin = failed.elapsed.saturating_add(after);
-            prop_assert!(retry.max_elapsed.is_none_or(|max| begin < max));
-            let asked = failed.retry_after.unwrap_or_default();
-            prop_assert!(after >= asked.min(retry.retry_after_max));
+        if let Decision::Retry { delay } = retry.decide(&failed, None, &mut rng) {
+            prop_assert!(failed.number < retry.max_attempts);
+            prop_assert!(failed.remaining.is_none_or(|remaining| delay < remaining));
+            let start = failed.elapsed.saturating_add(delay);
+            prop_assert!(retry.max_elapsed.is_none_or(|max| start < max));
+            let requested = failed.retry_after.unwrap_or_default();
+            prop_assert!(delay >= requested.min(retry.max_retry_after));
             prop_assert!(failed.outcome != Outcome::Done);
             prop_assert!(failed.outcome == Outcome::Refused || failed.idempotent);
-            if failed.own_rejection {
-                prop_assert!(failed.retry_after.is_some() && after >= asked);
+            if failed.rejected_by_pipeline {
+                prop_assert!(failed.retry_after.is_some() && delay >= requested);
             }
         }
     }
 
     #[test]
-    fn ledger_is_charged_once_for_a_repeat_and_never_for_giving_up(
+    fn budget_is_charged_once_per_retry_and_never_on_give_up(
         retry in any_retry(),
         failed in any_failure(),
         calls in 0..20,
         seed in any::<u64>(),
     ) {
-        let mut ledger = retry.ledger();
-        if let Some(ledger) = &mut ledger {
-            (0..calls).for_each(|_| ledger.record_call(failed.now));
+        let mut budget = retry.new_budget();
+        if let Some(budget) = &mut budget {
+            (0..calls).for_each(|_| budget.deposit(failed.now));
         }
-        let mut expected = ledger.clone();
+        let mut expected = budget.clone();
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
-        let decision = retry.decide(&failed, ledger.as_mut(), &mut rng);
+        let decision = retry.decide(&failed, budget.as_mut(), &mut rng);
         if let (Decision::Retry { .. }, Some(expected)) = (decision, &mut expected) {
             prop_assert!(expected.try_withdraw(failed.now));
         }
-        prop_assert_eq!(shown(ledger.as_ref()), shown(expected.as_ref()));
+        prop_assert_eq!(debug_string(budget.as_ref()), debug_string(expected.as_ref()));
     }
 
     #[test]
     fn call_ends_before_its_deadline_and_within_its_attempts(
         retry in any_retry(),
         deadline in any_duration(),
-        took in 1_u64..400,
+        latency_ms in 1_u64..400,
         seed in any::<u64>(),
     ) {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
@@ -212,7 +212,7 @@ proptest! {
             prop_assert!(attempts == 0 || now < deadline, "attempt at {:?}", now);
             prop_assert!(attempts == 0 || retry.max_elapsed.is_none_or(|max| now < max));
             attempts += 1;
-            now = now.saturating_add(Duration::from_millis(took));
+            now = now.saturating_add(Duration::from_millis(latency_ms));
             let failed = FailedAttempt {
                 elapsed: now,
                 remaining: Some(deadline.saturating_sub(now)),
@@ -221,26 +221,26 @@ proptest! {
                 ..FailedAttempt::new(attempts, Outcome::Refused)
             };
             match retry.decide(&failed, None, &mut rng) {
-                Decision::Retry { after } => {
-                    now = now.saturating_add(after);
-                    previous_delay = Some(after);
+                Decision::Retry { delay } => {
+                    now = now.saturating_add(delay);
+                    previous_delay = Some(delay);
                 }
                 Decision::GiveUp(_) => break,
             }
         }
-        prop_assert!(attempts <= retry.attempts.max(1));
+        prop_assert!(attempts <= retry.max_attempts.max(1));
     }
 
     #[test]
-    fn the_same_seed_gives_the_same_decisions(
+    fn same_seed_gives_same_decisions(
         retry in any_retry(),
         failures in prop::collection::vec(any_failure(), 0..20),
         seed in any::<u64>(),
     ) {
         let run = || {
             let mut rng = ChaCha8Rng::seed_from_u64(seed);
-            let mut ledger = retry.ledger();
-            let decide = |failed| retry.decide(failed, ledger.as_mut(), &mut rng);
+            let mut budget = retry.new_budget();
+            let decide = |failed| retry.decide(failed, budget.as_mut(), &mut rng);
             failures.iter().map(decide).collect::<Vec<_>>()
         };
         prop_assert_eq!(run(), run());

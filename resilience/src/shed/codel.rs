@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::criticality::Criticality;
-use super::queue_time::QueueTime;
+use super::queue_time::CodelConfig;
 
 /// Controlled delay: tells a queue that has to be shortened from one that only takes up a burst, by
 /// the time for which calls waited in it.
@@ -28,10 +28,10 @@ use super::queue_time::QueueTime;
 /// use std::time::Duration;
 ///
 /// use greenroom_resilience::Criticality;
-/// use greenroom_resilience::shed::{Codel, QueueTime};
+/// use greenroom_resilience::shed::{Codel, CodelConfig};
 ///
 /// let ms = Duration::from_millis;
-/// let mut codel = Codel::new(QueueTime::target(ms(5)).interval(ms(100)));
+/// let mut codel = Codel::new(CodelConfig::target(ms(5)).interval(ms(100)));
 /// // Calls are taken out every 10 ms, and have waited 20 ms each.
 /// let served = (0..=11).map(|call| codel.admit(ms(20), Criticality::Critical, ms(call * 10)));
 /// let served: Vec<bool> = served.collect();
@@ -39,11 +39,11 @@ use super::queue_time::QueueTime;
 /// ```
 #[derive(Debug, Clone)]
 pub struct Codel {
-    settings: QueueTime,
+    config: CodelConfig,
     /// When the last call was taken out.
-    latest: Option<Duration>,
+    last_dequeue_at: Option<Duration>,
     /// Since when every call had waited longer than the target.
-    above_since: Option<Duration>,
+    above_target_since: Option<Duration>,
     overloaded: bool,
 }
 
@@ -51,20 +51,20 @@ impl Codel {
     /// The machine for a queue that is empty. The settings must have been
     /// [checked](QueueTime::check).
     #[must_use]
-    pub fn new(settings: QueueTime) -> Self {
-        debug_assert_eq!(settings.check(), Ok(()), "settings are checked first");
+    pub fn new(config: CodelConfig) -> Self {
+        debug_assert_eq!(config.validate(), Ok(()), "settings are checked first");
         Self {
-            settings,
-            latest: None,
-            above_since: None,
+            config,
+            last_dequeue_at: None,
+            above_target_since: None,
             overloaded: false,
         }
     }
 
     /// The machine by other settings, for the same queue: an overload ends by the new target.
-    pub(super) fn reconfigured(&self, settings: QueueTime) -> Self {
+    pub(super) fn reconfigured(&self, config: CodelConfig) -> Self {
         Self {
-            settings,
+            config,
             ..self.clone()
         }
     }
@@ -74,36 +74,38 @@ impl Codel {
     #[must_use = "a call that is not admitted is to be shed"]
     pub fn admit(&mut self, waited: Duration, criticality: Criticality, now: Duration) -> bool {
         self.observe(waited, now);
-        self.serves(waited, criticality)
+        self.should_serve(waited, criticality)
     }
 
     /// Takes note of how long the oldest call of the queue waited, when one is taken out.
     pub fn observe(&mut self, waited: Duration, now: Duration) {
-        let latest = self
-            .latest
-            .replace(self.latest.map_or(now, |latest| latest.max(now)));
-        let now = self.latest.unwrap_or(now);
-        let QueueTime { target, interval } = self.settings;
+        let last_dequeue_at = self.last_dequeue_at.replace(
+            self.last_dequeue_at
+                .map_or(now, |last_dequeue_at| last_dequeue_at.max(now)),
+        );
+        let now = self.last_dequeue_at.unwrap_or(now);
+        let CodelConfig { target, interval } = self.config;
         // A call that came after the last one was taken out had none before it: the queue was
         // empty, however long the server was busy.
-        let was_empty = latest.is_none_or(|latest| now.saturating_sub(waited) > latest);
+        let was_empty = last_dequeue_at
+            .is_none_or(|last_dequeue_at| now.saturating_sub(waited) > last_dequeue_at);
         if was_empty || waited <= target {
-            self.above_since = None;
+            self.above_target_since = None;
         }
         // Half the target, since with what is shed the wait comes down to just the target.
         if was_empty || waited <= target / 2 {
             self.overloaded = false;
         }
         if waited > target {
-            let since = *self.above_since.get_or_insert(now);
+            let since = *self.above_target_since.get_or_insert(now);
             self.overloaded |= now - since >= interval;
         }
     }
 
     /// Whether a call that waited so long is to be served, as of what was last observed.
     #[must_use]
-    pub fn serves(&self, waited: Duration, criticality: Criticality) -> bool {
-        !self.overloaded || waited <= self.settings.longest(criticality)
+    pub fn should_serve(&self, waited: Duration, criticality: Criticality) -> bool {
+        !self.overloaded || waited <= self.config.max_delay(criticality)
     }
 
     /// Whether calls are being shed, as of what was last observed.

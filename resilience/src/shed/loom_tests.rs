@@ -5,32 +5,32 @@ use std::time::Duration;
 use loom::sync::Arc;
 use loom::thread;
 
-use super::{Criticality, LoadShed, Shedder};
+use super::{Criticality, LoadShedder, LoadShedderConfig};
 
 #[test]
-fn no_more_are_inside_than_the_limit_and_who_leaves_makes_room() {
+fn concurrent_acquire_respects_limit_and_release_frees_permit() {
     loom::model(|| {
-        let settings = LoadShed::in_flight(1);
-        let shedder = Arc::new(Shedder::new(&settings, 7).expect("sound settings"));
-        let enter = |shedder: &Shedder| {
-            let entered = shedder.try_enter(Criticality::CriticalPlus, Duration::ZERO);
-            entered.is_ok()
+        let config = LoadShedderConfig::in_flight(1);
+        let shedder = Arc::new(LoadShedder::new(&config, 7).expect("sound settings"));
+        let try_acquire = |shedder: &LoadShedder| {
+            let acquired = shedder.try_acquire(Criticality::CriticalPlus, Duration::ZERO);
+            acquired.is_ok()
         };
         let other = Arc::clone(&shedder);
         let second = thread::spawn(move || {
-            let entered = enter(&other);
-            if entered {
-                other.leave();
+            let acquired = try_acquire(&other);
+            if acquired {
+                other.release();
             }
-            entered
+            acquired
         });
-        let entered = enter(&shedder);
-        assert!(!entered || !enter(&shedder), "there is one place");
-        let either = second.join().expect("no panic") || entered;
+        let acquired = try_acquire(&shedder);
+        assert!(!acquired || !try_acquire(&shedder), "there is one place");
+        let either = second.join().expect("no panic") || acquired;
         assert!(either, "the first to come found room");
-        if entered {
-            shedder.leave();
+        if acquired {
+            shedder.release();
         }
-        assert!(enter(&shedder), "all have left");
+        assert!(try_acquire(&shedder), "all have left");
     });
 }

@@ -2,21 +2,21 @@
 //!
 #![doc = include_str!("../../docs/shed.md")]
 
-mod check;
 mod codel;
+mod config;
 mod criticality;
-mod marks;
+mod error;
 mod queue_time;
-mod settings;
-mod shell;
+mod shedder;
+mod watermarks;
 
-pub use check::ShedError;
 pub use codel::Codel;
+pub use config::{LoadShedderConfig, UtilizationSignal};
 pub use criticality::Criticality;
-pub use marks::Marks;
-pub use queue_time::QueueTime;
-pub use settings::{LoadShed, Signal};
-pub use shell::{Shed, Shedder};
+pub use error::LoadShedderConfigError;
+pub use queue_time::CodelConfig;
+pub use shedder::{LoadShedder, ShedReason};
+pub use watermarks::Watermarks;
 
 #[cfg(test)]
 #[cfg(not(greenroom_loom))]

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::check::ShedError;
 use super::criticality::Criticality;
+use super::error::LoadShedderConfigError;
 
 /// How long a call may have waited in a queue that is overloaded: plain data, the settings of a
 /// [`Codel`](super::Codel).
@@ -22,12 +22,12 @@ use super::criticality::Criticality;
 /// Twice is what folly's `Codel` sheds above. The wait settles at the lowest of these at which
 /// enough is shed: while there are enough sheddable calls to shed, no other is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct QueueTime {
+pub struct CodelConfig {
     pub(super) target: Duration,
     pub(super) interval: Duration,
 }
 
-impl QueueTime {
+impl CodelConfig {
     /// A target, with an interval of 100 ms.
     ///
     /// Take what a call may wait without anybody minding, and not less than one call takes to be
@@ -54,29 +54,31 @@ impl QueueTime {
     ///
     /// # Errors
     ///
-    /// [`ShedError::ZeroTarget`], and [`ShedError::IntervalTooShort`] where the interval is not
+    /// [`LoadShedderConfigError::ZeroTarget`], and [`LoadShedderConfigError::IntervalTooShort`] where the interval is not
     /// longer than the target.
-    pub fn check(&self) -> Result<(), ShedError> {
+    pub fn validate(&self) -> Result<(), LoadShedderConfigError> {
         let &Self { target, interval } = self;
         if target.is_zero() {
-            return Err(ShedError::ZeroTarget);
+            return Err(LoadShedderConfigError::ZeroTarget);
         }
         if interval <= target {
-            return Err(ShedError::IntervalTooShort { target, interval });
+            return Err(LoadShedderConfigError::IntervalTooShort { target, interval });
         }
         Ok(())
     }
 
     /// The longest wait with which a call is served while the queue is overloaded.
     #[must_use]
-    pub fn longest(&self, criticality: Criticality) -> Duration {
-        const HALVES: [u32; 4] = [2, 3, 4, 8];
-        self.target.saturating_mul(HALVES[criticality.index()]) / 2
+    pub fn max_delay(&self, criticality: Criticality) -> Duration {
+        const HALF_TARGET_MULTIPLES: [u32; 4] = [2, 3, 4, 8];
+        self.target
+            .saturating_mul(HALF_TARGET_MULTIPLES[criticality.index()])
+            / 2
     }
 }
 
 /// A target of 5 ms, as Nichols and Jacobson have it, and Facebook for its servers.
-impl Default for QueueTime {
+impl Default for CodelConfig {
     fn default() -> Self {
         Self::target(Duration::from_millis(5))
     }

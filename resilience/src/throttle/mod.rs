@@ -2,13 +2,13 @@
 //!
 #![doc = include_str!("../../docs/throttle.md")]
 
-mod machine;
-mod settings;
-mod shell;
+mod config;
+mod state;
+mod throttler;
 
-pub use machine::{Machine, Permit, Throttled};
-pub use settings::{Throttle, ThrottleError};
-pub use shell::Throttler;
+pub use config::{ThrottleConfig, ThrottleConfigError};
+pub use state::{Permit, ThrottleCore, Throttled};
+pub use throttler::Throttle;
 
 #[cfg(test)]
 #[cfg(not(greenroom_loom))]

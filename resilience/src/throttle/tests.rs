@@ -9,8 +9,8 @@ use rand_core::SeedableRng;
 use tokio::time::advance;
 
 use super::*;
+use crate::classification::Classification;
 use crate::shed::Criticality::{self, Critical, Sheddable};
-use crate::verdict::Verdict;
 
 fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -18,278 +18,314 @@ fn ms(millis: u64) -> Duration {
 
 /// A client with a machine, and a clock that moves when told.
 struct Client {
-    machine: Machine,
+    core: ThrottleCore,
     rng: ChaCha8Rng,
     now: Duration,
 }
 
 impl Client {
-    fn new(settings: Throttle) -> Self {
-        assert_eq!(settings.check(), Ok(()));
+    fn new(config: ThrottleConfig) -> Self {
+        assert_eq!(config.validate(), Ok(()));
         Self {
-            machine: Machine::new(settings),
+            core: ThrottleCore::new(config),
             rng: ChaCha8Rng::seed_from_u64(5),
             now: ms(0),
         }
     }
 
-    fn ask(&mut self, criticality: Criticality) -> Result<Permit, Throttled> {
-        self.machine
-            .try_acquire(criticality, self.now, &mut self.rng)
+    fn try_acquire(&mut self, criticality: Criticality) -> Result<Permit, Throttled> {
+        self.core.try_acquire(criticality, self.now, &mut self.rng)
     }
 
     /// Calls in a row that end so at once. How many were made.
-    fn call(&mut self, criticality: Criticality, verdict: Verdict, times: usize) -> usize {
-        let made = (0..times).filter(|_| match self.ask(criticality) {
+    fn call(
+        &mut self,
+        criticality: Criticality,
+        classification: Classification,
+        times: usize,
+    ) -> usize {
+        let sent = (0..times).filter(|_| match self.try_acquire(criticality) {
             Ok(permit) => {
-                self.machine.record(permit, verdict, self.now);
+                self.core.record(permit, classification, self.now);
                 true
             }
             Err(_) => false,
         });
-        made.count()
+        sent.count()
     }
 
-    fn share(&mut self, criticality: Criticality) -> f64 {
-        self.machine.share_throttled(criticality, self.now)
+    fn rejection_probability(&mut self, criticality: Criticality) -> f64 {
+        self.core.rejection_probability(criticality, self.now)
     }
 }
 
 #[test]
-fn a_service_that_accepts_half_of_its_calls_gets_all() {
-    let mut client = Client::new(Throttle::default());
+fn no_throttling_when_half_of_calls_are_accepted() {
+    let mut client = Client::new(ThrottleConfig::default());
     for _ in 0..1_000 {
-        assert_eq!(client.call(Critical, Verdict::Success, 1), 1);
-        assert_eq!(client.call(Critical, Verdict::Refused, 1), 1);
+        assert_eq!(client.call(Critical, Classification::Success, 1), 1);
+        assert_eq!(client.call(Critical, Classification::Refused, 1), 1);
     }
 }
 
 #[test]
-fn a_service_that_fails_is_called_less_and_less_and_more_when_it_is_well() {
-    let mut client = Client::new(Throttle::default());
-    client.call(Critical, Verdict::Success, 100);
+fn failing_service_is_throttled_until_window_expires() {
+    let mut client = Client::new(ThrottleConfig::default());
+    client.call(Critical, Classification::Success, 100);
     assert_eq!(
-        client.call(Critical, Verdict::Unknown, 100),
+        client.call(Critical, Classification::Unknown, 100),
         100,
         "half may fail"
     );
-    let made = client.call(Critical, Verdict::Unknown, 10_000);
-    assert!((600..1_000).contains(&made), "{made}");
-    let throttled = (0..100).find_map(|_| client.ask(Critical).err());
+    let sent = client.call(Critical, Classification::Unknown, 10_000);
+    assert!((600..1_000).contains(&sent), "{sent}");
+    let throttled = (0..100).find_map(|_| client.try_acquire(Critical).err());
     let percent = throttled.expect("most are throttled").percent;
     assert!((95..=98).contains(&percent), "{percent}");
     client.now += ms(120_000);
-    assert_eq!(client.call(Critical, Verdict::Success, 1_000), 1_000);
+    assert_eq!(client.call(Critical, Classification::Success, 1_000), 1_000);
 }
 
 /// A service that accepts 20 calls a second of some 100, for ten minutes.
 #[test]
-fn the_calls_made_settle_at_so_many_times_those_accepted() {
+fn sent_calls_converge_to_factor_times_accepted() {
     for factor in [1.1, 2.0, 3.0] {
-        let mut client = Client::new(Throttle::default().factor(factor));
-        let (mut made, mut wanted) = (0, 0);
+        let mut client = Client::new(ThrottleConfig::default().factor(factor));
+        let (mut sent, mut accepted) = (0, 0);
         for second in 0..600 {
             let mut accepts = 20;
             for _ in 0..100 {
                 client.now += ms(10);
-                let Ok(permit) = client.ask(Critical) else {
+                let Ok(permit) = client.try_acquire(Critical) else {
                     continue;
                 };
-                let verdict = match accepts {
-                    0 => Verdict::Refused,
-                    _ => Verdict::Success,
+                let classification = match accepts {
+                    0 => Classification::Refused,
+                    _ => Classification::Success,
                 };
-                accepts -= u32::from(verdict == Verdict::Success);
-                client.machine.record(permit, verdict, client.now);
-                made += u32::from(second >= 300);
+                accepts -= u32::from(classification == Classification::Success);
+                client.core.record(permit, classification, client.now);
+                sent += u32::from(second >= 300);
             }
-            wanted += if second >= 300 { 20 } else { 0 };
+            accepted += if second >= 300 { 20 } else { 0 };
         }
-        let times = f64::from(made) / f64::from(wanted);
-        assert!((times - factor).abs() < 0.1, "{factor}: {times}");
+        let ratio = f64::from(sent) / f64::from(accepted);
+        assert!((ratio - factor).abs() < 0.1, "{factor}: {ratio}");
     }
 }
 
 #[test]
-fn a_class_is_throttled_by_itself() {
-    let mut client = Client::new(Throttle::default());
-    client.call(Sheddable, Verdict::Refused, 1_000);
-    assert!(client.share(Sheddable) > 0.9);
-    assert_eq!(client.call(Critical, Verdict::Success, 1_000), 1_000);
-    let mut together = Client::new(Throttle::default().all_classes_together());
-    together.call(Sheddable, Verdict::Refused, 1_000);
-    assert!(together.share(Critical) > 0.9);
+fn criticalities_are_throttled_independently() {
+    let mut client = Client::new(ThrottleConfig::default());
+    client.call(Sheddable, Classification::Refused, 1_000);
+    assert!(client.rejection_probability(Sheddable) > 0.9);
+    assert_eq!(client.call(Critical, Classification::Success, 1_000), 1_000);
+    let mut combined = Client::new(ThrottleConfig::default().ignore_criticality());
+    combined.call(Sheddable, Classification::Refused, 1_000);
+    assert!(combined.rejection_probability(Critical) > 0.9);
 }
 
 #[test]
-fn a_few_calls_throttle_none() {
-    let mut client = Client::new(Throttle::default());
-    assert_eq!(client.call(Critical, Verdict::Refused, 10), 10);
-    assert!(client.share(Critical) > 0.9, "ten are enough");
+fn no_throttling_below_min_calls() {
+    let mut client = Client::new(ThrottleConfig::default());
+    assert_eq!(client.call(Critical, Classification::Refused, 10), 10);
+    assert!(
+        client.rejection_probability(Critical) > 0.9,
+        "ten are enough"
+    );
 }
 
 #[test]
-fn a_burst_before_the_first_answer_is_let_through() {
-    let mut client = Client::new(Throttle::default());
+fn burst_before_first_response_is_admitted() {
+    let mut client = Client::new(ThrottleConfig::default());
     let permits: Vec<_> = (0..10_000)
-        .map_while(|_| client.ask(Critical).ok())
+        .map_while(|_| client.try_acquire(Critical).ok())
         .collect();
     assert_eq!(permits.len(), 10_000);
     for permit in permits {
-        client.machine.record(permit, Verdict::Success, client.now);
+        client
+            .core
+            .record(permit, Classification::Success, client.now);
     }
-    assert_eq!(client.share(Critical), 0.0);
+    assert_eq!(client.rejection_probability(Critical), 0.0);
 }
 
 #[test]
-fn a_service_that_answers_nothing_is_throttled_before_its_calls_end() {
-    let mut client = Client::new(Throttle::default());
-    let hanging: Vec<_> = (0..100).map_while(|_| client.ask(Critical).ok()).collect();
+fn hanging_service_is_throttled_before_calls_complete() {
+    let mut client = Client::new(ThrottleConfig::default());
+    let hanging: Vec<_> = (0..100)
+        .map_while(|_| client.try_acquire(Critical).ok())
+        .collect();
     client.now += ms(11_999);
-    assert_eq!(client.share(Critical), 0.0);
+    assert_eq!(client.rejection_probability(Critical), 0.0);
     client.now += ms(1);
-    assert!(client.share(Critical) > 0.9, "a tenth of the window later");
+    assert!(
+        client.rejection_probability(Critical) > 0.9,
+        "a tenth of the window later"
+    );
     for permit in hanging {
-        client.machine.record(permit, Verdict::Success, client.now);
-    }
-    assert_eq!(client.share(Critical), 0.0, "slow, and accepted");
-}
-
-#[test]
-fn calls_that_were_dropped_or_say_nothing_do_not_count() {
-    let mut client = Client::new(Throttle::default());
-    client.call(Critical, Verdict::Ignored, 1_000);
-    for _ in 0..1_000 {
-        let permit = client.ask(Critical).expect("nothing failed");
-        client.machine.cancel(permit, client.now);
+        client
+            .core
+            .record(permit, Classification::Success, client.now);
     }
     assert_eq!(
-        client.call(Critical, Verdict::Refused, 10),
+        client.rejection_probability(Critical),
+        0.0,
+        "slow, and accepted"
+    );
+}
+
+#[test]
+fn cancelled_and_ignored_calls_are_not_counted() {
+    let mut client = Client::new(ThrottleConfig::default());
+    client.call(Critical, Classification::Ignored, 1_000);
+    for _ in 0..1_000 {
+        let permit = client.try_acquire(Critical).expect("nothing failed");
+        client.core.cancel(permit, client.now);
+    }
+    assert_eq!(
+        client.call(Critical, Classification::Refused, 10),
         10,
         "the first that count"
     );
-    assert!(client.share(Critical) > 0.9);
+    assert!(client.rejection_probability(Critical) > 0.9);
 }
 
 #[test]
-fn the_end_of_a_call_that_began_before_the_window_counts_nowhere() {
-    let mut client = Client::new(Throttle::default());
-    let old: Vec<_> = (0..100).map_while(|_| client.ask(Critical).ok()).collect();
+fn completion_of_call_older_than_window_is_ignored() {
+    let mut client = Client::new(ThrottleConfig::default());
+    let old: Vec<_> = (0..100)
+        .map_while(|_| client.try_acquire(Critical).ok())
+        .collect();
     client.now += ms(200_000);
-    client.call(Critical, Verdict::Refused, 10);
-    let share = client.share(Critical);
+    client.call(Critical, Classification::Refused, 10);
+    let probability = client.rejection_probability(Critical);
     for permit in old {
-        client.machine.record(permit, Verdict::Success, client.now);
+        client
+            .core
+            .record(permit, Classification::Success, client.now);
     }
-    assert_eq!(client.share(Critical), share);
+    assert_eq!(client.rejection_probability(Critical), probability);
 }
 
 #[test]
-fn settings_that_cannot_work_are_refused() {
+fn invalid_config_is_rejected() {
     for factor in [0.9, -1.0, f64::INFINITY] {
-        let expected = Err(ThrottleError::InvalidFactor { factor });
-        assert_eq!(Throttle::default().factor(factor).check(), expected);
+        let expected = Err(ThrottleConfigError::InvalidFactor { factor });
+        assert_eq!(
+            ThrottleConfig::default().factor(factor).validate(),
+            expected
+        );
     }
-    assert!(Throttle::default().factor(f64::NAN).check().is_err());
-    let empty = Throttle::default().window(ms(0));
-    assert_eq!(empty.check(), Err(ThrottleError::EmptyWindow));
-    assert!(Throttler::new(empty, 1).is_err());
+    assert!(
+        ThrottleConfig::default()
+            .factor(f64::NAN)
+            .validate()
+            .is_err()
+    );
+    let empty = ThrottleConfig::default().window(ms(0));
+    assert_eq!(empty.validate(), Err(ThrottleConfigError::EmptyWindow));
+    assert!(Throttle::new(empty, 1).is_err());
 }
 
 #[tokio::test(start_paused = true)]
-async fn callers_share_it_on_the_paused_clock() {
-    let throttler = Throttler::new(Throttle::default(), 1).expect("sound settings");
+async fn shared_throttle_recovers_after_window() {
+    let throttle = Throttle::new(ThrottleConfig::default(), 1).expect("sound settings");
     for _ in 0..1_000 {
-        if let Ok(permit) = throttler.try_acquire(Critical) {
-            throttler.record(permit, Verdict::Refused);
+        if let Ok(permit) = throttle.try_acquire(Critical) {
+            throttle.record(permit, Classification::Refused);
         }
     }
-    assert!(throttler.share_throttled(Critical) > 0.9);
+    assert!(throttle.rejection_probability(Critical) > 0.9);
     advance(ms(120_000)).await;
-    assert_eq!(throttler.share_throttled(Critical), 0.0);
+    assert_eq!(throttle.rejection_probability(Critical), 0.0);
 }
 
 #[derive(Debug, Clone, Copy)]
 enum Step {
-    Ask,
+    Acquire,
     /// The oldest or the newest call under way ends; without a verdict it is dropped.
-    End(bool, Option<Verdict>),
+    Complete(bool, Option<Classification>),
     Wait(u64),
 }
 
 /// A call as the model keeps it: when it began, whether it is under way, and was accepted.
 #[derive(Debug, Clone, Copy)]
 struct Call {
-    slice: u64,
-    under_way: bool,
+    bucket: u64,
+    in_flight: bool,
     accepted: bool,
 }
 
 /// The formula, over a list of all calls. Windows of a second, in slices of a tenth.
 fn expected(calls: &[Option<Call>], now: u64) -> f64 {
-    let slice = now / 100;
-    let within = calls
+    let bucket = now / 100;
+    let in_window = calls
         .iter()
         .flatten()
-        .filter(|call| slice - call.slice < 10);
+        .filter(|call| bucket - call.bucket < 10);
     let (mut requests, mut accepts) = (0.0, 0.0);
-    for call in within {
-        requests += f64::from(u8::from(!call.under_way || call.slice < slice));
+    for call in in_window {
+        requests += f64::from(u8::from(!call.in_flight || call.bucket < bucket));
         accepts += f64::from(u8::from(call.accepted));
     }
-    let share: f64 = (requests - 2.0 * accepts) / (requests + 1.0);
-    if requests < 3.0 { 0.0 } else { share.max(0.0) }
+    let probability: f64 = (requests - 2.0 * accepts) / (requests + 1.0);
+    if requests < 3.0 {
+        0.0
+    } else {
+        probability.max(0.0)
+    }
 }
 
 fn any_step() -> impl Strategy<Value = Step> {
-    let verdict = prop_oneof![
-        3 => Just(Some(Verdict::Success)),
-        3 => Just(Some(Verdict::Unknown)),
-        1 => Just(Some(Verdict::Ignored)),
+    let classification = prop_oneof![
+        3 => Just(Some(Classification::Success)),
+        3 => Just(Some(Classification::Unknown)),
+        1 => Just(Some(Classification::Ignored)),
         1 => Just(None),
     ];
     prop_oneof![
-        4 => Just(Step::Ask),
-        3 => (any::<bool>(), verdict).prop_map(|(oldest, verdict)| Step::End(oldest, verdict)),
+        4 => Just(Step::Acquire),
+        3 => (any::<bool>(), classification).prop_map(|(oldest, classification)| Step::Complete(oldest, classification)),
         2 => (0..400_u64).prop_map(Step::Wait),
     ]
 }
 
 proptest! {
     #[test]
-    fn random_runs_agree_with_a_list(steps in prop::collection::vec(any_step(), 0..200)) {
-        let settings = Throttle::default().window(ms(1_000)).min_calls(3);
-        let mut client = Client::new(settings);
-        let (mut calls, mut under_way, mut now) = (Vec::new(), VecDeque::new(), 0);
+    fn random_sequences_match_model(steps in prop::collection::vec(any_step(), 0..200)) {
+        let config = ThrottleConfig::default().window(ms(1_000)).min_calls(3);
+        let mut client = Client::new(config);
+        let (mut calls, mut in_flight, mut now) = (Vec::new(), VecDeque::new(), 0);
         for step in steps {
             match step {
-                Step::Ask => {
-                    let permit = client.ask(Critical).ok();
+                Step::Acquire => {
+                    let permit = client.try_acquire(Critical).ok();
                     let call = Call {
-                        slice: now / 100,
-                        under_way: permit.is_some(),
+                        bucket: now / 100,
+                        in_flight: permit.is_some(),
                         accepted: false,
                     };
-                    under_way.extend(permit.map(|permit| (permit, calls.len())));
+                    in_flight.extend(permit.map(|permit| (permit, calls.len())));
                     calls.push(Some(call));
                 }
-                Step::End(oldest, verdict) => {
-                    let ended = match oldest {
-                        true => under_way.pop_front(),
-                        false => under_way.pop_back(),
+                Step::Complete(oldest, classification) => {
+                    let completed = match oldest {
+                        true => in_flight.pop_front(),
+                        false => in_flight.pop_back(),
                     };
-                    let Some((permit, at)) = ended else { continue };
-                    match verdict {
-                        Some(verdict) => client.machine.record(permit, verdict, client.now),
-                        None => client.machine.cancel(permit, client.now),
+                    let Some((permit, index)) = completed else { continue };
+                    match classification {
+                        Some(classification) => client.core.record(permit, classification, client.now),
+                        None => client.core.cancel(permit, client.now),
                     }
-                    calls[at] = calls[at].map(|call| Call {
-                        under_way: false,
-                        accepted: verdict == Some(Verdict::Success),
+                    calls[index] = calls[index].map(|call| Call {
+                        in_flight: false,
+                        accepted: classification == Some(Classification::Success),
                         ..call
                     });
-                    if matches!(verdict, None | Some(Verdict::Ignored)) {
-                        calls[at] = None;
+                    if matches!(classification, None | Some(Classification::Ignored)) {
+                        calls[index] = None;
                     }
                 }
                 Step::Wait(millis) => {
@@ -297,7 +333,7 @@ proptest! {
                     client.now = ms(now);
                 }
             }
-            prop_assert_eq!(client.share(Critical), expected(&calls, now));
+            prop_assert_eq!(client.rejection_probability(Critical), expected(&calls, now));
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::deadline::{Deadline, Scoped};
 #[derive(Debug, Clone, Copy)]
 #[must_use = "a layer does nothing until it is applied to a service"]
 pub struct DeadlineLayer<F> {
-    deadline: F,
+    deadline_fn: F,
 }
 
 impl Deadline {
@@ -37,8 +37,8 @@ impl Deadline {
     /// });
     /// # let _ = layer;
     /// ```
-    pub fn layer<Req, F: Fn(&Req) -> Self>(deadline: F) -> DeadlineLayer<F> {
-        DeadlineLayer { deadline }
+    pub fn layer<Req, F: Fn(&Req) -> Self>(deadline_fn: F) -> DeadlineLayer<F> {
+        DeadlineLayer { deadline_fn }
     }
 }
 
@@ -48,7 +48,7 @@ impl<S, F: Clone> Layer<S> for DeadlineLayer<F> {
     fn layer(&self, inner: S) -> Self::Service {
         DeadlineService {
             inner,
-            deadline: self.deadline.clone(),
+            deadline_fn: self.deadline_fn.clone(),
         }
     }
 }
@@ -57,7 +57,7 @@ impl<S, F: Clone> Layer<S> for DeadlineLayer<F> {
 #[derive(Debug, Clone)]
 pub struct DeadlineService<S, F> {
     inner: S,
-    deadline: F,
+    deadline_fn: F,
 }
 
 impl<S: Service<Req>, Req, F: Fn(&Req) -> Deadline> Service<Req> for DeadlineService<S, F> {
@@ -70,7 +70,7 @@ impl<S: Service<Req>, Req, F: Fn(&Req) -> Deadline> Service<Req> for DeadlineSer
     }
 
     fn call(&mut self, request: Req) -> Self::Future {
-        let deadline = (self.deadline)(&request);
+        let deadline = (self.deadline_fn)(&request);
         deadline.scope(deadline.sync_scope(|| self.inner.call(request)))
     }
 }

@@ -8,9 +8,9 @@ use std::task::{Context, Poll, ready};
 use pin_project::pin_project;
 use tower_service::Service;
 
-use super::attempt::{Exchange, Supply};
-use super::reject::Reject;
-use super::requests::Requests;
+use super::attempt::{AttemptFactory, AttemptFuture};
+use super::reject::RejectionHandler;
+use super::request_policy::RequestPolicy;
 use crate::pipeline::{Call, Classify, Pipeline};
 
 /// The future of a [`PipelineService`](super::PipelineService): one, without allocation.
@@ -28,23 +28,23 @@ use crate::pipeline::{Call, Classify, Pipeline};
 #[must_use = "futures do nothing unless polled"]
 pub struct ResponseFuture<S: Service<Req>, Req, K, Q, R> {
     #[pin]
-    pub(super) call: Call<Pipeline, K, Supply<S, Req, Q>, Exchange<S, Req>>,
-    pub(super) reject: R,
+    pub(super) call: Call<Pipeline, K, AttemptFactory<S, Req, Q>, AttemptFuture<S, Req>>,
+    pub(super) rejection_handler: R,
 }
 
 impl<S, Req, K, Q, R> Future for ResponseFuture<S, Req, K, Q, R>
 where
     S: Service<Req> + Clone,
     K: Classify<S::Response, S::Error>,
-    Q: Requests<Req>,
-    R: Reject<S::Response, S::Error>,
+    Q: RequestPolicy<Req>,
+    R: RejectionHandler<S::Response, S::Error>,
 {
     type Output = Result<S::Response, R::Error>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.project();
-        let ended = ready!(this.call.poll(cx));
-        Poll::Ready(this.reject.end(ended))
+        let result = ready!(this.call.poll(cx));
+        Poll::Ready(this.rejection_handler.map_result(result))
     }
 }
 

@@ -2,10 +2,10 @@
 
 use tower_layer::Layer;
 
-use super::reject::{Answered, AsErrors};
-use super::requests::{CloneWith, Cloned, Once, OptionsFor};
+use super::reject::{AsErrors, AsResponse};
+use super::request_policy::{CloneWith, Cloned, Once, OptionsFor};
 use super::service::PipelineService;
-use crate::pipeline::{Options, Pipeline, Rejected, RetryAfter, Unclassified};
+use crate::pipeline::{CallOptions, Pipeline, Rejected, RetryAfter, Unclassified};
 
 /// Puts a [`Pipeline`] around services; made by [`Pipeline::layer`].
 ///
@@ -20,9 +20,9 @@ use crate::pipeline::{Options, Pipeline, Rejected, RetryAfter, Unclassified};
 #[must_use = "a layer does nothing until it is applied to a service"]
 pub struct PipelineLayer<K = Unclassified, Q = Cloned, R = AsErrors> {
     pub(super) pipeline: Pipeline,
-    pub(super) classify: K,
-    pub(super) requests: Q,
-    pub(super) reject: R,
+    pub(super) classifier: K,
+    pub(super) request_policy: Q,
+    pub(super) rejection_handler: R,
 }
 
 impl Pipeline {
@@ -33,9 +33,9 @@ impl Pipeline {
     pub fn layer(&self) -> PipelineLayer {
         PipelineLayer {
             pipeline: self.clone(),
-            classify: Unclassified,
-            requests: Cloned,
-            reject: AsErrors,
+            classifier: Unclassified,
+            request_policy: Cloned,
+            rejection_handler: AsErrors,
         }
     }
 }
@@ -57,8 +57,12 @@ impl<Q, R> PipelineLayer<Unclassified, Q, R> {
     ///
     /// A request that was not sent, as the inner service was not ready in time or failed to become
     /// so, was *refused*, where the classifier says no more than that its effect is unknown.
-    pub fn classify<K>(self, classify: K) -> PipelineLayer<K, Q, R> {
-        self.with(|_| classify, |requests| requests, |reject| reject)
+    pub fn classify<K>(self, classifier: K) -> PipelineLayer<K, Q, R> {
+        self.map_parts(
+            |_| classifier,
+            |request_policy| request_policy,
+            |rejection_handler| rejection_handler,
+        )
     }
 }
 
@@ -67,7 +71,11 @@ impl<K, R> PipelineLayer<K, Cloned, R> {
     /// For pipelines without a retry, as of a server. Where there is one, it has effect only on
     /// requests that were not sent, as the inner service was not ready.
     pub fn once(self) -> PipelineLayer<K, Once, R> {
-        self.with(|classify| classify, |_| Once, |reject| reject)
+        self.map_parts(
+            |classifier| classifier,
+            |_| Once,
+            |rejection_handler| rejection_handler,
+        )
     }
 
     /// Sets how a request is copied for a repeat. `None` says that it is not to be repeated, as a
@@ -75,11 +83,15 @@ impl<K, R> PipelineLayer<K, Cloned, R> {
     ///
     /// It is called before each attempt that may be followed by another, as far as the pipeline
     /// knows, and never before the last one.
-    pub fn clone_request<Req, F>(self, copy: F) -> PipelineLayer<K, CloneWith<F>, R>
+    pub fn clone_request<Req, F>(self, clone_fn: F) -> PipelineLayer<K, CloneWith<F>, R>
     where
         F: Fn(&Req) -> Option<Req>,
     {
-        self.with(|classify| classify, |_| CloneWith(copy), |reject| reject)
+        self.map_parts(
+            |classifier| classifier,
+            |_| CloneWith(clone_fn),
+            |rejection_handler| rejection_handler,
+        )
     }
 }
 
@@ -88,25 +100,28 @@ impl<K, Q> PipelineLayer<K, Q, AsErrors> {
     /// stays that of the inner one: for servers, whose services never fail.
     ///
     /// The inner service's own errors pass through, without what is known of their effect.
-    pub fn rejected<T, F>(self, answer: F) -> PipelineLayer<K, Q, Answered<F>>
+    pub fn on_rejection<T, F>(self, to_response: F) -> PipelineLayer<K, Q, AsResponse<F>>
     where
         F: Fn(Rejected) -> T,
     {
-        self.with(
-            |classify| classify,
-            |requests| requests,
-            |_| Answered(answer),
+        self.map_parts(
+            |classifier| classifier,
+            |request_policy| request_policy,
+            |_| AsResponse(to_response),
         )
     }
 }
 
 impl<K, Q, R> PipelineLayer<K, Q, R> {
     /// Finds in a result when the service asks to be called again; the verdicts stay as they are.
-    pub fn retry_after<H>(self, find: H) -> PipelineLayer<RetryAfter<K, H>, Q, R> {
-        self.with(
-            |classify| RetryAfter { classify, find },
-            |requests| requests,
-            |reject| reject,
+    pub fn retry_after<H>(self, extract: H) -> PipelineLayer<RetryAfter<K, H>, Q, R> {
+        self.map_parts(
+            |classifier| RetryAfter {
+                classifier,
+                extract,
+            },
+            |request_policy| request_policy,
+            |rejection_handler| rejection_handler,
         )
     }
 
@@ -114,26 +129,29 @@ impl<K, Q, R> PipelineLayer<K, Q, R> {
     /// unknown, its cost, its priority.
     pub fn options<Req, F>(self, options: F) -> PipelineLayer<K, OptionsFor<Q, F>, R>
     where
-        F: Fn(&Req) -> Options,
+        F: Fn(&Req) -> CallOptions,
     {
-        self.with(
-            |classify| classify,
-            |requests| OptionsFor { requests, options },
-            |reject| reject,
+        self.map_parts(
+            |classifier| classifier,
+            |request_policy| OptionsFor {
+                inner: request_policy,
+                options,
+            },
+            |rejection_handler| rejection_handler,
         )
     }
 
-    fn with<K2, Q2, R2>(
+    fn map_parts<K2, Q2, R2>(
         self,
-        classify: impl FnOnce(K) -> K2,
-        requests: impl FnOnce(Q) -> Q2,
-        reject: impl FnOnce(R) -> R2,
+        map_classifier: impl FnOnce(K) -> K2,
+        map_request_policy: impl FnOnce(Q) -> Q2,
+        map_rejection_handler: impl FnOnce(R) -> R2,
     ) -> PipelineLayer<K2, Q2, R2> {
         PipelineLayer {
             pipeline: self.pipeline,
-            classify: classify(self.classify),
-            requests: requests(self.requests),
-            reject: reject(self.reject),
+            classifier: map_classifier(self.classifier),
+            request_policy: map_request_policy(self.request_policy),
+            rejection_handler: map_rejection_handler(self.rejection_handler),
         }
     }
 }

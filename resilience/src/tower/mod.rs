@@ -4,21 +4,21 @@
 
 mod attempt;
 mod deadline;
+mod dedup;
 mod future;
 mod layer;
 mod policies;
 mod reject;
-mod requests;
+mod request_policy;
 mod service;
-mod shared;
 
 pub use deadline::{DeadlineLayer, DeadlineService};
+pub use dedup::{DedupLayer, DedupService, ResponseSource};
 pub use future::ResponseFuture;
 pub use layer::PipelineLayer;
-pub use reject::{Answered, AsErrors, Reject};
-pub use requests::{CloneWith, Cloned, Once, OptionsFor, Requests};
+pub use reject::{AsErrors, AsResponse, RejectionHandler};
+pub use request_policy::{CloneWith, Cloned, Once, OptionsFor, RequestPolicy};
 pub use service::PipelineService;
-pub use shared::{Answers, SharedLayer, SharedService};
 
 #[cfg(test)]
 #[cfg(not(greenroom_loom))]

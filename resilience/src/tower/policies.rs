@@ -1,20 +1,20 @@
 //! A layer for each policy alone: that of a pipeline of one.
 
 use super::layer::PipelineLayer;
-use super::requests::Once;
-use crate::adaptive::AdaptiveLimit;
-use crate::breaker::Breaker;
-use crate::bulkhead::Bulkhead;
+use super::request_policy::Once;
+use crate::adaptive::AdaptiveLimiterConfig;
+use crate::breaker::CircuitBreakerConfig;
+use crate::bulkhead::BulkheadConfig;
 #[cfg(feature = "chaos")]
-use crate::chaos::Chaos;
-use crate::hedge::Hedge;
+use crate::chaos::ChaosConfig;
+use crate::hedge::HedgeConfig;
 use crate::pipeline::{Pipeline, PipelineError, Unclassified};
-use crate::rate_limit::RateLimit;
-use crate::retry::Retry;
-use crate::shed::LoadShed;
-use crate::throttle::Throttle;
+use crate::rate_limit::RateLimiterConfig;
+use crate::retry::RetryConfig;
+use crate::shed::LoadShedderConfig;
+use crate::throttle::ThrottleConfig;
 
-impl Retry {
+impl RetryConfig {
     /// A [layer](crate::tower) of this policy alone, in a pipeline of this name. It repeats what
     /// was certainly refused; see [`PipelineLayer::options`] for what is idempotent.
     ///
@@ -22,12 +22,12 @@ impl Retry {
     ///
     /// [`PipelineError::Retry`] where it can't work.
     pub fn layer(self, name: &str) -> Result<PipelineLayer, PipelineError> {
-        let alone = Pipeline::builder(name).retry(self).build()?;
-        Ok(alone.layer())
+        let pipeline = Pipeline::builder(name).retry(self).build()?;
+        Ok(pipeline.layer())
     }
 }
 
-impl Hedge {
+impl HedgeConfig {
     /// A [layer](crate::tower) of this policy alone, in a pipeline of this name. It hedges the
     /// requests that [are marked as idempotent](PipelineLayer::options), and no others.
     ///
@@ -35,13 +35,16 @@ impl Hedge {
     ///
     /// [`PipelineError::Hedge`] where it can't work.
     pub fn layer(self, name: &str) -> Result<PipelineLayer, PipelineError> {
-        let alone = Pipeline::builder(name).only_refused().hedge(self).build()?;
-        Ok(alone.layer())
+        let pipeline = Pipeline::builder(name)
+            .non_idempotent()
+            .hedge(self)
+            .build()?;
+        Ok(pipeline.layer())
     }
 }
 
 /// Gives policies a layer that sends each request once, as none of them repeats any.
-macro_rules! layers {
+macro_rules! impl_single_policy_layers {
     ($($(#[$when:meta])? $policy:ty, $method:ident, $error:ident;)*) => {$(
         $(#[$when])?
         impl $policy {
@@ -62,12 +65,12 @@ macro_rules! layers {
     )*};
 }
 
-layers! {
-    Breaker, circuit_breaker, Breaker;
-    Bulkhead, bulkhead, Bulkhead;
-    RateLimit, rate_limit, RateLimit;
-    LoadShed, load_shed, LoadShed;
-    Throttle, throttle, Throttle;
-    AdaptiveLimit, adaptive_concurrency, Adaptive;
-    #[cfg(feature = "chaos")] Chaos, chaos, Chaos;
+impl_single_policy_layers! {
+    CircuitBreakerConfig, circuit_breaker, Breaker;
+    BulkheadConfig, bulkhead, Bulkhead;
+    RateLimiterConfig, rate_limit, RateLimit;
+    LoadShedderConfig, load_shed, LoadShed;
+    ThrottleConfig, throttle, Throttle;
+    AdaptiveLimiterConfig, adaptive_concurrency, Adaptive;
+    #[cfg(feature = "chaos")] ChaosConfig, chaos, Chaos;
 }

@@ -3,7 +3,7 @@
 use crate::pipeline::{CallError, Rejected};
 
 /// How a call that a policy has ended comes out of the service: as an error, or as a response.
-pub trait Reject<T, E> {
+pub trait RejectionHandler<T, E> {
     /// The error of the service.
     type Error;
 
@@ -12,31 +12,31 @@ pub trait Reject<T, E> {
     /// # Errors
     ///
     /// What is not turned into a response.
-    fn end(&self, ended: Result<T, CallError<E>>) -> Result<T, Self::Error>;
+    fn map_result(&self, result: Result<T, CallError<E>>) -> Result<T, Self::Error>;
 }
 
 /// As an error: that of the service is a [`CallError`] of the inner one's.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct AsErrors;
 
-impl<T, E> Reject<T, E> for AsErrors {
+impl<T, E> RejectionHandler<T, E> for AsErrors {
     type Error = CallError<E>;
 
-    fn end(&self, ended: Result<T, CallError<E>>) -> Result<T, CallError<E>> {
-        ended
+    fn map_result(&self, result: Result<T, CallError<E>>) -> Result<T, CallError<E>> {
+        result
     }
 }
 
 /// As a response that a closure makes: the error of the service stays what it was inside; see
 /// [`PipelineLayer::rejected`](super::PipelineLayer::rejected).
 #[derive(Debug, Clone, Copy)]
-pub struct Answered<F>(pub(super) F);
+pub struct AsResponse<F>(pub(super) F);
 
-impl<T, E, F: Fn(Rejected) -> T> Reject<T, E> for Answered<F> {
+impl<T, E, F: Fn(Rejected) -> T> RejectionHandler<T, E> for AsResponse<F> {
     type Error = E;
 
-    fn end(&self, ended: Result<T, CallError<E>>) -> Result<T, E> {
-        match ended {
+    fn map_result(&self, result: Result<T, CallError<E>>) -> Result<T, E> {
+        match result {
             Ok(response) => Ok(response),
             Err(CallError::Inner(error, _)) => Err(error),
             Err(CallError::Rejected(rejected)) => Ok((self.0)(rejected)),

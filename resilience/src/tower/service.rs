@@ -4,11 +4,11 @@ use std::task::{Context, Poll};
 
 use tower_service::Service;
 
-use super::attempt::Supply;
+use super::attempt::AttemptFactory;
 use super::future::ResponseFuture;
 use super::layer::PipelineLayer;
-use super::reject::Reject;
-use super::requests::Requests;
+use super::reject::RejectionHandler;
+use super::request_policy::RequestPolicy;
 use crate::pipeline::{Call, Classify};
 
 /// A service with a [`Pipeline`](crate::Pipeline) around it; made by [`PipelineLayer`].
@@ -28,8 +28,8 @@ impl<S, Req, K, Q, R> Service<Req> for PipelineService<S, K, Q, R>
 where
     S: Service<Req> + Clone,
     K: Classify<S::Response, S::Error> + Clone,
-    Q: Requests<Req> + Clone,
-    R: Reject<S::Response, S::Error> + Clone,
+    Q: RequestPolicy<Req> + Clone,
+    R: RejectionHandler<S::Response, S::Error> + Clone,
 {
     type Response = S::Response;
     type Error = R::Error;
@@ -42,15 +42,15 @@ where
     fn call(&mut self, request: Req) -> Self::Future {
         let PipelineLayer {
             pipeline,
-            classify,
-            requests,
-            reject,
+            classifier: classify,
+            request_policy: requests,
+            rejection_handler: reject,
         } = self.layer.clone();
         let options = requests.options(&request);
-        let supply = Supply::new(self.inner.clone(), request, requests);
+        let attempt_factory = AttemptFactory::new(self.inner.clone(), request, requests);
         ResponseFuture {
-            call: Call::new(pipeline, options, classify, supply),
-            reject,
+            call: Call::new(pipeline, options, classify, attempt_factory),
+            rejection_handler: reject,
         }
     }
 }

@@ -3,8 +3,8 @@
 //! Sockets know no paused clock, so tests wait for what happens, and never for a time. Where an
 //! hour has to pass, it does so while no request is on its way.
 
-mod around_client;
-mod inside_server;
+mod axum_server;
+mod hyper_client;
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -44,27 +44,33 @@ fn client() -> Client<HttpConnector, Body> {
         .build_http()
 }
 
-fn request(method: Method, to: SocketAddr) -> Request<Body> {
+fn request(method: Method, address: SocketAddr) -> Request<Body> {
     let request = Request::builder()
         .method(method)
-        .uri(format!("http://{to}/"));
+        .uri(format!("http://{address}/"));
     request.body(Body::default()).expect("a request")
 }
 
 /// The status of the answer to a GET, and after how many seconds it asks to be called again.
-async fn get(from: SocketAddr) -> (StatusCode, Option<u64>) {
-    let answer = client().request(request(Method::GET, from)).await;
-    seen(&answer.expect("an answer"))
+async fn get(address: SocketAddr) -> (StatusCode, Option<u64>) {
+    let response = client().request(request(Method::GET, address)).await;
+    status_and_retry_after(&response.expect("an answer"))
 }
 
-fn seen<B>(answer: &Response<B>) -> (StatusCode, Option<u64>) {
-    let after = answer.headers().get(RETRY_AFTER);
-    let after = after.map(|after| after.to_str().expect("a number").parse().expect("a number"));
-    (answer.status(), after)
+fn status_and_retry_after<B>(response: &Response<B>) -> (StatusCode, Option<u64>) {
+    let retry_after = response.headers().get(RETRY_AFTER);
+    let retry_after = retry_after.map(|retry_after| {
+        retry_after
+            .to_str()
+            .expect("a number")
+            .parse()
+            .expect("a number")
+    });
+    (response.status(), retry_after)
 }
 
 /// Lets an hour pass.
-async fn an_hour_later() {
+async fn advance_one_hour() {
     tokio::time::pause();
     tokio::time::advance(HOUR).await;
     tokio::time::resume();

@@ -43,8 +43,8 @@ pub mod store {
         }
 
         #[message(idempotent)]
-        fn all(&self, at_most: usize) -> Vec<T> {
-            self.values.iter().take(at_most).cloned().collect()
+        fn all(&self, limit: usize) -> Vec<T> {
+            self.values.iter().take(limit).cloned().collect()
         }
 
         #[message]

@@ -18,25 +18,29 @@ type Body = Full<axum::body::Bytes>;
 #[derive(Clone)]
 pub struct Client {
     http: Http<HttpConnector, Body>,
-    at: SocketAddr,
+    address: SocketAddr,
 }
 
 /// An answer of the service.
 #[derive(Debug)]
-pub struct Answer {
+pub struct JsonResponse {
     pub status: StatusCode,
     pub retry_after: Option<String>,
     pub body: Value,
 }
 
 impl Client {
-    pub fn new(at: SocketAddr) -> Self {
+    pub fn new(address: SocketAddr) -> Self {
         let http = Http::builder(TokioExecutor::new()).build_http();
-        Self { http, at }
+        Self { http, address }
     }
 
     /// One request; a body makes it a POST.
-    pub async fn request(&self, path: &str, body: Option<String>) -> Result<Answer, BoxError> {
+    pub async fn request(
+        &self,
+        path: &str,
+        body: Option<String>,
+    ) -> Result<JsonResponse, BoxError> {
         let method = if body.is_some() {
             Method::POST
         } else {
@@ -44,7 +48,7 @@ impl Client {
         };
         let request = Request::builder()
             .method(method)
-            .uri(format!("http://{}{path}", self.at))
+            .uri(format!("http://{}{path}", self.address))
             .header(header::CONTENT_TYPE, "application/json")
             .body(Body::from(body.unwrap_or_default()))?;
         let exchange = async {
@@ -53,7 +57,7 @@ impl Client {
             let retry_after = response.headers().get(header::RETRY_AFTER);
             let retry_after = retry_after.and_then(|value| Some(value.to_str().ok()?.to_owned()));
             let bytes = response.into_body().collect().await?.to_bytes();
-            Ok(Answer {
+            Ok(JsonResponse {
                 status,
                 retry_after,
                 body: serde_json::from_slice(&bytes).unwrap_or(Value::Null),
@@ -62,13 +66,18 @@ impl Client {
         timeout(Duration::from_secs(10), exchange).await?
     }
 
-    pub async fn deposit(&self, account: &str, amount: u64) -> Result<Answer, BoxError> {
+    pub async fn deposit(&self, account: &str, amount: u64) -> Result<JsonResponse, BoxError> {
         let body = json!({ "amount": amount }).to_string();
         self.request(&format!("/accounts/{account}/deposits"), Some(body))
             .await
     }
 
-    pub async fn transfer(&self, from: &str, to: &str, amount: u64) -> Result<Answer, BoxError> {
+    pub async fn transfer(
+        &self,
+        from: &str,
+        to: &str,
+        amount: u64,
+    ) -> Result<JsonResponse, BoxError> {
         let body = json!({ "to": to, "amount": amount }).to_string();
         self.request(&format!("/accounts/{from}/transfers"), Some(body))
             .await
@@ -76,16 +85,16 @@ impl Client {
 
     /// What is on an account; nothing on one that does not exist.
     pub async fn balance(&self, account: &str) -> Result<u64, BoxError> {
-        let answer = self.request(&format!("/accounts/{account}"), None).await?;
-        match answer.status {
-            StatusCode::OK => Ok(answer.body["balance"].as_u64().ok_or("no balance")?),
+        let response = self.request(&format!("/accounts/{account}"), None).await?;
+        match response.status {
+            StatusCode::OK => Ok(response.body["balance"].as_u64().ok_or("no balance")?),
             StatusCode::NOT_FOUND => Ok(0),
             other => Err(format!("a balance answered {other}").into()),
         }
     }
 
     /// Waits until no transfer is on its way any more, then adds all balances up.
-    pub async fn sum<'a>(
+    pub async fn total_balance<'a>(
         &self,
         accounts: impl IntoIterator<Item = &'a String>,
     ) -> Result<u64, BoxError> {
@@ -96,10 +105,10 @@ impl Client {
             Ok::<_, BoxError>(())
         };
         timeout(Duration::from_secs(20), settled).await??;
-        let mut sum = 0;
+        let mut total = 0;
         for account in accounts {
-            sum += self.balance(account).await?;
+            total += self.balance(account).await?;
         }
-        Ok(sum)
+        Ok(total)
     }
 }

@@ -13,46 +13,46 @@ use tempfile::TempDir;
 
 /// A server in a folder of its own, which is reached there alone.
 pub struct Server {
-    folder: TempDir,
-    programs: PathBuf,
+    dir: TempDir,
+    bin_dir: PathBuf,
     options: String,
 }
 
 /// Where Debian has the programs of each version.
-const DEBIAN: &str = "/usr/lib/postgresql";
+const DEBIAN_INSTALL_DIR: &str = "/usr/lib/postgresql";
 
 impl Server {
     /// Starts a server. Returns `None` if PostgreSQL is not installed.
     pub fn start() -> Option<Self> {
-        Self::with("-c max_prepared_transactions=1000")
+        Self::start_with_options("-c max_prepared_transactions=1000")
     }
 
     /// Like [`start`](Self::start), with `options` as the command line of the server.
-    pub fn with(options: &str) -> Option<Self> {
-        let programs = programs()?;
-        let folder = tempfile::tempdir().expect("a folder");
-        let place = folder.path().display();
-        let options = format!("-k {place} -c listen_addresses= {options}");
+    pub fn start_with_options(options: &str) -> Option<Self> {
+        let bin_dir = find_bin_dir()?;
+        let dir = tempfile::tempdir().expect("a folder");
+        let socket_dir = dir.path().display();
+        let options = format!("-k {socket_dir} -c listen_addresses= {options}");
         let server = Self {
-            folder,
-            programs,
+            dir,
+            bin_dir,
             options,
         };
-        let place = server.folder.path();
+        let path = server.dir.path();
         if is_root() {
-            let owned = Command::new("chown").arg("postgres").arg(place).status();
+            let chown_status = Command::new("chown").arg("postgres").arg(path).status();
             assert!(
-                owned.expect("chown runs").success(),
+                chown_status.expect("chown runs").success(),
                 "there is no user postgres"
             );
         }
         server.run("initdb", &["-U", "greenroom", "-A", "trust", "--no-sync"]);
-        server.begin();
+        server.start_process();
         Some(server)
     }
 
     /// Starts it again, with what it had stored.
-    pub fn begin(&self) {
+    pub fn start_process(&self) {
         self.run(
             "pg_ctl",
             &["-w", "-l", "/dev/null", "-o", &self.options, "start"],
@@ -60,10 +60,10 @@ impl Server {
     }
 
     /// For `tokio_postgres::connect`.
-    pub fn address(&self) -> String {
+    pub fn connection_string(&self) -> String {
         format!(
             "host={} user=greenroom dbname=postgres options='-c lock_timeout=500ms'",
-            self.folder.path().display()
+            self.dir.path().display()
         )
     }
 
@@ -74,7 +74,7 @@ impl Server {
 
     /// Restarts the server with TLS. Both arguments are PEM.
     pub fn enable_tls(&self, certificate: &str, key: &str) {
-        let data = self.folder.path().join("data");
+        let data = self.dir.path().join("data");
         let owner = fs::metadata(&data)
             .expect("the server is initialized")
             .uid();
@@ -90,19 +90,19 @@ impl Server {
                 .expect(name);
         }
         self.kill();
-        self.begin();
+        self.start_process();
     }
 
     /// Starts PgBouncer in transaction mode. It discards all session state after each transaction, so
     /// code that relies on any fails every time.
     pub fn pgbouncer(&self) -> PgBouncer {
-        let folder = self.folder.path().display();
+        let dir = self.dir.path().display();
         let config = format!(
-            "[databases]\npostgres = host={folder} user=greenroom\n\
-             [pgbouncer]\nunix_socket_dir = {folder}\nauth_type = any\npool_mode = transaction\n\
+            "[databases]\npostgres = host={dir} user=greenroom\n\
+             [pgbouncer]\nunix_socket_dir = {dir}\nauth_type = any\npool_mode = transaction\n\
              server_reset_query_always = 1\nserver_login_retry = 0.1\n"
         );
-        let path = self.folder.path().join("pgbouncer.ini");
+        let path = self.dir.path().join("pgbouncer.ini");
         fs::write(&path, config).expect("the folder is writable");
         let debian = Some("/usr/sbin/pgbouncer").filter(|path| Path::new(path).exists());
         let mut process = Command::new(debian.unwrap_or("pgbouncer"))
@@ -116,7 +116,7 @@ impl Server {
             .map_while(Result::ok);
         let pooler = PgBouncer {
             process,
-            address: format!("host={folder} port=6432 user=greenroom dbname=postgres"),
+            connection_string: format!("host={dir} port=6432 user=greenroom dbname=postgres"),
         };
         assert!(
             log.any(|line| line.contains("process up")),
@@ -127,21 +127,21 @@ impl Server {
     }
 
     fn run(&self, program: &str, arguments: &[&str]) {
-        let path = self.programs.join(program);
+        let path = self.bin_dir.join(program);
         // It refuses to run as root.
         let as_postgres = ["runuser", "-u", "postgres", "--"].map(OsStr::new);
-        let words = as_postgres.iter().filter(|_| is_root()).copied();
-        let mut words = words.chain([path.as_os_str()]);
-        let ended = Command::new(words.next().expect("the program"))
-            .args(words)
+        let argv = as_postgres.iter().filter(|_| is_root()).copied();
+        let mut argv = argv.chain([path.as_os_str()]);
+        let result = Command::new(argv.next().expect("the program"))
+            .args(argv)
             .arg("-D")
-            .arg(self.folder.path().join("data"))
+            .arg(self.dir.path().join("data"))
             .args(arguments)
             .current_dir("/")
             .stdout(Stdio::null())
             .status();
         assert!(
-            ended.is_ok_and(|it| it.success()),
+            result.is_ok_and(|status| status.success()),
             "{program} {arguments:?} failed"
         );
     }
@@ -149,7 +149,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        if self.folder.path().join("data/postmaster.pid").exists() {
+        if self.dir.path().join("data/postmaster.pid").exists() {
             self.kill();
         }
     }
@@ -158,7 +158,7 @@ impl Drop for Server {
 /// A PgBouncer process, which is killed on drop.
 pub struct PgBouncer {
     process: Child,
-    pub address: String,
+    pub connection_string: String,
 }
 
 impl Drop for PgBouncer {
@@ -169,16 +169,19 @@ impl Drop for PgBouncer {
 }
 
 fn is_root() -> bool {
-    fs::metadata("/proc/self").is_ok_and(|own| own.uid() == 0)
+    fs::metadata("/proc/self").is_ok_and(|metadata| metadata.uid() == 0)
 }
 
 /// The folder with the programs of a server.
-fn programs() -> Option<PathBuf> {
-    let versions = fs::read_dir(DEBIAN).into_iter().flatten().flatten();
+fn find_bin_dir() -> Option<PathBuf> {
+    let versions = fs::read_dir(DEBIAN_INSTALL_DIR)
+        .into_iter()
+        .flatten()
+        .flatten();
     let debian = versions.map(|version| version.path().join("bin"));
     let path = env::var_os("PATH").unwrap_or_default();
-    let has_server = |folder: &Path| folder.join("initdb").exists();
+    let has_server = |dir: &Path| dir.join("initdb").exists();
     debian
         .chain(env::split_paths(&path))
-        .find(|it| has_server(it))
+        .find(|candidate| has_server(candidate))
 }

@@ -7,8 +7,8 @@ use std::process::Command;
 pub fn example(name: &str) -> Command {
     let test = std::env::current_exe().expect("a test knows its own path");
     let profile = test.parent().and_then(|deps| deps.parent());
-    let folder: PathBuf = profile.expect("tests lie in PROFILE/deps").join("examples");
-    let program = folder.join(format!("{name}{}", std::env::consts::EXE_SUFFIX));
+    let dir: PathBuf = profile.expect("tests lie in PROFILE/deps").join("examples");
+    let program = dir.join(format!("{name}{}", std::env::consts::EXE_SUFFIX));
     assert!(
         program.exists(),
         "{} is missing: run `cargo build --examples` first",

@@ -17,32 +17,32 @@ struct Args {
 }
 
 /// How often the scenario of an example is to run.
-pub struct Script {
+pub struct ScenarioRunner {
     args: Args,
-    begun: Instant,
+    started_at: Instant,
     rounds: u64,
 }
 
-impl Script {
+impl ScenarioRunner {
     /// Reads the command line; one that can't be read ends the program.
-    pub fn parse() -> Self {
+    pub fn from_args() -> Self {
         Self {
             args: Args::parse(),
-            begun: Instant::now(),
+            started_at: Instant::now(),
             rounds: 0,
         }
     }
 
     /// Whether somebody may look at it, who needs time to see what happens.
-    pub fn is_watched(&self) -> bool {
+    pub fn is_interactive(&self) -> bool {
         !self.args.headless
     }
 
     /// Whether there is another round: at least one, and more as long as there is time.
-    pub fn goes_on(&mut self) -> bool {
-        let time = Duration::from_secs(self.args.seconds);
-        let over = self.rounds > 0 && self.begun.elapsed() >= time;
-        if !over {
+    pub fn next_round(&mut self) -> bool {
+        let duration = Duration::from_secs(self.args.seconds);
+        let is_finished = self.rounds > 0 && self.started_at.elapsed() >= duration;
+        if !is_finished {
             self.rounds += 1;
         } else if self.args.headless {
             let program = std::env::current_exe().unwrap_or_default();
@@ -50,6 +50,6 @@ impl Script {
             let rounds = self.rounds;
             println!("{name}: every claim held; rounds: {rounds}");
         }
-        !over
+        !is_finished
     }
 }

@@ -7,13 +7,13 @@ use super::phantom;
 use crate::model::{Actor, Hook, HookInput, HookKind, Input, Message, Output};
 
 /// The implementation: each message calls its method, each hook its own.
-pub(super) fn write(actor: &Actor) -> TokenStream {
+pub(super) fn expand(actor: &Actor) -> TokenStream {
     let self_type = &actor.self_type;
-    let name = &actor.settings.messages;
+    let name = &actor.config.enum_name;
     let (parameters, arguments, bounds) = actor.generics.split_for_impl();
     let handle = handle(actor);
     let describe = describe(actor);
-    let hooks = actor.hooks.iter().map(|hook| write_hook(actor, hook));
+    let hooks = actor.hooks.iter().map(|hook| expand_hook(actor, hook));
     quote_spanned! {actor.span()=>
         #[automatically_derived]
         #[allow(deprecated, reason = "calls what the user deprecated")]
@@ -27,14 +27,14 @@ pub(super) fn write(actor: &Actor) -> TokenStream {
 }
 
 fn handle(actor: &Actor) -> TokenStream {
-    let at = actor.span();
+    let span = actor.span();
     // The messages that take it may all be conditional, and none of them there.
-    let context = Ident::new("_context", at);
+    let context = Ident::new("_context", span);
     let arms = actor
         .messages
         .iter()
         .map(|message| arm(actor, message, &context));
-    quote_spanned! {at=>
+    quote_spanned! {span=>
         async fn handle(
             &mut self,
             message: Self::Msg,
@@ -48,44 +48,44 @@ fn handle(actor: &Actor) -> TokenStream {
 }
 
 fn arm(actor: &Actor, message: &Message, context: &Ident) -> TokenStream {
-    let at = actor.span();
-    let name = &actor.settings.messages;
+    let span = actor.span();
+    let name = &actor.config.enum_name;
     let Message {
         cfgs,
         method,
         variant,
         ..
     } = message;
-    let reply = Ident::new("reply", at);
-    let bound: Vec<Ident> = (0..message.arguments().count())
-        .map(|index| format_ident!("_{index}", span = at))
+    let reply = Ident::new("reply", span);
+    let bindings: Vec<Ident> = (0..message.arguments().count())
+        .map(|index| format_ident!("_{index}", span = span))
         .collect();
-    let mut unpassed = bound.iter();
-    let passed = message.inputs.iter().filter_map(|input| match input {
+    let mut remaining = bindings.iter();
+    let call_args = message.inputs.iter().filter_map(|input| match input {
         Input::Context => Some(context),
         Input::Reply(_) => Some(&reply),
-        Input::Argument(_) => unpassed.next(),
+        Input::Argument(_) => remaining.next(),
     });
-    let wait = message.is_async.then(|| quote_spanned!(at=> .await));
-    let call = quote_spanned!(at=> Self::#method(self, #(#passed),*) #wait);
-    let fields: Vec<&Ident> = bound
+    let maybe_await = message.is_async.then(|| quote_spanned!(span=> .await));
+    let call = quote_spanned!(span=> Self::#method(self, #(#call_args),*) #maybe_await);
+    let fields: Vec<&Ident> = bindings
         .iter()
-        .chain(message.answer().map(|_| &reply))
+        .chain(message.reply_type().map(|_| &reply))
         .collect();
     let fields = (!fields.is_empty()).then(|| quote!((#(#fields),*)));
     let body = match &message.output {
-        Output::Nothing => quote_spanned!(at=> #call; ::core::result::Result::Ok(())),
+        Output::Unit => quote_spanned!(span=> #call; ::core::result::Result::Ok(())),
         Output::Result => call,
-        Output::Value(_) => quote_spanned! {at=>
+        Output::Value(_) => quote_spanned! {span=>
             ::greenroom::Reply::send(#reply, #call);
             ::core::result::Result::Ok(())
         },
     };
-    quote_spanned!(at=> #(#cfgs)* #name::#variant #fields => { #body })
+    quote_spanned!(span=> #(#cfgs)* #name::#variant #fields => { #body })
 }
 
 fn describe(actor: &Actor) -> TokenStream {
-    let name = &actor.settings.messages;
+    let name = &actor.config.enum_name;
     let arms = actor.messages.iter().map(|Message { cfgs, variant, .. }| {
         let text = variant.to_string();
         quote!(#(#cfgs)* #name::#variant { .. } => #text,)
@@ -101,53 +101,53 @@ fn describe(actor: &Actor) -> TokenStream {
     }
 }
 
-fn write_hook(actor: &Actor, hook: &Hook) -> TokenStream {
-    let at = actor.span();
+fn expand_hook(actor: &Actor, hook: &Hook) -> TokenStream {
+    let span = actor.span();
     let Hook {
         cfgs, method, kind, ..
     } = hook;
-    let named = |input: HookInput, name: &str| {
-        let unused = if hook.inputs.contains(&input) {
+    let param_ident = |input: HookInput, name: &str| {
+        let prefix = if hook.inputs.contains(&input) {
             ""
         } else {
             "_"
         };
-        Ident::new(&format!("{unused}{name}"), at)
+        Ident::new(&format!("{prefix}{name}"), span)
     };
-    let context = named(HookInput::Context, "context");
-    let told = named(HookInput::Told, "told");
-    let passed = hook.inputs.iter().map(|input| match input {
+    let context = param_ident(HookInput::Context, "context");
+    let event = param_ident(HookInput::Event, "told");
+    let call_args = hook.inputs.iter().map(|input| match input {
         HookInput::Context => &context,
-        HookInput::Told => &told,
+        HookInput::Event => &event,
     });
-    let wait = hook.is_async.then(|| quote_spanned!(at=> .await));
-    let call = quote_spanned!(at=> Self::#method(self, #(#passed),*) #wait);
+    let maybe_await = hook.is_async.then(|| quote_spanned!(span=> .await));
+    let call = quote_spanned!(span=> Self::#method(self, #(#call_args),*) #maybe_await);
     let result = if hook.fallible {
         call.clone()
     } else {
-        quote_spanned!(at=> #call; ::core::result::Result::Ok(()))
+        quote_spanned!(span=> #call; ::core::result::Result::Ok(()))
     };
     let signature = match kind {
-        HookKind::Supervision => quote_spanned! {at=>
+        HookKind::Supervision => quote_spanned! {span=>
             fn supervision() -> ::greenroom::supervision::Strategy { Self::#method() }
         },
-        HookKind::Started => quote_spanned! {at=>
+        HookKind::Started => quote_spanned! {span=>
             async fn started(
                 &mut self,
                 #context: &mut ::greenroom::Context<Self>,
             ) -> ::greenroom::ActorResult { #result }
         },
-        HookKind::Signal => quote_spanned! {at=>
+        HookKind::Signal => quote_spanned! {span=>
             async fn signal(
                 &mut self,
-                #told: ::greenroom::Signal,
+                #event: ::greenroom::Signal,
                 #context: &mut ::greenroom::Context<Self>,
             ) -> ::greenroom::ActorResult { #result }
         },
-        HookKind::Stopped => quote_spanned! {at=>
+        HookKind::Stopped => quote_spanned! {span=>
             async fn stopped(
                 &mut self,
-                #told: ::greenroom::StopReason,
+                #event: ::greenroom::StopReason,
                 #context: &mut ::greenroom::Context<Self>,
             ) { #call; }
         },

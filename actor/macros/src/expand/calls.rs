@@ -9,20 +9,20 @@ use super::{docs, messages};
 use crate::model::{Actor, Message};
 
 /// The trait, and its implementation for every target of the enum.
-pub(super) fn write(actor: &Actor) -> TokenStream {
-    let at = actor.span();
-    let settings = &actor.settings;
-    let (visibility, calls, name) = (&settings.visibility, &settings.calls, &settings.messages);
+pub(super) fn expand(actor: &Actor) -> TokenStream {
+    let span = actor.span();
+    let config = &actor.config;
+    let (visibility, calls, name) = (&config.visibility, &config.trait_name, &config.enum_name);
     let generics = &actor.generics;
     let (_, arguments, bounds) = generics.split_for_impl();
     let doc = format!("Calls whatever takes [`{name}`]: a reference to an actor, or a pool.");
     let methods = actor.messages.iter().map(|message| method(actor, message));
-    let target = free_name(actor);
+    let target = unused_type_param(actor);
     let mut with_target = generics.clone();
     let bound = quote!(::greenroom::Target<Msg = #name #arguments> + ?::core::marker::Sized);
     with_target.params.push(syn::parse_quote!(#target: #bound));
     let (parameters, _, _) = with_target.split_for_impl();
-    quote_spanned! {at=>
+    quote_spanned! {span=>
         #[doc = #doc]
         #[allow(dead_code, reason = "not every message is sent by a call")]
         #visibility trait #calls #generics: ::greenroom::Target<Msg = #name #arguments> #bounds {
@@ -35,39 +35,39 @@ pub(super) fn write(actor: &Actor) -> TokenStream {
 }
 
 fn method(actor: &Actor, message: &Message) -> TokenStream {
-    let at = place(message).resolved_at(actor.span());
+    let span = error_span(message).resolved_at(actor.span());
     let Message {
         cfgs,
         deprecated,
         method,
         ..
     } = message;
-    let docs = docs(message, &messages::handled_by(actor, message));
+    let docs = docs(message, &messages::default_doc(actor, message));
     let names: Vec<_> = message.arguments().map(|argument| &argument.name).collect();
-    let kinds: Vec<_> = message.arguments().map(|argument| &argument.kind).collect();
-    let make = make(actor, message, &names);
-    let (call, output) = match message.answer() {
-        Some(answer) => (
+    let types: Vec<_> = message.arguments().map(|argument| &argument.ty).collect();
+    let constructor = message_constructor(actor, message, &names);
+    let (call, output) = match message.reply_type() {
+        Some(reply_type) => (
             quote!(call_ask),
-            quote_spanned!(at=> Self::Ask<'_, (#(#kinds,)*), #answer>),
+            quote_spanned!(span=> Self::Ask<'_, (#(#types,)*), #reply_type>),
         ),
         None => (
             quote!(call_tell),
-            quote_spanned!(at=> Self::Tell<'_, (#(#kinds,)*)>),
+            quote_spanned!(span=> Self::Tell<'_, (#(#types,)*)>),
         ),
     };
-    quote_spanned! {at=>
+    quote_spanned! {span=>
         #(#docs)*
         #(#cfgs)*
         #deprecated
-        fn #method(&self #(, #names: #kinds)*) -> #output {
-            ::greenroom::Target::#call(self, (#(#names,)*), #make)
+        fn #method(&self #(, #names: #types)*) -> #output {
+            ::greenroom::Target::#call(self, (#(#names,)*), #constructor)
         }
     }
 }
 
 /// Where it is shown that something can't be sent: at its type, if there is but one.
-fn place(message: &Message) -> Span {
+fn error_span(message: &Message) -> Span {
     let mut types = message.types();
     match (types.next(), types.next()) {
         (Some(only), None) => only.span(),
@@ -77,21 +77,21 @@ fn place(message: &Message) -> Span {
 
 /// What makes the message of the arguments: it takes them, so that the same arguments are never
 /// sent twice, or clones them where the method says that this does no harm.
-fn make(actor: &Actor, message: &Message, names: &[&Ident]) -> TokenStream {
-    let at = actor.span();
-    let (name, variant) = (&actor.settings.messages, &message.variant);
-    let reply = message.answer().map(|_| Ident::new("reply", at));
-    let comma = reply.as_ref().map(|_| Token![,](at));
-    let (obtained, arguments): (_, Vec<_>) = if message.idempotent {
+fn message_constructor(actor: &Actor, message: &Message, names: &[&Ident]) -> TokenStream {
+    let span = actor.span();
+    let (name, variant) = (&actor.config.enum_name, &message.variant);
+    let reply = message.reply_type().map(|_| Ident::new("reply", span));
+    let comma = reply.as_ref().map(|_| Token![,](span));
+    let (source, arguments): (_, Vec<_>) = if message.idempotent {
         let clones = message.arguments().map(|argument| {
-            let spot = argument.kind.span();
+            let type_span = argument.ty.span();
             let name = &argument.name;
-            quote_spanned!(spot.resolved_at(at)=> ::core::clone::Clone::clone(#name))
+            quote_spanned!(type_span.resolved_at(span)=> ::core::clone::Clone::clone(#name))
         });
-        (quote_spanned!(at=> arguments.as_ref()?), clones.collect())
+        (quote_spanned!(span=> arguments.as_ref()?), clones.collect())
     } else {
         (
-            quote_spanned!(at=> arguments.take()?),
+            quote_spanned!(span=> arguments.take()?),
             names.iter().map(|name| quote!(#name)).collect(),
         )
     };
@@ -100,17 +100,17 @@ fn make(actor: &Actor, message: &Message, names: &[&Ident]) -> TokenStream {
         .chain(reply.iter().map(|reply| quote!(#reply)))
         .collect();
     let fields = (!fields.is_empty()).then(|| quote!((#(#fields),*)));
-    quote_spanned! {at=>
+    quote_spanned! {span=>
         |arguments #comma #reply| {
-            let (#(#names,)*) = #obtained;
+            let (#(#names,)*) = #source;
             ::core::option::Option::Some(#name::#variant #fields)
         }
     }
 }
 
 /// A name for the target that none of the actor's parameters has.
-fn free_name(actor: &Actor) -> Ident {
-    let taken = |name: &Ident| {
+fn unused_type_param(actor: &Actor) -> Ident {
+    let is_taken = |name: &Ident| {
         actor
             .generics
             .type_params()
@@ -121,7 +121,7 @@ fn free_name(actor: &Actor) -> Ident {
                 .any(|parameter| parameter.ident == *name)
     };
     let mut name = format_ident!("T");
-    while taken(&name) {
+    while is_taken(&name) {
         name = format_ident!("{name}T");
     }
     name

@@ -9,7 +9,7 @@ use crate::model::Actor;
 
 /// The variant, where one is needed. Whoever matches the enum by value need not mention it.
 pub(super) fn variant(actor: &Actor) -> Option<TokenStream> {
-    let unused = unused(actor);
+    let unused = unused_type_params(actor);
     if unused.is_empty() {
         return None;
     }
@@ -25,34 +25,32 @@ pub(super) fn variant(actor: &Actor) -> Option<TokenStream> {
 
 /// The arm for it where the enum is matched behind a reference.
 pub(super) fn arm(actor: &Actor) -> Option<TokenStream> {
-    let name = &actor.settings.messages;
-    (!unused(actor).is_empty())
+    let name = &actor.config.enum_name;
+    (!unused_type_params(actor).is_empty())
         .then(|| quote_spanned!(actor.span()=> #name::__Phantom(ref never, _) => match *never {},))
 }
 
-fn unused(actor: &Actor) -> Vec<&Ident> {
-    let mut mentioned = Mentioned(Vec::new());
+fn unused_type_params(actor: &Actor) -> Vec<&Ident> {
+    let mut roots = PathRoots(Vec::new());
     // A conditional message may be gone.
     for message in actor
         .messages
         .iter()
         .filter(|message| message.cfgs.is_empty())
     {
-        message.types().for_each(|kind| mentioned.visit_type(kind));
+        message.types().for_each(|ty| roots.visit_type(ty));
     }
     let parameters = actor
         .generics
         .type_params()
         .map(|parameter| &parameter.ident);
-    parameters
-        .filter(|name| !mentioned.0.contains(name))
-        .collect()
+    parameters.filter(|name| !roots.0.contains(name)).collect()
 }
 
 /// The names with which the paths in a type begin: its parameters are among them.
-struct Mentioned<'a>(Vec<&'a Ident>);
+struct PathRoots<'a>(Vec<&'a Ident>);
 
-impl<'a> Visit<'a> for Mentioned<'a> {
+impl<'a> Visit<'a> for PathRoots<'a> {
     fn visit_path(&mut self, path: &'a Path) {
         self.0
             .extend(path.segments.first().map(|segment| &segment.ident));

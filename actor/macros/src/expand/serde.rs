@@ -9,14 +9,16 @@ use syn::ext::IdentExt;
 
 use crate::model::{Actor, Message};
 
-pub(super) fn write(actor: &Actor) -> TokenStream {
-    let name = &actor.settings.messages;
+pub(super) fn expand(actor: &Actor) -> TokenStream {
+    let name = &actor.config.enum_name;
     let (mut variants, mut reads, mut writes) = (Vec::new(), Vec::new(), Vec::new());
     for (index, message) in (0_u32..).zip(&actor.messages) {
         let Message { cfgs, variant, .. } = message;
         let (keys, types): (Vec<_>, Vec<_>) = fields(message).into_iter().unzip();
         let (count, label) = (keys.len(), variant.unraw().to_string());
-        let fields: Vec<_> = (0..count).map(|at| format_ident!("field{at}")).collect();
+        let fields: Vec<_> = (0..count)
+            .map(|position| format_ident!("field{position}"))
+            .collect();
         let tuple = (count > 0).then(|| quote!((#(#fields),*)));
         variants.push(quote!(#(#cfgs)* #variant { #(#[serde(rename = #keys)] #fields: #types),* }));
         reads.push(quote!(#(#cfgs)* __Named::#variant { #(#fields),* } => Self::#variant #tuple));
@@ -62,18 +64,18 @@ pub(super) fn write(actor: &Actor) -> TokenStream {
 fn fields(message: &Message) -> Vec<(String, TokenStream)> {
     let names: Vec<_> = message
         .arguments()
-        .map(|it| it.name.unraw().to_string())
+        .map(|argument| argument.name.unraw().to_string())
         .collect();
     let arguments = message.arguments().zip(&names).map(|(argument, name)| {
         // Marking an argument as unused must not change the wire format.
         let bare = name
             .strip_prefix('_')
-            .filter(|bare| !names.iter().any(|it| it == bare));
-        let kind = &argument.kind;
-        (bare.unwrap_or(name).to_owned(), quote!(#kind))
+            .filter(|bare| !names.iter().any(|other| other == bare));
+        let ty = &argument.ty;
+        (bare.unwrap_or(name).to_owned(), quote!(#ty))
     });
     let reply = message
-        .answer()
-        .map(|answer| ("$reply".to_owned(), quote!(::greenroom::Reply<#answer>)));
+        .reply_type()
+        .map(|reply_type| ("$reply".to_owned(), quote!(::greenroom::Reply<#reply_type>)));
     arguments.chain(reply).collect()
 }

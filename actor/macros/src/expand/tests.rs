@@ -6,19 +6,19 @@ use syn::{Attribute, File, ImplItem, Item, TraitItem, parse2};
 
 use super::*;
 
-fn written(block: TokenStream) -> File {
+fn expand_to_file(block: TokenStream) -> File {
     parse2(actor(quote!(), block)).expect("what is written is Rust")
 }
 
-fn names(attributes: &[Attribute]) -> Vec<String> {
+fn attribute_strings(attributes: &[Attribute]) -> Vec<String> {
     attributes
         .iter()
         .map(|attribute| quote!(#attribute).to_string())
         .collect()
 }
 
-fn documented() -> File {
-    written(quote! {
+fn expand_documented_actor() -> File {
+    expand_to_file(quote! {
         impl Counter {
             /// Adds.
             ///
@@ -36,8 +36,8 @@ fn documented() -> File {
 }
 
 #[test]
-fn documentation_is_carried_to_variant_and_call() {
-    let file = documented();
+fn docs_are_copied_to_the_variant_and_call_method() {
+    let file = expand_documented_actor();
     let docs = [
         r#"# [doc = r" Adds."]"#,
         r#"# [doc = r""]"#,
@@ -49,9 +49,9 @@ fn documentation_is_carried_to_variant_and_call() {
         match item {
             Item::Enum(messages) => {
                 let (add, get) = (&messages.variants[0], &messages.variants[1]);
-                assert_eq!(names(&add.attrs), [&docs[..], &[cfg]].concat());
+                assert_eq!(attribute_strings(&add.attrs), [&docs[..], &[cfg]].concat());
                 assert_eq!(
-                    names(&get.attrs),
+                    attribute_strings(&get.attrs),
                     [r#"# [doc = "Handled by `Counter::get`."]"#]
                 );
                 seen += 1;
@@ -61,7 +61,7 @@ fn documentation_is_carried_to_variant_and_call() {
                     panic!("not a method")
                 };
                 let expected = [&docs[..], &[cfg, "# [deprecated]"]].concat();
-                assert_eq!(names(&add.attrs), expected);
+                assert_eq!(attribute_strings(&add.attrs), expected);
                 seen += 1;
             }
             _ => {}
@@ -71,15 +71,15 @@ fn documentation_is_carried_to_variant_and_call() {
 }
 
 #[test]
-fn own_attributes_are_taken_out_and_others_stay() {
-    let file = documented();
+fn macro_attributes_are_stripped_and_others_are_kept() {
+    let file = expand_documented_actor();
     let Item::Impl(block) = &file.items[0] else {
         panic!("the block comes first")
     };
     let ImplItem::Fn(add) = &block.items[0] else {
         panic!("not a method")
     };
-    let names = names(&add.attrs);
+    let names = attribute_strings(&add.attrs);
     assert!(names.contains(&"# [inline]".to_owned()), "{names:?}");
     assert!(
         !names.iter().any(|name| name.contains("idempotent")),
@@ -88,8 +88,8 @@ fn own_attributes_are_taken_out_and_others_stay() {
 }
 
 #[test]
-fn wrong_method_is_left_out_alone() {
-    let file = written(quote! {
+fn only_the_invalid_method_is_omitted() {
+    let file = expand_to_file(quote! {
         impl Counter {
             #[message]
             async fn greet(&mut self, name: &str) {}

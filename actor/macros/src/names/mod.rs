@@ -49,8 +49,8 @@ pub(crate) const RESERVED: &[&str] = &[
 ///
 /// When the method's name leaves nothing that can name a variant (`_`, `_1`, `self_`).
 pub(crate) fn variant(method: &Ident) -> syn::Result<Ident> {
-    let words = method.unraw().to_string();
-    let name: String = words.split('_').map(capitalised).collect();
+    let snake_case = method.unraw().to_string();
+    let name: String = snake_case.split('_').map(capitalised).collect();
     syn::parse_str::<Ident>(&name)
         .map(|_| Ident::new(&name, method.span()))
         .map_err(|_| {
@@ -60,8 +60,8 @@ pub(crate) fn variant(method: &Ident) -> syn::Result<Ident> {
 }
 
 fn capitalised(word: &str) -> String {
-    let mut letters = word.chars();
-    letters.next().map_or_else(String::new, |first| {
-        first.to_uppercase().chain(letters).collect()
+    let mut chars = word.chars();
+    chars.next().map_or_else(String::new, |first| {
+        first.to_uppercase().chain(chars).collect()
     })
 }

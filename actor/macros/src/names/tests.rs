@@ -11,19 +11,19 @@ use super::*;
 use crate::expand;
 
 /// Every Rust file of the crate `greenroom`.
-fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(folder).expect("the sources of greenroom stand beside this crate") {
+fn collect_sources(dir: &Path, found: &mut Vec<PathBuf>) {
+    for entry in fs::read_dir(dir).expect("the sources of greenroom stand beside this crate") {
         let path = entry.unwrap().path();
         if path.is_dir() {
-            sources(&path, found);
+            collect_sources(&path, found);
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             found.push(path);
         }
     }
 }
 
-fn is_named(kind: &Type, name: &str) -> bool {
-    match kind {
+fn is_named(ty: &Type, name: &str) -> bool {
+    match ty {
         Type::Path(path) => path
             .path
             .segments
@@ -34,7 +34,7 @@ fn is_named(kind: &Type, name: &str) -> bool {
 }
 
 /// The methods that a call on a reference can mean without the trait of call methods.
-fn methods_of_references(file: &syn::File) -> Vec<String> {
+fn reference_method_names(file: &syn::File) -> Vec<String> {
     let mut names = Vec::new();
     for item in &file.items {
         match item {
@@ -42,7 +42,7 @@ fn methods_of_references(file: &syn::File) -> Vec<String> {
                 if block.trait_.is_none()
                     && ["ActorRef", "Guarded"]
                         .iter()
-                        .any(|it| is_named(&block.self_ty, it)) =>
+                        .any(|name| is_named(&block.self_ty, name)) =>
             {
                 names.extend(block.items.iter().filter_map(|item| match item {
                     ImplItem::Fn(method) if matches!(method.vis, Visibility::Public(_)) => {
@@ -51,8 +51,8 @@ fn methods_of_references(file: &syn::File) -> Vec<String> {
                     _ => None,
                 }));
             }
-            Item::Trait(port) if port.ident == "Target" => {
-                names.extend(port.items.iter().filter_map(|item| match item {
+            Item::Trait(target_trait) if target_trait.ident == "Target" => {
+                names.extend(target_trait.items.iter().filter_map(|item| match item {
                     TraitItem::Fn(method) => Some(method.sig.ident.to_string()),
                     _ => None,
                 }));
@@ -66,7 +66,7 @@ fn methods_of_references(file: &syn::File) -> Vec<String> {
 #[test]
 fn every_method_of_a_reference_is_reserved() {
     let mut files = Vec::new();
-    sources(
+    collect_sources(
         &Path::new(env!("CARGO_MANIFEST_DIR")).join("../src"),
         &mut files,
     );
@@ -74,12 +74,12 @@ fn every_method_of_a_reference_is_reserved() {
     for file in files {
         let text = fs::read_to_string(&file).unwrap();
         let parsed = syn::parse_file(&text).unwrap_or_else(|e| panic!("{}: {e}", file.display()));
-        names.extend(methods_of_references(&parsed));
+        names.extend(reference_method_names(&parsed));
     }
-    for known in ["tell", "blocking_ask", "sink", "ask_each", "call_ask"] {
+    for expected in ["tell", "blocking_ask", "sink", "ask_each", "call_ask"] {
         assert!(
-            names.iter().any(|name| name == known),
-            "`{known}` was not found in the sources"
+            names.iter().any(|name| name == expected),
+            "`{expected}` was not found in the sources"
         );
     }
     names.retain(|name| !RESERVED.contains(&name.as_str()));
@@ -87,17 +87,17 @@ fn every_method_of_a_reference_is_reserved() {
 }
 
 #[test]
-fn reserved_names_are_refused() {
+fn reserved_names_are_rejected() {
     for name in RESERVED {
         let method = Ident::new(name, Span::call_site());
         let block = quote!(impl Counter { #[message] async fn #method(&mut self) {} });
-        let written = expand::actor(quote!(), block).to_string();
-        assert!(written.contains("has a method"), "`{name}` was taken");
+        let generated = expand::actor(quote!(), block).to_string();
+        assert!(generated.contains("has a method"), "`{name}` was taken");
     }
 }
 
 #[test]
-fn list_of_reserved_names_has_no_twins() {
+fn reserved_names_have_no_duplicates() {
     let mut names = RESERVED.to_vec();
     names.sort_unstable();
     names.dedup();
@@ -106,14 +106,14 @@ fn list_of_reserved_names_has_no_twins() {
 
 #[test]
 fn variants_are_named_after_methods() {
-    let named =
+    let variant_name =
         |method: &str| variant(&syn::parse_str(method).unwrap()).map(|name| name.to_string());
-    assert_eq!(named("get").unwrap(), "Get");
-    assert_eq!(named("get_all_2").unwrap(), "GetAll2");
-    assert_eq!(named("r#move").unwrap(), "Move");
-    assert_eq!(named("_hidden").unwrap(), "Hidden");
-    assert_eq!(named("élan").unwrap(), "Élan");
-    for nameless in ["self_", "_1", "__"] {
-        assert!(named(nameless).is_err(), "{nameless}");
+    assert_eq!(variant_name("get").unwrap(), "Get");
+    assert_eq!(variant_name("get_all_2").unwrap(), "GetAll2");
+    assert_eq!(variant_name("r#move").unwrap(), "Move");
+    assert_eq!(variant_name("_hidden").unwrap(), "Hidden");
+    assert_eq!(variant_name("élan").unwrap(), "Élan");
+    for invalid in ["self_", "_1", "__"] {
+        assert!(variant_name(invalid).is_err(), "{invalid}");
     }
 }

@@ -8,8 +8,8 @@ use syn::{LitStr, Path, Token, Visibility, parenthesized};
 /// What may stand in `#[actor(..)]`, in any order.
 pub(crate) struct Arguments {
     pub(crate) visibility: Visibility,
-    pub(crate) messages: Option<Ident>,
-    pub(crate) calls: Option<Ident>,
+    pub(crate) enum_name: Option<Ident>,
+    pub(crate) trait_name: Option<Ident>,
     pub(crate) derive: Vec<Path>,
     pub(crate) remote: Option<LitStr>,
     pub(crate) accepts: Vec<Path>,
@@ -20,8 +20,8 @@ impl Default for Arguments {
     fn default() -> Self {
         Self {
             visibility: Visibility::Inherited,
-            messages: None,
-            calls: None,
+            enum_name: None,
+            trait_name: None,
             derive: Vec::new(),
             remote: None,
             accepts: Vec::new(),
@@ -48,19 +48,19 @@ impl Arguments {
         if input.peek(Token![pub]) {
             let visibility: Visibility = input.parse()?;
             if !matches!(self.visibility, Visibility::Inherited) {
-                return Err(twice(&visibility, "the visibility"));
+                return Err(duplicate_error(&visibility, "the visibility"));
             }
             self.visibility = visibility;
             return Ok(());
         }
         let name = input.call(Ident::parse_any)?;
         match name.to_string().as_str() {
-            "msg" => set(&mut self.messages, &name, input),
-            "calls" => set(&mut self.calls, &name, input),
-            "remote" => set(&mut self.remote, &name, input),
-            "derive" => list(&mut self.derive, input),
-            "accepts" => list(&mut self.accepts, input),
-            "speaks" => list(&mut self.speaks, input),
+            "msg" => parse_value_once(&mut self.enum_name, &name, input),
+            "calls" => parse_value_once(&mut self.trait_name, &name, input),
+            "remote" => parse_value_once(&mut self.remote, &name, input),
+            "derive" => parse_path_list(&mut self.derive, input),
+            "accepts" => parse_path_list(&mut self.accepts, input),
+            "speaks" => parse_path_list(&mut self.speaks, input),
             other => {
                 let text = format!(
                     "unknown argument `{other}`: `#[actor]` takes `pub` (or `pub(crate)`, ..), \
@@ -73,26 +73,26 @@ impl Arguments {
     }
 }
 
-fn list(paths: &mut Vec<Path>, input: ParseStream<'_>) -> syn::Result<()> {
+fn parse_path_list(paths: &mut Vec<Path>, input: ParseStream<'_>) -> syn::Result<()> {
     let content;
     parenthesized!(content in input);
     paths.extend(content.parse_terminated(Path::parse_mod_style, Token![,])?);
     Ok(())
 }
 
-fn set<T: Parse>(
+fn parse_value_once<T: Parse>(
     slot: &mut Option<T>,
     argument: &Ident,
     input: ParseStream<'_>,
 ) -> syn::Result<()> {
     if slot.is_some() {
-        return Err(twice(argument, &format!("`{argument}`")));
+        return Err(duplicate_error(argument, &format!("`{argument}`")));
     }
     input.parse::<Token![=]>()?;
     *slot = Some(input.parse()?);
     Ok(())
 }
 
-fn twice(tokens: impl quote::ToTokens, what: &str) -> syn::Error {
-    syn::Error::new_spanned(tokens, format!("{what} is given twice"))
+fn duplicate_error(tokens: impl quote::ToTokens, description: &str) -> syn::Error {
+    syn::Error::new_spanned(tokens, format!("{description} is given twice"))
 }

@@ -2,7 +2,7 @@
 
 use syn::{Attribute, Ident, Meta, Path};
 
-use crate::errors::Errors;
+use crate::error::Errors;
 use crate::model::HookKind;
 
 /// What a method of the block is for.
@@ -23,20 +23,20 @@ impl Role {
 }
 
 /// Takes the macro's own attributes out, and says what they make of the method.
-pub(super) fn take(attributes: &mut Vec<Attribute>, errors: &mut Errors) -> Option<Role> {
+pub(super) fn take_role(attributes: &mut Vec<Attribute>, errors: &mut Errors) -> Option<Role> {
     let mut role: Option<Role> = None;
     attributes.retain(|attribute| {
-        let Some(found) = role_of(attribute, errors) else {
+        let Some(found) = parse_role(attribute, errors) else {
             return true;
         };
         match role {
             Some(first) if first.name() == found.name() => {
-                errors.at(attribute, format!("`#[{}]` is given twice", found.name()));
+                errors.push_spanned(attribute, format!("`#[{}]` is given twice", found.name()));
             }
             Some(first) => {
                 let (first, second) = (first.name(), found.name());
                 let text = format!("a method is one thing: `#[{first}]` or `#[{second}]`");
-                errors.at(attribute, text);
+                errors.push_spanned(attribute, text);
             }
             None => role = Some(found),
         }
@@ -45,23 +45,23 @@ pub(super) fn take(attributes: &mut Vec<Attribute>, errors: &mut Errors) -> Opti
     role
 }
 
-fn role_of(attribute: &Attribute, errors: &mut Errors) -> Option<Role> {
-    let name = own_name(attribute.path())?;
+fn parse_role(attribute: &Attribute, errors: &mut Errors) -> Option<Role> {
+    let name = attribute_name(attribute.path())?;
     if name == "message" {
         let idempotent = errors
-            .keep(is_idempotent(&attribute.meta))
+            .ok_or_record(is_idempotent(&attribute.meta))
             .unwrap_or_default();
         return Some(Role::Message { idempotent });
     }
     let kind = HookKind::ALL.into_iter().find(|kind| name == kind.name())?;
     if !matches!(attribute.meta, Meta::Path(_)) {
-        errors.at(attribute, format!("`#[{name}]` takes no arguments"));
+        errors.push_spanned(attribute, format!("`#[{name}]` takes no arguments"));
     }
     Some(Role::Hook(kind))
 }
 
 /// The attribute's name, written alone or after `greenroom::`.
-fn own_name(path: &Path) -> Option<&Ident> {
+fn attribute_name(path: &Path) -> Option<&Ident> {
     match path.segments.len() {
         1 if path.leading_colon.is_none() => path.get_ident(),
         2 if path.segments[0].ident == "greenroom" => Some(&path.segments[1].ident),
@@ -70,16 +70,16 @@ fn own_name(path: &Path) -> Option<&Ident> {
 }
 
 fn is_idempotent(meta: &Meta) -> syn::Result<bool> {
-    let takes = "`#[message]` takes `idempotent`, or nothing";
+    let usage = "`#[message]` takes `idempotent`, or nothing";
     let list = match meta {
         Meta::Path(_) => return Ok(false),
         Meta::List(list) => list,
-        Meta::NameValue(pair) => return Err(syn::Error::new_spanned(pair, takes)),
+        Meta::NameValue(pair) => return Err(syn::Error::new_spanned(pair, usage)),
     };
     let mut idempotent = false;
     list.parse_nested_meta(|argument| {
         if !argument.path.is_ident("idempotent") {
-            return Err(argument.error(format!("unknown argument: {takes}")));
+            return Err(argument.error(format!("unknown argument: {usage}")));
         }
         idempotent = true;
         Ok(())
@@ -88,14 +88,14 @@ fn is_idempotent(meta: &Meta) -> syn::Result<bool> {
 }
 
 /// A linter would have a method borrow what it does not use up, and the macro refuses that.
-pub(super) fn owned_arguments() -> Attribute {
+pub(super) fn allow_pass_by_value() -> Attribute {
     syn::parse_quote! {
         #[allow(clippy::needless_pass_by_value, reason = "a message owns its arguments")]
     }
 }
 
 /// The attributes of one name.
-pub(super) fn named(attributes: &[Attribute], name: &str) -> Vec<Attribute> {
+pub(super) fn filter_by_name(attributes: &[Attribute], name: &str) -> Vec<Attribute> {
     attributes
         .iter()
         .filter(|attribute| attribute.path().is_ident(name))

@@ -3,28 +3,28 @@
 use syn::{ImplItemFn, ReturnType, Type};
 
 use super::{attributes, signature, types};
-use crate::errors::Errors;
+use crate::error::Errors;
 use crate::model::{Hook, HookInput, HookKind};
 
 /// Reads a method; nothing is returned once something is wrong with it.
-pub(super) fn read(method: &ImplItemFn, kind: HookKind, errors: &mut Errors) -> Option<Hook> {
-    let mut own = Errors::default();
-    signature::check(method, &mut own);
+pub(super) fn parse(method: &ImplItemFn, kind: HookKind, errors: &mut Errors) -> Option<Hook> {
+    let mut method_errors = Errors::default();
+    signature::check(method, &mut method_errors);
     let inputs = if kind == HookKind::Supervision {
-        check_function(method, &mut own);
+        check_supervision_signature(method, &mut method_errors);
         Vec::new()
     } else {
-        signature::check_receiver(&method.sig, &mut own);
-        inputs(method, kind, &mut own)
+        signature::check_receiver(&method.sig, &mut method_errors);
+        inputs(method, kind, &mut method_errors)
     };
-    let fallible = is_fallible(method, kind, &mut own);
-    if !own.is_empty() {
-        errors.append(own);
+    let fallible = is_fallible(method, kind, &mut method_errors);
+    if !method_errors.is_empty() {
+        errors.append(method_errors);
         return None;
     }
     Some(Hook {
         kind,
-        cfgs: attributes::named(&method.attrs, "cfg"),
+        cfgs: attributes::filter_by_name(&method.attrs, "cfg"),
         method: method.sig.ident.clone(),
         is_async: method.sig.asyncness.is_some(),
         inputs,
@@ -33,9 +33,9 @@ pub(super) fn read(method: &ImplItemFn, kind: HookKind, errors: &mut Errors) -> 
 }
 
 /// A strategy is asked for before there is an actor.
-fn check_function(method: &ImplItemFn, errors: &mut Errors) {
+fn check_supervision_signature(method: &ImplItemFn, errors: &mut Errors) {
     if let Some(token) = &method.sig.asyncness {
-        errors.at(
+        errors.push_spanned(
             token,
             "`#[supervision]` is a plain function: remove `async`",
         );
@@ -43,10 +43,10 @@ fn check_function(method: &ImplItemFn, errors: &mut Errors) {
     if !method.sig.inputs.is_empty() {
         let text = "`#[supervision]` takes nothing, it is called before there is an actor: to \
                     decide later, call `ctx.supervise(..)` in `#[started]`";
-        errors.at(&method.sig.inputs, text);
+        errors.push_spanned(&method.sig.inputs, text);
     }
     if matches!(method.sig.output, ReturnType::Default) {
-        errors.at(
+        errors.push_spanned(
             &method.sig.ident,
             "`#[supervision]` gives a strategy: add `-> Strategy`",
         );
@@ -55,28 +55,29 @@ fn check_function(method: &ImplItemFn, errors: &mut Errors) {
 
 fn inputs(method: &ImplItemFn, kind: HookKind, errors: &mut Errors) -> Vec<HookInput> {
     let mut inputs = Vec::new();
-    for input in signature::typed(&method.sig) {
+    for input in signature::typed_inputs(&method.sig) {
         let found = if types::is_context(&input.ty) {
             HookInput::Context
         } else {
-            HookInput::Told
+            HookInput::Event
         };
-        let is_known = match found {
+        let is_allowed = match found {
             HookInput::Context => true,
-            HookInput::Told => {
-                kind.told().is_some() && !matches!(types::peeled(&input.ty), Type::Reference(_))
+            HookInput::Event => {
+                kind.event_type().is_some()
+                    && !matches!(types::ungroup(&input.ty), Type::Reference(_))
             }
         };
-        if !is_known || inputs.contains(&found) {
-            let told = kind
-                .told()
-                .map(|told| format!("a `{told}` and "))
+        if !is_allowed || inputs.contains(&found) {
+            let event = kind
+                .event_type()
+                .map(|event| format!("a `{event}` and "))
                 .unwrap_or_default();
             let text = format!(
-                "after `self`, `#[{}]` can take {told}`&mut Context<Self>`, nothing else",
+                "after `self`, `#[{}]` can take {event}`&mut Context<Self>`, nothing else",
                 kind.name()
             );
-            errors.at(input, text);
+            errors.push_spanned(input, text);
         }
         inputs.push(found);
     }
@@ -91,7 +92,7 @@ fn is_fallible(method: &ImplItemFn, kind: HookKind, errors: &mut Errors) -> bool
         HookKind::Supervision => false,
         _ if types::is_unit(output) => false,
         HookKind::Stopped => {
-            errors.at(
+            errors.push_spanned(
                 output,
                 "`#[stopped]` gives nothing back: its actor has ended already",
             );
@@ -100,7 +101,7 @@ fn is_fallible(method: &ImplItemFn, kind: HookKind, errors: &mut Errors) -> bool
         HookKind::Started | HookKind::Signal => {
             if !types::is_actor_result(output) {
                 let text = format!("`#[{}]` gives back `ActorResult`, or nothing", kind.name());
-                errors.at(output, text);
+                errors.push_spanned(output, text);
             }
             true
         }

@@ -2,34 +2,34 @@
 
 use syn::{Ident, ImplItemFn, Pat, PatType, ReturnType, Type};
 
-use super::types::{self, Place};
+use super::types::{self, TypePosition};
 use super::{attributes, signature};
-use crate::errors::Errors;
+use crate::error::Errors;
 use crate::model::{Argument, Input, Message, Output};
 use crate::names;
 
 /// Reads a method; nothing is returned once something is wrong with it.
-pub(super) fn read(
+pub(super) fn parse(
     method: &ImplItemFn,
     idempotent: bool,
     self_type: &Type,
     errors: &mut Errors,
 ) -> Option<Message> {
-    let mut own = Errors::default();
-    signature::check(method, &mut own);
-    signature::check_receiver(&method.sig, &mut own);
-    check_name(&method.sig.ident, &mut own);
-    let variant = own.keep(names::variant(&method.sig.ident));
-    let inputs = inputs(method, self_type, &mut own);
-    let output = output(&method.sig.output, &inputs, self_type, &mut own);
-    if !own.is_empty() {
-        errors.append(own);
+    let mut method_errors = Errors::default();
+    signature::check(method, &mut method_errors);
+    signature::check_receiver(&method.sig, &mut method_errors);
+    check_name(&method.sig.ident, &mut method_errors);
+    let variant = method_errors.ok_or_record(names::variant(&method.sig.ident));
+    let inputs = inputs(method, self_type, &mut method_errors);
+    let output = output(&method.sig.output, &inputs, self_type, &mut method_errors);
+    if !method_errors.is_empty() {
+        errors.append(method_errors);
         return None;
     }
     Some(Message {
-        docs: attributes::named(&method.attrs, "doc"),
-        cfgs: attributes::named(&method.attrs, "cfg"),
-        deprecated: attributes::named(&method.attrs, "deprecated").pop(),
+        docs: attributes::filter_by_name(&method.attrs, "doc"),
+        cfgs: attributes::filter_by_name(&method.attrs, "cfg"),
+        deprecated: attributes::filter_by_name(&method.attrs, "deprecated").pop(),
         method: method.sig.ident.clone(),
         variant: variant?,
         is_async: method.sig.asyncness.is_some(),
@@ -45,30 +45,30 @@ fn check_name(method: &Ident, errors: &mut Errors) {
             "a reference to an actor has a method `{method}` of its own, which would be called \
              instead: choose another name"
         );
-        errors.at(method, text);
+        errors.push_spanned(method, text);
     }
 }
 
 fn inputs(method: &ImplItemFn, self_type: &Type, errors: &mut Errors) -> Vec<Input> {
     let mut inputs = Vec::new();
-    for input in signature::typed(&method.sig) {
+    for input in signature::typed_inputs(&method.sig) {
         if types::is_context(&input.ty) {
             if inputs.iter().any(|other| matches!(other, Input::Context)) {
-                errors.at(input, "the context is there already");
+                errors.push_spanned(input, "the context is there already");
             }
             inputs.push(Input::Context);
-        } else if types::is_own_context(&input.ty) {
-            errors.at(
+        } else if types::is_context_by_value(&input.ty) {
+            errors.push_spanned(
                 &input.ty,
                 "the context is lent for the call: take `&mut Context<Self>`",
             );
-        } else if let Some(answer) = types::answer_of(&input.ty) {
+        } else if let Some(reply_type) = types::reply_type(&input.ty) {
             if inputs.iter().any(|other| matches!(other, Input::Reply(_))) {
-                errors.at(input, "the caller gets one answer: take one `Reply`");
+                errors.push_spanned(input, "the caller gets one answer: take one `Reply`");
             }
-            inputs.push(Input::Reply(owned(
-                answer,
-                Place::Answer,
+            inputs.push(Input::Reply(owned_type(
+                reply_type,
+                TypePosition::Reply,
                 self_type,
                 errors,
             )));
@@ -80,19 +80,19 @@ fn inputs(method: &ImplItemFn, self_type: &Type, errors: &mut Errors) -> Vec<Inp
 }
 
 fn argument(input: &PatType, self_type: &Type, errors: &mut Errors) -> Option<Argument> {
-    if let Some(cfg) = attributes::named(&input.attrs, "cfg").first() {
-        errors.at(
+    if let Some(cfg) = attributes::filter_by_name(&input.attrs, "cfg").first() {
+        errors.push_spanned(
             cfg,
             "an argument can't be conditional, put `cfg` on the whole method",
         );
     }
-    let kind = owned(&input.ty, Place::Argument, self_type, errors);
+    let ty = owned_type(&input.ty, TypePosition::Argument, self_type, errors);
     let name = match &*input.pat {
         Pat::Ident(pattern) if pattern.by_ref.is_none() && pattern.subpat.is_none() => {
             pattern.ident.clone()
         }
         Pat::Wild(_) => {
-            errors.at(
+            errors.push_spanned(
                 &input.pat,
                 "an argument needs a name, which callers read: write `_name`",
             );
@@ -100,34 +100,39 @@ fn argument(input: &PatType, self_type: &Type, errors: &mut Errors) -> Option<Ar
         }
         pattern => {
             let text = "an argument needs a name, which callers read: take it apart in the body";
-            errors.at(pattern, text);
+            errors.push_spanned(pattern, text);
             return None;
         }
     };
-    Some(Argument { name, kind })
+    Some(Argument { name, ty })
 }
 
 fn output(output: &ReturnType, inputs: &[Input], self_type: &Type, errors: &mut Errors) -> Output {
-    let ReturnType::Type(_, kind) = output else {
-        return Output::Nothing;
+    let ReturnType::Type(_, ty) = output else {
+        return Output::Unit;
     };
-    if types::is_unit(kind) {
-        return Output::Nothing;
+    if types::is_unit(ty) {
+        return Output::Unit;
     }
-    if types::is_actor_result(kind) {
+    if types::is_actor_result(ty) {
         return Output::Result;
     }
     if inputs.iter().any(|input| matches!(input, Input::Reply(_))) {
         let text = "the caller is answered by the `Reply`: give back nothing, or `ActorResult`";
-        errors.at(kind, text);
+        errors.push_spanned(ty, text);
     }
-    Output::Value(owned(kind, Place::Answer, self_type, errors))
+    Output::Value(owned_type(ty, TypePosition::Reply, self_type, errors))
 }
 
 /// The type as it stands in the message, where `Self` means the enum.
-fn owned(kind: &Type, place: Place, self_type: &Type, errors: &mut Errors) -> Box<Type> {
-    types::check_owned(kind, place, errors);
-    let mut kind = Box::new(kind.clone());
-    types::replace_self(&mut kind, self_type);
-    kind
+fn owned_type(
+    ty: &Type,
+    position: TypePosition,
+    self_type: &Type,
+    errors: &mut Errors,
+) -> Box<Type> {
+    types::check_owned(ty, position, errors);
+    let mut ty = Box::new(ty.clone());
+    types::replace_self(&mut ty, self_type);
+    ty
 }

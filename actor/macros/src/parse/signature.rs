@@ -2,25 +2,25 @@
 
 use syn::{FnArg, ImplItemFn, PatType, ReceiverKind, Safety, Signature, Type};
 
-use crate::errors::Errors;
+use crate::error::Errors;
 
 /// Notes what can't stand before `fn`, and generics.
 pub(super) fn check(method: &ImplItemFn, errors: &mut Errors) {
     let signature = &method.sig;
     if let Some(token) = &signature.constness {
-        errors.at(token, "it runs in the actor's task: remove `const`");
+        errors.push_spanned(token, "it runs in the actor's task: remove `const`");
     }
     match &signature.safety {
         Safety::Unsafe(token) => {
             let text = "it is called from safe code: remove `unsafe`, and use an `unsafe` block \
                         inside where one is needed";
-            errors.at(token, text);
+            errors.push_spanned(token, text);
         }
-        Safety::Safe(token) => errors.at(token, "it is safe anyway: remove `safe`"),
+        Safety::Safe(token) => errors.push_spanned(token, "it is safe anyway: remove `safe`"),
         Safety::Default => {}
     }
     if let Some(abi) = &signature.abi {
-        errors.at(abi, "it is called from Rust: remove `extern`");
+        errors.push_spanned(abi, "it is called from Rust: remove `extern`");
     }
     if let Err(error) = method.modifiers.require_empty() {
         errors.push(error);
@@ -44,10 +44,10 @@ pub(super) fn check(method: &ImplItemFn, errors: &mut Errors) {
         )
     };
     if let Some(generics) = generics {
-        errors.at(generics, text);
+        errors.push_spanned(generics, text);
     }
     if let Some(clause) = &signature.generics.where_clause {
-        errors.at(
+        errors.push_spanned(
             clause,
             "bounds go on the `impl` block, where they hold for the whole actor",
         );
@@ -57,7 +57,7 @@ pub(super) fn check(method: &ImplItemFn, errors: &mut Errors) {
 /// Notes a method that does not borrow its actor.
 pub(super) fn check_receiver(signature: &Signature, errors: &mut Errors) {
     let Some(receiver) = signature.receiver() else {
-        errors.at(
+        errors.push_spanned(
             &signature.ident,
             "it is called on the actor: add `&mut self` or `&self`",
         );
@@ -65,16 +65,16 @@ pub(super) fn check_receiver(signature: &Signature, errors: &mut Errors) {
     };
     match &receiver.kind {
         ReceiverKind::Reference(..) => {}
-        ReceiverKind::Typed(_, kind) if matches!(**kind, Type::Reference(_)) => {}
+        ReceiverKind::Typed(_, ty) if matches!(**ty, Type::Reference(_)) => {}
         _ => {
             let text = "the actor lives on after the call: take `&mut self` or `&self`";
-            errors.at(receiver, text);
+            errors.push_spanned(receiver, text);
         }
     }
 }
 
 /// The inputs after the receiver.
-pub(super) fn typed(signature: &Signature) -> impl Iterator<Item = &PatType> {
+pub(super) fn typed_inputs(signature: &Signature) -> impl Iterator<Item = &PatType> {
     signature.inputs.iter().filter_map(|input| match input {
         FnArg::Typed(input) => Some(input),
         FnArg::Receiver(_) => None,

@@ -7,28 +7,28 @@ use syn::{
     QSelf, Token, TraitBound, Type, TypeFnPtr, TypeImplTrait, TypePath, TypeReference,
 };
 
-use crate::errors::Errors;
+use crate::error::Errors;
 
 /// The type without parentheses and without the invisible group that a `$t:ty` comes in.
-pub(super) fn peeled(kind: &Type) -> &Type {
-    match kind {
-        Type::Group(group) => peeled(&group.elem),
-        Type::Paren(paren) => peeled(&paren.elem),
+pub(super) fn ungroup(ty: &Type) -> &Type {
+    match ty {
+        Type::Group(group) => ungroup(&group.elem),
+        Type::Paren(paren) => ungroup(&paren.elem),
         other => other,
     }
 }
 
 /// The last segment of a type that is a path.
-pub(super) fn last_segment(kind: &Type) -> Option<&PathSegment> {
-    match peeled(kind) {
+pub(super) fn last_segment(ty: &Type) -> Option<&PathSegment> {
+    match ungroup(ty) {
         Type::Path(path) => path.path.segments.last(),
         _ => None,
     }
 }
 
 /// Whether it is `&mut Context<..>` or `&Context<..>`.
-pub(super) fn is_context(kind: &Type) -> bool {
-    match peeled(kind) {
+pub(super) fn is_context(ty: &Type) -> bool {
+    match ungroup(ty) {
         Type::Reference(reference) => {
             last_segment(&reference.elem).is_some_and(|segment| segment.ident == "Context")
         }
@@ -37,93 +37,93 @@ pub(super) fn is_context(kind: &Type) -> bool {
 }
 
 /// Whether it is `Context<Self>`, not borrowed.
-pub(super) fn is_own_context(kind: &Type) -> bool {
-    last_segment(kind).is_some_and(|segment| match &segment.arguments {
+pub(super) fn is_context_by_value(ty: &Type) -> bool {
+    last_segment(ty).is_some_and(|segment| match &segment.arguments {
         PathArguments::AngleBracketed(list) if segment.ident == "Context" => {
-            matches!(list.args.first(), Some(GenericArgument::Type(of)) if is_self(of))
+            matches!(list.args.first(), Some(GenericArgument::Type(inner)) if is_self(inner))
         }
         _ => false,
     })
 }
 
 /// What a `Reply<..>` is an answer of, if it is one.
-pub(super) fn answer_of(kind: &Type) -> Option<&Type> {
-    let segment = last_segment(kind).filter(|segment| segment.ident == "Reply")?;
+pub(super) fn reply_type(ty: &Type) -> Option<&Type> {
+    let segment = last_segment(ty).filter(|segment| segment.ident == "Reply")?;
     match &segment.arguments {
         PathArguments::AngleBracketed(list) => match list.args.first() {
-            Some(GenericArgument::Type(of)) if list.args.len() == 1 => Some(of),
+            Some(GenericArgument::Type(inner)) if list.args.len() == 1 => Some(inner),
             _ => None,
         },
         _ => None,
     }
 }
 
-fn is_self(kind: &Type) -> bool {
-    matches!(kind, Type::Path(path) if path.qself.is_none() && path.path.is_ident("Self"))
+fn is_self(ty: &Type) -> bool {
+    matches!(ty, Type::Path(path) if path.qself.is_none() && path.path.is_ident("Self"))
 }
 
-pub(super) fn is_unit(kind: &Type) -> bool {
-    matches!(peeled(kind), Type::Tuple(tuple) if tuple.elems.is_empty())
+pub(super) fn is_unit(ty: &Type) -> bool {
+    matches!(ungroup(ty), Type::Tuple(tuple) if tuple.elems.is_empty())
 }
 
 /// Whether it is `ActorResult`, by that name.
-pub(super) fn is_actor_result(kind: &Type) -> bool {
-    last_segment(kind)
+pub(super) fn is_actor_result(ty: &Type) -> bool {
+    last_segment(ty)
         .is_some_and(|segment| segment.ident == "ActorResult" && segment.arguments.is_empty())
 }
 
 /// Where in a message a type stands.
 #[derive(Clone, Copy)]
-pub(super) enum Place {
+pub(super) enum TypePosition {
     Argument,
-    Answer,
+    Reply,
 }
 
 /// Notes every part of the type that borrows or is left open.
-pub(super) fn check_owned(kind: &Type, place: Place, errors: &mut Errors) {
-    Owned { place, errors }.visit_type(kind);
+pub(super) fn check_owned(ty: &Type, position: TypePosition, errors: &mut Errors) {
+    OwnershipChecker { position, errors }.visit_type(ty);
 }
 
-struct Owned<'e> {
-    place: Place,
+struct OwnershipChecker<'e> {
+    position: TypePosition,
     errors: &'e mut Errors,
 }
 
-impl Owned<'_> {
+impl OwnershipChecker<'_> {
     /// Why it can't borrow.
     fn reason(&self) -> &'static str {
-        match self.place {
-            Place::Argument => "a message is queued and can't borrow: take",
-            Place::Answer => "an answer is sent to the asker and can't borrow: return",
+        match self.position {
+            TypePosition::Argument => "a message is queued and can't borrow: take",
+            TypePosition::Reply => "an answer is sent to the asker and can't borrow: return",
         }
     }
 }
 
-impl<'ast> Visit<'ast> for Owned<'_> {
+impl<'ast> Visit<'ast> for OwnershipChecker<'_> {
     fn visit_type_reference(&mut self, reference: &'ast TypeReference) {
         if reference.lifetime.as_ref().is_some_and(is_static) {
             return self.visit_type(&reference.elem);
         }
-        let owned = match peeled(&reference.elem) {
+        let owned = match ungroup(&reference.elem) {
             Type::Path(path) if path.path.is_ident("str") => "a `String`",
             Type::Slice(_) => "a `Vec`",
             _ => "the value itself, or an `Arc` of it",
         };
         let text = format!("{} {owned}", self.reason());
-        self.errors.at(reference, text);
+        self.errors.push_spanned(reference, text);
     }
 
     fn visit_lifetime(&mut self, lifetime: &'ast Lifetime) {
         if !is_static(lifetime) {
             let text = format!("{} a type that owns what it holds", self.reason());
-            self.errors.at(lifetime, text);
+            self.errors.push_spanned(lifetime, text);
         }
     }
 
-    fn visit_type_impl_trait(&mut self, open: &'ast TypeImplTrait) {
+    fn visit_type_impl_trait(&mut self, impl_trait: &'ast TypeImplTrait) {
         let text = "the variant needs one type, not `impl Trait`: name a concrete type, or a \
                     `Box<dyn Trait>`";
-        self.errors.at(open, text);
+        self.errors.push_spanned(impl_trait, text);
     }
 
     // What a function takes is lent to it when it is called, not kept in the message.
@@ -143,14 +143,14 @@ fn is_static(lifetime: &Lifetime) -> bool {
 }
 
 /// Replaces `Self`, which would mean the enum where the type is going to stand.
-pub(super) fn replace_self(kind: &mut Type, self_type: &Type) {
-    SelfType(self_type).visit_type_mut(kind);
+pub(super) fn replace_self(ty: &mut Type, self_type: &Type) {
+    ReplaceSelf(self_type).visit_type_mut(ty);
 }
 
 /// The type that `Self` is replaced by.
-pub(super) struct SelfType<'a>(pub(super) &'a Type);
+pub(super) struct ReplaceSelf<'a>(pub(super) &'a Type);
 
-impl SelfType<'_> {
+impl ReplaceSelf<'_> {
     /// Turns `Self::X` into `<Counter>::X`.
     fn qualify(&self, qself: &mut Option<QSelf>, path: &mut syn::Path) {
         let starts_with_self = qself.is_none()
@@ -176,13 +176,13 @@ impl SelfType<'_> {
     }
 }
 
-impl VisitMut for SelfType<'_> {
-    fn visit_type_mut(&mut self, kind: &mut Type) {
-        if is_self(kind) {
-            *kind = self.0.clone();
+impl VisitMut for ReplaceSelf<'_> {
+    fn visit_type_mut(&mut self, ty: &mut Type) {
+        if is_self(ty) {
+            *ty = self.0.clone();
             return;
         }
-        visit_mut::visit_type_mut(self, kind);
+        visit_mut::visit_type_mut(self, ty);
     }
 
     fn visit_type_path_mut(&mut self, path: &mut TypePath) {

@@ -9,10 +9,10 @@ mod batches;
 mod fifo;
 mod lanes;
 mod model;
-mod notices;
 mod overflow;
-mod random;
+mod properties;
 mod shedding;
+mod signals;
 mod waiting;
 
 use std::sync::Arc;
@@ -20,20 +20,20 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
 use super::{
-    Batch, Custody, Envelope, Mailbox, MailboxSettings, News, Notice, Refusal, Removed, RemovedBy,
-    Taken, Ticket,
+    Batch, DequeuedCount, Envelope, Evicted, EvictionReason, Mailbox, MailboxConfig, QueuedSignal,
+    Received, RefusalReason, Reservation, SignalPayload,
 };
 
 /// A mailbox with these settings, which are known to work.
-fn mailbox<M>(with: impl FnOnce(MailboxSettings<M>) -> MailboxSettings<M>) -> Mailbox<M> {
-    Mailbox::new(with(MailboxSettings::new()).build().unwrap())
+fn mailbox<M>(configure: impl FnOnce(MailboxConfig<M>) -> MailboxConfig<M>) -> Mailbox<M> {
+    Mailbox::new(configure(MailboxConfig::new()).build().unwrap())
 }
 
 /// A notice that is a message.
-fn message<M>(message: M) -> Notice<M> {
-    Notice {
-        news: News::Message(message),
-        replaced: Arc::default(),
+fn message_signal<M>(message: M) -> QueuedSignal<M> {
+    QueuedSignal {
+        payload: SignalPayload::Message(message),
+        superseded: Arc::default(),
     }
 }
 
@@ -41,29 +41,29 @@ fn message<M>(message: M) -> Notice<M> {
 struct Consumer<'a, M> {
     mailbox: &'a Mailbox<M>,
     batch: Batch<M>,
-    custody: Custody,
+    dequeued: DequeuedCount,
     /// What it found when it was about to sleep.
-    found: Option<Taken<M>>,
+    prefetched: Option<Received<M>>,
 }
 
 impl<'a, M> Consumer<'a, M> {
-    fn of(mailbox: &'a Mailbox<M>) -> Self {
+    fn new(mailbox: &'a Mailbox<M>) -> Self {
         Self {
             mailbox,
             batch: Batch::new(),
-            custody: Custody::default(),
-            found: None,
+            dequeued: DequeuedCount::default(),
+            prefetched: None,
         }
     }
 
     /// The messages of one visit; `Err` with a notice.
-    fn visit(&mut self) -> Result<Vec<M>, News<M>> {
-        let found = self.found.take();
-        match found.unwrap_or_else(|| self.mailbox.take(&mut self.batch, &self.custody)) {
-            Taken::Notice(notice) => Err(notice.news),
-            Taken::Message(envelope) => Ok(vec![envelope.message]),
-            Taken::Shed(_) => panic!("shed, which nobody asked for"),
-            Taken::Messages | Taken::Nothing | Taken::Drained => {
+    fn recv(&mut self) -> Result<Vec<M>, SignalPayload<M>> {
+        let prefetched = self.prefetched.take();
+        match prefetched.unwrap_or_else(|| self.mailbox.try_recv(&mut self.batch, &self.dequeued)) {
+            Received::Signal(signal) => Err(signal.payload),
+            Received::Message(envelope) => Ok(vec![envelope.message]),
+            Received::Shed(_) => panic!("shed, which nobody asked for"),
+            Received::Batch | Received::Empty | Received::Drained => {
                 Ok(std::iter::from_fn(|| self.batch.pop())
                     .map(|envelope| envelope.message)
                     .collect())
@@ -73,39 +73,42 @@ impl<'a, M> Consumer<'a, M> {
 
     /// The messages of one visit.
     fn take(&mut self) -> Vec<M> {
-        self.visit()
+        self.recv()
             .unwrap_or_else(|_| panic!("a notice nobody expected"))
     }
 
     /// All that is queued, visit by visit.
     fn take_all(&mut self) -> Vec<M> {
-        let mut all = Vec::new();
+        let mut messages = Vec::new();
         loop {
-            let taken = self.take();
-            if taken.is_empty() {
-                return all;
+            let received = self.take();
+            if received.is_empty() {
+                return messages;
             }
-            all.extend(taken);
+            messages.extend(received);
         }
     }
 
     /// Whether it would sleep now.
-    fn sleeps(&mut self, waker: &Waker) -> bool {
+    fn would_park(&mut self, waker: &Waker) -> bool {
         let mut cx = Context::from_waker(waker);
-        if self.found.is_some() {
+        if self.prefetched.is_some() {
             return false;
         }
-        if let Some(only) = self.mailbox.take_only(&self.batch, &self.custody, &cx) {
-            self.found = Some(Taken::Message(only));
+        if let Some(envelope) = self
+            .mailbox
+            .recv_single_and_park(&self.batch, &self.dequeued, &cx)
+        {
+            self.prefetched = Some(Received::Message(envelope));
             return false;
         }
         match self
             .mailbox
-            .poll_take(&mut self.batch, &self.custody, &mut cx)
+            .poll_recv(&mut self.batch, &self.dequeued, &mut cx)
         {
-            Poll::Ready(Taken::Drained) | Poll::Pending => true,
-            Poll::Ready(taken) => {
-                self.found = Some(taken);
+            Poll::Ready(Received::Drained) | Poll::Pending => true,
+            Poll::Ready(received) => {
+                self.prefetched = Some(received);
                 false
             }
         }
@@ -114,54 +117,57 @@ impl<'a, M> Consumer<'a, M> {
 
 /// Pushes a message and expects it to be taken, with nothing leaving for it.
 #[track_caller]
-fn accept<M>(mailbox: &Mailbox<M>, message: M) {
-    match mailbox.push(Envelope::plain(message)) {
+fn push_ok<M>(mailbox: &Mailbox<M>, message: M) {
+    match mailbox.push(Envelope::new(message)) {
         Ok(None) => {}
         Ok(Some(_)) => panic!("something left for it"),
-        Err(refused) => panic!("refused: {:?}", refused.why),
+        Err(refused) => panic!("refused: {:?}", refused.reason),
     }
 }
 
 /// Pushes a message and says what came of it: what left for its sake, or why it was refused.
 #[track_caller]
-fn push<M>(mailbox: &Mailbox<M>, message: M) -> Result<Option<(M, RemovedBy)>, (M, Refusal)> {
-    match mailbox.push(Envelope::plain(message)) {
-        Ok(removed) => Ok(removed.map(parts)),
-        Err(refused) => Err((refused.envelope.message, refused.why)),
+fn push<M>(
+    mailbox: &Mailbox<M>,
+    message: M,
+) -> Result<Option<(M, EvictionReason)>, (M, RefusalReason)> {
+    match mailbox.push(Envelope::new(message)) {
+        Ok(evicted) => Ok(evicted.map(into_parts)),
+        Err(refused) => Err((refused.envelope.message, refused.reason)),
     }
 }
 
 /// The one message that left, and for whose sake.
-fn parts<M>(removed: Removed<M>) -> (M, RemovedBy) {
-    assert!(removed.more.is_empty(), "only one leaves");
-    (removed.envelope.message, removed.why)
+fn into_parts<M>(evicted: Evicted<M>) -> (M, EvictionReason) {
+    assert!(evicted.additional.is_empty(), "only one leaves");
+    (evicted.envelope.message, evicted.reason)
 }
 
 /// Asks for a place.
 fn reserve<M>(
     mailbox: &Mailbox<M>,
-    ticket: &mut Ticket,
+    reservation: &mut Reservation,
     waker: &Waker,
-) -> Poll<Result<(), Refusal>> {
-    mailbox.poll_reserve(ticket, &mut Context::from_waker(waker))
+) -> Poll<Result<(), RefusalReason>> {
+    mailbox.poll_reserve(reservation, &mut Context::from_waker(waker))
 }
 
 /// Counts how often it is woken.
 #[derive(Default)]
-struct Bell(AtomicUsize);
+struct WakeCounter(AtomicUsize);
 
-impl Bell {
+impl WakeCounter {
     fn new() -> (Arc<Self>, Waker) {
-        let bell = Arc::new(Self::default());
-        (Arc::clone(&bell), Waker::from(bell))
+        let counter = Arc::new(Self::default());
+        (Arc::clone(&counter), Waker::from(counter))
     }
 
-    fn rings(&self) -> usize {
+    fn count(&self) -> usize {
         self.0.load(Ordering::SeqCst)
     }
 }
 
-impl Wake for Bell {
+impl Wake for WakeCounter {
     fn wake(self: Arc<Self>) {
         self.0.fetch_add(1, Ordering::SeqCst);
     }

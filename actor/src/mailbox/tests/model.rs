@@ -12,53 +12,53 @@ pub(super) struct Item {
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct Kind {
+pub(super) struct ModelConfig {
     pub(super) capacity: usize,
     pub(super) overflow: Overflow,
     pub(super) lanes: usize,
     pub(super) coalesces: bool,
-    pub(super) bytes_max: Option<usize>,
+    pub(super) max_bytes: Option<usize>,
 }
 
 /// What is queued, lane by lane, and who claims a place; deliberately naive.
 pub(super) struct Model {
-    pub(super) kind: Kind,
+    pub(super) config: ModelConfig,
     pub(super) lanes: Vec<Vec<Item>>,
     pub(super) credit: Vec<u32>,
     /// Each notice with the messages that stand before it.
-    pub(super) notices: Vec<(usize, Vec<usize>)>,
+    pub(super) signals: Vec<(usize, Vec<usize>)>,
     /// Claims by number: those with a place, and the line.
     pub(super) granted: Vec<usize>,
-    pub(super) line: Vec<usize>,
+    pub(super) waiting: Vec<usize>,
     pub(super) closed: bool,
-    pub(super) bytes_mean: usize,
+    pub(super) mean_message_size: usize,
 }
 
 /// What left, and for whose sake.
-pub(super) type Left = Option<(Vec<Item>, RemovedBy)>;
+pub(super) type Eviction = Option<(Vec<Item>, EvictionReason)>;
 
-pub(super) fn left(removed: Option<Removed<Item>>) -> Left {
-    let Removed {
+pub(super) fn to_eviction(evicted: Option<Evicted<Item>>) -> Eviction {
+    let Evicted {
         envelope,
-        more,
-        why,
-    } = removed?;
-    let all = std::iter::once(envelope).chain(more);
-    Some((all.map(|envelope| envelope.message).collect(), why))
+        additional: more,
+        reason: why,
+    } = evicted?;
+    let envelopes = std::iter::once(envelope).chain(more);
+    Some((envelopes.map(|envelope| envelope.message).collect(), why))
 }
 
 impl Model {
-    pub(super) fn new(kind: Kind) -> Self {
-        let lanes = kind.lanes;
+    pub(super) fn new(config: ModelConfig) -> Self {
+        let lanes = config.lanes;
         Self {
-            kind,
+            config,
             lanes: vec![Vec::new(); lanes],
             credit: weights(lanes),
-            notices: Vec::new(),
+            signals: Vec::new(),
             granted: Vec::new(),
-            line: Vec::new(),
+            waiting: Vec::new(),
             closed: false,
-            bytes_mean: 0,
+            mean_message_size: 0,
         }
     }
 
@@ -66,14 +66,14 @@ impl Model {
         self.lanes.iter().map(Vec::len).sum()
     }
 
-    pub(super) fn has_room(&self) -> bool {
-        let reserved = self.granted.len() * self.bytes_mean;
-        let bytes = self.bytes(self.lanes.len()) + reserved;
-        self.kind.bytes_max.is_none_or(|max| bytes < max)
-            && self.len() + self.granted.len() < self.kind.capacity
+    pub(super) fn has_capacity(&self) -> bool {
+        let reserved = self.granted.len() * self.mean_message_size;
+        let bytes = self.bytes_above(self.lanes.len()) + reserved;
+        self.config.max_bytes.is_none_or(|max| bytes < max)
+            && self.len() + self.granted.len() < self.config.capacity
     }
 
-    pub(super) fn bytes(&self, lanes: usize) -> usize {
+    pub(super) fn bytes_above(&self, lanes: usize) -> usize {
         self.lanes[..lanes]
             .iter()
             .flatten()
@@ -81,8 +81,8 @@ impl Model {
             .sum()
     }
 
-    pub(super) fn put(&mut self, item: Item) {
-        self.bytes_mean = match self.bytes_mean {
+    pub(super) fn enqueue(&mut self, item: Item) {
+        self.mean_message_size = match self.mean_message_size {
             0 => item.bytes,
             mean => mean - mean / 8 + item.bytes / 8,
         };
@@ -90,13 +90,13 @@ impl Model {
     }
 
     pub(super) fn replace(&mut self, item: &Item) -> Option<Item> {
-        let key = item.key.filter(|_| self.kind.coalesces)?;
+        let key = item.key.filter(|_| self.config.coalesces)?;
         let queued = self.lanes[item.lane]
             .iter_mut()
-            .find(|known| known.key == Some(key))?;
+            .find(|existing| existing.key == Some(key))?;
         let number = queued.number;
-        for (_, before) in &mut self.notices {
-            before
+        for (_, preceding) in &mut self.signals {
+            preceding
                 .iter_mut()
                 .filter(|n| **n == number)
                 .for_each(|n| *n = item.number);
@@ -104,83 +104,83 @@ impl Model {
         Some(std::mem::replace(queued, item.clone()))
     }
 
-    pub(super) fn left(&mut self, item: &Item) {
-        for (_, before) in &mut self.notices {
-            before.retain(|number| *number != item.number);
+    pub(super) fn on_removed(&mut self, item: &Item) {
+        for (_, preceding) in &mut self.signals {
+            preceding.retain(|number| *number != item.number);
         }
     }
 
-    pub(super) fn displace(&mut self, lane: usize) -> Left {
+    pub(super) fn displace(&mut self, lane: usize) -> Eviction {
         if self
-            .kind
-            .bytes_max
-            .is_some_and(|max| self.bytes(lane) >= max)
+            .config
+            .max_bytes
+            .is_some_and(|max| self.bytes_above(lane) >= max)
         {
             return None;
         }
         let mut displaced = Vec::new();
-        while displaced.is_empty() || !self.has_room() {
+        while displaced.is_empty() || !self.has_capacity() {
             let lowest = self.lanes.iter().rposition(|lane| !lane.is_empty());
             let Some(lowest) = lowest.filter(|lowest| *lowest >= lane) else {
                 break;
             };
             let oldest = self.lanes[lowest].remove(0);
-            self.left(&oldest);
+            self.on_removed(&oldest);
             displaced.push(oldest);
         }
-        (!displaced.is_empty()).then_some((displaced, RemovedBy::Displaced))
+        (!displaced.is_empty()).then_some((displaced, EvictionReason::Displaced))
     }
 
-    pub(super) fn push(&mut self, item: Item) -> Result<Left, (Item, Refusal)> {
+    pub(super) fn push(&mut self, item: Item) -> Result<Eviction, (Item, RefusalReason)> {
         if self.closed {
-            return Err((item, Refusal::Stopped));
+            return Err((item, RefusalReason::Stopped));
         }
         if let Some(replaced) = self.replace(&item) {
-            return Ok(Some((vec![replaced], RemovedBy::Coalesced)));
+            return Ok(Some((vec![replaced], EvictionReason::Coalesced)));
         }
-        if self.has_room() {
-            self.put(item);
+        if self.has_capacity() {
+            self.enqueue(item);
             return Ok(None);
         }
-        match self.kind.overflow {
-            Overflow::Wait => Err((item, Refusal::Full { may_wait: true })),
-            Overflow::Reject => Err((item, Refusal::Full { may_wait: false })),
-            Overflow::DropNewest => Ok(Some((vec![item], RemovedBy::Overflow))),
+        match self.config.overflow {
+            Overflow::Wait => Err((item, RefusalReason::Full { may_wait: true })),
+            Overflow::Reject => Err((item, RefusalReason::Full { may_wait: false })),
+            Overflow::DropNewest => Ok(Some((vec![item], EvictionReason::Overflow))),
             Overflow::DropOldest => match self.displace(item.lane) {
-                None => Ok(Some((vec![item], RemovedBy::Overflow))),
+                None => Ok(Some((vec![item], EvictionReason::Overflow))),
                 displaced => {
-                    self.put(item);
+                    self.enqueue(item);
                     Ok(displaced)
                 }
             },
         }
     }
 
-    pub(super) fn reserve(&mut self, claim: usize) -> Poll<Result<(), Refusal>> {
+    pub(super) fn reserve(&mut self, reservation_id: usize) -> Poll<Result<(), RefusalReason>> {
         if self.closed {
-            return Poll::Ready(Err(Refusal::Stopped));
+            return Poll::Ready(Err(RefusalReason::Stopped));
         }
-        match self.kind.overflow {
+        match self.config.overflow {
             Overflow::DropOldest => return Poll::Ready(Ok(())),
-            _ if self.has_room() => self.granted.push(claim),
+            _ if self.has_capacity() => self.granted.push(reservation_id),
             Overflow::Wait => {
-                self.line.push(claim);
+                self.waiting.push(reservation_id);
                 return Poll::Pending;
             }
-            Overflow::Reject => return Poll::Ready(Err(Refusal::Full { may_wait: false })),
-            Overflow::DropNewest => return Poll::Ready(Err(Refusal::Overflow)),
+            Overflow::Reject => return Poll::Ready(Err(RefusalReason::Full { may_wait: false })),
+            Overflow::DropNewest => return Poll::Ready(Err(RefusalReason::Overflow)),
         }
         Poll::Ready(Ok(()))
     }
 
-    pub(super) fn give_back(&mut self, claim: usize) {
-        self.granted.retain(|known| *known != claim);
-        self.line.retain(|known| *known != claim);
+    pub(super) fn release(&mut self, reservation_id: usize) {
+        self.granted.retain(|existing| *existing != reservation_id);
+        self.waiting.retain(|existing| *existing != reservation_id);
     }
 
     pub(super) fn grant(&mut self) {
-        while !self.line.is_empty() && self.has_room() {
-            self.granted.push(self.line.remove(0));
+        while !self.waiting.is_empty() && self.has_capacity() {
+            self.granted.push(self.waiting.remove(0));
         }
     }
 
@@ -190,7 +190,7 @@ impl Model {
                 if self.credit[lane] > 0 && !self.lanes[lane].is_empty() {
                     self.credit[lane] -= 1;
                     let item = self.lanes[lane].remove(0);
-                    self.left(&item);
+                    self.on_removed(&item);
                     return Some(item);
                 }
             }
@@ -199,12 +199,12 @@ impl Model {
         None
     }
 
-    pub(super) fn due_notice(&mut self) -> Option<usize> {
+    pub(super) fn pop_due_signal(&mut self) -> Option<usize> {
         let is_due = self
-            .notices
+            .signals
             .first()
-            .is_some_and(|(_, before)| before.is_empty());
-        is_due.then(|| self.notices.remove(0).0)
+            .is_some_and(|(_, preceding)| preceding.is_empty());
+        is_due.then(|| self.signals.remove(0).0)
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use greenroom_resilience::Criticality;
-use greenroom_resilience::shed::{Codel, QueueTime};
+use greenroom_resilience::shed::{Codel, CodelConfig};
 use proptest::prelude::*;
 use tokio::time::{Instant, advance};
 
@@ -14,21 +14,21 @@ fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-fn target() -> QueueTime {
-    QueueTime::target(ms(10)).interval(ms(50))
+fn codel_config() -> CodelConfig {
+    CodelConfig::target(ms(10)).interval(ms(50))
 }
 
 /// How much it matters, as what travels beside a message says.
-struct Class(Criticality);
+struct CriticalityTag(Criticality);
 
-impl super::super::Attachment for Class {
+impl super::super::Attachment for CriticalityTag {
     fn criticality(&self) -> Criticality {
         self.0
     }
 }
 
-fn send(mailbox: &Mailbox<u32>, message: u32, class: Criticality) {
-    let attachment = Some(Arc::new(Class(class)) as _);
+fn send(mailbox: &Mailbox<u32>, message: u32, criticality: Criticality) {
+    let attachment = Some(Arc::new(CriticalityTag(criticality)) as _);
     let pushed = mailbox.push(Envelope {
         message,
         attachment,
@@ -38,19 +38,19 @@ fn send(mailbox: &Mailbox<u32>, message: u32, class: Criticality) {
 
 /// What one look takes: a message, and whether it is to be handled.
 fn take(mailbox: &Mailbox<u32>) -> Option<(u32, bool)> {
-    match mailbox.take(&mut Batch::new(), &Custody::default()) {
-        Taken::Message(envelope) => Some((envelope.message, true)),
-        Taken::Shed(envelope) => Some((envelope.message, false)),
-        Taken::Nothing => None,
+    match mailbox.try_recv(&mut Batch::new(), &DequeuedCount::default()) {
+        Received::Message(envelope) => Some((envelope.message, true)),
+        Received::Shed(envelope) => Some((envelope.message, false)),
+        Received::Empty => None,
         other => panic!("{other:?}"),
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_is_shed_until_all_have_waited_too_long_for_an_interval() {
-    let mailbox = mailbox(|m| m.shed(target()));
+async fn shedding_starts_after_delay_exceeds_target_for_an_interval() {
+    let mailbox = mailbox(|m| m.shed(codel_config()));
     for number in 0..20 {
-        accept(&mailbox, number);
+        push_ok(&mailbox, number);
     }
     for number in 0..6 {
         advance(ms(10)).await;
@@ -60,51 +60,54 @@ async fn nothing_is_shed_until_all_have_waited_too_long_for_an_interval() {
     // The first that waited longer than the target came 50 ms ago.
     advance(ms(10)).await;
     assert_eq!(take(&mailbox), Some((6, false)));
-    assert_eq!((mailbox.shed(), mailbox.fill().0), (1, 13));
+    assert_eq!(
+        (mailbox.shed_count(), mailbox.len_and_capacity().0),
+        (1, 13)
+    );
     while take(&mailbox).is_some() {}
-    assert_eq!(mailbox.shed(), 14);
-    accept(&mailbox, 20);
+    assert_eq!(mailbox.shed_count(), 14);
+    push_ok(&mailbox, 20);
     assert_eq!(take(&mailbox), Some((20, true)), "the queue was empty");
 }
 
 #[tokio::test(start_paused = true)]
 async fn critical_messages_may_wait_longer() {
-    let mailbox = mailbox(|m| m.shed(target()));
+    let mailbox = mailbox(|m| m.shed(codel_config()));
     for number in 0..8 {
         send(&mailbox, number, Criticality::CriticalPlus);
     }
-    for class in Criticality::ALL {
-        send(&mailbox, 10 + class as u32, class);
+    for criticality in Criticality::ALL {
+        send(&mailbox, 10 + criticality as u32, criticality);
     }
     advance(ms(11)).await;
     assert_eq!(take(&mailbox), Some((0, true)));
     advance(ms(50)).await;
     while take(&mailbox).is_some_and(|(number, _)| number < 7) {}
     // Overloaded; they wait anew, each longer than 20 ms and shorter than 40 ms.
-    for class in Criticality::ALL {
-        send(&mailbox, 20 + class as u32, class);
+    for criticality in Criticality::ALL {
+        send(&mailbox, 20 + criticality as u32, criticality);
     }
     let stale: Vec<_> = std::iter::from_fn(|| take(&mailbox)).take(4).collect();
     assert!(stale.iter().all(|(_, served)| !served), "{stale:?}");
-    let shed = mailbox.shed();
+    let shed = mailbox.shed_count();
     advance(ms(30)).await;
     let taken: Vec<_> = std::iter::from_fn(|| take(&mailbox)).collect();
     assert_eq!(taken, [(20, false), (21, false), (22, false), (23, true)]);
-    assert_eq!(mailbox.shed(), shed + 3);
+    assert_eq!(mailbox.shed_count(), shed + 3);
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_lane_is_a_queue_of_its_own() {
+async fn each_lane_sheds_independently() {
     let lane = |message: &u32| usize::from(*message >= 100);
-    let mailbox = mailbox(|m| m.shed(target()).priority(2, lane).weights(&[1, 1]));
+    let mailbox = mailbox(|m| m.shed(codel_config()).priority(2, lane).weights(&[1, 1]));
     for number in 100..150 {
-        accept(&mailbox, number);
+        push_ok(&mailbox, number);
     }
     let mut served = [0, 0];
     for number in 0..12 {
         advance(ms(10)).await;
         // Those of the first lane never wait, so their lane is not overloaded.
-        accept(&mailbox, number);
+        push_ok(&mailbox, number);
         while let Some((taken, is_served)) = take(&mailbox) {
             served[lane(&taken)] += u32::from(is_served);
             if taken == number {
@@ -117,18 +120,18 @@ async fn each_lane_is_a_queue_of_its_own() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_shed_does_not_count_as_its_lane_s_turn() {
+async fn shed_message_does_not_use_lane_credit() {
     let lane = |message: &u32| usize::from(*message >= 100);
-    let mailbox = mailbox(|m| m.shed(target()).priority(2, lane).weights(&[1, 1]));
+    let mailbox = mailbox(|m| m.shed(codel_config()).priority(2, lane).weights(&[1, 1]));
     for number in [50, 100, 101, 102, 103] {
-        accept(&mailbox, number);
+        push_ok(&mailbox, number);
     }
     advance(ms(11)).await;
     assert_eq!(take(&mailbox), Some((50, true)));
     assert_eq!(take(&mailbox), Some((100, true)));
     advance(ms(60)).await;
     for number in [0, 1, 104, 105] {
-        accept(&mailbox, number);
+        push_ok(&mailbox, number);
     }
     let taken = std::iter::from_fn(|| take(&mailbox));
     let handled: Vec<_> = taken.filter(|(_, served)| *served).collect();
@@ -137,36 +140,38 @@ async fn what_is_shed_does_not_count_as_its_lane_s_turn() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn notices_keep_their_place_behind_what_is_shed() {
-    let mailbox = mailbox(|m| m.shed(target()));
+async fn signal_keeps_its_position_behind_shed_messages() {
+    let mailbox = mailbox(|m| m.shed(codel_config()));
     for number in 0..3 {
-        accept(&mailbox, number);
+        push_ok(&mailbox, number);
     }
-    mailbox.notify(message(99));
+    mailbox.push_signal(message_signal(99));
     advance(ms(11)).await;
     assert_eq!(take(&mailbox), Some((0, true)));
     advance(ms(60)).await;
     assert_eq!(take(&mailbox), Some((1, false)));
     assert_eq!(take(&mailbox), Some((2, false)));
-    let notice = mailbox.take(&mut Batch::new(), &Custody::default());
-    assert!(matches!(notice, Taken::Notice(notice) if matches!(notice.news, News::Message(99))));
+    let received = mailbox.try_recv(&mut Batch::new(), &DequeuedCount::default());
+    assert!(
+        matches!(received, Received::Signal(received) if matches!(received.payload, SignalPayload::Message(99)))
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn sender_in_line_gets_the_place_of_what_is_shed() {
-    let mailbox = mailbox(|m| m.shed(target()).capacity(2));
-    accept(&mailbox, 0);
-    accept(&mailbox, 1);
+async fn waiting_sender_gets_the_slot_of_a_shed_message() {
+    let mailbox = mailbox(|m| m.shed(codel_config()).capacity(2));
+    push_ok(&mailbox, 0);
+    push_ok(&mailbox, 1);
     advance(ms(11)).await;
     assert_eq!(take(&mailbox), Some((0, true)));
-    accept(&mailbox, 2);
+    push_ok(&mailbox, 2);
     advance(ms(60)).await;
-    let ((bell, waker), mut ticket) = (Bell::new(), Ticket::Idle);
-    assert!(reserve(&mailbox, &mut ticket, &waker).is_pending());
+    let ((wakeups, waker), mut reservation) = (WakeCounter::new(), Reservation::Idle);
+    assert!(reserve(&mailbox, &mut reservation, &waker).is_pending());
     assert_eq!(take(&mailbox), Some((1, false)));
-    assert_eq!(bell.rings(), 1);
-    assert!(reserve(&mailbox, &mut ticket, &waker).is_ready());
-    mailbox.release(&mut ticket);
+    assert_eq!(wakeups.count(), 1);
+    assert!(reserve(&mailbox, &mut reservation, &waker).is_ready());
+    mailbox.release(&mut reservation);
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -186,34 +191,34 @@ fn step() -> impl Strategy<Value = Step> {
 
 proptest! {
     #[test]
-    fn agrees_with_a_list_and_the_rule(steps in proptest::collection::vec(step(), 1..200)) {
+    fn shedding_matches_codel_reference_model(steps in proptest::collection::vec(step(), 1..200)) {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .start_paused(true)
             .build()
             .unwrap();
         runtime.block_on(async {
-            let mailbox = mailbox(|m| m.shed(target()));
-            let (mut list, mut codel) = (VecDeque::new(), Codel::new(target()));
-            let (began, mut shed) = (Instant::now(), 0);
+            let mailbox = mailbox(|m| m.shed(codel_config()));
+            let (mut list, mut codel) = (VecDeque::new(), Codel::new(codel_config()));
+            let (start, mut shed) = (Instant::now(), 0);
             for (number, step) in steps.into_iter().enumerate() {
                 let number = number as u32;
                 match step {
-                    Step::Send(class) => {
-                        send(&mailbox, number, class);
-                        list.push_back((number, class, began.elapsed()));
+                    Step::Send(criticality) => {
+                        send(&mailbox, number, criticality);
+                        list.push_back((number, criticality, start.elapsed()));
                     }
                     Step::Wait(millis) => advance(ms(millis)).await,
                     Step::Take => {
-                        let now = began.elapsed();
-                        let expected = list.pop_front().map(|(number, class, since)| {
-                            (number, codel.admit(now - since, class, now))
+                        let now = start.elapsed();
+                        let expected = list.pop_front().map(|(number, criticality, enqueued_at)| {
+                            (number, codel.admit(now - enqueued_at, criticality, now))
                         });
                         shed += u64::from(expected.is_some_and(|(_, served)| !served));
                         prop_assert_eq!(take(&mailbox), expected);
                     }
                 }
-                prop_assert_eq!((mailbox.fill().0, mailbox.shed()), (list.len(), shed));
+                prop_assert_eq!((mailbox.len_and_capacity().0, mailbox.shed_count()), (list.len(), shed));
             }
             Ok(())
         })?;

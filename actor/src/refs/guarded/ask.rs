@@ -7,16 +7,16 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use greenroom_resilience::deadline::Deadline;
-use greenroom_resilience::pipeline::Options;
-use greenroom_resilience::{Criticality, Verdict};
+use greenroom_resilience::pipeline::CallOptions;
+use greenroom_resilience::{Classification, Criticality};
 use pin_project::pin_project;
 
-use super::attempts::{AnyAnswer, AskAttempt, Asks, ByOutcome, ClassifyAnswer};
+use super::attempts::{AnyReplyIsSuccess, AskAttempt, ClassifyReply, MakeAsk, OutcomeClassifier};
 use super::error::GuardedError;
+use super::guarded_ref::GuardedRef;
+use super::lazy_call::{CallParts, LazyCall};
 use super::message::MakeMessage;
-use super::passage::{Passage, Plan};
-use super::reference::Guarded;
-use crate::refs::ask::Outside;
+use crate::refs::ask::OuterDeadline;
 
 /// A question on its way through a pipeline; see [`Guarded::ask`].
 ///
@@ -32,15 +32,15 @@ use crate::refs::ask::Outside;
 /// As that of [`Ask`](crate::Ask); every permit is given back.
 #[must_use = "an ask does nothing unless awaited"]
 #[pin_project]
-pub struct GuardedAsk<'a, M, R, F, C = AnyAnswer>
+pub struct GuardedAsk<'a, M, R, F, C = AnyReplyIsSuccess>
 where
     M: Send + 'static,
     R: Send + 'static,
     F: MakeMessage<M, R>,
 {
-    guarded: &'a Guarded<M>,
+    guarded: &'a GuardedRef<M>,
     #[pin]
-    passage: Passage<'a, Asks<'a, M, R, F>, ByOutcome<C>, AskAttempt<'a, M, R>>,
+    call: LazyCall<'a, MakeAsk<'a, M, R, F>, OutcomeClassifier<C>, AskAttempt<'a, M, R>>,
 }
 
 impl<'a, M, R, F> GuardedAsk<'a, M, R, F>
@@ -49,10 +49,14 @@ where
     R: Send + 'static,
     F: MakeMessage<M, R>,
 {
-    pub(super) fn new(guarded: &'a Guarded<M>, make: F) -> Self {
-        let attempts = Asks::new(guarded, make);
-        let passage = Passage::new(guarded.pipeline(), attempts, ByOutcome(AnyAnswer));
-        Self { guarded, passage }
+    pub(super) fn new(guarded: &'a GuardedRef<M>, make_message: F) -> Self {
+        let attempts = MakeAsk::new(guarded, make_message);
+        let call = LazyCall::new(
+            guarded.pipeline(),
+            attempts,
+            OutcomeClassifier(AnyReplyIsSuccess),
+        );
+        Self { guarded, call }
     }
 
     /// Says what an answer means to the policies; any is a success unless said otherwise.
@@ -62,27 +66,27 @@ where
     ///
     /// ```
     /// # use greenroom::prelude::*;
-    /// # use greenroom::{Guarded, GuardedError};
-    /// # use greenroom_resilience::Verdict;
+    /// # use greenroom::{GuardedRef, GuardedError};
+    /// # use greenroom_resilience::Classification;
     /// # struct Busy;
     /// # enum Msg { Get(Reply<Result<u64, Busy>>) }
-    /// # async fn demo(stock: Guarded<Msg>) -> Result<(), GuardedError<Msg>> {
+    /// # async fn demo(stock: GuardedRef<Msg>) -> Result<(), GuardedError<Msg>> {
     /// let answer = stock
     ///     .ask(Msg::Get)
     ///     .classify(|answer: &Result<u64, Busy>| match answer {
-    ///         Ok(_) => Verdict::Success,
-    ///         Err(Busy) => Verdict::Refused,
+    ///         Ok(_) => Classification::Success,
+    ///         Err(Busy) => Classification::Refused,
     ///     })
     ///     .await?;
     /// # let _ = answer; Ok(()) }
     /// ```
-    pub fn classify<C: Fn(&R) -> Verdict>(self, classify: C) -> GuardedAsk<'a, M, R, F, C> {
+    pub fn classify<C: Fn(&R) -> Classification>(self, classify: C) -> GuardedAsk<'a, M, R, F, C> {
         GuardedAsk {
             guarded: self.guarded,
-            passage: self.passage.change(|plan| Plan {
-                options: plan.options,
-                attempts: plan.attempts,
-                classify: ByOutcome(classify),
+            call: self.call.map_parts(|parts| CallParts {
+                options: parts.options,
+                attempts: parts.attempts,
+                classify: OutcomeClassifier(classify),
             }),
         }
     }
@@ -97,26 +101,26 @@ where
     /// Sets how long each attempt waits for room and answer together; 5 s unless set. The
     /// time-outs of the pipeline and the task's deadline count if they are sooner.
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.passage = self.passage.change(|mut plan| {
-            plan.attempts.timeout = timeout;
-            plan
+        self.call = self.call.map_parts(|mut parts| {
+            parts.attempts.timeout = timeout;
+            parts
         });
         self
     }
 
     /// Sets how much it matters that the message is handled, for a mailbox that
-    /// [sheds](crate::MailboxSettings::shed); critical unless set.
+    /// [sheds](crate::MailboxConfig::shed); critical unless set.
     pub fn criticality(mut self, criticality: Criticality) -> Self {
-        self.passage = self.passage.change(|mut plan| {
-            plan.attempts.criticality = criticality;
-            plan
+        self.call = self.call.map_parts(|mut parts| {
+            parts.attempts.criticality = criticality;
+            parts
         });
         self
     }
 
     /// Sets what this call asks of the policies: its priority, its cost, whether it is idempotent.
-    pub fn options(mut self, options: Options) -> Self {
-        self.passage = self.passage.change(|plan| Plan { options, ..plan });
+    pub fn options(mut self, options: CallOptions) -> Self {
+        self.call = self.call.map_parts(|parts| CallParts { options, ..parts });
         self
     }
 }
@@ -126,16 +130,16 @@ where
     M: Send + 'static,
     R: Send + 'static,
     F: MakeMessage<M, R>,
-    C: ClassifyAnswer<R>,
+    C: ClassifyReply<R>,
 {
     type Output = Result<R, GuardedError<M>>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let outside = Outside(Deadline::current());
-        self.project().passage.poll(
+        let outer_deadline = OuterDeadline(Deadline::current());
+        self.project().call.poll(
             cx,
-            |asks| asks.outside = outside,
-            |error, asks| GuardedError::of(error, asks.take_message()),
+            |attempts| attempts.outer_deadline = outer_deadline,
+            |error, attempts| GuardedError::from_call_error(error, attempts.take_message()),
         )
     }
 }

@@ -1,4 +1,4 @@
-//! [`Asks`] and [`Tells`]: the attempts of a guarded call, and what their ends mean to policies.
+//! [`MakeAsk`] and [`MakeTell`]: the attempts of a guarded call, and what their ends mean to policies.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -6,12 +6,12 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use greenroom_resilience::pipeline::{Classify, MakeAttempt};
-use greenroom_resilience::{Criticality, Outcome, Verdict};
+use greenroom_resilience::{Classification, Criticality, Outcome};
 
+use super::guarded_ref::GuardedRef;
 use super::message::MakeMessage;
-use super::reference::Guarded;
 use crate::refs::DEFAULT_TIMEOUT;
-use crate::refs::ask::{Ask, Outside};
+use crate::refs::ask::{Ask, OuterDeadline};
 use crate::refs::error::{AskError, SendError};
 use crate::refs::reply::Reply;
 use crate::refs::tell::Tell;
@@ -20,81 +20,81 @@ use crate::refs::tell::Tell;
 ///
 /// A message that was refused before it was queued is sent again as it is. One that is gone, with
 /// the mailbox it was in or with a handler that had begun, is made again where that is possible.
-pub(super) struct Asks<'a, M: 'static, R: Send + 'static, F> {
-    guarded: &'a Guarded<M>,
-    make: F,
+pub(super) struct MakeAsk<'a, M: 'static, R: Send + 'static, F> {
+    guarded: &'a GuardedRef<M>,
+    make_message: F,
     pub(super) timeout: Duration,
     pub(super) criticality: Criticality,
-    pub(super) outside: Outside,
+    pub(super) outer_deadline: OuterDeadline,
     /// One that was never queued.
     unsent: Option<Ask<'a, M, R>>,
-    is_first: bool,
+    is_first_attempt: bool,
     /// Whether nobody is left to be asked.
-    stopped: bool,
+    target_stopped: bool,
 }
 
-impl<'a, M: Send + 'static, R: Send + 'static, F: MakeMessage<M, R>> Asks<'a, M, R, F> {
-    pub(super) fn new(guarded: &'a Guarded<M>, make: F) -> Self {
+impl<'a, M: Send + 'static, R: Send + 'static, F: MakeMessage<M, R>> MakeAsk<'a, M, R, F> {
+    pub(super) fn new(guarded: &'a GuardedRef<M>, make_message: F) -> Self {
         Self {
             guarded,
-            make,
+            make_message,
             timeout: DEFAULT_TIMEOUT,
             criticality: Criticality::default(),
-            outside: Outside(None),
+            outer_deadline: OuterDeadline(None),
             unsent: None,
-            is_first: true,
-            stopped: false,
+            is_first_attempt: true,
+            target_stopped: false,
         }
     }
 
     /// The message, if it was never queued.
     pub(super) fn take_message(&mut self) -> Option<M> {
-        if self.is_first {
-            return self.make.make(Reply::to_nobody());
+        if self.is_first_attempt {
+            return self.make_message.make(Reply::detached());
         }
-        self.unsent.take()?.take_back()
+        self.unsent.take()?.take_message()
     }
 }
 
 /// An ask as an attempt.
 pub(super) struct AskAttempt<'a, M: 'static, R: Send + 'static>(Option<Ask<'a, M, R>>, bool);
 
-impl<'a, M: Send + 'static, R: Send + 'static, F> MakeAttempt<R, AskError> for Asks<'a, M, R, F>
+impl<'a, M: Send + 'static, R: Send + 'static, F> MakeAttempt<R, AskError> for MakeAsk<'a, M, R, F>
 where
     F: MakeMessage<M, R>,
 {
     type Future = AskAttempt<'a, M, R>;
 
-    fn make(&mut self, _number: u32, _more: impl FnOnce() -> bool) -> Self::Future {
-        self.is_first = false;
-        self.guarded.report_fill();
-        let way = self.guarded.way();
+    fn make_attempt(&mut self, _attempt: u32, _may_retry: impl FnOnce() -> bool) -> Self::Future {
+        self.is_first_attempt = false;
+        self.guarded.report_utilization();
+        let route = self.guarded.route();
         let ask = match self.unsent.take() {
-            Some(unsent) => unsent.again(way),
-            None => Ask::new(way, |reply| {
-                let message = self.make.make(reply);
+            Some(unsent) => unsent.reset_for_retry(route),
+            None => Ask::new(route, |reply| {
+                let message = self.make_message.make(reply);
                 message.expect("it says when it has none left")
             }),
         };
         let ask = ask.timeout(self.timeout).criticality(self.criticality);
-        AskAttempt(Some(ask.within(self.outside)), false)
+        AskAttempt(Some(ask.with_outer_deadline(self.outer_deadline)), false)
     }
 
-    fn take_back(&mut self, attempt: Pin<&mut Self::Future>) -> bool {
+    fn reclaim(&mut self, attempt: Pin<&mut Self::Future>) -> bool {
         let AskAttempt(ask, stopped) = attempt.get_mut();
         let Some(mut ask) = ask.take() else {
             return true;
         };
-        self.stopped = *stopped && !self.guarded.is_pool();
-        let outcome = ask.give_up();
+        self.target_stopped = *stopped && !self.guarded.is_pool();
+        let outcome = ask.cancel();
         if ask.is_unsent() {
             self.unsent = Some(ask);
         }
         outcome != Outcome::Refused
     }
 
-    fn has_more(&self) -> bool {
-        !self.stopped && (self.unsent.is_some() || self.make.has_more())
+    fn can_retry(&self) -> bool {
+        !self.target_stopped && (self.unsent.is_some() || self.make_message.has_more())
     }
 }
 
@@ -111,34 +111,34 @@ impl<M: Send + 'static, R: Send + 'static> Future for AskAttempt<'_, M, R> {
 }
 
 /// The attempts of a guarded tell. Its message comes back whenever it was not queued.
-pub(super) struct Tells<'a, M: 'static> {
-    guarded: &'a Guarded<M>,
+pub(super) struct MakeTell<'a, M: 'static> {
+    guarded: &'a GuardedRef<M>,
     message: Option<M>,
     pub(super) timeout: Duration,
     pub(super) deadline: Option<Duration>,
     pub(super) criticality: Criticality,
     /// Whether it waits for room.
-    patient: bool,
+    wait_for_capacity: bool,
     /// How the last one ended.
-    pub(super) last: Option<SendError<()>>,
+    pub(super) last_error: Option<SendError<()>>,
 }
 
-impl<'a, M: Send + 'static> Tells<'a, M> {
-    pub(super) fn new(guarded: &'a Guarded<M>, message: M) -> Self {
+impl<'a, M: Send + 'static> MakeTell<'a, M> {
+    pub(super) fn new(guarded: &'a GuardedRef<M>, message: M) -> Self {
         Self {
             guarded,
             message: Some(message),
             timeout: DEFAULT_TIMEOUT,
             deadline: None,
             criticality: Criticality::default(),
-            patient: true,
-            last: None,
+            wait_for_capacity: true,
+            last_error: None,
         }
     }
 
     /// Takes the room there is, or gives up.
-    pub(super) fn impatient(mut self) -> Self {
-        self.patient = false;
+    pub(super) fn without_waiting(mut self) -> Self {
+        self.wait_for_capacity = false;
         self
     }
 
@@ -150,44 +150,47 @@ impl<'a, M: Send + 'static> Tells<'a, M> {
 /// A tell as an attempt, with its message once that has come back.
 pub(super) struct TellAttempt<'a, M> {
     tell: Tell<'a, M>,
-    patient: bool,
+    wait_for_capacity: bool,
     error: Option<SendError<()>>,
     message: Option<M>,
 }
 
-impl<'a, M: Send + 'static> MakeAttempt<(), SendError<()>> for Tells<'a, M> {
+impl<'a, M: Send + 'static> MakeAttempt<(), SendError<()>> for MakeTell<'a, M> {
     type Future = TellAttempt<'a, M>;
 
-    fn make(&mut self, _number: u32, _more: impl FnOnce() -> bool) -> Self::Future {
+    fn make_attempt(&mut self, _attempt: u32, _may_retry: impl FnOnce() -> bool) -> Self::Future {
         let message = self.message.take().expect("it says when it has none left");
-        self.guarded.report_fill();
-        let mut tell = Tell::new(self.guarded.way(), message);
+        self.guarded.report_utilization();
+        let mut tell = Tell::new(self.guarded.route(), message);
         if self.timeout != DEFAULT_TIMEOUT {
             tell = tell.timeout(self.timeout);
         }
         if self.criticality != Criticality::default() {
             tell = tell.criticality(self.criticality);
         }
-        if let Some(within) = self.deadline {
-            tell = tell.deadline(within);
+        if let Some(deadline) = self.deadline {
+            tell = tell.deadline(deadline);
         }
         TellAttempt {
             tell,
-            patient: self.patient,
+            wait_for_capacity: self.wait_for_capacity,
             error: None,
             message: None,
         }
     }
 
-    fn take_back(&mut self, attempt: Pin<&mut Self::Future>) -> bool {
+    fn reclaim(&mut self, attempt: Pin<&mut Self::Future>) -> bool {
         let attempt = attempt.get_mut();
-        self.last = attempt.error.take();
-        self.message = attempt.message.take().or_else(|| attempt.tell.take_back());
+        self.last_error = attempt.error.take();
+        self.message = attempt
+            .message
+            .take()
+            .or_else(|| attempt.tell.take_message());
         self.message.is_none()
     }
 
-    fn has_more(&self) -> bool {
-        let stopped = matches!(self.last, Some(SendError::Stopped(())));
+    fn can_retry(&self) -> bool {
+        let stopped = matches!(self.last_error, Some(SendError::Stopped(())));
         self.message.is_some() && (!stopped || self.guarded.is_pool())
     }
 }
@@ -200,12 +203,12 @@ impl<M: Send + 'static> Future for TellAttempt<'_, M> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = &mut *self;
-        let result = match this.patient {
+        let result = match this.wait_for_capacity {
             true => ready!(Pin::new(&mut this.tell).poll(cx)),
-            false => this.tell.try_now(),
+            false => this.tell.try_send(),
         };
         Poll::Ready(result.map_err(|error| {
-            let (error, message) = error.split();
+            let (error, message) = error.into_parts();
             this.message = message;
             this.error = Some(error.clone());
             error
@@ -217,61 +220,63 @@ impl<M: Send + 'static> Future for TellAttempt<'_, M> {
 /// any answer is a success.
 ///
 /// Errors are not its to judge: an [`AskError`] says itself what is known.
-pub trait ClassifyAnswer<R> {
+pub trait ClassifyReply<R> {
     /// The verdict on an answer.
-    fn verdict(&self, answer: &R) -> Verdict;
+    fn classify(&self, reply: &R) -> Classification;
 }
 
 /// Any answer is a success.
 #[derive(Debug, Clone, Copy)]
-pub struct AnyAnswer;
+pub struct AnyReplyIsSuccess;
 
-impl<R> ClassifyAnswer<R> for AnyAnswer {
-    fn verdict(&self, _answer: &R) -> Verdict {
-        Verdict::Success
+impl<R> ClassifyReply<R> for AnyReplyIsSuccess {
+    fn classify(&self, _reply: &R) -> Classification {
+        Classification::Success
     }
 }
 
-impl<R, F: Fn(&R) -> Verdict> ClassifyAnswer<R> for F {
-    fn verdict(&self, answer: &R) -> Verdict {
-        self(answer)
+impl<R, F: Fn(&R) -> Classification> ClassifyReply<R> for F {
+    fn classify(&self, reply: &R) -> Classification {
+        self(reply)
     }
 }
 
 /// What the ends of attempts mean: what was refused may be repeated, what is unknown may not,
 /// unless that does no harm; the caller's own mistakes say nothing about the actor.
 #[derive(Debug)]
-pub(super) struct ByOutcome<C>(pub(super) C);
+pub(super) struct OutcomeClassifier<C>(pub(super) C);
 
-impl<R, C: ClassifyAnswer<R>> Classify<R, AskError> for ByOutcome<C> {
-    fn verdict(&self, result: &Result<R, AskError>) -> Verdict {
+impl<R, C: ClassifyReply<R>> Classify<R, AskError> for OutcomeClassifier<C> {
+    fn classify(&self, result: &Result<R, AskError>) -> Classification {
         match result {
-            Ok(answer) => self.0.verdict(answer),
-            Err(AskError::SelfFull | AskError::Policy | AskError::ZeroTimeout) => Verdict::Ignored,
-            Err(error) => verdict(error.outcome()),
+            Ok(reply) => self.0.classify(reply),
+            Err(AskError::SelfFull | AskError::Unprocessable | AskError::ZeroTimeout) => {
+                Classification::Ignored
+            }
+            Err(error) => classify_outcome(error.outcome()),
         }
     }
 }
 
-impl Classify<(), SendError<()>> for ByOutcome<AnyAnswer> {
-    fn verdict(&self, result: &Result<(), SendError<()>>) -> Verdict {
+impl Classify<(), SendError<()>> for OutcomeClassifier<AnyReplyIsSuccess> {
+    fn classify(&self, result: &Result<(), SendError<()>>) -> Classification {
         match result {
-            Ok(()) => Verdict::Success,
+            Ok(()) => Classification::Success,
             Err(
                 SendError::SelfFull(())
-                | SendError::Policy(())
+                | SendError::Unprocessable(())
                 | SendError::ZeroTimeout(())
                 | SendError::Lost,
-            ) => Verdict::Ignored,
-            Err(error) => verdict(error.outcome()),
+            ) => Classification::Ignored,
+            Err(error) => classify_outcome(error.outcome()),
         }
     }
 }
 
-fn verdict(outcome: Outcome) -> Verdict {
+fn classify_outcome(outcome: Outcome) -> Classification {
     match outcome {
-        Outcome::Done => Verdict::Success,
-        Outcome::Refused => Verdict::Refused,
-        Outcome::Unknown => Verdict::Unknown,
+        Outcome::Done => Classification::Success,
+        Outcome::Refused => Classification::Refused,
+        Outcome::Unknown => Classification::Unknown,
     }
 }

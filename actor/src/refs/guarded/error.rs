@@ -50,7 +50,7 @@ impl<M> GuardedError<M> {
     }
 
     /// Of a call that has ended so.
-    pub(super) fn of<E>(error: CallError<E>, message: Option<M>) -> Self
+    pub(super) fn from_call_error<E>(error: CallError<E>, message: Option<M>) -> Self
     where
         E: Into<GuardedCause>,
     {

@@ -27,7 +27,7 @@ impl<F> sealed::Sealed for Once<F> {}
 
 impl<M, R, F: FnOnce(Reply<R>) -> M> MakeMessage<M, R> for Once<F> {
     fn make(&mut self, reply: Reply<R>) -> Option<M> {
-        self.0.take().map(|make| make(reply))
+        self.0.take().map(|make_message| make_message(reply))
     }
 
     fn has_more(&self) -> bool {
@@ -36,11 +36,11 @@ impl<M, R, F: FnOnce(Reply<R>) -> M> MakeMessage<M, R> for Once<F> {
 }
 
 /// A closure that makes any number.
-pub struct Each<F>(pub(super) F);
+pub struct Repeatable<F>(pub(super) F);
 
-impl<F> sealed::Sealed for Each<F> {}
+impl<F> sealed::Sealed for Repeatable<F> {}
 
-impl<M, R, F: FnMut(Reply<R>) -> M> MakeMessage<M, R> for Each<F> {
+impl<M, R, F: FnMut(Reply<R>) -> M> MakeMessage<M, R> for Repeatable<F> {
     fn make(&mut self, reply: Reply<R>) -> Option<M> {
         Some((self.0)(reply))
     }
@@ -53,14 +53,14 @@ impl<M, R, F: FnMut(Reply<R>) -> M> MakeMessage<M, R> for Each<F> {
 /// The arguments of a generated call: spent by the first message, unless it is idempotent.
 pub struct Arguments<A, M, R> {
     pub(super) arguments: Option<A>,
-    pub(super) make: fn(&mut Option<A>, Reply<R>) -> Option<M>,
+    pub(super) make_message: fn(&mut Option<A>, Reply<R>) -> Option<M>,
 }
 
 impl<A, M, R> sealed::Sealed for Arguments<A, M, R> {}
 
 impl<A, M, R> MakeMessage<M, R> for Arguments<A, M, R> {
     fn make(&mut self, reply: Reply<R>) -> Option<M> {
-        (self.make)(&mut self.arguments, reply)
+        (self.make_message)(&mut self.arguments, reply)
     }
 
     fn has_more(&self) -> bool {
@@ -68,7 +68,7 @@ impl<A, M, R> MakeMessage<M, R> for Arguments<A, M, R> {
     }
 }
 
-macro_rules! hide {
+macro_rules! impl_opaque_debug {
     ($name:ident<$($type:ident),*>) => {
         impl<$($type),*> fmt::Debug for $name<$($type),*> {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -78,6 +78,6 @@ macro_rules! hide {
     };
 }
 
-hide!(Once<F>);
-hide!(Each<F>);
-hide!(Arguments<A, M, R>);
+impl_opaque_debug!(Once<F>);
+impl_opaque_debug!(Repeatable<F>);
+impl_opaque_debug!(Arguments<A, M, R>);

@@ -3,14 +3,14 @@
 mod ask;
 mod attempts;
 mod error;
+mod guarded_ref;
+mod lazy_call;
 mod message;
-mod passage;
-mod reference;
 mod tell;
 
 pub use ask::GuardedAsk;
-pub use attempts::ClassifyAnswer;
+pub use attempts::ClassifyReply;
 pub use error::{GuardedCause, GuardedError};
+pub use guarded_ref::GuardedRef;
 pub use message::MakeMessage;
-pub use reference::Guarded;
 pub use tell::GuardedTell;

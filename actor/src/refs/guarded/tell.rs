@@ -6,14 +6,14 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use greenroom_resilience::pipeline::{Call, Options};
+use greenroom_resilience::pipeline::{Call, CallOptions};
 use greenroom_resilience::{Criticality, Outcome};
 use pin_project::pin_project;
 
-use super::attempts::{AnyAnswer, ByOutcome, TellAttempt, Tells};
+use super::attempts::{AnyReplyIsSuccess, MakeTell, OutcomeClassifier, TellAttempt};
 use super::error::{GuardedCause, GuardedError};
-use super::passage::{Passage, Plan};
-use super::reference::Guarded;
+use super::guarded_ref::GuardedRef;
+use super::lazy_call::{CallParts, LazyCall};
 
 /// A message on its way through a pipeline and into a mailbox; see [`Guarded::tell`].
 ///
@@ -29,47 +29,51 @@ use super::reference::Guarded;
 #[must_use = "a tell does nothing unless awaited"]
 #[pin_project]
 pub struct GuardedTell<'a, M: Send + 'static> {
-    guarded: &'a Guarded<M>,
+    guarded: &'a GuardedRef<M>,
     #[pin]
-    passage: Passage<'a, Tells<'a, M>, ByOutcome<AnyAnswer>, TellAttempt<'a, M>>,
+    call: LazyCall<'a, MakeTell<'a, M>, OutcomeClassifier<AnyReplyIsSuccess>, TellAttempt<'a, M>>,
 }
 
 impl<'a, M: Send + 'static> GuardedTell<'a, M> {
-    pub(super) fn new(guarded: &'a Guarded<M>, message: M) -> Self {
-        let attempts = Tells::new(guarded, message);
-        let passage = Passage::new(guarded.pipeline(), attempts, ByOutcome(AnyAnswer));
-        Self { guarded, passage }
+    pub(super) fn new(guarded: &'a GuardedRef<M>, message: M) -> Self {
+        let attempts = MakeTell::new(guarded, message);
+        let call = LazyCall::new(
+            guarded.pipeline(),
+            attempts,
+            OutcomeClassifier(AnyReplyIsSuccess),
+        );
+        Self { guarded, call }
     }
 
     /// Sets how long each attempt waits for room; 5 s unless set.
     pub fn timeout(self, timeout: Duration) -> Self {
-        self.change(|tells| tells.timeout = timeout)
+        self.configure(|attempts| attempts.timeout = timeout)
     }
 
     /// Drops the message unhandled when it has not been handled this long after it was queued.
     ///
     /// The time-outs of the pipeline are no such deadline: they end the wait for room, and what is
     /// queued is handled.
-    pub fn deadline(self, within: Duration) -> Self {
-        self.change(|tells| tells.deadline = Some(within))
+    pub fn deadline(self, deadline: Duration) -> Self {
+        self.configure(|attempts| attempts.deadline = Some(deadline))
     }
 
     /// Sets how much it matters that the message is handled, for a mailbox that
-    /// [sheds](crate::MailboxSettings::shed); critical unless set.
+    /// [sheds](crate::MailboxConfig::shed); critical unless set.
     pub fn criticality(self, criticality: Criticality) -> Self {
-        self.change(|tells| tells.criticality = criticality)
+        self.configure(|attempts| attempts.criticality = criticality)
     }
 
     /// Sets what this call asks of the policies: its priority, its cost.
-    pub fn options(mut self, options: Options) -> Self {
-        self.passage = self.passage.change(|plan| Plan { options, ..plan });
+    pub fn options(mut self, options: CallOptions) -> Self {
+        self.call = self.call.map_parts(|parts| CallParts { options, ..parts });
         self
     }
 
-    fn change(mut self, how: impl FnOnce(&mut Tells<'a, M>)) -> Self {
-        self.passage = self.passage.change(|mut plan| {
-            how(&mut plan.attempts);
-            plan
+    fn configure(mut self, f: impl FnOnce(&mut MakeTell<'a, M>)) -> Self {
+        self.call = self.call.map_parts(|mut parts| {
+            f(&mut parts.attempts);
+            parts
         });
         self
     }
@@ -79,40 +83,42 @@ impl<M: Send + 'static> Future for GuardedTell<'_, M> {
     type Output = Result<(), GuardedError<M>>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        self.project().passage.poll(
+        self.project().call.poll(
             cx,
             |_| {},
-            |error, tells| GuardedError::of(error, tells.take_message()),
+            |error, attempts| GuardedError::from_call_error(error, attempts.take_message()),
         )
     }
 }
 
 /// A tell that does not wait, for room or for a policy.
 pub(super) fn try_tell<M: Send + 'static>(
-    guarded: &Guarded<M>,
+    guarded: &GuardedRef<M>,
     message: M,
 ) -> Result<(), GuardedError<M>> {
-    let attempts = Tells::new(guarded, message).impatient();
+    let attempts = MakeTell::new(guarded, message).without_waiting();
     let call = Call::new(
         guarded.pipeline(),
-        Options::new(),
-        ByOutcome(AnyAnswer),
+        CallOptions::new(),
+        OutcomeClassifier(AnyReplyIsSuccess),
         attempts,
     );
     let mut call = pin!(call);
     let Some(result) = call.as_mut().try_now() else {
-        let tells = call.maker();
-        let cause = tells
-            .last
+        let attempts = call.attempt_factory();
+        let cause = attempts
+            .last_error
             .take()
             .map_or(GuardedCause::WouldWait, GuardedCause::Tell);
         return Err(GuardedError::new(
             cause,
             Outcome::Refused,
-            tells.take_message(),
+            attempts.take_message(),
         ));
     };
-    result.map_err(|error| GuardedError::of(error, call.maker().take_message()))
+    result.map_err(|error| {
+        GuardedError::from_call_error(error, call.attempt_factory().take_message())
+    })
 }
 
 impl<M: Send + 'static> fmt::Debug for GuardedTell<'_, M> {

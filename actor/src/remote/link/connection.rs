@@ -9,34 +9,34 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf, split};
 use tokio_util::codec::{Decoder, LengthDelimitedCodec, LengthDelimitedCodecError};
 
+use super::fragment::MAX_FRAGMENT_SIZE;
 use super::instance::Instance;
-use super::long::PART;
-use crate::remote::session::{Frame, Refusal};
-use crate::remote::wire::{self, Parcel};
+use crate::remote::session::{Frame, HandshakeRefusal};
+use crate::remote::wire::{self, Packet};
 
 /// A stream of bytes to another node, which keeps order.
-pub(in crate::remote) trait Stream:
+pub(in crate::remote) trait ByteStream:
     AsyncRead + AsyncWrite + Send + Unpin
 {
 }
 
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 
 /// The most bytes of a frame: a part of a body, and a head.
-const FRAME: usize = PART + 1_024;
+const MAX_FRAME_SIZE: usize = MAX_FRAGMENT_SIZE + 1_024;
 
 /// The bytes of a TLS record: so many are read at a time.
-const RECORD: usize = 16 << 10;
+const TLS_RECORD_SIZE: usize = 16 << 10;
 
 /// The bytes of a frame's length.
-const LENGTH: usize = 4;
+const LENGTH_PREFIX_SIZE: usize = 4;
 
 /// The most bytes of the name of a node with what follows it, before which nothing else is taken.
-const NAME: usize = 512;
+const MAX_PREAMBLE_SIZE: usize = 512;
 
 /// Which of the two connections of a pair of nodes it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(in crate::remote) enum Track {
+pub(in crate::remote) enum Channel {
     Main,
     /// For what has to arrive soon whatever else is under way: short messages that tell who is
     /// there, and who leads.
@@ -44,141 +44,144 @@ pub(in crate::remote) enum Track {
 }
 
 /// What who opens the control connection writes after its name.
-const CONTROL: &str = "/control";
+const CONTROL_SUFFIX: &str = "/control";
 
 /// A connection, with what was read of it in part and what is still to be written.
 pub(in crate::remote) struct Connection {
-    reader: ReadHalf<Box<dyn Stream>>,
-    writer: WriteHalf<Box<dyn Stream>>,
+    reader: ReadHalf<Box<dyn ByteStream>>,
+    writer: WriteHalf<Box<dyn ByteStream>>,
     codec: LengthDelimitedCodec,
-    incoming: BytesMut,
-    outgoing: BytesMut,
+    read_buf: BytesMut,
+    write_buf: BytesMut,
     /// Whether something may be on its way that the stream keeps back.
-    is_writing: bool,
+    needs_flush: bool,
     /// The process at the other end.
-    pub(in crate::remote) instance: Instance,
+    pub(in crate::remote) peer_instance: Instance,
 }
 
 impl Connection {
     /// Says who is here and, if this side has opened it, for what; waits until the other side has
     /// said so.
     pub(in crate::remote) async fn open(
-        stream: Box<dyn Stream>,
-        remote: &str,
-        me: &NodeName,
+        stream: Box<dyn ByteStream>,
+        remote_address: &str,
+        local_name: &NodeName,
         instance: &Instance,
-        track: Track,
-    ) -> io::Result<(Self, NodeName, Track)> {
+        channel: Channel,
+    ) -> io::Result<(Self, NodeName, Channel)> {
         let (reader, writer) = split(stream);
         let mut codec = LengthDelimitedCodec::new();
-        codec.set_max_frame_length(NAME);
+        codec.set_max_frame_length(MAX_PREAMBLE_SIZE);
         let mut connection = Self {
             reader,
             writer,
             codec,
-            incoming: BytesMut::new(),
-            outgoing: BytesMut::new(),
-            is_writing: false,
+            read_buf: BytesMut::new(),
+            write_buf: BytesMut::new(),
+            needs_flush: false,
             // Replaced below, once the other side has identified itself.
-            instance: instance.clone(),
+            peer_instance: instance.clone(),
         };
-        let suffix = match track {
-            Track::Main => "",
-            Track::Control => CONTROL,
+        let suffix = match channel {
+            Channel::Main => "",
+            Channel::Control => CONTROL_SUFFIX,
         };
-        let me = format!("{me}{suffix} {instance}");
-        connection.put(|to| to.extend_from_slice(me.as_bytes()))?;
-        let other = connection.bytes(false).await.map_err(explain_preamble)?;
-        let other = other.unwrap_or_default();
-        let other = from_utf8(&other).map_err(io::Error::other)?;
-        let (other, instance) = other.split_once(' ').unwrap_or_default();
-        connection.instance = Instance::parse(instance, remote).ok_or_else(|| {
+        let preamble = format!("{local_name}{suffix} {instance}");
+        connection.write_length_prefixed(|dst| dst.extend_from_slice(preamble.as_bytes()))?;
+        let peer_preamble = connection
+            .next_frame_bytes(false)
+            .await
+            .map_err(explain_preamble)?;
+        let other = peer_preamble.unwrap_or_default();
+        let peer_preamble = from_utf8(&other).map_err(io::Error::other)?;
+        let (peer_name, instance) = peer_preamble.split_once(' ').unwrap_or_default();
+        connection.peer_instance = Instance::parse(instance, remote_address).ok_or_else(|| {
             io::Error::other("invalid preamble: the peer must speak protocol version 2 or later")
         })?;
-        let (other, track) = match other.strip_suffix(CONTROL) {
-            Some(other) => (other, Track::Control),
-            None => (other, Track::Main),
+        let (peer_name, channel) = match peer_name.strip_suffix(CONTROL_SUFFIX) {
+            Some(peer_name) => (peer_name, Channel::Control),
+            None => (peer_name, Channel::Main),
         };
-        let other = other.parse().map_err(io::Error::other)?;
-        connection.codec.set_max_frame_length(FRAME);
-        Ok((connection, other, track))
+        let peer_name = peer_name.parse().map_err(io::Error::other)?;
+        connection.codec.set_max_frame_length(MAX_FRAME_SIZE);
+        Ok((connection, peer_name, channel))
     }
 
     /// Whether so little waits to be written that another part of a long body holds up nobody.
-    pub(in crate::remote) fn has_room(&self) -> bool {
-        self.outgoing.len() < PART
+    pub(in crate::remote) fn has_capacity(&self) -> bool {
+        self.write_buf.len() < MAX_FRAGMENT_SIZE
     }
 
     /// Whether there is something to write, and more would leave with it.
-    pub(in crate::remote) fn takes_more(&self) -> bool {
-        (1..RECORD).contains(&self.outgoing.len())
+    pub(in crate::remote) fn can_coalesce(&self) -> bool {
+        (1..TLS_RECORD_SIZE).contains(&self.write_buf.len())
     }
 
     /// Writes a frame while the next one is waited for.
-    pub(in crate::remote) fn write(&mut self, frame: &Frame<Parcel>) -> io::Result<()> {
-        self.put(|to| wire::encode(frame, to))
+    pub(in crate::remote) fn write_frame(&mut self, frame: &Frame<Packet>) -> io::Result<()> {
+        self.write_length_prefixed(|dst| wire::encode(frame, dst))
     }
 
     /// In place, after its length.
-    fn put(&mut self, write: impl FnOnce(&mut BytesMut)) -> io::Result<()> {
-        let start = self.outgoing.len();
-        self.outgoing.put_u32(0);
-        write(&mut self.outgoing);
-        let written = self.outgoing.len() - start - LENGTH;
+    fn write_length_prefixed(&mut self, write: impl FnOnce(&mut BytesMut)) -> io::Result<()> {
+        let start = self.write_buf.len();
+        self.write_buf.put_u32(0);
+        write(&mut self.write_buf);
+        let written = self.write_buf.len() - start - LENGTH_PREFIX_SIZE;
         if written > self.codec.max_frame_length() {
-            self.outgoing.truncate(start);
+            self.write_buf.truncate(start);
             return Err(io::ErrorKind::InvalidInput.into());
         }
         let length = u32::try_from(written).map_err(io::Error::other)?;
-        self.outgoing[start..start + LENGTH].copy_from_slice(&length.to_be_bytes());
-        self.is_writing = true;
+        self.write_buf[start..start + LENGTH_PREFIX_SIZE].copy_from_slice(&length.to_be_bytes());
+        self.needs_flush = true;
         Ok(())
     }
 
     /// The next frame, if it has come already.
-    pub(in crate::remote) fn buffered(&mut self) -> Option<io::Result<Frame<Parcel>>> {
-        let frame = self.codec.decode(&mut self.incoming).transpose()?;
+    pub(in crate::remote) fn try_next_frame(&mut self) -> Option<io::Result<Frame<Packet>>> {
+        let frame = self.codec.decode(&mut self.read_buf).transpose()?;
         Some(frame.and_then(|frame| wire::decode(frame.freeze()).map_err(io::Error::other)))
     }
 
     /// Says why nothing comes of it, and waits until the other side has ended the connection, so
     /// that it reads that.
-    pub(in crate::remote) async fn refuse(mut self, refusal: Refusal) -> io::Result<()> {
-        self.write(&Frame::Refused(refusal))?;
+    pub(in crate::remote) async fn refuse(mut self, refusal: HandshakeRefusal) -> io::Result<()> {
+        self.write_frame(&Frame::Refused(refusal))?;
         loop {
-            self.next(false).await?;
+            self.next_frame(false).await?;
         }
     }
 
     /// The next frame of the other side, or nothing as soon as there is room, for who waits for
     /// that too. Dropped, it has lost nothing.
-    pub(in crate::remote) async fn next(
+    pub(in crate::remote) async fn next_frame(
         &mut self,
-        or_room: bool,
-    ) -> io::Result<Option<Frame<Parcel>>> {
-        let frame = self.bytes(or_room).await?;
+        return_on_capacity: bool,
+    ) -> io::Result<Option<Frame<Packet>>> {
+        let frame = self.next_frame_bytes(return_on_capacity).await?;
         let frame = frame.map(wire::decode).transpose();
         frame.map_err(io::Error::other)
     }
 
     /// Writes until there is a frame, or room. Both go on at once, so that two nodes that write
     /// never wait for each other.
-    async fn bytes(&mut self, or_room: bool) -> io::Result<Option<Bytes>> {
+    async fn next_frame_bytes(&mut self, return_on_capacity: bool) -> io::Result<Option<Bytes>> {
         loop {
-            if let Some(frame) = self.codec.decode(&mut self.incoming)? {
+            if let Some(frame) = self.codec.decode(&mut self.read_buf)? {
                 return Ok(Some(frame.freeze()));
             }
-            if or_room && self.has_room() {
+            if return_on_capacity && self.has_capacity() {
                 return Ok(None);
             }
             // A buffer that is full is else given room for a few bytes at a time.
-            self.incoming.reserve(RECORD);
+            self.read_buf.reserve(TLS_RECORD_SIZE);
             tokio::select! {
                 biased;
-                is_writing = write(&mut self.writer, &mut self.outgoing), if self.is_writing => {
-                    self.is_writing = is_writing?;
+                needs_flush = write_or_flush(&mut self.writer, &mut self.write_buf), if self.needs_flush => {
+                    self.needs_flush = needs_flush?;
                 }
-                read = self.reader.read_buf(&mut self.incoming) => {
+                read = self.reader.read_buf(&mut self.read_buf) => {
                     if read? == 0 {
                         return Err(io::ErrorKind::UnexpectedEof.into());
                     }
@@ -199,11 +202,14 @@ fn explain_preamble(error: io::Error) -> io::Error {
 }
 
 /// Writes on; false once all has left.
-async fn write(to: &mut WriteHalf<Box<dyn Stream>>, bytes: &mut BytesMut) -> io::Result<bool> {
+async fn write_or_flush(
+    dst: &mut WriteHalf<Box<dyn ByteStream>>,
+    bytes: &mut BytesMut,
+) -> io::Result<bool> {
     if bytes.is_empty() {
-        to.flush().await?;
+        dst.flush().await?;
         return Ok(false);
     }
-    to.write_buf(bytes).await?;
+    dst.write_buf(bytes).await?;
     Ok(true)
 }

@@ -3,12 +3,12 @@
 use std::fmt;
 use std::net::SocketAddr;
 
-use greenroom_machine::NodeEpoch;
+use greenroom_machine::NodeGeneration;
 
 /// One process that runs a node.
 #[derive(Clone)]
 pub(in crate::remote) struct Instance {
-    pub(in crate::remote) epoch: NodeEpoch,
+    pub(in crate::remote) generation: NodeGeneration,
     /// The address that it listens on. Used only in messages to the operator.
     pub(in crate::remote) address: String,
 }
@@ -18,8 +18,12 @@ impl Instance {
     /// that of `remote`, the other end of the connection.
     pub(super) fn parse(text: &str, remote: &str) -> Option<Self> {
         let mut fields = text.split(' ');
-        let life: u64 = fields.next()?.parse().ok()?;
-        let epoch = NodeEpoch::begin(life, life.saturating_sub(1), fields.next()?.parse().ok()?);
+        let generation_number: u64 = fields.next()?.parse().ok()?;
+        let generation = NodeGeneration::new(
+            generation_number,
+            generation_number.saturating_sub(1),
+            fields.next()?.parse().ok()?,
+        );
         let address = fields.next()?;
         let ip = remote
             .parse::<SocketAddr>()
@@ -31,12 +35,16 @@ impl Instance {
             }
             _ => address.escape_debug().to_string(),
         };
-        Some(Self { epoch, address })
+        Some(Self {
+            generation,
+            address,
+        })
     }
 
     /// Compares start times, breaking ties in the same way on every node.
     pub(in crate::remote) fn is_newer_than(&self, other: &Self) -> bool {
-        (self.epoch.life(), self.epoch.nonce()) > (other.epoch.life(), other.epoch.nonce())
+        (self.generation.number(), self.generation.nonce())
+            > (other.generation.number(), other.generation.nonce())
     }
 }
 
@@ -45,8 +53,8 @@ impl fmt::Display for Instance {
         write!(
             f,
             "{} {} {}",
-            self.epoch.life(),
-            self.epoch.nonce(),
+            self.generation.number(),
+            self.generation.nonce(),
             self.address
         )
     }

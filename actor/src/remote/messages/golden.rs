@@ -9,15 +9,15 @@ use std::{env, fs};
 use bytes::Bytes;
 use tokio::sync::mpsc::unbounded_channel;
 
-use super::scope::Scope;
-use super::typed::{Kind, RemoteMessage};
+use super::remote_message::{RemoteMessage, TypeName};
+use super::scope::CodecScope;
 use crate::refs::Reply;
-use crate::remote::line::{Line, Terms};
-use crate::remote::link::connection::Track;
+use crate::remote::association::{Association, AssociationConfig};
+use crate::remote::link::connection::Channel;
 use crate::system::System;
 
 /// Set to `write`, it has the files written.
-const VARIABLE: &str = "GREENROOM_GOLDEN";
+const ENV_VAR: &str = "GREENROOM_GOLDEN";
 
 /// Compares messages with the bytes that the last release has written, in a file that is kept in
 /// the repository. A difference means that nodes of the two releases may not understand each
@@ -61,7 +61,7 @@ const VARIABLE: &str = "GREENROOM_GOLDEN";
 #[must_use = "nothing is compared before `check`"]
 pub struct Golden<M> {
     path: PathBuf,
-    line: Arc<Line>,
+    association: Arc<Association>,
     text: String,
     messages: PhantomData<fn(M)>,
 }
@@ -70,17 +70,17 @@ impl<M: RemoteMessage> Golden<M> {
     /// Messages whose bytes are in the file at this path, from the folder of the package.
     #[expect(clippy::missing_panics_doc, reason = "the name is one")]
     pub fn new(path: impl Into<PathBuf>) -> Self {
-        let terms = Terms {
-            name: "golden".parse().expect("a name"),
-            track: Track::Main,
+        let config = AssociationConfig {
+            peer_name: "golden".parse().expect("a name"),
+            channel: Channel::Main,
             is_trusted: false,
-            traces: None,
+            trace_propagator: None,
         };
-        let (nowhere, _) = unbounded_channel();
+        let (commands, _) = unbounded_channel();
         Self {
             path: path.into(),
-            line: Line::new(System::new("golden").environment(), terms, nowhere),
-            text: format!("{}\n", Kind::of::<M>()),
+            association: Association::new(System::new("golden").environment(), config, commands),
+            text: format!("{}\n", TypeName::of::<M>()),
             messages: PhantomData,
         }
     }
@@ -91,11 +91,11 @@ impl<M: RemoteMessage> Golden<M> {
     ///
     /// Where it can't be written, or becomes another one when it is read.
     pub fn tell(mut self, message: &M) -> Self {
-        let bytes = self.write(message);
-        let (read, _) = Scope::new(&self.line).read::<M>(&bytes);
-        let read = read.expect("what was written can be read");
+        let bytes = self.encode(message);
+        let (decoded, _) = CodecScope::new(&self.association).decode::<M>(&bytes);
+        let decoded = decoded.expect("what was written can be read");
         assert_eq!(
-            self.write(&read),
+            self.encode(&decoded),
             bytes,
             "it is another message once it was read"
         );
@@ -111,12 +111,12 @@ impl<M: RemoteMessage> Golden<M> {
     /// # Panics
     ///
     /// As [`tell`](Self::tell).
-    pub fn ask<R>(self, make: impl FnOnce(Reply<R>) -> M) -> Self {
-        self.tell(&make(Reply::to_nobody()))
+    pub fn ask<R>(self, make_message: impl FnOnce(Reply<R>) -> M) -> Self {
+        self.tell(&make_message(Reply::detached()))
     }
 
-    fn write(&self, message: &M) -> Bytes {
-        let (bytes, _) = Scope::new(&self.line).write(message);
+    fn encode(&self, message: &M) -> Bytes {
+        let (bytes, _) = CodecScope::new(&self.association).encode(message);
         bytes.expect("the message can be written").into()
     }
 
@@ -134,20 +134,20 @@ impl<M: RemoteMessage> Golden<M> {
 /// Compares a text with that in a file, or writes it there if the variable says so.
 #[track_caller]
 pub(in crate::remote) fn compare(path: &Path, text: &str) {
-    if env::var(VARIABLE).is_ok_and(|value| value == "write") {
-        let folder = path.parent().map_or(Ok(()), fs::create_dir_all);
-        let written = folder.and_then(|()| fs::write(path, text));
+    if env::var(ENV_VAR).is_ok_and(|value| value == "write") {
+        let created = path.parent().map_or(Ok(()), fs::create_dir_all);
+        let written = created.and_then(|()| fs::write(path, text));
         return written.unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     }
-    let kept = fs::read_to_string(path).unwrap_or_else(|error| {
+    let expected = fs::read_to_string(path).unwrap_or_else(|error| {
         let path = path.display();
-        panic!("{path}: {error}; `{VARIABLE}=write` has this test write it")
+        panic!("{path}: {error}; `{ENV_VAR}=write` has this test write it")
     });
     assert!(
-        kept == text,
+        expected == text,
         "nodes of the last release would not understand these messages:\n\n{text}\nwhere {} \
-         has\n\n{kept}\nGive them another version, keep the former type, and accept it; or, if no \
-         release has had them yet, `{VARIABLE}=write` has this test write the file",
+         has\n\n{expected}\nGive them another version, keep the former type, and accept it; or, if no \
+         release has had them yet, `{ENV_VAR}=write` has this test write the file",
         path.display()
     );
 }

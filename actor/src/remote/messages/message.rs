@@ -7,12 +7,12 @@ use std::sync::Arc;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::answer::Await;
-use super::asker::Asker;
+use super::inbound_asks::RemoteReply;
+use super::remote_message::RemoteMessage;
+use super::reply::PendingReply;
 use super::scope;
-use super::typed::RemoteMessage;
 use crate::refs::{ActorRef, Reply};
-use crate::remote::wire::Held;
+use crate::remote::wire::Descriptor;
 
 /// What can go to another node: anything that serde can write and read, references and replies
 /// among it.
@@ -32,58 +32,58 @@ impl<M: RemoteMessage> ActorRef<M> {
     /// It costs memory: each message is kept until the other node has taken it.
     #[must_use]
     pub fn reliable(&self) -> Self {
-        self.port()
+        self.inner()
             .reliable()
             .map_or_else(|| self.clone(), Self::new)
     }
 }
 
 impl<M: RemoteMessage> Serialize for ActorRef<M> {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        scope::refer(to, |line| line.write(self))
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        scope::serialize_ref(serializer, |association| association.encode_ref(self))
     }
 }
 
 impl<'de, M: RemoteMessage> Deserialize<'de> for ActorRef<M> {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let written = Deserialize::deserialize(from)?;
-        let read = scope::within(|scope| {
-            let held = Held::from(&written);
-            if !scope.finds(held) {
-                return Err(scope::UNLISTED);
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let wire_ref = Deserialize::deserialize(deserializer)?;
+        let actor = scope::try_with_current(|scope| {
+            let descriptor = Descriptor::from(&wire_ref);
+            if !scope.claim_descriptor(descriptor) {
+                return Err(scope::UNLISTED_DESCRIPTOR);
             }
-            let read = scope.line.read(written);
-            if read.is_err() {
-                scope.unread.push(held);
+            let actor = scope.association.decode_ref(wire_ref);
+            if actor.is_err() {
+                scope.skipped.push(descriptor);
             }
-            read
+            actor
         });
-        read.map_err(D::Error::custom)
+        actor.map_err(D::Error::custom)
     }
 }
 
 impl<R: Message> Serialize for Reply<R> {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        scope::with_side_effects(to, || {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        scope::with_side_effects(serializer, || {
             export_reply(self.slot().map(|slot| Arc::clone(slot) as _))
         })
     }
 }
 
 impl<'de, R: Message> Deserialize<'de> for Reply<R> {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let Some(number) = Option::<u64>::deserialize(from)? else {
-            return Ok(Self::to_nobody());
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let Some(reply_id) = Option::<u64>::deserialize(deserializer)? else {
+            return Ok(Self::detached());
         };
-        let reply = scope::within(|scope| {
-            let held = Held::Reply(number);
-            if !scope.finds(held) {
-                return Err(scope::UNLISTED);
+        let reply = scope::try_with_current(|scope| {
+            let descriptor = Descriptor::Reply(reply_id);
+            if !scope.claim_descriptor(descriptor) {
+                return Err(scope::UNLISTED_DESCRIPTOR);
             }
-            let asker = Asker::new(&scope.line, number, scope.losses);
-            let asker = asker.inspect_err(|_| scope.unread.push(held))?;
-            let (reply, slot) = Self::through(asker);
-            if scope.asked == Some(number) {
+            let remote_reply = RemoteReply::new(&scope.association, reply_id, scope.loss_count);
+            let remote_reply = remote_reply.inspect_err(|_| scope.skipped.push(descriptor))?;
+            let (reply, slot) = Self::with_sink(remote_reply);
+            if scope.ask_reply_id == Some(reply_id) {
                 scope.attachment = Some(slot);
             }
             Ok(reply)
@@ -93,21 +93,21 @@ impl<'de, R: Message> Deserialize<'de> for Reply<R> {
 }
 
 /// Registers a reply of the message being written, and returns the number that identifies it.
-fn export_reply(slot: Option<Arc<dyn Await>>) -> Result<Option<u64>, &'static str> {
-    scope::within(|scope| {
+fn export_reply(slot: Option<Arc<dyn PendingReply>>) -> Result<Option<u64>, &'static str> {
+    scope::try_with_current(|scope| {
         let Some(slot) = slot else {
             // Nobody waits.
             return Ok(None);
         };
         let address = Arc::as_ptr(&slot).addr();
-        let number = scope.line.awaited.add(slot);
-        scope.held.push_back(Held::Reply(number));
-        let asker = scope.attachment.as_deref();
+        let reply_id = scope.association.outbound_asks.register(slot);
+        scope.descriptors.push_back(Descriptor::Reply(reply_id));
+        let attachment = scope.attachment.as_deref();
         // Others may be put around it.
-        let mut askers = successors(asker, |asker| asker.inner());
-        if askers.any(|asker| from_ref(asker).addr() == address) {
-            scope.asked = Some(number);
+        let mut attachments = successors(attachment, |attachment| attachment.inner());
+        if attachments.any(|attachment| from_ref(attachment).addr() == address) {
+            scope.ask_reply_id = Some(reply_id);
         }
-        Ok(Some(number))
+        Ok(Some(reply_id))
     })
 }

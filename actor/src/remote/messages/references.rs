@@ -5,46 +5,46 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::answer::Answer;
-use super::typed::{RemoteMessage, fingerprint};
+use super::remote_message::{RemoteMessage, fingerprint};
+use super::reply::WireReply;
 use crate::id::ActorPath;
 use crate::refs::{ActorRef, AskError, Watcher, WatcherId};
-use crate::remote::landing::inlet::Inlet;
-use crate::remote::line::{Line, nowhere};
-use crate::remote::proxy::abroad::Abroad;
-use crate::remote::proxy::distant::Distant;
-use crate::remote::wire::{Handle, Head, Held, Parcel};
+use crate::remote::association::{Association, unknown_path};
+use crate::remote::inbound::queue::InboundQueue;
+use crate::remote::outbound::abroad::Import;
+use crate::remote::outbound::remote_ref::RemoteRef;
+use crate::remote::wire::{Descriptor, ExportId, Header, Packet};
 use crate::signal::{StopReason, Terminated};
 
 /// How many actors of one node another one may write to at a time: each can cost both 1 MiB, where
 /// it is slow.
-const ACTORS: usize = 100_000;
+const MAX_ACTORS_PER_ASSOCIATION: usize = 100_000;
 
 /// So much of what was not read fits into one frame.
-const UNREAD: usize = 1_000;
+const MAX_DESCRIPTORS_PER_PACKET: usize = 1_000;
 
 /// The most bytes of where an actor stands: some ten names.
-const PATH: usize = 4_096;
+const MAX_PATH_LEN: usize = 4_096;
 
 /// Why a reference can't be written or read.
-const TOO_MANY: &str =
+const TOO_MANY_ACTORS: &str =
     "100,000 actors are known already that may be written to over this connection";
-const TOO_DEEP: &str = "a reference to an actor whose path is longer than 4 KiB";
+const PATH_TOO_LONG: &str = "a reference to an actor whose path is longer than 4 KiB";
 
 /// A reference as it is written.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::remote) enum Written {
+pub(in crate::remote) enum WireRef {
     /// To an actor of who writes it, where it stands there, and the fingerprint of its messages.
-    Mine(Handle, String, u64),
+    SenderHosted(ExportId, String, u64),
     /// To an actor of who reads it.
-    Yours(Handle),
+    ReceiverHosted(ExportId),
 }
 
-impl From<&Written> for Held {
-    fn from(written: &Written) -> Self {
-        match written {
-            Written::Mine(handle, ..) => Self::Mine(*handle),
-            Written::Yours(handle) => Self::Yours(*handle),
+impl From<&WireRef> for Descriptor {
+    fn from(wire_ref: &WireRef) -> Self {
+        match wire_ref {
+            WireRef::SenderHosted(export_id, ..) => Self::SenderHosted(*export_id),
+            WireRef::ReceiverHosted(export_id) => Self::ReceiverHosted(*export_id),
         }
     }
 }
@@ -52,72 +52,77 @@ impl From<&Written> for Held {
 /// An actor, by which it is here, and what its messages are made of: one that takes several
 /// versions is written to as several.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::remote) struct Which(pub(in crate::remote) WatcherId, u64);
+pub(in crate::remote) struct TypedActorId(pub(in crate::remote) WatcherId, u64);
 
-impl Line {
+impl Association {
     /// What a reference is to the other node, which may write to its actor from now on.
-    pub(in crate::remote) fn write<M: RemoteMessage>(
+    pub(in crate::remote) fn encode_ref<M: RemoteMessage>(
         self: &Arc<Self>,
         actor: &ActorRef<M>,
-    ) -> Result<Written, &'static str> {
-        let port = actor.port();
+    ) -> Result<WireRef, &'static str> {
+        let port = actor.inner();
         let fingerprint = fingerprint::<M>();
-        let id = Which(WatcherId::new(port.environment(), port.id()), fingerprint);
-        if let Some(handle) = self.met.lock().write(&id) {
-            return Ok(Written::Yours(handle));
+        let id = TypedActorId(WatcherId::new(port.environment(), port.id()), fingerprint);
+        if let Some(export_id) = self.imports.lock().record_ref_sent_back(&id) {
+            return Ok(WireRef::ReceiverHosted(export_id));
         }
         let path = port.path().as_str().to_owned();
-        if path.len() > PATH {
-            return Err(TOO_DEEP);
+        if path.len() > MAX_PATH_LEN {
+            return Err(PATH_TOO_LONG);
         }
-        let owner = WatcherId::new(port.environment(), port.owner());
-        let watch = self.own(self.environment.next_id());
-        let handle = {
-            let mut lent = self.lent.lock();
-            if let Some(handle) = lent.write_again(&id) {
-                return Ok(Written::Mine(handle, path, fingerprint));
+        let owner = WatcherId::new(port.environment(), port.owner_id());
+        let watcher_id = self.watcher_id(self.environment.next_id());
+        let export_id = {
+            let mut exports = self.exports.lock();
+            if let Some(export_id) = exports.reexport(&id) {
+                return Ok(WireRef::SenderHosted(export_id, path, fingerprint));
             }
-            if lent.len() >= ACTORS {
-                return Err(TOO_MANY);
+            if exports.len() >= MAX_ACTORS_PER_ASSOCIATION {
+                return Err(TOO_MANY_ACTORS);
             }
-            let inlet = |handle| Inlet::new(self, handle, actor) as _;
-            lent.lend(id, [owner, watch], port.id().number(), inlet)
+            let make_queue = |export_id| InboundQueue::new(self, export_id, actor) as _;
+            exports.insert(id, [owner, watcher_id], port.id().as_u64(), make_queue)
         };
-        let line = Arc::downgrade(self);
-        let tell = Box::new(move |it: Terminated| lost_one(&line, handle, it.reason));
-        port.watch(Watcher { id: watch, tell });
-        Ok(Written::Mine(handle, path, fingerprint))
+        let association = Arc::downgrade(self);
+        let notify = Box::new(move |terminated: Terminated| {
+            handle_export_terminated(&association, export_id, terminated.reason)
+        });
+        port.watch(Watcher {
+            id: watcher_id,
+            callback: notify,
+        });
+        Ok(WireRef::SenderHosted(export_id, path, fingerprint))
     }
 
     /// The actor that the other node means.
-    pub(in crate::remote) fn read<M: RemoteMessage>(
+    pub(in crate::remote) fn decode_ref<M: RemoteMessage>(
         self: &Arc<Self>,
-        written: Written,
+        wire_ref: WireRef,
     ) -> Result<ActorRef<M>, &'static str> {
-        match written {
-            Written::Mine(handle, path, found) => {
-                if found != fingerprint::<M>() {
+        match wire_ref {
+            WireRef::SenderHosted(export_id, path, peer_fingerprint) => {
+                if peer_fingerprint != fingerprint::<M>() {
                     return Err("a reference to an actor whose message type has a different name");
                 }
-                if path.len() > PATH {
-                    return Err(TOO_DEEP);
+                if path.len() > MAX_PATH_LEN {
+                    return Err(PATH_TOO_LONG);
                 }
-                let is_known = self.met.lock().find(&handle).is_some();
-                if !is_known && self.met.lock().len() >= ACTORS {
-                    return Err(TOO_MANY);
+                let is_known = self.imports.lock().get(&export_id).is_some();
+                if !is_known && self.imports.lock().len() >= MAX_ACTORS_PER_ASSOCIATION {
+                    return Err(TOO_MANY_ACTORS);
                 }
-                let actor = self.meet(handle, &path, found);
-                Ok(ActorRef::new(Arc::new(Distant::new(self, actor))))
+                let actor = self.import(export_id, &path, peer_fingerprint);
+                Ok(ActorRef::new(Arc::new(RemoteRef::new(self, actor))))
             }
-            Written::Yours(handle) => {
-                let inlet = self.lent.lock().find(&handle);
-                let Some(inlet) = inlet else {
-                    return Ok(self.nobody());
+            WireRef::ReceiverHosted(export_id) => {
+                let queue = self.exports.lock().queue(&export_id);
+                let Some(queue) = queue else {
+                    return Ok(self.dead_ref());
                 };
-                let actor = inlet.actor().downcast::<ActorRef<M>>();
+                let actor = queue.actor().downcast::<ActorRef<M>>();
                 let actor = actor.map_err(|_| "a reference to an actor of other messages")?;
-                self.lent.lock().read(&handle);
-                self.close(handle);
+                self.exports.lock().record_ref_returned(&export_id);
+                self.release_export(export_id);
                 Ok(*actor)
             }
         }
@@ -125,133 +130,149 @@ impl Line {
 
     /// Stands for an actor of this node that has ended while a reference to it was on its way home:
     /// the rest of that message still counts. A reference that was made up leads here too.
-    fn nobody<M: RemoteMessage>(self: &Arc<Self>) -> ActorRef<M> {
-        let actor = self.nobody.get_or_init(|| {
-            let actor = Abroad::new(self.environment.next_id(), Handle::NOBODY, nowhere());
-            actor.end(&StopReason::Stopped);
+    fn dead_ref<M: RemoteMessage>(self: &Arc<Self>) -> ActorRef<M> {
+        let actor = self.dead_import.get_or_init(|| {
+            let actor = Import::new(self.environment.next_id(), ExportId::NULL, unknown_path());
+            actor.terminate(&StopReason::Stopped);
             Arc::new(actor)
         });
-        ActorRef::new(Arc::new(Distant::new(self, Arc::clone(actor))))
+        ActorRef::new(Arc::new(RemoteRef::new(self, Arc::clone(actor))))
     }
 
-    pub(in crate::remote) fn meet(
+    pub(in crate::remote) fn import(
         self: &Arc<Self>,
-        handle: Handle,
+        export_id: ExportId,
         path: &str,
         fingerprint: u64,
-    ) -> Arc<Abroad> {
+    ) -> Arc<Import> {
         let actor = {
-            let mut met = self.met.lock();
-            if let Some(known) = met.read(&handle) {
-                return known;
+            let mut imports = self.imports.lock();
+            if let Some(existing) = imports.record_ref_received(&export_id) {
+                return existing;
             }
             let id = self.environment.next_id();
             let path = ActorPath::root(path.trim_start_matches('/'));
-            let actor = Arc::new(Abroad::new(id, handle, path));
-            met.insert(Which(self.own(id), fingerprint), &actor);
+            let actor = Arc::new(Import::new(id, export_id, path));
+            imports.insert(TypedActorId(self.watcher_id(id), fingerprint), &actor);
             actor
         };
         // It may have ended since it was written.
-        self.send(Parcel::new(Head::Watch(handle), Bytes::new()));
+        self.send(Packet::new(Header::Watch(export_id), Bytes::new()));
         actor
     }
 
     /// A reference to an actor of the other node was dropped.
-    pub(in crate::remote) fn let_go(self: &Arc<Self>, actor: &Arc<Abroad>) {
-        self.met.lock().drop_one(actor);
-        self.give_back(actor.handle);
+    pub(in crate::remote) fn drop_import_ref(self: &Arc<Self>, actor: &Arc<Import>) {
+        self.imports.lock().drop_ref(actor);
+        self.release_import(actor.export_id);
     }
 
     /// Gives an actor back to which there is no reference any more.
-    fn give_back(self: &Arc<Self>, handle: Handle) {
-        let returned = self.met.lock().returned(&handle);
-        if let Some(counts) = returned {
-            self.send(Parcel::new(Head::Returned(handle, counts), Bytes::new()));
+    fn release_import(self: &Arc<Self>, export_id: ExportId) {
+        let released = self.imports.lock().take_release_counts(&export_id);
+        if let Some(counts) = released {
+            self.send(Packet::new(
+                Header::Release(export_id, counts),
+                Bytes::new(),
+            ));
         }
     }
 
     /// The other side may have no reference to an actor any more, and none on its way. Then it can
     /// forget it, once all that it has sent there is handled: until then it counts that as lost if
     /// this node is, and the places there are taken.
-    pub(in crate::remote) fn close(self: &Arc<Self>, handle: Handle) {
-        if self.lent.lock().is_over(&handle) && !self.end_returned(handle) {
-            self.lent.lock().returned().insert(handle);
+    pub(in crate::remote) fn release_export(self: &Arc<Self>, export_id: ExportId) {
+        if self.exports.lock().is_unreferenced(&export_id) && !self.try_remove_export(export_id) {
+            self.exports.lock().released_mut().insert(export_id);
         }
     }
 
     /// Looks again at who had messages that were not handled.
-    pub(in crate::remote) fn settle(self: &Arc<Self>) {
-        let mut returned = std::mem::take(self.lent.lock().returned());
-        returned.retain(|handle| !self.end_returned(*handle));
-        self.lent.lock().returned().append(&mut returned);
+    pub(in crate::remote) fn sweep_released_exports(self: &Arc<Self>) {
+        let mut released = std::mem::take(self.exports.lock().released_mut());
+        released.retain(|export_id| !self.try_remove_export(*export_id));
+        self.exports.lock().released_mut().append(&mut released);
     }
 
     /// Ends a loan of which no reference is left; false if some messages are not handled.
-    fn end_returned(self: &Arc<Self>, handle: Handle) -> bool {
-        let inlet = self.lent.lock().find(&handle);
-        if inlet.is_some_and(|inlet| !inlet.settle()) {
+    fn try_remove_export(self: &Arc<Self>, export_id: ExportId) -> bool {
+        let queue = self.exports.lock().queue(&export_id);
+        if queue.is_some_and(|queue| !queue.report_progress()) {
             return false;
         }
-        let over = self.lent.lock().end_if_over(&handle);
-        if let Some(loan) = over {
-            loan.unwatch();
-            loan.end_way(handle, self);
-            self.tell_end(handle, StopReason::Finished);
+        let removed = self.exports.lock().remove_if_unreferenced(&export_id);
+        if let Some(export) = removed {
+            export.unwatch();
+            export.remove_queue_when_drained(export_id, self);
+            self.send_terminated(export_id, StopReason::Finished);
         }
         true
     }
 
     /// A message leaves with what is in it.
-    pub(in crate::remote) fn leave<'a>(&self, held: impl IntoIterator<Item = &'a Held>) {
-        for held in held {
-            if let Held::Reply(number) = held {
-                self.awaited.leave(*number);
+    pub(in crate::remote) fn mark_replies_sent<'a>(
+        &self,
+        descriptors: impl IntoIterator<Item = &'a Descriptor>,
+    ) {
+        for descriptor in descriptors {
+            if let Descriptor::Reply(reply_id) = descriptor {
+                self.outbound_asks.mark_sent(*reply_id);
             }
         }
     }
 
     /// What was written into a message that nobody reads there: it stays here, or it was lost on
     /// its way, which is then the `error` of who waits for an answer.
-    pub(in crate::remote) fn unwrite<'a>(
+    pub(in crate::remote) fn rollback_descriptors<'a>(
         self: &Arc<Self>,
-        held: impl IntoIterator<Item = &'a Held>,
+        descriptors: impl IntoIterator<Item = &'a Descriptor>,
         error: Option<&AskError>,
     ) {
-        for held in held {
-            match held {
-                Held::Reply(number) => {
-                    let slot = self.awaited.take(*number);
+        for descriptor in descriptors {
+            match descriptor {
+                Descriptor::Reply(reply_id) => {
+                    let slot = self.outbound_asks.remove(*reply_id);
                     slot.zip(error)
                         .inspect(|(slot, error)| slot.fail((*error).clone()));
                 }
-                Held::Mine(handle) => {
-                    self.lent.lock().unwrite(handle);
-                    self.close(*handle);
+                Descriptor::SenderHosted(export_id) => {
+                    self.exports.lock().rollback_sent_ref(export_id);
+                    self.release_export(*export_id);
                 }
-                Held::Yours(handle) => {
-                    self.met.lock().unwrite(handle);
-                    self.give_back(*handle);
+                Descriptor::ReceiverHosted(export_id) => {
+                    self.imports.lock().rollback_sent_ref(export_id);
+                    self.release_import(*export_id);
                 }
-                Held::Trace(_) => {}
+                Descriptor::Trace(_) => {}
             }
         }
     }
 
     /// Has the other side undo what it has written into a message that was not read to its end. Who
     /// waits there for an answer is told the error.
-    pub(in crate::remote) fn refuse(self: &Arc<Self>, held: &[Held], error: &AskError) {
-        let error = Answer::<()>::from(Err(error.clone()));
-        for some in held.chunks(UNREAD) {
-            let body = postcard::to_stdvec(&(&error, some)).unwrap_or_default();
-            self.send(Parcel::new(Head::Unread, body.into()));
+    pub(in crate::remote) fn reject_descriptors(
+        self: &Arc<Self>,
+        descriptors: &[Descriptor],
+        error: &AskError,
+    ) {
+        let error = WireReply::<()>::from(Err(error.clone()));
+        for chunk in descriptors.chunks(MAX_DESCRIPTORS_PER_PACKET) {
+            let body = postcard::to_stdvec(&(&error, chunk)).unwrap_or_default();
+            self.send(Packet::new(Header::DecodeFailed, body.into()));
         }
     }
 }
 
 /// An actor that was lent has ended: nothing more comes for it.
-fn lost_one(line: &Weak<Line>, handle: Handle, reason: StopReason) {
-    let Some(line) = line.upgrade() else { return };
-    let loan = line.lent.lock().end(&handle);
-    loan.inspect(|loan| loan.end_way(handle, &line));
-    line.tell_end(handle, reason);
+fn handle_export_terminated(
+    association: &Weak<Association>,
+    export_id: ExportId,
+    reason: StopReason,
+) {
+    let Some(association) = association.upgrade() else {
+        return;
+    };
+    let export = association.exports.lock().remove(&export_id);
+    export.inspect(|export| export.remove_queue_when_drained(export_id, &association));
+    association.send_terminated(export_id, reason);
 }

@@ -1,48 +1,48 @@
-//! [`Traces`]: spans that are known at other nodes.
+//! [`TracePropagator`]: spans that are known at other nodes.
 
 use std::sync::Arc;
 
 use tracing::Span;
 
-use crate::failure::{caught, quietly};
-use crate::mailbox::{Attachment, Trace};
+use crate::failure::{catch_panic, suppress_panic};
+use crate::mailbox::{Attachment, TraceParent};
 
 /// How spans of this node are known to others.
-pub(in crate::remote) struct Traces {
-    pub(in crate::remote) write: Box<Write>,
-    pub(in crate::remote) read: Box<Read>,
+pub(in crate::remote) struct TracePropagator {
+    pub(in crate::remote) inject: Box<InjectFn>,
+    pub(in crate::remote) extract: Box<ExtractFn>,
 }
 
-type Write = dyn Fn(&Span) -> Option<String> + Send + Sync;
-type Read = dyn Fn(&Span, &str) + Send + Sync;
+type InjectFn = dyn Fn(&Span) -> Option<String> + Send + Sync;
+type ExtractFn = dyn Fn(&Span, &str) + Send + Sync;
 
-impl Traces {
+impl TracePropagator {
     /// The span that this is called in.
-    pub(in crate::remote) fn current(&self) -> Option<Trace> {
-        let text = caught(|| (self.write)(&Span::current())).ok()??;
-        Trace::parse(&text)
+    pub(in crate::remote) fn current(&self) -> Option<TraceParent> {
+        let traceparent = catch_panic(|| (self.inject)(&Span::current())).ok()??;
+        TraceParent::parse(&traceparent)
     }
 }
 
 /// Beside a message that was sent in a span of another node.
-pub(in crate::remote) struct Traced {
-    pub(in crate::remote) trace: Trace,
-    pub(in crate::remote) traces: Option<Arc<Traces>>,
+pub(in crate::remote) struct TraceAttachment {
+    pub(in crate::remote) trace: TraceParent,
+    pub(in crate::remote) propagator: Option<Arc<TracePropagator>>,
     pub(in crate::remote) inner: Option<Arc<dyn Attachment>>,
 }
 
-impl Attachment for Traced {
+impl Attachment for TraceAttachment {
     fn inner(&self) -> Option<&dyn Attachment> {
         self.inner.as_deref()
     }
 
-    fn link(&self, span: &Span) {
-        if let Some(traces) = &self.traces {
-            quietly(|| (traces.read)(span, &self.trace.to_string()));
+    fn link_span(&self, span: &Span) {
+        if let Some(propagator) = &self.propagator {
+            suppress_panic(|| (propagator.extract)(span, &self.trace.to_string()));
         }
     }
 
-    fn trace(&self) -> Option<Trace> {
+    fn trace_parent(&self) -> Option<TraceParent> {
         Some(self.trace)
     }
 }

@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 
-use super::typed::{Kind, RemoteMessage};
+use super::remote_message::{RemoteMessage, TypeName};
 use crate::failure::Failure;
 use crate::refs::{ActorRef, Adapter};
-use crate::remote::link::connection::Track;
-use crate::remote::node::directory::Published;
-use crate::remote::node::{FindError, Peer};
+use crate::remote::link::connection::Channel;
+use crate::remote::node::directory::PublishedActor;
+use crate::remote::node::{Peer, RemoteLookupError};
 
 /// Other versions of the messages of an actor that a program knows, so that the nodes of a cluster
 /// are upgraded one at a time: see [`RemoteMessage::versions`].
@@ -72,32 +72,32 @@ use crate::remote::node::{FindError, Peer};
 /// }
 /// ```
 pub struct Versions<M> {
-    pub(in crate::remote) accepted: Vec<fn(&ActorRef<M>, Track) -> Published>,
-    pub(in crate::remote) spoken: Vec<Spoken<M>>,
+    pub(in crate::remote) accepted: Vec<fn(&ActorRef<M>, Channel) -> PublishedActor>,
+    pub(in crate::remote) downgrades: Vec<Downgrade<M>>,
 }
 
 /// A version in which an actor of another node can be written to.
-pub(in crate::remote) struct Spoken<M> {
-    pub(in crate::remote) kind: Kind,
-    pub(in crate::remote) lookup: Lookup<M>,
+pub(in crate::remote) struct Downgrade<M> {
+    pub(in crate::remote) type_name: TypeName,
+    pub(in crate::remote) lookup: LookupFn<M>,
 }
 
-type Lookup<M> = fn(Peer, String) -> BoxFuture<'static, Result<ActorRef<M>, FindError>>;
+type LookupFn<M> = fn(Peer, String) -> BoxFuture<'static, Result<ActorRef<M>, RemoteLookupError>>;
 
 impl<M> fmt::Debug for Versions<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Versions")
             .field("accepted", &self.accepted.len())
-            .field("spoken", &self.spoken.len())
+            .field("spoken", &self.downgrades.len())
             .finish()
     }
 }
 
 impl<M: RemoteMessage> Versions<M> {
-    pub(in crate::remote) fn known() -> Self {
+    pub(in crate::remote) fn declared() -> Self {
         let mut versions = Self {
             accepted: Vec::new(),
-            spoken: Vec::new(),
+            downgrades: Vec::new(),
         };
         M::versions(&mut versions);
         versions
@@ -108,8 +108,11 @@ impl<M: RemoteMessage> Versions<M> {
     where
         M: From<Other>,
     {
-        self.accepted.push(|actor, track| {
-            Published::new(&adapted(actor, |other: Other| Ok(M::from(other))), track)
+        self.accepted.push(|actor, channel| {
+            PublishedActor::new(
+                &adapt_ref(actor, |other: Other| Ok(M::from(other))),
+                channel,
+            )
         });
     }
 
@@ -120,8 +123,8 @@ impl<M: RemoteMessage> Versions<M> {
     where
         Other: RemoteMessage + TryFrom<M, Error: fmt::Display>,
     {
-        self.spoken.push(Spoken {
-            kind: Kind::of::<Other>(),
+        self.downgrades.push(Downgrade {
+            type_name: TypeName::of::<Other>(),
             lookup: |peer, name| {
                 Box::pin(async move {
                     let other: ActorRef<Other> = peer.lookup(&name).await?;
@@ -141,7 +144,7 @@ impl<M: RemoteMessage> ActorRef<M> {
     where
         M: TryFrom<N, Error: fmt::Display>,
     {
-        adapted(self, |message| {
+        adapt_ref(self, |message| {
             let converted = M::try_from(message);
             converted.map_err(|error| Failure::message(error.to_string()))
         })
@@ -149,11 +152,11 @@ impl<M: RemoteMessage> ActorRef<M> {
 }
 
 /// A reference to the same actor that takes other messages.
-fn adapted<N: RemoteMessage, M: RemoteMessage>(
+fn adapt_ref<N: RemoteMessage, M: RemoteMessage>(
     actor: &ActorRef<M>,
     convert: fn(N) -> Result<M, Failure>,
 ) -> ActorRef<N> {
-    let target = Arc::clone(actor.port());
+    let target = Arc::clone(actor.inner());
     // It is the same actor, however often this is asked for.
     let adapter = Adapter::new(target.id(), target, convert, Arc::default());
     ActorRef::new(Arc::new(adapter))

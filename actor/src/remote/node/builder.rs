@@ -5,53 +5,53 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use greenroom_machine::{NodeEpoch, NodeName};
+use greenroom_machine::{NodeGeneration, NodeName};
 use tokio::net::lookup_host;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::task::JoinHandle;
 use tracing::Span;
 
-use super::directory::{Directory, Names};
-use super::errors::NodeError;
-use super::listening::listen;
-use super::{Node, NodeEvent, Peers, Shared, Trust};
-use crate::groups::Topic;
+use super::directory::{Directory, DirectoryRegistry};
+use super::error::NodeError;
+use super::listener::listen;
+use super::{Node, PeerEvent, PeerTable, Shared, TrustFn};
+use crate::discovery::Topic;
 use crate::remote::link::instance::Instance;
-use crate::remote::messages::trace::Traces;
-use crate::remote::session::{Identity as Introduction, Settings, Versions};
+use crate::remote::messages::trace::TracePropagator;
+use crate::remote::session::{NodeIdentity, ProtocolVersions, SessionConfig};
 #[cfg(any(test, feature = "testkit"))]
-use crate::remote::transport::memory::Network;
-use crate::remote::transport::tcp::{Port, Route, Tcp};
-use crate::remote::transport::{Identity, Listener, Transport};
-use crate::shutdown::Phase;
+use crate::remote::transport::memory::MemoryNetwork;
+use crate::remote::transport::tcp::{AddressMapper, TcpAcceptor, TcpTransport};
+use crate::remote::transport::{Listener, TlsIdentity, Transport};
+use crate::shutdown::ShutdownPhase;
 use crate::sync::Mutex;
 use crate::system::System;
 
 /// The versions of the protocol that this release speaks.
-const VERSIONS: Versions = Versions {
+const PROTOCOL_VERSIONS: ProtocolVersions = ProtocolVersions {
     oldest: 2,
     newest: 2,
 };
 
 /// How long other nodes are waited for at a shutdown, to take what was written to them.
-const LEAVING: Duration = Duration::from_secs(10);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A node about to start; see [`Node::bind`].
 #[must_use = "nothing starts before `start`"]
 pub struct NodeBuilder {
     name: String,
     address: String,
-    cluster: String,
-    identity: Option<Identity>,
+    cluster_name: String,
+    identity: Option<TlsIdentity>,
     insecure: bool,
-    route: Route,
-    trust: Trust,
-    traces: Option<Arc<Traces>>,
-    last_life: u64,
-    pub(in crate::remote) settings: Settings,
+    map_address: AddressMapper,
+    trust_policy: TrustFn,
+    trace_propagator: Option<Arc<TracePropagator>>,
+    previous_generation: u64,
+    pub(in crate::remote) config: SessionConfig,
     #[cfg(any(test, feature = "testkit"))]
-    network: Option<Network>,
+    network: Option<MemoryNetwork>,
 }
 
 impl NodeBuilder {
@@ -59,14 +59,14 @@ impl NodeBuilder {
         Self {
             name,
             address,
-            cluster: "greenroom".to_owned(),
+            cluster_name: "greenroom".to_owned(),
             identity: None,
             insecure: false,
-            route: Arc::new(str::to_owned),
-            trust: Box::new(|_| false),
-            traces: None,
-            last_life: 0,
-            settings: Settings::default(),
+            map_address: Arc::new(str::to_owned),
+            trust_policy: Box::new(|_| false),
+            trace_propagator: None,
+            previous_generation: 0,
+            config: SessionConfig::default(),
             #[cfg(any(test, feature = "testkit"))]
             network: None,
         }
@@ -74,15 +74,15 @@ impl NodeBuilder {
 
     /// Sets by what nodes know each other. Without one, a node listens on loopback alone, and calls
     /// nobody else.
-    pub fn tls(mut self, identity: Identity) -> Self {
+    pub fn tls(mut self, identity: TlsIdentity) -> Self {
         self.identity = Some(identity);
         self
     }
 
     /// Sets what the cluster is called: nodes of different clusters refuse each other, so that a
     /// wrong address does no harm. `greenroom` unless set.
-    pub fn cluster(mut self, name: impl Into<String>) -> Self {
-        self.cluster = name.into();
+    pub fn cluster_name(mut self, name: impl Into<String>) -> Self {
+        self.cluster_name = name.into();
         self
     }
 
@@ -101,14 +101,14 @@ impl NodeBuilder {
     /// use greenroom::remote::Node;
     ///
     /// // Others call themselves by their names, and a tunnel leads to each.
-    /// let node = Node::bind("shop-1", "127.0.0.1:0").route(|address| match address {
+    /// let node = Node::builder("shop-1", "127.0.0.1:0").map_address(|address| match address {
     ///     "shop-2" => "127.0.0.1:7002".to_owned(),
     ///     other => other.to_owned(),
     /// });
     /// # let _ = node;
     /// ```
-    pub fn route(mut self, route: impl Fn(&str) -> String + Send + Sync + 'static) -> Self {
-        self.route = Arc::new(route);
+    pub fn map_address(mut self, map: impl Fn(&str) -> String + Send + Sync + 'static) -> Self {
+        self.map_address = Arc::new(map);
         self
     }
 
@@ -116,8 +116,11 @@ impl NodeBuilder {
     /// have references, and [start](super::Peer::spawn) actors of the types that were
     /// [registered](Node::register). None unless set: a message is all that others can send.
     /// Without TLS whoever connects can say any name.
-    pub fn trust(mut self, which: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
-        self.trust = Box::new(which);
+    pub fn trusted_peers(
+        mut self,
+        is_trusted: impl Fn(&str) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        self.trust_policy = Box::new(is_trusted);
         self
     }
 
@@ -126,14 +129,14 @@ impl NodeBuilder {
     /// [W3C Trace Context](https://www.w3.org/TR/trace-context/) has it; anything else is not sent.
     /// `read` is given that with the span of the message at its actor, where that
     /// [traces](crate::Spawn::trace_messages) them. The example `opentelemetry` has both.
-    pub fn traces(
+    pub fn trace_propagation(
         mut self,
-        write: impl Fn(&Span) -> Option<String> + Send + Sync + 'static,
-        read: impl Fn(&Span, &str) + Send + Sync + 'static,
+        inject: impl Fn(&Span) -> Option<String> + Send + Sync + 'static,
+        extract: impl Fn(&Span, &str) + Send + Sync + 'static,
     ) -> Self {
-        self.traces = Some(Arc::new(Traces {
-            write: Box::new(write),
-            read: Box::new(read),
+        self.trace_propagator = Some(Arc::new(TracePropagator {
+            inject: Box::new(inject),
+            extract: Box::new(extract),
         }));
         self
     }
@@ -141,14 +144,14 @@ impl NodeBuilder {
     /// Sets the last [life](Node::epoch) of this node that is known, by whoever keeps such things:
     /// then this one is a later one also where the clock was set back. Others take news of an
     /// earlier life for old.
-    pub fn after(mut self, last: NodeEpoch) -> Self {
-        self.last_life = last.life();
+    pub fn previous_generation(mut self, previous: NodeGeneration) -> Self {
+        self.previous_generation = previous.number();
         self
     }
 
     /// Puts the node on a network within this process, for tests. Its address is any text there.
     #[cfg(any(test, feature = "testkit"))]
-    pub fn over(mut self, network: &Network) -> Self {
+    pub fn with_network(mut self, network: &MemoryNetwork) -> Self {
         self.network = Some(network.clone());
         self
     }
@@ -156,11 +159,11 @@ impl NodeBuilder {
     /// Sets for how long another node may be without a connection before it counts as lost, and
     /// all references to its actors as dead. 10 s unless set: a restart of a switch takes less, and
     /// people notice more. Until then what is sent there waits. With `Duration::MAX` it is lost
-    /// when [others say so](Node::declare_lost), such as a membership; then connections between two
+    /// when [others say so](Node::mark_down), such as a membership; then connections between two
     /// such nodes that know each other's address are closed after a minute without a message, and
     /// opened again for the next one.
-    pub fn lost_after(mut self, time: Duration) -> Self {
-        self.settings = self.settings.lost_after(time);
+    pub fn down_after(mut self, timeout: Duration) -> Self {
+        self.config = self.config.with_down_after(timeout);
         self
     }
 
@@ -171,7 +174,7 @@ impl NodeBuilder {
     /// [`NodeError`], with what can't be so and what to do.
     pub async fn start(self, system: &System) -> Result<Node, NodeError> {
         let name: NodeName = self.name.parse()?;
-        self.settings.check().map_err(NodeError::Times)?;
+        self.config.validate().map_err(NodeError::InvalidTimeouts)?;
         if let Some(identity) = &self.identity {
             identity
                 .validate(&name)
@@ -180,47 +183,47 @@ impl NodeBuilder {
                     error,
                 })?;
         }
-        let wiring = self.wire().await?;
-        start(system, name, self, wiring).await
+        let bound = self.bind_transport().await?;
+        start(system, name, self, bound).await
     }
 
-    async fn wire(&self) -> Result<Wiring, NodeError> {
+    async fn bind_transport(&self) -> Result<BoundTransport, NodeError> {
         #[cfg(any(test, feature = "testkit"))]
         if let Some(network) = &self.network {
-            return Ok(Wiring {
-                transport: Box::new(network.seen_from(&self.address)),
+            return Ok(BoundTransport {
+                transport: Box::new(network.with_local_address(&self.address)),
                 listener: Box::new(network.bind(&self.address)),
                 address: SocketAddr::from(([0; 4], 0)),
-                began: network.begin_life(),
+                started_at_millis: network.next_generation(),
             });
         }
         if self.identity.is_none() && !self.insecure {
             self.check_loopback().await?;
         }
-        let port = Port::bind(&self.address, self.identity.clone()).await;
-        let (port, address) = port.map_err(|error| NodeError::Address {
+        let listener = TcpAcceptor::bind(&self.address, self.identity.clone()).await;
+        let (listener, address) = listener.map_err(|error| NodeError::Bind {
             address: self.address.clone(),
             error,
         })?;
-        Ok(Wiring {
-            transport: Box::new(Tcp {
+        Ok(BoundTransport {
+            transport: Box::new(TcpTransport {
                 identity: self.identity.clone(),
                 is_insecure: self.insecure,
-                route: Arc::clone(&self.route),
+                map_address: Arc::clone(&self.map_address),
             }),
-            listener: Box::new(port),
+            listener: Box::new(listener),
             address,
-            began: wall_clock(),
+            started_at_millis: unix_time_millis(),
         })
     }
 
     async fn check_loopback(&self) -> Result<(), NodeError> {
-        let found = lookup_host(&self.address).await;
-        let mut found = found.map_err(|error| NodeError::Address {
+        let addresses = lookup_host(&self.address).await;
+        let mut addresses = addresses.map_err(|error| NodeError::Bind {
             address: self.address.clone(),
             error,
         })?;
-        match found.all(|address| address.ip().is_loopback()) {
+        match addresses.all(|address| address.ip().is_loopback()) {
             true => Ok(()),
             false => Err(NodeError::Insecure(self.address.clone())),
         }
@@ -232,76 +235,81 @@ impl fmt::Debug for NodeBuilder {
         f.debug_struct("NodeBuilder")
             .field("name", &self.name)
             .field("address", &self.address)
-            .field("cluster", &self.cluster)
+            .field("cluster", &self.cluster_name)
             .finish_non_exhaustive()
     }
 }
 
 /// How a node reaches others, and they reach it.
-struct Wiring {
+struct BoundTransport {
     transport: Box<dyn Transport>,
     listener: Box<dyn Listener>,
     address: SocketAddr,
     /// Milliseconds since 1970, by the clock that it shares with the others.
-    began: u64,
+    started_at_millis: u64,
 }
 
 async fn start(
     system: &System,
     name: NodeName,
     builder: NodeBuilder,
-    wiring: Wiring,
+    bound: BoundTransport,
 ) -> Result<Node, NodeError> {
-    let names = Arc::new(Mutex::new(Names::default()));
-    let own = Arc::clone(&names);
+    let registry = Arc::new(Mutex::new(DirectoryRegistry::default()));
+    let directory_registry = Arc::clone(&registry);
     let directory = system.spawn(format!("directory-of-{name}"), move || {
-        Directory(Arc::clone(&own))
+        Directory(Arc::clone(&directory_registry))
     });
     let directory = directory.await?;
     let events = system.topic(&format!("nodes-that-{name}-knows"))?;
-    let tell = tell_events(system, events.clone());
-    let me = Introduction {
-        versions: VERSIONS,
-        cluster: builder.cluster.into(),
+    let event_sender = spawn_event_publisher(system, events.clone());
+    let identity = NodeIdentity {
+        versions: PROTOCOL_VERSIONS,
+        cluster: builder.cluster_name.into(),
         name,
-        epoch: NodeEpoch::begin(
-            wiring.began,
-            builder.last_life,
+        generation: NodeGeneration::new(
+            bound.started_at_millis,
+            builder.previous_generation,
             system.environment().random(),
         ),
     };
     let shared = Arc::new(Shared {
         system: system.clone(),
         instance: Instance {
-            epoch: me.epoch,
-            address: match wiring.address.port() {
+            generation: identity.generation,
+            address: match bound.address.port() {
                 // An in-memory network has no ports.
                 0 => builder.address,
-                _ => wiring.address.to_string(),
+                _ => bound.address.to_string(),
             },
         },
-        me,
-        settings: builder.settings,
-        transport: wiring.transport,
+        identity,
+        config: builder.config,
+        transport: bound.transport,
         directory,
-        names,
-        trust: builder.trust,
-        traces: builder.traces,
+        registry,
+        trust_policy: builder.trust_policy,
+        trace_propagator: builder.trace_propagator,
         events,
-        tell,
-        peers: Mutex::new(Peers::default()),
+        event_sender,
+        peers: Mutex::new(PeerTable::default()),
         warnings: Mutex::default(),
     });
-    let listening = system.spawn_task(listen(Arc::downgrade(&shared), wiring.listener));
-    shared.peers.lock().listening = Some(listening.abort_handle());
+    let listener_task = system.spawn_task(listen(Arc::downgrade(&shared), bound.listener));
+    shared.peers.lock().listener_task = Some(listener_task.abort_handle());
     // Answers that actors gave last are written still.
     let node = Arc::clone(&shared);
-    system.on_shutdown(Phase::Close, "node", LEAVING, move || async move {
-        node.leave().await;
-    });
+    system.on_shutdown(
+        ShutdownPhase::Close,
+        "node",
+        LEAVE_TIMEOUT,
+        move || async move {
+            node.leave().await;
+        },
+    );
     Ok(Node {
         shared,
-        address: wiring.address,
+        address: bound.address,
     })
 }
 
@@ -311,21 +319,21 @@ impl System {
         &self,
         task: impl Future<Output = ()> + Send + 'static,
     ) -> JoinHandle<()> {
-        let process = &self.environment().process;
+        let process = &self.environment().spawner;
         process.spawn(&Handle::current(), Box::pin(task))
     }
 }
 
 /// Publishes events one after the other.
-fn tell_events(system: &System, events: Topic<NodeEvent>) -> UnboundedSender<NodeEvent> {
+fn spawn_event_publisher(system: &System, events: Topic<PeerEvent>) -> UnboundedSender<PeerEvent> {
     // Events are as rare as connections, so they don't pile up.
-    let (tell, mut told) = unbounded_channel();
+    let (event_sender, mut event_receiver) = unbounded_channel();
     system.spawn_task(async move {
-        while let Some(event) = told.recv().await {
+        while let Some(event) = event_receiver.recv().await {
             events.publish(event).await;
         }
     });
-    tell
+    event_sender
 }
 
 /// Milliseconds since 1970.
@@ -333,7 +341,7 @@ fn tell_events(system: &System, events: Topic<NodeEvent>) -> UnboundedSender<Nod
     clippy::disallowed_methods,
     reason = "nothing else tells one life of a node from the one before"
 )]
-fn wall_clock() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    u64::try_from(since.unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
+fn unix_time_millis() -> u64 {
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
+    u64::try_from(since_epoch.unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
 }

@@ -6,16 +6,16 @@ use std::sync::Arc;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::spawning::{NotSpawned, Spawner, Trusted};
+use super::spawn::{SpawnFailure, Spawner, Trusted};
 use crate::behavior::{Actor, Context};
-use crate::failure::{ActorResult, caught};
+use crate::failure::{ActorResult, catch_panic};
 use crate::refs::{ActorRef, Reply};
-use crate::remote::line::Line;
-use crate::remote::link::connection::Track;
+use crate::remote::association::Association;
+use crate::remote::link::connection::Channel;
 use crate::remote::messages::message::Message;
-use crate::remote::messages::references::Written;
+use crate::remote::messages::references::WireRef;
+use crate::remote::messages::remote_message::{RemoteMessage, TypeName};
 use crate::remote::messages::scope;
-use crate::remote::messages::typed::{Kind, RemoteMessage};
 use crate::remote::messages::versions::Versions;
 use crate::sync::Mutex;
 
@@ -23,20 +23,20 @@ use crate::sync::Mutex;
 /// write the same.
 #[derive(Serialize, Deserialize)]
 #[serde(bound = "R: Message")]
-pub(in crate::remote) enum Question<R> {
-    Find {
+pub(in crate::remote) enum DirectoryMsg<R> {
+    Lookup {
         name: String,
-        kind: Kind,
+        type_name: TypeName,
         /// Over which connection it is asked.
-        track: Track,
-        reply: Reply<Result<R, NotFound>>,
+        channel: Channel,
+        reply: Reply<Result<R, LookupFailure>>,
     },
     Spawn {
         name: String,
-        kind: Kind,
+        type_name: TypeName,
         spec: Vec<u8>,
         trusted: Trusted,
-        reply: Reply<Result<R, NotSpawned>>,
+        reply: Reply<Result<R, SpawnFailure>>,
     },
     /// Answered with `false` if the node is shutting down.
     IsRunning(Reply<bool>),
@@ -44,94 +44,94 @@ pub(in crate::remote) enum Question<R> {
 
 /// Why an actor was not found.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::remote) enum NotFound {
-    Nobody,
+pub(in crate::remote) enum LookupFailure {
+    NotPublished,
     /// It takes other messages: those that it is made for, and then those that it takes too.
-    Other(Vec<Kind>),
+    TypeMismatch(Vec<TypeName>),
     /// It is published for the other connection.
-    Control,
+    ControlChannelOnly,
 }
 
 /// An actor under a name, whatever its messages are.
 #[derive(Clone)]
-pub(in crate::remote) struct Published {
-    kind: Kind,
-    track: Track,
-    write: Arc<Write>,
+pub(in crate::remote) struct PublishedActor {
+    type_name: TypeName,
+    channel: Channel,
+    export: Arc<ExportFn>,
     /// The same actor for messages of other versions.
-    others: Arc<[Self]>,
+    other_versions: Arc<[Self]>,
 }
 
 /// Makes the actor known to the node at the other end of a line.
-type Write = dyn Fn(&Arc<Line>) -> Result<Written, &'static str> + Send + Sync;
+type ExportFn = dyn Fn(&Arc<Association>) -> Result<WireRef, &'static str> + Send + Sync;
 
-impl Published {
-    pub(in crate::remote) fn new<M: RemoteMessage>(actor: &ActorRef<M>, track: Track) -> Self {
-        let others = Versions::<M>::known().accepted.into_iter();
+impl PublishedActor {
+    pub(in crate::remote) fn new<M: RemoteMessage>(actor: &ActorRef<M>, channel: Channel) -> Self {
+        let other_versions = Versions::<M>::declared().accepted.into_iter();
         let actor = actor.clone();
         Self {
-            others: others.map(|other| other(&actor, track)).collect(),
-            kind: Kind::of::<M>(),
-            track,
-            write: Arc::new(move |line| line.write(&actor)),
+            other_versions: other_versions.map(|other| other(&actor, channel)).collect(),
+            type_name: TypeName::of::<M>(),
+            channel,
+            export: Arc::new(move |association| association.encode_ref(&actor)),
         }
     }
 }
 
-impl Serialize for Published {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        scope::refer(to, |line| (self.write)(line))
+impl Serialize for PublishedActor {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        scope::serialize_ref(serializer, |association| (self.export)(association))
     }
 }
 
-impl<'de> Deserialize<'de> for Published {
+impl<'de> Deserialize<'de> for PublishedActor {
     fn deserialize<D: Deserializer<'de>>(_: D) -> Result<Self, D::Error> {
         Err(D::Error::custom("a directory is asked, and asks nobody"))
     }
 }
 
 /// Finds an actor by the rest of its name.
-pub(super) type Finder = Arc<dyn Fn(&str) -> Option<Published> + Send + Sync>;
+pub(super) type PrefixResolver = Arc<dyn Fn(&str) -> Option<PublishedActor> + Send + Sync>;
 
 /// What other nodes can find and start here, by name.
 #[derive(Default)]
-pub(super) struct Names {
-    pub(super) published: BTreeMap<String, Published>,
+pub(super) struct DirectoryRegistry {
+    pub(super) published: BTreeMap<String, PublishedActor>,
     /// By what stands before the first slash of a name.
-    pub(super) finders: BTreeMap<String, Finder>,
+    pub(super) resolvers: BTreeMap<String, PrefixResolver>,
     pub(super) spawners: BTreeMap<&'static str, Spawner>,
 }
 
 /// Answers the questions of other nodes.
-pub(super) struct Directory(pub(super) Arc<Mutex<Names>>);
+pub(super) struct Directory(pub(super) Arc<Mutex<DirectoryRegistry>>);
 
 impl Actor for Directory {
-    type Msg = Question<Published>;
+    type Msg = DirectoryMsg<PublishedActor>;
 
-    async fn handle(&mut self, question: Self::Msg, ctx: &mut Context<Self>) -> ActorResult {
-        match question {
-            Question::IsRunning(reply) => reply.send(ctx.system().is_running()),
-            Question::Find {
+    async fn handle(&mut self, msg: Self::Msg, ctx: &mut Context<Self>) -> ActorResult {
+        match msg {
+            DirectoryMsg::IsRunning(reply) => reply.send(ctx.system().is_running()),
+            DirectoryMsg::Lookup {
                 name,
-                kind,
-                track,
+                type_name: kind,
+                channel: track,
                 reply,
-            } => reply.send(self.find(&name, &kind, track)),
-            Question::Spawn {
+            } => reply.send(self.lookup(&name, &kind, track)),
+            DirectoryMsg::Spawn {
                 name,
-                kind,
+                type_name: kind,
                 spec,
                 trusted,
                 reply,
             } => {
                 let spawner = self.0.lock().spawners.get(&*kind.name).cloned();
-                match spawner.filter(|known| known.kind == kind) {
-                    _ if !trusted.0 => reply.send(Err(NotSpawned::Untrusted)),
-                    None => reply.send(Err(NotSpawned::Unregistered)),
+                match spawner.filter(|spawner| spawner.type_name == kind) {
+                    _ if !trusted.0 => reply.send(Err(SpawnFailure::Untrusted)),
+                    None => reply.send(Err(SpawnFailure::Unregistered)),
                     Some(spawner) => {
                         // Beside the questions of others: an actor can take long to start. With too
                         // many of them under way there is no answer.
-                        let started = (spawner.start)(ctx.system(), name, spec);
+                        let started = (spawner.spawn)(ctx.system(), name, spec);
                         let _ = ctx.spawn_task(async move { reply.send(started.await) });
                     }
                 }
@@ -142,28 +142,38 @@ impl Actor for Directory {
 }
 
 impl Directory {
-    fn find_one(&self, name: &str) -> Option<Published> {
-        let (beginning, rest) = name.split_once('/')?;
-        let find = self.0.lock().finders.get(beginning).cloned()?;
+    fn resolve_prefix(&self, name: &str) -> Option<PublishedActor> {
+        let (prefix, suffix) = name.split_once('/')?;
+        let resolver = self.0.lock().resolvers.get(prefix).cloned()?;
         // The user's code, without the lock.
-        caught(|| find(rest)).ok()?
+        catch_panic(|| resolver(suffix)).ok()?
     }
 
-    fn find(&self, name: &str, kind: &Kind, track: Track) -> Result<Published, NotFound> {
+    fn lookup(
+        &self,
+        name: &str,
+        type_name: &TypeName,
+        channel: Channel,
+    ) -> Result<PublishedActor, LookupFailure> {
         let found = self.0.lock().published.get(name).cloned();
-        let found = found.or_else(|| self.find_one(name));
-        let found = found.ok_or(NotFound::Nobody)?;
-        let other = found.others.iter().find(|other| other.kind == *kind);
+        let found = found.or_else(|| self.resolve_prefix(name));
+        let found = found.ok_or(LookupFailure::NotPublished)?;
+        let other = found
+            .other_versions
+            .iter()
+            .find(|other| other.type_name == *type_name);
         let found = match other {
             Some(other) => other.clone(),
-            None if found.kind == *kind => found,
+            None if found.type_name == *type_name => found,
             None => {
-                let all = [&found].into_iter().chain(found.others.iter());
-                return Err(NotFound::Other(all.map(|it| it.kind.clone()).collect()));
+                let versions = [&found].into_iter().chain(found.other_versions.iter());
+                return Err(LookupFailure::TypeMismatch(
+                    versions.map(|version| version.type_name.clone()).collect(),
+                ));
             }
         };
-        match (found.track, track) {
-            (Track::Control, Track::Main) => Err(NotFound::Control),
+        match (found.channel, channel) {
+            (Channel::Control, Channel::Main) => Err(LookupFailure::ControlChannelOnly),
             _ => Ok(found),
         }
     }

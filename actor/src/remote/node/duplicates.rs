@@ -9,12 +9,12 @@ use std::time::Duration;
 use greenroom_machine::NodeName;
 use tokio::task::AbortHandle;
 
-use super::dialing::Cause;
-use super::directory::{Published, Question};
+use super::dialer::FailureCause;
+use super::directory::{DirectoryMsg, PublishedActor};
 use super::{ConnectError, PeerState, Shared};
 use crate::remote::link::connection::Connection;
 use crate::remote::link::instance::Instance;
-use crate::remote::session::{Duplicate, Frame, Hello, Refusal};
+use crate::remote::session::{DuplicateName, Frame, HandshakeRefusal, Hello};
 use crate::system::System;
 
 /// How long a silent predecessor delays a restarted node. It must fit in the handshake timeout.
@@ -23,26 +23,27 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 impl Shared {
     /// Returns the process other than `candidate` that is running as the peer `name`, if any.
     async fn running_holder(&self, name: &NodeName, candidate: &Instance) -> Option<Instance> {
-        let mut way = self.peer(name.as_str())?.main;
-        let line = way.line;
+        let mut link_handle = self.peer(name.as_str())?.main;
+        let association = link_handle.association;
         let holder = || {
-            line.instance
+            association
+                .peer_instance
                 .lock()
                 .clone()
-                .filter(|known| known.epoch != candidate.epoch)
+                .filter(|known| known.generation != candidate.generation)
         };
         holder()?;
         let probe = async {
-            let directory = line.directory::<Question<Published>>();
+            let directory = association.directory::<DirectoryMsg<PublishedActor>>();
             directory
-                .ask(Question::IsRunning)
+                .ask(DirectoryMsg::IsRunning)
                 .timeout(PROBE_TIMEOUT)
                 .await
         };
         let is_running = tokio::select! {
             biased;
-            _ = way.state.wait_for(|state| *state != PeerState::Connected) => false,
-            answer = probe => answer.unwrap_or(false),
+            _ = link_handle.state.wait_for(|state| *state != PeerState::Connected) => false,
+            response = probe => response.unwrap_or(false),
         };
         // The candidate itself may have taken over the session and answered.
         holder().filter(|_| is_running)
@@ -58,7 +59,7 @@ impl Shared {
             return Ok(());
         };
         let error = duplicate_error(name, &known, found);
-        self.warn(name.as_str(), Cause::Refused, &error);
+        self.warn(name.as_str(), FailureCause::Refused, &error);
         Err(error)
     }
 
@@ -68,22 +69,25 @@ impl Shared {
         name: &NodeName,
         caller: &Instance,
         hello: &Hello,
-    ) -> Option<Refusal> {
-        let is_own_name = *name == self.me.name;
+    ) -> Option<HandshakeRefusal> {
+        let is_own_name = *name == self.identity.name;
         let holder = match is_own_name {
             true => self.instance.clone(),
             false => self.running_holder(name, caller).await?,
         };
         let is_superseded = holder.is_newer_than(caller);
-        Some(match hello.who.refuses(&self.me) {
+        Some(match hello.identity.incompatibility_with(&self.identity) {
             // Names are unique only within a cluster.
-            Some(refusal @ (Refusal::Versions(..) | Refusal::Clusters(_))) => refusal,
+            Some(
+                refusal @ (HandshakeRefusal::VersionMismatch(..)
+                | HandshakeRefusal::ClusterMismatch(_)),
+            ) => refusal,
             // Only a third node can attest that the newer process has been admitted.
-            _ if is_own_name && is_superseded => Refusal::Name(name.clone()),
-            _ => Refusal::Duplicate(Box::new(Duplicate {
+            _ if is_own_name && is_superseded => HandshakeRefusal::SameName(name.clone()),
+            _ => HandshakeRefusal::DuplicateName(Box::new(DuplicateName {
                 name: name.to_string(),
-                holder: holder.address,
-                refused: caller.address.clone(),
+                holder_address: holder.address,
+                refused_address: caller.address.clone(),
                 is_superseded,
             })),
         })
@@ -94,43 +98,43 @@ impl Shared {
         &self,
         mut connection: Connection,
     ) -> io::Result<ConnectError> {
-        connection.write(&Frame::Hello(Hello {
-            who: self.me.clone(),
-            association: 0,
+        connection.write_frame(&Frame::Hello(Hello {
+            identity: self.identity.clone(),
+            association_id: 0,
             resume: None,
         }))?;
-        match connection.next(false).await? {
-            Some(Frame::Refused(Refusal::Duplicate(duplicate))) => {
-                self.refused_as_duplicate(&duplicate)
+        match connection.next_frame(false).await? {
+            Some(Frame::Refused(HandshakeRefusal::DuplicateName(duplicate))) => {
+                self.handle_duplicate_refusal(&duplicate)
             }
-            Some(Frame::Refused(Refusal::Name(_))) => {}
+            Some(Frame::Refused(HandshakeRefusal::SameName(_))) => {}
             Some(Frame::Refused(refusal)) => return Err(io::Error::other(refusal.to_string())),
             _ => return Err(io::Error::other("unexpected frame during the handshake")),
         }
         Ok(duplicate_error(
-            &self.me.name,
+            &self.identity.name,
             &self.instance,
-            &connection.instance,
+            &connection.peer_instance,
         ))
     }
 
     /// Stops this process, unless it is the newer one and another node has admitted it. That node
     /// stops the older process, so peers that disagree do not stop both.
-    pub(super) fn refused_as_duplicate(&self, duplicate: &Duplicate) {
-        let (known, listening) = {
+    pub(super) fn handle_duplicate_refusal(&self, duplicate: &DuplicateName) {
+        let (known, listener_task) = {
             let mut peers = self.peers.lock();
             let is_admitted = peers
-                .known()
+                .active()
                 .values()
                 .any(|peer| peer.state() == PeerState::Connected);
             if is_admitted && !duplicate.is_superseded {
                 return;
             }
-            (peers.leave(), peers.listening.take())
+            (peers.leave(), peers.listener_task.take())
         };
         // Disconnect now, so that no other node admits this process while it shuts down.
-        listening.inspect(AbortHandle::abort);
-        known.for_each(|peer| peer.give_up());
+        listener_task.inspect(AbortHandle::abort);
+        known.for_each(|peer| peer.start_leave());
         if self.system.is_running() {
             self.system.fail(duplicate.clone());
         }
@@ -149,6 +153,6 @@ impl System {
     /// Returns `false` once the system has failed or has begun to shut down.
     pub(super) fn is_running(&self) -> bool {
         let environment = self.environment();
-        environment.fatal.value().is_none() && environment.shutdown.lock().result.is_none()
+        environment.fatal.get().is_none() && environment.shutdown.lock().result.is_none()
     }
 }

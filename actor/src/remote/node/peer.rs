@@ -7,20 +7,20 @@ use greenroom_machine::NodeName;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::timeout;
 
-use super::dialing::Cause;
-use super::directory::{NotFound, Question};
-use super::errors::{FindError, RemoteSpawnError};
-use super::spawning::{ActorSpec, NotSpawned, Trusted};
-use super::{GREETING, Shared};
+use super::dialer::FailureCause;
+use super::directory::{DirectoryMsg, LookupFailure};
+use super::error::{RemoteLookupError, RemoteSpawnError};
+use super::spawn::{ActorSpec, SpawnFailure, Trusted};
+use super::{HANDSHAKE_TIMEOUT, Shared};
 use crate::behavior::Actor;
 use crate::codec;
 use crate::refs::{ActorRef, AskError};
-use crate::remote::line::{Line, Terms};
-use crate::remote::link::connection::Track;
-use crate::remote::link::happens::{Dial, Happens};
-use crate::remote::messages::typed::{Kind, RemoteMessage};
+use crate::remote::association::{Association, AssociationConfig};
+use crate::remote::link::command::{Dialer, LinkCommand};
+use crate::remote::link::connection::Channel;
+use crate::remote::messages::remote_message::{RemoteMessage, TypeName};
 use crate::remote::messages::versions::Versions;
-use crate::remote::session::Refusal;
+use crate::remote::session::HandshakeRefusal;
 use crate::watch;
 
 /// What is known of another node.
@@ -29,7 +29,7 @@ use crate::watch;
 pub enum PeerState {
     /// It has not said yet whether it wants to talk to this one.
     Connecting,
-    /// It is there. Where only [others can say](super::Node::declare_lost) that it is not, there
+    /// It is there. Where only [others can say](super::Node::mark_down) that it is not, there
     /// may be no connection for as long as there is nothing to send.
     Connected,
     /// The connection is lost, and not the node: what is sent to it waits.
@@ -46,12 +46,12 @@ pub enum PeerState {
 
 impl PeerState {
     /// Whether nothing is left between the two nodes.
-    pub(super) fn is_over(&self) -> bool {
+    pub(super) fn is_terminal(&self) -> bool {
         matches!(self, Self::Lost | Self::Refused(_) | Self::Left)
     }
 
     /// Whether an attempt to connect has come to its end.
-    pub(super) fn is_settled(&self) -> bool {
+    pub(super) fn is_handshake_done(&self) -> bool {
         matches!(self, Self::Connected | Self::Refused(_) | Self::Left)
     }
 }
@@ -59,7 +59,7 @@ impl PeerState {
 /// Something else is known of another node: see [`Node::events`](super::Node::events).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct NodeEvent {
+pub struct PeerEvent {
     /// Its name.
     pub node: String,
     /// What is known of it now.
@@ -67,101 +67,102 @@ pub struct NodeEvent {
 }
 
 /// Tells what is known of another node.
-pub(in crate::remote) struct Report {
+pub(in crate::remote) struct StateReporter {
     shared: Weak<Shared>,
     node: NodeName,
     state: watch::Sender<PeerState>,
-    events: Option<UnboundedSender<NodeEvent>>,
+    events: Option<UnboundedSender<PeerEvent>>,
 }
 
-impl Report {
+impl StateReporter {
     /// Handles the peer's verdict that this process is a duplicate.
-    pub(in crate::remote) fn refused(&self, refusal: &Refusal, track: Track) {
-        if let Refusal::Duplicate(duplicate) = refusal
+    pub(in crate::remote) fn handle_refusal(&self, refusal: &HandshakeRefusal, channel: Channel) {
+        if let HandshakeRefusal::DuplicateName(duplicate) = refusal
             && let Some(shared) = self.shared.upgrade()
         {
-            shared.refused_as_duplicate(duplicate);
+            shared.handle_duplicate_refusal(duplicate);
             // Only a new main link opens another control link.
-            if track == Track::Control
+            if channel == Channel::Control
                 && let Some(peer) = shared.peer(self.node.as_str())
             {
-                peer.give_up();
+                peer.start_leave();
             }
         }
     }
 
-    pub(in crate::remote) fn say(&self, state: PeerState) {
-        if self.state.value() == state {
+    pub(in crate::remote) fn set_state(&self, state: PeerState) {
+        if self.state.get() == state {
             return;
         }
         if let PeerState::Refused(reason) = &state
             && let Some(shared) = self.shared.upgrade()
         {
-            shared.warn(self.node.as_str(), Cause::Refused, reason);
+            shared.warn(self.node.as_str(), FailureCause::Refused, reason);
         }
         self.state.replace(state.clone());
         let (node, events) = (self.node.to_string(), self.events.as_ref());
         // Nobody may listen any more.
-        let _ = events.map(|events| events.send(NodeEvent { node, state }));
+        let _ = events.map(|events| events.send(PeerEvent { node, state }));
     }
 }
 
 /// Who was refused stays so, and who is lost.
-impl Drop for Report {
+impl Drop for StateReporter {
     fn drop(&mut self) {
-        let is_over = matches!(self.state.value(), PeerState::Refused(_) | PeerState::Lost);
-        if !is_over {
-            self.say(PeerState::Left);
+        let is_terminal = matches!(self.state.get(), PeerState::Refused(_) | PeerState::Lost);
+        if !is_terminal {
+            self.set_state(PeerState::Left);
         }
     }
 }
 
 /// One of the two ways to another node.
 #[derive(Clone)]
-pub(in crate::remote) struct Way {
-    pub(in crate::remote) line: Arc<Line>,
+pub(in crate::remote) struct LinkHandle {
+    pub(in crate::remote) association: Arc<Association>,
     pub(super) state: watch::Receiver<PeerState>,
 }
 
-impl Way {
+impl LinkHandle {
     /// A way, with who is told by `happens` what is to go over it, and reports what becomes of it.
     pub(super) fn new(
         shared: &Arc<Shared>,
-        terms: Terms,
-        events: Option<UnboundedSender<NodeEvent>>,
-    ) -> (Self, UnboundedReceiver<Happens>, Report) {
-        let (told, happens) = unbounded_channel();
-        let (state, changes) = watch::channel(PeerState::Connecting);
-        let report = Report {
+        config: AssociationConfig,
+        events: Option<UnboundedSender<PeerEvent>>,
+    ) -> (Self, UnboundedReceiver<LinkCommand>, StateReporter) {
+        let (command_sender, commands) = unbounded_channel();
+        let (state, state_receiver) = watch::channel(PeerState::Connecting);
+        let reporter = StateReporter {
             shared: Arc::downgrade(shared),
-            node: terms.name.clone(),
+            node: config.peer_name.clone(),
             state,
             events,
         };
-        let way = Self {
-            line: Line::new(shared.system.environment(), terms, told),
-            state: changes,
+        let link_handle = Self {
+            association: Association::new(shared.system.environment(), config, command_sender),
+            state: state_receiver,
         };
-        (way, happens, report)
+        (link_handle, commands, reporter)
     }
 
     /// Waits until the two nodes know each other this way, if that is soon: what is sent before is
     /// refused.
-    async fn met(&self) {
+    async fn wait_established(&self) {
         let mut state = self.state.clone();
-        let met = state.wait_for(|it| !matches!(it, PeerState::Connecting | PeerState::Lost));
-        let _ = timeout(GREETING, met).await;
+        let established =
+            state.wait_for(|state| !matches!(state, PeerState::Connecting | PeerState::Lost));
+        let _ = timeout(HANDSHAKE_TIMEOUT, established).await;
     }
 
     /// Takes leave, without waiting for that.
-    pub(super) fn give_up(&self) {
+    pub(super) fn start_leave(&self) {
         // An ended link has nothing to leave.
-        let _ = self.line.tell(Happens::Leave);
+        let _ = self.association.send_command(LinkCommand::Leave);
     }
 
     /// Takes leave, and waits until that is done.
     pub(super) async fn leave(&mut self) {
-        self.give_up();
+        self.start_leave();
         let _ = self.state.wait_for(|state| *state == PeerState::Left).await;
     }
 }
@@ -170,25 +171,28 @@ impl Way {
 #[derive(Clone)]
 pub struct Peer {
     pub(super) name: NodeName,
-    pub(in crate::remote) main: Way,
-    pub(in crate::remote) control: Way,
+    pub(in crate::remote) main: LinkHandle,
+    pub(in crate::remote) control: LinkHandle,
 }
 
 impl Peer {
     /// Lets this node open connections, where it could not.
-    pub(super) fn dial_by(&self, dial: impl Fn(Track) -> Option<Dial>) {
-        for Way { line, .. } in [&self.main, &self.control] {
-            if let Some(dial) = dial(line.terms.track) {
+    pub(super) fn set_dialer(&self, make_dialer: impl Fn(Channel) -> Option<Dialer>) {
+        for LinkHandle {
+            association: line, ..
+        } in [&self.main, &self.control]
+        {
+            if let Some(dialer) = make_dialer(line.config.channel) {
                 // An ended link has nothing to open.
-                let _ = line.tell(Happens::CanDial(dial));
+                let _ = line.send_command(LinkCommand::SetDialer(dialer));
             }
         }
     }
 
     /// Ends its links, without waiting for that.
-    pub(super) fn give_up(&self) {
-        self.main.give_up();
-        self.control.give_up();
+    pub(super) fn start_leave(&self) {
+        self.main.start_leave();
+        self.control.start_leave();
     }
 
     /// Its name.
@@ -200,7 +204,7 @@ impl Peer {
     /// What is known of it now.
     #[must_use]
     pub fn state(&self) -> PeerState {
-        self.main.state.value()
+        self.main.state.get()
     }
 
     /// Waits until something else is known of it; the last state stays.
@@ -220,47 +224,57 @@ impl Peer {
     ///
     /// # Errors
     ///
-    /// [`FindError`]: there is none, it takes other messages, or the node does not answer within
+    /// [`RemoteLookupError`]: there is none, it takes other messages, or the node does not answer within
     /// 5 s.
-    pub async fn lookup<M: RemoteMessage>(&self, name: &str) -> Result<ActorRef<M>, FindError> {
-        let mut found = self.find(name, &self.main).await?;
-        if matches!(found, Err(NotFound::Control)) {
-            self.control.met().await;
-            found = self.find(name, &self.control).await?;
+    pub async fn lookup<M: RemoteMessage>(
+        &self,
+        name: &str,
+    ) -> Result<ActorRef<M>, RemoteLookupError> {
+        let mut found = self.lookup_on(name, &self.main).await?;
+        if matches!(found, Err(LookupFailure::ControlChannelOnly)) {
+            self.control.wait_established().await;
+            found = self.lookup_on(name, &self.control).await?;
         }
-        if let Err(NotFound::Other(kinds)) = &found {
-            let mut spoken = Versions::<M>::known().spoken.into_iter();
-            if let Some(other) = spoken.find(|other| kinds.contains(&other.kind)) {
-                return (other.lookup)(self.clone(), name.to_owned()).await;
+        if let Err(LookupFailure::TypeMismatch(type_names)) = &found {
+            let mut downgrades = Versions::<M>::declared().downgrades.into_iter();
+            if let Some(downgrade) =
+                downgrades.find(|downgrade| type_names.contains(&downgrade.type_name))
+            {
+                return (downgrade.lookup)(self.clone(), name.to_owned()).await;
             }
         }
         let (node, name) = (self.name().to_owned(), name.to_owned());
-        found.map_err(|not_found| match not_found {
-            NotFound::Nobody | NotFound::Control => FindError::Unknown { node, name },
-            NotFound::Other(kinds) => FindError::OtherMessages {
+        found.map_err(|failure| match failure {
+            LookupFailure::NotPublished | LookupFailure::ControlChannelOnly => {
+                RemoteLookupError::NotFound { node, name }
+            }
+            LookupFailure::TypeMismatch(type_names) => RemoteLookupError::TypeMismatch {
                 node,
                 name,
-                published: kinds.first().map(Kind::to_string).unwrap_or_default(),
-                wanted: Kind::of::<M>().to_string(),
+                published: type_names
+                    .first()
+                    .map(TypeName::to_string)
+                    .unwrap_or_default(),
+                wanted: TypeName::of::<M>().to_string(),
             },
         })
     }
 
-    async fn find<M: RemoteMessage>(
+    async fn lookup_on<M: RemoteMessage>(
         &self,
         name: &str,
-        way: &Way,
-    ) -> Result<Result<ActorRef<M>, NotFound>, AskError> {
-        let directory: ActorRef<Question<ActorRef<M>>> = way.line.directory();
-        let (kind, name) = (Kind::of::<M>(), name.to_owned());
-        let track = way.line.terms.track;
-        let find = |reply| Question::Find {
+        link_handle: &LinkHandle,
+    ) -> Result<Result<ActorRef<M>, LookupFailure>, AskError> {
+        let directory: ActorRef<DirectoryMsg<ActorRef<M>>> = link_handle.association.directory();
+        let (type_name, name) = (TypeName::of::<M>(), name.to_owned());
+        let channel = link_handle.association.config.channel;
+        let request = |reply| DirectoryMsg::Lookup {
             name,
-            kind,
-            track,
+            type_name,
+            channel,
             reply,
         };
-        directory.ask(find).await
+        directory.ask(request).await
     }
 
     /// Starts an actor at this node, below its root, as [`System::spawn`](crate::System::spawn)
@@ -276,25 +290,25 @@ impl Peer {
         name: impl Into<String>,
         spec: S,
     ) -> Result<ActorRef<<S::Actor as Actor>::Msg>, RemoteSpawnError> {
-        let directory: ActorRef<Question<ActorRef<_>>> = self.main.line.directory();
-        let (kind, name) = (Kind::of_spec::<S>(), name.into());
+        let directory: ActorRef<DirectoryMsg<ActorRef<_>>> = self.main.association.directory();
+        let (type_name, name) = (TypeName::of_spec::<S>(), name.into());
         let spec =
-            codec::encode(1, &spec).map_err(|error| RemoteSpawnError::Spec(error.to_string()))?;
-        let spawned = directory.ask(|reply| Question::Spawn {
+            codec::encode(1, &spec).map_err(|error| RemoteSpawnError::Encode(error.to_string()))?;
+        let spawned = directory.ask(|reply| DirectoryMsg::Spawn {
             name,
-            kind,
+            type_name,
             spec,
             trusted: Trusted::default(),
             reply,
         });
         let node = self.name().to_owned();
-        spawned.await?.map_err(|not_spawned| match not_spawned {
-            NotSpawned::Untrusted => RemoteSpawnError::Untrusted { node },
-            NotSpawned::Unregistered => RemoteSpawnError::Unregistered {
+        spawned.await?.map_err(|failure| match failure {
+            SpawnFailure::Untrusted => RemoteSpawnError::Untrusted { node },
+            SpawnFailure::Unregistered => RemoteSpawnError::Unregistered {
                 node,
                 spec: S::NAME,
             },
-            NotSpawned::Failed(why) => RemoteSpawnError::Failed(why),
+            SpawnFailure::Failed(reason) => RemoteSpawnError::Failed(reason),
         })
     }
 }

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
-use super::{ConnectError, FindError, Node, Peer, PeerState};
+use super::{ConnectError, Node, Peer, PeerState, RemoteLookupError};
 use crate::refs::ActorRef;
-use crate::remote::messages::typed::RemoteMessage;
+use crate::remote::messages::remote_message::RemoteMessage;
 use crate::sync::Mutex;
 
 /// A reference to the actor that a named node [publishes](Node::publish) under a name.
@@ -50,7 +50,7 @@ pub enum ResolveError {
     Connect(#[from] ConnectError),
     /// The actor could not be looked up.
     #[error(transparent)]
-    Find(#[from] FindError),
+    Lookup(#[from] RemoteLookupError),
 }
 
 impl<M: RemoteMessage> PeerRef<M> {

@@ -5,23 +5,24 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use super::Shared;
-use super::dialing::Cause;
+use super::dialer::FailureCause;
 
 /// How long a warning suppresses others with the same peer and cause.
-const INTERVAL: Duration = Duration::from_secs(30);
+const SUPPRESSION_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The most warnings per interval. It bounds memory and log volume under a flood of connections.
-const LIMIT: usize = 128;
+const MAX_WARNINGS_PER_INTERVAL: usize = 128;
 
 /// The times of recent warnings.
 #[derive(Default)]
-pub(super) struct Warnings(BTreeMap<(String, Cause), Duration>);
+pub(super) struct WarningLimiter(BTreeMap<(String, FailureCause), Duration>);
 
-impl Warnings {
-    fn admit(&mut self, now: Duration, peer: &str, cause: Cause) -> bool {
-        self.0.retain(|_, logged| now < *logged + INTERVAL);
+impl WarningLimiter {
+    fn admit(&mut self, now: Duration, peer: &str, cause: FailureCause) -> bool {
+        self.0
+            .retain(|_, logged_at| now < *logged_at + SUPPRESSION_INTERVAL);
         let key = (peer.to_owned(), cause);
-        let is_admitted = self.0.len() < LIMIT && !self.0.contains_key(&key);
+        let is_admitted = self.0.len() < MAX_WARNINGS_PER_INTERVAL && !self.0.contains_key(&key);
         if is_admitted {
             self.0.insert(key, now);
         }
@@ -31,10 +32,10 @@ impl Warnings {
 
 impl Shared {
     /// Logs a failed connection with `peer`, a name or an address. Repeats go to the debug level.
-    pub(super) fn warn(&self, peer: &str, cause: Cause, error: &dyn Display) {
-        let (node, now) = (&self.me.name, self.system.environment().now());
+    pub(super) fn warn(&self, peer: &str, cause: FailureCause, error: &dyn Display) {
+        let (node, now) = (&self.identity.name, self.system.environment().uptime());
         // A node is usually one of its own seeds.
-        if cause != Cause::OwnAddress && self.warnings.lock().admit(now, peer, cause) {
+        if cause != FailureCause::OwnAddress && self.warnings.lock().admit(now, peer, cause) {
             tracing::warn!(%node, peer, %error, "connection failed");
         } else {
             tracing::debug!(%node, peer, %error, "connection failed");
@@ -48,13 +49,13 @@ mod tests {
 
     #[test]
     fn warnings_are_limited_per_peer_and_cause_and_in_total() {
-        let (mut warnings, now) = (Warnings::default(), Duration::ZERO);
-        assert!(warnings.admit(now, "a", Cause::NoAnswer));
-        assert!(!warnings.admit(now, "a", Cause::NoAnswer));
-        assert!(warnings.admit(now, "a", Cause::Handshake));
-        let flood =
-            (0..1_000).filter(|peer| warnings.admit(now, &peer.to_string(), Cause::Handshake));
-        assert_eq!(flood.count(), LIMIT - 2);
-        assert!(warnings.admit(INTERVAL, "a", Cause::NoAnswer));
+        let (mut warnings, now) = (WarningLimiter::default(), Duration::ZERO);
+        assert!(warnings.admit(now, "a", FailureCause::NoResponse));
+        assert!(!warnings.admit(now, "a", FailureCause::NoResponse));
+        assert!(warnings.admit(now, "a", FailureCause::Handshake));
+        let flood = (0..1_000)
+            .filter(|peer| warnings.admit(now, &peer.to_string(), FailureCause::Handshake));
+        assert_eq!(flood.count(), MAX_WARNINGS_PER_INTERVAL - 2);
+        assert!(warnings.admit(SUPPRESSION_INTERVAL, "a", FailureCause::NoResponse));
     }
 }

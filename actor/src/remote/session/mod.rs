@@ -1,18 +1,21 @@
 //! The link between two nodes: what one of them wrote is taken once by the other, or its fate is
 //! known, whatever becomes of the connections that it goes over.
 
-mod events;
+mod ack;
+mod config;
+mod event;
 mod frame;
-mod ledger;
-mod machine;
-mod settings;
+mod state;
 
-use events::Peer;
-pub(super) use events::{Event, Fate, Input, Output};
-pub(super) use frame::{Duplicate, Frame, Hello, Identity, Parcel, Refusal, Resume, Versions};
-use ledger::Ledger;
-pub(super) use machine::Session;
-pub(super) use settings::Settings;
+use ack::AckTracker;
+pub(super) use config::SessionConfig;
+use event::PeerInfo;
+pub(super) use event::{DeliveryOutcome, Event, Input, Output};
+pub(super) use frame::{
+    DuplicateName, Frame, HandshakeRefusal, Hello, NodeIdentity, ProtocolVersions, Resume,
+    SessionPacket,
+};
+pub(super) use state::Session;
 
 #[cfg(test)]
 mod tests;

@@ -4,26 +4,26 @@ use futures::FutureExt;
 use tokio::time::sleep;
 
 use super::*;
-use crate::Phase;
+use crate::ShutdownPhase;
 use crate::remote::ConnectError;
 
-fn failure(side: &Side) -> Option<String> {
-    Some(side.system.failed().now_or_never()?.to_string())
+fn failure(node: &TestNode) -> Option<String> {
+    Some(node.system.failed().now_or_never()?.to_string())
 }
 
 /// Returns the node "hub", a node that is connected to it, and a later process with the same name.
-async fn start(network: &Network) -> [Side; 3] {
-    let hub = side_at(network, "hub", "hub").await;
-    let old = side_at(network, "twin", "old-host").await;
+async fn start(network: &MemoryNetwork) -> [TestNode; 3] {
+    let hub = start_node_at(network, "hub", "hub").await;
+    let old = start_node_at(network, "twin", "old-host").await;
     old.node.connect("hub").await.expect("the name is free");
-    [hub, old, side_at(network, "twin", "new-host").await]
+    [hub, old, start_node_at(network, "twin", "new-host").await]
 }
 
 #[tokio::test(start_paused = true)]
 async fn second_process_fails_and_the_first_is_undisturbed() {
     for address in ["hub", "old-host"] {
-        let [hub, old, new] = start(&Network::default()).await;
-        let sum = hub.node.peers()[0].lookup::<Msg>("sum").await.unwrap();
+        let [hub, old, new] = start(&MemoryNetwork::default()).await;
+        let counter = hub.node.peers()[0].lookup::<Msg>("sum").await.unwrap();
         new.node.connect(address).await.unwrap_err();
         let error = failure(&new).unwrap();
         assert!(
@@ -32,25 +32,25 @@ async fn second_process_fails_and_the_first_is_undisturbed() {
         );
         sleep(ms(20_000)).await;
         assert_eq!(failure(&old), None);
-        sum.ask(Msg::Get).await.unwrap();
+        counter.ask(Msg::Get).await.unwrap();
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn dialing_the_second_process_is_an_error() {
-    let [hub, old, _new] = start(&Network::default()).await;
-    for side in [hub, old] {
-        let error = side.node.connect("new-host").await.unwrap_err();
+    let [hub, old, _new] = start(&MemoryNetwork::default()).await;
+    for node in [hub, old] {
+        let error = node.node.connect("new-host").await.unwrap_err();
         assert!(matches!(error, ConnectError::Duplicate { .. }), "{error}");
-        assert_eq!(failure(&side), None);
+        assert_eq!(failure(&node), None);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn one_process_survives_if_peers_have_admitted_different_ones() {
-    let network = Network::default();
+    let network = MemoryNetwork::default();
     let [_hub, old, new] = start(&network).await;
-    let _other = side_at(&network, "other", "other").await;
+    let _other = start_node_at(&network, "other", "other").await;
     new.node.connect("other").await.unwrap();
     let results = tokio::join!(new.node.connect("hub"), old.node.connect("other"));
     results.1.unwrap_err();
@@ -62,9 +62,11 @@ async fn one_process_survives_if_peers_have_admitted_different_ones() {
 
 #[tokio::test(start_paused = true)]
 async fn successor_may_start_while_its_predecessor_drains() {
-    let [_hub, old, new] = start(&Network::default()).await;
+    let [_hub, old, new] = start(&MemoryNetwork::default()).await;
     old.system
-        .on_shutdown(Phase::Drain, "requests", ms(9_000), || sleep(ms(5_000)));
+        .on_shutdown(ShutdownPhase::Drain, "requests", ms(9_000), || {
+            sleep(ms(5_000))
+        });
     let (stopped, connected) = tokio::join!(old.system.shutdown(), async {
         new.node.connect("old-host").await.unwrap_err();
         new.node.connect("hub").await
@@ -76,14 +78,14 @@ async fn successor_may_start_while_its_predecessor_drains() {
 
 #[tokio::test(start_paused = true)]
 async fn same_name_in_another_cluster_is_not_a_duplicate() {
-    let network = Network::default();
+    let network = MemoryNetwork::default();
     let [hub, ..] = start(&network).await;
-    let sum = hub.node.peers()[0].lookup::<Msg>("sum").await.unwrap();
-    let foreign = side(&network, "twin", "bank").await;
+    let counter = hub.node.peers()[0].lookup::<Msg>("sum").await.unwrap();
+    let foreign = start_node(&network, "twin", "bank").await;
     for address in ["hub", "old-host"] {
         let error = foreign.node.connect(address).await.unwrap_err();
         assert!(error.to_string().contains("bank"), "{error}");
     }
     assert_eq!(failure(&foreign), None);
-    sum.ask(Msg::Get).await.unwrap();
+    counter.ask(Msg::Get).await.unwrap();
 }

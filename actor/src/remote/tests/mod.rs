@@ -1,16 +1,16 @@
 //! Actors of one system, written to from another one over a connection of bytes.
 
 mod addresses;
-mod alike;
-mod cuts;
 mod duplicates;
-mod grants;
-mod home;
-mod hops;
 mod limits;
+mod location_transparency;
+mod malicious_peer;
+mod multi_hop;
 mod nodes;
+mod permissions;
+mod reconnect;
 mod references;
-mod rude;
+mod returned_refs;
 mod sharing;
 mod tls;
 mod transports;
@@ -24,8 +24,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{Node, Peer, PeerState, RemoteMessage};
 use crate::prelude::*;
-use crate::remote::session::Settings;
-use crate::remote::transport::memory::Network;
+use crate::remote::session::SessionConfig;
+use crate::remote::transport::memory::MemoryNetwork;
 
 fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -42,28 +42,28 @@ enum Msg {
     /// Drops the reply.
     Ignore(Reply<u64>),
     /// Has another one answer.
-    PassOn(ActorRef<Self>, Reply<u64>),
-    Who(Reply<ActorRef<Self>>),
+    Delegate(ActorRef<Self>, Reply<u64>),
+    GetSelf(Reply<ActorRef<Self>>),
     /// Answers with a reply, and waits for what comes there.
-    Call(Reply<Reply<u64>>),
-    Mischief(Mischief),
-    Hold(ActorRef<Self>, ActorRef<Self>, Mischief),
+    Callback(Reply<Reply<u64>>),
+    PanicOnSerde(PanicOnSerde),
+    WithRefs(ActorRef<Self>, ActorRef<Self>, PanicOnSerde),
     Text(String),
-    TextAnd(String, Reply<u64>),
-    Note(u32),
-    Notes(Reply<Vec<u32>>),
+    TextLen(String, Reply<u64>),
+    Record(u32),
+    GetRecords(Reply<Vec<u32>>),
     /// Has the end of another one noted as 0.
     Watch(ActorRef<Self>),
     /// Has another one add this.
     Forward(ActorRef<Self>, u64),
     /// Tells another one so much, some of it at length, and ends.
-    Talk(ActorRef<Self>, u32),
+    SendAndStop(ActorRef<Self>, u32),
     /// For how many milliseconds somebody still waits for the answer.
-    Left(Reply<u64>),
+    TimeLeft(Reply<u64>),
     /// Asks another one the same, after so many milliseconds.
-    LeftOf(ActorRef<Self>, u64, Reply<u64>),
+    TimeLeftOf(ActorRef<Self>, u64, Reply<u64>),
     /// Answers with a text of that length.
-    Write(u32, Reply<String>),
+    GetText(u32, Reply<String>),
 }
 
 impl RemoteMessage for Msg {
@@ -71,25 +71,25 @@ impl RemoteMessage for Msg {
 }
 
 /// Panics when it is written, or read.
-struct Mischief(bool);
+struct PanicOnSerde(bool);
 
-impl Serialize for Mischief {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+impl Serialize for PanicOnSerde {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         assert!(!self.0, "while it is written");
-        self.0.serialize(to)
+        self.0.serialize(serializer)
     }
 }
 
-impl<'de> Deserialize<'de> for Mischief {
+impl<'de> Deserialize<'de> for PanicOnSerde {
     fn deserialize<D: Deserializer<'de>>(_: D) -> Result<Self, D::Error> {
         panic!("while it is read");
     }
 }
 
 #[derive(Default)]
-struct Sum(u64, Vec<u32>);
+struct Counter(u64, Vec<u32>);
 
-impl Actor for Sum {
+impl Actor for Counter {
     type Msg = Msg;
 
     async fn handle(&mut self, msg: Msg, ctx: &mut Context<Self>) -> ActorResult {
@@ -101,149 +101,158 @@ impl Actor for Sum {
                 reply.send(self.0);
             }
             Msg::Fail(_reply) => return Err(Failure::message("no such sum")),
-            Msg::PassOn(other, reply) => other.tell(Msg::Get(reply)).await?,
+            Msg::Delegate(other, reply) => other.tell(Msg::Get(reply)).await?,
             Msg::Ignore(_reply) => {}
-            Msg::Who(reply) => reply.send(ctx.myself()),
-            Msg::Call(reply) => {
+            Msg::GetSelf(reply) => reply.send(ctx.myself()),
+            Msg::Callback(reply) => {
                 let myself = ctx.myself();
                 tokio::spawn(async move {
-                    let called = myself.ask(|back| {
-                        reply.send(back);
+                    let response = myself.ask(|callback| {
+                        reply.send(callback);
                         Msg::Add(0)
                     });
-                    let number = called.await.expect("an answer");
+                    let number = response.await.expect("an answer");
                     myself.tell(Msg::Add(number)).await.expect("it is there");
                 });
             }
-            Msg::Mischief(_) | Msg::Hold(..) => {}
+            Msg::PanicOnSerde(_) | Msg::WithRefs(..) => {}
             Msg::Text(text) => self.0 += text.len() as u64,
-            Msg::TextAnd(text, reply) => reply.send(text.len() as u64),
-            Msg::Note(number) => self.1.push(number),
-            Msg::Notes(reply) => reply.send(self.1.clone()),
-            Msg::Watch(other) => ctx.watch_with(&other, Msg::Note(0)),
+            Msg::TextLen(text, reply) => reply.send(text.len() as u64),
+            Msg::Record(number) => self.1.push(number),
+            Msg::GetRecords(reply) => reply.send(self.1.clone()),
+            Msg::Watch(other) => ctx.watch_with(&other, Msg::Record(0)),
             Msg::Forward(to, number) => to.tell(Msg::Add(number)).await?,
-            Msg::Talk(to, times) => {
-                for number in 1..=times {
+            Msg::SendAndStop(to, count) => {
+                for number in 1..=count {
                     let text = "x".repeat(if number % 5 == 0 { 200_000 } else { 10 });
                     to.tell(Msg::Text(text)).await?;
-                    to.tell(Msg::Note(number)).await?;
+                    to.tell(Msg::Record(number)).await?;
                 }
                 ctx.stop();
             }
-            Msg::Left(reply) => {
-                let left = Deadline::current().map(Deadline::remaining);
-                reply.send(left.map_or(0, |left| left.as_millis() as u64));
+            Msg::TimeLeft(reply) => {
+                let remaining = Deadline::current().map(Deadline::remaining);
+                reply.send(remaining.map_or(0, |remaining| remaining.as_millis() as u64));
             }
-            Msg::LeftOf(other, after, reply) => {
-                tokio::time::sleep(ms(after)).await;
-                reply.send(other.ask(Msg::Left).await?);
+            Msg::TimeLeftOf(other, delay_ms, reply) => {
+                tokio::time::sleep(ms(delay_ms)).await;
+                reply.send(other.ask(Msg::TimeLeft).await?);
             }
-            Msg::Write(length, reply) => reply.send("x".repeat(length as usize)),
+            Msg::GetText(length, reply) => reply.send("x".repeat(length as usize)),
         }
         Ok(())
     }
 }
 
-async fn sum(system: &System, name: &str, capacity: usize) -> ActorRef<Msg> {
-    let spawn = system.spawn(name, Sum::default);
+async fn spawn_counter(system: &System, name: &str, capacity: usize) -> ActorRef<Msg> {
+    let spawn = system.spawn(name, Counter::default);
     let spawn = spawn.mailbox(move |m| m.capacity(capacity));
     spawn.await.expect("it starts")
 }
 
 /// One of two nodes.
-struct Side {
+struct TestNode {
     system: System,
     node: Node,
 }
 
 /// Two nodes that know each other.
-struct Pair {
-    network: Network,
-    here: Side,
-    there: Side,
+struct NodePair {
+    network: MemoryNetwork,
+    local: TestNode,
+    remote: TestNode,
     /// The other node, as the one `here` knows it.
     peer: Peer,
 }
 
-async fn side(network: &Network, name: &str, cluster: &str) -> Side {
-    side_with(network, name, cluster, Settings::default()).await
+async fn start_node(network: &MemoryNetwork, name: &str, cluster: &str) -> TestNode {
+    start_node_with_config(network, name, cluster, SessionConfig::default()).await
 }
 
-async fn side_with(network: &Network, name: &str, cluster: &str, settings: Settings) -> Side {
+async fn start_node_with_config(
+    network: &MemoryNetwork,
+    name: &str,
+    cluster: &str,
+    config: SessionConfig,
+) -> TestNode {
     let system = System::new(name);
-    let mut node = Node::bind(name, name).cluster(cluster).over(network);
-    node.settings = settings;
-    let node = node.trust(|name| name == "here").start(&system);
+    let mut node = Node::builder(name, name)
+        .cluster_name(cluster)
+        .with_network(network);
+    node.config = config;
+    let node = node.trusted_peers(|name| name == "here").start(&system);
     let node = node.await.expect("it starts");
-    Side { system, node }
+    TestNode { system, node }
 }
 
 /// Starts a node that publishes a `Sum` as "sum".
-async fn side_at(network: &Network, name: &str, address: &str) -> Side {
+async fn start_node_at(network: &MemoryNetwork, name: &str, address: &str) -> TestNode {
     let system = System::new(name);
-    let node = Node::bind(name, address).cluster("shop").over(network);
+    let node = Node::builder(name, address)
+        .cluster_name("shop")
+        .with_network(network);
     let node = node.start(&system).await.expect("the node starts");
-    node.publish("sum", &sum(&system, "sum", 4).await);
-    Side { system, node }
+    node.publish("sum", &spawn_counter(&system, "sum", 4).await);
+    TestNode { system, node }
 }
 
-impl Pair {
+impl NodePair {
     async fn new() -> Self {
-        let network = Network::default();
-        let there = side(&network, "there", "shop").await;
-        let here = side(&network, "here", "shop").await;
-        let peer = here.node.connect("there").await.expect("it is there");
+        let network = MemoryNetwork::default();
+        let remote = start_node(&network, "there", "shop").await;
+        let local = start_node(&network, "here", "shop").await;
+        let peer = local.node.connect("there").await.expect("it is there");
         Self {
             network,
-            here,
-            there,
+            local,
+            remote,
             peer,
         }
     }
 
     /// A reference in `here` to an actor that is `there`.
-    async fn reference(&self, actor: &ActorRef<Msg>) -> ActorRef<Msg> {
-        self.there.node.publish("it", actor);
+    async fn remote_ref(&self, actor: &ActorRef<Msg>) -> ActorRef<Msg> {
+        self.remote.node.publish("it", actor);
         self.peer.lookup("it").await.expect("it was published")
     }
 
     /// The node `here`, as the other one knows it.
-    fn back(&self) -> Peer {
-        self.there.node.peers().remove(0)
+    fn reverse_peer(&self) -> Peer {
+        self.remote.node.peers().remove(0)
     }
 
     /// What was lost in a node.
-    fn lost(side: &Side) -> u64 {
-        side.system.dead_letter_counts().lost
+    fn lost_count(node: &TestNode) -> u64 {
+        node.system.dead_letter_counts().lost
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_same_code_tells_and_asks_an_actor_of_another_node() {
-    let pair = Pair::new().await;
-    let local = sum(&pair.here.system, "local", 4).await;
-    let distant = pair
-        .reference(&sum(&pair.there.system, "distant", 4).await)
+async fn tell_and_ask_work_the_same_for_local_and_remote_actors() {
+    let pair = NodePair::new().await;
+    let local = spawn_counter(&pair.local.system, "local", 4).await;
+    let remote_ref = pair
+        .remote_ref(&spawn_counter(&pair.remote.system, "distant", 4).await)
         .await;
-    for sum in [&local, &distant] {
+    for counter in [&local, &remote_ref] {
         for number in 1..=1_000 {
-            sum.tell(Msg::Add(number)).await.expect("it is there");
+            counter.tell(Msg::Add(number)).await.expect("it is there");
         }
-        assert_eq!(sum.ask(Msg::Get).await.expect("an answer"), 500_500);
-        let failed = sum.ask(Msg::Fail).await.expect_err("it fails");
+        assert_eq!(counter.ask(Msg::Get).await.expect("an answer"), 500_500);
+        let failed = counter.ask(Msg::Fail).await.expect_err("it fails");
         assert_eq!(failed.to_string(), "its handler failed: no such sum");
     }
-    assert_eq!(distant.path().as_str(), "/user/distant");
+    assert_eq!(remote_ref.path().as_str(), "/user/distant");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_actor_holds_back_its_senders_and_nobody_else() {
-    let pair = Pair::new().await;
+async fn slow_actor_backpressures_only_its_own_senders() {
+    let pair = NodePair::new().await;
     let slow = pair
-        .reference(&sum(&pair.there.system, "slow", 1).await)
+        .remote_ref(&spawn_counter(&pair.remote.system, "slow", 1).await)
         .await;
-    let quick = pair
-        .reference(&sum(&pair.there.system, "quick", 1).await)
+    let fast = pair
+        .remote_ref(&spawn_counter(&pair.remote.system, "quick", 1).await)
         .await;
     let busy = slow.clone();
     let busy = tokio::spawn(async move { busy.ask(|reply| Msg::Slow(1_000, reply)).await });
@@ -258,9 +267,9 @@ async fn a_slow_actor_holds_back_its_senders_and_nobody_else() {
         Err(TrySendError::Full(_))
     ));
     for _ in 0..1_000 {
-        quick.tell(Msg::Add(1)).await.expect("there is room");
+        fast.tell(Msg::Add(1)).await.expect("there is room");
     }
-    assert_eq!(quick.ask(Msg::Get).await.expect("an answer"), 1_000);
+    assert_eq!(fast.ask(Msg::Get).await.expect("an answer"), 1_000);
     assert!(
         !busy.is_finished(),
         "the quick one did not wait for the slow one"
@@ -270,90 +279,96 @@ async fn a_slow_actor_holds_back_its_senders_and_nobody_else() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_not_begun_in_time_is_not_handled() {
-    let pair = Pair::new().await;
-    let sum = pair
-        .reference(&sum(&pair.there.system, "sum", 8).await)
+async fn ask_that_expires_in_the_mailbox_is_not_handled() {
+    let pair = NodePair::new().await;
+    let counter = pair
+        .remote_ref(&spawn_counter(&pair.remote.system, "sum", 8).await)
         .await;
-    let busy = sum.clone();
+    let busy = counter.clone();
     let busy = tokio::spawn(async move { busy.ask(|reply| Msg::Slow(500, reply)).await });
     tokio::time::sleep(ms(10)).await;
-    let late = sum.ask(|reply| Msg::PassOn(sum.clone(), reply));
+    let late = counter.ask(|reply| Msg::Delegate(counter.clone(), reply));
     let late = late.timeout(ms(100)).await;
     assert!(matches!(late, Err(AskError::Timeout)), "{late:?}");
     busy.await.expect("no panic").expect("an answer");
-    sum.ask(Msg::Get).await.expect("an answer");
-    let expired = pair.there.system.dead_letter_counts().expired;
+    counter.ask(Msg::Get).await.expect("an answer");
+    let expired = pair.remote.system.dead_letter_counts().expired;
     assert_eq!(expired, 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_tell_that_is_too_late_is_not_handled() {
-    let pair = Pair::new().await;
-    let sum = pair
-        .reference(&sum(&pair.there.system, "sum", 8).await)
+async fn tell_past_its_deadline_is_not_handled() {
+    let pair = NodePair::new().await;
+    let counter = pair
+        .remote_ref(&spawn_counter(&pair.remote.system, "sum", 8).await)
         .await;
-    let busy = sum.clone();
+    let busy = counter.clone();
     let busy = tokio::spawn(async move { busy.ask(|reply| Msg::Slow(500, reply)).await });
     tokio::time::sleep(ms(10)).await;
-    for (number, within) in [(1, 100), (2, 5_000)] {
-        let told = sum.tell(Msg::Add(number)).deadline(ms(within)).await;
-        told.expect("there is room");
+    for (number, deadline_ms) in [(1, 100), (2, 5_000)] {
+        let tell_result = counter
+            .tell(Msg::Add(number))
+            .deadline(ms(deadline_ms))
+            .await;
+        tell_result.expect("there is room");
     }
     busy.await.expect("no panic").expect("an answer");
-    assert_eq!(sum.ask(Msg::Get).await.expect("an answer"), 2);
+    assert_eq!(counter.ask(Msg::Get).await.expect("an answer"), 2);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_message_that_is_too_long_comes_back() {
-    let pair = Pair::new().await;
-    let sum = pair
-        .reference(&sum(&pair.there.system, "sum", 1).await)
+async fn oversized_message_is_returned_to_the_sender() {
+    let pair = NodePair::new().await;
+    let counter = pair
+        .remote_ref(&spawn_counter(&pair.remote.system, "sum", 1).await)
         .await;
     for _ in 0..10 {
         let long = "x".repeat(5 << 20);
-        let told = sum.tell(Msg::Text(long)).await;
-        assert!(matches!(told, Err(SendError::Policy(Msg::Text(_)))));
+        let tell_result = counter.tell(Msg::Text(long)).await;
+        assert!(matches!(
+            tell_result,
+            Err(SendError::Unprocessable(Msg::Text(_)))
+        ));
     }
     // A reply that came back with it is as good as before.
-    let here = crate::remote::tests::sum(&pair.here.system, "here", 1).await;
-    let answered = here.ask(|reply| {
-        let told = sum.try_tell(Msg::TextAnd("x".repeat(5 << 20), reply));
-        let Err(TrySendError::Policy(Msg::TextAnd(_, reply))) = told else {
+    let local = spawn_counter(&pair.local.system, "here", 1).await;
+    let response = local.ask(|reply| {
+        let tell_result = counter.try_tell(Msg::TextLen("x".repeat(5 << 20), reply));
+        let Err(TrySendError::Unprocessable(Msg::TextLen(_, reply))) = tell_result else {
             panic!("it is too long");
         };
         reply.send(5);
         Msg::Add(0)
     });
-    assert_eq!(answered.await.expect("an answer"), 5);
+    assert_eq!(response.await.expect("an answer"), 5);
     for _ in 0..10 {
-        let told = sum.tell(Msg::Text("x".repeat(4_000_000))).await;
-        told.expect("it fits");
+        let tell_result = counter.tell(Msg::Text("x".repeat(4_000_000))).await;
+        tell_result.expect("it fits");
     }
-    assert_eq!(sum.ask(Msg::Get).await.expect("an answer"), 40_000_000);
+    assert_eq!(counter.ask(Msg::Get).await.expect("an answer"), 40_000_000);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_message_holds_up_nobody_else() {
-    let pair = Pair::new().await;
-    let local = sum(&pair.there.system, "long", 4).await;
-    let long = pair.reference(&local).await;
+async fn large_message_does_not_block_other_actors() {
+    let pair = NodePair::new().await;
+    let target = spawn_counter(&pair.remote.system, "long", 4).await;
+    let long = pair.remote_ref(&target).await;
     let short = pair
-        .reference(&sum(&pair.there.system, "short", 4).await)
+        .remote_ref(&spawn_counter(&pair.remote.system, "short", 4).await)
         .await;
     for round in 0..2 {
-        let told = long.tell(Msg::Text("x".repeat(4_000_000))).await;
-        told.expect("it fits");
+        let tell_result = long.tell(Msg::Text("x".repeat(4_000_000))).await;
+        tell_result.expect("it fits");
         assert_eq!(short.ask(Msg::Get).await.expect("an answer"), 0);
-        let arrived = local.ask(Msg::Get).await.expect("an answer");
+        let arrived = target.ask(Msg::Get).await.expect("an answer");
         assert_eq!(arrived, round * 4_000_000, "the long one is under way");
-        let behind = long.ask(Msg::Get);
+        let queued_behind = long.ask(Msg::Get);
         let other = short.ask(Msg::Get);
-        let first = futures::future::select(behind, other).await;
-        let futures::future::Either::Right((Ok(0), behind)) = first else {
+        let first = futures::future::select(queued_behind, other).await;
+        let futures::future::Either::Right((Ok(0), queued_behind)) = first else {
             panic!("it waits for the long one");
         };
-        let sum = behind.await.expect("an answer");
-        assert!(sum > 0 && sum % 4_000_000 == 0, "{sum}: in order");
+        let total = queued_behind.await.expect("an answer");
+        assert!(total > 0 && total % 4_000_000 == 0, "{total}: in order");
     }
 }

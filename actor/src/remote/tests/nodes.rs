@@ -1,14 +1,14 @@
 //! Nodes that meet, refuse each other, leave and come back.
 
-use greenroom_machine::NodeEpoch;
+use greenroom_machine::NodeGeneration;
 use tokio::time::timeout;
 
 use super::*;
 use crate::StopReason;
-use crate::remote::{ConnectError, FindError, NodeError};
+use crate::remote::{ConnectError, NodeError, RemoteLookupError};
 
 #[tokio::test(start_paused = true)]
-async fn what_is_published_is_found_by_its_name_and_type() {
+async fn lookup_finds_published_actor_by_name_and_type() {
     #[derive(Serialize, Deserialize)]
     enum Other {
         Add(u64),
@@ -16,21 +16,21 @@ async fn what_is_published_is_found_by_its_name_and_type() {
     impl RemoteMessage for Other {
         const NAME: &'static str = "test/other@1";
     }
-    let pair = Pair::new().await;
-    let nobody = pair.peer.lookup::<Msg>("sum").await;
-    let nobody = nobody.expect_err("nothing is published").to_string();
-    assert_eq!(nobody, r#"the node there has published nothing as "sum""#);
-    let there = sum(&pair.there.system, "sum", 4).await;
-    pair.there.node.publish("sum", &there);
+    let pair = NodePair::new().await;
+    let missing = pair.peer.lookup::<Msg>("sum").await;
+    let missing = missing.expect_err("nothing is published").to_string();
+    assert_eq!(missing, r#"the node there has published nothing as "sum""#);
+    let remote = spawn_counter(&pair.remote.system, "sum", 4).await;
+    pair.remote.node.publish("sum", &remote);
     let found = pair.peer.lookup::<Msg>("sum").await.expect("it is there");
     found.tell(Msg::Add(7)).await.expect("it is there");
     assert_eq!(found.ask(Msg::Get).await.expect("an answer"), 7);
     let other = pair.peer.lookup::<Other>("sum").await;
     assert!(
-        matches!(other, Err(FindError::OtherMessages { .. })),
+        matches!(other, Err(RemoteLookupError::TypeMismatch { .. })),
         "{other:?}"
     );
-    pair.there.node.withdraw("sum");
+    pair.remote.node.unpublish("sum");
     assert!(pair.peer.lookup::<Msg>("sum").await.is_err());
     found
         .tell(Msg::Add(7))
@@ -39,15 +39,18 @@ async fn what_is_published_is_found_by_its_name_and_type() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nodes_that_open_connections_at_once_have_one() {
-    let network = Network::default();
+async fn simultaneous_dials_result_in_one_connection() {
+    let network = MemoryNetwork::default();
     let (one, two) = (
-        side(&network, "one", "shop").await,
-        side(&network, "two", "shop").await,
+        start_node(&network, "one", "shop").await,
+        start_node(&network, "two", "shop").await,
     );
-    let (there, back) = tokio::join!(one.node.connect("two"), two.node.connect("one"));
-    let (there, back) = (there.expect("it is there"), back.expect("it is there"));
-    for (mut peer, name) in [(there, "two"), (back, "one")] {
+    let (remote, reverse_peer) = tokio::join!(one.node.connect("two"), two.node.connect("one"));
+    let (remote, reverse_peer) = (
+        remote.expect("it is there"),
+        reverse_peer.expect("it is there"),
+    );
+    for (mut peer, name) in [(remote, "two"), (reverse_peer, "one")] {
         assert_eq!((peer.name(), peer.state()), (name, PeerState::Connected));
         let changed = timeout(ms(20_000), peer.changed()).await;
         changed.expect_err("neither ends what the other has opened");
@@ -58,175 +61,188 @@ async fn nodes_that_open_connections_at_once_have_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_does_not_fit_is_refused_with_the_reason() {
-    let network = Network::default();
-    let shop = side(&network, "one", "shop").await;
-    let bank = side(&network, "two", "bank").await;
+async fn failed_connect_reports_the_reason() {
+    let network = MemoryNetwork::default();
+    let shop = start_node(&network, "one", "shop").await;
+    let bank = start_node(&network, "two", "bank").await;
     let refused = bank.node.connect("one").await.expect_err("another cluster");
     assert_eq!(
         refused.to_string(),
         r#"the node one is not for this one: one is of the cluster "bank", the other of "shop""#
     );
-    let nobody = shop
+    let missing = shop
         .node
         .connect("three")
         .await
         .expect_err("nobody is there");
     assert!(
-        matches!(nobody, ConnectError::Unreachable { .. }),
-        "{nobody}"
+        matches!(missing, ConnectError::Unreachable { .. }),
+        "{missing}"
     );
-    let itself = shop.node.connect("one").await.expect_err("it is itself");
-    assert!(itself.to_string().ends_with("it has the name of this node"));
+    let self_dial = shop.node.connect("one").await.expect_err("it is itself");
+    assert!(
+        self_dial
+            .to_string()
+            .ends_with("it has the name of this node")
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_comes_back_is_another_one() {
-    let mut pair = Pair::new().await;
-    let sum = pair
-        .reference(&sum(&pair.there.system, "sum", 1).await)
+async fn restarted_node_does_not_revive_old_refs() {
+    let mut pair = NodePair::new().await;
+    let counter = pair
+        .remote_ref(&spawn_counter(&pair.remote.system, "sum", 1).await)
         .await;
-    pair.there.system.shutdown().await.expect("it ends");
-    assert!(matches!(sum.terminated().await, StopReason::Stopped));
+    pair.remote.system.shutdown().await.expect("it ends");
+    assert!(matches!(counter.terminated().await, StopReason::Stopped));
     assert_eq!(pair.peer.changed().await, PeerState::Left);
-    pair.there = side(&pair.network, "there", "shop").await;
-    pair.peer = pair.here.node.connect("there").await.expect("it is back");
-    let again = super::sum(&pair.there.system, "sum", 1).await;
-    let again = pair.reference(&again).await;
+    pair.remote = start_node(&pair.network, "there", "shop").await;
+    pair.peer = pair.local.node.connect("there").await.expect("it is back");
+    let again = spawn_counter(&pair.remote.system, "sum", 1).await;
+    let again = pair.remote_ref(&again).await;
     assert_eq!(again.ask(Msg::Get).await.expect("an answer"), 0);
-    assert!(sum.is_stopped(), "the former one is not it");
+    assert!(counter.is_stopped(), "the former one is not it");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_is_silent_for_long_is_lost_and_can_come_back() {
-    let mut pair = Pair::new().await;
-    let sum = pair
-        .reference(&sum(&pair.there.system, "sum", 1).await)
+async fn unreachable_peer_is_lost_after_timeout_and_can_reconnect() {
+    let mut pair = NodePair::new().await;
+    let counter = pair
+        .remote_ref(&spawn_counter(&pair.remote.system, "sum", 1).await)
         .await;
-    pair.network.refuse(u32::MAX);
-    pair.network.cut();
+    pair.network.fail_next_dials(u32::MAX);
+    pair.network.reset_connections();
     assert_eq!(pair.peer.changed().await, PeerState::Disconnected);
-    let asked = sum.ask(Msg::Get).timeout(ms(60_000)).await;
+    let asked = counter.ask(Msg::Get).timeout(ms(60_000)).await;
     assert!(asked.is_err());
     assert_eq!(pair.peer.changed().await, PeerState::Lost);
-    assert!(sum.is_stopped());
-    pair.network.refuse(0);
+    assert!(counter.is_stopped());
+    pair.network.fail_next_dials(0);
     assert_eq!(pair.peer.changed().await, PeerState::Connected);
     let again: ActorRef<Msg> = pair.peer.lookup("it").await.expect("it is published still");
     assert_eq!(again.ask(Msg::Get).await.expect("an answer"), 0);
-    assert!(sum.is_stopped(), "what was lost stays so");
+    assert!(counter.is_stopped(), "what was lost stays so");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_belongs_to_its_system_and_not_to_who_has_started_it() {
-    let pair = Pair::new().await;
-    let there = sum(&pair.there.system, "sum", 1).await;
-    pair.there.node.publish("it", &there);
-    let Pair {
+async fn node_outlives_its_handle_and_leaves_with_its_system() {
+    let pair = NodePair::new().await;
+    let remote = spawn_counter(&pair.remote.system, "sum", 1).await;
+    pair.remote.node.publish("it", &remote);
+    let NodePair {
         network,
-        here,
-        there,
+        local,
+        remote,
         peer,
     } = pair;
-    drop(there.node);
-    let third = side(&network, "third", "shop").await;
+    drop(remote.node);
+    let third = start_node(&network, "third", "shop").await;
     let again = third.node.connect("there").await.expect("it is there");
     for peer in [peer, again] {
-        let sum: ActorRef<Msg> = peer.lookup("it").await.expect("it is published");
-        assert_eq!(sum.ask(Msg::Get).await.expect("an answer"), 0);
+        let counter: ActorRef<Msg> = peer.lookup("it").await.expect("it is published");
+        assert_eq!(counter.ask(Msg::Get).await.expect("an answer"), 0);
     }
-    there.system.shutdown().await.expect("it ends");
-    assert!(here.node.peers().is_empty(), "it has left");
+    remote.system.shutdown().await.expect("it ends");
+    assert!(local.node.peers().is_empty(), "it has left");
 }
 
 #[tokio::test]
-async fn a_node_that_can_be_reached_from_outside_needs_certificates() {
+async fn start_rejects_insecure_bind_invalid_name_and_bad_address() {
     let system = System::new("open");
-    let open = Node::bind("open", "0.0.0.0:0").start(&system).await;
+    let open = Node::builder("open", "0.0.0.0:0").start(&system).await;
     assert!(matches!(open, Err(NodeError::Insecure(_))), "{open:?}");
-    let unnamed = Node::bind("Open", "127.0.0.1:0").start(&system).await;
-    assert!(matches!(unnamed, Err(NodeError::Name(_))), "{unnamed:?}");
-    let node = Node::bind("open", "127.0.0.1:0").start(&system).await;
-    let node = node.expect("loopback is safe");
-    let taken = Node::bind("other", node.address().to_string());
-    let taken = taken.start(&system).await;
-    assert!(matches!(taken, Err(NodeError::Address { .. })), "{taken:?}");
-    let nowhere = "no-such-host.invalid:7401";
-    let unknown = Node::bind("other", nowhere).start(&system).await;
+    let invalid_name = Node::builder("Open", "127.0.0.1:0").start(&system).await;
     assert!(
-        matches!(unknown, Err(NodeError::Address { .. })),
-        "{unknown:?}"
+        matches!(invalid_name, Err(NodeError::InvalidName(_))),
+        "{invalid_name:?}"
     );
-    let unknown = node
-        .connect(nowhere)
+    let node = Node::builder("open", "127.0.0.1:0").start(&system).await;
+    let node = node.expect("loopback is safe");
+    let address_in_use = Node::builder("other", node.address().to_string());
+    let address_in_use = address_in_use.start(&system).await;
+    assert!(
+        matches!(address_in_use, Err(NodeError::Bind { .. })),
+        "{address_in_use:?}"
+    );
+    let invalid_address = "no-such-host.invalid:7401";
+    let unresolved = Node::builder("other", invalid_address).start(&system).await;
+    assert!(
+        matches!(unresolved, Err(NodeError::Bind { .. })),
+        "{unresolved:?}"
+    );
+    let unresolved = node
+        .connect(invalid_address)
         .await
         .expect_err("nobody has that name");
-    assert!(unknown.to_string().contains(nowhere), "{unknown}");
+    assert!(
+        unresolved.to_string().contains(invalid_address),
+        "{unresolved}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reply_to_a_node_that_is_gone_harms_nobody() {
-    let pair = Pair::new().await;
-    let sum = pair
-        .reference(&sum(&pair.there.system, "sum", 4).await)
+async fn reply_to_departed_peer_is_harmless() {
+    let pair = NodePair::new().await;
+    let counter = pair
+        .remote_ref(&spawn_counter(&pair.remote.system, "sum", 4).await)
         .await;
-    let slow = sum.ask(|reply| Msg::Slow(1_000, reply));
-    let gone = async {
+    let slow = counter.ask(|reply| Msg::Slow(1_000, reply));
+    let shutdown = async {
         tokio::time::sleep(ms(10)).await;
         // With an ask pending.
-        pair.here.system.shutdown().await.expect("it ends");
+        pair.local.system.shutdown().await.expect("it ends");
     };
-    let (slow, ()) = tokio::join!(slow, gone);
+    let (slow, ()) = tokio::join!(slow, shutdown);
     assert!(matches!(slow, Err(AskError::NodeLost)), "{slow:?}");
     tokio::time::sleep(ms(2_000)).await;
-    let third = side(&pair.network, "third", "shop").await;
+    let third = start_node(&pair.network, "third", "shop").await;
     let peer = third.node.connect("there").await.expect("it is there");
-    let sum: ActorRef<Msg> = peer.lookup("it").await.expect("it is published");
-    assert_eq!(sum.ask(Msg::Get).await.expect("an answer"), 0);
+    let counter: ActorRef<Msg> = peer.lookup("it").await.expect("it is published");
+    assert_eq!(counter.ask(Msg::Get).await.expect("an answer"), 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_is_declared_lost_is_so_at_once_and_can_come_back() {
-    let mut pair = Pair::new().await;
-    let there = sum(&pair.there.system, "sum", 4).await;
-    let distant = pair.reference(&there).await;
-    let asked = distant.ask(|reply| Msg::Slow(3_000, reply));
-    let lose = async {
+async fn mark_down_takes_effect_immediately_and_peer_can_reconnect() {
+    let mut pair = NodePair::new().await;
+    let remote = spawn_counter(&pair.remote.system, "sum", 4).await;
+    let remote_ref = pair.remote_ref(&remote).await;
+    let asked = remote_ref.ask(|reply| Msg::Slow(3_000, reply));
+    let mark_down = async {
         tokio::time::sleep(ms(100)).await;
-        let life = pair.there.node.epoch();
-        pair.here.node.declare_lost("there", life);
+        let generation = pair.remote.node.generation();
+        pair.local.node.mark_down("there", generation);
     };
-    let began = tokio::time::Instant::now();
-    let (asked, ()) = tokio::join!(asked, lose);
+    let started = tokio::time::Instant::now();
+    let (asked, ()) = tokio::join!(asked, mark_down);
     assert!(matches!(asked, Err(AskError::NodeLost)), "{asked:?}");
-    assert!(began.elapsed() < ms(200));
-    assert!(distant.tell(Msg::Add(1)).await.is_err());
+    assert!(started.elapsed() < ms(200));
+    assert!(remote_ref.tell(Msg::Add(1)).await.is_err());
 
     while pair.peer.state() != PeerState::Connected {
         pair.peer.changed().await;
     }
-    let anew = pair.peer.lookup::<Msg>("it").await.expect("it is there");
-    assert_eq!(anew.ask(Msg::Get).await.expect("an answer"), 0);
+    let fresh = pair.peer.lookup::<Msg>("it").await.expect("it is there");
+    assert_eq!(fresh.ask(Msg::Get).await.expect("an answer"), 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_sent_to_one_life_of_a_node_never_reaches_the_next() {
-    let mut pair = Pair::new().await;
-    let first = sum(&pair.there.system, "sum", 4).await;
-    let old = pair.reference(&first).await;
+async fn message_to_old_generation_never_reaches_the_new_one() {
+    let mut pair = NodePair::new().await;
+    let first = spawn_counter(&pair.remote.system, "sum", 4).await;
+    let old = pair.remote_ref(&first).await;
     assert!(!old.is_stopped());
     // It ends without a word, and another one of its name is there at once.
-    pair.network.refuse(u32::MAX);
-    pair.network.cut();
-    pair.there.system.shutdown().await.expect("it ends");
-    pair.there = side(&pair.network, "there", "shop").await;
-    let next = sum(&pair.there.system, "sum", 4).await;
-    pair.there.node.publish("it", &next);
+    pair.network.fail_next_dials(u32::MAX);
+    pair.network.reset_connections();
+    pair.remote.system.shutdown().await.expect("it ends");
+    pair.remote = start_node(&pair.network, "there", "shop").await;
+    let next = spawn_counter(&pair.remote.system, "sum", 4).await;
+    pair.remote.node.publish("it", &next);
     old.tell(Msg::Add(1)).await.expect("it waits");
-    pair.network.refuse(0);
+    pair.network.fail_next_dials(0);
     assert!(matches!(old.terminated().await, StopReason::NodeLost));
-    let told = old.tell(Msg::Add(1)).await;
-    assert!(matches!(told, Err(SendError::Stopped(_))));
+    let tell_result = old.tell(Msg::Add(1)).await;
+    assert!(matches!(tell_result, Err(SendError::Stopped(_))));
     while pair.peer.state() != PeerState::Connected {
         pair.peer.changed().await;
     }
@@ -235,30 +251,33 @@ async fn what_was_sent_to_one_life_of_a_node_never_reaches_the_next() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_actor_has_one_end_whatever_becomes_of_its_node() {
-    let pair = Pair::new().await;
-    let here = sum(&pair.here.system, "here", 4).await;
-    let [one, two] = ["one", "two"].map(|name| sum(&pair.there.system, name, 4));
+async fn watcher_is_notified_once_even_if_the_node_is_lost() {
+    let pair = NodePair::new().await;
+    let local = spawn_counter(&pair.local.system, "here", 4).await;
+    let [one, two] = ["one", "two"].map(|name| spawn_counter(&pair.remote.system, name, 4));
     let (one, two) = (one.await, two.await);
-    for there in [&one, &two] {
-        let watched = Msg::Watch(pair.reference(there).await);
-        here.tell(watched).await.expect("it is there");
+    for remote in [&one, &two] {
+        let watched = Msg::Watch(pair.remote_ref(remote).await);
+        local.tell(watched).await.expect("it is there");
     }
     tokio::time::sleep(ms(10)).await;
     one.kill();
     tokio::time::sleep(ms(10)).await;
-    assert_eq!(here.ask(Msg::Notes).await.expect("an answer"), [0]);
-    let life = pair.there.node.epoch();
-    pair.here.node.declare_lost("there", life);
+    assert_eq!(local.ask(Msg::GetRecords).await.expect("an answer"), [0]);
+    let generation = pair.remote.node.generation();
+    pair.local.node.mark_down("there", generation);
     two.kill();
     tokio::time::sleep(ms(20_000)).await;
-    assert_eq!(here.ask(Msg::Notes).await.expect("an answer"), [0, 0]);
+    assert_eq!(local.ask(Msg::GetRecords).await.expect("an answer"), [0, 0]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_life_is_later_than_the_last_one_that_is_known() {
-    let last = NodeEpoch::begin(1_000_000, 0, 7);
-    let node = Node::bind("there", "there").over(&Network::default());
-    let node = node.after(last).start(&System::new("there")).await;
-    assert!(node.expect("it starts").epoch() > last);
+async fn generation_exceeds_the_configured_previous_generation() {
+    let previous = NodeGeneration::new(1_000_000, 0, 7);
+    let node = Node::builder("there", "there").with_network(&MemoryNetwork::default());
+    let node = node
+        .previous_generation(previous)
+        .start(&System::new("there"))
+        .await;
+    assert!(node.expect("it starts").generation() > previous);
 }

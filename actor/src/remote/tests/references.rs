@@ -2,190 +2,234 @@
 
 use super::*;
 use crate::StopReason;
-use crate::remote::messages::scope::Scope;
+use crate::remote::messages::scope::CodecScope;
 
 #[tokio::test(start_paused = true)]
-async fn references_travel_and_are_local_again_at_home() {
-    let pair = Pair::new().await;
-    let here = sum(&pair.here.system, "here", 4).await;
-    here.tell(Msg::Add(7)).await.expect("it is there");
-    let there = sum(&pair.there.system, "there", 4).await;
-    let distant = pair.reference(&there).await;
+async fn ref_sent_back_to_its_node_becomes_local() {
+    let pair = NodePair::new().await;
+    let local = spawn_counter(&pair.local.system, "here", 4).await;
+    local.tell(Msg::Add(7)).await.expect("it is there");
+    let remote = spawn_counter(&pair.remote.system, "there", 4).await;
+    let remote_ref = pair.remote_ref(&remote).await;
     // The reply goes there and comes back with the message for the one that is here.
-    let answer = distant.ask(|reply| Msg::PassOn(here.clone(), reply)).await;
-    assert_eq!(answer.expect("an answer"), 7);
-    assert_eq!(distant.ask(Msg::Who).await.expect("an answer"), distant);
-    let other = pair.reference(&there).await;
-    assert_eq!(other, distant, "one that is sent twice is one");
-    let home = pair
+    let response = remote_ref
+        .ask(|reply| Msg::Delegate(local.clone(), reply))
+        .await;
+    assert_eq!(response.expect("an answer"), 7);
+    assert_eq!(
+        remote_ref.ask(Msg::GetSelf).await.expect("an answer"),
+        remote_ref
+    );
+    let other = pair.remote_ref(&remote).await;
+    assert_eq!(other, remote_ref, "one that is sent twice is one");
+    let wire_ref = pair
         .peer
         .main
-        .line
-        .write(&distant)
+        .association
+        .encode_ref(&remote_ref)
         .expect("it can be written");
-    assert_eq!(pair.back().main.line.read::<Msg>(home), Ok(there));
+    assert_eq!(
+        pair.reverse_peer()
+            .main
+            .association
+            .decode_ref::<Msg>(wire_ref),
+        Ok(remote)
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_end_of_an_actor_is_told_to_its_watchers_and_senders() {
-    let pair = Pair::new().await;
-    let there = sum(&pair.there.system, "sum", 4).await;
-    let distant = pair.reference(&there).await;
-    distant.tell(Msg::Add(1)).await.expect("it is there");
-    assert!(!distant.is_stopped());
-    there.stop();
-    assert!(matches!(distant.terminated().await, StopReason::Stopped));
-    let told = distant.tell(Msg::Add(1)).await;
-    assert!(matches!(told, Err(SendError::Stopped(Msg::Add(1)))));
+async fn remote_termination_reaches_watchers_and_senders() {
+    let pair = NodePair::new().await;
+    let remote = spawn_counter(&pair.remote.system, "sum", 4).await;
+    let remote_ref = pair.remote_ref(&remote).await;
+    remote_ref.tell(Msg::Add(1)).await.expect("it is there");
+    assert!(!remote_ref.is_stopped());
+    remote.stop();
+    assert!(matches!(remote_ref.terminated().await, StopReason::Stopped));
+    let tell_result = remote_ref.tell(Msg::Add(1)).await;
+    assert!(matches!(tell_result, Err(SendError::Stopped(Msg::Add(1)))));
     // Also of one whose end was told before anybody there knew of it.
-    let written = pair
-        .back()
+    let wire_ref = pair
+        .reverse_peer()
         .main
-        .line
-        .write(&there)
+        .association
+        .encode_ref(&remote)
         .expect("it can be written");
     tokio::time::sleep(ms(10)).await;
-    let late: ActorRef<Msg> = pair.peer.main.line.read(written).expect("it was lent");
+    let late: ActorRef<Msg> = pair
+        .peer
+        .main
+        .association
+        .decode_ref(wire_ref)
+        .expect("it was lent");
     assert!(matches!(late.terminated().await, StopReason::Stopped));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reference_that_was_never_given_leads_nowhere() {
-    let pair = Pair::new().await;
-    let there = sum(&pair.there.system, "sum", 4).await;
-    let distant = pair.reference(&there).await;
-    let written = pair
+async fn forged_export_id_resolves_to_a_dead_ref() {
+    let pair = NodePair::new().await;
+    let remote = spawn_counter(&pair.remote.system, "sum", 4).await;
+    let remote_ref = pair.remote_ref(&remote).await;
+    let wire_ref = pair
         .peer
         .main
-        .line
-        .write(&distant)
+        .association
+        .encode_ref(&remote_ref)
         .expect("it can be written");
-    let crate::remote::messages::references::Written::Yours(mut handle) = written else {
-        panic!("it is an actor of the other side: {written:?}");
+    let crate::remote::messages::references::WireRef::ReceiverHosted(mut export_id) = wire_ref
+    else {
+        panic!("it is an actor of the other side: {wire_ref:?}");
     };
-    handle.key ^= 1;
-    let guessed = crate::remote::messages::references::Written::Yours(handle);
-    let guessed = pair.back().main.line.read::<Msg>(guessed);
+    export_id.key ^= 1;
+    let guessed = crate::remote::messages::references::WireRef::ReceiverHosted(export_id);
+    let guessed = pair
+        .reverse_peer()
+        .main
+        .association
+        .decode_ref::<Msg>(guessed);
     let guessed = guessed.expect("as one whose actor has ended");
-    assert_ne!(guessed, there);
+    assert_ne!(guessed, remote);
     guessed.kill();
-    let told = guessed.tell(Msg::Add(1)).await;
-    assert!(matches!(told, Err(SendError::Stopped(_))));
-    assert_eq!(distant.ask(Msg::Get).await.expect("an answer"), 0);
+    let tell_result = guessed.tell(Msg::Add(1)).await;
+    assert!(matches!(tell_result, Err(SendError::Stopped(_))));
+    assert_eq!(remote_ref.ask(Msg::Get).await.expect("an answer"), 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reference_is_written_into_messages_and_nowhere_else() {
-    let pair = Pair::new().await;
-    let sum = sum(&pair.there.system, "sum", 4).await;
-    let why = "a reference or a reply can only be written into a message to another node";
-    for sum in [&pair.reference(&sum).await, &sum] {
-        let error = serde_json::to_string(sum).expect_err("there is no message around it");
-        assert_eq!(error.to_string(), why);
+async fn refs_and_replies_cannot_be_serialized_outside_a_message() {
+    let pair = NodePair::new().await;
+    let counter = spawn_counter(&pair.remote.system, "sum", 4).await;
+    let expected = "a reference or a reply can only be written into a message to another node";
+    for counter in [&pair.remote_ref(&counter).await, &counter] {
+        let error = serde_json::to_string(counter).expect_err("there is no message around it");
+        assert_eq!(error.to_string(), expected);
     }
-    let reply = Reply::<u64>::to_nobody();
+    let reply = Reply::<u64>::detached();
     let error = serde_json::to_string(&reply).expect_err("there is no message around it");
-    assert_eq!(error.to_string(), why);
+    assert_eq!(error.to_string(), expected);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reply_knows_when_the_node_of_its_asker_is_gone() {
-    let pair = Pair::new().await;
-    let there = sum(&pair.there.system, "sum", 4).await;
-    let distant = pair.reference(&there).await;
-    let [first, second] = [(); 2].map(|()| distant.ask(Msg::Call));
+async fn reply_is_closed_when_the_asking_node_is_lost() {
+    let pair = NodePair::new().await;
+    let remote = spawn_counter(&pair.remote.system, "sum", 4).await;
+    let remote_ref = pair.remote_ref(&remote).await;
+    let [first, second] = [(); 2].map(|()| remote_ref.ask(Msg::Callback));
     let (first, second) = (first.await.expect("one"), second.await.expect("another"));
     let second = second.adapt(|text: String| text.len() as u64);
-    assert!(first.is_wanted() && second.is_wanted());
-    let life = pair.there.node.epoch();
-    pair.here.node.declare_lost("there", life);
+    assert!(first.is_awaited() && second.is_awaited());
+    let generation = pair.remote.node.generation();
+    pair.local.node.mark_down("there", generation);
     tokio::time::sleep(ms(10)).await;
-    assert!(!first.is_wanted() && !second.is_wanted());
+    assert!(!first.is_awaited() && !second.is_awaited());
     assert_eq!(first.try_send(7), Err(7));
     assert_eq!(second.try_send("text".to_owned()), Err("text".to_owned()));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reply_in_an_answer_reaches_who_waits_for_it() {
-    let pair = Pair::new().await;
-    let sum = pair
-        .reference(&sum(&pair.there.system, "sum", 4).await)
+async fn reply_nested_in_a_response_reaches_its_asker() {
+    let pair = NodePair::new().await;
+    let counter = pair
+        .remote_ref(&spawn_counter(&pair.remote.system, "sum", 4).await)
         .await;
-    let back = sum.ask(Msg::Call).await.expect("an answer");
-    back.send(7);
+    let callback = counter.ask(Msg::Callback).await.expect("an answer");
+    callback.send(7);
     tokio::time::sleep(ms(10)).await;
-    assert_eq!(sum.ask(Msg::Get).await.expect("an answer"), 7);
+    assert_eq!(counter.ask(Msg::Get).await.expect("an answer"), 7);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_panic_over_a_message_harms_nobody_else() {
-    let pair = Pair::new().await;
-    let sum = pair
-        .reference(&sum(&pair.there.system, "sum", 4).await)
+async fn serde_panic_affects_only_its_own_message() {
+    let pair = NodePair::new().await;
+    let counter = pair
+        .remote_ref(&spawn_counter(&pair.remote.system, "sum", 4).await)
         .await;
     for _ in 0..100 {
-        let told = sum.tell(Msg::Mischief(Mischief(true))).await;
-        assert!(matches!(told, Err(SendError::Policy(_))));
-        let told = sum.tell(Msg::Mischief(Mischief(false))).await;
-        told.expect("it can be written");
+        let tell_result = counter.tell(Msg::PanicOnSerde(PanicOnSerde(true))).await;
+        assert!(matches!(tell_result, Err(SendError::Unprocessable(_))));
+        let tell_result = counter.tell(Msg::PanicOnSerde(PanicOnSerde(false))).await;
+        tell_result.expect("it can be written");
     }
-    sum.tell(Msg::Add(1)).await.expect("there is room");
-    assert_eq!(sum.ask(Msg::Get).await.expect("an answer"), 1);
-    assert_eq!(Pair::lost(&pair.there), 100);
+    counter.tell(Msg::Add(1)).await.expect("there is room");
+    assert_eq!(counter.ask(Msg::Get).await.expect("an answer"), 1);
+    assert_eq!(NodePair::lost_count(&pair.remote), 100);
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_actor_that_no_other_node_knows_any_more_is_given_back() {
-    let pair = Pair::new().await;
-    let here = sum(&pair.here.system, "here", 4).await;
-    let local = sum(&pair.there.system, "there", 4).await;
-    let there = pair.reference(&local).await;
+async fn export_is_released_when_peer_drops_its_last_ref() {
+    let pair = NodePair::new().await;
+    let local = spawn_counter(&pair.local.system, "here", 4).await;
+    let target = spawn_counter(&pair.remote.system, "there", 4).await;
+    let remote = pair.remote_ref(&target).await;
     for round in 0..100 {
         // It goes there with the message, and may come back with another one.
-        let answer = there.ask(|reply| Msg::PassOn(here.clone(), reply)).await;
-        assert_eq!(answer.expect("an answer"), 0);
+        let response = remote
+            .ask(|reply| Msg::Delegate(local.clone(), reply))
+            .await;
+        assert_eq!(response.expect("an answer"), 0);
         if round % 3 == 0 {
-            let who = there.ask(Msg::Who).await.expect("an answer");
-            there
-                .tell(Msg::PassOn(who, Reply::to_nobody()))
+            let self_ref = remote.ask(Msg::GetSelf).await.expect("an answer");
+            remote
+                .tell(Msg::Delegate(self_ref, Reply::detached()))
                 .await
                 .expect("room");
         }
     }
     // Who has handled what is looked at now and then.
     tokio::time::sleep(ms(4_000)).await;
-    assert_eq!(pair.peer.main.line.lends(), 1, "but for the directory");
-    assert_eq!(pair.back().main.line.lends(), 2, "one is in use here");
-    drop(there);
+    assert_eq!(
+        pair.peer.main.association.export_count(),
+        1,
+        "but for the directory"
+    );
+    assert_eq!(
+        pair.reverse_peer().main.association.export_count(),
+        2,
+        "one is in use here"
+    );
+    drop(remote);
     tokio::time::sleep(ms(4_000)).await;
-    assert_eq!(pair.back().main.line.lends(), 1);
+    assert_eq!(pair.reverse_peer().main.association.export_count(), 1);
     let again: ActorRef<Msg> = pair.peer.lookup("it").await.expect("it is published");
     assert_eq!(again.ask(Msg::Get).await.expect("an answer"), 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reference_that_comes_again_goes_on_where_the_last_one_was() {
-    let pair = Pair::new().await;
-    let here = sum(&pair.here.system, "here", 64).await;
-    let (line, back) = (&pair.peer.main.line, &pair.back().main.line);
-    let write = || line.write(&here).expect("there is room");
-    let mut distant = back.read::<Msg>(write()).expect("it was lent");
+async fn reimported_ref_keeps_its_flow_control_state() {
+    let pair = NodePair::new().await;
+    let local = spawn_counter(&pair.local.system, "here", 64).await;
+    let (association, reverse_association) = (
+        &pair.peer.main.association,
+        &pair.reverse_peer().main.association,
+    );
+    let export = || association.encode_ref(&local).expect("there is room");
+    let mut remote_ref = reverse_association
+        .decode_ref::<Msg>(export())
+        .expect("it was lent");
     for _ in 0..5 {
         // Its places have become many by then.
         for _ in 0..3_000 {
-            let told = distant.tell(Msg::Add(1)).timeout(ms(100)).await;
-            told.expect("there is room");
+            let tell_result = remote_ref.tell(Msg::Add(1)).timeout(ms(100)).await;
+            tell_result.expect("there is room");
         }
         // Another one is on its way when the last one is dropped.
-        let next = write();
-        drop(distant);
+        let next = export();
+        drop(remote_ref);
         tokio::time::sleep(ms(10)).await;
-        distant = back.read(next).expect("it is lent still");
+        remote_ref = reverse_association
+            .decode_ref(next)
+            .expect("it is lent still");
     }
-    assert_eq!(distant.ask(Msg::Get).await.expect("an answer"), 15_000);
-    drop(distant);
+    assert_eq!(remote_ref.ask(Msg::Get).await.expect("an answer"), 15_000);
+    drop(remote_ref);
     tokio::time::sleep(ms(10)).await;
-    assert_eq!((line.lends(), back.met.lock().len()), (1, 0));
+    assert_eq!(
+        (
+            association.export_count(),
+            reverse_association.imports.lock().len()
+        ),
+        (1, 0)
+    );
 }
 
 /// Messages that are called the same as others, and have other content.
@@ -243,74 +287,79 @@ async fn sink<M: Send + 'static>(system: &System) -> ActorRef<M> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reference_to_an_actor_of_changed_messages_is_refused() {
-    let pair = Pair::new().await;
-    let outer = sink::<Outer>(&pair.there.system).await;
-    pair.there.node.publish("outer", &outer);
+async fn ref_with_mismatched_message_type_is_refused() {
+    let pair = NodePair::new().await;
+    let outer = sink::<Outer>(&pair.remote.system).await;
+    pair.remote.node.publish("outer", &outer);
     // Only the names of the inner message types differ.
     let changed: ActorRef<changed::Outer> = pair.peer.lookup("outer").await.expect("it is there");
     let same: ActorRef<Outer> = pair.peer.lookup("outer").await.expect("it is there");
-    let inner = sink::<changed::Inner>(&pair.here.system).await;
+    let inner = sink::<changed::Inner>(&pair.local.system).await;
     changed
         .tell(changed::Outer(inner))
         .await
         .expect("there is room");
-    let inner = sink::<Inner>(&pair.here.system).await;
+    let inner = sink::<Inner>(&pair.local.system).await;
     same.tell(Outer(inner)).await.expect("there is room");
     tokio::time::sleep(ms(100)).await;
-    assert_eq!(Pair::lost(&pair.there), 1);
-    assert_eq!(pair.peer.main.line.lends(), 1, "both are given back");
+    assert_eq!(NodePair::lost_count(&pair.remote), 1);
+    assert_eq!(
+        pair.peer.main.association.export_count(),
+        1,
+        "both are given back"
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_of_several_nodes_learns_of_the_end_of_an_actor() {
-    let pair = Pair::new().await;
-    let there = sum(&pair.there.system, "sum", 4).await;
-    let near = pair.reference(&there).await;
-    let third = side(&pair.network, "third", "shop").await;
+async fn termination_is_reported_to_every_peer() {
+    let pair = NodePair::new().await;
+    let remote = spawn_counter(&pair.remote.system, "sum", 4).await;
+    let near = pair.remote_ref(&remote).await;
+    let third = start_node(&pair.network, "third", "shop").await;
     let peer = third.node.connect("there").await.expect("it is there");
     let far: ActorRef<Msg> = peer.lookup("it").await.expect("it is published");
-    there.stop();
-    for sum in [near, far] {
-        assert!(matches!(sum.terminated().await, StopReason::Stopped));
+    remote.stop();
+    for counter in [near, far] {
+        assert!(matches!(counter.terminated().await, StopReason::Stopped));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_end_of_an_actor_is_told_after_all_that_it_said() {
-    let pair = Pair::new().await;
+async fn termination_signal_follows_all_messages_from_the_actor() {
+    let pair = NodePair::new().await;
     for (round, capacity) in [1, 4, 1_000].into_iter().enumerate() {
-        let here = sum(&pair.here.system, &format!("here-{round}"), capacity).await;
-        let talker = sum(&pair.there.system, &format!("there-{round}"), 4).await;
-        let talker = pair.reference(&talker).await;
-        here.tell(Msg::Watch(talker.clone()))
+        let local = spawn_counter(&pair.local.system, &format!("here-{round}"), capacity).await;
+        let sender = spawn_counter(&pair.remote.system, &format!("there-{round}"), 4).await;
+        let sender = pair.remote_ref(&sender).await;
+        local
+            .tell(Msg::Watch(sender.clone()))
             .await
             .expect("it is there");
-        let talk = Msg::Talk(here.clone(), 20);
-        talker.tell(talk).await.expect("it is there");
-        let reason = talker.terminated().await;
+        let send_and_stop = Msg::SendAndStop(local.clone(), 20);
+        sender.tell(send_and_stop).await.expect("it is there");
+        let reason = sender.terminated().await;
         assert!(matches!(reason, StopReason::Finished), "{reason:?}");
         tokio::time::sleep(ms(1_000)).await;
-        let notes = here.ask(Msg::Notes).await.expect("an answer");
+        let notes = local.ask(Msg::GetRecords).await.expect("an answer");
         assert!(notes.iter().copied().eq((1..=20).chain([0])), "{notes:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reference_goes_on_to_a_third_node() {
-    let pair = Pair::new().await;
-    let there = pair
-        .reference(&sum(&pair.there.system, "there", 4).await)
+async fn ref_can_be_forwarded_to_a_third_node() {
+    let pair = NodePair::new().await;
+    let remote = pair
+        .remote_ref(&spawn_counter(&pair.remote.system, "there", 4).await)
         .await;
-    let third = side(&pair.network, "third", "shop").await;
-    let far = sum(&third.system, "far", 4).await;
+    let third = start_node(&pair.network, "third", "shop").await;
+    let far = spawn_counter(&third.system, "far", 4).await;
     far.tell(Msg::Add(7)).await.expect("it is there");
     third.node.publish("far", &far);
-    let peer = pair.here.node.connect("third").await.expect("it is there");
+    let peer = pair.local.node.connect("third").await.expect("it is there");
     let far: ActorRef<Msg> = peer.lookup("far").await.expect("it is published");
     // These two nodes know nothing of each other: all goes over the one between them.
-    let answer = there.ask(|reply| Msg::PassOn(far.clone(), reply)).await;
-    assert_eq!(answer.expect("an answer"), 7);
+    let response = remote.ask(|reply| Msg::Delegate(far.clone(), reply)).await;
+    assert_eq!(response.expect("an answer"), 7);
 }
 
 #[tokio::test(start_paused = true)]
@@ -326,12 +375,13 @@ async fn reading_a_flattened_enum_does_not_export_its_references() {
         Subscribe { subscriber: ActorRef<Msg> },
     }
 
-    let pair = Pair::new().await;
-    let subscriber = sum(&pair.here.system, "subscriber", 4).await;
+    let pair = NodePair::new().await;
+    let subscriber = spawn_counter(&pair.local.system, "subscriber", 4).await;
     let operation = Operation::Subscribe { subscriber };
-    let (body, _) = Scope::new(&pair.peer.main.line).write(&Request { operation });
+    let (body, _) = CodecScope::new(&pair.peer.main.association).encode(&Request { operation });
     let body = body.expect("the request encodes");
-    let (request, scope) = Scope::new(&pair.back().main.line).read::<Request>(&body);
+    let (request, scope) =
+        CodecScope::new(&pair.reverse_peer().main.association).decode::<Request>(&body);
     request.expect("the request decodes");
-    assert_eq!(scope.unread, []);
+    assert_eq!(scope.skipped, []);
 }

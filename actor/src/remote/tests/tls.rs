@@ -7,28 +7,28 @@ use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
 use super::*;
-use crate::remote::transport::Authority;
-use crate::remote::{Identity, NodeError};
+use crate::remote::transport::TestCa;
+use crate::remote::{NodeError, TlsIdentity};
 
-fn authority() -> Authority {
-    Authority::new().expect("there is randomness")
+fn new_ca() -> TestCa {
+    TestCa::new().expect("there is randomness")
 }
 
-fn identity(authority: &Authority, name: &str, until: i32) -> Identity {
-    let issued = authority.issue_until(name, until);
+fn identity(ca: &TestCa, name: &str, expiry_year: i32) -> TlsIdentity {
+    let issued = ca.issue_until(name, expiry_year);
     issued.expect("a name").identity()
 }
 
 /// Starts with a valid certificate and then switches to `identity`, which may be invalid.
-async fn node(name: &str, identity: Identity) -> Side {
-    let spare = self::identity(&authority(), name, 4000);
-    spare.renew(&identity);
-    identity.renew(&self::identity(&authority(), name, 4000));
+async fn start_tls_node(name: &str, identity: TlsIdentity) -> TestNode {
+    let saved = self::identity(&new_ca(), name, 4000);
+    saved.rotate(&identity);
+    identity.rotate(&self::identity(&new_ca(), name, 4000));
     let system = System::new(name);
-    let node = Node::bind(name, "127.0.0.1:0").tls(identity.clone());
+    let node = Node::builder(name, "127.0.0.1:0").tls(identity.clone());
     let node = node.start(&system).await.expect("it starts");
-    identity.renew(&spare);
-    Side { system, node }
+    identity.rotate(&saved);
+    TestNode { system, node }
 }
 
 #[tokio::test]
@@ -68,8 +68,8 @@ async fn own_certificate_is_validated_at_start() {
             _ => {}
         }
         let chain = params.signed_by(&key, &issuer).unwrap().pem() + &intermediate;
-        let identity = Identity::from_pem(chain, key.serialize_pem(), root.pem()).unwrap();
-        let node = Node::bind("here", "127.0.0.1:0").tls(identity);
+        let identity = TlsIdentity::from_pem(chain, key.serialize_pem(), root.pem()).unwrap();
+        let node = Node::builder("here", "127.0.0.1:0").tls(identity);
         match (node.start(&System::new("here")).await, cause) {
             (Ok(_), None) => {}
             (Err(NodeError::Certificate { error, .. }), Some(cause)) => {
@@ -81,77 +81,77 @@ async fn own_certificate_is_validated_at_start() {
 }
 
 #[tokio::test]
-async fn nodes_of_one_authority_talk_over_tls() {
-    let authority = authority();
-    let here = node("here", identity(&authority, "here", 4000)).await;
-    let there = node("there", identity(&authority, "there", 4000)).await;
-    let local = sum(&there.system, "sum", 64).await;
-    there.node.publish("sum", &local);
-    let peer = here.node.connect(there.node.address().to_string()).await;
-    let sum: ActorRef<Msg> = peer.expect("they fit").lookup("sum").await.expect("a sum");
+async fn nodes_with_the_same_ca_communicate_over_tls() {
+    let ca = new_ca();
+    let local = start_tls_node("here", identity(&ca, "here", 4000)).await;
+    let remote = start_tls_node("there", identity(&ca, "there", 4000)).await;
+    let target = spawn_counter(&remote.system, "sum", 64).await;
+    remote.node.publish("sum", &target);
+    let peer = local.node.connect(remote.node.address().to_string()).await;
+    let counter: ActorRef<Msg> = peer.expect("they fit").lookup("sum").await.expect("a sum");
     for number in 1..=1_000 {
-        sum.tell(Msg::Add(number)).await.expect("it is there");
+        counter.tell(Msg::Add(number)).await.expect("it is there");
     }
-    assert_eq!(sum.ask(Msg::Get).await.expect("an answer"), 500_500);
+    assert_eq!(counter.ask(Msg::Get).await.expect("an answer"), 500_500);
 }
 
 #[tokio::test]
-async fn who_is_not_whom_it_says_is_refused_by_both_sides() {
-    let (authority, other) = (authority(), authority());
-    let here = node("here", identity(&authority, "here", 4000)).await;
-    let address = here.node.address().to_string();
+async fn invalid_certificate_is_refused_in_both_directions() {
+    let (ca, other_ca) = (new_ca(), new_ca());
+    let local = start_tls_node("here", identity(&ca, "here", 4000)).await;
+    let address = local.node.address().to_string();
     for (name, identity) in [
-        ("thief", identity(&authority, "there", 4000)),
-        ("there", identity(&authority, "there", 2000)),
-        ("there", identity(&other, "there", 4000)),
+        ("thief", identity(&ca, "there", 4000)),
+        ("there", identity(&ca, "there", 2000)),
+        ("there", identity(&other_ca, "there", 4000)),
     ] {
-        let there = node(name, identity).await;
-        let error = there.node.connect(address.clone()).await;
+        let remote = start_tls_node(name, identity).await;
+        let error = remote.node.connect(address.clone()).await;
         let error = error.expect_err("it is not let in").to_string();
         assert!(error.to_lowercase().contains("certificate"), "{error}");
-        let error = here.node.connect(there.node.address().to_string()).await;
+        let error = local.node.connect(remote.node.address().to_string()).await;
         let error = error.expect_err("it is not called").to_string();
         assert!(error.to_lowercase().contains("certificate"), "{error}");
-        assert!(here.node.peers().is_empty());
+        assert!(local.node.peers().is_empty());
     }
 }
 
 #[tokio::test]
-async fn an_authority_is_replaced_while_nodes_run() {
-    let (old, new) = (authority(), authority());
-    let issue = |authority: &Authority, name: &str| authority.issue(name).expect("a name");
-    let [one, two] = [&old, &new].map(|it| issue(it, "node").authority);
-    let both = format!("{one}{two}");
-    let knows_both = |authority: &Authority, name: &str| {
-        let issued = issue(authority, name);
-        let identity = Identity::from_pem(issued.certificate, issued.key, both.clone());
+async fn ca_can_be_rotated_while_nodes_run() {
+    let (old, new) = (new_ca(), new_ca());
+    let issue = |ca: &TestCa, name: &str| ca.issue(name).expect("a name");
+    let [old_pem, new_pem] = [&old, &new].map(|ca| issue(ca, "node").ca_certificate);
+    let both = format!("{old_pem}{new_pem}");
+    let trusting_both = |ca: &TestCa, name: &str| {
+        let issued = issue(ca, name);
+        let identity = TlsIdentity::from_pem(issued.certificate, issued.key, both.clone());
         identity.expect("both are certificates")
     };
     // As `Identity::renew` says it, one node after the other.
-    let steps: [&dyn Fn(&str) -> Identity; 3] = [
-        &|name| knows_both(&old, name),
-        &|name| knows_both(&new, name),
+    let steps: [&dyn Fn(&str) -> TlsIdentity; 3] = [
+        &|name| trusting_both(&old, name),
+        &|name| trusting_both(&new, name),
         &|name| issue(&new, name).identity(),
     ];
     let names = ["here", "there"];
-    let own = names.map(|name| issue(&old, name).identity());
-    let here = node("here", own[0].clone()).await;
+    let identities = names.map(|name| issue(&old, name).identity());
+    let local = start_tls_node("here", identities[0].clone()).await;
     for step in steps {
-        for (name, renewed) in names.iter().zip(&own) {
-            renewed.renew(&step(name));
-            let there = node("there", own[1].clone()).await;
-            let connected = there.node.connect(here.node.address()).await;
+        for (name, rotated) in names.iter().zip(&identities) {
+            rotated.rotate(&step(name));
+            let remote = start_tls_node("there", identities[1].clone()).await;
+            let connected = remote.node.connect(local.node.address()).await;
             connected.expect("they know each other");
-            there.system.shutdown().await.expect("it ends");
+            remote.system.shutdown().await.expect("it ends");
         }
     }
-    let late = node("late", issue(&old, "late").identity()).await;
-    let refused = late.node.connect(here.node.address()).await;
+    let late = start_tls_node("late", issue(&old, "late").identity()).await;
+    let refused = late.node.connect(local.node.address()).await;
     refused.expect_err("nobody knows that authority any more");
 }
 
 /// How many files this process may have open.
-fn open_files() -> usize {
+fn max_open_files() -> usize {
     let limits = std::fs::read_to_string("/proc/self/limits").unwrap_or_default();
     let line = limits
         .lines()
@@ -161,50 +161,50 @@ fn open_files() -> usize {
 }
 
 #[tokio::test]
-async fn ten_thousand_connections_that_say_nothing_keep_nobody_out() {
-    let authority = authority();
-    let there = node("there", identity(&authority, "there", 4000)).await;
-    let address = there.node.address();
+async fn flood_of_silent_connections_does_not_block_peers() {
+    let ca = new_ca();
+    let remote = start_tls_node("there", identity(&ca, "there", 4000)).await;
+    let address = remote.node.address();
     // All at once, where this process may have so many.
-    let most = open_files().saturating_sub(1_000).max(500);
+    let max_open = max_open_files().saturating_sub(1_000).max(500);
     let mut silent = std::collections::VecDeque::new();
     for number in 0..10_000 {
         silent.push_back(TcpStream::connect(address).await.expect("it listens"));
-        if silent.len() > most {
+        if silent.len() > max_open {
             silent.pop_front();
         }
-        if number == 600 && most > 600 {
+        if number == 600 && max_open > 600 {
             // Who says nothing gives way to others long before its time is over.
             let mut first = silent.pop_front().expect("it is there");
-            let ended = timeout(ms(2_000), first.read(&mut [0])).await;
-            assert!(!matches!(ended.expect("at once"), Ok(1)));
+            let closed = timeout(ms(2_000), first.read(&mut [0])).await;
+            assert!(!matches!(closed.expect("at once"), Ok(1)));
         }
         if number % 2_000 == 1_999 {
             let name = format!("here-{number}");
-            let here = node(&name, identity(&authority, &name, 4000)).await;
-            let connected = timeout(ms(4_000), here.node.connect(address.to_string())).await;
+            let local = start_tls_node(&name, identity(&ca, &name, 4000)).await;
+            let connected = timeout(ms(4_000), local.node.connect(address.to_string())).await;
             connected.expect("at once").expect("it is known");
         }
     }
-    assert_eq!(there.node.peers().len(), 5);
+    assert_eq!(remote.node.peers().len(), 5);
 }
 
 #[tokio::test]
-async fn a_certificate_is_renewed_while_its_node_runs() {
-    let authority = authority();
+async fn certificate_can_be_rotated_while_the_node_runs() {
+    let ca = new_ca();
     let (expired, valid) = (2000, 4000);
     // That of who calls, and that of who is called.
     for years in [(expired, valid), (valid, expired)] {
-        let own = identity(&authority, "here", years.0);
-        let other = identity(&authority, "there", years.1);
-        let here = node("here", own.clone()).await;
-        let there = node("there", other.clone()).await;
-        let address = there.node.address().to_string();
-        let refused = here.node.connect(address.clone()).await;
+        let local_identity = identity(&ca, "here", years.0);
+        let remote_identity = identity(&ca, "there", years.1);
+        let local = start_tls_node("here", local_identity.clone()).await;
+        let remote = start_tls_node("there", remote_identity.clone()).await;
+        let address = remote.node.address().to_string();
+        let refused = local.node.connect(address.clone()).await;
         refused.expect_err("one is out of date");
-        own.renew(&identity(&authority, "here", valid));
-        other.renew(&identity(&authority, "there", valid));
-        let connected = here.node.connect(address).await;
+        local_identity.rotate(&identity(&ca, "here", valid));
+        remote_identity.rotate(&identity(&ca, "there", valid));
+        let connected = local.node.connect(address).await;
         connected.expect("none is any more");
     }
 }
@@ -214,12 +214,12 @@ async fn own_address() -> Option<IpAddr> {
     let socket = UdpSocket::bind("0.0.0.0:0").await.ok()?;
     // Nothing is sent: the system only looks for the way there.
     socket.connect("192.0.2.1:9").await.ok()?;
-    let own = socket.local_addr().ok()?.ip();
-    Some(own).filter(|it| !it.is_loopback())
+    let ip = socket.local_addr().ok()?.ip();
+    Some(ip).filter(|ip| !ip.is_loopback())
 }
 
 async fn start_plaintext(name: &str, address: &str, is_insecure: bool) -> Result<Node, NodeError> {
-    let node = Node::bind(name, address);
+    let node = Node::builder(name, address);
     let node = if is_insecure { node.insecure() } else { node };
     node.start(&System::new(name)).await
 }
@@ -239,19 +239,19 @@ async fn listening_beyond_loopback_without_tls_requires_opt_in() {
 #[tokio::test]
 #[ignore = "requires a network interface with a default route"]
 async fn connecting_beyond_loopback_without_tls_requires_opt_in() {
-    let there = start_plaintext("there", "0.0.0.0:0", true)
+    let remote = start_plaintext("there", "0.0.0.0:0", true)
         .await
         .expect("the node starts");
-    let own = own_address().await.expect("the host has a default route");
-    let address = format!("{own}:{}", there.address().port());
-    let here = start_plaintext("here", "127.0.0.1:0", false)
+    let ip = own_address().await.expect("the host has a default route");
+    let address = format!("{ip}:{}", remote.address().port());
+    let local = start_plaintext("here", "127.0.0.1:0", false)
         .await
         .expect("it starts");
-    let refused = here.connect(address.clone()).await;
+    let refused = local.connect(address.clone()).await;
     let refused = refused.expect_err("it is another machine").to_string();
     assert!(refused.contains("say `insecure`"), "{refused}");
-    let here = start_plaintext("other", "127.0.0.1:0", true)
+    let local = start_plaintext("other", "127.0.0.1:0", true)
         .await
         .expect("it starts");
-    here.connect(address).await.expect("it is wanted");
+    local.connect(address).await.expect("it is wanted");
 }

@@ -8,104 +8,104 @@ use tokio::sync::mpsc::unbounded_channel;
 use super::references::Sink;
 use super::*;
 use crate::StopReason;
-use crate::remote::line::{Line, Terms};
-use crate::remote::link::connection::Track;
-use crate::remote::messages::answer::{Answer, End};
+use crate::remote::association::{Association, AssociationConfig};
+use crate::remote::link::connection::Channel;
 use crate::remote::messages::golden::compare;
-use crate::remote::messages::references::Written;
-use crate::remote::messages::scope::Scope;
-use crate::remote::messages::typed::{Kind, fingerprint};
-use crate::remote::node::directory::{NotFound, Question};
-use crate::remote::node::spawning::{NotSpawned, Trusted};
-use crate::remote::node::{Said, Sender};
-use crate::remote::wire::Handle;
-use crate::remote::{FindError, Versions};
+use crate::remote::messages::references::WireRef;
+use crate::remote::messages::remote_message::{TypeName, fingerprint};
+use crate::remote::messages::reply::{WireReply, WireStopReason};
+use crate::remote::messages::scope::CodecScope;
+use crate::remote::node::directory::{DirectoryMsg, LookupFailure};
+use crate::remote::node::spawn::{SpawnFailure, Trusted};
+use crate::remote::node::{SenderName, SharingMsg};
+use crate::remote::wire::ExportId;
+use crate::remote::{RemoteLookupError, Versions};
 use crate::testkit::Golden;
 
 /// The messages of the last release.
 #[derive(Serialize, Deserialize)]
-enum Old {
+enum V1 {
     Add(u32, Reply<u32>),
 }
 
-impl RemoteMessage for Old {
+impl RemoteMessage for V1 {
     const NAME: &'static str = "test/tally@1";
 }
 
 #[derive(Serialize, Deserialize)]
-enum New {
+enum V2 {
     Add(u64, Reply<u64>),
     Fail(Reply<u64>),
 }
 
-impl RemoteMessage for New {
+impl RemoteMessage for V2 {
     const NAME: &'static str = "test/tally@2";
 
     fn versions(versions: &mut Versions<Self>) {
-        versions.accept::<Old>();
-        versions.speak::<Old>();
+        versions.accept::<V1>();
+        versions.speak::<V1>();
     }
 }
 
-impl From<Old> for New {
-    fn from(Old::Add(number, reply): Old) -> Self {
+impl From<V1> for V2 {
+    fn from(V1::Add(number, reply): V1) -> Self {
         match number {
             0 => Self::Fail(reply.adapt(|_| 0)),
-            _ => Self::Add(number.into(), reply.adapt(|sum| sum as u32)),
+            _ => Self::Add(number.into(), reply.adapt(|total| total as u32)),
         }
     }
 }
 
-impl TryFrom<New> for Old {
+impl TryFrom<V2> for V1 {
     type Error = &'static str;
 
-    fn try_from(new: New) -> Result<Self, Self::Error> {
+    fn try_from(new: V2) -> Result<Self, Self::Error> {
         match new {
-            New::Add(number, reply) => Ok(Self::Add(number as u32, reply.adapt(u64::from))),
-            New::Fail(_) => Err("it can't fail yet"),
+            V2::Add(number, reply) => Ok(Self::Add(number as u32, reply.adapt(u64::from))),
+            V2::Fail(_) => Err("it can't fail yet"),
         }
     }
 }
 
 /// Of a release that knows the first one, and not the one between.
 #[derive(Serialize, Deserialize)]
-struct Other(u32, Reply<u32>);
+struct V3(u32, Reply<u32>);
 
-impl RemoteMessage for Other {
+impl RemoteMessage for V3 {
     const NAME: &'static str = "test/tally@3";
 
     fn versions(versions: &mut Versions<Self>) {
-        versions.speak::<Old>();
+        versions.speak::<V1>();
     }
 }
 
-impl From<Other> for Old {
-    fn from(Other(number, reply): Other) -> Self {
+impl From<V3> for V1 {
+    fn from(V3(number, reply): V3) -> Self {
         Self::Add(number, reply)
     }
 }
 
 /// Of the next release, which knows two before it.
 #[derive(Serialize, Deserialize)]
-struct Next(u64, Reply<u64>);
+struct V4(u64, Reply<u64>);
 
-impl RemoteMessage for Next {
+impl RemoteMessage for V4 {
     const NAME: &'static str = "test/tally@4";
 
     fn versions(versions: &mut Versions<Self>) {
-        versions.speak::<New>();
-        versions.speak::<Old>();
+        versions.speak::<V2>();
+        versions.speak::<V1>();
     }
 }
 
-impl From<Next> for New {
-    fn from(Next(number, reply): Next) -> Self {
+impl From<V4> for V2 {
+    fn from(V4(number, reply): V4) -> Self {
         Self::Add(number, reply)
     }
 }
 
-impl From<Next> for Old {
-    fn from(Next(..): Next) -> Self {
+impl From<V4> for V1 {
+    fn from(V4(..): V4) -> Self {
         unreachable!("there is a newer one that both know")
     }
 }
@@ -113,16 +113,16 @@ impl From<Next> for Old {
 struct Tally(u64);
 
 impl Actor for Tally {
-    type Msg = New;
+    type Msg = V2;
 
-    async fn handle(&mut self, msg: New, _: &mut Context<Self>) -> ActorResult {
+    async fn handle(&mut self, msg: V2, _: &mut Context<Self>) -> ActorResult {
         match msg {
-            New::Add(number, reply) => {
+            V2::Add(number, reply) => {
                 self.0 += number;
                 reply.send(self.0);
                 Ok(())
             }
-            New::Fail(_reply) => Err(Failure::message("no such sum")),
+            V2::Fail(_reply) => Err(Failure::message("no such sum")),
         }
     }
 }
@@ -130,10 +130,10 @@ impl Actor for Tally {
 struct OldTally(u32);
 
 impl Actor for OldTally {
-    type Msg = Old;
+    type Msg = V1;
 
-    async fn handle(&mut self, msg: Old, _: &mut Context<Self>) -> ActorResult {
-        let Old::Add(number, reply) = msg;
+    async fn handle(&mut self, msg: V1, _: &mut Context<Self>) -> ActorResult {
+        let V1::Add(number, reply) = msg;
         self.0 += number;
         reply.send(self.0);
         Ok(())
@@ -141,95 +141,98 @@ impl Actor for OldTally {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nodes_are_upgraded_one_at_a_time() {
-    let pair = Pair::new().await;
-    let new = pair.there.system.spawn("new", || Tally(0)).await;
+async fn message_versions_interoperate_during_rolling_upgrade() {
+    let pair = NodePair::new().await;
+    let new = pair.remote.system.spawn("new", || Tally(0)).await;
     let new = new.expect("it starts");
-    pair.there.node.publish("new", &new);
-    let old = pair.there.system.spawn("old", || OldTally(0)).await;
-    pair.there.node.publish("old", &old.expect("it starts"));
+    pair.remote.node.publish("new", &new);
+    let old = pair.remote.system.spawn("old", || OldTally(0)).await;
+    pair.remote.node.publish("old", &old.expect("it starts"));
 
-    let from_old: ActorRef<Old> = pair.peer.lookup("new").await.expect("it takes both");
-    let from_new: ActorRef<New> = pair.peer.lookup("new").await.expect("it takes both");
-    for sum in 1..=3 {
-        let answer = from_old.ask(|reply| Old::Add(1, reply)).await;
-        assert_eq!(answer.expect("an answer"), 2 * sum - 1);
-        let answer = from_new.ask(|reply| New::Add(1, reply)).await;
-        assert_eq!(answer.expect("an answer"), u64::from(2 * sum));
+    let from_v1: ActorRef<V1> = pair.peer.lookup("new").await.expect("it takes both");
+    let from_v2: ActorRef<V2> = pair.peer.lookup("new").await.expect("it takes both");
+    for total in 1..=3 {
+        let response = from_v1.ask(|reply| V1::Add(1, reply)).await;
+        assert_eq!(response.expect("an answer"), 2 * total - 1);
+        let response = from_v2.ask(|reply| V2::Add(1, reply)).await;
+        assert_eq!(response.expect("an answer"), u64::from(2 * total));
     }
-    let failed = from_old.ask(|reply| Old::Add(0, reply)).await;
+    let failed = from_v1.ask(|reply| V1::Add(0, reply)).await;
     let failed = failed.expect_err("it fails").to_string();
     assert_eq!(failed, "its handler failed: no such sum");
 
-    let by_old: ActorRef<Other> = pair
+    let from_v3: ActorRef<V3> = pair
         .peer
         .lookup("new")
         .await
         .expect("both know the old ones");
-    let answer = by_old.ask(|reply| Other(1, reply)).await;
-    assert_eq!(answer.expect("an answer"), 1);
+    let response = from_v3.ask(|reply| V3(1, reply)).await;
+    assert_eq!(response.expect("an answer"), 1);
 
-    let by_next: ActorRef<Next> = pair
+    let from_v4: ActorRef<V4> = pair
         .peer
         .lookup("new")
         .await
         .expect("both know the new ones");
-    let answer = by_next.ask(|reply| Next(1, reply)).await;
-    assert_eq!(answer.expect("an answer"), 2);
+    let response = from_v4.ask(|reply| V4(1, reply)).await;
+    assert_eq!(response.expect("an answer"), 2);
 
-    let to_old: ActorRef<New> = pair.peer.lookup("old").await.expect("it can be written to");
-    let answer = to_old.ask(|reply| New::Add(7, reply)).await;
-    assert_eq!(answer.expect("an answer"), 7);
-    let refused = to_old.ask(New::Fail).await;
-    assert!(matches!(refused, Err(AskError::Policy)), "{refused:?}");
+    let to_v1: ActorRef<V2> = pair.peer.lookup("old").await.expect("it can be written to");
+    let response = to_v1.ask(|reply| V2::Add(7, reply)).await;
+    assert_eq!(response.expect("an answer"), 7);
+    let refused = to_v1.ask(V2::Fail).await;
+    assert!(
+        matches!(refused, Err(AskError::Unprocessable)),
+        "{refused:?}"
+    );
     let other = pair.peer.lookup::<Msg>("old").await;
     assert!(
-        matches!(other, Err(FindError::OtherMessages { .. })),
+        matches!(other, Err(RemoteLookupError::TypeMismatch { .. })),
         "{other:?}"
     );
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_looks_an_actor_up_again_by_old_messages_has_no_more_places() {
-    let pair = Pair::new().await;
-    let new = pair.there.system.spawn("new", || Tally(0)).await;
+async fn repeated_lookup_by_old_version_reuses_the_export() {
+    let pair = NodePair::new().await;
+    let new = pair.remote.system.spawn("new", || Tally(0)).await;
     let new = new.expect("it starts");
-    pair.there
+    pair.remote
         .node
-        .publish_each("new", move |_| Some(new.clone()));
-    let mut found: Vec<ActorRef<Old>> = Vec::new();
+        .publish_prefix("new", move |_| Some(new.clone()));
+    let mut found: Vec<ActorRef<V1>> = Vec::new();
     for _ in 0..10 {
         found.push(pair.peer.lookup("new/1").await.expect("it takes both"));
-        let lent = pair.back().main.line.lends();
-        assert_eq!(lent, 2, "it, and the directory");
+        let export_count = pair.reverse_peer().main.association.export_count();
+        assert_eq!(export_count, 2, "it, and the directory");
     }
 }
 
 #[test]
-fn messages_are_those_of_the_last_release() {
-    let kept = || {
-        let add = |reply| New::Add(300, reply);
+fn golden_check_detects_changed_messages() {
+    let golden = || {
+        let add = |reply| V2::Add(300, reply);
         Golden::new("src/remote/tests/golden/tally@2.txt").ask(add)
     };
-    kept().ask(New::Fail).check();
-    let changed = std::panic::catch_unwind(|| kept().check()).expect_err("one is missing");
-    let said = changed.downcast_ref::<String>().expect("it says why");
+    golden().ask(V2::Fail).check();
+    let changed = std::panic::catch_unwind(|| golden().check()).expect_err("one is missing");
+    let message = changed.downcast_ref::<String>().expect("it says why");
     assert!(
-        said.contains("would not understand these messages"),
-        "{said}"
+        message.contains("would not understand these messages"),
+        "{message}"
     );
 }
 
 /// Bodies as text, each by a name.
-struct Bodies<'a> {
-    line: &'a Arc<Line>,
+struct GoldenBodies<'a> {
+    association: &'a Arc<Association>,
     text: String,
 }
 
-impl Bodies<'_> {
+impl GoldenBodies<'_> {
     fn add<M: Serialize>(&mut self, name: &str, messages: impl IntoIterator<Item = M>) {
         for message in messages {
-            let (body, _) = Scope::new(self.line).write(&message);
+            let (body, _) = CodecScope::new(self.association).encode(&message);
             let body = body.expect("it can be written");
             let hex: String = body.iter().map(|byte| format!("{byte:02x}")).collect();
             self.text += &format!("{name} {hex}\n");
@@ -238,54 +241,58 @@ impl Bodies<'_> {
 }
 
 /// One that leads nowhere.
-fn line(system: &System) -> Arc<Line> {
-    let terms = Terms {
-        name: "other".parse().expect("a name"),
-        track: Track::Main,
+fn detached_association(system: &System) -> Arc<Association> {
+    let config = AssociationConfig {
+        peer_name: "other".parse().expect("a name"),
+        channel: Channel::Main,
         is_trusted: false,
-        traces: None,
+        trace_propagator: None,
     };
-    Line::new(system.environment(), terms, unbounded_channel().0)
+    Association::new(system.environment(), config, unbounded_channel().0)
 }
 
 /// What nodes say to each other beside the messages of users.
 #[tokio::test]
-async fn bodies_are_those_of_the_last_release() {
+async fn internal_message_encodings_match_golden_file() {
     // An actor has the same key each time.
     let system = System::builder("golden").seed([7; 32]).build();
-    let line = line(&system);
-    let (kind, no) = (Kind::of::<New>, || "no".to_owned());
-    let mut bodies = Bodies {
-        line: &line,
+    let association = detached_association(&system);
+    let (type_name, error_text) = (TypeName::of::<V2>, || "no".to_owned());
+    let mut bodies = GoldenBodies {
+        association: &association,
         text: String::new(),
     };
-    let find = Question::<u8>::Find {
+    let lookup = DirectoryMsg::<u8>::Lookup {
         name: "it".to_owned(),
-        kind: kind(),
-        track: Track::Main,
-        reply: Reply::to_nobody(),
+        type_name: type_name(),
+        channel: Channel::Main,
+        reply: Reply::detached(),
     };
-    let spawn = Question::<u8>::Spawn {
+    let spawn = DirectoryMsg::<u8>::Spawn {
         name: "it".to_owned(),
-        kind: kind(),
+        type_name: type_name(),
         spec: vec![1, 2],
         trusted: Trusted::default(),
-        reply: Reply::to_nobody(),
+        reply: Reply::detached(),
     };
-    bodies.add("question", [find, spawn]);
+    bodies.add("question", [lookup, spawn]);
     let not_found = [
-        NotFound::Nobody,
-        NotFound::Other(vec![kind()]),
-        NotFound::Control,
+        LookupFailure::NotPublished,
+        LookupFailure::TypeMismatch(vec![type_name()]),
+        LookupFailure::ControlChannelOnly,
     ];
     bodies.add("not-found", not_found);
-    let not_spawned = NotSpawned::Failed(no());
+    let not_spawned = SpawnFailure::Failed(error_text());
     bodies.add(
         "not-spawned",
-        [NotSpawned::Untrusted, NotSpawned::Unregistered, not_spawned],
+        [
+            SpawnFailure::Untrusted,
+            SpawnFailure::Unregistered,
+            not_spawned,
+        ],
     );
     let errors = [
-        AskError::Failed(Failure::message(no())),
+        AskError::Failed(Failure::message(error_text())),
         AskError::Killed,
         AskError::NoReply,
         AskError::Stopped,
@@ -293,32 +300,39 @@ async fn bodies_are_those_of_the_last_release() {
         AskError::Shed,
         AskError::Expired,
         AskError::Full,
-        AskError::Policy,
+        AskError::Unprocessable,
         AskError::Unreachable,
         AskError::NodeLost,
     ];
-    let answers = errors.map(|error| Answer::from(Err(error)));
-    bodies.add("answer", [Answer::Answered(7)].into_iter().chain(answers));
-    let ends = [
+    let replies = errors.map(|error| WireReply::from(Err(error)));
+    bodies.add("answer", [WireReply::Value(7)].into_iter().chain(replies));
+    let reasons = [
         StopReason::Stopped,
         StopReason::Finished,
         StopReason::Killed,
-        StopReason::Failed(Failure::message(no())),
+        StopReason::Failed(Failure::message(error_text())),
         StopReason::Abandoned,
         StopReason::NodeLost,
     ];
-    for end in ends {
-        let bytes = postcard::to_stdvec(&End::from(end)).expect("it is plain data");
+    for reason in reasons {
+        let bytes = postcard::to_stdvec(&WireStopReason::from(reason)).expect("it is plain data");
         bodies.text += &format!("end {bytes:02x?}\n");
     }
-    let handle = Handle {
+    let export_id = ExportId {
         number: 3,
         key: 200,
     };
-    let mine = Written::Mine(handle, "/user/it".to_owned(), fingerprint::<New>());
-    bodies.add("reference", [mine, Written::Yours(handle)]);
-    let sharer = system.spawn("sharer", || Sink::<Said<u64>>(PhantomData));
-    let here = Said::Here(Sender::default(), sharer.await.expect("it starts"));
-    bodies.add("sharing", [here, Said::News(Sender::default(), 7)]);
+    let sender_hosted =
+        WireRef::SenderHosted(export_id, "/user/it".to_owned(), fingerprint::<V2>());
+    bodies.add(
+        "reference",
+        [sender_hosted, WireRef::ReceiverHosted(export_id)],
+    );
+    let receiver = system.spawn("sharer", || Sink::<SharingMsg<u64>>(PhantomData));
+    let join = SharingMsg::Join(SenderName::default(), receiver.await.expect("it starts"));
+    bodies.add(
+        "sharing",
+        [join, SharingMsg::Update(SenderName::default(), 7)],
+    );
     compare("src/remote/tests/golden/nodes.txt".as_ref(), &bodies.text);
 }

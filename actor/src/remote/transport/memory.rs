@@ -10,8 +10,8 @@ use tokio::io::{DuplexStream, copy_bidirectional, duplex};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinSet;
 
-use super::{Handshake, Listener, Opened, Transport};
-use crate::remote::link::connection::Stream;
+use super::{Handshake, Listener, OpenedStream, Transport};
+use crate::remote::link::connection::ByteStream;
 use crate::sync::Mutex;
 
 /// A network within one process, for tests of several nodes: it needs no ports, works in virtual
@@ -23,58 +23,58 @@ use crate::sync::Mutex;
 ///
 /// use greenroom::prelude::*;
 /// use greenroom::remote::{Node, PeerState};
-/// use greenroom::testkit::{self, Network};
+/// use greenroom::testkit::{self, MemoryNetwork};
 ///
 /// # #[derive(Default)] struct Counter(u64);
 /// # #[actor(remote = "shop/counter@1")]
 /// # impl Counter { #[message] fn add(&mut self, n: u64) -> u64 { self.0 += n; self.0 } }
 /// testkit::run(7, async |shop| {
-///     let (network, till) = (Network::default(), System::new("till"));
-///     let there = Node::bind("shop-1", "shop").over(&network).start(&shop).await.unwrap();
+///     let (network, till) = (MemoryNetwork::default(), System::new("till"));
+///     let there = Node::builder("shop-1", "shop").with_network(&network).start(&shop).await.unwrap();
 ///     there.publish("counter", &shop.spawn("counter", Counter::default).await.unwrap());
 ///
-///     let here = Node::bind("till-1", "till").over(&network).start(&till).await.unwrap();
+///     let here = Node::builder("till-1", "till").with_network(&network).start(&till).await.unwrap();
 ///     let mut peer = here.connect("shop").await.unwrap();
 ///     let counter: ActorRef<CounterMsg> = peer.lookup("counter").await.unwrap();
 ///     assert_eq!(counter.add(3).await.unwrap(), 3);
 ///
-///     network.cut(); // It is connected again in no time.
+///     network.reset_connections(); // It is connected again in no time.
 ///     assert_eq!(peer.changed().await, PeerState::Disconnected);
 ///     assert_eq!(counter.add(3).await.unwrap(), 6);
 /// });
 /// ```
 #[derive(Clone)]
-pub struct Network {
+pub struct MemoryNetwork {
     state: Arc<Mutex<State>>,
-    wires: Arc<dyn Wires>,
+    links: Arc<dyn LinkModel>,
     /// The address of the node that calls others.
-    here: Arc<str>,
+    local_address: Arc<str>,
 }
 
 /// What lies between the nodes of a network.
-pub(crate) trait Wires: Send + Sync {
+pub(crate) trait LinkModel: Send + Sync {
     /// Ends when one node hears that another one calls.
-    fn reach(&self, from: &str, to: &str) -> BoxFuture<'static, ()>;
+    fn connect_delay(&self, from: &str, to: &str) -> BoxFuture<'static, ()>;
 
     /// Joins the two ends of a stream that one node has opened to another, until it is over.
-    fn join(&self, from: &str, to: &str, ends: [DuplexStream; 2]) -> BoxFuture<'static, ()>;
+    fn relay(&self, from: &str, to: &str, ends: [DuplexStream; 2]) -> BoxFuture<'static, ()>;
 }
 
 /// Wires that take no time, and on which nothing happens.
-struct Plain;
+struct IdealLinks;
 
 #[derive(Default)]
 struct State {
-    nodes: BTreeMap<String, UnboundedSender<(Opened, String)>>,
+    listeners: BTreeMap<String, UnboundedSender<(OpenedStream, String)>>,
     /// Simulated DNS records.
-    records: BTreeMap<String, Vec<String>>,
+    dns_records: BTreeMap<String, Vec<String>>,
     /// The host of each reassigned address. Faults apply to hosts.
     hosts: BTreeMap<String, String>,
     /// How many lives of nodes have begun.
-    lives: u64,
+    last_generation: u64,
     streams: JoinSet<()>,
     /// How often no stream can be had.
-    unreachable: u32,
+    dials_to_fail: u32,
 }
 
 impl State {
@@ -87,13 +87,13 @@ impl State {
 }
 
 /// The bytes that are under way in one direction, at each end.
-const BUFFER: usize = 4_096;
+const BUFFER_SIZE: usize = 4_096;
 
-impl Network {
+impl MemoryNetwork {
     #[cfg(feature = "testkit")]
-    pub(crate) fn over(wires: Arc<dyn Wires>) -> Self {
+    pub(crate) fn with_links(links: Arc<dyn LinkModel>) -> Self {
         Self {
-            wires,
+            links,
             ..Self::default()
         }
     }
@@ -109,138 +109,146 @@ impl Network {
     }
 
     /// The same network, as the node at that address sees it.
-    pub(in crate::remote) fn seen_from(&self, address: &str) -> Self {
+    pub(in crate::remote) fn with_local_address(&self, address: &str) -> Self {
         Self {
-            here: address.into(),
+            local_address: address.into(),
             ..self.clone()
         }
     }
 
-    pub(in crate::remote) fn bind(&self, address: &str) -> Bound {
-        let (sender, opened) = unbounded_channel();
-        self.state.lock().nodes.insert(address.to_owned(), sender);
-        Bound(opened)
+    pub(in crate::remote) fn bind(&self, address: &str) -> MemoryListener {
+        let (sender, receiver) = unbounded_channel();
+        self.state
+            .lock()
+            .listeners
+            .insert(address.to_owned(), sender);
+        MemoryListener(receiver)
     }
 
     /// What a clock shows when a node begins: later than for all that began before it, and the same
     /// in each run.
-    pub(in crate::remote) fn begin_life(&self) -> u64 {
+    pub(in crate::remote) fn next_generation(&self) -> u64 {
         let mut state = self.state.lock();
-        state.lives += 1;
-        state.lives
+        state.last_generation += 1;
+        state.last_generation
     }
 
     /// Makes `name` resolve to `addresses`, in this order. By default a name resolves to itself.
     ///
     /// ```
-    /// greenroom::testkit::Network::default().set_dns("seeds", &["shop-1", "shop-2"]);
+    /// greenroom::testkit::MemoryNetwork::default().set_dns("seeds", &["shop-1", "shop-2"]);
     /// ```
     pub fn set_dns(&self, name: &str, addresses: &[&str]) {
         let addresses = addresses.iter().copied().map(str::to_owned).collect();
-        self.state.lock().records.insert(name.to_owned(), addresses);
+        self.state
+            .lock()
+            .dns_records
+            .insert(name.to_owned(), addresses);
     }
 
     /// Ends all connections, with what is under way.
-    pub fn cut(&self) {
+    pub fn reset_connections(&self) {
         self.state.lock().streams.abort_all();
     }
 
     /// Lets the next attempts to connect fail: so many, or all with `u32::MAX` until this is set to
     /// 0.
-    pub fn refuse(&self, attempts: u32) {
-        self.state.lock().unreachable = attempts;
+    pub fn fail_next_dials(&self, attempts: u32) {
+        self.state.lock().dials_to_fail = attempts;
     }
 
     /// How many of them are left.
     #[cfg(test)]
-    pub(in crate::remote) fn refuses(&self) -> u32 {
-        self.state.lock().unreachable
+    pub(in crate::remote) fn remaining_dial_failures(&self) -> u32 {
+        self.state.lock().dials_to_fail
     }
 
     /// Opens a stream to a node that hears of it now.
-    fn open(&self, address: &str) -> io::Result<Opened> {
+    fn open(&self, address: &str) -> io::Result<OpenedStream> {
         let state = &mut *self.state.lock();
-        let (ours, near) = duplex(BUFFER);
-        let (far, theirs) = duplex(BUFFER);
-        let called = state
-            .nodes
-            .get(address)
-            .map(|it| it.send((opened(theirs), self.here.as_ref().to_owned())));
-        let Some(Ok(())) = called else {
+        let (client, client_side) = duplex(BUFFER_SIZE);
+        let (server_side, server) = duplex(BUFFER_SIZE);
+        let accepted = state.listeners.get(address).map(|listener| {
+            listener.send((
+                unverified_stream(server),
+                self.local_address.as_ref().to_owned(),
+            ))
+        });
+        let Some(Ok(())) = accepted else {
             return Err(io::ErrorKind::ConnectionRefused.into());
         };
         while state.streams.try_join_next().is_some() {}
-        let (from, to) = (state.host(&self.here), state.host(address));
-        let joined = self.wires.join(&from, &to, [near, far]);
-        state.streams.spawn(joined);
-        Ok(opened(ours))
+        let (from, to) = (state.host(&self.local_address), state.host(address));
+        let relay = self.links.relay(&from, &to, [client_side, server_side]);
+        state.streams.spawn(relay);
+        Ok(unverified_stream(client))
     }
 }
 
-impl Default for Network {
+impl Default for MemoryNetwork {
     fn default() -> Self {
         Self {
             state: Arc::default(),
-            wires: Arc::new(Plain),
-            here: Arc::default(),
+            links: Arc::new(IdealLinks),
+            local_address: Arc::default(),
         }
     }
 }
 
-impl Wires for Plain {
-    fn reach(&self, _from: &str, _to: &str) -> BoxFuture<'static, ()> {
+impl LinkModel for IdealLinks {
+    fn connect_delay(&self, _from: &str, _to: &str) -> BoxFuture<'static, ()> {
         Box::pin(ready(()))
     }
 
-    fn join(
+    fn relay(
         &self,
         _: &str,
         _: &str,
-        [mut near, mut far]: [DuplexStream; 2],
+        [mut client_side, mut server_side]: [DuplexStream; 2],
     ) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             // Either end may go first.
-            let _ = copy_bidirectional(&mut near, &mut far).await;
+            let _ = copy_bidirectional(&mut client_side, &mut server_side).await;
         })
     }
 }
 
-impl Transport for Network {
+impl Transport for MemoryNetwork {
     fn resolve(&self, address: &str) -> BoxFuture<'static, io::Result<Vec<String>>> {
-        let records = self.state.lock().records.get(address).cloned();
+        let records = self.state.lock().dns_records.get(address).cloned();
         Box::pin(ready(Ok(
             records.unwrap_or_else(|| vec![address.to_owned()])
         )))
     }
 
-    fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<Opened>> {
+    fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<OpenedStream>> {
         let (network, address) = (self.clone(), address.to_owned());
         Box::pin(async move {
             let (from, to) = {
                 let mut state = network.state.lock();
-                if state.unreachable > 0 {
-                    state.unreachable -= 1;
+                if state.dials_to_fail > 0 {
+                    state.dials_to_fail -= 1;
                     return Err(io::ErrorKind::TimedOut.into());
                 }
-                (state.host(&network.here), state.host(&address))
+                (state.host(&network.local_address), state.host(&address))
             };
-            network.wires.reach(&from, &to).await;
+            network.links.connect_delay(&from, &to).await;
             network.open(&address)
         })
     }
 }
 
-fn opened(stream: impl Stream + 'static) -> Opened {
-    Opened {
+fn unverified_stream(stream: impl ByteStream + 'static) -> OpenedStream {
+    OpenedStream {
         stream: Box::new(stream),
-        vouches: Box::new(|_| Ok(())),
+        verify_name: Box::new(|_| Ok(())),
     }
 }
 
 /// An address that is listened at.
-pub(in crate::remote) struct Bound(UnboundedReceiver<(Opened, String)>);
+pub(in crate::remote) struct MemoryListener(UnboundedReceiver<(OpenedStream, String)>);
 
-impl Listener for Bound {
+impl Listener for MemoryListener {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<(Handshake, String)>> {
         Box::pin(async {
             let opened = self.0.recv().await;
@@ -250,9 +258,9 @@ impl Listener for Bound {
     }
 }
 
-impl fmt::Debug for Network {
+impl fmt::Debug for MemoryNetwork {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let nodes = self.state.lock().nodes.len();
+        let nodes = self.state.lock().listeners.len();
         f.debug_struct("Network").field("nodes", &nodes).finish()
     }
 }

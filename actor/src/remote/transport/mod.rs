@@ -1,11 +1,11 @@
 //! How nodes reach each other: the port [`Transport`], over TCP and in memory.
 
-#[cfg(any(test, feature = "testkit-tls"))]
-mod authority;
-mod identity;
 #[cfg(any(test, feature = "testkit"))]
 pub(super) mod memory;
 pub(super) mod tcp;
+#[cfg(any(test, feature = "testkit-tls"))]
+mod test_ca;
+mod tls;
 
 use std::io;
 
@@ -13,10 +13,10 @@ use futures::future::BoxFuture;
 use greenroom_machine::NodeName;
 
 #[cfg(any(test, feature = "testkit-tls"))]
-pub use authority::{Authority, Issued};
-pub use identity::{Identity, IdentityError};
+pub use test_ca::{IssuedCertificate, TestCa};
+pub use tls::{IdentityError, TlsIdentity};
 
-use super::link::connection::Stream;
+use super::link::connection::ByteStream;
 
 /// Opens streams of bytes to other nodes.
 pub(super) trait Transport: Send + Sync {
@@ -24,7 +24,7 @@ pub(super) trait Transport: Send + Sync {
     fn resolve(&self, address: &str) -> BoxFuture<'static, io::Result<Vec<String>>>;
 
     /// Opens a stream to one resolved endpoint.
-    fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<Opened>>;
+    fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<OpenedStream>>;
 }
 
 /// Takes the streams that other nodes open.
@@ -34,13 +34,13 @@ pub(super) trait Listener: Send {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<(Handshake, String)>>;
 }
 
-pub(super) type Handshake = BoxFuture<'static, io::Result<Opened>>;
+pub(super) type Handshake = BoxFuture<'static, io::Result<OpenedStream>>;
 
 /// A stream to another node, and whether its name can be believed.
-pub(super) struct Opened {
-    pub(super) stream: Box<dyn Stream>,
-    pub(super) vouches: Vouches,
+pub(super) struct OpenedStream {
+    pub(super) stream: Box<dyn ByteStream>,
+    pub(super) verify_name: NameVerifier,
 }
 
 /// Says whether the other side is the node of that name.
-pub(super) type Vouches = Box<dyn FnOnce(&NodeName) -> io::Result<()> + Send>;
+pub(super) type NameVerifier = Box<dyn FnOnce(&NodeName) -> io::Result<()> + Send>;

@@ -8,32 +8,32 @@ use futures::future::BoxFuture;
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use super::{Handshake, Identity, Listener, Opened, Transport};
+use super::{Handshake, Listener, OpenedStream, TlsIdentity, Transport};
 
 /// Where to call a node that says it has this address.
-pub(in crate::remote) type Route = Arc<dyn Fn(&str) -> String + Send + Sync>;
+pub(in crate::remote) type AddressMapper = Arc<dyn Fn(&str) -> String + Send + Sync>;
 
-const NOT_SAFE: &str = "without TLS anybody on the way to another machine could read all messages: \
+const TLS_REQUIRED: &str = "without TLS anybody on the way to another machine could read all messages: \
                         give the node a `tls` identity, or say `insecure`";
 
 /// Opens streams over TCP.
-pub(in crate::remote) struct Tcp {
-    pub(in crate::remote) identity: Option<Identity>,
+pub(in crate::remote) struct TcpTransport {
+    pub(in crate::remote) identity: Option<TlsIdentity>,
     /// Whether it may call other machines without an identity.
     pub(in crate::remote) is_insecure: bool,
-    pub(in crate::remote) route: Route,
+    pub(in crate::remote) map_address: AddressMapper,
 }
 
-impl Transport for Tcp {
+impl Transport for TcpTransport {
     fn resolve(&self, address: &str) -> BoxFuture<'static, io::Result<Vec<String>>> {
-        let address = (self.route)(address);
+        let address = (self.map_address)(address);
         Box::pin(async move {
             let endpoints = lookup_host(address).await?;
             Ok(endpoints.map(|endpoint| endpoint.to_string()).collect())
         })
     }
 
-    fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<Opened>> {
+    fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<OpenedStream>> {
         let (identity, address) = (self.identity.clone(), address.to_owned());
         let is_insecure = self.is_insecure;
         Box::pin(async move {
@@ -41,15 +41,17 @@ impl Transport for Tcp {
             stream.set_nodelay(true)?;
             let Some(identity) = identity else {
                 return match is_insecure || stream.peer_addr()?.ip().is_loopback() {
-                    true => Ok(plain(stream)),
-                    false => Err(io::Error::other(NOT_SAFE)),
+                    true => Ok(plaintext_stream(stream)),
+                    false => Err(io::Error::other(TLS_REQUIRED)),
                 };
             };
-            let connector = TlsConnector::from(identity.client());
-            let stream = connector.connect(identity.somebody(), stream).await?;
+            let connector = TlsConnector::from(identity.client_config());
+            let stream = connector
+                .connect(identity.placeholder_server_name(), stream)
+                .await?;
             let certificates = stream.get_ref().1.peer_certificates();
-            Ok(Opened {
-                vouches: Identity::vouches(certificates),
+            Ok(OpenedStream {
+                verify_name: TlsIdentity::name_verifier(certificates),
                 stream: Box::new(stream),
             })
         })
@@ -57,15 +59,15 @@ impl Transport for Tcp {
 }
 
 /// A TCP port that is listened on.
-pub(in crate::remote) struct Port {
+pub(in crate::remote) struct TcpAcceptor {
     listener: TcpListener,
-    identity: Option<Identity>,
+    identity: Option<TlsIdentity>,
 }
 
-impl Port {
+impl TcpAcceptor {
     pub(in crate::remote) async fn bind(
         address: &str,
-        identity: Option<Identity>,
+        identity: Option<TlsIdentity>,
     ) -> io::Result<(Self, SocketAddr)> {
         let listener = TcpListener::bind(address).await?;
         let address = listener.local_addr()?;
@@ -73,7 +75,7 @@ impl Port {
     }
 }
 
-impl Listener for Port {
+impl Listener for TcpAcceptor {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<(Handshake, String)>> {
         Box::pin(async {
             let (stream, remote) = self.listener.accept().await?;
@@ -81,12 +83,14 @@ impl Listener for Port {
             let handshake: Handshake = Box::pin(async move {
                 stream.set_nodelay(true)?;
                 let Some(identity) = identity else {
-                    return Ok(plain(stream));
+                    return Ok(plaintext_stream(stream));
                 };
-                let stream = TlsAcceptor::from(identity.server()).accept(stream).await?;
+                let stream = TlsAcceptor::from(identity.server_config())
+                    .accept(stream)
+                    .await?;
                 let certificates = stream.get_ref().1.peer_certificates();
-                Ok(Opened {
-                    vouches: Identity::vouches(certificates),
+                Ok(OpenedStream {
+                    verify_name: TlsIdentity::name_verifier(certificates),
                     stream: Box::new(stream),
                 })
             });
@@ -96,9 +100,9 @@ impl Listener for Port {
 }
 
 /// Without TLS whoever says a name is believed.
-fn plain(stream: TcpStream) -> Opened {
-    Opened {
+fn plaintext_stream(stream: TcpStream) -> OpenedStream {
+    OpenedStream {
         stream: Box::new(stream),
-        vouches: Box::new(|_| Ok(())),
+        verify_name: Box::new(|_| Ok(())),
     }
 }

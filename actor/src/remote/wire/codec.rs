@@ -3,177 +3,200 @@
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use greenroom_machine::NodeEpoch;
+use greenroom_machine::NodeGeneration;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::parcel::{Head, Parcel};
-use crate::remote::session::{Duplicate, Frame, Hello, Identity, Refusal, Resume, Versions};
+use super::packet::{Header, Packet};
+use crate::remote::session::{
+    DuplicateName, Frame, HandshakeRefusal, Hello, NodeIdentity, ProtocolVersions, Resume,
+};
 
 /// Bytes that are no frame.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-pub(in crate::remote) enum Malformed {
+pub(in crate::remote) enum FrameDecodeError {
     #[error("no frame begins so: {0}")]
-    Head(postcard::Error),
+    InvalidHeader(postcard::Error),
     #[error("{0}")]
-    Name(greenroom_machine::InvalidName),
+    InvalidNodeName(greenroom_machine::InvalidNodeName),
 }
 
 /// The head of a frame as it is written. New kinds and new fields come at the end, so that a number
 /// never changes its meaning.
 #[derive(Debug, Serialize, Deserialize)]
-enum Written<'a> {
+enum WireFrame<'a> {
     #[serde(borrow)]
-    Hello(WrittenHello<'a>),
+    Hello(WireHello<'a>),
     #[serde(borrow)]
-    Refused(WrittenRefusal<'a>),
-    Parcel(Head),
-    Taken(u64),
-    Alive,
-    Bye,
-    Rest,
+    Refused(WireRefusal<'a>),
+    Packet(Header),
+    Ack(u64),
+    Heartbeat,
+    Goodbye,
+    IdleClose,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct WrittenHello<'a> {
+struct WireHello<'a> {
     versions: (u16, u16),
     cluster: &'a str,
     name: &'a str,
-    life: u64,
+    generation: u64,
     nonce: u64,
-    association: u64,
+    association_id: u64,
     resume: Option<(u64, u64)>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-enum WrittenRefusal<'a> {
-    Versions((u16, u16), (u16, u16)),
-    Clusters(&'a str, &'a str),
-    Name(&'a str),
-    Unproven(&'a str),
-    Full,
-    Duplicate(Box<Duplicate>),
+enum WireRefusal<'a> {
+    VersionMismatch((u16, u16), (u16, u16)),
+    ClusterMismatch(&'a str, &'a str),
+    SameName(&'a str),
+    CertificateMismatch(&'a str),
+    TooManyPeers,
+    DuplicateName(Box<DuplicateName>),
 }
 
 /// Writes a frame, without its length.
-pub(in crate::remote) fn encode(frame: &Frame<Parcel>, to: &mut BytesMut) {
-    let (written, body) = match frame {
-        Frame::Hello(hello) => (Written::Hello(hello.into()), None),
-        Frame::Refused(refusal) => (Written::Refused(refusal.into()), None),
-        Frame::Parcel(Parcel { head, body, .. }) => (Written::Parcel(*head), Some(body)),
-        Frame::Taken(taken) => (Written::Taken(*taken), None),
-        Frame::Alive => (Written::Alive, None),
-        Frame::Bye => (Written::Bye, None),
-        Frame::Rest => (Written::Rest, None),
+pub(in crate::remote) fn encode(frame: &Frame<Packet>, dst: &mut BytesMut) {
+    let (wire_frame, body) = match frame {
+        Frame::Hello(hello) => (WireFrame::Hello(hello.into()), None),
+        Frame::Refused(refusal) => (WireFrame::Refused(refusal.into()), None),
+        Frame::Packet(Packet {
+            header: head, body, ..
+        }) => (WireFrame::Packet(*head), Some(body)),
+        Frame::Ack(ack_seq) => (WireFrame::Ack(*ack_seq), None),
+        Frame::Heartbeat => (WireFrame::Heartbeat, None),
+        Frame::Goodbye => (WireFrame::Goodbye, None),
+        Frame::IdleClose => (WireFrame::IdleClose, None),
     };
     // Byte by byte into a buffer that grows would take longer than all the rest.
-    let mut short = [0; 64];
-    match postcard::to_slice(&written, &mut short) {
-        Ok(head) => to.extend_from_slice(head),
+    let mut stack_buf = [0; 64];
+    match postcard::to_slice(&wire_frame, &mut stack_buf) {
+        Ok(header) => dst.extend_from_slice(header),
         Err(_) => {
-            let written = postcard::to_io(&written, to.writer());
-            written.expect("memory takes all, and each head has a form");
+            let result = postcard::to_io(&wire_frame, dst.writer());
+            result.expect("memory takes all, and each head has a form");
         }
     }
-    to.extend_from_slice(body.map_or(&[], |body| body));
+    dst.extend_from_slice(body.map_or(&[], |body| body));
 }
 
 /// Reads a frame that is these bytes. What follows the head of a frame without a body is ignored:
 /// a newer version may have more to say.
-pub(in crate::remote) fn decode(mut bytes: Bytes) -> Result<Frame<Parcel>, Malformed> {
-    let (written, rest) = postcard::take_from_bytes(&bytes).map_err(Malformed::Head)?;
-    Ok(match written {
-        Written::Hello(hello) => Frame::Hello(hello.try_into()?),
-        Written::Refused(refusal) => Frame::Refused(refusal.try_into()?),
-        Written::Parcel(head) => {
-            let head_length = bytes.len() - rest.len();
-            bytes.advance(head_length);
-            Frame::Parcel(Parcel::new(head, bytes))
+pub(in crate::remote) fn decode(mut bytes: Bytes) -> Result<Frame<Packet>, FrameDecodeError> {
+    let (wire_frame, rest) =
+        postcard::take_from_bytes(&bytes).map_err(FrameDecodeError::InvalidHeader)?;
+    Ok(match wire_frame {
+        WireFrame::Hello(hello) => Frame::Hello(hello.try_into()?),
+        WireFrame::Refused(refusal) => Frame::Refused(refusal.try_into()?),
+        WireFrame::Packet(header) => {
+            let header_len = bytes.len() - rest.len();
+            bytes.advance(header_len);
+            Frame::Packet(Packet::new(header, bytes))
         }
-        Written::Taken(taken) => Frame::Taken(taken),
-        Written::Alive => Frame::Alive,
-        Written::Bye => Frame::Bye,
-        Written::Rest => Frame::Rest,
+        WireFrame::Ack(ack_seq) => Frame::Ack(ack_seq),
+        WireFrame::Heartbeat => Frame::Heartbeat,
+        WireFrame::Goodbye => Frame::Goodbye,
+        WireFrame::IdleClose => Frame::IdleClose,
     })
 }
 
-impl<'a> From<&'a Hello> for WrittenHello<'a> {
+impl<'a> From<&'a Hello> for WireHello<'a> {
     fn from(hello: &'a Hello) -> Self {
-        let Identity {
+        let NodeIdentity {
             versions,
             cluster,
             name,
-            epoch,
-        } = &hello.who;
+            generation: epoch,
+        } = &hello.identity;
         Self {
             versions: (*versions).into(),
             cluster,
             name: name.as_str(),
-            life: epoch.life(),
+            generation: epoch.number(),
             nonce: epoch.nonce(),
-            association: hello.association,
-            resume: hello.resume.map(|it| (it.association, it.taken)),
+            association_id: hello.association_id,
+            resume: hello
+                .resume
+                .map(|resume| (resume.association_id, resume.ack_seq)),
         }
     }
 }
 
-impl TryFrom<WrittenHello<'_>> for Hello {
-    type Error = Malformed;
+impl TryFrom<WireHello<'_>> for Hello {
+    type Error = FrameDecodeError;
 
-    fn try_from(hello: WrittenHello<'_>) -> Result<Self, Malformed> {
-        let before = hello.life.saturating_sub(1);
-        let who = Identity {
+    fn try_from(hello: WireHello<'_>) -> Result<Self, FrameDecodeError> {
+        let previous = hello.generation.saturating_sub(1);
+        let identity = NodeIdentity {
             versions: hello.versions.into(),
             cluster: hello.cluster.into(),
-            name: hello.name.parse().map_err(Malformed::Name)?,
-            epoch: NodeEpoch::begin(hello.life, before, hello.nonce),
+            name: hello
+                .name
+                .parse()
+                .map_err(FrameDecodeError::InvalidNodeName)?,
+            generation: NodeGeneration::new(hello.generation, previous, hello.nonce),
         };
         let resume = hello.resume;
         Ok(Self {
-            who,
-            association: hello.association,
-            resume: resume.map(|(association, taken)| Resume { association, taken }),
+            identity,
+            association_id: hello.association_id,
+            resume: resume.map(|(association_id, ack_seq)| Resume {
+                association_id,
+                ack_seq,
+            }),
         })
     }
 }
 
-impl<'a> From<&'a Refusal> for WrittenRefusal<'a> {
-    fn from(refusal: &'a Refusal) -> Self {
+impl<'a> From<&'a HandshakeRefusal> for WireRefusal<'a> {
+    fn from(refusal: &'a HandshakeRefusal) -> Self {
         match refusal {
-            Refusal::Versions(one, other) => Self::Versions((*one).into(), (*other).into()),
-            Refusal::Clusters([one, other]) => Self::Clusters(one, other),
-            Refusal::Name(name) => Self::Name(name.as_str()),
-            Refusal::Unproven(name) => Self::Unproven(name.as_str()),
-            Refusal::Full => Self::Full,
-            Refusal::Duplicate(duplicate) => Self::Duplicate(duplicate.clone()),
+            HandshakeRefusal::VersionMismatch(first, second) => {
+                Self::VersionMismatch((*first).into(), (*second).into())
+            }
+            HandshakeRefusal::ClusterMismatch([first, second]) => {
+                Self::ClusterMismatch(first, second)
+            }
+            HandshakeRefusal::SameName(name) => Self::SameName(name.as_str()),
+            HandshakeRefusal::CertificateMismatch(name) => Self::CertificateMismatch(name.as_str()),
+            HandshakeRefusal::TooManyPeers => Self::TooManyPeers,
+            HandshakeRefusal::DuplicateName(duplicate) => Self::DuplicateName(duplicate.clone()),
         }
     }
 }
 
-impl TryFrom<WrittenRefusal<'_>> for Refusal {
-    type Error = Malformed;
+impl TryFrom<WireRefusal<'_>> for HandshakeRefusal {
+    type Error = FrameDecodeError;
 
-    fn try_from(refusal: WrittenRefusal<'_>) -> Result<Self, Malformed> {
+    fn try_from(refusal: WireRefusal<'_>) -> Result<Self, FrameDecodeError> {
         Ok(match refusal {
-            WrittenRefusal::Versions(one, other) => Self::Versions(one.into(), other.into()),
-            WrittenRefusal::Clusters(one, other) => Self::Clusters([one, other].map(Arc::from)),
-            WrittenRefusal::Name(name) => Self::Name(name.parse().map_err(Malformed::Name)?),
-            WrittenRefusal::Unproven(name) => {
-                Self::Unproven(name.parse().map_err(Malformed::Name)?)
+            WireRefusal::VersionMismatch(first, second) => {
+                Self::VersionMismatch(first.into(), second.into())
             }
-            WrittenRefusal::Full => Self::Full,
-            WrittenRefusal::Duplicate(duplicate) => Self::Duplicate(duplicate),
+            WireRefusal::ClusterMismatch(first, second) => {
+                Self::ClusterMismatch([first, second].map(Arc::from))
+            }
+            WireRefusal::SameName(name) => {
+                Self::SameName(name.parse().map_err(FrameDecodeError::InvalidNodeName)?)
+            }
+            WireRefusal::CertificateMismatch(name) => {
+                Self::CertificateMismatch(name.parse().map_err(FrameDecodeError::InvalidNodeName)?)
+            }
+            WireRefusal::TooManyPeers => Self::TooManyPeers,
+            WireRefusal::DuplicateName(duplicate) => Self::DuplicateName(duplicate),
         })
     }
 }
 
-impl From<Versions> for (u16, u16) {
-    fn from(versions: Versions) -> Self {
+impl From<ProtocolVersions> for (u16, u16) {
+    fn from(versions: ProtocolVersions) -> Self {
         (versions.oldest, versions.newest)
     }
 }
 
-impl From<(u16, u16)> for Versions {
+impl From<(u16, u16)> for ProtocolVersions {
     fn from((oldest, newest): (u16, u16)) -> Self {
         Self { oldest, newest }
     }

@@ -1,12 +1,14 @@
 //! What travels between nodes, as bytes; `docs/wire.md` describes them to others.
 
-mod bundle;
+mod batch;
 mod codec;
-mod parcel;
+mod packet;
 
-pub(super) use bundle::{PREFIX, Packed, measure, unpack};
+pub(super) use batch::{BatchEntry, MAX_ENTRY_HEADER_SIZE, decode_batch, measure_batch};
 pub(super) use codec::{decode, encode};
-pub(super) use parcel::{Beside, Handle, Head, Held, Parcel, Returned, Stop, To};
+pub(super) use packet::{
+    Descriptor, Destination, ExportId, Header, MessageMetadata, Packet, ReleaseCounts, StopMode,
+};
 
 #[cfg(test)]
 mod tests;

@@ -3,16 +3,18 @@
 use std::num::NonZeroU64;
 
 use bytes::{Bytes, BytesMut};
-use greenroom_machine::NodeEpoch;
+use greenroom_machine::NodeGeneration;
 use proptest::prelude::*;
 
 use super::*;
-use crate::remote::link::flow::{Amount, Grant, MOST, Place};
-use crate::remote::session::{Frame, Hello, Identity, Refusal, Resume, Versions};
+use crate::remote::link::flow_control::{Credit, CreditGrant, CreditState, MAX_WINDOW};
+use crate::remote::session::{
+    Frame, HandshakeRefusal, Hello, NodeIdentity, ProtocolVersions, Resume,
+};
 
-const PAGE: &str = include_str!("../../../../docs/wire.md");
+const WIRE_DOC: &str = include_str!("../../../../docs/wire.md");
 
-fn bytes_of(frame: &Frame<Parcel>) -> Bytes {
+fn encode_frame(frame: &Frame<Packet>) -> Bytes {
     let mut bytes = BytesMut::new();
     encode(frame, &mut bytes);
     bytes.freeze()
@@ -20,48 +22,52 @@ fn bytes_of(frame: &Frame<Parcel>) -> Bytes {
 
 fn hello() -> Hello {
     Hello {
-        who: Identity {
-            versions: Versions {
+        identity: NodeIdentity {
+            versions: ProtocolVersions {
                 oldest: 1,
                 newest: 1,
             },
             cluster: "shop".into(),
             name: "shop-1".parse().expect("a name"),
-            epoch: NodeEpoch::begin(1_000, 0, 7),
+            generation: NodeGeneration::new(1_000, 0, 7),
         },
-        association: 300,
+        association_id: 300,
         resume: Some(Resume {
-            association: 5,
-            taken: 128,
+            association_id: 5,
+            ack_seq: 128,
         }),
     }
 }
 
 /// One frame of each kind, by the name that the page has for it.
-fn frames() -> Vec<(&'static str, Frame<Parcel>)> {
-    let to = Handle {
+fn sample_frames() -> Vec<(&'static str, Frame<Packet>)> {
+    let to = ExportId {
         number: 3,
         key: 200,
     };
-    let parcel =
-        |head, body: &'static [u8]| Frame::Parcel(Parcel::new(head, Bytes::from_static(body)));
-    let messages = |place, waited, beside| {
-        let mut bundle = Vec::new();
+    let packet =
+        |header, body: &'static [u8]| Frame::Packet(Packet::new(header, Bytes::from_static(body)));
+    let messages = |credit_state, queued_micros, metadata| {
+        let mut batch = Vec::new();
         for body in [b"hi", b"ho"] {
-            Packed { beside, body }.pack(&mut bundle);
+            BatchEntry { metadata, body }.encode(&mut batch);
         }
-        Frame::Parcel(Parcel::new(
-            Head::Messages { to, place, waited },
-            bundle.into(),
+        Frame::Packet(Packet::new(
+            Header::Messages {
+                to,
+                credit_state,
+                queued_micros,
+            },
+            batch.into(),
         ))
     };
-    let asked = Beside {
-        reply: NonZeroU64::new(9),
-        within: NonZeroU64::new(5_000_000),
-        class: parcel::Class::Critical,
+    let ask_metadata = MessageMetadata {
+        reply_id: NonZeroU64::new(9),
+        timeout_micros: NonZeroU64::new(5_000_000),
+        criticality: packet::WireCriticality::Critical,
     };
-    let grant = Grant {
-        limit: Amount {
+    let grant = CreditGrant {
+        limit: Credit {
             messages: 64,
             bytes: 1 << 20,
         },
@@ -69,82 +75,92 @@ fn frames() -> Vec<(&'static str, Frame<Parcel>)> {
     };
     vec![
         ("hello", Frame::Hello(hello())),
-        ("refused", Frame::Refused(Refusal::Name(hello().who.name))),
-        ("tells", messages(Place::One, 0, None)),
-        ("asks", messages(Place::Last, 100, Some(asked))),
-        ("answer", parcel(Head::Answer(9), b"ok")),
-        ("granted", parcel(Head::Granted(to, grant), b"")),
-        ("ended", parcel(Head::Ended(to), b"")),
-        ("watch", parcel(Head::Watch(to), b"")),
+        (
+            "refused",
+            Frame::Refused(HandshakeRefusal::SameName(hello().identity.name)),
+        ),
+        ("tells", messages(CreditState::Available, 0, None)),
+        (
+            "asks",
+            messages(CreditState::Exhausted, 100, Some(ask_metadata)),
+        ),
+        ("answer", packet(Header::Reply(9), b"ok")),
+        ("granted", packet(Header::Credit(to, grant), b"")),
+        ("ended", packet(Header::Terminated(to), b"")),
+        ("watch", packet(Header::Watch(to), b"")),
         (
             "returned",
-            parcel(
-                Head::Returned(
+            packet(
+                Header::Release(
                     to,
-                    Returned {
-                        read: 2,
-                        written: 1,
+                    ReleaseCounts {
+                        received: 2,
+                        sent_back: 1,
                     },
                 ),
                 b"",
             ),
         ),
-        ("part", parcel(Head::Part(To::Answer(9)), b"ok")),
-        ("stop", parcel(Head::Stop(to, Stop::Kill), b"")),
-        ("unread", parcel(Head::Unread, b"no")),
-        ("taken", Frame::Taken(128)),
-        ("alive", Frame::Alive),
-        ("bye", Frame::Bye),
-        ("rest", Frame::Rest),
+        (
+            "part",
+            packet(Header::Fragment(Destination::Reply(9)), b"ok"),
+        ),
+        ("stop", packet(Header::Stop(to, StopMode::Kill), b"")),
+        ("unread", packet(Header::DecodeFailed, b"no")),
+        ("taken", Frame::Ack(128)),
+        ("alive", Frame::Heartbeat),
+        ("bye", Frame::Goodbye),
+        ("rest", Frame::IdleClose),
     ]
 }
 
 #[test]
-fn bytes_are_those_of_the_page() {
-    let rows = frames().into_iter().map(|(name, frame)| {
-        let bytes = bytes_of(&frame);
+fn encoded_frames_match_wire_documentation() {
+    let rows = sample_frames().into_iter().map(|(name, frame)| {
+        let bytes = encode_frame(&frame);
         assert_eq!(decode(bytes.clone()), Ok(frame));
         let hex: Vec<_> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         format!("| {name} | `{}` |", hex.join(" "))
     });
-    let missing: Vec<_> = rows.filter(|row| !PAGE.contains(row)).collect();
+    let missing: Vec<_> = rows.filter(|row| !WIRE_DOC.contains(row)).collect();
     let missing = missing.join("\n");
     assert_eq!(missing, "", "rows that docs/wire.md does not have");
 }
 
 #[test]
-fn a_newer_version_may_say_more() {
-    let mut bytes = bytes_of(&Frame::Hello(hello())).to_vec();
+fn trailing_bytes_from_newer_version_are_ignored() {
+    let mut bytes = encode_frame(&Frame::Hello(hello())).to_vec();
     bytes.extend([1, 2, 3]);
     assert_eq!(decode(bytes.into()), Ok(Frame::Hello(hello())));
 }
 
 #[test]
-fn what_is_no_frame_is_told_why() {
-    let says = |bytes: &'static [u8]| decode(Bytes::from_static(bytes)).unwrap_err().to_string();
-    assert!(says(b"").starts_with("no frame begins so"));
-    assert!(says(b"GET / HTTP/1.1").starts_with("no frame begins so"));
+fn invalid_frame_error_states_the_cause() {
+    let error_text =
+        |bytes: &'static [u8]| decode(Bytes::from_static(bytes)).unwrap_err().to_string();
+    assert!(error_text(b"").starts_with("no frame begins so"));
+    assert!(error_text(b"GET / HTTP/1.1").starts_with("no frame begins so"));
     assert_eq!(
-        says(&[1, 2, 2, b'a', b'_']),
+        error_text(&[1, 2, 2, b'a', b'_']),
         "a node can't be named \"a_\": '_' is neither a to z, a digit nor a hyphen"
     );
 }
 
 #[test]
-fn a_bundle_has_whole_messages_and_no_more_than_there_can_be_places() {
-    let count = |bundle: &[u8]| measure(bundle).map(|amount| amount.messages);
-    let (tell, most) = (b"\0\x02hi", MOST as usize);
-    assert_eq!(count(&tell.repeat(most)), Some(MOST));
-    assert_eq!(count(&tell.repeat(most + 1)), None);
-    assert_eq!(count(&tell.repeat(2)[..7]), None);
+fn empty_truncated_and_oversized_batches_are_rejected() {
+    let count = |batch: &[u8]| measure_batch(batch).map(|amount| amount.messages);
+    let (entry, max_entries) = (b"\0\x02hi", MAX_WINDOW as usize);
+    assert_eq!(count(&entry.repeat(max_entries)), Some(MAX_WINDOW));
+    assert_eq!(count(&entry.repeat(max_entries + 1)), None);
+    assert_eq!(count(&entry.repeat(2)[..7]), None);
     assert_eq!(count(b""), None);
 }
 
 proptest! {
     #[test]
-    fn no_bytes_make_it_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn decoding_arbitrary_bytes_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         if let Ok(frame) = decode(bytes.into()) {
-            prop_assert_eq!(decode(bytes_of(&frame)), Ok(frame));
+            prop_assert_eq!(decode(encode_frame(&frame)), Ok(frame));
         }
     }
 }

@@ -6,40 +6,45 @@ use std::time::Duration;
 
 use greenroom::testkit::run_cluster;
 
-use super::service::{NODES, start};
+use super::workload::{NODES, start};
 
 /// The trace of a storm.
-fn trace(seed: u64) -> u64 {
+fn trace_hash(seed: u64) -> u64 {
     run_cluster(seed, async |cluster| {
         start(cluster).await;
-        cluster.storm(Duration::from_secs(20), &NODES).await;
-        cluster.trace()
+        cluster
+            .inject_random_faults(Duration::from_secs(20), &NODES)
+            .await;
+        cluster.trace_hash()
     })
 }
 
 #[test]
-fn one_seed_gives_one_trace_and_another_one_another() {
-    let traces: Vec<_> = (0..5).map(trace).collect();
+fn trace_is_determined_by_the_seed() {
+    let traces: Vec<_> = (0..5).map(trace_hash).collect();
     for (seed, first) in traces.iter().enumerate() {
-        assert_eq!(trace(seed as u64), *first, "seed {seed}");
+        assert_eq!(trace_hash(seed as u64), *first, "seed {seed}");
         assert!(!traces[..seed].contains(first), "seed {seed}");
     }
 }
 
 #[test]
 fn another_process_gives_the_same_trace() {
-    const ASKED: &str = "GREENROOM_TEST_TRACE";
-    let own = trace(7);
-    if env::var_os(ASKED).is_some() {
-        eprintln!("trace {own:x}");
+    const CHILD_ENV_VAR: &str = "GREENROOM_TEST_TRACE";
+    let own_hash = trace_hash(7);
+    if env::var_os(CHILD_ENV_VAR).is_some() {
+        eprintln!("trace {own_hash:x}");
         return;
     }
     let test = "cluster::traces::another_process_gives_the_same_trace";
-    let other = Command::new(env::current_exe().expect("this is a program"))
+    let child = Command::new(env::current_exe().expect("this is a program"))
         .args([test, "--exact", "--nocapture"])
-        .env(ASKED, "")
+        .env(CHILD_ENV_VAR, "")
         .output();
-    let other = other.expect("it runs again");
-    let said = String::from_utf8_lossy(&other.stderr);
-    assert!(said.contains(&format!("trace {own:x}")), "{own:x}: {said}");
+    let child = child.expect("it runs again");
+    let stderr = String::from_utf8_lossy(&child.stderr);
+    assert!(
+        stderr.contains(&format!("trace {own_hash:x}")),
+        "{own_hash:x}: {stderr}"
+    );
 }

@@ -15,14 +15,14 @@ use tokio::time::Instant;
 /// What happened, and when; shared by all actors of a run.
 #[derive(Clone)]
 struct Trace {
-    began: Instant,
+    start: Instant,
     lines: Arc<Mutex<Vec<String>>>,
 }
 
 impl Trace {
-    fn line(&self, path: impl std::fmt::Display, what: &str) {
-        let at = self.began.elapsed().as_micros();
-        let line = format!("{at:>9} {path} {what}");
+    fn record(&self, path: impl std::fmt::Display, event: &str) {
+        let micros = self.start.elapsed().as_micros();
+        let line = format!("{micros:>9} {path} {event}");
         self.lines.lock().unwrap().push(line);
     }
 }
@@ -31,7 +31,7 @@ enum Msg {
     Tick,
     Work(u32),
     Ask(u32, Reply<u32>),
-    Meet(Vec<ActorRef<Self>>),
+    SetPeers(Vec<ActorRef<Self>>),
 }
 
 /// Ticks, sends work around, asks its neighbour, fails now and then.
@@ -45,9 +45,9 @@ struct Worker {
 }
 
 impl Worker {
-    fn peer(&self, step: u32) -> Option<&ActorRef<Msg>> {
-        let at = (self.number + step) as usize;
-        self.peers.get(at % self.peers.len().max(1))
+    fn peer(&self, offset: u32) -> Option<&ActorRef<Msg>> {
+        let index = (self.number + offset) as usize;
+        self.peers.get(index % self.peers.len().max(1))
     }
 }
 
@@ -55,7 +55,7 @@ impl Actor for Worker {
     type Msg = Msg;
 
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
-        self.trace.line(ctx.path(), "started");
+        self.trace.record(ctx.path(), "started");
         let period = Duration::from_millis(7 + u64::from(self.number % 5));
         ctx.set_interval("tick", period, || Msg::Tick)?;
         if let Some(peer) = self.peers.first() {
@@ -67,19 +67,19 @@ impl Actor for Worker {
     async fn handle(&mut self, msg: Msg, ctx: &mut Context<Self>) -> ActorResult {
         self.handled += 1;
         match msg {
-            Msg::Meet(peers) => self.peers = peers,
+            Msg::SetPeers(peers) => self.peers = peers,
             Msg::Tick => {
-                self.trace.line(ctx.path(), "tick");
+                self.trace.record(ctx.path(), "tick");
                 if let Some(peer) = self.peer(self.handled) {
                     drop(peer.try_tell(Msg::Work(self.handled)));
                 }
                 if let Some(peer) = self.peer(1).cloned() {
                     let number = self.number;
-                    let asked = async move {
-                        let asked = peer.ask(|reply| Msg::Ask(number, reply));
-                        asked.timeout(Duration::from_millis(20)).await
+                    let response = async move {
+                        let response = peer.ask(|reply| Msg::Ask(number, reply));
+                        response.timeout(Duration::from_millis(20)).await
                     };
-                    ctx.pipe_to_self(asked, |result| match result {
+                    ctx.pipe_to_self(response, |result| match result {
                         Ok(Ok(answer)) => Msg::Work(1_000 + answer),
                         Ok(Err(_)) | Err(_) => Msg::Work(9_999),
                     })?;
@@ -90,7 +90,7 @@ impl Actor for Worker {
                 reply.send(self.number);
             }
             Msg::Work(number) => {
-                self.trace.line(ctx.path(), &format!("work {number}"));
+                self.trace.record(ctx.path(), &format!("work {number}"));
                 if (number + self.number).is_multiple_of(11) && self.may_fail() {
                     return Err(Failure::message("unlucky"));
                 }
@@ -100,7 +100,7 @@ impl Actor for Worker {
     }
 
     async fn signal(&mut self, signal: Signal, ctx: &mut Context<Self>) -> ActorResult {
-        self.trace.line(ctx.path(), &format!("{signal:?}"));
+        self.trace.record(ctx.path(), &format!("{signal:?}"));
         Ok(())
     }
 }
@@ -130,7 +130,7 @@ fn run(seed: u8) -> Vec<String> {
             .supervision(strategy)
             .build();
         let trace = Trace {
-            began: Instant::now(),
+            start: Instant::now(),
             lines: Arc::default(),
         };
         let failures = Arc::<Mutex<u32>>::default();
@@ -138,7 +138,7 @@ fn run(seed: u8) -> Vec<String> {
         for number in 0..24 {
             let (trace, failures) = (trace.clone(), Arc::clone(&failures));
             let peers = workers.clone();
-            let make = move || Worker {
+            let factory = move || Worker {
                 number,
                 trace: trace.clone(),
                 peers: peers.clone(),
@@ -147,26 +147,26 @@ fn run(seed: u8) -> Vec<String> {
             };
             workers.push(
                 system
-                    .spawn(format!("worker-{number}"), make)
+                    .spawn(format!("worker-{number}"), factory)
                     .await
                     .unwrap(),
             );
         }
         for worker in &workers {
-            worker.tell(Msg::Meet(workers.clone())).await.unwrap();
+            worker.tell(Msg::SetPeers(workers.clone())).await.unwrap();
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
         workers[0].kill();
         tokio::time::sleep(Duration::from_secs(1)).await;
         system.shutdown().await.unwrap();
         let counts = system.dead_letter_counts();
-        trace.line("end", &format!("{counts:?}"));
+        trace.record("end", &format!("{counts:?}"));
         trace.lines.lock().unwrap().clone()
     })
 }
 
 #[test]
-fn one_seed_gives_one_run() {
+fn same_seed_gives_identical_run() {
     let (first, second) = (run(1), run(1));
     assert!(first.len() > 2_000, "{} lines", first.len());
     let restarts = first
@@ -174,14 +174,14 @@ fn one_seed_gives_one_run() {
         .filter(|line| line.ends_with("started"))
         .count();
     assert!(restarts > 100, "{restarts} starts");
-    let differs = first.iter().zip(&second).position(|(a, b)| a != b);
-    if let Some(at) = differs {
-        panic!("line {at}: {:?} and {:?}", first[at], second[at]);
+    let first_difference = first.iter().zip(&second).position(|(a, b)| a != b);
+    if let Some(index) = first_difference {
+        panic!("line {index}: {:?} and {:?}", first[index], second[index]);
     }
     assert_eq!(first.len(), second.len());
 }
 
 #[test]
-fn another_seed_gives_another_run() {
+fn different_seed_gives_different_run() {
     assert_ne!(run(1), run(2));
 }

@@ -7,12 +7,12 @@ use greenroom::EntityError;
 use greenroom::prelude::*;
 use tokio::time::Instant;
 
-use crate::entities::{AccountCalls, AccountMsg, Bank, accounts};
+use crate::entities::{AccountCalls, AccountMsg, Bank, spawn_accounts};
 
 #[tokio::test(start_paused = true)]
-async fn all_who_ask_for_a_key_get_the_same_actor() {
+async fn concurrent_lookups_of_a_key_get_the_same_actor() {
     let (system, bank) = (System::new("test"), Bank::default());
-    let accounts = accounts(&system, &bank).await;
+    let accounts = spawn_accounts(&system, &bank).await;
     let deposits = (0..100).map(|_| {
         let accounts = accounts.clone();
         tokio::spawn(async move { accounts.get(&"ann".to_owned()).unwrap().deposit(1).await })
@@ -21,7 +21,7 @@ async fn all_who_ask_for_a_key_get_the_same_actor() {
         join_all(deposits)
             .await
             .iter()
-            .all(|it| matches!(it, Ok(Ok(_))))
+            .all(|result| matches!(result, Ok(Ok(_))))
     );
     assert_eq!(bank.balance("ann"), 100);
     assert_eq!(bank.log(), ["ann comes"]);
@@ -33,33 +33,33 @@ async fn all_who_ask_for_a_key_get_the_same_actor() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nobody_comes_before_there_is_a_message() {
+async fn entity_does_not_start_before_first_message() {
     let (system, bank) = (System::new("test"), Bank::default());
-    let accounts = accounts(&system, &bank).await;
+    let accounts = spawn_accounts(&system, &bank).await;
     let _ann = accounts.get(&"ann".to_owned()).unwrap();
     tokio::task::yield_now().await;
     assert!(bank.log().is_empty());
-    assert_eq!(accounts.active(), 0);
+    assert_eq!(accounts.active_count(), 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_that_fails_while_it_is_to_end_ends() {
+async fn entity_that_fails_while_draining_terminates() {
     let (system, bank) = (System::new("test"), Bank::default());
-    let accounts = accounts(&system, &bank).await;
+    let accounts = spawn_accounts(&system, &bank).await;
     let ann = accounts.get(&"ann".to_owned()).unwrap();
-    ann.try_tell(AccountMsg::Spoil).unwrap();
-    let begun = Instant::now();
+    ann.try_tell(AccountMsg::Fail).unwrap();
+    let start = Instant::now();
     let deposits = join_all((0..10).map(|_| ann.deposit(1)));
-    tokio::join!(biased; deposits, accounts.vacate(|key| key == "ann"));
-    assert!(begun.elapsed() < Duration::from_secs(1), "{begun:?}");
+    tokio::join!(biased; deposits, accounts.drain_where(|key| key == "ann"));
+    assert!(start.elapsed() < Duration::from_secs(1), "{start:?}");
     assert_eq!(bank.balance("ann"), 10);
     assert!(ann.is_stopped());
 }
 
 #[tokio::test(start_paused = true)]
-async fn keys_can_have_any_characters_and_some_length() {
+async fn keys_allow_any_characters_within_length_limits() {
     let (system, bank) = (System::new("test"), Bank::default());
-    let accounts = accounts(&system, &bank).await;
+    let accounts = spawn_accounts(&system, &bank).await;
     for key in ["a/b", "a%2Fb", "\0", "%00", "%", "..", "ä"] {
         accounts
             .get(&key.to_owned())
@@ -72,14 +72,14 @@ async fn keys_can_have_any_characters_and_some_length() {
     accounts.get(&"k".repeat(1_024)).unwrap();
     for length in [0, 1_025] {
         let refused = accounts.get(&"k".repeat(length));
-        assert!(matches!(refused, Err(EntityError::InvalidKey(it)) if it == length));
+        assert!(matches!(refused, Err(EntityError::InvalidKey(actual)) if actual == length));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_that_has_ended_is_made_anew() {
+async fn terminated_entity_is_recreated_on_next_lookup() {
     let (system, bank) = (System::new("test"), Bank::default());
-    let accounts = accounts(&system, &bank).await;
+    let accounts = spawn_accounts(&system, &bank).await;
     let ann = accounts.get(&"ann".to_owned()).unwrap();
     ann.deposit(1).await.unwrap();
     ann.close().await.unwrap();
@@ -96,24 +96,30 @@ async fn one_that_has_ended_is_made_anew() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_that_never_starts_ends_alone() {
+async fn entity_that_fails_to_start_does_not_affect_others() {
     let (system, bank) = (System::new("test"), Bank::default());
-    let accounts = accounts(&system, &bank).await;
+    let accounts = spawn_accounts(&system, &bank).await;
     let ann = accounts.get(&"ann".to_owned()).unwrap();
     ann.deposit(1).await.unwrap();
-    let cursed = accounts.get(&"cursed".to_owned()).unwrap();
-    let refused = cursed.deposit(1).await;
+    let broken = accounts.get(&"cursed".to_owned()).unwrap();
+    let refused = broken.deposit(1).await;
     assert!(matches!(refused, Err(AskError::Stopped)), "{refused:?}");
-    let ended = cursed.terminated().await;
-    assert!(matches!(ended, StopReason::Failed(_)), "{ended}");
+    let reason = broken.terminated().await;
+    assert!(matches!(reason, StopReason::Failed(_)), "{reason}");
     assert_eq!(ann.deposit(1).await.unwrap(), 2);
-    assert_eq!(bank.log().iter().filter(|it| *it == "ann comes").count(), 1);
+    assert_eq!(
+        bank.log()
+            .iter()
+            .filter(|line| *line == "ann comes")
+            .count(),
+        1
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn two_kinds_can_not_have_one_name() {
+async fn two_entity_types_cannot_share_a_name() {
     let (system, bank) = (System::new("test"), Bank::default());
-    let _first = accounts(&system, &bank).await;
+    let _first = spawn_accounts(&system, &bank).await;
     let second = system.entities("accounts", move |owner: &u64| {
         bank.account(&owner.to_string())
     });
@@ -121,11 +127,11 @@ async fn two_kinds_can_not_have_one_name() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn they_end_together_after_what_they_have_to_do() {
+async fn stop_drains_all_entities_and_refuses_new_ones() {
     let (system, bank) = (System::new("test"), Bank::default());
-    let accounts = accounts(&system, &bank).await;
+    let accounts = spawn_accounts(&system, &bank).await;
     let ann = accounts.get(&"ann".to_owned()).unwrap();
-    ann.try_tell(AccountMsg::Rest).unwrap();
+    ann.try_tell(AccountMsg::Passivate).unwrap();
     accounts.stop();
     assert!(matches!(accounts.terminated().await, StopReason::Stopped));
     assert_eq!(bank.log(), ["ann comes", "ann goes: finished"]);

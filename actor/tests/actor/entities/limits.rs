@@ -8,28 +8,32 @@ use greenroom::{ActorState, Entities};
 use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng, SeedableRng};
 
-use crate::entities::{AccountCalls, AccountMsg, Bank, accounts, info};
+use crate::entities::{AccountCalls, AccountMsg, Bank, actor_info, spawn_accounts};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-async fn at_most(system: &System, bank: &Bank, max: usize) -> Entities<u32, AccountMsg> {
+async fn spawn_bounded_accounts(
+    system: &System,
+    bank: &Bank,
+    max: usize,
+) -> Entities<u32, AccountMsg> {
     let bank = bank.clone();
     let accounts = system.entities("accounts", move |key: &u32| bank.account(&key.to_string()));
-    accounts.active_max(max).await.expect("the name is free")
+    accounts.max_active(max).await.expect("the name is free")
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_is_not_used_goes_and_who_is_used_stays() {
+async fn idle_entity_is_passivated_and_busy_entity_stays_active() {
     let (system, bank) = (System::new("test"), Bank::default());
-    let accounts = accounts(&system, &bank).await;
-    let [ann, bob] = ["ann", "bob"].map(|it| accounts.get(&it.to_owned()).unwrap());
+    let accounts = spawn_accounts(&system, &bank).await;
+    let [ann, bob] = ["ann", "bob"].map(|key| accounts.get(&key.to_owned()).unwrap());
     ann.deposit(1).await.unwrap();
     for _ in 0..10 {
         bob.deposit(1).await.unwrap();
         tokio::time::sleep(MINUTE).await;
     }
     assert_eq!(bank.log(), ["ann comes", "bob comes", "ann goes: finished"]);
-    assert_eq!(accounts.active(), 1);
+    assert_eq!(accounts.active_count(), 1);
     assert_eq!(
         ann.deposit(1).await.unwrap(),
         2,
@@ -38,9 +42,9 @@ async fn who_is_not_used_goes_and_who_is_used_stays() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_is_left_of_those_whom_nobody_knows() {
+async fn passivated_entity_without_references_is_removed() {
     let (system, bank) = (System::new("test"), Bank::default());
-    let accounts = accounts(&system, &bank).await;
+    let accounts = spawn_accounts(&system, &bank).await;
     let ann = accounts.get(&"ann".to_owned()).unwrap();
     ann.deposit(1).await.unwrap();
     accounts
@@ -50,12 +54,12 @@ async fn nothing_is_left_of_those_whom_nobody_knows() {
         .await
         .unwrap();
     tokio::time::sleep(5 * MINUTE).await;
-    assert!(info(&system, "/user/accounts/bob").is_none());
-    let of_ann = info(&system, "/user/accounts/ann").expect("she has a reference");
-    assert_eq!(of_ann.state, ActorState::Passive);
+    assert!(actor_info(&system, "/user/accounts/bob").is_none());
+    let ann_info = actor_info(&system, "/user/accounts/ann").expect("she has a reference");
+    assert_eq!(ann_info.state, ActorState::Passivated);
     drop(ann);
     tokio::time::sleep(MINUTE).await;
-    assert!(info(&system, "/user/accounts/ann").is_none());
+    assert!(actor_info(&system, "/user/accounts/ann").is_none());
     assert_eq!(
         accounts
             .get(&"bob".to_owned())
@@ -68,11 +72,11 @@ async fn nothing_is_left_of_those_whom_nobody_knows() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_that_is_watched_is_known() {
+async fn watched_entity_is_not_removed_after_passivation() {
     let (system, bank) = (System::new("test"), Bank::default());
-    let accounts = accounts(&system, &bank).await;
+    let accounts = spawn_accounts(&system, &bank).await;
     let ann = accounts.get(&"ann".to_owned()).unwrap();
-    let ended = tokio::spawn(async move { ann.terminated().await });
+    let terminated = tokio::spawn(async move { ann.terminated().await });
     accounts
         .get(&"ann".to_owned())
         .unwrap()
@@ -80,96 +84,106 @@ async fn one_that_is_watched_is_known() {
         .await
         .unwrap();
     tokio::time::sleep(10 * MINUTE).await;
-    assert!(!ended.is_finished(), "to go out of memory is no end");
+    assert!(!terminated.is_finished(), "to go out of memory is no end");
 }
 
 #[tokio::test(start_paused = true)]
-async fn beyond_the_bound_those_longest_unused_go() {
+async fn least_recently_used_entities_are_passivated_above_limit() {
     let (system, bank) = (System::new("test"), Bank::default());
-    let accounts = at_most(&system, &bank, 100).await;
+    let accounts = spawn_bounded_accounts(&system, &bank, 100).await;
     for key in 0..1_000 {
         accounts.get(&key).unwrap().deposit(1).await.unwrap();
         accounts.get(&0).unwrap().deposit(1).await.unwrap();
         assert!(
-            accounts.active() <= 110,
+            accounts.active_count() <= 110,
             "{} after {key}",
-            accounts.active()
+            accounts.active_count()
         );
     }
-    let came = bank.log().iter().filter(|it| *it == "0 comes").count();
-    assert!(came < 10, "it is used all the time, and came {came} times");
+    let activations = bank.log().iter().filter(|line| *line == "0 comes").count();
+    assert!(
+        activations < 10,
+        "it is used all the time, and came {activations} times"
+    );
     assert_eq!(bank.balance("0"), 1_001);
 }
 
 #[tokio::test(start_paused = true)]
-async fn idle_time_mailbox_and_supervision_are_as_set() {
+async fn idle_timeout_mailbox_and_supervision_config_is_applied() {
     let (system, bank) = (System::new("test"), Bank::default());
-    let of_accounts = bank.clone();
+    let bank_clone = bank.clone();
     let accounts = system
         .entities("accounts", move |key: &u32| {
-            of_accounts.account(&key.to_string())
+            bank_clone.account(&key.to_string())
         })
-        .idle(Duration::from_secs(1))
+        .passivate_after(Duration::from_secs(1))
         .mailbox(|mailbox| mailbox.capacity(1).overflow(Overflow::Reject))
         .supervision(Strategy::one_for_one().on_failure(|_| OnFailure::Stop))
         .await
         .unwrap();
-    let one = accounts.get(&1).unwrap();
-    one.try_tell(AccountMsg::Rest).unwrap();
+    let account = accounts.get(&1).unwrap();
+    account.try_tell(AccountMsg::Passivate).unwrap();
     assert!(matches!(
-        one.try_tell(AccountMsg::Rest),
+        account.try_tell(AccountMsg::Passivate),
         Err(TrySendError::Full(_))
     ));
     accounts.get(&2).unwrap().deposit(1).await.unwrap();
     tokio::time::sleep(Duration::from_secs(2)).await;
-    assert_eq!(accounts.active(), 0);
-    one.spoil().await.unwrap();
-    assert!(matches!(one.terminated().await, StopReason::Failed(_)));
+    assert_eq!(accounts.active_count(), 0);
+    account.fail().await.unwrap();
+    assert!(matches!(account.terminated().await, StopReason::Failed(_)));
 }
 
 /// Takes a second to leave.
-struct Slow;
+struct SlowStopper;
 
 #[actor]
-impl Slow {
+impl SlowStopper {
     #[message]
-    fn come(&mut self) {}
+    fn activate(&mut self) {}
 
     #[stopped]
-    async fn leave(&mut self) {
+    async fn on_stop(&mut self) {
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn all_end_at_once_and_not_one_after_the_other() {
+async fn entities_stop_concurrently() {
     let system = System::new("test");
-    let slow = system.entities("slow", |_: &u32| Slow).await.unwrap();
+    let slow = system
+        .entities("slow", |_: &u32| SlowStopper)
+        .await
+        .unwrap();
     for key in 0..1_000 {
-        slow.get(&key).unwrap().come().await.unwrap();
+        slow.get(&key).unwrap().activate().await.unwrap();
     }
-    let begin = tokio::time::Instant::now();
+    let start = tokio::time::Instant::now();
     slow.stop();
     slow.terminated().await;
     assert!(
-        begin.elapsed() < Duration::from_secs(2),
+        start.elapsed() < Duration::from_secs(2),
         "{:?}",
-        begin.elapsed()
+        start.elapsed()
     );
 }
 
 /// Few fit into memory, and all are used in turn: none of their state is lost.
 #[tokio::test(start_paused = true)]
-async fn a_hundred_thousand_go_and_come_at_random() {
+async fn random_access_to_100k_entities_loses_no_state() {
     let (system, bank) = (System::new("test"), Bank::default());
-    let accounts = at_most(&system, &bank, 1_000).await;
-    let mut random = ChaCha8Rng::seed_from_u64(7);
+    let accounts = spawn_bounded_accounts(&system, &bank, 1_000).await;
+    let mut rng = ChaCha8Rng::seed_from_u64(7);
     for key in 0..100_000 {
         accounts.get(&key).unwrap().deposit(1).await.unwrap();
-        let other = random.next_u32() % (key + 1);
+        let other = rng.next_u32() % (key + 1);
         accounts.get(&other).unwrap().deposit(1).await.unwrap();
     }
-    assert!(accounts.active() <= 1_100, "{}", accounts.active());
+    assert!(
+        accounts.active_count() <= 1_100,
+        "{}",
+        accounts.active_count()
+    );
     assert_eq!(bank.balances.lock().values().sum::<u64>(), 200_000);
     assert_eq!(system.dead_letter_counts().total(), 0);
 }

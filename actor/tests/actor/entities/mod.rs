@@ -24,8 +24,8 @@ impl Bank {
         self.balances.lock().get(owner).copied().unwrap_or_default()
     }
 
-    fn note(&self, what: String) {
-        self.log.lock().push(what);
+    fn record(&self, line: String) {
+        self.log.lock().push(line);
     }
 
     fn log(&self) -> Vec<String> {
@@ -52,7 +52,7 @@ struct Account {
 impl Account {
     #[started]
     fn load(&mut self) -> ActorResult {
-        self.bank.note(format!("{} comes", self.owner));
+        self.bank.record(format!("{} comes", self.owner));
         if self.owner == "cursed" {
             return Err(Failure::message("it never starts"));
         }
@@ -61,8 +61,8 @@ impl Account {
     }
 
     #[stopped]
-    fn leave(&mut self, reason: StopReason) {
-        self.bank.note(format!("{} goes: {reason}", self.owner));
+    fn on_stop(&mut self, reason: StopReason) {
+        self.bank.record(format!("{} goes: {reason}", self.owner));
     }
 
     #[message]
@@ -75,26 +75,31 @@ impl Account {
 
     /// Is to go as soon as it has nothing to do.
     #[message]
-    fn rest(&mut self, ctx: &mut Context<Self>) {
+    fn passivate(&mut self, ctx: &mut Context<Self>) {
         ctx.passivate();
     }
 
     /// Deposits after a while, and is to go meanwhile.
     #[message]
-    fn save(&mut self, amount: u64, reply: Reply<u64>, ctx: &mut Context<Self>) -> ActorResult {
-        let later = tokio::time::sleep(Duration::from_secs(1));
-        ctx.pipe_to_self(later, move |_| AccountMsg::Saved(amount, reply))?;
+    fn deposit_later(
+        &mut self,
+        amount: u64,
+        reply: Reply<u64>,
+        ctx: &mut Context<Self>,
+    ) -> ActorResult {
+        let delay = tokio::time::sleep(Duration::from_secs(1));
+        ctx.pipe_to_self(delay, move |_| AccountMsg::CompleteDeposit(amount, reply))?;
         ctx.passivate();
         Ok(())
     }
 
     #[message]
-    fn saved(&mut self, amount: u64, reply: Reply<u64>) {
+    fn complete_deposit(&mut self, amount: u64, reply: Reply<u64>) {
         reply.send(self.deposit(amount));
     }
 
     #[message]
-    fn spoil(&mut self) -> ActorResult {
+    fn fail(&mut self) -> ActorResult {
         Err(Failure::message("told to"))
     }
 
@@ -104,13 +109,13 @@ impl Account {
     }
 }
 
-async fn accounts(system: &System, bank: &Bank) -> Entities<String, AccountMsg> {
+async fn spawn_accounts(system: &System, bank: &Bank) -> Entities<String, AccountMsg> {
     let bank = bank.clone();
     let accounts = system.entities("accounts", move |owner: &String| bank.account(owner));
     accounts.await.expect("the name is free")
 }
 
-fn info(system: &System, path: &str) -> Option<ActorInfo> {
+fn actor_info(system: &System, path: &str) -> Option<ActorInfo> {
     let snapshot = system.inspect();
     snapshot
         .actors
@@ -119,9 +124,9 @@ fn info(system: &System, path: &str) -> Option<ActorInfo> {
 }
 
 /// Waits until the actor there has no instance.
-async fn until_passive(system: &System, path: &str) {
+async fn wait_until_passivated(system: &System, path: &str) {
     for _ in 0..100_000 {
-        if info(system, path).is_some_and(|actor| actor.state == ActorState::Passive) {
+        if actor_info(system, path).is_some_and(|actor| actor.state == ActorState::Passivated) {
             return;
         }
         tokio::task::yield_now().await;

@@ -6,20 +6,20 @@ use std::task::Waker;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
-use greenroom::MailboxSettings;
+use greenroom::MailboxConfig;
 use greenroom::prelude::*;
 use tokio::time::Instant;
 
 /// Counts messages; each takes this much of the processor.
 struct Busy {
     count: Arc<AtomicU64>,
-    each: Duration,
+    work_per_message: Duration,
 }
 
 enum Msg {
-    One,
+    Noop,
     /// Tells itself another one, so that its mailbox never runs empty.
-    Again,
+    Resend,
     Count(Reply<u64>),
     Adapt(Reply<ActorRef<()>>),
 }
@@ -29,17 +29,17 @@ impl Actor for Busy {
 
     async fn handle(&mut self, message: Msg, ctx: &mut Context<Self>) -> ActorResult {
         let count = self.count.fetch_add(1, Ordering::Relaxed);
-        if !self.each.is_zero() {
-            let began = Instant::now();
-            while began.elapsed() < self.each {
+        if !self.work_per_message.is_zero() {
+            let start = Instant::now();
+            while start.elapsed() < self.work_per_message {
                 std::hint::spin_loop();
             }
         }
         match message {
-            Msg::One => {}
-            Msg::Again => drop(ctx.myself().try_tell(Msg::Again)),
+            Msg::Noop => {}
+            Msg::Resend => drop(ctx.myself().try_tell(Msg::Resend)),
             Msg::Count(reply) => reply.send(count),
-            Msg::Adapt(reply) => reply.send(ctx.adapt(|()| Msg::One)?),
+            Msg::Adapt(reply) => reply.send(ctx.adapt(|()| Msg::Noop)?),
         }
         Ok(())
     }
@@ -50,80 +50,84 @@ impl Actor for Busy {
     }
 }
 
-async fn busy(system: &System, name: &str, each: Duration) -> (ActorRef<Msg>, Arc<AtomicU64>) {
+async fn spawn_busy(
+    system: &System,
+    name: &str,
+    work_per_message: Duration,
+) -> (ActorRef<Msg>, Arc<AtomicU64>) {
     let count = Arc::new(AtomicU64::new(0));
-    let counted = Arc::clone(&count);
+    let count_clone = Arc::clone(&count);
     let factory = move || Busy {
-        count: Arc::clone(&counted),
-        each,
+        count: Arc::clone(&count_clone),
+        work_per_message,
     };
     let spawn = system.spawn(name, factory).mailbox(|m| m.capacity(100_000));
     (spawn.await.expect("it starts"), count)
 }
 
 #[tokio::test]
-async fn a_flooded_actor_does_not_starve_a_quiet_one() {
+async fn flooded_actor_does_not_starve_another_actor() {
     let system = System::new("fairness");
-    let (loud, handled) = busy(&system, "loud", Duration::ZERO).await;
-    let (quiet, _) = busy(&system, "quiet", Duration::ZERO).await;
+    let (flooded, handled) = spawn_busy(&system, "loud", Duration::ZERO).await;
+    let (quiet, _) = spawn_busy(&system, "quiet", Duration::ZERO).await;
     for _ in 0..50_000 {
-        loud.try_tell(Msg::One).expect("room");
+        flooded.try_tell(Msg::Noop).expect("room");
     }
     for _ in 0..1_000 {
-        loud.try_tell(Msg::Again).expect("room");
+        flooded.try_tell(Msg::Resend).expect("room");
     }
     for round in 1..=50 {
         let before = handled.load(Ordering::Relaxed);
         quiet.ask(Msg::Count).await.expect("it answers");
-        let meanwhile = handled.load(Ordering::Relaxed) - before;
+        let delta = handled.load(Ordering::Relaxed) - before;
         // A few turns of the loud one for the turns that a question and its answer take.
         assert!(
-            meanwhile <= 4 * 256,
-            "round {round}: {meanwhile} of the loud one's came between"
+            delta <= 4 * 256,
+            "round {round}: {delta} of the loud one's came between"
         );
     }
     assert!(
         handled.load(Ordering::Relaxed) > 50,
         "the loud one was at it all the time"
     );
-    loud.kill();
+    flooded.kill();
     system.shutdown().await.expect("an orderly end");
 }
 
 #[tokio::test]
-async fn asks_that_were_given_up_do_not_starve_a_task() {
+async fn cancelled_asks_do_not_starve_a_task() {
     let system = System::new("fairness");
-    let (loud, _) = busy(&system, "loud", Duration::ZERO).await;
+    let (flooded, _) = spawn_busy(&system, "loud", Duration::ZERO).await;
     for _ in 0..50_000 {
-        let asked = std::pin::pin!(loud.ask(Msg::Count));
-        let polled = asked.poll(&mut std::task::Context::from_waker(Waker::noop()));
+        let ask = std::pin::pin!(flooded.ask(Msg::Count));
+        let polled = ask.poll(&mut std::task::Context::from_waker(Waker::noop()));
         assert!(polled.is_pending());
     }
     let expired = || system.dead_letter_counts().expired;
     while expired() < 50_000 {
         let before = expired();
         tokio::task::yield_now().await;
-        let meanwhile = expired() - before;
-        assert!(meanwhile <= 4 * 256, "{meanwhile} messages in one turn");
+        let delta = expired() - before;
+        assert!(delta <= 4 * 256, "{delta} messages in one turn");
     }
     system.shutdown().await.expect("an orderly end");
 }
 
 #[tokio::test]
-async fn an_actor_with_slow_handlers_ends_its_turn_by_the_clock() {
+async fn actor_with_slow_handlers_yields_when_time_slice_expires() {
     let system = System::new("fairness");
-    let (slow, handled) = busy(&system, "slow", Duration::from_millis(1)).await;
-    let (quiet, _) = busy(&system, "quiet", Duration::ZERO).await;
+    let (slow, handled) = spawn_busy(&system, "slow", Duration::from_millis(1)).await;
+    let (quiet, _) = spawn_busy(&system, "quiet", Duration::ZERO).await;
     for _ in 0..400 {
-        slow.try_tell(Msg::One).expect("room");
+        slow.try_tell(Msg::Noop).expect("room");
     }
     for round in 1..=10 {
         let before = handled.load(Ordering::Relaxed);
         quiet.ask(Msg::Count).await.expect("it answers");
-        let meanwhile = handled.load(Ordering::Relaxed) - before;
+        let delta = handled.load(Ordering::Relaxed) - before;
         assert!(
-            meanwhile <= 16,
-            "round {round}: {meanwhile} ms of handlers came between"
+            delta <= 16,
+            "round {round}: {delta} ms of handlers came between"
         );
     }
     assert!(
@@ -135,30 +139,30 @@ async fn an_actor_with_slow_handlers_ends_its_turn_by_the_clock() {
 }
 
 #[tokio::test]
-async fn a_flooded_actor_does_not_starve_a_task() {
+async fn flooded_actor_does_not_starve_a_task() {
     let system = System::new("fairness");
-    let (loud, handled) = busy(&system, "loud", Duration::ZERO).await;
+    let (flooded, handled) = spawn_busy(&system, "loud", Duration::ZERO).await;
     for _ in 0..1_000 {
-        loud.try_tell(Msg::Again).expect("room");
+        flooded.try_tell(Msg::Resend).expect("room");
     }
     for _ in 0..100 {
         let before = handled.load(Ordering::Relaxed);
         tokio::task::yield_now().await;
-        let meanwhile = handled.load(Ordering::Relaxed) - before;
-        assert!(meanwhile <= 2 * 256, "{meanwhile} messages in one turn");
+        let delta = handled.load(Ordering::Relaxed) - before;
+        assert!(delta <= 2 * 256, "{delta} messages in one turn");
     }
-    loud.kill();
+    flooded.kill();
     system.shutdown().await.expect("an orderly end");
 }
 
 #[tokio::test]
-async fn thousands_of_ends_told_at_once_are_told_in_turns() {
+async fn burst_of_termination_signals_is_handled_over_several_slices() {
     /// Watches all that it is sent.
     struct Watcher(Arc<AtomicU64>);
     impl Actor for Watcher {
         type Msg = ActorRef<Msg>;
-        async fn handle(&mut self, one: ActorRef<Msg>, ctx: &mut Context<Self>) -> ActorResult {
-            ctx.watch(&one);
+        async fn handle(&mut self, target: ActorRef<Msg>, ctx: &mut Context<Self>) -> ActorResult {
+            ctx.watch(&target);
             Ok(())
         }
         async fn signal(&mut self, _: Signal, _: &mut Context<Self>) -> ActorResult {
@@ -167,38 +171,38 @@ async fn thousands_of_ends_told_at_once_are_told_in_turns() {
         }
     }
     let system = System::new("fairness");
-    let told = Arc::new(AtomicU64::new(0));
-    let count = Arc::clone(&told);
+    let signals = Arc::new(AtomicU64::new(0));
+    let count = Arc::clone(&signals);
     let factory = move || Watcher(Arc::clone(&count));
     let watcher = system.spawn("watcher", factory);
     let watcher = watcher
         .mailbox(|m| m.capacity(3_000))
         .await
         .expect("it starts");
-    let mut all = Vec::new();
+    let mut targets = Vec::new();
     for number in 0..3_000 {
-        let (gone, _) = busy(&system, &format!("gone-{number}"), Duration::ZERO).await;
-        gone.stop();
-        gone.terminated().await;
-        all.push(gone);
+        let (stopped, _) = spawn_busy(&system, &format!("gone-{number}"), Duration::ZERO).await;
+        stopped.stop();
+        stopped.terminated().await;
+        targets.push(stopped);
     }
-    for gone in all {
-        watcher.try_tell(gone).expect("room");
+    for stopped in targets {
+        watcher.try_tell(stopped).expect("room");
     }
-    let mut most = 0;
-    while told.load(Ordering::Relaxed) < 3_000 {
-        let before = told.load(Ordering::Relaxed);
+    let mut max_per_turn = 0;
+    while signals.load(Ordering::Relaxed) < 3_000 {
+        let before = signals.load(Ordering::Relaxed);
         tokio::task::yield_now().await;
-        most = most.max(told.load(Ordering::Relaxed) - before);
+        max_per_turn = max_per_turn.max(signals.load(Ordering::Relaxed) - before);
     }
-    assert!(most <= 512, "{most} in one turn");
+    assert!(max_per_turn <= 512, "{max_per_turn} in one turn");
     system.shutdown().await.expect("an orderly end");
 }
 
-type Settings = fn(MailboxSettings<Msg>) -> MailboxSettings<Msg>;
+type Configure = fn(MailboxConfig<Msg>) -> MailboxConfig<Msg>;
 
 /// Mailboxes that never let a sender wait.
-const NEVER_WAITING: [(&str, Settings); 4] = [
+const NON_BLOCKING_MAILBOXES: [(&str, Configure); 4] = [
     ("oldest", |m| m.capacity(4).overflow(Overflow::DropOldest)),
     ("newest", |m| m.capacity(4).overflow(Overflow::DropNewest)),
     ("coalesce", |m| m.coalesce(|_| Some(1_u64))),
@@ -206,40 +210,40 @@ const NEVER_WAITING: [(&str, Settings); 4] = [
 ];
 
 /// More than any turn is to take; a sender that starves others would go on until here.
-const MANY: u64 = 20_000;
+const MAX_SENDS: u64 = 20_000;
 
 #[tokio::test]
-async fn a_sender_that_never_has_to_wait_does_not_starve_others() {
+async fn sender_that_never_blocks_does_not_starve_other_tasks() {
     let system = System::new("fairness");
-    for (name, settings) in NEVER_WAITING {
+    for (name, configure) in NON_BLOCKING_MAILBOXES {
         let factory = || Busy {
             count: Arc::default(),
-            each: Duration::ZERO,
+            work_per_message: Duration::ZERO,
         };
-        let actor = system.spawn(name, factory).mailbox(settings).await;
+        let actor = system.spawn(name, factory).mailbox(configure).await;
         let actor = actor.expect("it starts");
         let sent = Arc::new(AtomicU64::new(0));
-        for way in ["tell", "adapter", "sink"] {
+        for method in ["tell", "adapter", "sink"] {
             sent.store(0, Ordering::Relaxed);
             let adapter = actor.ask(Msg::Adapt).await.expect("it answers");
             let (actor, count) = (actor.clone(), Arc::clone(&sent));
-            let next = move || count.fetch_add(1, Ordering::Relaxed) < MANY;
+            let should_send = move || count.fetch_add(1, Ordering::Relaxed) < MAX_SENDS;
             let sender = tokio::spawn(async move {
-                match way {
-                    "tell" => while next() && actor.tell(Msg::One).await.is_ok() {},
-                    "adapter" => while next() && adapter.tell(()).await.is_ok() {},
+                match method {
+                    "tell" => while should_send() && actor.tell(Msg::Noop).await.is_ok() {},
+                    "adapter" => while should_send() && adapter.tell(()).await.is_ok() {},
                     _ => {
-                        let all = stream::repeat_with(|| Ok(Msg::One));
-                        let all = all.take_while(|_| std::future::ready(next()));
-                        drop(all.forward(actor.sink()).await);
+                        let messages = stream::repeat_with(|| Ok(Msg::Noop));
+                        let messages = messages.take_while(|_| std::future::ready(should_send()));
+                        drop(messages.forward(actor.sink()).await);
                     }
                 }
             });
             tokio::task::yield_now().await;
-            let in_a_turn = sent.load(Ordering::Relaxed);
+            let sent_in_turn = sent.load(Ordering::Relaxed);
             assert!(
-                (1..=1_024 + 256).contains(&in_a_turn),
-                "{name}, {way}: {in_a_turn}"
+                (1..=1_024 + 256).contains(&sent_in_turn),
+                "{name}, {method}: {sent_in_turn}"
             );
             sender.abort();
         }
@@ -248,24 +252,27 @@ async fn a_sender_that_never_has_to_wait_does_not_starve_others() {
 }
 
 #[tokio::test]
-async fn a_sender_that_goes_on_after_refusals_does_not_starve_others() {
+async fn sender_retrying_refused_sends_does_not_starve_other_tasks() {
     let system = System::new("fairness");
-    let (gone, _) = busy(&system, "gone", Duration::ZERO).await;
-    gone.stop();
-    gone.terminated().await;
-    for way in ["tell", "ask"] {
-        let (gone, sent) = (gone.clone(), Arc::new(AtomicU64::new(0)));
+    let (stopped, _) = spawn_busy(&system, "gone", Duration::ZERO).await;
+    stopped.stop();
+    stopped.terminated().await;
+    for method in ["tell", "ask"] {
+        let (stopped, sent) = (stopped.clone(), Arc::new(AtomicU64::new(0)));
         let count = Arc::clone(&sent);
-        let next = move || count.fetch_add(1, Ordering::Relaxed) < MANY;
+        let should_send = move || count.fetch_add(1, Ordering::Relaxed) < MAX_SENDS;
         let sender = tokio::spawn(async move {
-            match way {
-                "tell" => while next() && gone.tell(Msg::One).await.is_err() {},
-                _ => while next() && gone.ask(Msg::Count).await.is_err() {},
+            match method {
+                "tell" => while should_send() && stopped.tell(Msg::Noop).await.is_err() {},
+                _ => while should_send() && stopped.ask(Msg::Count).await.is_err() {},
             }
         });
         tokio::task::yield_now().await;
-        let in_a_turn = sent.load(Ordering::Relaxed);
-        assert!((1..=1_024).contains(&in_a_turn), "{way}: {in_a_turn}");
+        let sent_in_turn = sent.load(Ordering::Relaxed);
+        assert!(
+            (1..=1_024).contains(&sent_in_turn),
+            "{method}: {sent_in_turn}"
+        );
         sender.abort();
     }
     system.shutdown().await.expect("an orderly end");

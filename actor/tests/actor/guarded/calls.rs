@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use greenroom::prelude::*;
 use greenroom_resilience::Outcome;
 
-use crate::guarded::shop::{build, ms, pipeline, reason, retry, retrying};
+use crate::guarded::shop::{
+    build, ms, pipeline_builder, reject_reason, retry_config, retry_pipeline,
+};
 
 struct Stock(Arc<AtomicU32>);
 
@@ -34,38 +36,42 @@ impl Stock {
     }
 }
 
-async fn stock(system: &System) -> (ActorRef<StockMsg>, Arc<AtomicU32>) {
+async fn spawn_stock(system: &System) -> (ActorRef<StockMsg>, Arc<AtomicU32>) {
     let count = Arc::new(AtomicU32::new(0));
-    let inside = Arc::clone(&count);
-    let stock = system.spawn("stock", move || Stock(Arc::clone(&inside)));
+    let count_clone = Arc::clone(&count);
+    let stock = system.spawn("stock", move || Stock(Arc::clone(&count_clone)));
     (stock.await.unwrap(), count)
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_of_the_macro_work_as_on_a_reference() {
+async fn generated_methods_work_on_guarded_reference() {
     let system = System::new("calls");
-    let (stock, count) = stock(&system).await;
-    stock.guarded(&retrying()).add(7).await.unwrap();
-    let found = stock.guarded(&retrying()).find("a".into()).await.unwrap();
+    let (stock, count) = spawn_stock(&system).await;
+    stock.guarded(&retry_pipeline()).add(7).await.unwrap();
+    let found = stock
+        .guarded(&retry_pipeline())
+        .find("a".into())
+        .await
+        .unwrap();
     assert_eq!(found.unwrap(), 8);
     assert_eq!(count.load(Ordering::SeqCst), 8);
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_idempotent_messages_are_repeated_after_a_time_out() {
+async fn only_idempotent_messages_are_retried_after_timeout() {
     let system = System::new("calls");
     // One worker for each attempt: those that time out never come to their end.
     let count = Arc::new(AtomicU32::new(0));
-    let inside = Arc::clone(&count);
-    let pool = system.pool("stock", 4, move || Stock(Arc::clone(&inside)));
+    let count_clone = Arc::clone(&count);
+    let pool = system.pool("stock", 4, move || Stock(Arc::clone(&count_clone)));
     let pool = pool.await.unwrap();
-    let attempts = pipeline()
-        .retry(retry())
+    let builder = pipeline_builder()
+        .retry(retry_config())
         .attempt_timeout(ms(50))
         .idempotent();
-    let guarded = pool.guarded(&build(attempts));
+    let guarded = pool.guarded(&build(builder));
     let error = guarded.take("a".into()).await.unwrap_err();
-    assert_eq!(reason(&error).policy(), "attempt_timeout");
+    assert_eq!(reject_reason(&error).policy(), "attempt_timeout");
     assert_eq!(error.outcome(), Outcome::Unknown);
     assert_eq!(
         error.rejected().unwrap().attempts,
@@ -78,14 +84,14 @@ async fn only_idempotent_messages_are_repeated_after_a_time_out() {
 
 /// Guarded references can be kept, sent and called from anywhere.
 #[tokio::test(start_paused = true)]
-async fn calls_can_be_spawned_with_their_reference() {
+async fn guarded_calls_work_in_spawned_tasks() {
     let system = System::new("calls");
-    let (stock, count) = stock(&system).await;
-    let guarded = stock.guarded(&retrying());
+    let (stock, count) = spawn_stock(&system).await;
+    let guarded = stock.guarded(&retry_pipeline());
     let other = guarded.clone();
-    let told = tokio::spawn(async move { other.add(2).await });
-    let all = futures::future::join_all([guarded.add(1), guarded.add(1)]).await;
-    assert!(told.await.unwrap().is_ok() && all.iter().all(Result::is_ok));
+    let sent = tokio::spawn(async move { other.add(2).await });
+    let results = futures::future::join_all([guarded.add(1), guarded.add(1)]).await;
+    assert!(sent.await.unwrap().is_ok() && results.iter().all(Result::is_ok));
     assert_eq!(guarded.find("a".into()).await.unwrap().unwrap(), 5);
     assert_eq!(count.load(Ordering::SeqCst), 5);
 }

@@ -8,7 +8,7 @@
 mod asks;
 mod calls;
 mod deadlines;
-mod one_pipeline;
+mod shared_pipeline;
 mod shedding;
 mod shop;
 mod tells;

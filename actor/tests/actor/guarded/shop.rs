@@ -7,68 +7,68 @@ use std::time::Duration;
 use greenroom::prelude::*;
 use greenroom::{GuardedCause, GuardedError};
 use greenroom_resilience::backoff::Jitter;
-use greenroom_resilience::pipeline::{PipelineBuilder, Reason};
-use greenroom_resilience::{Breaker, Pipeline, Retry};
+use greenroom_resilience::pipeline::{PipelineBuilder, RejectReason};
+use greenroom_resilience::{CircuitBreakerConfig, Pipeline, RetryConfig};
 use tokio::sync::Semaphore;
 
 pub(crate) fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-pub(crate) enum Order {
+pub(crate) enum ShopMsg {
     /// Counted.
-    Note(u32),
+    Record(u32),
     /// Counted and answered with how many were counted.
     Count(Reply<u32>),
     /// Counted; the reply is dropped the first so many times.
     Flaky(u32, Reply<u32>),
     /// Counted; waits for the gate, and answers.
-    Hold(Reply<u32>),
+    Block(Reply<u32>),
     /// Answered with what it is, an error or not.
-    Say(Result<u32, &'static str>, Reply<Result<u32, &'static str>>),
+    Echo(Result<u32, &'static str>, Reply<Result<u32, &'static str>>),
 }
 
 #[derive(Clone)]
 pub(crate) struct Gate {
-    open: Arc<Semaphore>,
-    counted: Arc<AtomicU32>,
+    permits: Arc<Semaphore>,
+    handled: Arc<AtomicU32>,
 }
 
 impl Gate {
     /// Lets so many held messages go on.
-    pub(crate) fn open(&self, orders: usize) {
-        self.open.add_permits(orders);
+    pub(crate) fn open(&self, permits: usize) {
+        self.permits.add_permits(permits);
     }
 
-    pub(crate) fn counted(&self) -> u32 {
-        self.counted.load(Ordering::SeqCst)
+    pub(crate) fn handled(&self) -> u32 {
+        self.handled.load(Ordering::SeqCst)
     }
 }
 
 pub(crate) struct Shop(Gate);
 
 impl Actor for Shop {
-    type Msg = Order;
+    type Msg = ShopMsg;
 
-    async fn handle(&mut self, order: Order, _ctx: &mut Context<Self>) -> ActorResult {
-        let count = || self.0.counted.fetch_add(1, Ordering::SeqCst) + 1;
-        match order {
-            Order::Note(_) => drop(count()),
-            Order::Count(reply) => reply.send(count()),
-            Order::Flaky(times, reply) => {
+    async fn handle(&mut self, message: ShopMsg, _ctx: &mut Context<Self>) -> ActorResult {
+        let count = || self.0.handled.fetch_add(1, Ordering::SeqCst) + 1;
+        match message {
+            ShopMsg::Record(_) => drop(count()),
+            ShopMsg::Count(reply) => reply.send(count()),
+            ShopMsg::Flaky(failures, reply) => {
                 let count = count();
-                if count > times {
+                if count > failures {
                     reply.send(count);
                 }
             }
-            Order::Hold(reply) => {
+            ShopMsg::Block(reply) => {
                 let count = count();
-                self.0.open.acquire().await?.forget();
+                self.0.permits.acquire().await?.forget();
                 reply.send(count);
             }
-            Order::Say(what, reply) => {
+            ShopMsg::Echo(result, reply) => {
                 count();
-                reply.send(what);
+                reply.send(result);
             }
         }
         Ok(())
@@ -76,42 +76,42 @@ impl Actor for Shop {
 }
 
 /// A shop with room for so many orders that wait, which refuses the others.
-pub(crate) async fn shop(system: &System, room: usize) -> (ActorRef<Order>, Gate) {
+pub(crate) async fn spawn_shop(system: &System, capacity: usize) -> (ActorRef<ShopMsg>, Gate) {
     let gate = Gate {
-        open: Arc::new(Semaphore::new(0)),
-        counted: Arc::default(),
+        permits: Arc::new(Semaphore::new(0)),
+        handled: Arc::default(),
     };
-    let inside = gate.clone();
+    let gate_clone = gate.clone();
     let shop = system
-        .spawn("shop", move || Shop(inside.clone()))
-        .mailbox(move |mailbox| mailbox.capacity(room).overflow(Overflow::Reject));
+        .spawn("shop", move || Shop(gate_clone.clone()))
+        .mailbox(move |mailbox| mailbox.capacity(capacity).overflow(Overflow::Reject));
     (shop.await.unwrap(), gate)
 }
 
 /// A shop that handles a held order and has no room for another, and those two orders' tasks.
-pub(crate) async fn full_shop(system: &System) -> (ActorRef<Order>, Gate) {
-    let (shop, gate) = shop(system, 1).await;
+pub(crate) async fn spawn_full_shop(system: &System) -> (ActorRef<ShopMsg>, Gate) {
+    let (shop, gate) = spawn_shop(system, 1).await;
     for _ in 0..2 {
         let shop = shop.clone();
-        tokio::spawn(async move { shop.ask(Order::Hold).timeout(ms(60_000)).await });
+        tokio::spawn(async move { shop.ask(ShopMsg::Block).timeout(ms(60_000)).await });
         tokio::time::sleep(ms(1)).await;
     }
-    assert_eq!(gate.counted(), 1);
+    assert_eq!(gate.handled(), 1);
     (shop, gate)
 }
 
 /// A shop that handles a held order and has room for another.
-pub(crate) async fn busy_shop(system: &System) -> (ActorRef<Order>, Gate) {
-    let (shop, gate) = full_shop(system).await;
+pub(crate) async fn spawn_busy_shop(system: &System) -> (ActorRef<ShopMsg>, Gate) {
+    let (shop, gate) = spawn_full_shop(system).await;
     gate.open(1);
     tokio::time::sleep(ms(1)).await;
-    assert_eq!(gate.counted(), 2);
+    assert_eq!(gate.handled(), 2);
     (shop, gate)
 }
 
-pub(crate) fn retry() -> Retry {
-    let retry = Retry::constant(ms(10)).jitter(Jitter::None);
-    retry.attempts(4).no_budget()
+pub(crate) fn retry_config() -> RetryConfig {
+    let retry = RetryConfig::constant(ms(10)).jitter(Jitter::None);
+    retry.max_attempts(4).no_budget()
 }
 
 pub(crate) fn build(builder: PipelineBuilder) -> Pipeline {
@@ -119,21 +119,21 @@ pub(crate) fn build(builder: PipelineBuilder) -> Pipeline {
 }
 
 /// With a seed, so that each run draws the same.
-pub(crate) fn pipeline() -> PipelineBuilder {
+pub(crate) fn pipeline_builder() -> PipelineBuilder {
     Pipeline::builder("shop").seed(1)
 }
 
-pub(crate) fn retrying() -> Pipeline {
-    build(pipeline().retry(retry()))
+pub(crate) fn retry_pipeline() -> Pipeline {
+    build(pipeline_builder().retry(retry_config()))
 }
 
 /// Opens at the first failure, for ever.
-pub(crate) fn brittle() -> Breaker {
-    Breaker::consecutive(1).open_for(ms(3_600_000))
+pub(crate) fn trip_on_first_failure() -> CircuitBreakerConfig {
+    CircuitBreakerConfig::consecutive_failures(1).open_duration(ms(3_600_000))
 }
 
 /// Why a policy ended the call.
-pub(crate) fn reason<M>(error: &GuardedError<M>) -> Reason {
+pub(crate) fn reject_reason<M>(error: &GuardedError<M>) -> RejectReason {
     error
         .rejected()
         .unwrap_or_else(|| panic!("{error:?}"))
@@ -141,7 +141,7 @@ pub(crate) fn reason<M>(error: &GuardedError<M>) -> Reason {
 }
 
 /// How the last ask ended.
-pub(crate) fn asked<M>(error: &GuardedError<M>) -> &AskError {
+pub(crate) fn ask_error<M>(error: &GuardedError<M>) -> &AskError {
     match error.cause() {
         GuardedCause::Ask(error) => error,
         other => panic!("{other:?}"),
@@ -149,7 +149,7 @@ pub(crate) fn asked<M>(error: &GuardedError<M>) -> &AskError {
 }
 
 /// A second shop that counts with the first.
-pub(crate) fn twin(gate: &Gate) -> impl FnMut() -> Shop + Send + 'static {
+pub(crate) fn shop_factory(gate: &Gate) -> impl FnMut() -> Shop + Send + 'static {
     let gate = gate.clone();
     move || Shop(gate.clone())
 }

@@ -2,74 +2,75 @@
 
 use greenroom::GuardedCause;
 use greenroom::prelude::*;
-use greenroom_resilience::pipeline::Reason;
-use greenroom_resilience::{Bulkhead, Outcome, RateLimit};
+use greenroom_resilience::pipeline::RejectReason;
+use greenroom_resilience::{BulkheadConfig, Outcome, RateLimiterConfig};
 use tokio::time::Instant;
 
 use crate::guarded::shop::{
-    Order, brittle, build, full_shop, ms, pipeline, reason, retry, retrying, shop,
+    ShopMsg, build, ms, pipeline_builder, reject_reason, retry_config, retry_pipeline,
+    spawn_full_shop, spawn_shop, trip_on_first_failure,
 };
 
 #[tokio::test(start_paused = true)]
-async fn message_that_found_no_room_is_told_again() {
+async fn tell_refused_by_full_mailbox_is_retried() {
     let system = System::new("tells");
-    let (shop, gate) = full_shop(&system).await;
-    let guarded = shop.guarded(&retrying());
-    let (began, opens) = (Instant::now(), async {
+    let (shop, gate) = spawn_full_shop(&system).await;
+    let guarded = shop.guarded(&retry_pipeline());
+    let (start, open_gate) = (Instant::now(), async {
         tokio::time::sleep(ms(15)).await;
         gate.open(2);
     });
-    let (told, ()) = tokio::join!(guarded.tell(Order::Note(1)), opens);
-    told.unwrap();
-    assert_eq!(began.elapsed(), ms(20));
+    let (sent, ()) = tokio::join!(guarded.tell(ShopMsg::Record(1)), open_gate);
+    sent.unwrap();
+    assert_eq!(start.elapsed(), ms(20));
     tokio::time::sleep(ms(1)).await;
-    assert_eq!(gate.counted(), 3);
+    assert_eq!(gate.handled(), 3);
 }
 
 #[tokio::test(start_paused = true)]
-async fn message_comes_back_from_the_actor_and_from_a_policy() {
+async fn message_is_returned_when_refused_by_mailbox_or_policy() {
     let system = System::new("tells");
-    let (shop, gate) = full_shop(&system).await;
-    let pipeline = build(pipeline().circuit_breaker(brittle()));
+    let (shop, gate) = spawn_full_shop(&system).await;
+    let pipeline = build(pipeline_builder().circuit_breaker(trip_on_first_failure()));
     let guarded = shop.guarded(&pipeline);
-    let error = guarded.tell(Order::Note(1)).await.unwrap_err();
+    let error = guarded.tell(ShopMsg::Record(1)).await.unwrap_err();
     assert!(matches!(
         error.cause(),
         GuardedCause::Tell(SendError::Full(()))
     ));
     assert_eq!(error.outcome(), Outcome::Refused);
-    assert!(matches!(error.into_message(), Some(Order::Note(1))));
+    assert!(matches!(error.into_message(), Some(ShopMsg::Record(1))));
     gate.open(2);
-    let error = guarded.tell(Order::Note(2)).await.unwrap_err();
-    assert!(matches!(reason(&error), Reason::Breaker(_)));
-    assert!(matches!(error.into_message(), Some(Order::Note(2))));
+    let error = guarded.tell(ShopMsg::Record(2)).await.unwrap_err();
+    assert!(matches!(reject_reason(&error), RejectReason::Breaker(_)));
+    assert!(matches!(error.into_message(), Some(ShopMsg::Record(2))));
     assert!(!shop.is_stopped());
 }
 
 #[tokio::test(start_paused = true)]
-async fn time_out_ends_the_wait_for_room_and_not_what_is_queued() {
+async fn timeout_bounds_wait_for_capacity_but_not_queued_tells() {
     let system = System::new("tells");
-    let (_, gate) = shop(&system, 8).await;
+    let (_, gate) = spawn_shop(&system, 8).await;
     let slow = system
-        .spawn("slow", crate::guarded::shop::twin(&gate))
+        .spawn("slow", crate::guarded::shop::shop_factory(&gate))
         .mailbox(|mailbox| mailbox.capacity(1));
     let slow = slow.await.unwrap();
-    let guarded = slow.guarded(&build(pipeline().timeout(ms(50))));
-    guarded.tell(Order::Note(0)).await.unwrap();
-    let holds = slow.clone();
-    tokio::spawn(async move { holds.ask(Order::Hold).timeout(ms(60_000)).await });
+    let guarded = slow.guarded(&build(pipeline_builder().timeout(ms(50))));
+    guarded.tell(ShopMsg::Record(0)).await.unwrap();
+    let blocker = slow.clone();
+    tokio::spawn(async move { blocker.ask(ShopMsg::Block).timeout(ms(60_000)).await });
     tokio::time::sleep(ms(1)).await;
-    guarded.tell(Order::Note(1)).await.unwrap();
-    let began = Instant::now();
-    let error = guarded.tell(Order::Note(2)).await.unwrap_err();
-    assert_eq!(began.elapsed(), ms(50));
-    assert_eq!(reason(&error), Reason::Timeout(ms(50)));
+    guarded.tell(ShopMsg::Record(1)).await.unwrap();
+    let start = Instant::now();
+    let error = guarded.tell(ShopMsg::Record(2)).await.unwrap_err();
+    assert_eq!(start.elapsed(), ms(50));
+    assert_eq!(reject_reason(&error), RejectReason::Timeout(ms(50)));
     assert_eq!(error.outcome(), Outcome::Refused, "it was never queued");
-    assert!(matches!(error.into_message(), Some(Order::Note(2))));
+    assert!(matches!(error.into_message(), Some(ShopMsg::Record(2))));
     tokio::time::sleep(ms(1_000)).await;
     gate.open(1);
     tokio::time::sleep(ms(1)).await;
-    assert_eq!(gate.counted(), 3, "a queued tell has no deadline");
+    assert_eq!(gate.handled(), 3, "a queued tell has no deadline");
     assert_eq!(system.dead_letter_counts().total(), 0);
 }
 
@@ -81,32 +82,32 @@ fn try_tell_needs_no_runtime_and_never_waits() {
         .build()
         .unwrap();
     let system = System::new("tells");
-    let (shop, gate) = runtime.block_on(shop(&system, 2));
-    let waiting = RateLimit::per_second(1).burst(1);
-    let limited = build(pipeline().rate_limit(waiting.max_wait(ms(5_000))));
+    let (shop, gate) = runtime.block_on(spawn_shop(&system, 2));
+    let rate_limit = RateLimiterConfig::per_second(1).burst(1);
+    let limited = build(pipeline_builder().rate_limit(rate_limit.max_wait(ms(5_000))));
     let limited = shop.guarded(&limited);
-    limited.try_tell(Order::Note(1)).unwrap();
-    let error = limited.try_tell(Order::Note(2)).unwrap_err();
+    limited.try_tell(ShopMsg::Record(1)).unwrap();
+    let error = limited.try_tell(ShopMsg::Record(2)).unwrap_err();
     assert!(
         matches!(error.cause(), GuardedCause::WouldWait),
         "{error:?}"
     );
-    assert!(matches!(error.into_message(), Some(Order::Note(2))));
-    let patient = shop.guarded(&build(
-        pipeline()
+    assert!(matches!(error.into_message(), Some(ShopMsg::Record(2))));
+    let retrying = shop.guarded(&build(
+        pipeline_builder()
             .timeout(ms(100))
-            .retry(retry())
-            .bulkhead(Bulkhead::concurrent(1)),
+            .retry(retry_config())
+            .bulkhead(BulkheadConfig::max_concurrent_calls(1)),
     ));
-    patient.try_tell(Order::Note(3)).unwrap();
-    let error = patient.try_tell(Order::Note(4)).unwrap_err();
+    retrying.try_tell(ShopMsg::Record(3)).unwrap();
+    let error = retrying.try_tell(ShopMsg::Record(4)).unwrap_err();
     assert!(matches!(
         error.cause(),
         GuardedCause::Tell(SendError::Full(()))
     ));
     assert_eq!(error.outcome(), Outcome::Refused);
-    assert!(matches!(error.into_message(), Some(Order::Note(4))));
+    assert!(matches!(error.into_message(), Some(ShopMsg::Record(4))));
     runtime.block_on(async { tokio::time::sleep(ms(1)).await });
-    assert_eq!(gate.counted(), 2);
-    patient.try_tell(Order::Note(5)).unwrap();
+    assert_eq!(gate.handled(), 2);
+    retrying.try_tell(ShopMsg::Record(5)).unwrap();
 }

@@ -6,66 +6,66 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures::FutureExt;
 use greenroom::prelude::*;
 
-use crate::stage::*;
+use crate::support::*;
 
 /// Lets a handler hold its thread until the flag is cleared; returns once it does.
-pub(crate) async fn stick(actor: &ActorRef<Act>, flag: &Arc<AtomicBool>) {
-    let (script, begun) = sticky(flag, |_| {}, |_| {});
-    actor.tell(script).await.expect("room");
-    until(|| begun.load(Ordering::SeqCst)).await;
+pub(crate) async fn block_actor(actor: &ActorRef<Command>, flag: &Arc<AtomicBool>) {
+    let (command, entered) = blocking_command(flag, |_| {}, |_| {});
+    actor.tell(command).await.expect("room");
+    wait_until(|| entered.load(Ordering::SeqCst)).await;
 }
 
 /// A message whose handler does something, holds its thread until the flag is cleared, and does
 /// something else; and whether it holds it.
-pub(crate) fn sticky(
+pub(crate) fn blocking_command(
     flag: &Arc<AtomicBool>,
-    before: impl FnOnce(&mut Context<Player>) + Send + 'static,
-    after: impl FnOnce(&mut Context<Player>) + Send + 'static,
-) -> (Act, Arc<AtomicBool>) {
-    let (flag, begun) = (Arc::clone(flag), Arc::new(AtomicBool::new(false)));
-    let begins = Arc::clone(&begun);
-    let script = play(move |ctx| {
+    before: impl FnOnce(&mut Context<TestActor>) + Send + 'static,
+    after: impl FnOnce(&mut Context<TestActor>) + Send + 'static,
+) -> (Command, Arc<AtomicBool>) {
+    let (flag, entered) = (Arc::clone(flag), Arc::new(AtomicBool::new(false)));
+    let entered_clone = Arc::clone(&entered);
+    let command = exec(move |ctx| {
         before(ctx);
-        begins.store(true, Ordering::SeqCst);
-        hold(&flag);
+        entered_clone.store(true, Ordering::SeqCst);
+        spin_while(&flag);
         after(ctx);
         Box::pin(async { Ok(()) })
     });
-    (script, begun)
+    (command, entered)
 }
 
 /// Holds the thread until the flag is cleared.
-pub(crate) fn hold(flag: &AtomicBool) {
+pub(crate) fn spin_while(flag: &AtomicBool) {
     while flag.load(Ordering::SeqCst) {
         std::thread::yield_now();
     }
 }
 
 /// A system with short graces, and a flag that is cleared also when a test fails.
-pub(crate) struct Scene {
+pub(crate) struct Fixture {
     pub(crate) system: System,
-    pub(crate) stage: Stage,
+    pub(crate) harness: Harness,
     pub(crate) flag: Arc<AtomicBool>,
 }
 
-impl Drop for Scene {
+impl Drop for Fixture {
     fn drop(&mut self) {
         self.flag.store(false, Ordering::SeqCst);
     }
 }
 
-pub(crate) fn scene() -> Scene {
-    Scene {
+pub(crate) fn setup() -> Fixture {
+    Fixture {
         system: System::builder("stuck")
             .stop_grace(ms(20))
             .kill_grace(ms(20))
             .build(),
-        stage: Stage::default(),
+        harness: Harness::default(),
         flag: Arc::new(AtomicBool::new(true)),
     }
 }
 
-pub(crate) async fn until(condition: impl Fn() -> bool) {
+pub(crate) async fn wait_until(condition: impl Fn() -> bool) {
     let bounded = async {
         while !condition() {
             tokio::task::yield_now().await;
@@ -77,39 +77,40 @@ pub(crate) async fn until(condition: impl Fn() -> bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stuck_actor_is_given_up_and_named() {
+async fn stuck_actor_is_abandoned_and_reported_at_shutdown() {
     for kill in [false, true] {
-        let scene = scene();
-        let Scene {
+        let fixture = setup();
+        let Fixture {
             system,
-            stage,
+            harness,
             flag,
-        } = &scene;
-        let watcher = stage.enter(system, &part("watcher")).await;
-        let boss = part("boss").child(part("child").child(part("deep")));
-        let boss = stage.enter(system, &boss).await;
-        let watched = boss.clone();
+        } = &fixture;
+        let watcher = harness.spawn(system, &spec("watcher")).await;
+        let parent = spec("boss").child(spec("child").child(spec("deep")));
+        let parent = harness.spawn(system, &parent).await;
+        let watched = parent.clone();
         watcher
-            .tell(play(move |ctx| {
+            .tell(exec(move |ctx| {
                 ctx.watch(&watched);
                 Box::pin(async { Ok(()) })
             }))
             .await
             .expect("room");
-        stage.instance("watcher").await;
-        stick(&boss, flag).await;
-        boss.tell(Act::Note(1)).await.expect("room");
+        harness.instance("watcher").await;
+        block_actor(&parent, flag).await;
+        parent.tell(Command::Log(1)).await.expect("room");
         if kill {
-            boss.kill();
+            parent.kill();
         } else {
-            boss.stop();
+            parent.stop();
         }
-        let reason = boss.terminated().await;
+        let reason = parent.terminated().await;
         assert!(matches!(reason, StopReason::Abandoned), "{reason}");
-        let told = "watcher hears boss ended: abandoned: its handler does not yield";
-        until(|| stage.count(told) == 1).await;
-        until(|| stage.count("deep dropped") == 1 && stage.count("child dropped") == 1).await;
-        stage.enter(system, &part("boss")).await;
+        let expected_line = "watcher hears boss ended: abandoned: its handler does not yield";
+        wait_until(|| harness.count(expected_line) == 1).await;
+        wait_until(|| harness.count("deep dropped") == 1 && harness.count("child dropped") == 1)
+            .await;
+        harness.spawn(system, &spec("boss")).await;
         let error = system.shutdown().await.expect_err("one is stuck");
         assert_eq!(
             error
@@ -121,64 +122,64 @@ async fn a_stuck_actor_is_given_up_and_named() {
         );
         assert!(error.to_string().contains("/user/boss"), "{error}");
         flag.store(false, Ordering::SeqCst);
-        until(|| stage.count("boss dropped") == 2).await;
-        until(|| system.dead_letter_counts().stopped == 1).await;
-        assert_eq!(stage.count("boss 1"), 0, "nothing more is handled");
+        wait_until(|| harness.count("boss dropped") == 2).await;
+        wait_until(|| system.dead_letter_counts().stopped == 1).await;
+        assert_eq!(harness.count("boss 1"), 0, "nothing more is handled");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stuck_child_delays_its_parents_end_and_no_more() {
-    let scene = scene();
-    let Scene {
+async fn stuck_child_only_delays_parent_termination() {
+    let fixture = setup();
+    let Fixture {
         system,
-        stage,
+        harness,
         flag,
-    } = &scene;
-    let boss = part("boss").child(part("a")).child(part("b"));
-    let boss = stage.enter(system, &boss).await;
-    stick(&stage.of("b"), flag).await;
-    boss.stop();
-    let reason = boss.terminated().await;
+    } = &fixture;
+    let parent = spec("boss").child(spec("a")).child(spec("b"));
+    let parent = harness.spawn(system, &parent).await;
+    block_actor(&harness.actor("b"), flag).await;
+    parent.stop();
+    let reason = parent.terminated().await;
     assert!(matches!(reason, StopReason::Stopped), "{reason}");
-    let lines = stage.take_of(&["ended"]);
+    let lines = harness.take_matching(&["ended"]);
     assert_eq!(lines, ["a ended", "boss ended"]);
     let error = system.shutdown().await.expect_err("one is stuck");
     assert!(error.to_string().contains("/user/boss/b"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stuck_sibling_does_not_stop_a_group_restart() {
-    let scene = scene();
-    let Scene {
+async fn stuck_sibling_does_not_block_group_restart() {
+    let fixture = setup();
+    let Fixture {
         system,
-        stage,
+        harness,
         flag,
-    } = &scene;
-    let boss = part("boss")
+    } = &fixture;
+    let parent = spec("boss")
         .strategy(one_for_all())
-        .child(part("a"))
-        .child(part("b"));
-    stage.enter(system, &boss).await;
-    let b = stage.of("b");
-    stick(&b, flag).await;
-    stage.tell("a", Act::Fail);
-    assert_eq!(stage.instance("a").await, 2);
+        .child(spec("a"))
+        .child(spec("b"));
+    harness.spawn(system, &parent).await;
+    let b = harness.actor("b");
+    block_actor(&b, flag).await;
+    harness.tell("a", Command::Fail);
+    assert_eq!(harness.instance("a").await, 2);
     let reason = b.terminated().await;
     assert!(matches!(reason, StopReason::Abandoned), "{reason}");
-    let told = "boss hears b stopped: abandoned: its handler does not yield";
-    until(|| stage.count(told) == 1).await;
+    let expected_line = "boss hears b stopped: abandoned: its handler does not yield";
+    wait_until(|| harness.count(expected_line) == 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_that_yields_in_time_is_not_abandoned() {
+async fn actor_that_yields_within_kill_grace_is_not_abandoned() {
     let system = System::builder("stuck")
         .stop_grace(ms(5))
         .kill_grace(secs(30))
         .build();
-    let (stage, flag) = (Stage::default(), Arc::new(AtomicBool::new(true)));
-    let a = stage.enter(&system, &part("a")).await;
-    stick(&a, &flag).await;
+    let (harness, flag) = (Harness::default(), Arc::new(AtomicBool::new(true)));
+    let a = harness.spawn(&system, &spec("a")).await;
+    block_actor(&a, &flag).await;
     a.stop();
     // The stop becomes a kill meanwhile; the handler ends after it.
     let clear = tokio::spawn(async move {
@@ -192,98 +193,98 @@ async fn one_that_yields_in_time_is_not_abandoned() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_message_of_a_watch_told_to_one_given_up_is_a_dead_letter() {
-    let scene = scene();
-    let Scene {
+async fn watch_message_to_abandoned_actor_becomes_dead_letter() {
+    let fixture = setup();
+    let Fixture {
         system,
-        stage,
+        harness,
         flag,
-    } = &scene;
-    let stuck = stage.enter(system, &part("stuck")).await;
-    let other = stage.enter(system, &part("other")).await;
+    } = &fixture;
+    let stuck = harness.spawn(system, &spec("stuck")).await;
+    let other = harness.spawn(system, &spec("other")).await;
     let watched = other.clone();
-    let watch = play(move |ctx| {
-        ctx.watch_with(&watched, Act::Note(1));
+    let watch = exec(move |ctx| {
+        ctx.watch_with(&watched, Command::Log(1));
         Box::pin(async { Ok(()) })
     });
     stuck.tell(watch).await.expect("room");
-    stage.instance("stuck").await;
-    stick(&stuck, flag).await;
+    harness.instance("stuck").await;
+    block_actor(&stuck, flag).await;
     stuck.kill();
     stuck.terminated().await;
     let before = system.dead_letter_counts().stopped;
     other.stop();
     other.terminated().await;
-    until(|| system.dead_letter_counts().stopped == before + 1).await;
+    wait_until(|| system.dead_letter_counts().stopped == before + 1).await;
 }
 
 /// What takes long to drop: until the flag is cleared.
-struct Heavy {
+struct SlowDrop {
     flag: Arc<AtomicBool>,
-    begun: Arc<AtomicBool>,
+    entered: Arc<AtomicBool>,
 }
 
-impl Drop for Heavy {
+impl Drop for SlowDrop {
     fn drop(&mut self) {
-        self.begun.store(true, Ordering::SeqCst);
-        hold(&self.flag);
+        self.entered.store(true, Ordering::SeqCst);
+        spin_while(&self.flag);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn messages_that_take_long_to_drop_hold_up_the_end_of_their_actor_alone() {
-    let scene = scene();
-    let Scene {
+async fn slow_message_drop_delays_only_its_own_actor() {
+    let fixture = setup();
+    let Fixture {
         system,
-        stage,
+        harness,
         flag,
-    } = &scene;
-    let stuck = stage.enter(system, &part("stuck")).await;
-    let other = stage.enter(system, &part("other")).await;
-    stick(&stuck, flag).await;
-    let heavy = Heavy {
+    } = &fixture;
+    let stuck = harness.spawn(system, &spec("stuck")).await;
+    let other = harness.spawn(system, &spec("other")).await;
+    block_actor(&stuck, flag).await;
+    let slow_drop = SlowDrop {
         flag: Arc::clone(flag),
-        begun: Arc::default(),
+        entered: Arc::default(),
     };
-    let begun = Arc::clone(&heavy.begun);
-    let never = play(move |_| {
-        drop(heavy);
+    let entered = Arc::clone(&slow_drop.entered);
+    let never_handled = exec(move |_| {
+        drop(slow_drop);
         Box::pin(async { Ok(()) })
     });
-    stuck.tell(never).await.expect("room");
+    stuck.tell(never_handled).await.expect("room");
     stuck.kill();
-    until(|| begun.load(Ordering::SeqCst)).await;
+    wait_until(|| entered.load(Ordering::SeqCst)).await;
     // All time-outs of the system ring as ever.
-    other.tell(Act::Work(secs(3_600))).await.expect("room");
-    let answer = other.ask(Act::Instance).timeout(ms(20));
+    other.tell(Command::Work(secs(3_600))).await.expect("room");
+    let answer = other.ask(Command::GetInstance).timeout(ms(20));
     let answer = tokio::time::timeout(secs(10), answer).await;
     assert!(matches!(answer, Ok(Err(AskError::Expired))), "{answer:?}");
     // Who learns of the end can start another one of that name.
     assert!(stuck.terminated().now_or_never().is_none());
     flag.store(false, Ordering::SeqCst);
     stuck.terminated().await;
-    stage.enter(system, &part("stuck")).await;
+    harness.spawn(system, &spec("stuck")).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_that_comes_to_its_end_after_all_is_named_no_more() {
-    let scene = scene();
-    let actor = scene.stage.enter(&scene.system, &part("a")).await;
-    stick(&actor, &scene.flag).await;
+async fn abandoned_actor_that_finishes_is_no_longer_reported() {
+    let fixture = setup();
+    let actor = fixture.harness.spawn(&fixture.system, &spec("a")).await;
+    block_actor(&actor, &fixture.flag).await;
     actor.kill();
     let reason = actor.terminated().await;
     assert!(matches!(reason, StopReason::Abandoned), "{reason}");
-    scene.flag.store(false, Ordering::SeqCst);
-    until(|| scene.stage.count("a dropped") == 1).await;
-    until(|| {
-        scene
+    fixture.flag.store(false, Ordering::SeqCst);
+    wait_until(|| fixture.harness.count("a dropped") == 1).await;
+    wait_until(|| {
+        fixture
             .system
             .shutdown()
             .now_or_never()
-            .is_none_or(|ended| ended.is_ok())
+            .is_none_or(|result| result.is_ok())
     })
     .await;
-    scene
+    fixture
         .system
         .shutdown()
         .await

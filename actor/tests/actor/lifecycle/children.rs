@@ -2,37 +2,37 @@
 
 use greenroom::prelude::*;
 
-use crate::stage::*;
+use crate::support::*;
 
 #[tokio::test(start_paused = true)]
-async fn a_killed_parent_ends_its_children_first() {
-    let (system, stage) = (System::new("children"), Stage::default());
-    let boss = part("boss")
-        .child(part("a").child(part("deep")))
-        .child(part("b"));
-    let boss = stage.enter(&system, &boss).await;
-    boss.kill();
-    boss.terminated().await;
-    let ends = stage.take_of(&["dropped"]);
+async fn killed_parent_terminates_its_children_first() {
+    let (system, harness) = (System::new("children"), Harness::default());
+    let parent = spec("boss")
+        .child(spec("a").child(spec("deep")))
+        .child(spec("b"));
+    let parent = harness.spawn(&system, &parent).await;
+    parent.kill();
+    parent.terminated().await;
+    let lines = harness.take_matching(&["dropped"]);
     assert_eq!(
-        ends,
+        lines,
         ["b dropped", "deep dropped", "a dropped", "boss dropped"]
     );
     for name in ["a", "b", "deep"] {
-        assert!(stage.of(name).is_stopped());
+        assert!(harness.actor(name).is_stopped());
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_panicking_parent_ends_its_children_before_it_starts_again() {
-    let (system, stage) = (System::new("children"), Stage::default());
-    let boss = part("boss").child(part("a").stops_in(secs(2)));
-    stage.enter(&system, &boss).await;
-    let first = stage.of("a");
-    stage.take();
-    stage.tell("boss", Act::Panic);
-    pass(secs(4)).await;
-    let lines = stage.take_of(&["ended", "dropped", "starts"]);
+async fn panicked_parent_stops_its_children_before_restart() {
+    let (system, harness) = (System::new("children"), Harness::default());
+    let parent = spec("boss").child(spec("a").stop_delay(secs(2)));
+    harness.spawn(&system, &parent).await;
+    let first = harness.actor("a");
+    harness.take_log();
+    harness.tell("boss", Command::Panic);
+    sleep(secs(4)).await;
+    let lines = harness.take_matching(&["ended", "dropped", "starts"]);
     let expected = [
         "a ended",
         "a dropped",
@@ -41,14 +41,14 @@ async fn a_panicking_parent_ends_its_children_before_it_starts_again() {
         "a starts",
     ];
     assert_eq!(lines, expected);
-    assert_ne!(stage.of("a"), first);
+    assert_ne!(harness.actor("a"), first);
 }
 
 /// Spawns a child in its `stopped` hook.
-struct Late(Stage, Option<Part>);
+struct SpawnsOnStop(Harness, Option<TestActorSpec>);
 
-impl Actor for Late {
-    type Msg = Act;
+impl Actor for SpawnsOnStop {
+    type Msg = Command;
 
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
         if let Some(early) = &self.1 {
@@ -57,12 +57,12 @@ impl Actor for Late {
         Ok(())
     }
 
-    async fn handle(&mut self, _: Act, _: &mut Context<Self>) -> ActorResult {
+    async fn handle(&mut self, _: Command, _: &mut Context<Self>) -> ActorResult {
         Err(Failure::message("told to"))
     }
 
     async fn stopped(&mut self, _: StopReason, ctx: &mut Context<Self>) {
-        let spawned = ctx.spawn("late", self.0.factory(&part("late"))).await;
+        let spawned = ctx.spawn("late", self.0.factory(&spec("late"))).await;
         self.0.log(match spawned {
             Err(SpawnError::ShuttingDown) => "refused".to_owned(),
             other => format!("{other:?}"),
@@ -71,17 +71,17 @@ impl Actor for Late {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_ending_instance_gets_no_more_children() {
-    for early in [None, Some(part("early"))] {
-        let (system, stage) = (System::new("children"), Stage::default());
-        let log = stage.clone();
-        let factory = move || Late(log.clone(), early.clone());
-        let late = system.spawn("parent", factory).await.expect("it starts");
-        late.tell(Act::Fail).await.expect("room");
-        pass(secs(1)).await;
-        late.stop();
-        late.terminated().await;
-        let mut lines = stage.take();
+async fn stopping_instance_cannot_spawn_children() {
+    for early in [None, Some(spec("early"))] {
+        let (system, harness) = (System::new("children"), Harness::default());
+        let harness_clone = harness.clone();
+        let factory = move || SpawnsOnStop(harness_clone.clone(), early.clone());
+        let parent = system.spawn("parent", factory).await.expect("it starts");
+        parent.tell(Command::Fail).await.expect("room");
+        sleep(secs(1)).await;
+        parent.stop();
+        parent.terminated().await;
+        let mut lines = harness.take_log();
         lines.retain(|line| !line.starts_with("early"));
         assert_eq!(
             lines,
@@ -93,18 +93,18 @@ async fn an_ending_instance_gets_no_more_children() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nobody_is_left_of_those_spawned_while_the_system_shuts_down() {
+async fn actors_spawned_during_shutdown_do_not_outlive_the_system() {
     for _ in 0..200 {
-        let (system, stage) = (System::new("children"), Stage::default());
+        let (system, harness) = (System::new("children"), Harness::default());
         let spawner = {
-            let (system, stage) = (system.clone(), stage.clone());
+            let (system, harness) = (system.clone(), harness.clone());
             tokio::spawn(async move {
                 let mut spawned = Vec::new();
                 for number in 0.. {
                     let name = format!("n{number}");
-                    match system.spawn(name, stage.factory(&part("n"))).await {
-                        Ok(one) => spawned.push(one),
-                        Err(SpawnError::Ended) => {}
+                    match system.spawn(name, harness.factory(&spec("n"))).await {
+                        Ok(actor) => spawned.push(actor),
+                        Err(SpawnError::Stopped) => {}
                         Err(SpawnError::ShuttingDown) => break,
                         Err(other) => panic!("{other}"),
                     }
@@ -114,24 +114,24 @@ async fn nobody_is_left_of_those_spawned_while_the_system_shuts_down() {
         };
         tokio::task::yield_now().await;
         system.shutdown().await.expect("an orderly end");
-        for one in spawner.await.expect("no panic") {
-            assert!(one.is_stopped(), "{one:?} outlived its system");
+        for actor in spawner.await.expect("no panic") {
+            assert!(actor.is_stopped(), "{actor:?} outlived its system");
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_escalated_parent_is_stopped_orderly_even_for_a_panic_of_its_child() {
-    let (system, stage) = (System::new("children"), Stage::default());
-    let boss = part("boss")
+async fn parent_stops_gracefully_when_child_panic_escalates() {
+    let (system, harness) = (System::new("children"), Harness::default());
+    let parent = spec("boss")
         .strategy(one_for_one().intensity(0, secs(1)))
-        .child(part("a"));
-    stage.enter(&system, &boss).await;
-    stage.tell("a", Act::Panic);
-    pass(secs(1)).await;
-    assert_eq!(stage.instance("boss").await, 2);
+        .child(spec("a"));
+    harness.spawn(&system, &parent).await;
+    harness.tell("a", Command::Panic);
+    sleep(secs(1)).await;
+    assert_eq!(harness.instance("boss").await, 2);
     assert_eq!(
-        stage.take_of(&["ended"]),
+        harness.take_matching(&["ended"]),
         ["boss ended"],
         "its own state is sound"
     );

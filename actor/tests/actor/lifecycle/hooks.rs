@@ -5,74 +5,77 @@ use std::time::Duration;
 use greenroom::prelude::*;
 use tokio::time::Instant;
 
-use crate::stage::*;
+use crate::support::*;
 
-type End = fn(&ActorRef<Act>);
+type Terminate = fn(&ActorRef<Command>);
 
 #[tokio::test(start_paused = true)]
 async fn stopped_runs_after_stop_and_errors_not_after_panic_or_kill() {
-    let cases: [(&str, End, &[&str]); 5] = [
+    let cases: [(&str, Terminate, &[&str]); 5] = [
         ("stop", |a| a.stop(), &["a ends, stopped"]),
         (
             "itself",
-            |a| a.try_tell(Act::Finish).expect("room"),
+            |a| a.try_tell(Command::Finish).expect("room"),
             &["a ends, finished"],
         ),
         (
             "err",
-            |a| a.try_tell(Act::Fail).expect("room"),
+            |a| a.try_tell(Command::Fail).expect("room"),
             &["a ends, failed: told to"],
         ),
-        ("panic", |a| a.try_tell(Act::Panic).expect("room"), &[]),
+        ("panic", |a| a.try_tell(Command::Panic).expect("room"), &[]),
         ("kill", |a| a.kill(), &[]),
     ];
-    for (what, end, expected) in cases {
-        let (system, stage) = (System::new("hooks"), Stage::default());
-        let a = stage.enter(&system, &part("a")).await;
-        end(&a);
-        pass(ms(5)).await;
-        let mut lines = stage.take();
+    for (case, terminate, expected) in cases {
+        let (system, harness) = (System::new("hooks"), Harness::default());
+        let a = harness.spawn(&system, &spec("a")).await;
+        terminate(&a);
+        sleep(ms(5)).await;
+        let mut lines = harness.take_log();
         assert_eq!(
             lines.pop().as_deref(),
             Some("a dropped"),
-            "{what}: the instance is gone"
+            "{case}: the instance is gone"
         );
         lines.retain(|line| line.starts_with("a ends"));
-        assert_eq!(lines, expected, "{what}");
+        assert_eq!(lines, expected, "{case}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_start_that_fails_is_not_stopped_whether_first_or_later() {
-    let (system, stage) = (System::new("hooks"), Stage::default());
-    stage
-        .enter(&system, &part("a").starts(&[Start::Well, Start::Fails]))
+async fn stopped_hook_does_not_run_after_failed_start() {
+    let (system, harness) = (System::new("hooks"), Harness::default());
+    harness
+        .spawn(
+            &system,
+            &spec("a").start_behaviors(&[StartBehavior::Succeeds, StartBehavior::Fails]),
+        )
         .await;
-    stage.tell("a", Act::Panic);
-    assert_eq!(stage.instance("a").await, 3);
+    harness.tell("a", Command::Panic);
+    assert_eq!(harness.instance("a").await, 3);
     assert_eq!(
-        stage.take_of(&["ended", "dropped"]),
+        harness.take_matching(&["ended", "dropped"]),
         ["a dropped", "a dropped"]
     );
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stopped_hook_that_hangs_has_the_stop_grace_and_no_more() {
+async fn hanging_stopped_hook_is_bounded_by_stop_grace() {
     for fails in [false, true] {
-        let (system, stage) = (System::new("hooks"), Stage::default());
-        let a = part("a").stops_in(secs(3_600)).grace(secs(2));
-        let a = stage.enter(&system, &a).await;
-        let began = Instant::now();
+        let (system, harness) = (System::new("hooks"), Harness::default());
+        let a = spec("a").stop_delay(secs(3_600)).stop_grace(secs(2));
+        let a = harness.spawn(&system, &a).await;
+        let start = Instant::now();
         if fails {
-            stage.tell("a", Act::Fail);
-            assert_eq!(stage.instance("a").await, 2);
+            harness.tell("a", Command::Fail);
+            assert_eq!(harness.instance("a").await, 2);
         } else {
             a.stop();
             a.terminated().await;
         }
-        let took = began.elapsed();
-        assert!(took >= secs(2) && took < ms(2_100), "{took:?}");
-        assert_eq!(stage.count("a ended"), 0);
+        let elapsed = start.elapsed();
+        assert!(elapsed >= secs(2) && elapsed < ms(2_100), "{elapsed:?}");
+        assert_eq!(harness.count("a ended"), 0);
         system
             .shutdown()
             .await
@@ -81,39 +84,39 @@ async fn a_stopped_hook_that_hangs_has_the_stop_grace_and_no_more() {
 }
 
 /// Panics wherever it is told to.
-struct Brittle {
+struct Panicker {
     instance: u32,
-    breaks_in: &'static str,
-    _drop: Drops,
+    panic_in: &'static str,
+    _drop: PanicOnDrop,
 }
 
-struct Drops(bool);
+struct PanicOnDrop(bool);
 
-impl Drop for Drops {
+impl Drop for PanicOnDrop {
     fn drop(&mut self) {
         assert!(!self.0, "a broken drop");
     }
 }
 
-enum Break {
-    Now,
-    Err,
-    Work,
-    Instance(Reply<u32>),
+enum PanickerMsg {
+    Panic,
+    Fail,
+    Hang,
+    GetInstance(Reply<u32>),
 }
 
-impl Actor for Brittle {
-    type Msg = Break;
+impl Actor for Panicker {
+    type Msg = PanickerMsg;
 
-    async fn handle(&mut self, message: Break, _: &mut Context<Self>) -> ActorResult {
+    async fn handle(&mut self, message: PanickerMsg, _: &mut Context<Self>) -> ActorResult {
         match message {
-            Break::Now => panic!("told to"),
-            Break::Err => Err(Failure::message("told to")),
-            Break::Work => {
-                let _drops = Drops(self.breaks_in == "handler");
+            PanickerMsg::Panic => panic!("told to"),
+            PanickerMsg::Fail => Err(Failure::message("told to")),
+            PanickerMsg::Hang => {
+                let _guard = PanicOnDrop(self.panic_in == "handler");
                 std::future::pending().await
             }
-            Break::Instance(reply) => {
+            PanickerMsg::GetInstance(reply) => {
                 reply.send(self.instance);
                 Ok(())
             }
@@ -121,72 +124,77 @@ impl Actor for Brittle {
     }
 
     async fn stopped(&mut self, _: StopReason, _: &mut Context<Self>) {
-        assert!(self.breaks_in != "stopped", "a broken stopped");
+        assert!(self.panic_in != "stopped", "a broken stopped");
     }
 
-    fn describe(message: &Break) -> &'static str {
+    fn describe(message: &PanickerMsg) -> &'static str {
         match message {
-            Break::Now => panic!("a broken describe"),
+            PanickerMsg::Panic => panic!("a broken describe"),
             _ => "Break",
         }
     }
 }
 
-async fn brittle(system: &System, breaks_in: &'static str) -> ActorRef<Break> {
+async fn spawn_panicker(system: &System, panic_in: &'static str) -> ActorRef<PanickerMsg> {
     let mut instance = 0;
     let factory = move || {
         instance += 1;
-        Brittle {
+        Panicker {
             instance,
-            breaks_in,
-            _drop: Drops(breaks_in == "drop"),
+            panic_in,
+            _drop: PanicOnDrop(panic_in == "drop"),
         }
     };
     system.spawn("brittle", factory).await.expect("it starts")
 }
 
 #[tokio::test(start_paused = true)]
-async fn panics_in_stopped_and_drop_stop_neither_a_restart_nor_an_end() {
-    for breaks_in in ["stopped", "drop", "handler"] {
+async fn panics_in_stopped_or_drop_block_neither_restart_nor_stop() {
+    for panic_in in ["stopped", "drop", "handler"] {
         let system = System::new("hooks");
-        let a = brittle(&system, breaks_in).await;
-        a.tell(Break::Err).await.expect("room");
-        let instance = a.ask(Break::Instance).await.expect("it is restarted");
-        assert_eq!(instance, 2, "{breaks_in}");
-        a.tell(Break::Work).await.expect("room");
-        pass(Duration::from_millis(1)).await;
-        if breaks_in == "stopped" {
+        let a = spawn_panicker(&system, panic_in).await;
+        a.tell(PanickerMsg::Fail).await.expect("room");
+        let instance = a
+            .ask(PanickerMsg::GetInstance)
+            .await
+            .expect("it is restarted");
+        assert_eq!(instance, 2, "{panic_in}");
+        a.tell(PanickerMsg::Hang).await.expect("room");
+        sleep(Duration::from_millis(1)).await;
+        if panic_in == "stopped" {
             a.stop();
         } else {
             a.kill();
         }
         let reason = a.terminated().await;
-        assert!(
-            matches!(reason, StopReason::Killed),
-            "{breaks_in}: {reason}"
-        );
+        assert!(matches!(reason, StopReason::Killed), "{panic_in}: {reason}");
         system.shutdown().await.expect("an orderly end");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_panic_in_describe_is_a_failure_and_its_message_is_counted() {
+async fn panic_in_describe_fails_the_actor_and_counts_a_dead_letter() {
     let system = System::new("hooks");
-    let a = brittle(&system, "nothing").await;
-    a.tell(Break::Now).await.expect("room");
-    assert_eq!(a.ask(Break::Instance).await.expect("it is restarted"), 2);
+    let a = spawn_panicker(&system, "nothing").await;
+    a.tell(PanickerMsg::Panic).await.expect("room");
+    assert_eq!(
+        a.ask(PanickerMsg::GetInstance)
+            .await
+            .expect("it is restarted"),
+        2
+    );
     assert_eq!(system.dead_letter_counts().failed, 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failed_signal_hook_is_a_failure() {
-    struct Nervous(u32);
-    impl Actor for Nervous {
+async fn panic_in_signal_hook_fails_the_actor() {
+    struct PanicsOnSignal(u32);
+    impl Actor for PanicsOnSignal {
         type Msg = Reply<u32>;
         async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
             if self.0 == 1 {
-                let stage = Stage::default();
-                let child = ctx.spawn("child", stage.factory(&part("child"))).await?;
+                let harness = Harness::default();
+                let child = ctx.spawn("child", harness.factory(&spec("child"))).await?;
                 ctx.watch(&child);
                 child.kill();
             }
@@ -204,11 +212,11 @@ async fn a_failed_signal_hook_is_a_failure() {
     let mut instance = 0;
     let factory = move || {
         instance += 1;
-        Nervous(instance)
+        PanicsOnSignal(instance)
     };
-    let nervous = system.spawn("nervous", factory).await.expect("it starts");
-    pass(secs(1)).await;
-    let instance = nervous.ask(|reply| reply).await.expect("it is restarted");
+    let actor = system.spawn("nervous", factory).await.expect("it starts");
+    sleep(secs(1)).await;
+    let instance = actor.ask(|reply| reply).await.expect("it is restarted");
     assert_eq!(
         instance, 3,
         "for the child of the instance, and for the watch of the actor"

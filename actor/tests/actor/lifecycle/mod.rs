@@ -1,14 +1,14 @@
 //! The life of an actor: how it starts, how it ends, and what it leaves behind.
 
 mod abandoned;
+mod abandoned_messages;
 mod blocking;
 mod children;
-mod deep;
-mod ending;
-mod ends;
+mod deep_tree;
 mod hooks;
+mod leaks;
 mod names;
-mod released;
 mod shutdown;
 mod spawn;
-mod written_off;
+mod stop_vs_restart;
+mod termination;

@@ -2,79 +2,85 @@
 
 use greenroom::prelude::*;
 
-use crate::stage::*;
+use crate::support::*;
 
 #[tokio::test(start_paused = true)]
-async fn names_are_unique_among_siblings_alone() {
-    let (system, stage) = (System::new("names"), Stage::default());
-    let nested = part("a").child(part("x").child(part("a")));
+async fn names_are_unique_only_among_siblings() {
+    let (system, harness) = (System::new("names"), Harness::default());
+    let nested = spec("a").child(spec("x").child(spec("a")));
     let outer = system
-        .spawn("a", stage.factory(&nested))
+        .spawn("a", harness.factory(&nested))
         .await
         .expect("it starts");
-    let taken = system.spawn("a", stage.factory(&nested)).await;
+    let duplicate = system.spawn("a", harness.factory(&nested)).await;
     assert!(
-        matches!(&taken, Err(SpawnError::NameTaken(name)) if name == "a"),
-        "{taken:?}"
+        matches!(&duplicate, Err(SpawnError::NameTaken(name)) if name == "a"),
+        "{duplicate:?}"
     );
     assert_eq!(outer.path().as_str(), "/user/a");
-    assert_eq!(stage.of("x").path().as_str(), "/user/a/x");
-    assert_eq!(stage.of("a").path().as_str(), "/user/a/x/a");
-    assert_eq!(stage.of("a").path().name(), "a");
+    assert_eq!(harness.actor("x").path().as_str(), "/user/a/x");
+    assert_eq!(harness.actor("a").path().as_str(), "/user/a/x/a");
+    assert_eq!(harness.actor("a").path().name(), "a");
 }
 
 #[tokio::test(start_paused = true)]
-async fn bad_names_are_named_errors() {
-    let (system, stage) = (System::new("names"), Stage::default());
+async fn invalid_name_or_mailbox_config_fails_the_spawn() {
+    let (system, harness) = (System::new("names"), Harness::default());
     for name in ["", "/", "a/b", "/a", "a\0b"] {
-        let factory = || stage.factory(&part("a"));
+        let factory = || harness.factory(&spec("a"));
         for refused in [
             system.spawn(name, factory()).await,
             system.spawn_blocking_actor(name, factory()).await,
         ] {
             assert!(
-                matches!(&refused, Err(SpawnError::InvalidName(of)) if of == name),
+                matches!(&refused, Err(SpawnError::InvalidName(invalid)) if invalid == name),
                 "{refused:?}"
             );
         }
     }
     let zero = system
-        .spawn("a", stage.factory(&part("a")))
+        .spawn("a", harness.factory(&spec("a")))
         .mailbox(|m| m.capacity(0));
     assert!(matches!(zero.await, Err(SpawnError::Mailbox(_))));
     let panics = system
-        .spawn("a", stage.factory(&part("a")))
+        .spawn("a", harness.factory(&spec("a")))
         .mailbox(|_| panic!("no idea"));
     assert!(matches!(panics.await, Err(SpawnError::Failed(_))));
-    assert_eq!(stage.take(), [""; 0], "nothing was made");
-    stage.enter(&system, &part("a")).await;
+    assert_eq!(harness.take_log(), [""; 0], "nothing was made");
+    harness.spawn(&system, &spec("a")).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_name_is_taken_while_its_actor_waits_for_its_restart_or_its_end() {
-    let (system, stage) = (System::new("names"), Stage::default());
-    let a = stage.enter(&system, &part("a").stops_in(secs(1))).await;
-    a.try_tell(Act::Panic).expect("room");
-    pass(ms(1)).await;
-    let taken = system.spawn("a", stage.factory(&part("a"))).await;
-    assert!(matches!(taken, Err(SpawnError::NameTaken(_))), "{taken:?}");
-    pass(secs(1)).await;
+async fn name_stays_reserved_while_actor_restarts_or_stops() {
+    let (system, harness) = (System::new("names"), Harness::default());
+    let a = harness.spawn(&system, &spec("a").stop_delay(secs(1))).await;
+    a.try_tell(Command::Panic).expect("room");
+    sleep(ms(1)).await;
+    let duplicate = system.spawn("a", harness.factory(&spec("a"))).await;
+    assert!(
+        matches!(duplicate, Err(SpawnError::NameTaken(_))),
+        "{duplicate:?}"
+    );
+    sleep(secs(1)).await;
     a.stop();
-    pass(ms(1)).await;
-    let taken = system.spawn("a", stage.factory(&part("a"))).await;
-    assert!(matches!(taken, Err(SpawnError::NameTaken(_))), "{taken:?}");
+    sleep(ms(1)).await;
+    let duplicate = system.spawn("a", harness.factory(&spec("a"))).await;
+    assert!(
+        matches!(duplicate, Err(SpawnError::NameTaken(_))),
+        "{duplicate:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_name_is_free_once_the_end_is_told() {
-    let (system, stage) = (System::new("names"), Stage::default());
+async fn name_is_free_once_termination_is_signalled() {
+    let (system, harness) = (System::new("names"), Harness::default());
     let mut last = None;
     for round in 0..500 {
-        let a = stage.enter(&system, &part("a")).await;
+        let a = harness.spawn(&system, &spec("a")).await;
         match round % 3 {
             0 => a.stop(),
             1 => a.kill(),
-            _ => a.try_tell(Act::Finish).expect("room"),
+            _ => a.try_tell(Command::Finish).expect("room"),
         }
         a.terminated().await;
         assert!(
@@ -85,24 +91,24 @@ async fn a_name_is_free_once_the_end_is_told() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_names_of_children_are_free_when_their_parent_starts_again() {
+async fn child_names_are_free_when_parent_restarts() {
     let strategy = one_for_one().intensity(10_000, secs(1));
     let system = System::builder("names")
         .supervision(strategy.clone())
         .build();
-    let stage = Stage::default();
-    let boss = ["a", "b", "c", "d", "e", "f"]
+    let harness = Harness::default();
+    let parent = ["a", "b", "c", "d", "e", "f"]
         .into_iter()
-        .fold(part("boss").strategy(strategy), |boss, name| {
-            boss.child(part(name))
+        .fold(spec("boss").strategy(strategy), |parent, name| {
+            parent.child(spec(name))
         });
-    let boss = stage.enter(&system, &boss).await;
+    let parent = harness.spawn(&system, &parent).await;
     for round in 1..60 {
         for name in ["a", "c", "e"] {
-            let _ = stage.of(name).try_tell(Act::Fail);
+            let _ = harness.actor(name).try_tell(Command::Fail);
         }
-        boss.tell(Act::Fail).await.expect("room");
-        let instance = boss.ask(Act::Instance).await.expect("it answers");
+        parent.tell(Command::Fail).await.expect("room");
+        let instance = parent.ask(Command::GetInstance).await.expect("it answers");
         assert_eq!(instance, round + 1, "each start went well");
     }
     system.shutdown().await.expect("an orderly end");

@@ -5,19 +5,22 @@ use std::time::Duration;
 use greenroom::prelude::*;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::stage::*;
+use crate::support::*;
 
 #[tokio::test(start_paused = true)]
-async fn a_reference_used_after_shutdown_is_told_so() {
-    let (system, stage) = (System::new("shutdown"), Stage::default());
-    let a = stage.enter(&system, &part("a")).await;
+async fn sends_after_shutdown_fail_with_stopped() {
+    let (system, harness) = (System::new("shutdown"), Harness::default());
+    let a = harness.spawn(&system, &spec("a")).await;
     system.shutdown().await.expect("an orderly end");
     assert!(a.is_stopped());
     assert!(matches!(
-        a.tell(Act::Note(1)).await,
-        Err(SendError::Stopped(Act::Note(1)))
+        a.tell(Command::Log(1)).await,
+        Err(SendError::Stopped(Command::Log(1)))
     ));
-    assert!(matches!(a.ask(Act::Instance).await, Err(AskError::Stopped)));
+    assert!(matches!(
+        a.ask(Command::GetInstance).await,
+        Err(AskError::Stopped)
+    ));
     assert!(matches!(a.terminated().await, StopReason::Stopped));
     a.stop();
     a.kill();
@@ -26,48 +29,52 @@ async fn a_reference_used_after_shutdown_is_told_so() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_spawn_during_and_after_shutdown_is_refused() {
-    let (system, stage) = (System::new("shutdown"), Stage::default());
-    stage.enter(&system, &part("slow").stops_in(secs(2))).await;
+async fn spawn_during_or_after_shutdown_is_refused() {
+    let (system, harness) = (System::new("shutdown"), Harness::default());
+    harness
+        .spawn(&system, &spec("slow").stop_delay(secs(2)))
+        .await;
     let shutdown = tokio::spawn({
         let system = system.clone();
         async move { system.shutdown().await }
     });
-    pass(secs(1)).await;
-    let refused = system.spawn("late", stage.factory(&part("late"))).await;
+    sleep(secs(1)).await;
+    let refused = system.spawn("late", harness.factory(&spec("late"))).await;
     assert!(
         matches!(refused, Err(SpawnError::ShuttingDown)),
         "{refused:?}"
     );
     shutdown.await.expect("no panic").expect("an orderly end");
-    let refused = system.spawn("late", stage.factory(&part("late"))).await;
+    let refused = system.spawn("late", harness.factory(&spec("late"))).await;
     assert!(
         matches!(refused, Err(SpawnError::ShuttingDown)),
         "{refused:?}"
     );
-    assert_eq!(stage.count("late starts"), 0);
+    assert_eq!(harness.count("late starts"), 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dropped_shutdown_goes_on() {
-    let (system, stage) = (System::new("shutdown"), Stage::default());
-    let slow = stage.enter(&system, &part("slow").stops_in(secs(2))).await;
-    let cut = tokio::time::timeout(secs(1), system.shutdown()).await;
-    assert!(cut.is_err());
+async fn shutdown_continues_when_its_future_is_dropped() {
+    let (system, harness) = (System::new("shutdown"), Harness::default());
+    let slow = harness
+        .spawn(&system, &spec("slow").stop_delay(secs(2)))
+        .await;
+    let timed_out = tokio::time::timeout(secs(1), system.shutdown()).await;
+    assert!(timed_out.is_err());
     assert!(matches!(slow.terminated().await, StopReason::Stopped));
     assert!(matches!(system.terminated().await, StopReason::Stopped));
 }
 
 #[tokio::test(start_paused = true)]
-async fn shutdown_from_within_an_actor_ends_it_after_its_grace() {
-    let (system, stage) = (System::new("shutdown"), Stage::default());
-    let a = stage.enter(&system, &part("a").grace(secs(2))).await;
-    let own = system.clone();
-    stage.tell(
+async fn actor_awaiting_shutdown_is_killed_after_its_grace() {
+    let (system, harness) = (System::new("shutdown"), Harness::default());
+    let a = harness.spawn(&system, &spec("a").stop_grace(secs(2))).await;
+    let system_clone = system.clone();
+    harness.tell(
         "a",
-        play(move |_| {
+        exec(move |_| {
             Box::pin(async move {
-                own.shutdown().await?;
+                system_clone.shutdown().await?;
                 Ok(())
             })
         }),
@@ -77,10 +84,10 @@ async fn shutdown_from_within_an_actor_ends_it_after_its_grace() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unused_system_shuts_down_and_stays_down() {
-    let (system, stage) = (System::new("shutdown"), Stage::default());
+async fn unused_system_shuts_down_and_refuses_spawns() {
+    let (system, harness) = (System::new("shutdown"), Harness::default());
     system.shutdown().await.expect("an orderly end");
-    let refused = system.spawn("late", stage.factory(&part("late"))).await;
+    let refused = system.spawn("late", harness.factory(&spec("late"))).await;
     assert!(
         matches!(refused, Err(SpawnError::ShuttingDown)),
         "{refused:?}"
@@ -88,25 +95,25 @@ async fn an_unused_system_shuts_down_and_stays_down() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_ask_whose_reply_lives_on_ends_in_time_after_the_shutdown() {
-    let (system, stage) = (System::new("shutdown"), Stage::default());
-    let a = stage.enter(&system, &part("a")).await;
-    let (keep, mut kept) = tokio::sync::mpsc::channel(1);
-    let asked = tokio::spawn(async move {
-        let hand_on = |reply: Reply<u32>| {
-            play(move |_| {
+async fn ask_with_retained_reply_times_out_after_shutdown() {
+    let (system, harness) = (System::new("shutdown"), Harness::default());
+    let a = harness.spawn(&system, &spec("a")).await;
+    let (reply_tx, mut reply_rx) = tokio::sync::mpsc::channel(1);
+    let response = tokio::spawn(async move {
+        let forward_reply = |reply: Reply<u32>| {
+            exec(move |_| {
                 Box::pin(async move {
-                    keep.try_send(reply).expect("room");
+                    reply_tx.try_send(reply).expect("room");
                     Ok(())
                 })
             })
         };
-        a.ask(hand_on).timeout(secs(3)).await
+        a.ask(forward_reply).timeout(secs(3)).await
     });
-    pass(ms(1)).await;
-    let reply = kept.recv().await.expect("it was handed on");
+    sleep(ms(1)).await;
+    let reply = reply_rx.recv().await.expect("it was handed on");
     system.shutdown().await.expect("an orderly end");
-    let answer = tokio::time::timeout(secs(60), asked)
+    let answer = tokio::time::timeout(secs(60), response)
         .await
         .expect("no wait is for ever");
     assert!(matches!(answer.expect("no panic"), Err(AskError::Timeout)));
@@ -115,17 +122,17 @@ async fn an_ask_whose_reply_lives_on_ends_in_time_after_the_shutdown() {
 
 #[tokio::test(start_paused = true)]
 async fn systems_share_nothing() {
-    let stage = Stage::default();
+    let harness = Harness::default();
     let (one, two) = (System::new("same"), System::new("same"));
-    let a = stage.enter(&one, &part("a")).await;
-    let b = stage.enter(&two, &part("a")).await;
+    let a = harness.spawn(&one, &spec("a")).await;
+    let b = harness.spawn(&two, &spec("a")).await;
     assert_eq!((a.path(), a.id()), (b.path(), b.id()));
     assert_ne!(a, b, "equal ids of two systems are two actors");
     one.shutdown().await.expect("an orderly end");
     assert!(a.is_stopped());
-    assert_eq!(b.ask(Act::Instance).await.expect("it answers"), 1);
-    b.tell(Act::Fail).await.expect("room");
-    pass(secs(1)).await;
+    assert_eq!(b.ask(Command::GetInstance).await.expect("it answers"), 1);
+    b.tell(Command::Fail).await.expect("room");
+    sleep(secs(1)).await;
     assert_eq!(two.dead_letter_counts().failed, 1);
     assert_eq!(one.dead_letter_counts().total(), 0);
 }
@@ -140,54 +147,54 @@ fn runtimes() -> [Runtime; 2] {
 }
 
 #[test]
-fn a_runtime_dropped_under_live_actors_ends_them() {
+fn dropping_the_runtime_kills_live_actors() {
     for runtime in runtimes() {
-        let (system, stage) = (System::new("shutdown"), Stage::default());
+        let (system, harness) = (System::new("shutdown"), Harness::default());
         let a = runtime.block_on(async {
-            let boss = part("boss")
+            let parent = spec("boss")
                 .strategy(one_for_all())
-                .child(part("a"))
-                .child(part("b"));
-            stage.enter(&system, &boss).await;
-            stage.tell("a", Act::Work(secs(60)));
-            stage.tell("a", Act::Note(1));
-            stage.tell("b", Act::Fail);
+                .child(spec("a"))
+                .child(spec("b"));
+            harness.spawn(&system, &parent).await;
+            harness.tell("a", Command::Work(secs(60)));
+            harness.tell("a", Command::Log(1));
+            harness.tell("b", Command::Fail);
             tokio::task::yield_now().await;
-            stage.of("a")
+            harness.actor("a")
         });
-        let asked = std::thread::spawn({
+        let response = std::thread::spawn({
             let a = a.clone();
-            move || futures::executor::block_on(async { a.ask(Act::Instance).await })
+            move || futures::executor::block_on(async { a.ask(Command::GetInstance).await })
         });
         drop(runtime);
-        let answer = asked.join().expect("no panic");
+        let answer = response.join().expect("no panic");
         assert!(matches!(answer, Err(AskError::Stopped)), "{answer:?}");
         assert!(matches!(
-            a.try_tell(Act::Note(2)),
+            a.try_tell(Command::Log(2)),
             Err(TrySendError::Stopped(_))
         ));
         let reason = futures::executor::block_on(a.terminated());
         assert!(matches!(reason, StopReason::Killed), "{reason}");
         let [other, _] = runtimes();
         other.block_on(async {
-            let refused = system.spawn("late", stage.factory(&part("late"))).await;
+            let refused = system.spawn("late", harness.factory(&spec("late"))).await;
             assert!(
                 matches!(refused, Err(SpawnError::ShuttingDown)),
                 "{refused:?}"
             );
-            let down = tokio::time::timeout(Duration::from_secs(5), system.shutdown()).await;
-            down.expect("no hang").expect("nobody was abandoned");
+            let shutdown = tokio::time::timeout(Duration::from_secs(5), system.shutdown()).await;
+            shutdown.expect("no hang").expect("nobody was abandoned");
         });
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failed_system_says_so_at_every_shutdown() {
+async fn failed_system_reports_failure_on_every_shutdown() {
     let strategy = one_for_one().intensity(0, secs(1));
     let system = System::builder("shutdown").supervision(strategy).build();
-    let stage = Stage::default();
-    stage.enter(&system, &part("a")).await;
-    stage.tell("a", Act::Panic);
+    let harness = Harness::default();
+    harness.spawn(&system, &spec("a")).await;
+    harness.tell("a", Command::Panic);
     let error = system.shutdown_on_signal().await;
     let error = error.expect_err("there was no signal, and a failure");
     assert!(error.failure.is_some());

@@ -56,13 +56,18 @@ impl Counter {
 
     /// Answers once there is so much.
     #[message]
-    fn reached(&mut self, reply: Reply<u64>, least: u64, ctx: &mut Context<Self>) -> ActorResult {
-        if self.count >= least {
+    fn reached(
+        &mut self,
+        reply: Reply<u64>,
+        threshold: u64,
+        ctx: &mut Context<Self>,
+    ) -> ActorResult {
+        if self.count >= threshold {
             reply.send(self.count);
             return Ok(());
         }
         let myself = ctx.myself();
-        Ok(myself.try_tell(CounterMsg::Reached(least, reply))?)
+        Ok(myself.try_tell(CounterMsg::Reached(threshold, reply))?)
     }
 
     // Names that the written code could be thought to use itself.
@@ -74,10 +79,10 @@ impl Counter {
         context: u64,
         reply: u64,
         arguments: u64,
-        told: u64,
+        sent: u64,
         r#move: u64,
     ) -> [u64; 6] {
-        [message, context, reply, arguments, told, r#move]
+        [message, context, reply, arguments, sent, r#move]
     }
 
     fn plain_helper(&self) -> u64 {
@@ -85,15 +90,15 @@ impl Counter {
     }
 }
 
-async fn counter() -> (System, ActorRef<CounterMsg>) {
+async fn spawn_counter() -> (System, ActorRef<CounterMsg>) {
     let system = System::new("calls");
     let counter = system.spawn("counter", Counter::default).await;
     (system, counter.expect("there is no other"))
 }
 
 #[tokio::test]
-async fn method_without_value_is_a_tell_and_one_with_a_value_an_ask() {
-    let (_system, counter) = counter().await;
+async fn unit_method_is_a_tell_and_value_method_is_an_ask() {
+    let (_system, counter) = spawn_counter().await;
     counter.add(3).await.unwrap();
     assert_eq!(counter.get().await.unwrap(), 3);
     assert!(counter.differs(1, 2).await.unwrap());
@@ -102,30 +107,30 @@ async fn method_without_value_is_a_tell_and_one_with_a_value_an_ask() {
 }
 
 #[tokio::test]
-async fn result_is_an_answer_and_does_not_fail_the_actor() {
-    async fn twice(counter: &ActorRef<CounterMsg>) -> Result<u64, AskError> {
+async fn returned_error_is_a_reply_and_does_not_fail_the_actor() {
+    async fn subtract_then_get(counter: &ActorRef<CounterMsg>) -> Result<u64, AskError> {
         assert_eq!(counter.subtract(1).await?, Ok(1));
         counter.get().await
     }
-    let (system, counter) = counter().await;
+    let (system, counter) = spawn_counter().await;
     counter.add(2).await.unwrap();
-    assert_eq!(twice(&counter).await.unwrap(), 1);
+    assert_eq!(subtract_then_get(&counter).await.unwrap(), 1);
     assert_eq!(counter.subtract(5).await.unwrap(), Err(TooSmall));
     assert_eq!(counter.get().await.unwrap(), 1);
     assert_eq!(system.dead_letter_counts().total(), 0);
 }
 
 #[tokio::test]
-async fn method_that_takes_the_reply_is_an_ask_that_is_answered_when_it_likes() {
-    let (_system, counter) = counter().await;
+async fn method_taking_reply_can_answer_later() {
+    let (_system, counter) = spawn_counter().await;
     let (reached, added) = tokio::join!(counter.reached(2), counter.add(3));
     added.unwrap();
     assert_eq!(reached.unwrap(), 3);
 }
 
 #[tokio::test]
-async fn messages_made_by_hand_mix_with_calls() {
-    let (_system, counter) = counter().await;
+async fn manually_built_messages_mix_with_generated_calls() {
+    let (_system, counter) = spawn_counter().await;
     counter.tell(CounterMsg::Add(3)).await.unwrap();
     counter.try_tell(CounterMsg::Reset).unwrap();
     counter.add(4).await.unwrap();
@@ -139,8 +144,8 @@ async fn messages_made_by_hand_mix_with_calls() {
 }
 
 #[tokio::test]
-async fn context_is_no_part_of_the_message() {
-    let (_system, counter) = counter().await;
+async fn context_parameter_is_not_part_of_the_message() {
+    let (_system, counter) = spawn_counter().await;
     assert_eq!(
         counter.path_of("!".into(), 2).await.unwrap(),
         "/user/counter!!"
@@ -153,7 +158,7 @@ async fn context_is_no_part_of_the_message() {
 
 #[tokio::test]
 async fn arguments_may_have_any_name() {
-    let (_system, counter) = counter().await;
+    let (_system, counter) = spawn_counter().await;
     assert_eq!(
         counter.names(1, 2, 3, 4, 5, 6).await.unwrap(),
         [1, 2, 3, 4, 5, 6]
@@ -161,7 +166,7 @@ async fn arguments_may_have_any_name() {
 }
 
 #[tokio::test]
-async fn methods_stay_on_the_actor_itself() {
+async fn methods_remain_callable_on_the_actor_type() {
     let mut counter = Counter::default();
     counter.add(2).await;
     assert_eq!(counter.get().await, 2);
@@ -170,8 +175,8 @@ async fn methods_stay_on_the_actor_itself() {
 }
 
 #[tokio::test]
-async fn calls_go_through_references_and_generic_targets() {
-    async fn through<T>(target: &T) -> Result<u64, AskError>
+async fn calls_work_through_references_and_generic_targets() {
+    async fn add_and_get<T>(target: &T) -> Result<u64, AskError>
     where
         T: Target<Msg = CounterMsg, AskError = AskError> + ?Sized,
         T::TellError: std::fmt::Debug,
@@ -179,16 +184,16 @@ async fn calls_go_through_references_and_generic_targets() {
         target.add(1).await.expect("there is room");
         target.get().await
     }
-    let (_system, counter) = counter().await;
-    assert_eq!(through(&counter).await.unwrap(), 1);
-    assert_eq!(through(&&counter).await.unwrap(), 2);
+    let (_system, counter) = spawn_counter().await;
+    assert_eq!(add_and_get(&counter).await.unwrap(), 1);
+    assert_eq!(add_and_get(&&counter).await.unwrap(), 2);
     let borrowed: &ActorRef<CounterMsg> = &counter;
     assert_eq!(borrowed.get().await.unwrap(), 2);
 }
 
 #[tokio::test]
-async fn calls_can_be_made_in_another_task_and_many_at_once() {
-    let (_system, counter) = counter().await;
+async fn calls_work_from_other_tasks_and_concurrently() {
+    let (_system, counter) = spawn_counter().await;
     let cloned = counter.clone();
     let task = tokio::spawn(async move {
         cloned.add(1).await?;
@@ -211,8 +216,8 @@ async fn calls_can_be_made_in_another_task_and_many_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_take_a_timeout() {
-    let (_system, counter) = counter().await;
+async fn calls_accept_a_timeout() {
+    let (_system, counter) = spawn_counter().await;
     counter
         .add(1)
         .timeout(Duration::from_secs(1))
@@ -227,8 +232,8 @@ async fn calls_take_a_timeout() {
 }
 
 #[tokio::test]
-async fn refused_call_gives_its_message_back() {
-    let (_system, counter) = counter().await;
+async fn refused_call_returns_its_message() {
+    let (_system, counter) = spawn_counter().await;
     counter.stop();
     counter.terminated().await;
     let refused = counter.add(7).await.unwrap_err();

@@ -37,9 +37,9 @@ impl Parser {
 }
 
 #[tokio::test(start_paused = true)]
-async fn error_of_a_message_fails_the_actor() {
+async fn actor_result_error_fails_the_actor() {
     let system = System::new("failures");
-    let mut letters = system.dead_letters(8);
+    let mut dead_letters = system.dead_letters(8);
     let parser = system.spawn("parser", Parser::default).await.unwrap();
     parser.parse("20".into()).await.unwrap();
     parser.parse_at_once("22".into()).await.unwrap();
@@ -49,11 +49,11 @@ async fn error_of_a_message_fails_the_actor() {
             "Parse" => parser.parse("x".into()).await.unwrap(),
             _ => parser.parse_at_once("y".into()).await.unwrap(),
         }
-        let letter = timeout(Duration::from_secs(1), letters.recv()).await;
-        let letter = letter.expect("the message fails its actor").unwrap();
-        assert_eq!(letter.variant, variant);
-        let DeadLetterReason::Failed(failure) = letter.reason else {
-            panic!("{letter:?}")
+        let dead_letter = timeout(Duration::from_secs(1), dead_letters.recv()).await;
+        let dead_letter = dead_letter.expect("the message fails its actor").unwrap();
+        assert_eq!(dead_letter.variant, variant);
+        let DeadLetterReason::Failed(failure) = dead_letter.reason else {
+            panic!("{dead_letter:?}")
         };
         assert!(failure.downcast_ref::<std::num::ParseIntError>().is_some());
         assert_eq!(parser.sum().await.unwrap(), 0, "a new instance");

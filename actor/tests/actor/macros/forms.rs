@@ -63,7 +63,7 @@ impl shapes::Shape {
 }
 
 #[tokio::test]
-async fn self_means_the_actor() {
+async fn self_type_in_signatures_refers_to_the_actor() {
     let shape = System::new("forms")
         .spawn("shape", shapes::Shape::default)
         .await
@@ -79,7 +79,7 @@ async fn self_means_the_actor() {
 }
 
 #[tokio::test]
-async fn condition_of_a_method_holds_for_all_that_is_written_of_it() {
+async fn cfg_attribute_applies_to_all_generated_items() {
     let shape = System::new("forms")
         .spawn("shape", shapes::Shape::default)
         .await
@@ -90,7 +90,7 @@ async fn condition_of_a_method_holds_for_all_that_is_written_of_it() {
 }
 
 #[tokio::test]
-async fn enum_and_trait_take_other_names() {
+async fn enum_and_trait_names_can_be_overridden() {
     fn calls<T: Drawing>(target: &T) -> T::Ask<'_, (), u8> {
         target.kept()
     }
@@ -125,7 +125,7 @@ macro_rules! cell {
 cell!(Text, String, &mut Context<Self>);
 
 #[tokio::test]
-async fn block_can_come_out_of_another_macro() {
+async fn actor_impl_can_be_generated_by_another_macro() {
     let text = System::new("forms")
         .spawn("text", Text::default)
         .await
@@ -171,7 +171,7 @@ mod bare {
 }
 
 #[tokio::test]
-async fn written_code_depends_on_no_import() {
+async fn generated_code_depends_on_no_imports() {
     use bare::{Bare, BareCalls, Context as Own, Option as Nothing, Reply as NoReply};
     let bare = System::new("forms")
         .spawn("bare", || Bare { sum: 1 })
@@ -180,24 +180,24 @@ async fn written_code_depends_on_no_import() {
     bare.add(2).await.unwrap();
     assert_eq!(bare.take(Own(3), NoReply, Nothing).await.unwrap(), 6);
     bare.nothing().await.unwrap();
-    fn neither<T: bare::Actor + bare::Target>() {}
+    fn assert_impls_both<T: bare::Actor + bare::Target>() {}
     struct Both;
     impl bare::Actor for Both {}
     impl bare::Target for Both {}
-    neither::<Both>();
+    assert_impls_both::<Both>();
 }
 
-struct Silent;
+struct NoMessages;
 
 #[actor]
-impl Silent {}
+impl NoMessages {}
 
 #[tokio::test]
 async fn actor_may_have_no_messages() {
-    let silent: ActorRef<SilentMsg> = System::new("forms")
-        .spawn("silent", || Silent)
+    let actor: ActorRef<NoMessagesMsg> = System::new("forms")
+        .spawn("silent", || NoMessages)
         .await
         .unwrap();
-    silent.stop();
-    assert!(matches!(silent.terminated().await, StopReason::Stopped));
+    actor.stop();
+    assert!(matches!(actor.terminated().await, StopReason::Stopped));
 }

@@ -20,7 +20,7 @@ where
 {
     #[message]
     async fn put(&mut self, key: K, value: V) {
-        self.entries.retain(|(known, _)| *known != key);
+        self.entries.retain(|(existing, _)| *existing != key);
         self.entries.push((key, value));
     }
 
@@ -28,13 +28,13 @@ where
     async fn find(&mut self, key: K) -> Option<V> {
         self.entries
             .iter()
-            .find(|(known, _)| *known == key)
+            .find(|(existing, _)| *existing == key)
             .map(|(_, value)| value.clone())
     }
 }
 
 #[tokio::test]
-async fn parameters_are_found_from_the_reference() {
+async fn type_parameters_are_inferred_from_the_reference() {
     let system = System::new("generics");
     let cache = system
         .spawn("cache", || Cache {
@@ -74,19 +74,19 @@ impl<T: Display + Send + Sync + 'static, D: 'static, const N: usize> Repeat<T, D
 async fn unused_parameters_leave_the_enum_exhaustive() {
     let system = System::new("generics");
     // `D` need not be `Send`: nothing of it is ever sent.
-    let make = || Repeat::<_, std::rc::Rc<u8>, 2> {
+    let factory = || Repeat::<_, std::rc::Rc<u8>, 2> {
         value: 7,
         marker: PhantomData,
     };
-    let repeat = system.spawn("repeat", make).await.unwrap();
+    let repeat = system.spawn("repeat", factory).await.unwrap();
     assert_eq!(repeat.show().await.unwrap(), ["7", "7"]);
     assert_eq!(Repeat::<u8, u8, 2>::LENGTH, 2);
-    fn by_hand(message: RepeatMsg<u8, u8, 3>) -> Reply<[String; 3]> {
+    fn match_exhaustively(message: RepeatMsg<u8, u8, 3>) -> Reply<[String; 3]> {
         match message {
             RepeatMsg::Show(reply) => reply,
         }
     }
-    let _: fn(RepeatMsg<u8, u8, 3>) -> _ = by_hand;
+    let _: fn(RepeatMsg<u8, u8, 3>) -> _ = match_exhaustively;
 }
 
 struct Pipe<I: Iterator> {
@@ -105,19 +105,19 @@ where
 }
 
 #[tokio::test]
-async fn associated_types_of_parameters_are_carried() {
+async fn associated_types_of_parameters_are_supported() {
     let system = System::new("generics");
-    let make = || Pipe::<std::vec::IntoIter<u8>> { last: None };
-    let pipe = system.spawn("pipe", make).await.unwrap();
+    let factory = || Pipe::<std::vec::IntoIter<u8>> { last: None };
+    let pipe = system.spawn("pipe", factory).await.unwrap();
     assert_eq!(pipe.push(1).await.unwrap(), None);
     assert_eq!(pipe.push(2).await.unwrap(), Some(1));
 }
 
 /// A parameter has the name that the written code would like to use.
-struct Taken<T>(T);
+struct NameClash<T>(T);
 
 #[actor]
-impl<T: Clone + Send + Sync + 'static> Taken<T> {
+impl<T: Clone + Send + Sync + 'static> NameClash<T> {
     #[message]
     fn copy(&self) -> T {
         self.0.clone()
@@ -125,10 +125,10 @@ impl<T: Clone + Send + Sync + 'static> Taken<T> {
 }
 
 #[tokio::test]
-async fn parameters_may_have_any_name() {
-    let taken = System::new("generics")
-        .spawn("taken", || Taken(3))
+async fn type_parameters_may_have_any_name() {
+    let actor = System::new("generics")
+        .spawn("taken", || NameClash(3))
         .await
         .unwrap();
-    assert_eq!(taken.copy().await.unwrap(), 3);
+    assert_eq!(actor.copy().await.unwrap(), 3);
 }

@@ -16,7 +16,7 @@ struct Parent {
 impl Parent {
     #[started]
     async fn open(&mut self, ctx: &mut Context<Self>) -> ActorResult {
-        self.note(format!("started {}", ctx.path()));
+        self.record(format!("started {}", ctx.path()));
         let log = self.log.clone();
         let child = ctx
             .spawn("child", move || Child { log: log.clone() })
@@ -30,13 +30,13 @@ impl Parent {
     #[signal]
     async fn signal(&mut self, _ctx: &mut Context<Self>, signal: Signal) {
         if let Signal::Terminated(terminated) = signal {
-            self.note(format!("{} {}", terminated.path, terminated.reason));
+            self.record(format!("{} {}", terminated.path, terminated.reason));
         }
     }
 
     #[stopped]
     fn close(&mut self, reason: StopReason) {
-        self.note(format!("stopped: {reason}"));
+        self.record(format!("stopped: {reason}"));
     }
 
     #[supervision]
@@ -44,7 +44,7 @@ impl Parent {
         Strategy::default()
     }
 
-    fn note(&self, text: String) {
+    fn record(&self, text: String) {
         self.log.send(text).expect("the test listens");
     }
 }
@@ -70,32 +70,32 @@ impl Child {
     }
 }
 
-async fn line(lines: &mut UnboundedReceiver<String>) -> String {
+async fn next_line(lines: &mut UnboundedReceiver<String>) -> String {
     let line = tokio::time::timeout(Duration::from_secs(1), lines.recv()).await;
     line.expect("a hook did not run")
         .expect("the actor has ended")
 }
 
 #[tokio::test(start_paused = true)]
-async fn hooks_run_when_their_attributes_say() {
+async fn hooks_run_according_to_their_attributes() {
     let (log, mut lines) = unbounded_channel();
     let system = System::new("hooks");
     let parent = system
         .spawn("parent", move || Parent { log: log.clone() })
         .await
         .unwrap();
-    assert_eq!(line(&mut lines).await, "started /user/parent");
-    assert_eq!(line(&mut lines).await, "child started");
-    assert_eq!(line(&mut lines).await, "child stopped");
-    assert_eq!(line(&mut lines).await, "/user/parent/child stopped");
+    assert_eq!(next_line(&mut lines).await, "started /user/parent");
+    assert_eq!(next_line(&mut lines).await, "child started");
+    assert_eq!(next_line(&mut lines).await, "child stopped");
+    assert_eq!(next_line(&mut lines).await, "/user/parent/child stopped");
     parent.stop();
-    assert_eq!(line(&mut lines).await, "stopped: stopped");
+    assert_eq!(next_line(&mut lines).await, "stopped: stopped");
 }
 
-struct Refusing;
+struct FailsToStart;
 
 #[actor]
-impl Refusing {
+impl FailsToStart {
     #[started]
     fn open(&mut self) -> ActorResult {
         Err(Failure::message("no room"))
@@ -103,18 +103,18 @@ impl Refusing {
 }
 
 #[tokio::test]
-async fn failing_start_is_told_to_who_spawns() {
+async fn started_hook_failure_is_returned_to_spawner() {
     let refused = System::new("hooks")
-        .spawn("refusing", || Refusing)
+        .spawn("refusing", || FailsToStart)
         .await
         .unwrap_err();
     assert!(refused.to_string().contains("no room"), "{refused}");
 }
 
-struct Counting;
+struct CustomStrategy;
 
 #[actor]
-impl Counting {
+impl CustomStrategy {
     #[supervision]
     fn supervision() -> Strategy {
         Strategy::one_for_all()
@@ -122,7 +122,10 @@ impl Counting {
 }
 
 #[test]
-fn strategy_is_the_actors_own() {
-    let (own, default) = (<Counting as Actor>::supervision(), Strategy::default());
-    assert_ne!(format!("{own:?}"), format!("{default:?}"));
+fn supervision_attribute_overrides_default_strategy() {
+    let (custom, default) = (
+        <CustomStrategy as Actor>::supervision(),
+        Strategy::default(),
+    );
+    assert_ne!(format!("{custom:?}"), format!("{default:?}"));
 }

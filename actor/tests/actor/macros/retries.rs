@@ -27,9 +27,9 @@ impl Store {
 }
 
 /// Makes the message of a call three times, and says how often there was one.
-struct Thrice;
+struct ThreeAttempts;
 
-impl Target for Thrice {
+impl Target for ThreeAttempts {
     type Msg = StoreMsg;
     type TellError = usize;
     type AskError = usize;
@@ -39,26 +39,28 @@ impl Target for Thrice {
     fn call_tell<A: Send + 'static>(
         &self,
         arguments: A,
-        make: fn(&mut Option<A>) -> Option<StoreMsg>,
+        make_message: fn(&mut Option<A>) -> Option<StoreMsg>,
     ) -> Ready<Result<(), usize>> {
         let mut arguments = Some(arguments);
-        ready(Err((0..3).filter_map(|_| make(&mut arguments)).count()))
+        ready(Err((0..3)
+            .filter_map(|_| make_message(&mut arguments))
+            .count()))
     }
 
     fn call_ask<A: Send + 'static, R: Send + 'static>(
         &self,
         _arguments: A,
-        _make: fn(&mut Option<A>, Reply<R>) -> Option<StoreMsg>,
+        _make_message: fn(&mut Option<A>, Reply<R>) -> Option<StoreMsg>,
     ) -> Ready<Result<R, usize>> {
         ready(Err(0))
     }
 }
 
 #[tokio::test]
-async fn arguments_are_spent_unless_the_message_is_idempotent() {
-    assert_eq!(Thrice.append("x".into()).await, Err(1));
-    assert_eq!(Thrice.put(Key(1), "x".into()).await, Err(3));
-    assert_eq!(Thrice.flush().await, Err(3));
+async fn arguments_are_consumed_unless_message_is_idempotent() {
+    assert_eq!(ThreeAttempts.append("x".into()).await, Err(1));
+    assert_eq!(ThreeAttempts.put(Key(1), "x".into()).await, Err(3));
+    assert_eq!(ThreeAttempts.flush().await, Err(3));
 }
 
 #[tokio::test]

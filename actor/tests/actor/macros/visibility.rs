@@ -2,7 +2,7 @@
 
 use greenroom::prelude::*;
 
-mod open {
+mod actors {
     use greenroom::prelude::*;
 
     #[derive(Default)]
@@ -32,13 +32,13 @@ mod open {
     }
 }
 
-use open::{CrateCalls, CrateMsg, OpenCalls, OpenMsg};
+use actors::{CrateCalls, CrateMsg, OpenCalls, OpenMsg};
 
 #[tokio::test]
 async fn visible_calls_are_imported_by_name() {
     let system = System::new("visibility");
-    let open: ActorRef<OpenMsg> = system.spawn("open", open::Open::default).await.unwrap();
-    let inner: ActorRef<CrateMsg> = system.spawn("crate", open::Crate::default).await.unwrap();
+    let open: ActorRef<OpenMsg> = system.spawn("open", actors::Open::default).await.unwrap();
+    let inner: ActorRef<CrateMsg> = system.spawn("crate", actors::Crate::default).await.unwrap();
     assert_eq!(open.get().await.unwrap(), 0);
     assert_eq!(inner.get().await.unwrap(), 0);
 }

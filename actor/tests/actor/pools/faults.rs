@@ -10,22 +10,22 @@ use std::time::Duration;
 
 use greenroom::Routing;
 use greenroom::prelude::*;
-use greenroom::supervision::{ChildKind, OnFailure, Strategy};
+use greenroom::supervision::{OnFailure, RestartType, Strategy};
 
-use super::{Board, Job, who};
+use super::{Job, JobLog, worker_name};
 
 /// A waker that wakes nobody, to count how many there are.
-struct Quiet;
+struct NoopWaker;
 
-impl Wake for Quiet {
+impl Wake for NoopWaker {
     fn wake(self: Arc<Self>) {}
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_that_fails_is_restarted_and_keeps_its_keys_in_order() {
+async fn failed_worker_restarts_and_preserves_per_key_order() {
     for panics in [false, true] {
-        let (system, board) = (System::new("pools"), Board::default());
-        let pool = system.pool("pool", 4, board.worker());
+        let (system, job_log) = (System::new("pools"), JobLog::default());
+        let pool = system.pool("pool", 4, job_log.factory());
         let pool = pool
             .routing(Routing::by_key(Job::key))
             .await
@@ -40,15 +40,15 @@ async fn a_worker_that_fails_is_restarted_and_keeps_its_keys_in_order() {
                     };
                     pool.tell(job).await.expect("room");
                 }
-                pool.tell(Job::Note(key, number)).await.expect("room");
+                pool.tell(Job::Record(key, number)).await.expect("room");
             }
         }
         for key in 0..8 {
-            who(&pool, key).await;
+            worker_name(&pool, key).await;
         }
-        for (key, numbers) in board.by_key() {
+        for (key, numbers) in job_log.by_key() {
             assert_eq!(numbers, Vec::from_iter(0..50), "of {key}");
-            assert_eq!(board.workers_of(key).len(), 1, "one worker a key");
+            assert_eq!(job_log.workers_for_key(key).len(), 1, "one worker a key");
         }
         let counts = system.dead_letter_counts();
         assert_eq!(
@@ -60,78 +60,81 @@ async fn a_worker_that_fails_is_restarted_and_keeps_its_keys_in_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn asks_queued_at_a_worker_that_fails_are_answered_by_its_next_instance() {
-    let (system, board) = (System::new("pools"), Board::default());
+async fn asks_queued_at_failed_worker_are_answered_after_restart() {
+    let (system, job_log) = (System::new("pools"), JobLog::default());
     let pool = system
-        .pool("pool", 1, board.worker())
+        .pool("pool", 1, job_log.factory())
         .await
         .expect("it starts");
     pool.tell(Job::Work(0)).await.expect("room");
     pool.tell(Job::Fail(0)).await.expect("room");
-    assert_eq!(who(&pool, 0).await, "worker-0");
+    assert_eq!(worker_name(&pool, 0).await, "worker-0");
     assert_eq!(pool.size(), 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_that_is_stopped_for_good_is_sent_nothing_more() {
-    let (system, board) = (System::new("pools"), Board::default());
-    let pool = system.pool("pool", 3, board.worker());
+async fn stopped_worker_is_removed_from_routing() {
+    let (system, job_log) = (System::new("pools"), JobLog::default());
+    let pool = system.pool("pool", 3, job_log.factory());
     let pool = pool
         .routing(Routing::by_key(Job::key))
         .await
         .expect("it starts");
-    let before = who(&pool, 7).await;
+    let before = worker_name(&pool, 7).await;
     let workers = pool.workers();
-    let of_key = workers.iter().find(|worker| worker.path().name() == before);
-    let of_key = of_key.expect("it is one of them");
-    of_key.stop();
-    of_key.terminated().await;
+    let owner = workers.iter().find(|worker| worker.path().name() == before);
+    let owner = owner.expect("it is one of them");
+    owner.stop();
+    owner.terminated().await;
     tokio::time::sleep(Duration::from_millis(1)).await;
     assert_eq!(pool.size(), 2, "no kind of child is restarted after a stop");
-    assert_ne!(who(&pool, 7).await, before, "its keys have moved");
+    assert_ne!(worker_name(&pool, 7).await, before, "its keys have moved");
     pool.resize(3).await.expect("it can be resized");
     assert_eq!(pool.size(), 3);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_permanent_worker_that_ends_itself_is_restarted_and_a_temporary_one_is_not() {
-    for (kind, left) in [(ChildKind::Permanent, 2), (ChildKind::Temporary, 1)] {
-        let (system, board) = (System::new("pools"), Board::default());
-        let pool = system.pool("pool", 2, board.worker()).kind(kind).await;
+async fn self_stopped_worker_restarts_if_permanent_not_if_temporary() {
+    for (kind, remaining) in [(RestartType::Permanent, 2), (RestartType::Temporary, 1)] {
+        let (system, job_log) = (System::new("pools"), JobLog::default());
+        let pool = system
+            .pool("pool", 2, job_log.factory())
+            .restart(kind)
+            .await;
         let pool = pool.expect("it starts");
         pool.tell(Job::Finish(0)).await.expect("room");
         tokio::time::sleep(Duration::from_secs(1)).await;
-        assert_eq!(pool.size(), left, "{kind:?}");
+        assert_eq!(pool.size(), remaining, "{kind:?}");
         for _ in 0..4 {
-            who(&pool, 0).await;
+            worker_name(&pool, 0).await;
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pool_of_nobody_refuses_and_gives_back() {
-    let (system, board) = (System::new("pools"), Board::default());
-    let pool = system.pool("pool", 1, board.worker());
+async fn empty_pool_refuses_and_returns_messages() {
+    let (system, job_log) = (System::new("pools"), JobLog::default());
+    let pool = system.pool("pool", 1, job_log.factory());
     let strategy = Strategy::one_for_one().on_failure(|_| OnFailure::Stop);
     let pool = pool.supervision(strategy).await.expect("it starts");
     pool.tell(Job::Fail(0)).await.expect("room");
     tokio::time::sleep(Duration::from_millis(1)).await;
     assert_eq!(pool.size(), 0);
-    let told = pool.tell(Job::Note(1, 2)).await;
+    let sent = pool.tell(Job::Record(1, 2)).await;
     assert!(
-        matches!(told, Err(SendError::Stopped(Job::Note(1, 2)))),
-        "{told:?}"
+        matches!(sent, Err(SendError::Stopped(Job::Record(1, 2)))),
+        "{sent:?}"
     );
-    let asked = pool.ask(|reply| Job::Who(0, reply)).await;
-    assert!(matches!(asked, Err(AskError::Stopped)), "{asked:?}");
+    let response = pool.ask(|reply| Job::GetName(0, reply)).await;
+    assert!(matches!(response, Err(AskError::Stopped)), "{response:?}");
     pool.resize(1).await.expect("it can be resized");
-    assert_eq!(who(&pool, 0).await, "worker-1");
+    assert_eq!(worker_name(&pool, 0).await, "worker-1");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pool_that_is_started_again_has_as_many_workers_as_it_was_told_last() {
-    let (system, board) = (System::new("pools"), Board::default());
-    let pool = system.pool("pool", 2, board.worker());
+async fn restarted_pool_keeps_its_last_size() {
+    let (system, job_log) = (System::new("pools"), JobLog::default());
+    let pool = system.pool("pool", 2, job_log.factory());
     let strategy = Strategy::one_for_one().on_failure(|_| OnFailure::Escalate);
     let pool = pool.supervision(strategy).await.expect("it starts");
     for workers in [5, 3] {
@@ -139,29 +142,29 @@ async fn a_pool_that_is_started_again_has_as_many_workers_as_it_was_told_last() 
         pool.tell(Job::Fail(0)).await.expect("room");
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(pool.size(), workers);
-        assert!(who(&pool, 0).await.starts_with("worker-"));
+        assert!(worker_name(&pool, 0).await.starts_with("worker-"));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn senders_wait_while_a_pool_is_started_again() {
-    let (system, board) = (System::new("pools"), Board::default());
-    let pool = system.pool("pool", 2, board.worker());
+async fn senders_wait_while_pool_restarts() {
+    let (system, job_log) = (System::new("pools"), JobLog::default());
+    let pool = system.pool("pool", 2, job_log.factory());
     let strategy = Strategy::one_for_one().on_failure(|_| OnFailure::Escalate);
     let pool = pool.supervision(strategy).await.expect("it starts");
     pool.tell(Job::Fail(0)).await.expect("room");
     while pool.workers().iter().any(|worker| !worker.is_stopped()) {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    let refused = pool.try_tell(Job::Note(1, 0));
+    let refused = pool.try_tell(Job::Record(1, 0));
     assert!(matches!(refused, Err(TrySendError::Full(_))), "{refused:?}");
-    let quiet = Arc::new(Quiet);
+    let noop = Arc::new(NoopWaker);
     for _ in 0..100 {
-        let mut told = pin!(pool.tell(Job::Note(1, 3)));
-        let waker = Waker::from(Arc::clone(&quiet));
+        let mut sent = pin!(pool.tell(Job::Record(1, 3)));
+        let waker = Waker::from(Arc::clone(&noop));
         for _ in 0..20 {
             assert!(
-                told.as_mut()
+                sent.as_mut()
                     .poll(&mut task::Context::from_waker(&waker))
                     .is_pending()
             );
@@ -169,19 +172,19 @@ async fn senders_wait_while_a_pool_is_started_again() {
     }
     tokio::task::yield_now().await;
     assert_eq!(
-        Arc::strong_count(&quiet),
+        Arc::strong_count(&noop),
         1,
         "who gives up leaves nothing behind"
     );
-    let (told, asked) = tokio::join!(pool.tell(Job::Note(1, 1)), who(&pool, 2));
-    told.expect("it has workers again");
-    assert!(asked.starts_with("worker-"), "{asked}");
+    let (sent, response) = tokio::join!(pool.tell(Job::Record(1, 1)), worker_name(&pool, 2));
+    sent.expect("it has workers again");
+    assert!(response.starts_with("worker-"), "{response}");
     tokio::time::sleep(Duration::from_millis(5)).await;
-    assert_eq!(board.by_key()[&1], [1]);
+    assert_eq!(job_log.by_key()[&1], [1]);
     // For good it is another matter.
     pool.stop();
     pool.terminated().await;
-    let refused = pool.try_tell(Job::Note(1, 2));
+    let refused = pool.try_tell(Job::Record(1, 2));
     assert!(
         matches!(refused, Err(TrySendError::Stopped(_))),
         "{refused:?}"
@@ -190,15 +193,17 @@ async fn senders_wait_while_a_pool_is_started_again() {
 
 /// Whoever waited is woken for a worker that may be gone before it is sent anything.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_sender_waits_on_when_the_pool_ends_again_while_it_chooses() {
-    let (system, board) = (System::new("pools"), Board::default());
+async fn sender_keeps_waiting_if_pool_restarts_again_during_routing() {
+    let (system, job_log) = (System::new("pools"), JobLog::default());
     let pool = Arc::new(OnceLock::<Pool<Job>>::new());
-    let (breaks, of_key) = (AtomicUsize::new(3), Arc::clone(&pool));
+    let (failures_left, pool_cell) = (AtomicUsize::new(3), Arc::clone(&pool));
     let key = move |job: &Job| {
-        let worker = of_key.get().and_then(|pool| pool.workers().pop());
-        let once_more = |left: usize| left.checked_sub(1);
+        let worker = pool_cell.get().and_then(|pool| pool.workers().pop());
+        let decrement = |remaining: usize| remaining.checked_sub(1);
         if let Some(worker) = worker
-            && breaks.fetch_update(SeqCst, SeqCst, once_more).is_ok()
+            && failures_left
+                .fetch_update(SeqCst, SeqCst, decrement)
+                .is_ok()
         {
             let _ = worker.try_tell(Job::Fail(0));
             while !worker.is_stopped() {
@@ -209,32 +214,32 @@ async fn a_sender_waits_on_when_the_pool_ends_again_while_it_chooses() {
     };
     let strategy = Strategy::one_for_one().on_failure(|_| OnFailure::Escalate);
     let started = system
-        .pool("pool", 1, board.worker())
+        .pool("pool", 1, job_log.factory())
         .routing(Routing::by_key(key));
     let started = started.supervision(strategy).await.expect("it starts");
     let pool = pool.get_or_init(|| started);
-    pool.tell(Job::Note(1, 1))
+    pool.tell(Job::Record(1, 1))
         .await
         .expect("it starts again, three times");
-    who(pool, 1).await;
-    assert_eq!(board.by_key()[&1], [1]);
+    worker_name(pool, 1).await;
+    assert_eq!(job_log.by_key()[&1], [1]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_key_whose_closure_panics_is_the_senders_own_panic() {
-    let (system, board) = (System::new("pools"), Board::default());
-    let pool = system.pool("pool", 2, board.worker());
+async fn key_closure_panic_propagates_to_the_sender() {
+    let (system, job_log) = (System::new("pools"), JobLog::default());
+    let pool = system.pool("pool", 2, job_log.factory());
     let key = |job: &Job| {
         assert!(job.key() != 13, "bad luck");
         job.key()
     };
     let pool = pool.routing(Routing::by_key(key)).await.expect("it starts");
     let sender = pool.clone();
-    let told = tokio::spawn(async move { sender.tell(Job::Note(13, 1)).await.is_ok() });
-    assert!(told.await.expect_err("it panicked").is_panic());
+    let sent = tokio::spawn(async move { sender.tell(Job::Record(13, 1)).await.is_ok() });
+    assert!(sent.await.expect_err("it panicked").is_panic());
     assert!(
-        who(&pool, 1).await.starts_with("worker-"),
+        worker_name(&pool, 1).await.starts_with("worker-"),
         "the pool goes on"
     );
-    assert_eq!(board.count(), 0);
+    assert_eq!(job_log.count(), 0);
 }

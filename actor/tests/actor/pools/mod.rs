@@ -1,8 +1,8 @@
 //! Pools: who gets which message, and what becomes of it when workers come, go and fail.
 
-mod changes;
-mod elastic;
+mod autoscale;
 mod faults;
+mod resize;
 mod routing;
 
 use std::collections::BTreeMap;
@@ -14,11 +14,11 @@ use parking_lot::Mutex;
 
 /// What the workers of one test share: who handled what, in order.
 #[derive(Clone, Default)]
-struct Board {
+struct JobLog {
     handled: Arc<Mutex<Vec<(String, u64, u32)>>>,
 }
 
-impl Board {
+impl JobLog {
     /// The numbers handled for each key, in order.
     fn by_key(&self) -> BTreeMap<u64, Vec<u32>> {
         let mut keys = BTreeMap::<u64, Vec<u32>>::new();
@@ -33,27 +33,29 @@ impl Board {
     }
 
     /// Who handled messages of a key, each once.
-    fn workers_of(&self, key: u64) -> Vec<String> {
+    fn workers_for_key(&self, key: u64) -> Vec<String> {
         let handled = self.handled.lock();
-        let of_key = handled.iter().filter(|(_, known, _)| *known == key);
-        let mut names: Vec<_> = of_key.map(|(name, ..)| name.clone()).collect();
+        let matching = handled
+            .iter()
+            .filter(|(_, handled_key, _)| *handled_key == key);
+        let mut names: Vec<_> = matching.map(|(name, ..)| name.clone()).collect();
         names.sort();
         names.dedup();
         names
     }
 
-    fn worker(&self) -> impl Fn() -> Worker + Send + Sync + 'static {
-        let board = self.clone();
-        move || Worker(board.clone())
+    fn factory(&self) -> impl Fn() -> Worker + Send + Sync + 'static {
+        let job_log = self.clone();
+        move || Worker(job_log.clone())
     }
 }
 
 #[derive(Debug)]
 enum Job {
     /// Noted under its key, after a moment.
-    Note(u64, u32),
+    Record(u64, u32),
     /// Answered with the worker's name.
-    Who(u64, Reply<String>),
+    GetName(u64, Reply<String>),
     /// Fails over it.
     Fail(u64),
     /// Panics over it.
@@ -67,13 +69,13 @@ enum Job {
 impl Job {
     fn key(&self) -> u64 {
         match self {
-            Self::Note(key, _) | Self::Who(key, _) | Self::Fail(key) => *key,
+            Self::Record(key, _) | Self::GetName(key, _) | Self::Fail(key) => *key,
             Self::Panic(key) | Self::Finish(key) | Self::Work(key) => *key,
         }
     }
 }
 
-struct Worker(Board);
+struct Worker(JobLog);
 
 impl Actor for Worker {
     type Msg = Job;
@@ -81,11 +83,11 @@ impl Actor for Worker {
     async fn handle(&mut self, job: Job, ctx: &mut Context<Self>) -> ActorResult {
         let name = ctx.path().name().to_owned();
         match job {
-            Job::Note(key, number) => {
+            Job::Record(key, number) => {
                 tokio::time::sleep(Duration::from_millis(1)).await;
                 self.0.handled.lock().push((name, key, number));
             }
-            Job::Who(_, reply) => reply.send(name),
+            Job::GetName(_, reply) => reply.send(name),
             Job::Fail(_) => return Err(Failure::message("told to")),
             Job::Panic(_) => panic!("told to"),
             Job::Finish(_) => ctx.stop(),
@@ -95,7 +97,7 @@ impl Actor for Worker {
     }
 }
 
-async fn who(pool: &Pool<Job>, key: u64) -> String {
-    let asked = pool.ask(|reply| Job::Who(key, reply)).await;
-    asked.expect("a worker answers")
+async fn worker_name(pool: &Pool<Job>, key: u64) -> String {
+    let response = pool.ask(|reply| Job::GetName(key, reply)).await;
+    response.expect("a worker answers")
 }

@@ -9,42 +9,42 @@ use greenroom::{DeadLetter, DeadLetterReason, DeadLetters};
 use greenroom_resilience::backoff::Backoff;
 use tokio::task::JoinSet;
 
-use crate::random_ops::node::{Grove, Nature, Op, Order, factory, spawn_as};
-use crate::random_ops::random::Random;
+use crate::random_ops::rng::SplitMix64;
+use crate::random_ops::tree_actor::{Action, ActorConfig, Op, Tree, factory, spawn_with_config};
 
 /// Above this many living actors it stops more than it spawns.
-const CROWD: usize = 150;
+const MAX_LIVE_ACTORS: usize = 150;
 
 pub(crate) struct Driver {
-    random: Random,
+    rng: SplitMix64,
     system: System,
-    grove: Grove,
-    letters: DeadLetters,
-    under_way: JoinSet<()>,
+    tree: Tree,
+    dead_letters: DeadLetters,
+    in_flight: JoinSet<()>,
     spawned: u64,
 }
 
 impl Driver {
     pub(crate) async fn new(seed: u64) -> Self {
-        let patient = Strategy::one_for_one()
+        let strategy = Strategy::one_for_one()
             .intensity(u32::MAX, Duration::from_secs(1))
             .backoff(Backoff::constant(Duration::from_millis(20)));
         let system = System::builder("random")
             .seed([seed as u8; 32])
-            .supervision(patient)
+            .supervision(strategy)
             .stop_grace(Duration::from_millis(500))
             .kill_grace(Duration::from_millis(500))
             .build();
-        let letters = system.dead_letters(1 << 16);
+        let dead_letters = system.dead_letters(1 << 16);
         let mut driver = Self {
-            random: Random::new(seed),
+            rng: SplitMix64::new(seed),
             system,
-            grove: Grove {
-                ledger: Arc::default(),
-                nodes: Arc::default(),
+            tree: Tree {
+                tracker: Arc::default(),
+                actors: Arc::default(),
             },
-            letters,
-            under_way: JoinSet::new(),
+            dead_letters,
+            in_flight: JoinSet::new(),
             spawned: 0,
         };
         for _ in 0..4 {
@@ -55,222 +55,228 @@ impl Driver {
 
     /// One operation.
     pub(crate) async fn step(&mut self) {
-        let crowded = self.grove.ledger.alive() > CROWD;
-        match self.random.below(100) {
-            0..3 if !crowded => self.spawn().await,
-            0..3 => self.node().kill(),
-            3..5 => self.node().stop(),
-            5 => self.node().kill(),
-            6..9 if !crowded => {
-                let seed = self.random.next();
-                self.try_tell(Order::Spawn(seed));
+        let at_limit = self.tree.tracker.live_count() > MAX_LIVE_ACTORS;
+        match self.rng.below(100) {
+            0..3 if !at_limit => self.spawn().await,
+            0..3 => self.random_actor().kill(),
+            3..5 => self.random_actor().stop(),
+            5 => self.random_actor().kill(),
+            6..9 if !at_limit => {
+                let seed = self.rng.next_u64();
+                self.try_tell(Action::Spawn(seed));
             }
-            6..9 => self.try_tell(Order::Finish),
-            9..11 => self.fail_around(),
-            11..14 => self.try_tell(Order::Fail),
-            14..17 => self.try_tell(Order::Panic),
-            17 => self.try_tell(Order::Finish),
+            6..9 => self.try_tell(Action::Finish),
+            9..11 => self.fail_siblings(),
+            11..14 => self.try_tell(Action::Fail),
+            14..17 => self.try_tell(Action::Panic),
+            17 => self.try_tell(Action::Finish),
             18..24 => {
-                let time = self.random.pick(&[1, 10, 100, 3_000]);
-                self.try_tell(Order::Work(time));
+                let millis = self.rng.choose(&[1, 10, 100, 3_000]);
+                self.try_tell(Action::Work(millis));
             }
-            24..30 => self.try_tell(Order::Aside),
-            30..33 => self.try_tell(Order::Unstash),
+            24..30 => self.try_tell(Action::Stash),
+            30..33 => self.try_tell(Action::Unstash),
             33..36 => self.pipe(),
-            36..46 => self.tell_in_time(),
+            36..46 => self.tell_with_timeout(),
             46..66 => self.ask(),
-            66..72 => self.pass().await,
-            _ => self.try_tell(Order::Note),
+            66..72 => self.advance_time().await,
+            _ => self.try_tell(Action::Noop),
         }
-        self.read_letters();
+        self.drain_dead_letters();
     }
 
     /// Shuts down, waits for everything, and settles the ledger.
-    pub(crate) async fn end(mut self, bound: Duration) {
-        self.expect_answers().await;
-        let down = tokio::time::timeout(bound, self.system.shutdown()).await;
-        down.expect("the shutdown hangs").expect("an orderly end");
-        let rest = async { while self.under_way.join_next().await.is_some() {} };
-        tokio::time::timeout(bound, rest)
+    pub(crate) async fn finish(mut self, timeout: Duration) {
+        self.assert_all_respond().await;
+        let shutdown = tokio::time::timeout(timeout, self.system.shutdown()).await;
+        shutdown
+            .expect("the shutdown hangs")
+            .expect("an orderly end");
+        let drain = async { while self.in_flight.join_next().await.is_some() {} };
+        tokio::time::timeout(timeout, drain)
             .await
             .expect("an ask or a tell hangs");
-        for node in self.grove.nodes.lock().iter() {
-            assert!(node.is_stopped(), "{node:?} outlives its system");
+        for actor in self.tree.actors.lock().iter() {
+            assert!(actor.is_stopped(), "{actor:?} outlives its system");
         }
-        self.read_letters();
-        assert_eq!(self.letters.missed(), 0);
-        let met = self.grove.ledger.settle(self.system.dead_letter_counts());
+        self.drain_dead_letters();
+        assert_eq!(self.dead_letters.missed(), 0);
+        let outcomes = self.tree.tracker.verify(self.system.dead_letter_counts());
         for kind in ["handled", "broken", "returned", "dead", "refused"] {
-            assert!(met.contains_key(kind), "this run shows little: {met:?}");
+            assert!(
+                outcomes.contains_key(kind),
+                "this run shows little: {outcomes:?}"
+            );
         }
     }
 
     /// Everyone who has not ended answers, once the failures have ceased.
-    async fn expect_answers(&mut self) {
+    async fn assert_all_respond(&mut self) {
         tokio::time::sleep(Duration::from_secs(60)).await;
-        let nodes: Vec<_> = self.grove.nodes.lock().clone();
-        for node in nodes.into_iter().filter(|node| !node.is_stopped()) {
-            let token = self.grove.ledger.token(true);
-            let number = token.number();
-            let ask = node.ask(|reply| Op {
-                order: Order::Answer(reply),
+        let actors: Vec<_> = self.tree.actors.lock().clone();
+        for actor in actors.into_iter().filter(|actor| !actor.is_stopped()) {
+            let token = self.tree.tracker.new_token(true);
+            let id = token.id();
+            let ask = actor.ask(|reply| Op {
+                action: Action::Reply(reply),
                 token,
             });
             let result = ask.timeout(Duration::from_secs(60)).await;
             assert!(
                 matches!(result, Ok(_) | Err(AskError::Stopped)),
-                "{node:?} says nothing: {result:?}"
+                "{actor:?} says nothing: {result:?}"
             );
-            self.grove.ledger.ended(number, result);
+            self.tree.tracker.ask_completed(id, result);
         }
     }
 
     /// Some node, mostly one that lives.
-    fn node(&mut self) -> ActorRef<Op> {
-        let nodes = self.grove.nodes.lock();
-        let any = self.random.below(8) == 0;
+    fn random_actor(&mut self) -> ActorRef<Op> {
+        let actors = self.tree.actors.lock();
+        let allow_stopped = self.rng.below(8) == 0;
         for _ in 0..20 {
-            let node = &nodes[self.random.below(nodes.len() as u64) as usize];
-            if any || !node.is_stopped() {
-                return node.clone();
+            let actor = &actors[self.rng.below(actors.len() as u64) as usize];
+            if allow_stopped || !actor.is_stopped() {
+                return actor.clone();
             }
         }
-        nodes[0].clone()
+        actors[0].clone()
     }
 
     async fn spawn(&mut self) {
         self.spawned += 1;
-        let nature = Nature::draw(self.random.next(), 1);
-        let factory = factory(&self.grove, nature);
+        let config = ActorConfig::sample(self.rng.next_u64(), 1);
+        let factory = factory(&self.tree, config);
         let spawn = self.system.spawn(format!("top{}", self.spawned), factory);
-        let started = tokio::time::timeout(Duration::from_secs(600), spawn_as(spawn, nature));
-        if let Ok(node) = started.await.expect("a spawn hangs") {
-            self.grove.nodes.lock().push(node);
+        let started =
+            tokio::time::timeout(Duration::from_secs(600), spawn_with_config(spawn, config));
+        if let Ok(actor) = started.await.expect("a spawn hangs") {
+            self.tree.actors.lock().push(actor);
         }
     }
 
     /// Several failures among siblings, as close together as can be.
-    fn fail_around(&mut self) {
-        let parent = |node: &ActorRef<Op>| {
-            let path = node.path().to_string();
+    fn fail_siblings(&mut self) {
+        let parent = |actor: &ActorRef<Op>| {
+            let path = actor.path().to_string();
             path.rsplit_once('/').map(|(parent, _)| parent.to_owned())
         };
-        let first = self.node();
-        let nodes: Vec<_> = self.grove.nodes.lock().clone();
-        let siblings: Vec<_> = nodes
+        let first = self.random_actor();
+        let actors: Vec<_> = self.tree.actors.lock().clone();
+        let siblings: Vec<_> = actors
             .iter()
-            .filter(|node| !node.is_stopped() && parent(node) == parent(&first))
+            .filter(|actor| !actor.is_stopped() && parent(actor) == parent(&first))
             .collect();
-        for _ in 0..self.random.below(6) {
-            let index = self.random.below(siblings.len().max(1) as u64) as usize;
-            let order = if self.random.below(3) == 0 {
-                Order::Panic
+        for _ in 0..self.rng.below(6) {
+            let index = self.rng.below(siblings.len().max(1) as u64) as usize;
+            let action = if self.rng.below(3) == 0 {
+                Action::Panic
             } else {
-                Order::Fail
+                Action::Fail
             };
-            Self::tell_now(&self.grove, siblings.get(index).unwrap_or(&&first), order);
+            Self::try_tell_to(&self.tree, siblings.get(index).unwrap_or(&&first), action);
         }
     }
 
-    fn try_tell(&mut self, order: Order) {
-        let node = self.node();
-        Self::tell_now(&self.grove, &node, order);
+    fn try_tell(&mut self, action: Action) {
+        let actor = self.random_actor();
+        Self::try_tell_to(&self.tree, &actor, action);
     }
 
-    fn tell_now(grove: &Grove, node: &ActorRef<Op>, order: Order) {
-        let token = grove.ledger.token(false);
-        match node.try_tell(Op { order, token }) {
+    fn try_tell_to(tree: &Tree, actor: &ActorRef<Op>, action: Action) {
+        let token = tree.tracker.new_token(false);
+        match actor.try_tell(Op { action, token }) {
             Ok(()) => {}
             Err(error) => error
                 .into_message()
                 .expect("it comes back")
                 .token
-                .returned(),
+                .mark_returned(),
         }
     }
 
     /// The token in the task is another message, which may never come to be.
     fn pipe(&mut self) {
-        let inner = self.grove.ledger.token(false);
-        let (number, node) = (inner.number(), self.node());
-        let token = self.grove.ledger.token(false);
-        let order = Order::Pipe(inner);
-        if let Err(error) = node.try_tell(Op { order, token }) {
+        let inner = self.tree.tracker.new_token(false);
+        let (id, actor) = (inner.id(), self.random_actor());
+        let token = self.tree.tracker.new_token(false);
+        let action = Action::Pipe(inner);
+        if let Err(error) = actor.try_tell(Op { action, token }) {
             error
                 .into_message()
                 .expect("it comes back")
                 .token
-                .returned();
+                .mark_returned();
         }
-        self.grove.ledger.may_vanish(number);
+        self.tree.tracker.allow_loss(id);
     }
 
-    fn tell_in_time(&mut self) {
-        let (node, token) = (self.node(), self.grove.ledger.token(false));
-        let time = Duration::from_millis(1 + self.random.below(200));
-        let gives_up = self.random.below(5) == 0;
-        let number = token.number();
-        let ledger = Arc::clone(&self.grove.ledger);
-        self.under_way.spawn(async move {
-            let order = Order::Note;
-            let tell = node.tell(Op { order, token }).timeout(time);
-            let patience = if gives_up { time / 2 } else { time * 2 };
-            match tokio::time::timeout(patience, tell).await {
-                Err(_) => ledger.may_vanish(number),
+    fn tell_with_timeout(&mut self) {
+        let (actor, token) = (self.random_actor(), self.tree.tracker.new_token(false));
+        let timeout = Duration::from_millis(1 + self.rng.below(200));
+        let cancels = self.rng.below(5) == 0;
+        let id = token.id();
+        let tracker = Arc::clone(&self.tree.tracker);
+        self.in_flight.spawn(async move {
+            let action = Action::Noop;
+            let tell = actor.tell(Op { action, token }).timeout(timeout);
+            let cancel_after = if cancels { timeout / 2 } else { timeout * 2 };
+            match tokio::time::timeout(cancel_after, tell).await {
+                Err(_) => tracker.allow_loss(id),
                 Ok(Err(error)) => error
                     .into_message()
                     .expect("it comes back")
                     .token
-                    .returned(),
+                    .mark_returned(),
                 Ok(Ok(())) => {}
             }
         });
     }
 
     fn ask(&mut self) {
-        let (node, token) = (self.node(), self.grove.ledger.token(true));
-        let (ledger, number) = (Arc::clone(&self.grove.ledger), token.number());
-        let late = self.random.pick(&[1, 20, 400]);
-        let which = self.random.below(6);
-        let time = Duration::from_millis(self.random.pick(&[10, 300, 5_000]));
-        self.under_way.spawn(async move {
-            let make = |reply| {
-                let order = match which {
-                    0 => Order::Keep(reply),
-                    1 => Order::FailToAnswer(reply),
-                    2 => Order::AnswerLate(reply, late),
-                    _ => Order::Answer(reply),
+        let (actor, token) = (self.random_actor(), self.tree.tracker.new_token(true));
+        let (tracker, id) = (Arc::clone(&self.tree.tracker), token.id());
+        let reply_delay = self.rng.choose(&[1, 20, 400]);
+        let choice = self.rng.below(6);
+        let timeout = Duration::from_millis(self.rng.choose(&[10, 300, 5_000]));
+        self.in_flight.spawn(async move {
+            let make_op = |reply| {
+                let action = match choice {
+                    0 => Action::RetainReply(reply),
+                    1 => Action::FailWithoutReply(reply),
+                    2 => Action::ReplyAfter(reply, reply_delay),
+                    _ => Action::Reply(reply),
                 };
-                Op { order, token }
+                Op { action, token }
             };
-            let result = node.ask(make).timeout(time).await;
-            ledger.ended(number, result);
+            let result = actor.ask(make_op).timeout(timeout).await;
+            tracker.ask_completed(id, result);
         });
     }
 
-    async fn pass(&mut self) {
-        let time = self.random.pick(&[0, 1, 1, 7, 60]);
-        tokio::time::sleep(Duration::from_millis(time)).await;
+    async fn advance_time(&mut self) {
+        let millis = self.rng.choose(&[0, 1, 1, 7, 60]);
+        tokio::time::sleep(Duration::from_millis(millis)).await;
     }
 
-    fn read_letters(&mut self) {
-        while let Some(letter) = self.letters.try_recv() {
-            self.read(&letter);
+    fn drain_dead_letters(&mut self) {
+        while let Some(dead_letter) = self.dead_letters.try_recv() {
+            self.record_dead_letter(&dead_letter);
         }
     }
 
-    fn read(&self, letter: &DeadLetter) {
-        let is_broken = matches!(
-            letter.reason,
+    fn record_dead_letter(&self, dead_letter: &DeadLetter) {
+        let is_interrupted = matches!(
+            dead_letter.reason,
             DeadLetterReason::Failed(_) | DeadLetterReason::Killed
         );
-        match letter.take_message::<Op>() {
-            Some(op) if !is_broken => op.token.lettered(),
-            None if is_broken => {}
+        match dead_letter.take_message::<Op>() {
+            Some(op) if !is_interrupted => op.token.mark_dead_lettered(),
+            None if is_interrupted => {}
             _ => self
-                .grove
-                .ledger
-                .complain(format!("an odd letter: {letter:?}")),
+                .tree
+                .tracker
+                .report_violation(format!("an odd letter: {dead_letter:?}")),
         }
     }
 }

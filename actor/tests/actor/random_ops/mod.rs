@@ -1,9 +1,9 @@
 //! Random work on a random tree: the tree stays a tree, and every message is accounted for.
 
 mod driver;
-mod ledger;
-mod node;
-mod random;
+mod rng;
+mod tracker;
+mod tree_actor;
 
 use std::time::Duration;
 
@@ -12,18 +12,18 @@ use driver::Driver;
 const OPERATIONS: usize = 10_000;
 
 /// More virtual time than any chain of graces, backoffs and time-outs here can take.
-const BOUND: Duration = Duration::from_secs(3_600);
+const HANG_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 async fn run(seed: u64) {
     let mut driver = Driver::new(seed).await;
     for _ in 0..OPERATIONS {
         driver.step().await;
     }
-    driver.end(BOUND).await;
+    driver.finish(HANG_TIMEOUT).await;
 }
 
 /// One paused runtime a seed; a failure names the seed.
-fn check(seeds: std::ops::Range<u64>) {
+fn run_seeds(seeds: std::ops::Range<u64>) {
     for seed in seeds {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
@@ -39,11 +39,11 @@ fn check(seeds: std::ops::Range<u64>) {
 }
 
 #[test]
-fn ten_thousand_operations_keep_every_promise() {
-    check(0..3);
+fn invariants_hold_over_10k_random_operations() {
+    run_seeds(0..3);
 }
 
 #[test]
-fn ten_thousand_operations_of_other_seeds_keep_every_promise() {
-    check(100..103);
+fn invariants_hold_over_10k_random_operations_with_other_seeds() {
+    run_seeds(100..103);
 }

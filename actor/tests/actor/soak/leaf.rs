@@ -8,80 +8,80 @@ use std::time::Duration;
 use greenroom::prelude::*;
 
 /// Longer than any machine takes to get round to an actor among so many; nothing waits for it.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(600);
+pub(crate) const ASK_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// What is to become of a leaf.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fate {
-    Lives,
+pub(crate) enum Scenario {
+    Survives,
     FailsOnce,
     Finishes,
-    FailsForGood,
-    IsKilled,
+    FailsFatally,
+    Killed,
 }
 
-impl Fate {
+impl Scenario {
     /// By its number among the leaves of its branch.
-    pub(crate) fn of(number: u64) -> Self {
+    pub(crate) fn for_leaf(number: u64) -> Self {
         match number % 100 {
             7 | 17 | 27 | 37 | 47 | 57 | 67 | 77 | 87 | 97 => Self::FailsOnce,
             5 | 25 | 45 | 65 | 85 => Self::Finishes,
-            11 => Self::FailsForGood,
-            3 | 53 => Self::IsKilled,
-            _ => Self::Lives,
+            11 => Self::FailsFatally,
+            3 | 53 => Self::Killed,
+            _ => Self::Survives,
         }
     }
 
     /// How many leaves of a branch it is the fate of.
     pub(crate) fn count(self) -> u64 {
         (0..crate::soak::tree::LEAVES)
-            .filter(|number| Self::of(*number) == self)
+            .filter(|number| Self::for_leaf(*number) == self)
             .count() as u64
     }
 
     /// What such a leaf is told.
     pub(crate) fn script(self) -> Vec<Message> {
         let last = match self {
-            Self::Lives | Self::IsKilled => {
+            Self::Survives | Self::Killed => {
                 return vec![Message::Work, Message::Work, Message::Work];
             }
             Self::FailsOnce => Message::Fail,
             Self::Finishes => Message::Finish,
-            Self::FailsForGood => Message::FailForGood,
+            Self::FailsFatally => Message::FailFatally,
         };
         vec![Message::Work, Message::Work, last, Message::Work]
     }
 
     /// Whether it ends by what it is told.
-    pub(crate) fn ends(self) -> bool {
-        matches!(self, Self::Finishes | Self::FailsForGood)
+    pub(crate) fn terminates(self) -> bool {
+        matches!(self, Self::Finishes | Self::FailsFatally)
     }
 
     /// What it has counted at the end: an instance begins anew.
-    pub(crate) fn last_count(self) -> u64 {
+    pub(crate) fn final_count(self) -> u64 {
         if self == Self::FailsOnce { 1 } else { 3 }
     }
 }
 
 /// What the test has sent.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Numbers {
+pub(crate) struct SendCounts {
     pub(crate) tells: u64,
     pub(crate) answers: u64,
-    pub(crate) back: u64,
+    pub(crate) refused: u64,
 }
 
-impl AddAssign for Numbers {
+impl AddAssign for SendCounts {
     fn add_assign(&mut self, other: Self) {
         self.tells += other.tells;
         self.answers += other.answers;
-        self.back += other.back;
+        self.refused += other.refused;
     }
 }
 
 #[derive(Default)]
 struct Counts {
-    made: AtomicU64,
+    created: AtomicU64,
     dropped: AtomicU64,
     handled: AtomicU64,
     stopped: AtomicU64,
@@ -89,15 +89,15 @@ struct Counts {
 
 /// Counts of all leaves together.
 #[derive(Clone, Default)]
-pub(crate) struct Tally(Arc<Counts>);
+pub(crate) struct LeafStats(Arc<Counts>);
 
-impl Tally {
-    pub(crate) fn made(&self) -> u64 {
-        self.0.made.load(Ordering::SeqCst)
+impl LeafStats {
+    pub(crate) fn created(&self) -> u64 {
+        self.0.created.load(Ordering::SeqCst)
     }
 
     pub(crate) fn alive(&self) -> u64 {
-        self.made() - self.0.dropped.load(Ordering::SeqCst)
+        self.created() - self.0.dropped.load(Ordering::SeqCst)
     }
 
     pub(crate) fn handled(&self) -> u64 {
@@ -112,47 +112,47 @@ impl Tally {
 pub(crate) enum Message {
     Work,
     Fail,
-    FailForGood,
+    FailFatally,
     Finish,
     Count(Reply<u64>),
 }
 
 pub(crate) struct Leaf {
-    tally: Tally,
+    stats: LeafStats,
     count: u64,
 }
 
 impl Leaf {
-    pub(crate) fn new(tally: &Tally) -> Self {
-        tally.0.made.fetch_add(1, Ordering::SeqCst);
+    pub(crate) fn new(stats: &LeafStats) -> Self {
+        stats.0.created.fetch_add(1, Ordering::SeqCst);
         Self {
-            tally: tally.clone(),
+            stats: stats.clone(),
             count: 0,
         }
     }
 
-    fn handled(&self) {
-        self.tally.0.handled.fetch_add(1, Ordering::SeqCst);
+    fn record_handled(&self) {
+        self.stats.0.handled.fetch_add(1, Ordering::SeqCst);
     }
 }
 
 impl Drop for Leaf {
     fn drop(&mut self) {
-        self.tally.0.dropped.fetch_add(1, Ordering::SeqCst);
+        self.stats.0.dropped.fetch_add(1, Ordering::SeqCst);
     }
 }
 
 /// The error after which a leaf is not started again.
 #[derive(Debug)]
-pub(crate) struct ForGood;
+pub(crate) struct FatalError;
 
-impl std::fmt::Display for ForGood {
+impl std::fmt::Display for FatalError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("for good")
     }
 }
 
-impl std::error::Error for ForGood {}
+impl std::error::Error for FatalError {}
 
 impl Actor for Leaf {
     type Msg = Message;
@@ -161,18 +161,18 @@ impl Actor for Leaf {
         match message {
             Message::Work => self.count += 1,
             Message::Fail => return Err(Failure::message("once")),
-            Message::FailForGood => return Err(ForGood.into()),
+            Message::FailFatally => return Err(FatalError.into()),
             Message::Finish => ctx.stop(),
             Message::Count(reply) => {
                 reply.send(self.count);
                 return Ok(());
             }
         }
-        self.handled();
+        self.record_handled();
         Ok(())
     }
 
     async fn stopped(&mut self, _reason: StopReason, _ctx: &mut Context<Self>) {
-        self.tally.0.stopped.fetch_add(1, Ordering::SeqCst);
+        self.stats.0.stopped.fetch_add(1, Ordering::SeqCst);
     }
 }

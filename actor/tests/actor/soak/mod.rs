@@ -10,53 +10,56 @@ mod tree;
 use std::time::Duration;
 
 use greenroom::prelude::*;
-use leaf::{Fate, Message, Numbers, PATIENCE, Tally};
+use leaf::{ASK_TIMEOUT, LeafStats, Message, Scenario, SendCounts};
 use tree::{Branch, LEAVES, Leaves};
 
 /// Unless set: what a debug build is done with in seconds.
-const ACTORS: u64 = 50_000;
+const DEFAULT_ACTORS: u64 = 50_000;
 
-fn branches() -> u64 {
+fn branch_count() -> u64 {
     let actors = match std::env::var("GREENROOM_SOAK_ACTORS") {
         Ok(text) => text.parse().expect("GREENROOM_SOAK_ACTORS is a number"),
-        Err(_) => ACTORS,
+        Err(_) => DEFAULT_ACTORS,
     };
     (actors / LEAVES).max(1)
 }
 
 /// What each leaf of a branch is told, and what it says at the end; all by the order of messages.
-async fn drive(leaves: Leaves) -> Numbers {
-    let mut sent = Numbers::default();
+async fn drive(leaves: Leaves) -> SendCounts {
+    let mut sent = SendCounts::default();
     for (leaf, number) in leaves.iter().zip(0..) {
-        let fate = Fate::of(number);
-        for message in fate.script() {
+        let scenario = Scenario::for_leaf(number);
+        for message in scenario.script() {
             match leaf.try_tell(message) {
                 Ok(()) => sent.tells += 1,
                 // It may have ended over the one before.
-                Err(TrySendError::Stopped(Message::Work)) if fate.ends() => {}
-                Err(error) => panic!("{fate:?}: {error}"),
+                Err(TrySendError::Stopped(Message::Work)) if scenario.terminates() => {}
+                Err(error) => panic!("{scenario:?}: {error}"),
             }
         }
     }
     for (leaf, number) in leaves.iter().zip(0..) {
-        match Fate::of(number) {
-            Fate::Lives | Fate::FailsOnce => {
-                let asked = leaf.ask(Message::Count).timeout(PATIENCE).await;
-                assert_eq!(asked.expect("it answers"), Fate::of(number).last_count());
+        match Scenario::for_leaf(number) {
+            Scenario::Survives | Scenario::FailsOnce => {
+                let response = leaf.ask(Message::Count).timeout(ASK_TIMEOUT).await;
+                assert_eq!(
+                    response.expect("it answers"),
+                    Scenario::for_leaf(number).final_count()
+                );
                 sent.answers += 1;
             }
-            Fate::Finishes => {
+            Scenario::Finishes => {
                 let reason = leaf.terminated().await;
                 assert!(matches!(reason, StopReason::Finished), "{reason}");
             }
-            Fate::FailsForGood => {
+            Scenario::FailsFatally => {
                 let reason = leaf.terminated().await;
                 assert!(matches!(reason, StopReason::Failed(_)), "{reason}");
-                let told = leaf.try_tell(Message::Work);
-                assert!(matches!(told, Err(TrySendError::Stopped(_))));
-                sent.back += 1;
+                let result = leaf.try_tell(Message::Work);
+                assert!(matches!(result, Err(TrySendError::Stopped(_))));
+                sent.refused += 1;
             }
-            Fate::IsKilled => {
+            Scenario::Killed => {
                 leaf.kill();
                 let reason = leaf.terminated().await;
                 assert!(matches!(reason, StopReason::Killed), "{reason}");
@@ -67,75 +70,81 @@ async fn drive(leaves: Leaves) -> Numbers {
 }
 
 async fn soak() {
-    let (branches, tally) = (branches(), Tally::default());
+    let (branches, stats) = (branch_count(), LeafStats::default());
     let system = System::builder("soak")
         .stop_grace(Duration::from_secs(600))
         .build();
-    let all = branches * LEAVES;
+    let total = branches * LEAVES;
     let mut roots = Vec::new();
     for number in 0..branches {
-        let tally = tally.clone();
-        let spawn = system.spawn(format!("branch-{number}"), move || Branch::new(&tally));
+        let stats = stats.clone();
+        let spawn = system.spawn(format!("branch-{number}"), move || Branch::new(&stats));
         roots.push(spawn.await.expect("it starts with all its leaves"));
     }
-    assert_eq!(tally.alive(), all, "all at the same time");
-    assert_eq!(system.inspect().actors.len() as u64, 1 + branches + all);
+    assert_eq!(stats.alive(), total, "all at the same time");
+    assert_eq!(system.inspect().actors.len() as u64, 1 + branches + total);
 
     // Two of them side by side, for two cores.
     let mut drivers = Vec::new();
     for half in roots.chunks(roots.len().div_ceil(2)) {
         let half = half.to_vec();
         drivers.push(tokio::spawn(async move {
-            let mut sent = Numbers::default();
+            let mut sent = SendCounts::default();
             for root in half {
-                let leaves = root.ask(tree::leaves).timeout(PATIENCE).await;
+                let leaves = root.ask(tree::get_leaves).timeout(ASK_TIMEOUT).await;
                 sent += drive(leaves.expect("it answers")).await;
             }
             sent
         }));
     }
-    let mut sent = Numbers::default();
+    let mut sent = SendCounts::default();
     for driver in drivers {
         sent += driver.await.expect("each leaf did as it was told");
     }
     for root in &roots {
-        tree::heard_of_all(root).await;
+        tree::wait_for_all_signals(root).await;
     }
     system.shutdown().await.expect("nobody was abandoned");
     drop(roots);
-    account(&system, &tally, branches, sent);
+    verify_counts(&system, &stats, branches, sent);
 }
 
 /// Each actor and each message, once.
-fn account(system: &System, tally: &Tally, branches: u64, sent: Numbers) {
-    let (all, each) = (branches * LEAVES, |fate| branches * Fate::count(fate));
-    assert_eq!(tally.alive(), 0, "each instance is dropped");
-    assert_eq!(tally.made(), all + each(Fate::FailsOnce));
-    let orderly = all - each(Fate::IsKilled);
+fn verify_counts(system: &System, stats: &LeafStats, branches: u64, sent: SendCounts) {
+    let (total, count_of) = (branches * LEAVES, |scenario| {
+        branches * Scenario::count(scenario)
+    });
+    assert_eq!(stats.alive(), 0, "each instance is dropped");
+    assert_eq!(stats.created(), total + count_of(Scenario::FailsOnce));
+    let graceful = total - count_of(Scenario::Killed);
     assert_eq!(
-        tally.stopped(),
-        orderly + each(Fate::FailsOnce),
+        stats.stopped(),
+        graceful + count_of(Scenario::FailsOnce),
         "`stopped` is called"
     );
     let counts = system.dead_letter_counts();
     assert_eq!(
         counts.failed,
-        each(Fate::FailsOnce) + each(Fate::FailsForGood)
+        count_of(Scenario::FailsOnce) + count_of(Scenario::FailsFatally)
     );
-    let ends = counts.stopped + counts.killed;
-    assert_eq!(counts.total(), counts.failed + ends, "for no other reason");
-    let handled = tally.handled() + sent.answers;
+    let terminated = counts.stopped + counts.killed;
+    assert_eq!(
+        counts.total(),
+        counts.failed + terminated,
+        "for no other reason"
+    );
+    let handled = stats.handled() + sent.answers;
     assert_eq!(
         sent.tells + sent.answers,
         handled + counts.total(),
         "each message, once"
     );
-    assert_eq!(sent.back, each(Fate::FailsForGood));
+    assert_eq!(sent.refused, count_of(Scenario::FailsFatally));
     assert_eq!(system.inspect().actors.len(), 1, "nobody is left");
 }
 
 #[test]
-fn actors_are_told_and_fail_and_end_and_all_is_accounted_for() {
+fn every_actor_and_message_is_accounted_for_at_scale() {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_time()

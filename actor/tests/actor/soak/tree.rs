@@ -7,72 +7,72 @@ use greenroom::prelude::*;
 use greenroom::supervision::{OnFailure, Strategy};
 use greenroom_resilience::backoff::{Backoff, Jitter};
 
-use crate::soak::leaf::{Fate, ForGood, Leaf, Message, PATIENCE, Tally};
+use crate::soak::leaf::{ASK_TIMEOUT, FatalError, Leaf, LeafStats, Message, Scenario};
 
 /// How many leaves a branch has.
 pub(crate) const LEAVES: u64 = 1_000;
 
 pub(crate) type Leaves = Arc<[ActorRef<Message>]>;
 
-pub(crate) enum Ask {
-    Leaves(Reply<Leaves>),
+pub(crate) enum BranchMsg {
+    GetLeaves(Reply<Leaves>),
     /// Answered once it has heard of that many restarts and ends.
-    Heard(u64, u64, Reply<()>),
+    AwaitSignals(u64, u64, Reply<()>),
 }
 
 pub(crate) struct Branch {
-    tally: Tally,
+    stats: LeafStats,
     leaves: Leaves,
     restarts: u64,
-    ends: u64,
-    waits: Option<(u64, u64, Reply<()>)>,
+    terminations: u64,
+    waiter: Option<(u64, u64, Reply<()>)>,
 }
 
 impl Branch {
-    pub(crate) fn new(tally: &Tally) -> Self {
+    pub(crate) fn new(stats: &LeafStats) -> Self {
         Self {
-            tally: tally.clone(),
+            stats: stats.clone(),
             leaves: Arc::from([]),
             restarts: 0,
-            ends: 0,
-            waits: None,
+            terminations: 0,
+            waiter: None,
         }
     }
 
-    fn answer(&mut self) {
-        let heard = |(restarts, ends, _): &mut (u64, u64, Reply<()>)| {
-            (*restarts, *ends) == (self.restarts, self.ends)
+    fn reply_if_complete(&mut self) {
+        let is_complete = |(restarts, terminations, _): &mut (u64, u64, Reply<()>)| {
+            (*restarts, *terminations) == (self.restarts, self.terminations)
         };
-        if let Some((.., reply)) = self.waits.take_if(heard) {
+        if let Some((.., reply)) = self.waiter.take_if(is_complete) {
             reply.send(());
         }
     }
 }
 
-pub(crate) fn leaves(reply: Reply<Leaves>) -> Ask {
-    Ask::Leaves(reply)
+pub(crate) fn get_leaves(reply: Reply<Leaves>) -> BranchMsg {
+    BranchMsg::GetLeaves(reply)
 }
 
 /// Waits until a branch has heard of each restart and each end of its leaves.
-pub(crate) async fn heard_of_all(branch: &ActorRef<Ask>) {
-    let restarts = Fate::FailsOnce.count();
-    let ends = [Fate::Finishes, Fate::FailsForGood, Fate::IsKilled];
-    let ends = ends.into_iter().map(Fate::count).sum();
-    let heard = branch.ask(|reply| Ask::Heard(restarts, ends, reply));
-    heard
-        .timeout(PATIENCE)
+pub(crate) async fn wait_for_all_signals(branch: &ActorRef<BranchMsg>) {
+    let restarts = Scenario::FailsOnce.count();
+    let terminations = [Scenario::Finishes, Scenario::FailsFatally, Scenario::Killed];
+    let terminations = terminations.into_iter().map(Scenario::count).sum();
+    let response = branch.ask(|reply| BranchMsg::AwaitSignals(restarts, terminations, reply));
+    response
+        .timeout(ASK_TIMEOUT)
         .await
         .expect("of no more and no fewer");
 }
 
 impl Actor for Branch {
-    type Msg = Ask;
+    type Msg = BranchMsg;
 
     fn supervision() -> Strategy {
-        let at_once = Duration::from_millis(1);
+        let delay = Duration::from_millis(1);
         Strategy::one_for_one()
-            .backoff(Backoff::exponential(at_once..=at_once).jitter(Jitter::None))
-            .on_failure(|failure| match failure.downcast_ref::<ForGood>() {
+            .backoff(Backoff::exponential(delay..=delay).jitter(Jitter::None))
+            .on_failure(|failure| match failure.downcast_ref::<FatalError>() {
                 Some(_) => OnFailure::Stop,
                 None => OnFailure::Restart,
             })
@@ -81,9 +81,9 @@ impl Actor for Branch {
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
         let mut leaves = Vec::with_capacity(LEAVES as usize);
         for number in 0..LEAVES {
-            let tally = self.tally.clone();
+            let stats = self.stats.clone();
             leaves.push(
-                ctx.spawn(number.to_string(), move || Leaf::new(&tally))
+                ctx.spawn(number.to_string(), move || Leaf::new(&stats))
                     .await?,
             );
         }
@@ -91,12 +91,12 @@ impl Actor for Branch {
         Ok(())
     }
 
-    async fn handle(&mut self, message: Ask, _ctx: &mut Context<Self>) -> ActorResult {
+    async fn handle(&mut self, message: BranchMsg, _ctx: &mut Context<Self>) -> ActorResult {
         match message {
-            Ask::Leaves(reply) => reply.send(Arc::clone(&self.leaves)),
-            Ask::Heard(restarts, ends, reply) => {
-                self.waits = Some((restarts, ends, reply));
-                self.answer();
+            BranchMsg::GetLeaves(reply) => reply.send(Arc::clone(&self.leaves)),
+            BranchMsg::AwaitSignals(restarts, terminations, reply) => {
+                self.waiter = Some((restarts, terminations, reply));
+                self.reply_if_complete();
             }
         }
         Ok(())
@@ -104,11 +104,11 @@ impl Actor for Branch {
 
     async fn signal(&mut self, signal: Signal, _ctx: &mut Context<Self>) -> ActorResult {
         match signal {
-            Signal::ChildRestarted { times, .. } => self.restarts += u64::from(times),
-            Signal::ChildStopped { .. } => self.ends += 1,
+            Signal::ChildRestarted { count: times, .. } => self.restarts += u64::from(times),
+            Signal::ChildStopped { .. } => self.terminations += 1,
             other => return Err(Failure::message(format!("{other:?}"))),
         }
-        self.answer();
+        self.reply_if_complete();
         Ok(())
     }
 }

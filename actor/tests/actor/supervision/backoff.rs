@@ -6,171 +6,177 @@ use greenroom::prelude::*;
 use greenroom_resilience::backoff::{Backoff, Jitter};
 use tokio::time::Instant;
 
-use crate::stage::*;
+use crate::support::*;
 
-async fn doubling(healthy_after: Duration) -> (System, Stage) {
-    let (system, stage) = (System::new("backoff"), Stage::default());
+async fn setup_exponential(reset_after: Duration) -> (System, Harness) {
+    let (system, harness) = (System::new("backoff"), Harness::default());
     let strategy = one_for_one()
         .intensity(1_000, secs(1))
-        .healthy_after(healthy_after)
+        .reset_backoff_after(reset_after)
         .backoff(Backoff::exponential(secs(1)..=secs(64)).jitter(Jitter::None));
-    stage
-        .enter(&system, &part("boss").strategy(strategy).child(part("a")))
+    harness
+        .spawn(&system, &spec("boss").strategy(strategy).child(spec("a")))
         .await;
-    (system, stage)
+    (system, harness)
 }
 
 /// Lets the child fail, and says how many seconds it took to answer again.
-async fn outage(stage: &Stage) -> u64 {
-    delay(stage).await.as_secs()
+async fn restart_delay_secs(harness: &Harness) -> u64 {
+    restart_delay(harness).await.as_secs()
 }
 
 /// Lets the child fail, and says how long it took to answer again.
-pub(crate) async fn delay(stage: &Stage) -> Duration {
-    let began = Instant::now();
-    stage.tell("a", Act::Fail);
-    let patient = stage.of("a");
-    patient
-        .ask(Act::Instance)
+pub(crate) async fn restart_delay(harness: &Harness) -> Duration {
+    let start = Instant::now();
+    harness.tell("a", Command::Fail);
+    let child = harness.actor("a");
+    child
+        .ask(Command::GetInstance)
         .timeout(secs(1_000))
         .await
         .expect("it comes back");
-    began.elapsed()
+    start.elapsed()
 }
 
 #[tokio::test(start_paused = true)]
-async fn delays_double_up_to_the_largest() {
-    let (_system, stage) = doubling(secs(1_000)).await;
+async fn delays_double_up_to_the_maximum() {
+    let (_system, harness) = setup_exponential(secs(1_000)).await;
     let mut delays = Vec::new();
     for _ in 0..8 {
-        delays.push(outage(&stage).await);
+        delays.push(restart_delay_secs(&harness).await);
     }
     assert_eq!(delays, [1, 2, 4, 8, 16, 32, 64, 64]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_healthy_period_begins_anew() {
-    let (_system, stage) = doubling(secs(20)).await;
-    assert_eq!(outage(&stage).await, 1);
-    assert_eq!(outage(&stage).await, 2);
-    pass(secs(15)).await;
-    assert_eq!(outage(&stage).await, 4, "15 s were not enough");
-    pass(secs(21)).await;
-    assert_eq!(outage(&stage).await, 1);
+async fn backoff_resets_after_healthy_period() {
+    let (_system, harness) = setup_exponential(secs(20)).await;
+    assert_eq!(restart_delay_secs(&harness).await, 1);
+    assert_eq!(restart_delay_secs(&harness).await, 2);
+    sleep(secs(15)).await;
+    assert_eq!(
+        restart_delay_secs(&harness).await,
+        4,
+        "15 s were not enough"
+    );
+    sleep(secs(21)).await;
+    assert_eq!(restart_delay_secs(&harness).await, 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_wait_itself_is_no_healthy_period() {
-    let (_system, stage) = doubling(secs(5)).await;
+async fn backoff_delay_does_not_count_as_healthy_time() {
+    let (_system, harness) = setup_exponential(secs(5)).await;
     let mut delays = Vec::new();
     for _ in 0..6 {
-        delays.push(outage(&stage).await);
+        delays.push(restart_delay_secs(&harness).await);
     }
     assert_eq!(delays, [1, 2, 4, 8, 16, 32]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn stop_and_kill_end_the_wait() {
+async fn stop_and_kill_interrupt_backoff() {
     for kill in [false, true] {
-        let (system, stage) = doubling(secs(20)).await;
-        stage.tell("a", Act::Fail);
-        stage.tell("a", Act::Note(1));
-        pass(ms(100)).await;
-        let began = Instant::now();
-        let a = stage.of("a");
+        let (system, harness) = setup_exponential(secs(20)).await;
+        harness.tell("a", Command::Fail);
+        harness.tell("a", Command::Log(1));
+        sleep(ms(100)).await;
+        let start = Instant::now();
+        let a = harness.actor("a");
         if kill {
             a.kill();
         } else {
             a.stop();
         }
         let reason = a.terminated().await;
-        assert!(began.elapsed() < ms(10));
+        assert!(start.elapsed() < ms(10));
         if kill {
             assert!(matches!(reason, StopReason::Killed), "{reason}");
         } else {
             assert!(matches!(reason, StopReason::Failed(_)), "{reason}");
         }
         assert_eq!(system.dead_letter_counts().stopped, 1);
-        assert_eq!(stage.count("a starts"), 1);
+        assert_eq!(harness.count("a starts"), 1);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn messages_sent_during_the_wait_are_kept_in_order() {
-    let (_system, stage) = doubling(secs(20)).await;
-    stage.tell("a", Act::Fail);
-    stage.tell("a", Act::Note(1));
-    pass(ms(100)).await;
-    stage.tell("a", Act::Note(2));
-    assert_eq!(stage.instance("a").await, 2);
-    assert_eq!(stage.take_of(&["a 1", "a 2"]), ["a 1", "a 2"]);
+async fn messages_sent_during_backoff_are_kept_in_order() {
+    let (_system, harness) = setup_exponential(secs(20)).await;
+    harness.tell("a", Command::Fail);
+    harness.tell("a", Command::Log(1));
+    sleep(ms(100)).await;
+    harness.tell("a", Command::Log(2));
+    assert_eq!(harness.instance("a").await, 2);
+    assert_eq!(harness.take_matching(&["a 1", "a 2"]), ["a 1", "a 2"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_kill_while_it_starts_again_ends_the_child() {
-    let (system, stage) = (System::new("backoff"), Stage::default());
-    let slow = part("a").starts(&[Start::Well, Start::After(secs(60))]);
-    stage.enter(&system, &part("boss").child(slow)).await;
-    stage.tell("a", Act::Fail);
-    pass(secs(1)).await;
-    assert_eq!(stage.count("a starts"), 2, "it is starting");
-    let began = Instant::now();
-    stage.of("a").kill();
-    let reason = stage.of("a").terminated().await;
+async fn kill_during_restart_terminates_the_child() {
+    let (system, harness) = (System::new("backoff"), Harness::default());
+    let slow =
+        spec("a").start_behaviors(&[StartBehavior::Succeeds, StartBehavior::Delayed(secs(60))]);
+    harness.spawn(&system, &spec("boss").child(slow)).await;
+    harness.tell("a", Command::Fail);
+    sleep(secs(1)).await;
+    assert_eq!(harness.count("a starts"), 2, "it is starting");
+    let start = Instant::now();
+    harness.actor("a").kill();
+    let reason = harness.actor("a").terminated().await;
     assert!(matches!(reason, StopReason::Killed), "{reason}");
-    assert!(began.elapsed() < ms(10));
-    assert_eq!(stage.instance("boss").await, 1);
+    assert!(start.elapsed() < ms(10));
+    assert_eq!(harness.instance("boss").await, 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_while_it_starts_again_waits_for_the_start_and_no_longer_than_the_grace() {
-    for (start, worked) in [(secs(1), true), (secs(600), false)] {
-        let (system, stage) = (System::new("backoff"), Stage::default());
-        let slow = part("a").starts(&[Start::Well, Start::After(start)]);
-        stage.enter(&system, &part("boss").child(slow)).await;
-        stage.tell("a", Act::Fail);
-        stage.tell("a", Act::Note(1));
-        pass(ms(100)).await;
-        let began = Instant::now();
-        stage.of("a").stop();
-        let reason = stage.of("a").terminated().await;
-        assert_eq!(matches!(reason, StopReason::Stopped), worked, "{reason}");
-        assert_eq!(stage.count("a 1"), usize::from(worked));
-        assert!(began.elapsed() < ms(5_010), "{:?}", began.elapsed());
+async fn stop_during_restart_waits_for_start_up_to_the_grace() {
+    for (start_delay, handled) in [(secs(1), true), (secs(600), false)] {
+        let (system, harness) = (System::new("backoff"), Harness::default());
+        let slow = spec("a")
+            .start_behaviors(&[StartBehavior::Succeeds, StartBehavior::Delayed(start_delay)]);
+        harness.spawn(&system, &spec("boss").child(slow)).await;
+        harness.tell("a", Command::Fail);
+        harness.tell("a", Command::Log(1));
+        sleep(ms(100)).await;
+        let start = Instant::now();
+        harness.actor("a").stop();
+        let reason = harness.actor("a").terminated().await;
+        assert_eq!(matches!(reason, StopReason::Stopped), handled, "{reason}");
+        assert_eq!(harness.count("a 1"), usize::from(handled));
+        assert!(start.elapsed() < ms(5_010), "{:?}", start.elapsed());
         system.shutdown().await.expect("nobody was abandoned");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_while_the_last_instance_ends_is_not_forgotten() {
-    let (system, stage) = (System::new("backoff"), Stage::default());
+async fn stop_while_failed_instance_shuts_down_cancels_restart() {
+    let (system, harness) = (System::new("backoff"), Harness::default());
     let strategy = one_for_one().backoff(Backoff::constant(Duration::ZERO));
-    let slow = part("a")
-        .starts(&[Start::Well, Start::After(secs(600))])
-        .stops_in(ms(500));
-    stage
-        .enter(&system, &part("boss").strategy(strategy).child(slow))
+    let slow = spec("a")
+        .start_behaviors(&[StartBehavior::Succeeds, StartBehavior::Delayed(secs(600))])
+        .stop_delay(ms(500));
+    harness
+        .spawn(&system, &spec("boss").strategy(strategy).child(slow))
         .await;
-    stage.tell("a", Act::Fail);
-    pass(ms(100)).await;
-    let began = Instant::now();
-    stage.of("a").stop();
-    let reason = stage.of("a").terminated().await;
+    harness.tell("a", Command::Fail);
+    sleep(ms(100)).await;
+    let start = Instant::now();
+    harness.actor("a").stop();
+    let reason = harness.actor("a").terminated().await;
     assert!(matches!(reason, StopReason::Failed(_)), "{reason}");
-    assert!(began.elapsed() < secs(1), "{:?}", began.elapsed());
-    assert_eq!(stage.count("a starts"), 1);
+    assert!(start.elapsed() < secs(1), "{:?}", start.elapsed());
+    assert_eq!(harness.count("a starts"), 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_delay_without_end_is_a_delay() {
-    let (system, stage) = (System::new("backoff"), Stage::default());
+async fn maximum_backoff_delay_does_not_overflow() {
+    let (system, harness) = (System::new("backoff"), Harness::default());
     let strategy = one_for_one().backoff(Backoff::constant(Duration::MAX).jitter(Jitter::None));
-    stage
-        .enter(&system, &part("boss").strategy(strategy).child(part("a")))
+    harness
+        .spawn(&system, &spec("boss").strategy(strategy).child(spec("a")))
         .await;
-    stage.tell("a", Act::Fail);
-    pass(secs(3_600)).await;
-    assert_eq!(stage.count("a starts"), 1);
-    assert!(!stage.of("a").is_stopped());
+    harness.tell("a", Command::Fail);
+    sleep(secs(3_600)).await;
+    assert_eq!(harness.count("a starts"), 1);
+    assert!(!harness.actor("a").is_stopped());
     system.shutdown().await.expect("an orderly end");
 }

@@ -6,64 +6,64 @@ use greenroom::prelude::*;
 use greenroom::supervision::Strategy;
 use greenroom_resilience::backoff::{Backoff, Jitter};
 
-use crate::stage::*;
-use crate::supervision::backoff::delay;
+use crate::supervision::backoff::restart_delay;
+use crate::support::*;
 
-async fn supervised(strategy: Strategy) -> (System, Stage) {
+async fn setup(strategy: Strategy) -> (System, Harness) {
     // The jitter is the same each time.
     let system = System::builder("defaults").seed([7; 32]).build();
-    let stage = Stage::default();
-    let boss = part("boss").strategy(strategy).child(part("a"));
-    stage.enter(&system, &boss).await;
-    (system, stage)
+    let harness = Harness::default();
+    let parent = spec("boss").strategy(strategy).child(spec("a"));
+    harness.spawn(&system, &parent).await;
+    (system, harness)
 }
 
 /// Lets the child fail so many times, this far apart, and says whether its supervisor stood it.
-async fn is_tolerated(failures: u32, apart: Duration) -> bool {
-    let (_system, stage) = supervised(Strategy::one_for_one()).await;
+async fn is_tolerated(failures: u32, interval: Duration) -> bool {
+    let (_system, harness) = setup(Strategy::one_for_one()).await;
     for _ in 0..failures {
-        stage.tell("a", Act::Fail);
-        pass(apart).await;
+        harness.tell("a", Command::Fail);
+        sleep(interval).await;
     }
-    stage.instance("boss").await == 1
+    harness.instance("boss").await == 1
 }
 
 #[tokio::test(start_paused = true)]
-async fn five_restarts_in_30_s_are_tolerated() {
+async fn default_intensity_is_five_restarts_in_30s() {
     assert!(is_tolerated(5, secs(1)).await);
     assert!(!is_tolerated(6, ms(5_900)).await, "six in 29.5 s");
     assert!(is_tolerated(20, ms(6_100)).await, "six in 30.5 s");
 }
 
 #[tokio::test(start_paused = true)]
-async fn delays_double_from_20_ms_to_5_s_and_half_of_each_is_random() {
+async fn default_backoff_doubles_from_20ms_to_5s_with_equal_jitter() {
     let strategy = Strategy::one_for_one().intensity(1_000, secs(1));
-    let (_system, stage) = supervised(strategy).await;
-    let mut parts = Vec::new();
+    let (_system, harness) = setup(strategy).await;
+    let mut ratios = Vec::new();
     for attempt in 0..12 {
-        let full = ms(20 << attempt).min(secs(5));
-        let delay = delay(&stage).await;
+        let max_delay = ms(20 << attempt).min(secs(5));
+        let delay = restart_delay(&harness).await;
         // Timers have a resolution of a millisecond.
         assert!(
-            (full / 2..=full + ms(1)).contains(&delay),
+            (max_delay / 2..=max_delay + ms(1)).contains(&delay),
             "{attempt}: {delay:?}"
         );
-        parts.push(delay.div_duration_f64(full));
+        ratios.push(delay.div_duration_f64(max_delay));
     }
     let spread =
-        parts.iter().copied().fold(0.0, f64::max) - parts.iter().copied().fold(1.0, f64::min);
-    assert!(spread > 0.25, "{parts:?}");
+        ratios.iter().copied().fold(0.0, f64::max) - ratios.iter().copied().fold(1.0, f64::min);
+    assert!(spread > 0.25, "{ratios:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn backoff_begins_anew_after_30_s() {
+async fn default_backoff_resets_after_30s() {
     let strategy = Strategy::one_for_one()
         .intensity(1_000, secs(1))
         .backoff(Backoff::exponential(secs(1)..=secs(64)).jitter(Jitter::None));
-    let (_system, stage) = supervised(strategy).await;
-    assert_eq!(delay(&stage).await.as_secs(), 1);
-    pass(secs(29)).await;
-    assert_eq!(delay(&stage).await.as_secs(), 2);
-    pass(secs(31)).await;
-    assert_eq!(delay(&stage).await.as_secs(), 1);
+    let (_system, harness) = setup(strategy).await;
+    assert_eq!(restart_delay(&harness).await.as_secs(), 1);
+    sleep(secs(29)).await;
+    assert_eq!(restart_delay(&harness).await.as_secs(), 2);
+    sleep(secs(31)).await;
+    assert_eq!(restart_delay(&harness).await.as_secs(), 1);
 }

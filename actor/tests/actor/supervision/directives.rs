@@ -1,128 +1,134 @@
 //! What the closure of a strategy can choose.
 
 use greenroom::prelude::*;
-use greenroom::supervision::{ChildKind, OnFailure};
+use greenroom::supervision::{OnFailure, RestartType};
 
-use crate::stage::*;
+use crate::support::*;
 
-async fn boss_who(choice: OnFailure, kind: ChildKind) -> (System, Stage) {
-    let (system, stage) = (System::new("directives"), Stage::default());
-    let boss = part("boss")
-        .strategy(one_for_one().on_failure(move |_| choice))
-        .child(part("a").kind(kind));
-    stage.enter(&system, &boss).await;
-    (system, stage)
+async fn setup(decision: OnFailure, kind: RestartType) -> (System, Harness) {
+    let (system, harness) = (System::new("directives"), Harness::default());
+    let parent = spec("boss")
+        .strategy(one_for_one().on_failure(move |_| decision))
+        .child(spec("a").restart(kind));
+    harness.spawn(&system, &parent).await;
+    (system, harness)
 }
 
 #[tokio::test(start_paused = true)]
-async fn resume_after_an_error_keeps_the_instance_and_what_is_queued() {
-    let (system, stage) = boss_who(OnFailure::Resume, ChildKind::Transient).await;
+async fn resume_after_error_keeps_instance_and_queued_messages() {
+    let (system, harness) = setup(OnFailure::Resume, RestartType::Transient).await;
     for _ in 0..100 {
-        stage.tell("a", Act::Fail);
+        harness.tell("a", Command::Fail);
     }
-    stage.tell("a", Act::Note(1));
-    assert_eq!(stage.instance("a").await, 1);
-    assert_eq!(stage.count("a 1"), 1);
-    assert_eq!(stage.count("a starts"), 1);
+    harness.tell("a", Command::Log(1));
+    assert_eq!(harness.instance("a").await, 1);
+    assert_eq!(harness.count("a 1"), 1);
+    assert_eq!(harness.count("a starts"), 1);
     assert_eq!(system.dead_letter_counts().failed, 100);
 }
 
 #[tokio::test(start_paused = true)]
 async fn resume_after_a_panic_restarts() {
-    let (_system, stage) = boss_who(OnFailure::Resume, ChildKind::Transient).await;
-    stage.tell("a", Act::Panic);
-    stage.tell("a", Act::Note(1));
-    assert_eq!(stage.instance("a").await, 2);
-    assert_eq!(stage.count("a 1"), 1, "what is queued is kept");
-    assert_eq!(stage.count("a ended"), 0, "no hook after a panic");
+    let (_system, harness) = setup(OnFailure::Resume, RestartType::Transient).await;
+    harness.tell("a", Command::Panic);
+    harness.tell("a", Command::Log(1));
+    assert_eq!(harness.instance("a").await, 2);
+    assert_eq!(harness.count("a 1"), 1, "what is queued is kept");
+    assert_eq!(harness.count("a ended"), 0, "no hook after a panic");
 }
 
 #[tokio::test(start_paused = true)]
-async fn resume_does_not_keep_a_permanent_child_that_ends_itself() {
-    let (_system, stage) = boss_who(OnFailure::Resume, ChildKind::Permanent).await;
-    stage.tell("a", Act::Finish);
-    assert_eq!(stage.instance("a").await, 2);
-    assert_eq!(stage.instance("a").await, 2, "and it goes on");
+async fn resume_does_not_apply_to_self_stopped_permanent_child() {
+    let (_system, harness) = setup(OnFailure::Resume, RestartType::Permanent).await;
+    harness.tell("a", Command::Finish);
+    assert_eq!(harness.instance("a").await, 2);
+    assert_eq!(harness.instance("a").await, 2, "and it goes on");
 }
 
 #[tokio::test(start_paused = true)]
 async fn resume_keeps_timers_and_children() {
-    let (_system, stage) = boss_who(OnFailure::Resume, ChildKind::Transient).await;
-    let make = stage.factory(&part("child"));
-    stage.tell(
+    let (_system, harness) = setup(OnFailure::Resume, RestartType::Transient).await;
+    let factory = harness.factory(&spec("child"));
+    harness.tell(
         "a",
-        play(move |ctx| {
+        exec(move |ctx| {
             Box::pin(async move {
-                ctx.set_timer("t", ms(100), Act::Note(5))?;
-                ctx.spawn("child", make).await?;
+                ctx.set_timer("t", ms(100), Command::Log(5))?;
+                ctx.spawn("child", factory).await?;
                 Err(Failure::message("told to"))
             })
         }),
     );
-    pass(secs(1)).await;
-    assert_eq!(stage.count("a 5"), 1);
-    assert_eq!(stage.count("child ended"), 0);
+    sleep(secs(1)).await;
+    assert_eq!(harness.count("a 5"), 1);
+    assert_eq!(harness.count("child ended"), 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn stop_ends_the_child_with_its_failure() {
-    let (system, stage) = boss_who(OnFailure::Stop, ChildKind::Permanent).await;
-    stage.tell("a", Act::Fail);
-    stage.tell("a", Act::Note(1));
-    let asked = stage.of("a").ask(Act::Instance).await;
-    assert!(matches!(asked, Err(AskError::Stopped)), "{asked:?}");
-    let reason = stage.of("a").terminated().await;
+async fn stop_terminates_the_child_with_its_failure() {
+    let (system, harness) = setup(OnFailure::Stop, RestartType::Permanent).await;
+    harness.tell("a", Command::Fail);
+    harness.tell("a", Command::Log(1));
+    let response = harness.actor("a").ask(Command::GetInstance).await;
+    assert!(matches!(response, Err(AskError::Stopped)), "{response:?}");
+    let reason = harness.actor("a").terminated().await;
     assert_eq!(reason.failure().expect("a failure").to_string(), "told to");
-    assert_eq!(stage.count("a ends, failed: told to"), 1);
+    assert_eq!(harness.count("a ends, failed: told to"), 1);
     let counts = system.dead_letter_counts();
     assert_eq!((counts.failed, counts.stopped), (1, 2), "{counts:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_closure_that_panics_means_restart() {
-    let (system, stage) = (System::new("directives"), Stage::default());
-    let boss = part("boss")
+async fn panicking_decider_falls_back_to_restart() {
+    let (system, harness) = (System::new("directives"), Harness::default());
+    let parent = spec("boss")
         .strategy(one_for_one().on_failure(|_| panic!("no idea")))
-        .child(part("a"));
-    stage.enter(&system, &boss).await;
-    stage.tell("a", Act::Fail);
-    assert_eq!(stage.instance("a").await, 2);
-    assert_eq!(stage.instance("boss").await, 1);
+        .child(spec("a"));
+    harness.spawn(&system, &parent).await;
+    harness.tell("a", Command::Fail);
+    assert_eq!(harness.instance("a").await, 2);
+    assert_eq!(harness.instance("boss").await, 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_failed_ask_is_told_and_its_message_is_a_dead_letter() {
-    let (system, stage) = boss_who(OnFailure::Restart, ChildKind::Transient).await;
-    let mut letters = system.dead_letters(8);
+async fn failed_ask_returns_the_failure_and_becomes_a_dead_letter() {
+    let (system, harness) = setup(OnFailure::Restart, RestartType::Transient).await;
+    let mut dead_letters = system.dead_letters(8);
     let failing = |reply: Reply<()>| {
-        play(move |_| {
+        exec(move |_| {
             Box::pin(async move {
-                let _kept = reply;
+                let _reply = reply;
                 Err(Failure::message("told to"))
             })
         })
     };
-    let answer = stage.of("a").ask(failing).await;
+    let answer = harness.actor("a").ask(failing).await;
     assert!(matches!(&answer, Err(AskError::Failed(f)) if f.to_string() == "told to"));
-    let letter = letters.recv().await.expect("a letter");
-    assert_eq!(letter.target.as_str(), "/user/boss/a");
-    assert_eq!(letter.reason.to_string(), "its handler failed: told to");
-    assert!(letter.take_message::<Act>().is_none(), "the handler had it");
+    let dead_letter = dead_letters.recv().await.expect("a letter");
+    assert_eq!(dead_letter.target.as_str(), "/user/boss/a");
+    assert_eq!(
+        dead_letter.reason.to_string(),
+        "its handler failed: told to"
+    );
+    assert!(
+        dead_letter.take_message::<Command>().is_none(),
+        "the handler had it"
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_strategy_set_while_running_decides_from_then_on() {
-    let (_system, stage) = boss_who(OnFailure::Resume, ChildKind::Transient).await;
-    stage.tell("a", Act::Fail);
-    assert_eq!(stage.instance("a").await, 1);
-    stage.tell(
+async fn strategy_set_at_runtime_applies_to_later_failures() {
+    let (_system, harness) = setup(OnFailure::Resume, RestartType::Transient).await;
+    harness.tell("a", Command::Fail);
+    assert_eq!(harness.instance("a").await, 1);
+    harness.tell(
         "boss",
-        play(|ctx| {
+        exec(|ctx| {
             ctx.supervise(one_for_one());
             Box::pin(async { Ok(()) })
         }),
     );
-    stage.instance("boss").await;
-    stage.tell("a", Act::Fail);
-    assert_eq!(stage.instance("a").await, 2);
+    harness.instance("boss").await;
+    harness.tell("a", Command::Fail);
+    assert_eq!(harness.instance("a").await, 2);
 }

@@ -6,124 +6,124 @@ use greenroom::supervision::OnFailure;
 
 use tokio::time::Instant;
 
-use crate::stage::*;
+use crate::support::*;
 
 #[tokio::test(start_paused = true)]
-async fn more_failures_than_the_intensity_allows_restart_the_parent_and_its_children() {
-    let (system, stage) = (System::new("escalation"), Stage::default());
-    let boss = part("boss")
+async fn exceeding_intensity_restarts_parent_and_children() {
+    let (system, harness) = (System::new("escalation"), Harness::default());
+    let parent = spec("boss")
         .strategy(one_for_one().intensity(2, secs(10)))
-        .child(part("a"))
-        .child(part("b"));
-    stage.enter(&system, &boss).await;
-    let first = stage.of("a");
+        .child(spec("a"))
+        .child(spec("b"));
+    harness.spawn(&system, &parent).await;
+    let first = harness.actor("a");
     for _ in 0..3 {
-        stage.tell("a", Act::Fail);
+        harness.tell("a", Command::Fail);
     }
-    stage.tell("a", Act::Note(1));
-    pass(secs(1)).await;
-    assert_eq!(stage.instance("boss").await, 2);
-    assert_eq!(stage.instance("a").await, 1, "a new actor");
-    assert_ne!(stage.of("a"), first);
+    harness.tell("a", Command::Log(1));
+    sleep(secs(1)).await;
+    assert_eq!(harness.instance("boss").await, 2);
+    assert_eq!(harness.instance("a").await, 1, "a new actor");
+    assert_ne!(harness.actor("a"), first);
     assert!(first.is_stopped());
-    assert_eq!(stage.count("a 1"), 0, "what it had queued is dead");
+    assert_eq!(harness.count("a 1"), 0, "what it had queued is dead");
     assert_eq!(system.dead_letter_counts().stopped, 1);
     assert_eq!(system.dead_letter_counts().failed, 3);
 }
 
 #[tokio::test(start_paused = true)]
 async fn failures_far_enough_apart_never_escalate() {
-    let (system, stage) = (System::new("escalation"), Stage::default());
-    let boss = part("boss")
+    let (system, harness) = (System::new("escalation"), Harness::default());
+    let parent = spec("boss")
         .strategy(one_for_one().intensity(2, secs(10)))
-        .child(part("a"));
-    stage.enter(&system, &boss).await;
+        .child(spec("a"));
+    harness.spawn(&system, &parent).await;
     for _ in 0..20 {
-        stage.tell("a", Act::Panic);
-        pass(secs(6)).await;
+        harness.tell("a", Command::Panic);
+        sleep(secs(6)).await;
     }
-    assert_eq!(stage.instance("a").await, 21);
-    assert_eq!(stage.instance("boss").await, 1);
+    assert_eq!(harness.instance("a").await, 21);
+    assert_eq!(harness.instance("boss").await, 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn intensity_of_a_group_is_counted_for_all_together() {
+async fn group_intensity_counts_failures_of_all_children() {
     for (strategy, escalates) in [(one_for_one(), false), (one_for_all(), true)] {
-        let (system, stage) = (System::new("escalation"), Stage::default());
-        let boss = part("boss")
+        let (system, harness) = (System::new("escalation"), Harness::default());
+        let parent = spec("boss")
             .strategy(strategy.intensity(2, secs(60)))
-            .child(part("a"))
-            .child(part("b"))
-            .child(part("c"));
-        stage.enter(&system, &boss).await;
+            .child(spec("a"))
+            .child(spec("b"))
+            .child(spec("c"));
+        harness.spawn(&system, &parent).await;
         for name in ["a", "b", "c"] {
-            stage.tell(name, Act::Fail);
-            pass(secs(1)).await;
+            harness.tell(name, Command::Fail);
+            sleep(secs(1)).await;
         }
         let expected = if escalates { 2 } else { 1 };
-        assert_eq!(stage.instance("boss").await, expected);
+        assert_eq!(harness.instance("boss").await, expected);
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn failed_starts_count_and_escalate() {
-    let (system, stage) = (System::new("escalation"), Stage::default());
+    let (system, harness) = (System::new("escalation"), Harness::default());
     let bad = [
-        Start::Well,
-        Start::Fails,
-        Start::Panics,
-        Start::FactoryPanics,
+        StartBehavior::Succeeds,
+        StartBehavior::Fails,
+        StartBehavior::Panics,
+        StartBehavior::FactoryPanics,
     ];
-    let boss = part("boss")
+    let parent = spec("boss")
         .strategy(one_for_one().intensity(3, secs(10)))
-        .child(part("a").starts(&bad));
-    stage.enter(&system, &boss).await;
-    stage.tell("a", Act::Fail);
-    pass(secs(1)).await;
+        .child(spec("a").start_behaviors(&bad));
+    harness.spawn(&system, &parent).await;
+    harness.tell("a", Command::Fail);
+    sleep(secs(1)).await;
     assert_eq!(
-        stage.instance("boss").await,
+        harness.instance("boss").await,
         2,
         "one failure and three bad starts"
     );
 }
 
 #[tokio::test(start_paused = true)]
-async fn escalation_climbs_until_the_system_stops_with_the_reason() {
+async fn escalation_to_the_root_stops_the_system_with_the_failure() {
     let strategy = || one_for_one().intensity(1, secs(60));
     let system = System::builder("escalation")
         .supervision(strategy())
         .build();
-    let stage = Stage::default();
-    let inner = part("inner").strategy(strategy()).child(part("leaf"));
-    stage
-        .enter(&system, &part("outer").strategy(strategy()).child(inner))
+    let harness = Harness::default();
+    let inner = spec("inner").strategy(strategy()).child(spec("leaf"));
+    harness
+        .spawn(&system, &spec("outer").strategy(strategy()).child(inner))
         .await;
-    stage.enter(&system, &part("bystander")).await;
+    harness.spawn(&system, &spec("bystander")).await;
     let watch = tokio::spawn({
         let system = system.clone();
         async move { system.terminated().await }
     });
     let mut failures = 0;
     while !watch.is_finished() {
-        let leaf = stage.of("leaf");
-        if leaf.try_tell(Act::Fail).is_ok() {
+        let leaf = harness.actor("leaf");
+        if leaf.try_tell(Command::Fail).is_ok() {
             failures += 1;
         }
-        pass(secs(1)).await;
+        sleep(secs(1)).await;
         assert!(failures < 20, "the system does not stop");
     }
     assert_eq!(failures, 8, "two at each of three levels");
     let reason = watch.await.expect("no panic");
     assert_eq!(reason.failure().expect("a failure").to_string(), "told to");
-    assert!(stage.of("bystander").is_stopped());
-    let bystander = stage.of("bystander").terminated().await;
+    assert!(harness.actor("bystander").is_stopped());
+    let bystander = harness.actor("bystander").terminated().await;
     assert!(matches!(bystander, StopReason::Stopped), "{bystander}");
     let error = system.shutdown().await.expect_err("it had failed");
     assert!(
         matches!(&error.failure, Some(f) if f.to_string() == "told to"),
         "{error}"
     );
-    let refused = system.spawn("late", stage.factory(&part("late"))).await;
+    let refused = system.spawn("late", harness.factory(&spec("late"))).await;
     assert!(
         matches!(refused, Err(SpawnError::ShuttingDown)),
         "{refused:?}"
@@ -131,7 +131,7 @@ async fn escalation_climbs_until_the_system_stops_with_the_reason() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_chosen_escalation_takes_the_failure_to_the_parents_parent() {
+async fn escalate_passes_the_failure_to_the_grandparent() {
     let system = System::builder("escalation")
         .supervision(one_for_one().on_failure(|failure| {
             assert!(
@@ -141,18 +141,18 @@ async fn a_chosen_escalation_takes_the_failure_to_the_parents_parent() {
             OnFailure::Stop
         }))
         .build();
-    let stage = Stage::default();
-    let boss = part("boss")
+    let harness = Harness::default();
+    let parent = spec("boss")
         .strategy(one_for_one().on_failure(|_| OnFailure::Escalate))
-        .child(part("a"));
-    let boss = stage.enter(&system, &boss).await;
-    stage.tell(
+        .child(spec("a"));
+    let parent = harness.spawn(&system, &parent).await;
+    harness.tell(
         "a",
-        play(|_| Box::pin(async { Err(std::fmt::Error.into()) })),
+        exec(|_| Box::pin(async { Err(std::fmt::Error.into()) })),
     );
-    let reason = boss.terminated().await;
+    let reason = parent.terminated().await;
     assert!(reason.failure().is_some(), "{reason}");
-    assert!(stage.of("a").is_stopped());
+    assert!(harness.actor("a").is_stopped());
     system
         .shutdown()
         .await
@@ -160,56 +160,56 @@ async fn a_chosen_escalation_takes_the_failure_to_the_parents_parent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_parent_is_restarted_for_an_escalation_even_where_it_would_be_resumed() {
+async fn escalation_restarts_parent_despite_resume() {
     let system = System::builder("escalation")
         .supervision(one_for_one().on_failure(|_| OnFailure::Resume))
         .build();
-    let stage = Stage::default();
-    let boss = part("boss")
+    let harness = Harness::default();
+    let parent = spec("boss")
         .strategy(one_for_one().on_failure(|_| OnFailure::Escalate))
-        .child(part("a"));
-    stage.enter(&system, &boss).await;
-    stage.tell("a", Act::Fail);
-    pass(secs(1)).await;
+        .child(spec("a"));
+    harness.spawn(&system, &parent).await;
+    harness.tell("a", Command::Fail);
+    sleep(secs(1)).await;
     assert_eq!(
-        stage.instance("boss").await,
+        harness.instance("boss").await,
         2,
         "its child waited for a decision"
     );
-    assert_eq!(stage.instance("a").await, 1);
+    assert_eq!(harness.instance("a").await, 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn escalation_waits_for_the_parents_handler_no_longer_than_its_grace() {
-    let (system, stage) = (System::new("escalation"), Stage::default());
-    let boss = part("boss")
+async fn escalation_waits_for_parent_handler_up_to_its_grace() {
+    let (system, harness) = (System::new("escalation"), Harness::default());
+    let parent = spec("boss")
         .strategy(one_for_one().intensity(0, secs(1)))
-        .grace(secs(3))
-        .child(part("a"));
-    stage.enter(&system, &boss).await;
-    stage.tell("boss", Act::Work(secs(3_600)));
-    pass(ms(1)).await;
-    let began = Instant::now();
-    stage.tell("a", Act::Fail);
-    assert_eq!(stage.instance("boss").await, 2);
-    let took = began.elapsed();
-    assert!((secs(3)..secs(4)).contains(&took), "{took:?}");
-    assert_eq!(stage.count("boss worked"), 0);
+        .stop_grace(secs(3))
+        .child(spec("a"));
+    harness.spawn(&system, &parent).await;
+    harness.tell("boss", Command::Work(secs(3_600)));
+    sleep(ms(1)).await;
+    let start = Instant::now();
+    harness.tell("a", Command::Fail);
+    assert_eq!(harness.instance("boss").await, 2);
+    let elapsed = start.elapsed();
+    assert!((secs(3)..secs(4)).contains(&elapsed), "{elapsed:?}");
+    assert_eq!(harness.count("boss worked"), 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn escalation_waits_for_the_message_in_the_parents_hand() {
-    let (system, stage) = (System::new("escalation"), Stage::default());
-    let boss = part("boss")
+async fn escalation_waits_for_parent_to_finish_current_message() {
+    let (system, harness) = (System::new("escalation"), Harness::default());
+    let parent = spec("boss")
         .strategy(one_for_one().intensity(0, secs(1)))
-        .child(part("a"));
-    stage.enter(&system, &boss).await;
-    stage.tell("boss", Act::Work(secs(1)));
-    stage.tell("boss", Act::Note(2));
-    pass(ms(1)).await;
-    stage.tell("a", Act::Fail);
-    pass(secs(5)).await;
-    let lines = stage.take_of(&["worked", "boss starts", "boss 2"]);
+        .child(spec("a"));
+    harness.spawn(&system, &parent).await;
+    harness.tell("boss", Command::Work(secs(1)));
+    harness.tell("boss", Command::Log(2));
+    sleep(ms(1)).await;
+    harness.tell("a", Command::Fail);
+    sleep(secs(5)).await;
+    let lines = harness.take_matching(&["worked", "boss starts", "boss 2"]);
     assert_eq!(
         lines,
         ["boss starts", "boss worked", "boss starts", "boss 2"]

@@ -3,10 +3,10 @@
 mod backoff;
 mod defaults;
 mod directives;
-mod errors;
+mod drop_outside_lock;
+mod error_panics;
 mod escalation;
-mod groups;
-mod kinds;
+mod group_restart;
 mod order;
+mod restart_types;
 mod signals;
-mod unlocked;

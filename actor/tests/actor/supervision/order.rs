@@ -3,21 +3,21 @@
 use greenroom::prelude::*;
 use greenroom::supervision::Strategy;
 
-use crate::stage::*;
+use crate::support::*;
 
-const STEPS: [&str; 3] = ["starts", "is up", "ended"];
+const LIFECYCLE_EVENTS: [&str; 3] = ["starts", "is up", "ended"];
 
-fn trio(strategy: Strategy) -> Part {
+fn parent_of_three(strategy: Strategy) -> TestActorSpec {
     let slow = |name| {
-        part(name)
-            .starts(&[
-                Start::After(ms(30)),
-                Start::After(ms(30)),
-                Start::After(ms(30)),
+        spec(name)
+            .start_behaviors(&[
+                StartBehavior::Delayed(ms(30)),
+                StartBehavior::Delayed(ms(30)),
+                StartBehavior::Delayed(ms(30)),
             ])
-            .stops_in(ms(20))
+            .stop_delay(ms(20))
     };
-    part("boss")
+    spec("boss")
         .strategy(strategy)
         .child(slow("a"))
         .child(slow("b"))
@@ -25,11 +25,15 @@ fn trio(strategy: Strategy) -> Part {
 }
 
 #[tokio::test(start_paused = true)]
-async fn shutdown_ends_children_in_reverse_order_and_the_parent_last() {
-    let (system, stage) = (System::new("order"), Stage::default());
-    stage.enter(&system, &trio(one_for_one())).await;
-    stage.enter(&system, &part("other").stops_in(ms(20))).await;
-    let starts = stage.take_of(&STEPS);
+async fn shutdown_stops_children_in_reverse_order_and_parent_last() {
+    let (system, harness) = (System::new("order"), Harness::default());
+    harness
+        .spawn(&system, &parent_of_three(one_for_one()))
+        .await;
+    harness
+        .spawn(&system, &spec("other").stop_delay(ms(20)))
+        .await;
+    let starts = harness.take_matching(&LIFECYCLE_EVENTS);
     let expected = [
         "boss starts",
         "a starts",
@@ -44,49 +48,55 @@ async fn shutdown_ends_children_in_reverse_order_and_the_parent_last() {
     ];
     assert_eq!(starts, expected);
     system.shutdown().await.expect("an orderly end");
-    let ends = stage.take_of(&STEPS);
+    let stops = harness.take_matching(&LIFECYCLE_EVENTS);
     assert_eq!(
-        ends,
+        stops,
         ["other ended", "c ended", "b ended", "a ended", "boss ended"]
     );
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_for_all_ends_in_reverse_and_starts_in_order_each_after_the_one_before() {
-    let (system, stage) = (System::new("order"), Stage::default());
-    stage.enter(&system, &trio(one_for_all())).await;
-    stage.take();
-    stage.tell("b", Act::Fail);
-    pass(secs(1)).await;
+async fn one_for_all_stops_in_reverse_and_starts_in_order() {
+    let (system, harness) = (System::new("order"), Harness::default());
+    harness
+        .spawn(&system, &parent_of_three(one_for_all()))
+        .await;
+    harness.take_log();
+    harness.tell("b", Command::Fail);
+    sleep(secs(1)).await;
     let expected = [
         "c ended", "b ended", "a ended", "a starts", "a is up", "b starts", "b is up", "c starts",
         "c is up",
     ];
-    assert_eq!(stage.take_of(&STEPS), expected);
+    assert_eq!(harness.take_matching(&LIFECYCLE_EVENTS), expected);
 }
 
 #[tokio::test(start_paused = true)]
-async fn rest_for_one_ends_in_reverse_and_starts_in_order_from_the_failed_one() {
-    let (system, stage) = (System::new("order"), Stage::default());
-    stage.enter(&system, &trio(rest_for_one())).await;
-    stage.take();
-    stage.tell("b", Act::Panic);
-    pass(secs(1)).await;
+async fn rest_for_one_stops_in_reverse_and_starts_from_failed_child() {
+    let (system, harness) = (System::new("order"), Harness::default());
+    harness
+        .spawn(&system, &parent_of_three(rest_for_one()))
+        .await;
+    harness.take_log();
+    harness.tell("b", Command::Panic);
+    sleep(secs(1)).await;
     let expected = ["c ended", "b starts", "b is up", "c starts", "c is up"];
     assert_eq!(
-        stage.take_of(&STEPS),
+        harness.take_matching(&LIFECYCLE_EVENTS),
         expected,
         "b panicked: no hook of it is called"
     );
 }
 
 #[tokio::test(start_paused = true)]
-async fn children_end_before_their_parent_starts_again() {
-    let (system, stage) = (System::new("order"), Stage::default());
-    stage.enter(&system, &trio(one_for_one())).await;
-    stage.take();
-    stage.tell("boss", Act::Fail);
-    pass(secs(1)).await;
+async fn children_stop_before_their_parent_restarts() {
+    let (system, harness) = (System::new("order"), Harness::default());
+    harness
+        .spawn(&system, &parent_of_three(one_for_one()))
+        .await;
+    harness.take_log();
+    harness.tell("boss", Command::Fail);
+    sleep(secs(1)).await;
     let expected = [
         "c ended",
         "b ended",
@@ -101,25 +111,25 @@ async fn children_end_before_their_parent_starts_again() {
         "c is up",
         "boss is up",
     ];
-    assert_eq!(stage.take_of(&STEPS), expected);
-    assert_eq!(stage.instance("a").await, 1, "an actor of its own");
+    assert_eq!(harness.take_matching(&LIFECYCLE_EVENTS), expected);
+    assert_eq!(harness.instance("a").await, 1, "an actor of its own");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_sibling_finishes_its_message_within_its_grace() {
-    let (system, stage) = (System::new("order"), Stage::default());
-    let boss = part("boss")
+async fn sibling_finishes_current_message_within_its_grace() {
+    let (system, harness) = (System::new("order"), Harness::default());
+    let parent = spec("boss")
         .strategy(one_for_all())
-        .child(part("a"))
-        .child(part("b").grace(ms(500)));
-    stage.enter(&system, &boss).await;
-    stage.tell("b", Act::Work(ms(400)));
-    stage.tell("b", Act::Note(7));
-    pass(ms(1)).await;
-    stage.take();
-    stage.tell("a", Act::Fail);
-    pass(secs(2)).await;
-    let lines = stage.take_of(&["worked", "ended", "starts", "7"]);
+        .child(spec("a"))
+        .child(spec("b").stop_grace(ms(500)));
+    harness.spawn(&system, &parent).await;
+    harness.tell("b", Command::Work(ms(400)));
+    harness.tell("b", Command::Log(7));
+    sleep(ms(1)).await;
+    harness.take_log();
+    harness.tell("a", Command::Fail);
+    sleep(secs(2)).await;
+    let lines = harness.take_matching(&["worked", "ended", "starts", "7"]);
     let expected = [
         "b worked", "b ended", "a ended", "a starts", "b starts", "b 7",
     ];
@@ -127,17 +137,17 @@ async fn a_sibling_finishes_its_message_within_its_grace() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_sibling_that_exceeds_its_grace_is_dropped_at_its_await() {
-    let (system, stage) = (System::new("order"), Stage::default());
-    let boss = part("boss")
+async fn sibling_exceeding_its_grace_is_cancelled_at_its_await() {
+    let (system, harness) = (System::new("order"), Harness::default());
+    let parent = spec("boss")
         .strategy(one_for_all())
-        .child(part("a"))
-        .child(part("b").grace(ms(100)));
-    stage.enter(&system, &boss).await;
-    let b = stage.of("b");
-    let asked = tokio::spawn(async move {
-        let long = |reply: Reply<u32>| {
-            play(move |_| {
+        .child(spec("a"))
+        .child(spec("b").stop_grace(ms(100)));
+    harness.spawn(&system, &parent).await;
+    let b = harness.actor("b");
+    let response = tokio::spawn(async move {
+        let slow_command = |reply: Reply<u32>| {
+            exec(move |_| {
                 Box::pin(async move {
                     tokio::time::sleep(secs(3_600)).await;
                     reply.send(1);
@@ -145,20 +155,20 @@ async fn a_sibling_that_exceeds_its_grace_is_dropped_at_its_await() {
                 })
             })
         };
-        b.ask(long).await
+        b.ask(slow_command).await
     });
-    pass(ms(1)).await;
-    stage.tell("b", Act::Note(7));
-    stage.take();
-    stage.tell("a", Act::Fail);
-    pass(ms(90)).await;
+    sleep(ms(1)).await;
+    harness.tell("b", Command::Log(7));
+    harness.take_log();
+    harness.tell("a", Command::Fail);
+    sleep(ms(90)).await;
     assert_eq!(
-        stage.take_of(&["dropped"]),
+        harness.take_matching(&["dropped"]),
         [""; 0],
         "it still has its grace"
     );
-    pass(ms(200)).await;
-    let lines = stage.take_of(&["ended", "dropped", "starts", "7"]);
+    sleep(ms(200)).await;
+    let lines = harness.take_matching(&["ended", "dropped", "starts", "7"]);
     let expected = [
         "b dropped",
         "a ended",
@@ -168,26 +178,26 @@ async fn a_sibling_that_exceeds_its_grace_is_dropped_at_its_await() {
         "b 7",
     ];
     assert_eq!(lines, expected, "b was cut short: no stopped hook");
-    let answer = asked.await.expect("no panic");
+    let answer = response.await.expect("no panic");
     assert!(matches!(answer, Err(AskError::Killed)), "{answer:?}");
     assert_eq!(system.dead_letter_counts().killed, 1);
-    assert_eq!(stage.instance("b").await, 2);
+    assert_eq!(harness.instance("b").await, 2);
 }
 
 #[tokio::test(start_paused = true)]
 async fn each_child_has_its_own_grace_when_the_parent_stops() {
-    let (system, stage) = (System::new("order"), Stage::default());
-    let boss = part("boss")
-        .child(part("a").grace(secs(60)))
-        .child(part("b").grace(ms(50)));
-    let boss = stage.enter(&system, &boss.grace(ms(10))).await;
-    stage.tell("a", Act::Work(secs(30)));
-    stage.tell("b", Act::Work(secs(30)));
-    pass(ms(1)).await;
-    boss.stop();
-    let reason = boss.terminated().await;
+    let (system, harness) = (System::new("order"), Harness::default());
+    let parent = spec("boss")
+        .child(spec("a").stop_grace(secs(60)))
+        .child(spec("b").stop_grace(ms(50)));
+    let parent = harness.spawn(&system, &parent.stop_grace(ms(10))).await;
+    harness.tell("a", Command::Work(secs(30)));
+    harness.tell("b", Command::Work(secs(30)));
+    sleep(ms(1)).await;
+    parent.stop();
+    let reason = parent.terminated().await;
     assert!(matches!(reason, StopReason::Stopped), "{reason}");
-    let lines = stage.take_of(&["worked", "ended"]);
+    let lines = harness.take_matching(&["worked", "ended"]);
     assert_eq!(
         lines,
         ["a worked", "a ended", "boss ended"],

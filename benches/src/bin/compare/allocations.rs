@@ -3,9 +3,9 @@
 use allocation_counter::{AllocationInfo, measure};
 use serde_json::{Value, json};
 
-use crate::measurement::{Fault, Outcome};
+use crate::measurement::{BoxError, RoundResult};
 use crate::scenario::Load;
-use crate::systems::Round;
+use crate::systems::RoundFn;
 
 /// Blocks and bytes that each operation allocates.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -17,15 +17,15 @@ pub(crate) struct Allocations {
 impl Allocations {
     /// Counts them as the difference between a round and one of twice its length, so that what is
     /// allocated once does not count. All runs on this thread, which is the one that is counted.
-    pub(crate) fn count(round: &Round) -> Result<Self, Fault> {
-        let [short, long] = [2_000, 4_000].map(|count| Load::of(count).expect("it is even"));
-        counted(round, short)?;
-        let (short_info, long_info) = (counted(round, short)?, counted(round, long)?);
+    pub(crate) fn count(round: &RoundFn) -> Result<Self, BoxError> {
+        let [short, long] = [2_000, 4_000].map(|count| Load::new(count).expect("it is even"));
+        count_round(round, short)?;
+        let (short_info, long_info) = (count_round(round, short)?, count_round(round, long)?);
         let calls = (long.count() - short.count()) as f64;
-        let of = |long: u64, short: u64| long.saturating_sub(short) as f64 / calls;
+        let per_op = |long: u64, short: u64| long.saturating_sub(short) as f64 / calls;
         Ok(Self {
-            blocks: of(long_info.count_total, short_info.count_total),
-            bytes: of(long_info.bytes_total, short_info.bytes_total),
+            blocks: per_op(long_info.count_total, short_info.count_total),
+            bytes: per_op(long_info.bytes_total, short_info.bytes_total),
         })
     }
 
@@ -36,7 +36,7 @@ impl Allocations {
     }
 
     /// Reads what [`Allocations::to_line`] wrote.
-    pub(crate) fn from_line(line: &str) -> Result<Self, Fault> {
+    pub(crate) fn from_line(line: &str) -> Result<Self, BoxError> {
         let value: Value = serde_json::from_str(line)?;
         match (
             value["allocs_per_op"].as_f64(),
@@ -48,14 +48,14 @@ impl Allocations {
     }
 }
 
-fn counted(round: &Round, load: Load) -> Result<AllocationInfo, Fault> {
-    let mut outcome: Outcome = Err("it was not run".into());
-    let info = measure(|| outcome = on_this_thread(round, load));
-    outcome?;
+fn count_round(round: &RoundFn, load: Load) -> Result<AllocationInfo, BoxError> {
+    let mut result: RoundResult = Err("it was not run".into());
+    let info = measure(|| result = run_on_current_thread(round, load));
+    result?;
     Ok(info)
 }
 
-fn on_this_thread(round: &Round, load: Load) -> Outcome {
+fn run_on_current_thread(round: &RoundFn, load: Load) -> RoundResult {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
@@ -68,8 +68,8 @@ mod tests {
     use crate::measurement::Measurement;
 
     #[test]
-    fn what_each_operation_allocates_is_counted_and_what_is_allocated_once_is_not() {
-        let round: Round = Box::new(|load| {
+    fn counts_per_operation_allocations_but_not_one_time_ones() {
+        let round: RoundFn = Box::new(|load| {
             Box::pin(async move {
                 let _once = vec![0_u8; 1_000];
                 for value in load.values() {
@@ -78,9 +78,9 @@ mod tests {
                 Ok(Measurement::time(std::time::Duration::ZERO, load.count()))
             })
         });
-        let counted = Allocations::count(&round).expect("the round comes out right");
-        assert_eq!((counted.blocks, counted.bytes), (1.0, 8.0));
-        let read = Allocations::from_line(&counted.to_line());
-        assert_eq!(read.expect("the line was just written"), counted);
+        let allocations = Allocations::count(&round).expect("the round comes out right");
+        assert_eq!((allocations.blocks, allocations.bytes), (1.0, 8.0));
+        let parsed = Allocations::from_line(&allocations.to_line());
+        assert_eq!(parsed.expect("the line was just written"), allocations);
     }
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Parser;
 
 use crate::scenario::{Load, Scenario};
-use crate::systems::{self, System};
+use crate::systems::{self, SystemUnderTest};
 
 /// Compares actor systems and channels on the same work, on this machine.
 ///
@@ -26,16 +26,16 @@ pub(crate) struct Cli {
 
     /// How many messages, or actors, a round is, an even number: a quick look whether all systems
     /// do their work. So few say nothing of speed or memory, so no figures are printed
-    #[arg(long, value_name = "N", value_parser = messages, conflicts_with_all = ["json", "svg"])]
+    #[arg(long, value_name = "N", value_parser = parse_messages, conflicts_with_all = ["json", "svg"])]
     pub(crate) messages: Option<Load>,
 
     /// Run these systems alone (a list with commas)
-    #[arg(long, value_name = "SYSTEM", value_delimiter = ',', value_parser = system)]
-    only: Vec<&'static System>,
+    #[arg(long, value_name = "SYSTEM", value_delimiter = ',', value_parser = parse_system)]
+    only: Vec<&'static SystemUnderTest>,
 
     /// Leave out these systems (a list with commas)
-    #[arg(long, value_name = "SYSTEM", value_delimiter = ',', value_parser = system)]
-    without: Vec<&'static System>,
+    #[arg(long, value_name = "SYSTEM", value_delimiter = ',', value_parser = parse_system)]
+    without: Vec<&'static SystemUnderTest>,
 
     /// Print one JSON object a line instead of tables
     #[arg(long)]
@@ -46,8 +46,8 @@ pub(crate) struct Cli {
     pub(crate) svg: Option<PathBuf>,
 
     /// Run one round of this system in this process, and print what came of it
-    #[arg(long, value_name = "SYSTEM", hide = true, value_parser = system)]
-    pub(crate) one_round: Option<&'static System>,
+    #[arg(long, value_name = "SYSTEM", hide = true, value_parser = parse_system)]
+    pub(crate) one_round: Option<&'static SystemUnderTest>,
 
     /// Be the other process of a round of this system, until standard input ends
     #[cfg(any(feature = "nodes", feature = "log-nodes"))]
@@ -62,30 +62,36 @@ pub(crate) struct Cli {
 impl Cli {
     /// The scenarios to run, each once, in their own order.
     pub(crate) fn scenarios(&self) -> Vec<Scenario> {
-        let wanted =
+        let is_selected =
             |scenario: &Scenario| self.scenarios.is_empty() || self.scenarios.contains(scenario);
-        Scenario::all().iter().copied().filter(wanted).collect()
+        Scenario::all()
+            .iter()
+            .copied()
+            .filter(is_selected)
+            .collect()
     }
 
     /// The systems to run, each once, in their own order.
-    pub(crate) fn systems(&self) -> Vec<&'static System> {
-        let among =
-            |list: &[&System], system: &System| list.iter().any(|one| one.name == system.name);
-        let wanted = |system: &&System| {
-            (self.only.is_empty() || among(&self.only, system)) && !among(&self.without, system)
+    pub(crate) fn systems(&self) -> Vec<&'static SystemUnderTest> {
+        let contains = |list: &[&SystemUnderTest], system: &SystemUnderTest| {
+            list.iter().any(|listed| listed.name == system.name)
         };
-        systems::ALL.iter().filter(wanted).collect()
+        let is_selected = |system: &&SystemUnderTest| {
+            (self.only.is_empty() || contains(&self.only, system))
+                && !contains(&self.without, system)
+        };
+        systems::ALL.iter().filter(is_selected).collect()
     }
 }
 
-fn system(name: &str) -> Result<&'static System, String> {
-    System::named(name).ok_or_else(|| {
+fn parse_system(name: &str) -> Result<&'static SystemUnderTest, String> {
+    SystemUnderTest::by_name(name).ok_or_else(|| {
         let known: Vec<&str> = systems::ALL.iter().map(|system| system.name).collect();
         format!("known systems are {}", known.join(", "))
     })
 }
 
-fn messages(number: &str) -> Result<Load, String> {
-    let even = number.parse().ok().and_then(Load::of);
-    even.ok_or_else(|| "two players share them, so it is an even number".to_owned())
+fn parse_messages(number: &str) -> Result<Load, String> {
+    let load = number.parse().ok().and_then(Load::new);
+    load.ok_or_else(|| "two players share them, so it is an even number".to_owned())
 }

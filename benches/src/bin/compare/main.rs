@@ -5,14 +5,14 @@
 mod allocations;
 mod chart;
 mod cli;
-mod drive;
-mod figures;
-mod lines;
-mod machine;
+mod format;
+mod harness;
+mod host_info;
+mod json_lines;
 mod measurement;
 mod policy;
 mod round;
-mod rounds;
+mod runner;
 mod scenario;
 mod series;
 mod systems;
@@ -26,23 +26,23 @@ use clap::Parser as _;
 use greenroom_benches::clock;
 
 use crate::cli::Cli;
-use crate::measurement::Fault;
+use crate::measurement::BoxError;
 
 fn main() -> ExitCode {
     match run(&Cli::parse()) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(fault) => {
-            eprintln!("compare: {fault}");
+        Err(error) => {
+            eprintln!("compare: {error}");
             ExitCode::FAILURE
         }
     }
 }
 
-fn run(cli: &Cli) -> Result<(), Fault> {
+fn run(cli: &Cli) -> Result<(), BoxError> {
     #[cfg(any(feature = "nodes", feature = "log-nodes"))]
     if let Some(system) = &cli.serve {
         let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(systems::WORKERS)
+            .worker_threads(systems::WORKER_THREADS)
             .enable_all()
             .build()?;
         return runtime.block_on(systems::serve(system));
@@ -54,14 +54,14 @@ fn run(cli: &Cli) -> Result<(), Fault> {
             .ok_or("--one-round wants a scenario")?;
         return round::run(*scenario, system, cli.messages, cli.count_allocations);
     }
-    let machine = machine::description();
-    let series = rounds::run(&cli.scenarios(), &cli.systems(), cli.rounds, cli.messages)?;
+    let machine = host_info::description();
+    let series = runner::run(&cli.scenarios(), &cli.systems(), cli.rounds, cli.messages)?;
     if cli.messages.is_some() {
         println!("all rounds came out right; they were too short for figures");
         return Ok(());
     }
     if cli.json {
-        print!("{}", lines::render(&series));
+        print!("{}", json_lines::render(&series));
     } else {
         print!("{}", table::render(&series, &machine, cli.rounds));
     }

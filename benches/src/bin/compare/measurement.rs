@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-pub(crate) use greenroom_benches::Fault;
+pub(crate) use greenroom_benches::BoxError;
 use serde_json::{Value, json};
 
 /// A round's figure, or why there is none.
-pub(crate) type Outcome = Result<Measurement, Fault>;
+pub(crate) type RoundResult = Result<Measurement, BoxError>;
 
 /// The figure of one round.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -15,7 +15,7 @@ pub(crate) enum Measurement {
     Time {
         ns_per_op: f64,
         ops: u64,
-        waits: Option<Waits>,
+        percentiles: Option<LatencyPercentiles>,
     },
     /// Each of so many actors occupies so much.
     Memory { bytes_per_actor: f64, actors: u64 },
@@ -23,7 +23,7 @@ pub(crate) enum Measurement {
 
 /// How long single answers were waited for, in nanoseconds: half of them at most so long, 99 of
 /// 100, and 999 of 1,000.
-pub(crate) type Waits = [f64; 3];
+pub(crate) type LatencyPercentiles = [f64; 3];
 
 impl Measurement {
     /// `ops` operations took `elapsed`.
@@ -31,22 +31,27 @@ impl Measurement {
         Self::Time {
             ns_per_op: elapsed.as_nanos() as f64 / ops as f64,
             ops,
-            waits: None,
+            percentiles: None,
         }
     }
 
     /// With how long answers were waited for.
     #[cfg(any(feature = "nodes", feature = "log-nodes"))]
-    pub(crate) fn with_waits(mut self, them: Waits) -> Self {
-        if let Self::Time { waits, .. } = &mut self {
-            *waits = Some(them);
+    pub(crate) fn with_percentiles(mut self, latencies: LatencyPercentiles) -> Self {
+        if let Self::Time {
+            percentiles: waits, ..
+        } = &mut self
+        {
+            *waits = Some(latencies);
         }
         self
     }
 
-    pub(crate) fn waits(self) -> Option<Waits> {
+    pub(crate) fn percentiles(self) -> Option<LatencyPercentiles> {
         match self {
-            Self::Time { waits, .. } => waits,
+            Self::Time {
+                percentiles: waits, ..
+            } => waits,
             Self::Memory { .. } => None,
         }
     }
@@ -60,7 +65,7 @@ impl Measurement {
     }
 
     /// Nanoseconds for an operation, or bytes for an actor.
-    pub(crate) fn figure(self) -> f64 {
+    pub(crate) fn value(self) -> f64 {
         match self {
             Self::Time { ns_per_op, .. } => ns_per_op,
             Self::Memory {
@@ -70,7 +75,7 @@ impl Measurement {
     }
 
     /// How many operations, or actors, the figure was taken over.
-    pub(crate) fn over(self) -> u64 {
+    pub(crate) fn count(self) -> u64 {
         match self {
             Self::Time { ops, .. } => ops,
             Self::Memory { actors, .. } => actors,
@@ -83,7 +88,7 @@ impl Measurement {
             Self::Time {
                 ns_per_op,
                 ops,
-                waits,
+                percentiles: waits,
             } => json!({ "ns_per_op": ns_per_op, "ops": ops, "waits": waits }),
             Self::Memory {
                 bytes_per_actor,
@@ -96,18 +101,18 @@ impl Measurement {
     }
 
     /// Reads what [`Measurement::to_line`] wrote.
-    pub(crate) fn from_line(line: &str) -> Result<Self, Fault> {
+    pub(crate) fn from_line(line: &str) -> Result<Self, BoxError> {
         let value: Value = serde_json::from_str(line)?;
         let (number, count) = (
             |key: &str| value[key].as_f64(),
             |key: &str| value[key].as_u64(),
         );
         if let (Some(ns_per_op), Some(ops)) = (number("ns_per_op"), count("ops")) {
-            let waits = serde_json::from_value(value["waits"].clone())?;
+            let percentiles = serde_json::from_value(value["waits"].clone())?;
             Ok(Self::Time {
                 ns_per_op,
                 ops,
-                waits,
+                percentiles,
             })
         } else if let (Some(bytes_per_actor), Some(actors)) =
             (number("bytes_per_actor"), count("actors"))
@@ -127,18 +132,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_measurement_survives_the_way_from_its_process() {
+    fn measurement_round_trips_through_json() {
         for measurement in [
             Measurement::time(Duration::from_nanos(500), 7),
             Measurement::memory(4_096, 3),
             Measurement::Time {
                 ns_per_op: 1.0,
                 ops: 1,
-                waits: Some([1.0, 2.0, 3.0]),
+                percentiles: Some([1.0, 2.0, 3.0]),
             },
         ] {
-            let read = Measurement::from_line(&measurement.to_line());
-            assert_eq!(read.expect("the line was just written"), measurement);
+            let parsed = Measurement::from_line(&measurement.to_line());
+            assert_eq!(parsed.expect("the line was just written"), measurement);
         }
         assert!(Measurement::from_line("{}").is_err());
     }

@@ -90,11 +90,11 @@ impl Tasks {
 
 /// The call: ready at once.
 #[inline]
-pub(crate) async fn work(value: u64) -> Result<u64, Down> {
+pub(crate) async fn ready_call(value: u64) -> Result<u64, ServiceDown> {
     Ok(black_box(value))
 }
 
 /// The service is down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("the service is down")]
-pub(crate) struct Down;
+pub(crate) struct ServiceDown;

@@ -19,7 +19,7 @@ pub(crate) enum Scenario {
     /// As `Ask`, without a time-out where a system can do without one.
     AskUntimed,
     /// Two actors tell each other, each message sent when the one before it is handled.
-    Pingpong,
+    PingPong,
     /// Actors are started one after another, and each is asked once.
     Spawn,
     /// What an idle actor occupies once it has handled one message.
@@ -52,18 +52,18 @@ pub(crate) enum Scenario {
     Calls(Policy, Tasks),
 }
 
-const ACTORS: [Scenario; 7] = [
+const ACTOR_SCENARIOS: [Scenario; 7] = [
     Scenario::Tell1To1,
     Scenario::Tell4To1,
     Scenario::Ask,
     Scenario::AskUntimed,
-    Scenario::Pingpong,
+    Scenario::PingPong,
     Scenario::Spawn,
     Scenario::Memory,
 ];
 
 /// Those between processes, where they are built.
-const REMOTE: &[Scenario] = match cfg!(feature = "nodes") {
+const REMOTE_SCENARIOS: &[Scenario] = match cfg!(feature = "nodes") {
     true => &[
         Scenario::RemoteTell,
         Scenario::RemoteTell1k,
@@ -74,7 +74,7 @@ const REMOTE: &[Scenario] = match cfg!(feature = "nodes") {
 };
 
 /// Those of replicated logs, where they are built.
-const LOGS: &[Scenario] = match (cfg!(feature = "logs"), cfg!(feature = "log-nodes")) {
+const LOG_SCENARIOS: &[Scenario] = match (cfg!(feature = "logs"), cfg!(feature = "log-nodes")) {
     (_, true) => &[
         Scenario::Raft1,
         Scenario::Raft64,
@@ -96,23 +96,24 @@ const LOGS: &[Scenario] = match (cfg!(feature = "logs"), cfg!(feature = "log-nod
 };
 
 /// All but the calls.
-const OTHERS: usize = ACTORS.len() + REMOTE.len() + LOGS.len();
+const NON_POLICY_COUNT: usize =
+    ACTOR_SCENARIOS.len() + REMOTE_SCENARIOS.len() + LOG_SCENARIOS.len();
 
-const ALL: [Scenario; OTHERS + 24] = {
-    let mut all = [Scenario::Memory; OTHERS + 24];
-    let mut place = 0;
-    while place < all.len() {
-        all[place] = if place < ACTORS.len() {
-            ACTORS[place]
-        } else if place < ACTORS.len() + REMOTE.len() {
-            REMOTE[place - ACTORS.len()]
-        } else if place < OTHERS {
-            LOGS[place - ACTORS.len() - REMOTE.len()]
+const ALL: [Scenario; NON_POLICY_COUNT + 24] = {
+    let mut all = [Scenario::Memory; NON_POLICY_COUNT + 24];
+    let mut index = 0;
+    while index < all.len() {
+        all[index] = if index < ACTOR_SCENARIOS.len() {
+            ACTOR_SCENARIOS[index]
+        } else if index < ACTOR_SCENARIOS.len() + REMOTE_SCENARIOS.len() {
+            REMOTE_SCENARIOS[index - ACTOR_SCENARIOS.len()]
+        } else if index < NON_POLICY_COUNT {
+            LOG_SCENARIOS[index - ACTOR_SCENARIOS.len() - REMOTE_SCENARIOS.len()]
         } else {
-            let number = place - OTHERS;
+            let number = index - NON_POLICY_COUNT;
             Scenario::Calls(Policy::ALL[number / 3], Tasks::ALL[number % 3])
         };
-        place += 1;
+        index += 1;
     }
     all
 };
@@ -129,7 +130,7 @@ impl ValueEnum for Scenario {
 
 /// What a scenario's figures are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Quantity {
+pub(crate) enum Metric {
     /// Nanoseconds for each message; a table also shows messages a second.
     TimePerMessage,
     /// Nanoseconds for each call; a table also shows calls a second.
@@ -148,13 +149,13 @@ impl Scenario {
     /// Whether the actor is in another process.
     #[cfg(test)]
     pub(crate) fn is_remote(self) -> bool {
-        REMOTE.contains(&self)
+        REMOTE_SCENARIOS.contains(&self)
     }
 
     /// Whether it is of replicated logs.
     #[cfg(test)]
     pub(crate) fn is_log(self) -> bool {
-        LOGS.contains(&self)
+        LOG_SCENARIOS.contains(&self)
     }
 
     /// Every scenario, in the order in which they run.
@@ -169,7 +170,7 @@ impl Scenario {
             Self::Tell4To1 => "tell_4to1",
             Self::Ask => "ask",
             Self::AskUntimed => "ask_untimed",
-            Self::Pingpong => "pingpong",
+            Self::PingPong => "pingpong",
             Self::Spawn => "spawn",
             Self::Memory => "memory",
             Self::RemoteTell => "remote_tell",
@@ -195,7 +196,7 @@ impl Scenario {
             Self::Tell4To1 => "four tasks tell one actor",
             Self::Ask => "one task asks one actor, one question at a time",
             Self::AskUntimed => "as `ask`, without a time-out where that can be left out",
-            Self::Pingpong => "two actors tell each other",
+            Self::PingPong => "two actors tell each other",
             Self::Spawn => "an actor is started and asked once",
             Self::Memory => "an idle actor that has handled one message",
             Self::RemoteTell => "one task tells an actor in another process",
@@ -215,36 +216,36 @@ impl Scenario {
     }
 
     /// What its figures are.
-    pub(crate) fn quantity(self) -> Quantity {
+    pub(crate) fn metric(self) -> Metric {
         match self {
             Self::Tell1To1
             | Self::Tell4To1
             | Self::Ask
             | Self::AskUntimed
-            | Self::Pingpong
+            | Self::PingPong
             | Self::RemoteTell
             | Self::RemoteTell1k
             | Self::RemoteAsk
-            | Self::RemoteAsk64 => Quantity::TimePerMessage,
+            | Self::RemoteAsk64 => Metric::TimePerMessage,
             Self::Raft1
             | Self::Raft64
             | Self::Raft1024
             | Self::RaftFsync
             | Self::RaftFsync64
             | Self::RaftTls
-            | Self::RaftTls64 => Quantity::TimePerCommand,
-            Self::Failover => Quantity::TimePerElection,
-            Self::Spawn => Quantity::TimePerActor,
-            Self::Memory => Quantity::BytesPerActor,
-            Self::Calls(..) => Quantity::TimePerCall,
+            | Self::RaftTls64 => Metric::TimePerCommand,
+            Self::Failover => Metric::TimePerElection,
+            Self::Spawn => Metric::TimePerActor,
+            Self::Memory => Metric::BytesPerActor,
+            Self::Calls(..) => Metric::TimePerCall,
         }
     }
 
     /// How much work one round is, for a system whose memory is measured over `crowd` actors.
-    pub(crate) fn load(self, crowd: u64) -> Load {
+    pub(crate) fn load(self, memory_actors: u64) -> Load {
         Load(match self {
             Self::Tell1To1 | Self::Tell4To1 | Self::Calls(..) => 2_000_000,
-            Self::Ask | Self::AskUntimed | Self::Pingpong => 1_000_000,
+            Self::Ask | Self::AskUntimed | Self::PingPong => 1_000_000,
             Self::RemoteTell => 1_000_000,
             Self::RemoteTell1k | Self::RemoteAsk64 => 200_000,
             Self::RemoteAsk => 20_000,
@@ -257,7 +258,7 @@ impl Scenario {
             Self::RaftTls64 => 200_000,
             Self::Failover => 40_000,
             Self::Spawn => 50_000,
-            Self::Memory => crowd,
+            Self::Memory => memory_actors,
         })
     }
 }
@@ -274,13 +275,13 @@ pub(crate) struct Load(u64);
 
 impl Load {
     /// So many, if each of the two players of `pingpong` can have its half.
-    pub(crate) fn of(count: u64) -> Option<Self> {
+    pub(crate) fn new(count: u64) -> Option<Self> {
         (count > 0 && count.is_multiple_of(2)).then_some(Self(count))
     }
 
     /// This, or so many where it is more: for what could not do all of it in a round's time.
     #[cfg(feature = "compare")]
-    pub(crate) fn at_most(self, count: u64) -> Self {
+    pub(crate) fn capped_at(self, count: u64) -> Self {
         Self(self.0.min(count))
     }
 
@@ -295,7 +296,7 @@ impl Load {
     }
 
     /// The messages dealt out to `senders`, each of which gets a run of them.
-    pub(crate) fn shares(self, senders: u64) -> impl Iterator<Item = std::ops::Range<u64>> {
+    pub(crate) fn split(self, senders: u64) -> impl Iterator<Item = std::ops::Range<u64>> {
         (0..senders).map(move |n| self.0 * n / senders..self.0 * (n + 1) / senders)
     }
 
@@ -310,21 +311,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_two_players_cannot_share_is_no_load() {
-        assert_eq!(Load::of(2).map(Load::count), Some(2));
-        assert_eq!([Load::of(0), Load::of(3)], [None, None]);
+    fn load_must_be_positive_and_even() {
+        assert_eq!(Load::new(2).map(Load::count), Some(2));
+        assert_eq!([Load::new(0), Load::new(3)], [None, None]);
     }
 
     #[test]
-    fn every_scenario_is_there_once() {
-        for (place, scenario) in ALL.iter().enumerate() {
-            assert!(!ALL[..place].contains(scenario), "{scenario}");
+    fn scenarios_are_unique() {
+        for (index, scenario) in ALL.iter().enumerate() {
+            assert!(!ALL[..index].contains(scenario), "{scenario}");
         }
         assert!(ALL.contains(&Scenario::Calls(Policy::Pipeline5, Tasks::Eight)));
     }
 
     #[test]
-    fn a_scenario_is_called_the_same_on_the_command_line_and_in_the_output() {
+    fn scenario_name_is_the_same_in_cli_and_output() {
         for scenario in Scenario::all() {
             let value = scenario.to_possible_value().expect("no scenario is hidden");
             assert_eq!(value.get_name(), scenario.name());

@@ -1,14 +1,14 @@
 //! The rounds of one system in one scenario, and what they say together.
 
 use crate::allocations::Allocations;
-use crate::measurement::{Measurement, Waits};
+use crate::measurement::{LatencyPercentiles, Measurement};
 use crate::scenario::Scenario;
-use crate::systems::{Kind, OURS, System};
+use crate::systems::{GREENROOM, SystemKind, SystemUnderTest};
 
 /// The measurements of one system in one scenario.
 pub(crate) struct Series {
     pub(crate) scenario: Scenario,
-    pub(crate) system: &'static System,
+    pub(crate) system: &'static SystemUnderTest,
     /// At least one, in the order of the rounds.
     pub(crate) measurements: Vec<Measurement>,
     /// What each operation allocates, where that is counted.
@@ -27,43 +27,46 @@ impl Series {
         }
     }
 
-    pub(crate) fn lowest(&self) -> f64 {
+    pub(crate) fn min(&self) -> f64 {
         self.sorted()[0]
     }
 
-    pub(crate) fn highest(&self) -> f64 {
+    pub(crate) fn max(&self) -> f64 {
         self.sorted()[self.measurements.len() - 1]
     }
 
     /// The medians of how long answers were waited for.
-    pub(crate) fn waits(&self) -> Option<Waits> {
-        let rounds = self.measurements.iter().map(|it| it.waits());
-        let rounds: Vec<Waits> = rounds.collect::<Option<_>>()?;
-        Some([0, 1, 2].map(|place| {
-            let mut sorted: Vec<_> = rounds.iter().map(|round| round[place]).collect();
+    pub(crate) fn percentiles(&self) -> Option<LatencyPercentiles> {
+        let rounds = self
+            .measurements
+            .iter()
+            .map(|measurement| measurement.percentiles());
+        let rounds: Vec<LatencyPercentiles> = rounds.collect::<Option<_>>()?;
+        Some([0, 1, 2].map(|index| {
+            let mut sorted: Vec<_> = rounds.iter().map(|round| round[index]).collect();
             sorted.sort_by(f64::total_cmp);
             sorted[sorted.len() / 2]
         }))
     }
 
     /// How many operations, or actors, each round was.
-    pub(crate) fn over(&self) -> u64 {
-        self.measurements[0].over()
+    pub(crate) fn count(&self) -> u64 {
+        self.measurements[0].count()
     }
 
-    pub(crate) fn is_ours(&self) -> bool {
-        self.system.name == OURS
+    pub(crate) fn is_greenroom(&self) -> bool {
+        self.system.name == GREENROOM
     }
 
     /// Greenroom is not its own peer, whichever of its ways was taken.
-    fn is_peer(&self) -> bool {
-        !self.system.name.starts_with(OURS)
+    fn is_competitor(&self) -> bool {
+        !self.system.name.starts_with(GREENROOM)
     }
 
     fn sorted(&self) -> Vec<f64> {
-        let mut figures: Vec<f64> = self.measurements.iter().map(|m| m.figure()).collect();
-        figures.sort_by(f64::total_cmp);
-        figures
+        let mut values: Vec<f64> = self.measurements.iter().map(|m| m.value()).collect();
+        values.sort_by(f64::total_cmp);
+        values
     }
 }
 
@@ -75,16 +78,16 @@ pub(crate) fn ranking(series: &[Series], scenario: Scenario) -> Vec<&Series> {
 }
 
 /// The best peer of a kind.
-pub(crate) fn best_peer<'a>(ranked: &[&'a Series], kind: Kind) -> Option<&'a Series> {
+pub(crate) fn best_competitor<'a>(ranked: &[&'a Series], kind: SystemKind) -> Option<&'a Series> {
     ranked
         .iter()
-        .find(|series| series.system.kind == kind && series.is_peer())
+        .find(|series| series.system.kind == kind && series.is_competitor())
         .copied()
 }
 
 /// Greenroom's own series.
-pub(crate) fn ours<'a>(ranked: &[&'a Series]) -> Option<&'a Series> {
-    ranked.iter().find(|series| series.is_ours()).copied()
+pub(crate) fn greenroom<'a>(ranked: &[&'a Series]) -> Option<&'a Series> {
+    ranked.iter().find(|series| series.is_greenroom()).copied()
 }
 
 /// The scenarios that have series, in order.
@@ -98,32 +101,29 @@ mod tests {
     use super::*;
     use crate::systems;
 
-    fn series(figures: &[f64]) -> Series {
+    fn series(values: &[f64]) -> Series {
         let measurement = |&ns_per_op: &f64| Measurement::Time {
             ns_per_op,
             ops: 1,
-            waits: None,
+            percentiles: None,
         };
         Series {
             scenario: Scenario::Ask,
             system: &systems::ALL[0],
-            measurements: figures.iter().map(measurement).collect(),
+            measurements: values.iter().map(measurement).collect(),
             allocations: None,
         }
     }
 
     #[test]
-    fn the_median_is_in_the_middle_whatever_the_order() {
+    fn median_is_independent_of_round_order() {
         let odd = series(&[30.0, 10.0, 20.0]);
-        assert_eq!(
-            (odd.lowest(), odd.median(), odd.highest()),
-            (10.0, 20.0, 30.0)
-        );
+        assert_eq!((odd.min(), odd.median(), odd.max()), (10.0, 20.0, 30.0));
         assert_eq!(series(&[40.0, 10.0, 30.0, 20.0]).median(), 25.0);
     }
 
     #[test]
-    fn less_is_better() {
+    fn ranking_puts_the_lowest_median_first() {
         let all = [series(&[3.0]), series(&[1.0]), series(&[2.0])];
         let ranked = ranking(&all, Scenario::Ask);
         assert_eq!(

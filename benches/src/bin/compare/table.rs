@@ -2,15 +2,15 @@
 
 use std::fmt::Write as _;
 
-use crate::figures;
-use crate::scenario::{Quantity, Scenario};
+use crate::format;
+use crate::scenario::{Metric, Scenario};
 use crate::series::{self, Series};
-use crate::systems::{Kind, WORKERS};
+use crate::systems::{SystemKind, WORKER_THREADS};
 
 /// One table for each scenario, then how the systems were set up.
 pub(crate) fn render(series: &[Series], machine: &str, rounds: u32) -> String {
     let mut text = format!(
-        "{machine}. {WORKERS} worker threads; medians of {rounds} rounds, each a process of its \
+        "{machine}. {WORKER_THREADS} worker threads; medians of {rounds} rounds, each a process of its \
          own.\n",
     );
     for scenario in series::scenarios(series) {
@@ -33,9 +33,9 @@ fn section(scenario: Scenario, ranked: &[&Series]) -> String {
     let mut text = format!("\n### {scenario}: {}\n\n", scenario.title());
     let widths: Vec<usize> = columns.iter().map(Column::width).collect();
     let row = |text: &mut String, cells: Vec<&str>| {
-        for (place, (cell, width)) in cells.iter().zip(&widths).enumerate() {
+        for (index, (cell, width)) in cells.iter().zip(&widths).enumerate() {
             let width = *width;
-            let written = if place == 0 {
+            let written = if index == 0 {
                 write!(text, "| {cell:<width$} ")
             } else {
                 write!(text, "| {cell:>width$} ")
@@ -46,12 +46,12 @@ fn section(scenario: Scenario, ranked: &[&Series]) -> String {
     };
     row(
         &mut text,
-        columns.iter().map(|column| column.head).collect(),
+        columns.iter().map(|column| column.header).collect(),
     );
     let rules: Vec<String> = widths
         .iter()
         .enumerate()
-        .map(|(place, width)| match place {
+        .map(|(index, width)| match index {
             0 => "-".repeat(*width),
             _ => "-".repeat(width - 1) + ":",
         })
@@ -71,28 +71,31 @@ fn section(scenario: Scenario, ranked: &[&Series]) -> String {
 
 /// A column; one that has nothing to say in any line is left out.
 struct Column {
-    head: &'static str,
+    header: &'static str,
     cells: Vec<String>,
 }
 
 impl Column {
     fn width(&self) -> usize {
         let cells = self.cells.iter().map(|cell| cell.chars().count());
-        cells.chain([self.head.chars().count()]).max().unwrap_or(0)
+        cells
+            .chain([self.header.chars().count()])
+            .max()
+            .unwrap_or(0)
     }
 }
 
 fn columns(scenario: Scenario, ranked: &[&Series]) -> Vec<Column> {
-    let quantity = scenario.quantity();
-    let ours = series::ours(ranked).map(Series::median);
-    let column = |head, cell: &dyn Fn(&Series) -> String| Column {
-        head,
+    let metric = scenario.metric();
+    let greenroom_median = series::greenroom(ranked).map(Series::median);
+    let column = |header, cell: &dyn Fn(&Series) -> String| Column {
+        header,
         cells: ranked.iter().map(|series| cell(series)).collect(),
     };
-    let beside_best = |head, kind| {
-        let best = series::best_peer(ranked, kind).map(Series::median);
-        column(head, &|series| {
-            best.map(|best| figures::times(best / series.median()))
+    let ratio_to_best = |header, kind| {
+        let best = series::best_competitor(ranked, kind).map(Series::median);
+        column(header, &|series| {
+            best.map(|best| format::ratio(best / series.median()))
                 .unwrap_or_default()
         })
     };
@@ -100,61 +103,61 @@ fn columns(scenario: Scenario, ranked: &[&Series]) -> Vec<Column> {
         column("system", &|series| series.system.name.to_owned()),
         column("mailbox", &|series| match scenario {
             Scenario::Calls(..) => String::new(),
-            _ => figures::capacity((series.system.capacity)()),
+            _ => format::capacity((series.system.capacity)()),
         }),
-        column(over(quantity), &|series| figures::grouped(series.over())),
+        column(count_header(metric), &|series| {
+            format::thousands(series.count())
+        }),
         column("median", &|series| {
-            figures::with_unit(series.median(), quantity)
+            format::with_unit(series.median(), metric)
         }),
-        column("lowest", &|series| {
-            figures::with_unit(series.lowest(), quantity)
-        }),
-        column("highest", &|series| {
-            figures::with_unit(series.highest(), quantity)
-        }),
-        column("M/s", &|series| match quantity {
-            Quantity::TimePerMessage | Quantity::TimePerCall | Quantity::TimePerCommand => {
-                figures::millions_per_second(series.median())
+        column("lowest", &|series| format::with_unit(series.min(), metric)),
+        column("highest", &|series| format::with_unit(series.max(), metric)),
+        column("M/s", &|series| match metric {
+            Metric::TimePerMessage | Metric::TimePerCall | Metric::TimePerCommand => {
+                format::millions_per_second(series.median())
             }
             _ => String::new(),
         }),
         column("p50, p99, p99.9", &|series| {
-            let waits = series.waits().into_iter().flatten();
-            let waits = waits.map(|wait| figures::with_unit(wait, quantity));
-            waits.collect::<Vec<_>>().join(", ")
+            let percentiles = series.percentiles().into_iter().flatten();
+            let percentiles = percentiles.map(|latency| format::with_unit(latency, metric));
+            percentiles.collect::<Vec<_>>().join(", ")
         }),
         column("allocations", &|series| {
             let allocations = series.allocations;
-            allocations.map(figures::allocations).unwrap_or_default()
+            allocations.map(format::allocations).unwrap_or_default()
         }),
-        beside_best("to best actors", Kind::Actors),
-        beside_best("to best channel", Kind::Channel),
-        beside_best("to best peer", Kind::Policies),
-        beside_best("to best node", Kind::Nodes),
-        beside_best("to best log", Kind::Logs),
-        column("greenroom", &|series| match ours {
-            Some(ours) if !series.is_ours() => figures::times(series.median() / ours),
+        ratio_to_best("to best actors", SystemKind::Actors),
+        ratio_to_best("to best channel", SystemKind::Channel),
+        ratio_to_best("to best peer", SystemKind::Policies),
+        ratio_to_best("to best node", SystemKind::Remote),
+        ratio_to_best("to best log", SystemKind::ReplicatedLog),
+        column("greenroom", &|series| match greenroom_median {
+            Some(greenroom_median) if !series.is_greenroom() => {
+                format::ratio(series.median() / greenroom_median)
+            }
             _ => String::new(),
         }),
     ]
 }
 
-fn over(quantity: Quantity) -> &'static str {
-    match quantity {
-        Quantity::TimePerMessage => "messages",
-        Quantity::TimePerCall => "calls",
-        Quantity::TimePerCommand => "commands",
-        Quantity::TimePerElection => "elections",
-        Quantity::TimePerActor | Quantity::BytesPerActor => "actors",
+fn count_header(metric: Metric) -> &'static str {
+    match metric {
+        Metric::TimePerMessage => "messages",
+        Metric::TimePerCall => "calls",
+        Metric::TimePerCommand => "commands",
+        Metric::TimePerElection => "elections",
+        Metric::TimePerActor | Metric::BytesPerActor => "actors",
     }
 }
 
 fn setups(series: &[Series]) -> String {
-    let mut named = Vec::new();
+    let mut listed = Vec::new();
     let mut text = String::new();
     for system in series.iter().map(|series| series.system) {
-        if !named.contains(&system.name) {
-            named.push(system.name);
+        if !listed.contains(&system.name) {
+            listed.push(system.name);
             text.push_str(&format!("- {}: {}.\n", system.name, system.setup));
         }
     }

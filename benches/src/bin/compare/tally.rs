@@ -2,10 +2,10 @@
 
 use std::time::Instant;
 
-use greenroom_benches::{check, clock};
+use greenroom_benches::{check_eq, clock};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-use crate::measurement::{Measurement, Outcome};
+use crate::measurement::{Measurement, RoundResult};
 use crate::scenario::Load;
 
 /// The state of an actor that is told: stops the clock at the last message.
@@ -15,34 +15,34 @@ use crate::scenario::Load;
 pub(crate) struct Tally {
     expected: u64,
     counter: Counter,
-    report: UnboundedSender<Total>,
+    report: UnboundedSender<TallyReport>,
 }
 
 impl Tally {
     /// Counts up to `expected` messages, and what will hear of it.
-    pub(crate) fn new(expected: u64) -> (Self, Totals) {
-        let (report, totals) = unbounded_channel();
+    pub(crate) fn new(expected: u64) -> (Self, TallyReceiver) {
+        let (report, reports) = unbounded_channel();
         (
             Self {
                 expected,
                 counter: Counter::default(),
                 report,
             },
-            Totals(totals),
+            TallyReceiver(reports),
         )
     }
 
     /// Counts one message, and reports if it was the last.
     #[inline]
-    pub(crate) fn count(&mut self, value: u64) {
+    pub(crate) fn record(&mut self, value: u64) {
         self.counter.add(value);
-        if self.counter.seen == self.expected {
-            let total = Total {
+        if self.counter.messages == self.expected {
+            let report = TallyReport {
                 finished: clock::now(),
                 counter: self.counter,
             };
             self.report
-                .send(total)
+                .send(report)
                 .expect("whoever waits for the total outlives the actors");
         }
     }
@@ -51,7 +51,7 @@ impl Tally {
 /// The state of an actor that is asked, as small as it can be.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Counter {
-    pub(crate) seen: u64,
+    pub(crate) messages: u64,
     pub(crate) sum: u64,
 }
 
@@ -59,7 +59,7 @@ impl Counter {
     /// Counts one message; what all messages so far add up to is the answer to an ask.
     #[inline]
     pub(crate) fn add(&mut self, value: u64) -> u64 {
-        self.seen += 1;
+        self.messages += 1;
         self.sum = self.sum.wrapping_add(value);
         self.sum
     }
@@ -67,32 +67,37 @@ impl Counter {
 
 /// What a [`Tally`] came to.
 #[derive(Debug, Clone, Copy)]
-struct Total {
+struct TallyReport {
     finished: Instant,
     counter: Counter,
 }
 
 /// Where the [`Total`]s of a round arrive.
 #[derive(Debug)]
-pub(crate) struct Totals(UnboundedReceiver<Total>);
+pub(crate) struct TallyReceiver(UnboundedReceiver<TallyReport>);
 
-impl Totals {
+impl TallyReceiver {
     /// Waits for the totals of `actors` and checks that together they are the whole load.
-    pub(crate) async fn settle(mut self, started: Instant, load: Load, actors: usize) -> Outcome {
+    pub(crate) async fn finish(
+        mut self,
+        started: Instant,
+        load: Load,
+        actors: usize,
+    ) -> RoundResult {
         let mut finished = started;
-        let mut all = Counter::default();
+        let mut combined = Counter::default();
         for _ in 0..actors {
-            let total = self
+            let report = self
                 .0
                 .recv()
                 .await
                 .ok_or("the actors ended before the last message")?;
-            finished = finished.max(total.finished);
-            all.seen += total.counter.seen;
-            all.sum = all.sum.wrapping_add(total.counter.sum);
+            finished = finished.max(report.finished);
+            combined.messages += report.counter.messages;
+            combined.sum = combined.sum.wrapping_add(report.counter.sum);
         }
-        check("handled messages", all.seen, load.count())?;
-        check("the sum of the messages", all.sum, load.sum())?;
+        check_eq("handled messages", combined.messages, load.count())?;
+        check_eq("the sum of the messages", combined.sum, load.sum())?;
         Ok(Measurement::time(
             finished.duration_since(started),
             load.count(),
@@ -105,34 +110,34 @@ mod tests {
     use super::*;
     use crate::scenario::Scenario;
 
-    fn settle(values: impl Iterator<Item = u64>) -> Outcome {
+    fn run_round(values: impl Iterator<Item = u64>) -> RoundResult {
         let load = Scenario::Spawn.load(0);
-        let (mut tally, totals) = Tally::new(load.count());
-        values.for_each(|value| tally.count(value));
+        let (mut tally, reports) = Tally::new(load.count());
+        values.for_each(|value| tally.record(value));
         drop(tally);
         tokio::runtime::Builder::new_current_thread()
             .build()?
-            .block_on(totals.settle(clock::now(), load, 1))
+            .block_on(reports.finish(clock::now(), load, 1))
     }
 
     #[test]
-    fn a_round_counts_only_if_its_sum_is_right() {
+    fn round_fails_on_wrong_or_lost_message() {
         let load = Scenario::Spawn.load(0);
-        assert!(settle(load.values()).is_ok());
+        assert!(run_round(load.values()).is_ok());
         assert!(
-            settle(load.values().map(|value| value.max(1))).is_err(),
+            run_round(load.values().map(|value| value.max(1))).is_err(),
             "one value is wrong"
         );
         assert!(
-            settle(load.values().skip(1)).is_err(),
+            run_round(load.values().skip(1)).is_err(),
             "one message is lost"
         );
     }
 
     #[test]
-    fn shares_are_the_whole_load() {
+    fn split_covers_the_whole_load() {
         let load = Scenario::Memory.load(10);
-        assert!(load.shares(4).flatten().eq(load.values()));
+        assert!(load.split(4).flatten().eq(load.values()));
         assert_eq!(load.sum(), load.values().sum::<u64>());
     }
 }

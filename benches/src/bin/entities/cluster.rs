@@ -5,11 +5,11 @@ use std::time::Duration;
 use greenroom::prelude::*;
 use greenroom::remote::Node;
 use greenroom::{Entities, System};
-use greenroom_benches::Fault;
-use greenroom_protocols::entities::{Life, Settings, Shards, Table};
-use greenroom_protocols::journal::{Journals, MemoryStorage};
-use greenroom_protocols::log::{Duty, Log};
-use greenroom_protocols_core::placement::shard_of;
+use greenroom_benches::BoxError;
+use greenroom_protocols::journal::{JournalStore, MemoryStorage};
+use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog};
+use greenroom_protocols::sharding::{MemberId, ShardMap, Sharding, ShardingConfig};
+use greenroom_protocols_core::sharding::shard_of;
 use tokio::time::sleep;
 
 /// Counts what it is told.
@@ -27,49 +27,54 @@ impl Counter {
 
 /// Two nodes that reach each other over TCP. The first one keeps the log.
 pub struct Cluster {
-    pub shards: [Shards; 2],
+    pub sharding: [Sharding; 2],
     pub counters: [Entities<u64, CounterMsg>; 2],
-    count: u32,
+    shard_count: u32,
 }
 
-const NAMES: [&str; 2] = ["one", "two"];
+const NODE_NAMES: [&str; 2] = ["one", "two"];
 
 impl Cluster {
     /// Starts both, and waits until each has its half of so many shards.
-    pub async fn start(count: u32) -> Result<Self, Fault> {
-        let settings = Settings {
-            shards: count,
-            ..Settings::default()
+    pub async fn start(shard_count: u32) -> Result<Self, BoxError> {
+        let config = ShardingConfig {
+            shard_count,
+            ..ShardingConfig::default()
         };
-        let [one, two] = NAMES.map(System::new);
-        let first = Node::bind(NAMES[0], "127.0.0.1:0").start(&one).await?;
+        let [first_system, second_system] = NODE_NAMES.map(System::new);
+        let first = Node::builder(NODE_NAMES[0], "127.0.0.1:0")
+            .start(&first_system)
+            .await?;
         let address = first.address().to_string();
-        let journals = Journals::open(&one, "journals", MemoryStorage::default()).await?;
-        let log = Log::<Table<Life>>::of(&first, "shards");
-        let log = log.member(NAMES[0].parse()?, Duty::Voter, address.clone());
-        let log = log.start(&one, journals.journal(1)).await?;
-        let second = Node::bind(NAMES[1], "127.0.0.1:0").start(&two).await?;
+        let store = JournalStore::open(&first_system, "journals", MemoryStorage::default()).await?;
+        let log = ReplicatedLog::<ShardMap<MemberId>>::builder(&first, "shards");
+        let log = log.initial_member(NODE_NAMES[0].parse()?, MemberKind::Voter, address.clone());
+        let log = log.start(&first_system, store.journal(1)).await?;
+        let second = Node::builder(NODE_NAMES[1], "127.0.0.1:0")
+            .start(&second_system)
+            .await?;
         second.connect(&address).await?;
 
-        let first = Shards::of(&first, "bench").settings(settings.clone());
-        let second = Shards::of(&second, "bench").settings(settings);
-        let shards = [
-            first.log(&log).start(&one).await?,
-            second.start(&two).await?,
+        let first = Sharding::builder(&first, "bench").config(config.clone());
+        let second = Sharding::builder(&second, "bench").config(config);
+        let sharding = [
+            first.coordinator_log(&log).start(&first_system).await?,
+            second.start(&second_system).await?,
         ];
-        let counters = async |it: &Shards| {
-            it.entities("counters", |_: &u64, _| Counter::default())
+        let counters = async |node_sharding: &Sharding| {
+            node_sharding
+                .entities("counters", |_: &u64, _| Counter::default())
                 .await
         };
-        let counters = [counters(&shards[0]).await?, counters(&shards[1]).await?];
+        let counters = [counters(&sharding[0]).await?, counters(&sharding[1]).await?];
         let cluster = Self {
-            shards,
+            sharding,
             counters,
-            count,
+            shard_count,
         };
-        while NAMES
+        while NODE_NAMES
             .iter()
-            .any(|it| cluster.count(it) < count as usize / 3)
+            .any(|name| cluster.owned_shards(name) < shard_count as usize / 3)
         {
             sleep(Duration::from_millis(10)).await;
         }
@@ -77,21 +82,23 @@ impl Cluster {
     }
 
     /// How many shards a node has, as the first one knows.
-    pub fn count(&self, name: &str) -> usize {
-        let owners = self.shards[0].owners();
+    pub fn owned_shards(&self, name: &str) -> usize {
+        let owners = self.sharding[0].owners();
         owners
             .iter()
             .flatten()
-            .filter(|it| it.name() == name)
+            .filter(|owner| owner.name() == name)
             .count()
     }
 
     /// Counters that are at this node.
-    pub fn keys_at(&self, node: usize) -> impl Iterator<Item = u64> {
-        let (owners, count) = (self.shards[0].owners(), self.count);
+    pub fn keys_on(&self, node: usize) -> impl Iterator<Item = u64> {
+        let (owners, shard_count) = (self.sharding[0].owners(), self.shard_count);
         (0..).filter(move |key: &u64| {
-            let owner = &owners[shard_of(&key.to_string(), count) as usize];
-            owner.as_ref().is_some_and(|it| it.name() == NAMES[node])
+            let owner = &owners[shard_of(&key.to_string(), shard_count) as usize];
+            owner
+                .as_ref()
+                .is_some_and(|owner| owner.name() == NODE_NAMES[node])
         })
     }
 }

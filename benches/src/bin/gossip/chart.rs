@@ -2,14 +2,14 @@
 
 use std::fmt::Write as _;
 
-use greenroom_benches::drawing::{WIDTH, page, text};
+use greenroom_benches::svg::{WIDTH, document, text};
 
-use crate::growth::Growth;
-use crate::link::Kind;
-use crate::mistakes::Mistakes;
-use crate::page::{grouped, number, pairs, rate};
-use crate::published::{ALL, memberlist_rounds};
-use crate::systems::{Foca, Greenroom, System};
+use crate::false_positives::FalsePositives;
+use crate::link::LinkKind;
+use crate::published::{FULL_CONVERGENCE, memberlist_rounds};
+use crate::report::{format_number, pairs, per_member_hour, thousands};
+use crate::scaling::ScalingResult;
+use crate::systems::{Foca, Greenroom, MembershipProtocol};
 
 const LEFT: f64 = 40.0;
 const RIGHT: f64 = WIDTH - 190.0;
@@ -17,58 +17,69 @@ const TOP: f64 = 50.0;
 const BOTTOM: f64 = 300.0;
 
 /// Where the names of scenarios end, and where the longest bar does.
-const NAMES: f64 = 290.0;
-const LONGEST: f64 = WIDTH - 60.0;
-const BAR: f64 = 10.0;
+const LABELS_RIGHT: f64 = 290.0;
+const BARS_RIGHT: f64 = WIDTH - 60.0;
+const BAR_HEIGHT: f64 = 10.0;
 
 /// Rounds until all have heard an announcement, by the number of nodes on a logarithmic axis.
-pub(crate) fn news(growth: &[Growth]) -> String {
-    let of = |system| {
-        let growth = growth
+pub(crate) fn dissemination(scaling: &[ScalingResult]) -> String {
+    let points_of = |system| {
+        let scaling = scaling
             .iter()
-            .filter(move |it| it.system == system && it.kind == Kind::Stream);
-        let mut points: Vec<_> = growth.map(|it| (it.size, it.heard[1])).collect();
+            .filter(move |result| result.system == system && result.kind == LinkKind::Stream);
+        let mut points: Vec<_> = scaling
+            .map(|result| (result.size, result.dissemination_rounds[1]))
+            .collect();
         points.sort_by_key(|(size, _)| *size);
         points
     };
-    let ours = of(Greenroom::NAME);
-    let by = |rounds: fn(u32) -> f64| {
-        ours.iter()
+    let greenroom = points_of(Greenroom::NAME);
+    let points_by = |rounds: fn(u32) -> f64| {
+        greenroom
+            .iter()
             .map(|(size, _)| (*size, rounds(*size)))
             .collect()
     };
     let lines: [(&str, &str, Vec<_>); 4] = [
-        ("ours", "greenroom", ours.clone()),
-        ("actors", "foca", of(Foca::NAME)),
+        ("ours", "greenroom", greenroom.clone()),
+        ("actors", "foca", points_of(Foca::NAME)),
         (
             "channel",
             "memberlist, by its formula",
-            by(|size| memberlist_rounds(size, ALL)),
+            points_by(|size| memberlist_rounds(size, FULL_CONVERGENCE)),
         ),
         (
             "quiet",
             "log\u{2084} n",
-            by(|size| f64::from(size).log(4.0)),
+            points_by(|size| f64::from(size).log(4.0)),
         ),
     ];
-    let all = || lines.iter().flat_map(|(.., points)| points);
-    let most = all().map(|(_, rounds)| rounds.ceil()).fold(1.0, f64::max);
-    let decades = all()
+    let all_points = || lines.iter().flat_map(|(.., points)| points);
+    let max_rounds = all_points()
+        .map(|(_, rounds)| rounds.ceil())
+        .fold(1.0, f64::max);
+    let decades = all_points()
         .map(|(size, _)| f64::from(*size).log10())
         .fold(1.0, f64::max);
     let x = |size: u32| LEFT + (RIGHT - LEFT) * (f64::from(size).log10() - 1.0) / (decades - 1.0);
-    let y = |rounds: f64| BOTTOM - (BOTTOM - TOP) * rounds / most;
+    let y = |rounds: f64| BOTTOM - (BOTTOM - TOP) * rounds / max_rounds;
 
     let title =
         "Rounds of 200 ms until all have heard an announcement, by the number of nodes; streams";
     let mut body = text(16.0, 24.0, "title", "start", title);
-    for rounds in (0..=most as u32).step_by(2).map(f64::from) {
+    for rounds in (0..=max_rounds as u32).step_by(2).map(f64::from) {
         let y = y(rounds);
         let _ = writeln!(body, r#"<path class="grid" d="M{LEFT} {y:.1}H{RIGHT}"/>"#);
         body += &text(LEFT - 8.0, y + 4.0, "quiet", "end", &rounds.to_string());
     }
-    for (size, _) in &ours {
-        body += &text(x(*size), BOTTOM + 18.0, "quiet", "middle", &grouped(*size));
+    for (size, _) in &greenroom {
+        body += &text(
+            x(*size),
+            BOTTOM + 18.0,
+            "quiet",
+            "middle",
+            &thousands(*size),
+        );
     }
     for (class, name, points) in &lines {
         let points: Vec<_> = points
@@ -88,38 +99,38 @@ pub(crate) fn news(growth: &[Growth]) -> String {
             body += &text(x + 8.0, y + 4.0, "", "start", name);
         }
     }
-    page(title, BOTTOM + 34.0, &body)
+    document(title, BOTTOM + 34.0, &body)
 }
 
 /// How often members without trouble of their own are taken for down, by what is wrong.
-pub(crate) fn mistakes(mistakes: &[Mistakes]) -> String {
+pub(crate) fn false_positives(results: &[FalsePositives]) -> String {
     let title = "Healthy members taken for down, in an hour of a member's; shorter is better";
     let mut body = text(16.0, 24.0, "title", "start", title);
-    let rates = mistakes.iter().map(|it| rate(it.healthy));
-    let most = rates.fold(f64::MIN_POSITIVE, f64::max);
+    let rates = results.iter().map(|result| per_member_hour(result.healthy));
+    let max_rate = rates.fold(f64::MIN_POSITIVE, f64::max);
     let mut top = TOP;
-    for both in pairs(mistakes) {
-        let name = format!("{}, {}", both[0].trouble, both[0].kind);
-        body += &text(NAMES - 8.0, top + BAR + 4.0, "", "end", &name);
-        for (class, it) in ["ours", "actors"].into_iter().zip(both) {
-            let rate = rate(it.healthy);
-            let width = (LONGEST - NAMES) * rate / most;
+    for pair in pairs(results) {
+        let name = format!("{}, {}", pair[0].scenario, pair[0].kind);
+        body += &text(LABELS_RIGHT - 8.0, top + BAR_HEIGHT + 4.0, "", "end", &name);
+        for (class, result) in ["ours", "actors"].into_iter().zip(pair) {
+            let rate = per_member_hour(result.healthy);
+            let width = (BARS_RIGHT - LABELS_RIGHT) * rate / max_rate;
             let _ = write!(
                 body,
-                r#"<rect class="{class}" x="{NAMES}" y="{top:.1}" width="{width:.1}" "#,
+                r#"<rect class="{class}" x="{LABELS_RIGHT}" y="{top:.1}" width="{width:.1}" "#,
             );
-            let _ = writeln!(body, r#"height="{BAR}"/>"#);
-            let label = format!("{} {}", it.system, number(rate));
+            let _ = writeln!(body, r#"height="{BAR_HEIGHT}"/>"#);
+            let label = format!("{} {}", result.system, format_number(rate));
             body += &text(
-                NAMES + width + 6.0,
-                top + BAR - 1.0,
+                LABELS_RIGHT + width + 6.0,
+                top + BAR_HEIGHT - 1.0,
                 "quiet",
                 "start",
                 &label,
             );
-            top += BAR + 1.0;
+            top += BAR_HEIGHT + 1.0;
         }
-        top += BAR;
+        top += BAR_HEIGHT;
     }
-    page(title, top + 8.0, &body)
+    document(title, top + 8.0, &body)
 }

@@ -6,15 +6,15 @@ use std::time::Duration;
 use greenroom_machine::Machine;
 use greenroom_sim::{Effect, Node, NodeId, Received};
 
-use crate::link::Kind;
-use crate::systems::{Fact, Input, Output, System};
+use crate::link::LinkKind;
+use crate::systems::{Input, MembershipProtocol, Observation, Output};
 
 /// A membership at a node of the simulator: opens the streams that it sends over, and counts.
-pub(crate) struct Host<S: System> {
+pub(crate) struct Host<S: MembershipProtocol> {
     system: S,
-    kind: Kind,
+    kind: LinkKind,
     streams: BTreeMap<NodeId, Stream<S::Packet>>,
-    wants: VecDeque<Effect<S::Packet, Fact>>,
+    effects: VecDeque<Effect<S::Packet, Observation>>,
     /// Messages, and their bytes.
     pub(crate) sent: [u64; 2],
 }
@@ -26,55 +26,57 @@ enum Stream<P> {
 }
 
 /// The most messages that wait for a stream, as in greenroom: the next ones say more.
-const WAITING: usize = 8;
+const MAX_PENDING_PACKETS: usize = 8;
 
-impl<S: System> Host<S> {
-    pub(crate) const fn new(system: S, kind: Kind) -> Self {
+impl<S: MembershipProtocol> Host<S> {
+    pub(crate) const fn new(system: S, kind: LinkKind) -> Self {
         Self {
             system,
             kind,
             streams: BTreeMap::new(),
-            wants: VecDeque::new(),
+            effects: VecDeque::new(),
             sent: [0; 2],
         }
     }
 
     fn send(&mut self, to: NodeId, packet: S::Packet) {
         match (self.kind, self.streams.get_mut(&to)) {
-            (Kind::Datagram, _) | (_, Some(Stream::Open)) => {
-                self.wants.push_back(Effect::Send {
+            (LinkKind::Datagram, _) | (_, Some(Stream::Open)) => {
+                self.effects.push_back(Effect::Send {
                     to,
                     message: packet,
                 });
             }
-            (_, Some(Stream::Opening(waiting))) if waiting.len() < WAITING => waiting.push(packet),
+            (_, Some(Stream::Opening(pending))) if pending.len() < MAX_PENDING_PACKETS => {
+                pending.push(packet)
+            }
             (_, Some(Stream::Opening(_))) => {}
             (_, None) => {
                 self.streams.insert(to, Stream::Opening(vec![packet]));
-                self.wants.push_back(Effect::Open(to));
+                self.effects.push_back(Effect::Open(to));
             }
         }
     }
 
-    fn opened(&mut self, peer: NodeId) {
+    fn on_opened(&mut self, peer: NodeId) {
         let before = self.streams.insert(peer, Stream::Open);
-        if let Some(Stream::Opening(waiting)) = before {
-            for packet in waiting {
+        if let Some(Stream::Opening(pending)) = before {
+            for packet in pending {
                 self.send(peer, packet);
             }
         }
     }
 }
 
-impl<S: System> Machine for Host<S> {
-    type Input = Happens<S::Packet>;
-    type Output = Effect<S::Packet, Fact>;
+impl<S: MembershipProtocol> Machine for Host<S> {
+    type Input = HostInput<S::Packet>;
+    type Output = Effect<S::Packet, Observation>;
 
-    fn handle(&mut self, now: Duration, happens: Self::Input) {
-        match happens {
-            Happens::Input(input) => self.system.handle(now, input),
-            Happens::Opened(peer) => self.opened(peer),
-            Happens::Cut(peer) => drop(self.streams.remove(&peer)),
+    fn handle(&mut self, now: Duration, event: Self::Input) {
+        match event {
+            HostInput::Input(input) => self.system.handle(now, input),
+            HostInput::Opened(peer) => self.on_opened(peer),
+            HostInput::Reset(peer) => drop(self.streams.remove(&peer)),
         }
     }
 
@@ -83,40 +85,40 @@ impl<S: System> Machine for Host<S> {
     }
 
     fn poll_output(&mut self) -> Option<Self::Output> {
-        while self.wants.is_empty() {
+        while self.effects.is_empty() {
             match self.system.poll_output()? {
-                Output::Fact(fact) => return Some(Effect::Event(fact)),
+                Output::Observation(observation) => return Some(Effect::Event(observation)),
                 Output::Send { to, packet, bytes } => {
                     self.sent = [self.sent[0] + 1, self.sent[1] + bytes as u64];
                     self.send(to, packet);
                 }
             }
         }
-        self.wants.pop_front()
+        self.effects.pop_front()
     }
 
-    fn next_deadline(&self) -> Option<Duration> {
-        self.system.next_deadline()
+    fn poll_timeout(&self) -> Option<Duration> {
+        self.system.poll_timeout()
     }
 }
 
 /// What happens to a node.
-pub(crate) enum Happens<P> {
+pub(crate) enum HostInput<P> {
     Input(Input<P>),
     Opened(NodeId),
-    Cut(NodeId),
+    Reset(NodeId),
 }
 
-impl<S: System> Node for Host<S> {
+impl<S: MembershipProtocol> Node for Host<S> {
     type Message = S::Packet;
-    type Event = Fact;
+    type Event = Observation;
     type Record = ();
 
-    fn received(received: Received<S::Packet>) -> Happens<S::Packet> {
+    fn received(received: Received<S::Packet>) -> HostInput<S::Packet> {
         match received {
-            Received::Message { from, message } => Happens::Input(Input::Received(from, message)),
-            Received::Opened(peer) => Happens::Opened(peer),
-            Received::Cut(peer) => Happens::Cut(peer),
+            Received::Message { from, message } => HostInput::Input(Input::Received(from, message)),
+            Received::Opened(peer) => HostInput::Opened(peer),
+            Received::Closed(peer) => HostInput::Reset(peer),
             Received::Persisted(_) | Received::PersistFailed(_) => {
                 unreachable!("memberships persist nothing")
             }

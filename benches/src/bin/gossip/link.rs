@@ -8,7 +8,7 @@ use greenroom_sim::Link;
 
 /// How messages travel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Kind {
+pub(crate) enum LinkKind {
     /// In order and without loss, over a connection that has to be opened: TCP, as greenroom ships.
     Stream,
     /// Each for itself, and some are lost: UDP.
@@ -22,17 +22,17 @@ pub(crate) const DELAY: Range<Duration> = Duration::from_millis(1)..Duration::fr
 /// twice as much.
 pub(crate) const STALL: Range<Duration> = Duration::from_millis(200)..Duration::from_millis(600);
 
-impl Kind {
+impl LinkKind {
     /// Links of which this part of the messages is lost, or holds up all that follow.
-    pub(crate) fn link(self, trouble: f64) -> Link {
+    pub(crate) fn link(self, loss: f64) -> Link {
         match self {
-            Self::Datagram => Link::datagram(DELAY).loss(trouble),
-            Self::Stream => Link::stream(DELAY).stalls(trouble, STALL),
+            Self::Datagram => Link::datagram(DELAY).loss(loss),
+            Self::Stream => Link::stream(DELAY).stalls(loss, STALL),
         }
     }
 }
 
-impl fmt::Display for Kind {
+impl fmt::Display for LinkKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Datagram => "datagram",

@@ -4,26 +4,26 @@
 
 mod chart;
 mod cluster;
-mod growth;
+mod false_positives;
 mod host;
 mod jobs;
 mod link;
-mod mistakes;
-mod page;
 mod plan;
 mod published;
+mod report;
+mod scaling;
 mod systems;
 
 use std::env;
 use std::fs;
 use std::process::ExitCode;
 
-use greenroom_benches::Fault;
+use greenroom_benches::BoxError;
 
-use crate::plan::{Measured, Plan};
+use crate::plan::{Plan, Results};
 
 /// Where the page is, and the charts that it shows.
-const DOCS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs");
+const DOCS_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs");
 
 const HELP: &str = "\
 Measures greenroom's gossip in the simulator, and foca's beside it, and writes what it finds into
@@ -46,35 +46,38 @@ fn main() -> ExitCode {
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
-        Err(fault) => {
-            eprintln!("gossip: {fault}");
+        Err(error) => {
+            eprintln!("gossip: {error}");
             ExitCode::FAILURE
         }
     }
 }
 
-fn charts(measured: &Measured) -> [(&'static str, String); 2] {
+fn charts(results: &Results) -> [(&'static str, String); 2] {
     [
-        ("gossip-news.svg", chart::news(&measured.growth)),
-        ("gossip-mistakes.svg", chart::mistakes(&measured.mistakes)),
+        ("gossip-news.svg", chart::dissemination(&results.scaling)),
+        (
+            "gossip-mistakes.svg",
+            chart::false_positives(&results.false_positives),
+        ),
     ]
 }
 
-fn print(measured: &Measured) {
-    for (name, table) in page::tables(measured) {
+fn print(results: &Results) {
+    for (name, table) in report::tables(results) {
         println!("{name}\n\n{table}");
     }
-    for (name, chart) in charts(measured) {
+    for (name, chart) in charts(results) {
         println!("{name}: {} bytes", chart.len());
     }
 }
 
-fn write(measured: &Measured) -> Result<(), Fault> {
-    let path = format!("{DOCS}/gossip.md");
+fn write(results: &Results) -> Result<(), BoxError> {
+    let path = format!("{DOCS_DIR}/gossip.md");
     let page = fs::read_to_string(&path)?;
-    fs::write(path, page::fill(&page, measured)?)?;
-    for (name, chart) in charts(measured) {
-        fs::write(format!("{DOCS}/{name}"), chart)?;
+    fs::write(path, report::insert_tables(&page, results)?)?;
+    for (name, chart) in charts(results) {
+        fs::write(format!("{DOCS_DIR}/{name}"), chart)?;
     }
     Ok(())
 }

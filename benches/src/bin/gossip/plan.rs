@@ -2,39 +2,39 @@
 
 use std::time::Duration;
 
-use crate::growth::{self, Growth};
-use crate::jobs::{Job, take};
-use crate::link::Kind;
-use crate::mistakes::{self, Mistakes, Trouble};
-use crate::systems::{Foca, Greenroom, System};
+use crate::false_positives::{self, FalsePositives, FaultScenario};
+use crate::jobs::{Job, run_parallel};
+use crate::link::LinkKind;
+use crate::scaling::{self, ScalingResult};
+use crate::systems::{Foca, Greenroom, MembershipProtocol};
 
 /// What is measured.
 pub(crate) struct Plan {
     /// Sizes of clusters, with the number of runs.
     pub(crate) sizes: Vec<(u32, u32)>,
     /// What goes wrong, over which links, and for how many minutes in each run.
-    pub(crate) troubles: Vec<(Trouble, Kind, u64)>,
+    pub(crate) scenarios: Vec<(FaultScenario, LinkKind, u64)>,
     /// Runs with each of them.
     pub(crate) runs: u32,
 }
 
 /// All that was measured.
-pub(crate) struct Measured {
-    pub(crate) growth: Vec<Growth>,
-    pub(crate) mistakes: Vec<Mistakes>,
+pub(crate) struct Results {
+    pub(crate) scaling: Vec<ScalingResult>,
+    pub(crate) false_positives: Vec<FalsePositives>,
 }
 
 /// The largest cluster of foca's: to begin one, it looks through all members for each of them.
-const FOCA_MOST: u32 = 3_000;
+const MAX_FOCA_NODES: u32 = 3_000;
 
 /// The largest cluster whose nodes send datagrams too.
-const DATAGRAM_MOST: u32 = 1_000;
+const MAX_DATAGRAM_NODES: u32 = 1_000;
 
 impl Plan {
     /// What the page shows: some ten minutes on two cores.
     pub(crate) fn full() -> Self {
-        use Kind::{Datagram, Stream};
-        use Trouble::{Deaf, Lags, Loss, Mute, Nothing, Stops};
+        use FaultScenario::{Delays, Healthy, InboundBlocked, Loss, OutboundBlocked, Pauses};
+        use LinkKind::{Datagram, Stream};
         Self {
             // The largest beside small ones, which hardly add to its memory.
             sizes: vec![
@@ -46,25 +46,25 @@ impl Plan {
                 (1_000, 5),
                 (3_000, 1),
             ],
-            troubles: vec![
-                (Nothing, Stream, 40),
-                (Nothing, Datagram, 40),
+            scenarios: vec![
+                (Healthy, Stream, 40),
+                (Healthy, Datagram, 40),
                 (Loss(0.1), Stream, 10),
                 (Loss(0.1), Datagram, 5),
                 (Loss(0.3), Stream, 5),
                 (Loss(0.3), Datagram, 1),
-                (Stops(1), Stream, 10),
-                (Stops(4), Stream, 5),
-                (Stops(16), Stream, 2),
-                (Stops(64), Stream, 1),
-                (Lags(1), Stream, 10),
-                (Lags(4), Stream, 5),
-                (Lags(16), Stream, 2),
-                (Lags(64), Stream, 1),
-                (Mute, Stream, 5),
-                (Mute, Datagram, 5),
-                (Deaf, Stream, 5),
-                (Deaf, Datagram, 5),
+                (Pauses(1), Stream, 10),
+                (Pauses(4), Stream, 5),
+                (Pauses(16), Stream, 2),
+                (Pauses(64), Stream, 1),
+                (Delays(1), Stream, 10),
+                (Delays(4), Stream, 5),
+                (Delays(16), Stream, 2),
+                (Delays(64), Stream, 1),
+                (OutboundBlocked, Stream, 5),
+                (OutboundBlocked, Datagram, 5),
+                (InboundBlocked, Stream, 5),
+                (InboundBlocked, Datagram, 5),
             ],
             runs: 9,
         }
@@ -74,7 +74,7 @@ impl Plan {
     pub(crate) fn quick() -> Self {
         let mut plan = Self::full();
         plan.sizes = vec![(300, 1), (30, 3)];
-        for (_, _, minutes) in &mut plan.troubles {
+        for (_, _, minutes) in &mut plan.scenarios {
             *minutes = 0;
         }
         plan.runs = 1;
@@ -82,41 +82,50 @@ impl Plan {
     }
 
     /// Measures it all.
-    pub(crate) fn measure(&self) -> Measured {
-        let mut growth = Vec::new();
+    pub(crate) fn measure(&self) -> Results {
+        let mut scaling_jobs = Vec::new();
         for (size, runs) in self.sizes.iter().copied() {
-            for kind in [Kind::Stream, Kind::Datagram] {
-                if kind == Kind::Stream || size <= DATAGRAM_MOST {
-                    growth.push(grow::<Greenroom>(kind, size, runs));
-                    if size <= FOCA_MOST {
-                        growth.push(grow::<Foca>(kind, size, runs));
+            for kind in [LinkKind::Stream, LinkKind::Datagram] {
+                if kind == LinkKind::Stream || size <= MAX_DATAGRAM_NODES {
+                    scaling_jobs.push(scaling_job::<Greenroom>(kind, size, runs));
+                    if size <= MAX_FOCA_NODES {
+                        scaling_jobs.push(scaling_job::<Foca>(kind, size, runs));
                     }
                 }
             }
         }
-        let mistakes = self.troubles.iter().flat_map(|(trouble, kind, minutes)| {
-            let time = Duration::from_secs(minutes * 60);
-            [err::<Greenroom>, err::<Foca>].map(|err| err(*kind, *trouble, self.runs, time))
+        let false_positive_jobs = self.scenarios.iter().flat_map(|(scenario, kind, minutes)| {
+            let duration = Duration::from_secs(minutes * 60);
+            [false_positive_job::<Greenroom>, false_positive_job::<Foca>]
+                .map(|job| job(*kind, *scenario, self.runs, duration))
         });
-        Measured {
-            growth: take(growth),
-            mistakes: take(mistakes.collect()),
+        Results {
+            scaling: run_parallel(scaling_jobs),
+            false_positives: run_parallel(false_positive_jobs.collect()),
         }
     }
 }
 
-fn grow<S: System>(kind: Kind, size: u32, runs: u32) -> Job<Growth> {
+fn scaling_job<S: MembershipProtocol>(kind: LinkKind, size: u32, runs: u32) -> Job<ScalingResult> {
     let name = format!("{}, {size} nodes, {kind}s, {runs} times", S::NAME);
     (
         name,
-        Box::new(move || growth::measure::<S>(kind, size, runs)),
+        Box::new(move || scaling::measure::<S>(kind, size, runs)),
     )
 }
 
-fn err<S: System>(kind: Kind, trouble: Trouble, runs: u32, time: Duration) -> Job<Mistakes> {
-    let name = format!("{}, {trouble}, {kind}s, {runs} times {time:?}", S::NAME);
+fn false_positive_job<S: MembershipProtocol>(
+    kind: LinkKind,
+    scenario: FaultScenario,
+    runs: u32,
+    duration: Duration,
+) -> Job<FalsePositives> {
+    let name = format!(
+        "{}, {scenario}, {kind}s, {runs} times {duration:?}",
+        S::NAME
+    );
     (
         name,
-        Box::new(move || mistakes::measure::<S>(kind, trouble, runs, time)),
+        Box::new(move || false_positives::measure::<S>(kind, scenario, runs, duration)),
     )
 }

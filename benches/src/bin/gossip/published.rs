@@ -3,9 +3,9 @@
 /// Rounds until this part of a cluster has heard something, by the formula behind the page on
 /// Serf's convergence, for three nodes told in each round and no loss:
 /// <https://www.serf.io/docs/internals/simulator.html>
-pub(crate) fn memberlist_rounds(nodes: u32, part: f64) -> f64 {
-    (f64::from(nodes + 1) * part / (1.0 - part)).ln() / 1.5
+pub(crate) fn memberlist_rounds(nodes: u32, fraction: f64) -> f64 {
+    (f64::from(nodes + 1) * fraction / (1.0 - fraction)).ln() / 1.5
 }
 
 /// What that page takes for all.
-pub(crate) const ALL: f64 = 0.9999;
+pub(crate) const FULL_CONVERGENCE: f64 = 0.9999;

@@ -13,37 +13,37 @@ const CASES: &[Case] = &[
     Case {
         name: "saga steps, in memory",
         in_flight: &[1, 16, 256],
-        run: |tasks, time| Box::pin(sagas::in_memory(tasks, time)),
+        run: |tasks, duration| Box::pin(sagas::in_memory(tasks, duration)),
     },
     Case {
         name: "saga steps, steno in memory",
         in_flight: &[1, 16, 256],
-        run: |tasks, time| Box::pin(steno::in_memory(tasks, time)),
+        run: |tasks, duration| Box::pin(steno::in_memory(tasks, duration)),
     },
     Case {
         name: "saga steps, in a file",
         in_flight: &[1, 16, 256],
-        run: |tasks, time| Box::pin(sagas::in_file(tasks, time)),
+        run: |tasks, duration| Box::pin(sagas::in_file(tasks, duration)),
     },
     Case {
         name: "two-phase, in memory",
         in_flight: &[1, 16, 64],
-        run: |tasks, time| Box::pin(two_phase::in_memory(tasks, time)),
+        run: |tasks, duration| Box::pin(two_phase::in_memory(tasks, duration)),
     },
     Case {
         name: "two-phase, in files",
         in_flight: &[1, 16, 64],
-        run: |tasks, time| Box::pin(two_phase::in_files(tasks, time)),
+        run: |tasks, duration| Box::pin(two_phase::in_files(tasks, duration)),
     },
     Case {
         name: "two-phase, PostgreSQL",
         in_flight: &[1, 16, 64],
-        run: |tasks, time| Box::pin(two_phase::in_databases(tasks, time)),
+        run: |tasks, duration| Box::pin(two_phase::in_postgres(tasks, duration)),
     },
     Case {
         name: "plain PostgreSQL, one after the other",
         in_flight: &[1, 16, 64],
-        run: |tasks, time| Box::pin(two_phase::without_protocol(tasks, time)),
+        run: |tasks, duration| Box::pin(two_phase::without_two_phase_commit(tasks, duration)),
     },
 ];
 

@@ -3,39 +3,52 @@
 use std::time::Duration;
 
 use greenroom::System;
-use greenroom_benches::{Fault, check};
-use greenroom_protocols::journal::{Journals, MemoryStorage, RedbStorage, Storage};
-use greenroom_protocols::saga::{Call, End, Plan, Sagas, StepError};
+use greenroom_benches::{BoxError, check_eq};
+use greenroom_protocols::journal::{JournalStore, MemoryStorage, RedbStorage, Storage};
+use greenroom_protocols::saga::{
+    Orchestrator, SagaDefinition, SagaOutcome, StepContext, StepError,
+};
 
-use greenroom_benches::cases::{Figures, measure};
+use greenroom_benches::cases::{Summary, measure};
 
 /// One after the other.
 pub const STEPS: [&str; 4] = ["hotel", "flight", "car", "payment"];
 
-pub async fn in_memory(tasks: usize, time: Duration) -> Result<Figures, Fault> {
-    run(tasks, time, MemoryStorage::default()).await
+pub async fn in_memory(tasks: usize, duration: Duration) -> Result<Summary, BoxError> {
+    run(tasks, duration, MemoryStorage::default()).await
 }
 
-pub async fn in_file(tasks: usize, time: Duration) -> Result<Figures, Fault> {
-    let folder = tempfile::tempdir()?;
-    run(tasks, time, RedbStorage::open(folder.path().join("sagas"))?).await
+pub async fn in_file(tasks: usize, duration: Duration) -> Result<Summary, BoxError> {
+    let dir = tempfile::tempdir()?;
+    run(
+        tasks,
+        duration,
+        RedbStorage::open(dir.path().join("sagas"))?,
+    )
+    .await
 }
 
-async fn run(tasks: usize, time: Duration, storage: impl Storage) -> Result<Figures, Fault> {
+async fn run(tasks: usize, duration: Duration, storage: impl Storage) -> Result<Summary, BoxError> {
     let system = System::new("bench");
-    let journals = Journals::open(&system, "journals", storage).await?;
-    let reserve = async |call: Call<u64>| Ok::<_, StepError>(*call.input());
-    let cancel = async |_: Call<u64>| Ok(());
-    let mut plan = Plan::named("trip");
-    let mut before = None;
+    let store = JournalStore::open(&system, "journals", storage).await?;
+    let reserve = async |ctx: StepContext<u64>| Ok::<_, StepError>(*ctx.input());
+    let cancel = async |_: StepContext<u64>| Ok(());
+    let mut definition = SagaDefinition::builder("trip");
+    let mut previous = None;
     for step in STEPS {
-        plan = plan.compensatable(step, before, reserve, cancel);
-        before = Some(step);
+        definition = definition.compensatable(step, previous, reserve, cancel);
+        previous = Some(step);
     }
-    let sagas = Sagas::open(&system, plan.build()?, journals.journal(1)).await?;
-    let book = async |sagas: Sagas<u64>, task, number| {
-        let end = sagas.run(format!("{task}/{number}"), number).await?;
-        check("a saga's end", u64::from(end == End::Completed), 1)
+    let orchestrator = Orchestrator::open(&system, definition.build()?, store.journal(1)).await?;
+    let book = async |orchestrator: Orchestrator<u64>, task, iteration| {
+        let outcome = orchestrator
+            .run(format!("{task}/{iteration}"), iteration)
+            .await?;
+        check_eq(
+            "a saga's end",
+            u64::from(outcome == SagaOutcome::Completed),
+            1,
+        )
     };
-    measure(tasks, time, STEPS.len() as u64, sagas, book).await
+    measure(tasks, duration, STEPS.len() as u64, orchestrator, book).await
 }

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom_benches::{Fault, check};
+use greenroom_benches::{BoxError, check_eq};
 use steno::{
     Action, ActionContext, ActionError, ActionRegistry, DagBuilder, InMemorySecStore, Node,
     SagaDag, SagaId, SagaName, SagaType, SecClient, new_action_noop_undo,
 };
 
 use crate::sagas::STEPS;
-use greenroom_benches::cases::{Figures, measure};
+use greenroom_benches::cases::{Summary, measure};
 
 #[derive(Debug)]
 struct Trip;
@@ -19,8 +19,8 @@ impl SagaType for Trip {
     type ExecContextType = ();
 }
 
-async fn reserve(call: ActionContext<Trip>) -> Result<u64, ActionError> {
-    call.saga_params::<u64>()
+async fn reserve(ctx: ActionContext<Trip>) -> Result<u64, ActionError> {
+    ctx.saga_params::<u64>()
 }
 
 fn action() -> Arc<dyn Action<Trip>> {
@@ -33,7 +33,7 @@ struct Steno {
 }
 
 impl Steno {
-    fn dag(number: u64) -> Result<Arc<SagaDag>, Fault> {
+    fn dag(number: u64) -> Result<Arc<SagaDag>, BoxError> {
         let mut trip = DagBuilder::new(SagaName::new("trip"));
         let action = action();
         for step in STEPS {
@@ -43,7 +43,7 @@ impl Steno {
         Ok(Arc::new(SagaDag::new(trip.build()?, input)))
     }
 
-    async fn run(&self, number: u64) -> Result<(), Fault> {
+    async fn run(&self, number: u64) -> Result<(), BoxError> {
         let (id, registry) = (SagaId::new_v4(), Arc::clone(&self.registry));
         let saga = self
             .executor
@@ -51,11 +51,11 @@ impl Steno {
         let saga = saga.await.map_err(|error| error.to_string())?;
         let started = self.executor.saga_start(id).await;
         started.map_err(|error| error.to_string())?;
-        check("a saga's end", u64::from(saga.await.kind.is_ok()), 1)
+        check_eq("a saga's end", u64::from(saga.await.kind.is_ok()), 1)
     }
 }
 
-pub async fn in_memory(tasks: usize, time: Duration) -> Result<Figures, Fault> {
+pub async fn in_memory(tasks: usize, duration: Duration) -> Result<Summary, BoxError> {
     let log = slog::Logger::root(slog::Discard, slog::o!());
     let mut registry = ActionRegistry::new();
     registry.register(action());
@@ -64,5 +64,5 @@ pub async fn in_memory(tasks: usize, time: Duration) -> Result<Figures, Fault> {
         registry: Arc::new(registry),
     });
     let book = async |steno: Arc<Steno>, _, number| steno.run(number).await;
-    measure(tasks, time, STEPS.len() as u64, steno, book).await
+    measure(tasks, duration, STEPS.len() as u64, steno, book).await
 }

@@ -5,89 +5,96 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom::{ActorResult, System};
-use greenroom_benches::Fault;
-use greenroom_protocols::journal::{Journal, Journals, MemoryStorage, RedbStorage};
+use greenroom_benches::BoxError;
+use greenroom_protocols::journal::{Journal, JournalStore, MemoryStorage, RedbStorage};
 use greenroom_protocols::postgres::Postgres;
 use greenroom_protocols::two_phase::{
-    Database, Party, Rows, Settings, SqlWork, Table, Transactions, Work,
+    Coordinator, ParticipantKey, PostgresResource, SqlOperation, TableOperation, TableTransaction,
+    TransactionalTable, TwoPhaseConfig,
 };
 use greenroom_support::postgres::Server;
 use serde::{Deserialize, Serialize};
 use tokio_postgres::{Client, NoTls};
 
-use greenroom_benches::cases::{Figures, measure};
+use greenroom_benches::cases::{Summary, measure};
 
-const NAMES: [&str; 2] = ["north", "south"];
+const PARTICIPANTS: [&str; 2] = ["north", "south"];
 
 /// Adds one to the number of a task.
 #[derive(Serialize, Deserialize)]
 struct Add(i64);
 
-impl Work for Add {
+impl TableOperation for Add {
     type Row = i64;
 
-    fn perform(&self, rows: &mut Rows<'_, i64>) -> ActorResult {
+    fn execute(&self, rows: &mut TableTransaction<'_, i64>) -> ActorResult {
         let key = self.0.to_string();
         let number = rows.get(&key)?.unwrap_or_default();
         Ok(rows.put(&key, number + 1)?)
     }
 }
 
-const ADD: &str = "INSERT INTO numbers VALUES ($1, 1)
+const ADD_SQL: &str = "INSERT INTO numbers VALUES ($1, 1)
     ON CONFLICT (task) DO UPDATE SET number = numbers.number + 1";
 
-impl SqlWork for Add {
-    async fn perform(&self, database: &Client) -> ActorResult {
-        database.execute(ADD, &[&self.0]).await?;
+impl SqlOperation for Add {
+    async fn execute(&self, client: &Client) -> ActorResult {
+        client.execute(ADD_SQL, &[&self.0]).await?;
         Ok(())
     }
 }
 
-pub async fn in_memory(tasks: usize, time: Duration) -> Result<Figures, Fault> {
+pub async fn in_memory(tasks: usize, duration: Duration) -> Result<Summary, BoxError> {
     let system = System::new("bench");
-    let journals = Journals::open(&system, "journals", MemoryStorage::default()).await?;
-    let journals = [1, 2, 3].map(|number| journals.journal(number));
-    in_tables(&system, tasks, time, journals).await
+    let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await?;
+    let journals = [1, 2, 3].map(|number| store.journal(number));
+    in_tables(&system, tasks, duration, journals).await
 }
 
 /// With a file for each participant, and one for the coordinator.
-pub async fn in_files(tasks: usize, time: Duration) -> Result<Figures, Fault> {
-    let (system, folder) = (System::new("bench"), tempfile::tempdir()?);
-    let open = async |name: &str| -> Result<Journal, Fault> {
-        let storage = RedbStorage::open(folder.path().join(name))?;
-        Ok(Journals::open(&system, name, storage).await?.journal(1))
+pub async fn in_files(tasks: usize, duration: Duration) -> Result<Summary, BoxError> {
+    let (system, dir) = (System::new("bench"), tempfile::tempdir()?);
+    let open = async |name: &str| -> Result<Journal, BoxError> {
+        let storage = RedbStorage::open(dir.path().join(name))?;
+        Ok(JournalStore::open(&system, name, storage).await?.journal(1))
     };
     let journals = [
         open("bank").await?,
         open("first").await?,
         open("second").await?,
     ];
-    in_tables(&system, tasks, time, journals).await
+    in_tables(&system, tasks, duration, journals).await
 }
 
 async fn in_tables(
     system: &System,
     tasks: usize,
-    time: Duration,
-    [own, first, second]: [Journal; 3],
-) -> Result<Figures, Fault> {
-    for (name, journal) in NAMES.into_iter().zip([first, second]) {
-        let table = Arc::new(Table::<Add>::new(journal));
-        Party::named(name)
-            .open(system, table, Settings::default())
+    duration: Duration,
+    [coordinator_journal, first, second]: [Journal; 3],
+) -> Result<Summary, BoxError> {
+    for (name, journal) in PARTICIPANTS.into_iter().zip([first, second]) {
+        let table = Arc::new(TransactionalTable::<Add>::new(journal));
+        ParticipantKey::from_static(name)
+            .open(system, table, TwoPhaseConfig::default())
             .await?;
     }
-    let bank = Transactions::open(system, "bank", own, Settings::default()).await?;
-    measure(tasks, time, 1, bank, commit).await
+    let coordinator = Coordinator::open(
+        system,
+        "bank",
+        coordinator_journal,
+        TwoPhaseConfig::default(),
+    )
+    .await?;
+    measure(tasks, duration, 1, coordinator, commit).await
 }
 
-async fn commit(bank: Transactions, task: usize, _: u64) -> Result<(), Fault> {
-    let [north, south] = NAMES.map(Party::<Add>::named);
+async fn commit(coordinator: Coordinator, task: usize, _: u64) -> Result<(), BoxError> {
+    let [north, south] = PARTICIPANTS.map(ParticipantKey::<Add>::from_static);
     let add = Add(task as i64);
-    Ok(bank
+    Ok(coordinator
         .begin()
-        .ask(&north, &add)
-        .ask(&south, &add)
+        .enlist(&north, &add)
+        .enlist(&south, &add)
         .commit()
         .await?)
 }
@@ -99,43 +106,48 @@ async fn connect(address: String) -> Result<Client, tokio_postgres::Error> {
 }
 
 /// A server with two databases, and where they are.
-async fn databases() -> Result<(Server, [String; 2]), Fault> {
+async fn start_databases() -> Result<(Server, [String; 2]), BoxError> {
     let server = Server::start().ok_or("this needs a PostgreSQL server")?;
-    let client = connect(server.address()).await?;
-    let mut addresses = NAMES.map(str::to_owned);
+    let client = connect(server.connection_string()).await?;
+    let mut addresses = PARTICIPANTS.map(str::to_owned);
     for address in &mut addresses {
         client
             .batch_execute(&format!("CREATE DATABASE {address}"))
             .await?;
         *address = server
-            .address()
+            .connection_string()
             .replace("dbname=postgres", &format!("dbname={address}"));
-        let table = "CREATE TABLE numbers (task bigint PRIMARY KEY, number bigint)";
-        connect(address.clone()).await?.batch_execute(table).await?;
+        let create_table_sql = "CREATE TABLE numbers (task bigint PRIMARY KEY, number bigint)";
+        connect(address.clone())
+            .await?
+            .batch_execute(create_table_sql)
+            .await?;
     }
     Ok((server, addresses))
 }
 
-pub async fn in_databases(tasks: usize, time: Duration) -> Result<Figures, Fault> {
-    let (system, (_server, addresses)) = (System::new("bench"), databases().await?);
-    for (name, address) in NAMES.into_iter().zip(addresses) {
-        let database = Database::<Add>::new(&Postgres::new(&address)?);
-        let party = Party::named(name);
-        party
-            .open(&system, Arc::new(database), Settings::default())
+pub async fn in_postgres(tasks: usize, duration: Duration) -> Result<Summary, BoxError> {
+    let (system, (_server, addresses)) = (System::new("bench"), start_databases().await?);
+    for (name, address) in PARTICIPANTS.into_iter().zip(addresses) {
+        let resource = PostgresResource::<Add>::new(&Postgres::new(&address)?);
+        let key = ParticipantKey::from_static(name);
+        key.open(&system, Arc::new(resource), TwoPhaseConfig::default())
             .await?;
     }
-    let (folder, settings) = (tempfile::tempdir()?, Settings::default());
-    let storage = RedbStorage::open(folder.path().join("bank"))?;
-    let journals = Journals::open(&system, "journals", storage).await?;
-    let bank = Transactions::open(&system, "bank", journals.journal(1), settings).await?;
-    measure(tasks, time, 1, bank, commit).await
+    let (dir, config) = (tempfile::tempdir()?, TwoPhaseConfig::default());
+    let storage = RedbStorage::open(dir.path().join("bank"))?;
+    let store = JournalStore::open(&system, "journals", storage).await?;
+    let coordinator = Coordinator::open(&system, "bank", store.journal(1), config).await?;
+    measure(tasks, duration, 1, coordinator, commit).await
 }
 
 /// The same in both databases, with nothing that holds them together: a crash in between leaves one
 /// without the other. As many connections as greenroom has.
-pub async fn without_protocol(tasks: usize, time: Duration) -> Result<Figures, Fault> {
-    let (_server, addresses) = databases().await?;
+pub async fn without_two_phase_commit(
+    tasks: usize,
+    duration: Duration,
+) -> Result<Summary, BoxError> {
+    let (_server, addresses) = start_databases().await?;
     let mut clients = Vec::new();
     for _ in 0..tasks.min(16) {
         let [north, south] = addresses.clone();
@@ -147,9 +159,9 @@ pub async fn without_protocol(tasks: usize, time: Duration) -> Result<Figures, F
     let add = async |clients: Arc<Vec<tokio::sync::Mutex<[Client; 2]>>>, task: usize, _| {
         let clients = clients[task % clients.len()].lock().await;
         for client in &*clients {
-            client.execute(ADD, &[&(task as i64)]).await?;
+            client.execute(ADD_SQL, &[&(task as i64)]).await?;
         }
         Ok(())
     };
-    measure(tasks, time, 1, Arc::new(clients), add).await
+    measure(tasks, duration, 1, Arc::new(clients), add).await
 }

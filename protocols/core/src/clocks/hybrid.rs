@@ -16,12 +16,14 @@ pub struct HybridTime {
 
 /// A time from another node that can't be believed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[error("the clock of another node is {ahead:?} ahead, {most:?} at most: set one of the two")]
-pub struct Drifted {
+#[error(
+    "the clock of another node is {offset:?} ahead, {max_offset:?} at most: set one of the two"
+)]
+pub struct ClockSkewError {
     /// How far it is ahead of this node's.
-    pub ahead: Duration,
+    pub offset: Duration,
     /// How far it may be.
-    pub most: Duration,
+    pub max_offset: Duration,
 }
 
 /// A clock whose times are ordered as causes and effects are, and near the wall clock: by Kulkarni
@@ -45,33 +47,36 @@ pub struct Drifted {
 /// let received = other.observe(800, second)?;
 /// assert!(received > second);
 /// assert!(other.observe(100, second).is_err()); // 900 ms ahead.
-/// # Ok::<(), greenroom_protocols_core::Drifted>(())
+/// # Ok::<(), greenroom_protocols_core::ClockSkewError>(())
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct HybridClock {
     last: HybridTime,
-    drift: Duration,
+    max_offset: Duration,
 }
 
 impl HybridClock {
     /// A clock that believes others which are ahead by so much at most: more than clocks differ
     /// that are kept by NTP, as 500 ms, and less than the program can bear to be wrong by.
     #[must_use]
-    pub const fn new(drift: Duration) -> Self {
+    pub const fn new(max_offset: Duration) -> Self {
         let last = HybridTime {
             millis: 0,
             counter: 0,
         };
-        Self { last, drift }
+        Self { last, max_offset }
     }
 
     /// The time of an event at this node, at `millis` of its wall clock since 1970.
-    pub fn tick(&mut self, millis: u64) -> HybridTime {
-        let wall = HybridTime { millis, counter: 0 };
+    pub fn tick(&mut self, wall_millis: u64) -> HybridTime {
+        let wall = HybridTime {
+            millis: wall_millis,
+            counter: 0,
+        };
         self.last = if wall > self.last {
             wall
         } else {
-            after(self.last)
+            successor(self.last)
         };
         self.last
     }
@@ -81,19 +86,23 @@ impl HybridClock {
     ///
     /// # Errors
     ///
-    /// [`Drifted`]: the other clock is further ahead than it may be. This one stays as it was.
-    pub fn observe(&mut self, millis: u64, cause: HybridTime) -> Result<HybridTime, Drifted> {
-        let ahead = Duration::from_millis(cause.millis.saturating_sub(millis));
-        if ahead > self.drift {
-            let most = self.drift;
-            return Err(Drifted { ahead, most });
+    /// [`ClockSkewError`]: the other clock is further ahead than it may be. This one stays as it was.
+    pub fn observe(
+        &mut self,
+        wall_millis: u64,
+        remote: HybridTime,
+    ) -> Result<HybridTime, ClockSkewError> {
+        let offset = Duration::from_millis(remote.millis.saturating_sub(wall_millis));
+        if offset > self.max_offset {
+            let max_offset = self.max_offset;
+            return Err(ClockSkewError { offset, max_offset });
         }
-        self.last = self.last.max(cause);
-        Ok(self.tick(millis))
+        self.last = self.last.max(remote);
+        Ok(self.tick(wall_millis))
     }
 }
 
-fn after(time: HybridTime) -> HybridTime {
+fn successor(time: HybridTime) -> HybridTime {
     match time.counter.checked_add(1) {
         Some(counter) => HybridTime { counter, ..time },
         None => HybridTime {
@@ -109,33 +118,33 @@ mod tests {
 
     use super::*;
 
-    const DRIFT: u64 = 50;
+    const MAX_OFFSET: u64 = 50;
 
     proptest! {
         #[test]
-        fn times_are_ordered_as_causes_and_near_the_wall_clock(
+        fn timestamps_respect_causality_and_track_the_wall_clock(
             // Nodes whose clocks differ, and sometimes go back.
             steps in prop::collection::vec(
-                (0..4_usize, prop::option::of(0..4_usize), 0..20_u64, 0..DRIFT),
+                (0..4_usize, prop::option::of(0..4_usize), 0..20_u64, 0..MAX_OFFSET),
                 1..200,
             )
         ) {
-            let mut clocks = [HybridClock::new(Duration::from_millis(DRIFT)); 4];
+            let mut clocks = [HybridClock::new(Duration::from_millis(MAX_OFFSET)); 4];
             let (mut now, mut latest) = (1_000, 0);
-            for (at, from, passed, skew) in steps {
-                now += passed;
+            for (node, from, elapsed, skew) in steps {
+                now += elapsed;
                 let wall = now - skew;
                 latest = wall.max(latest);
-                let cause = from.map(|from| clocks[from].last).unwrap_or_default();
-                let before = clocks[at].last;
-                match clocks[at].observe(wall, cause) {
+                let remote = from.map(|from| clocks[from].last).unwrap_or_default();
+                let before = clocks[node].last;
+                match clocks[node].observe(wall, remote) {
                     Ok(time) => {
-                        prop_assert!(time > before && time > cause);
+                        prop_assert!(time > before && time > remote);
                         prop_assert!(time.millis <= latest, "no clock was there yet");
                     }
-                    Err(drifted) => {
-                        prop_assert!(drifted.ahead > drifted.most);
-                        prop_assert_eq!(clocks[at].last, before);
+                    Err(error) => {
+                        prop_assert!(error.offset > error.max_offset);
+                        prop_assert_eq!(clocks[node].last, before);
                     }
                 }
             }
@@ -143,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_millisecond_with_more_events_than_it_counts_borrows_from_the_next() {
+    fn counter_overflow_advances_to_the_next_millisecond() {
         let full = HybridTime {
             millis: 5,
             counter: u32::MAX,

@@ -29,8 +29,8 @@ impl LamportClock {
     /// The number of an event at this node that was caused by one of another, such as a message
     /// that has come with its number. It stays at the highest number once it is there, after more
     /// events than there can be.
-    pub const fn observe(&mut self, cause: u64) -> u64 {
-        let latest = if cause > self.0 { cause } else { self.0 };
+    pub const fn observe(&mut self, remote: u64) -> u64 {
+        let latest = if remote > self.0 { remote } else { self.0 };
         self.0 = latest.saturating_add(1);
         self.0
     }
@@ -50,15 +50,15 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_caused_comes_after_its_cause(
+        fn timestamps_respect_causality(
             events in prop::collection::vec((0..4_usize, prop::option::of(0..4_usize)), 1..100)
         ) {
             let mut clocks = [LamportClock::default(); 4];
-            for (at, from) in events {
-                let cause = from.map_or(0, |from| clocks[from].tick());
-                let before = clocks[at].now();
-                let now = clocks[at].observe(cause);
-                prop_assert!(now > before && now > cause);
+            for (node, from) in events {
+                let remote = from.map_or(0, |from| clocks[from].tick());
+                let before = clocks[node].now();
+                let now = clocks[node].observe(remote);
+                prop_assert!(now > before && now > remote);
             }
         }
     }

@@ -4,6 +4,6 @@ mod hybrid;
 mod lamport;
 mod vector;
 
-pub use hybrid::{Drifted, HybridClock, HybridTime};
+pub use hybrid::{ClockSkewError, HybridClock, HybridTime};
 pub use lamport::LamportClock;
 pub use vector::{Causality, VectorClock};

@@ -37,13 +37,13 @@ pub enum Causality {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct VectorClock<N> {
     /// No number is zero, so that equal clocks are equal values.
-    events: BTreeMap<N, u64>,
+    counters: BTreeMap<N, u64>,
 }
 
 impl<N> Default for VectorClock<N> {
     fn default() -> Self {
         Self {
-            events: BTreeMap::new(),
+            counters: BTreeMap::new(),
         }
     }
 }
@@ -51,28 +51,28 @@ impl<N> Default for VectorClock<N> {
 impl<N: Ord + Clone> VectorClock<N> {
     /// An event at a node.
     pub fn tick(&mut self, node: N) {
-        let count = self.events.entry(node).or_default();
+        let count = self.counters.entry(node).or_default();
         *count = count.saturating_add(1);
     }
 
     /// Knows from now on what the other one knows.
     pub fn merge(&mut self, other: &Self) {
-        for (node, count) in &other.events {
-            let known = self.events.entry(node.clone()).or_default();
-            *known = (*known).max(*count);
+        for (node, count) in &other.counters {
+            let current = self.counters.entry(node.clone()).or_default();
+            *current = (*current).max(*count);
         }
     }
 
     /// How many events of a node it knows of.
     #[must_use]
-    pub fn of(&self, node: &N) -> u64 {
-        self.events.get(node).copied().unwrap_or_default()
+    pub fn get(&self, node: &N) -> u64 {
+        self.counters.get(node).copied().unwrap_or_default()
     }
 
     /// How the event of this clock stands to that of the other one.
     #[must_use]
     pub fn compare(&self, other: &Self) -> Causality {
-        match (self.is_within(other), other.is_within(self)) {
+        match (self.is_dominated_by(other), other.is_dominated_by(self)) {
             (true, true) => Causality::Equal,
             (true, false) => Causality::Before,
             (false, true) => Causality::After,
@@ -80,14 +80,14 @@ impl<N: Ord + Clone> VectorClock<N> {
         }
     }
 
-    fn is_within(&self, other: &Self) -> bool {
-        let mut events = self.events.iter();
-        events.all(|(node, count)| *count <= other.of(node))
+    fn is_dominated_by(&self, other: &Self) -> bool {
+        let mut counters = self.counters.iter();
+        counters.all(|(node, count)| *count <= other.get(node))
     }
 
     /// Forgets nodes. Clocks can be compared as long as both have forgotten the same.
-    pub fn retain(&mut self, mut which: impl FnMut(&N) -> bool) {
-        self.events.retain(|node, _| which(node));
+    pub fn retain(&mut self, mut predicate: impl FnMut(&N) -> bool) {
+        self.counters.retain(|node, _| predicate(node));
     }
 }
 
@@ -105,14 +105,14 @@ mod tests {
     fn run(steps: &[(usize, Option<usize>)]) -> Vec<(VectorClock<usize>, History)> {
         let mut nodes = vec![(VectorClock::default(), History::new()); 4];
         let mut events = Vec::new();
-        for (at, from) in steps {
+        for (node, from) in steps {
             if let Some((clock, history)) = from.map(|from| nodes[from].clone()) {
-                nodes[*at].0.merge(&clock);
-                nodes[*at].1.extend(history);
+                nodes[*node].0.merge(&clock);
+                nodes[*node].1.extend(history);
             }
-            let (clock, history) = &mut nodes[*at];
-            clock.tick(*at);
-            history.insert((*at, clock.of(at)));
+            let (clock, history) = &mut nodes[*node];
+            clock.tick(*node);
+            history.insert((*node, clock.get(node)));
             events.push((clock.clone(), history.clone()));
         }
         events
@@ -120,13 +120,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_tells_exactly_who_knew_of_whom(
+        fn compare_matches_causal_history(
             steps in prop::collection::vec((0..4_usize, prop::option::of(0..4_usize)), 1..40)
         ) {
             let events = run(&steps);
             for (clock, history) in &events {
-                for (other, others) in &events {
-                    let expected = match (history.is_subset(others), others.is_subset(history)) {
+                for (other, other_history) in &events {
+                    let expected = match (history.is_subset(other_history), other_history.is_subset(history)) {
                         (true, true) => Causality::Equal,
                         (true, false) => Causality::Before,
                         (false, true) => Causality::After,
@@ -139,12 +139,12 @@ mod tests {
     }
 
     #[test]
-    fn a_forgotten_node_is_as_if_it_had_never_been() {
-        let mut one = VectorClock::default();
-        one.tick('a');
-        let mut other = one.clone();
+    fn retain_removes_a_node_completely() {
+        let mut original = VectorClock::default();
+        original.tick('a');
+        let mut other = original.clone();
         other.tick('b');
         other.retain(|node| *node != 'b');
-        assert_eq!(one, other);
+        assert_eq!(original, other);
     }
 }

@@ -1,17 +1,17 @@
-//! [`Health`]: how much a node trusts itself to judge others.
+//! [`LocalHealth`]: how much a node trusts itself to judge others.
 
 /// The most that times are stretched by: a node that is so slow is slow for others too.
-const WORST: u32 = 8;
+const MAX_SCORE: u32 = 8;
 
 /// How much a node trusts itself to judge others; 0 is altogether. It is the local health
 /// multiplier of Lifeguard: who gets no answers from anybody waits longer before it calls somebody
 /// dead.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-pub(super) struct Health(u32);
+pub(super) struct LocalHealth(u32);
 
-impl Health {
+impl LocalHealth {
     /// By what its times are multiplied.
-    pub(super) const fn patience(self) -> u32 {
+    pub(super) const fn multiplier(self) -> u32 {
         self.0 + 1
     }
 
@@ -21,8 +21,8 @@ impl Health {
     }
 
     /// So many things went wrong that it may have been the cause of.
-    pub(super) fn worsen(&mut self, by: usize) {
-        let by = u32::try_from(by).unwrap_or(WORST);
-        self.0 = self.0.saturating_add(by).min(WORST);
+    pub(super) fn degrade(&mut self, delta: usize) {
+        let delta = u32::try_from(delta).unwrap_or(MAX_SCORE);
+        self.0 = self.0.saturating_add(delta).min(MAX_SCORE);
     }
 }

@@ -5,118 +5,136 @@ use std::time::Duration;
 
 use super::machine::Event;
 use super::machine::Gossip;
-use super::member::{Life, State};
-use super::message::{Body, Message, Refusal, VERSION};
-use super::probing::Relay;
+use super::member::{MemberId, MemberState};
+use super::message::{Body, Message, PROTOCOL_VERSION, RejectReason};
+use super::probe::Relay;
 
 impl<A: Clone + Eq> Gossip<A> {
-    pub(super) fn receive(&mut self, now: Duration, from: A, message: Message<A>) {
-        if let Body::Refused(why) = message.body {
-            return self.event(Event::Refused(from, why));
+    pub(super) fn handle_message(&mut self, now: Duration, from: A, message: Message<A>) {
+        if let Body::Refused(reason) = message.body {
+            return self.emit(Event::Refused(from, reason));
         }
-        if let Some(why) = self.refuses(&message) {
-            self.counts.refused += 1;
-            self.event(Event::Refused(from.clone(), why.clone()));
-            return self.send_with(from, Body::Refused(why), Vec::new());
+        if let Some(reason) = self.reject_reason(&message) {
+            self.stats.refused_messages += 1;
+            self.emit(Event::Refused(from.clone(), reason.clone()));
+            return self.send_with_updates(from, Body::Refused(reason), Vec::new());
         }
         let sender = message.from;
-        if sender == self.me().life {
+        if sender == self.local_member().id {
             // One of its seeds is itself.
             return;
         }
         // If answers were answered, two who think ill of each other would go on for ever.
-        let is_question = matches!(
+        let is_request = matches!(
             message.body,
-            Body::Ping { .. } | Body::PingFor { .. } | Body::Compare(_)
+            Body::Ping { .. } | Body::PingReq { .. } | Body::Sync(_)
         );
-        if let Some(place) = self.table.find(&sender.name) {
-            let known = self.table.get(place);
-            match (sender.order(&known.member.life), known.state()) {
-                (Ordering::Less, _) if !is_question => return,
+        if let Some(index) = self.table.find(&sender.name) {
+            let entry = self.table.get(index);
+            match (sender.cmp_generation(&entry.member.id), entry.state()) {
+                (Ordering::Less, _) if !is_request => return,
                 (Ordering::Less, _) => {
-                    let later = vec![known.description()];
-                    return self.send_with(from, Body::Tell, later);
+                    let newer_generation = vec![entry.identity_update()];
+                    return self.send_with_updates(from, Body::Gossip, newer_generation);
                 }
-                (Ordering::Equal, State::Left) if !is_question => return,
+                (Ordering::Equal, MemberState::Left) if !is_request => return,
                 // It is back, and has to begin another life.
-                (Ordering::Equal, State::Left) => {
-                    let left = vec![known.news()];
-                    return self.send_with(from, Body::Tell, left);
+                (Ordering::Equal, MemberState::Left) => {
+                    let left = vec![entry.to_update()];
+                    return self.send_with_updates(from, Body::Gossip, left);
                 }
-                (Ordering::Equal, State::Down) => {
-                    return self.contest(now, from, &sender, &message.body);
+                (Ordering::Equal, MemberState::Down) => {
+                    return self.handle_down_sender(now, from, &sender, &message.body);
                 }
-                (Ordering::Equal, _) => self.table.touch(place).rhythm.heard(now),
+                (Ordering::Equal, _) => self.table.get_mut(index).phi_accrual.record_heartbeat(now),
                 (Ordering::Greater, _) => {}
             }
         }
         // The newest comes first: who has just joined, and what it wants heard, in that order.
-        for news in message.news.into_iter().rev() {
-            self.learn(now, news);
+        for update in message.updates.into_iter().rev() {
+            self.apply_update(now, update);
         }
-        let place = self.table.find(&sender.name);
-        let known = place.map(|place| self.table.get(place));
-        match known.filter(|known| known.member.life == sender) {
+        let index = self.table.find(&sender.name);
+        let entry = index.map(|index| self.table.get(index));
+        match entry.filter(|entry| entry.member.id == sender) {
             // It may tell who it is.
-            None if !matches!(message.body, Body::Compare(_)) => self.compare_with(from.clone()),
+            None if !matches!(message.body, Body::Sync(_)) => self.start_sync(from.clone()),
             // It may contradict.
-            Some(known) if known.state() == State::Suspect && is_question => {
-                let suspicion = vec![known.news()];
-                self.send_with(from.clone(), Body::Tell, suspicion);
+            Some(entry) if entry.state() == MemberState::Suspect && is_request => {
+                let suspicion = vec![entry.to_update()];
+                self.send_with_updates(from.clone(), Body::Gossip, suspicion);
             }
             _ => {}
         }
-        self.answer(now, from, &sender, message.body);
+        self.handle_body(now, from, &sender, message.body);
     }
 
-    fn refuses(&self, message: &Message<A>) -> Option<Refusal> {
-        if message.version != VERSION {
-            return Some(Refusal::Version(VERSION));
+    fn reject_reason(&self, message: &Message<A>) -> Option<RejectReason> {
+        if message.version != PROTOCOL_VERSION {
+            return Some(RejectReason::VersionMismatch(PROTOCOL_VERSION));
         }
-        if *message.cluster != *self.settings.cluster {
-            return Some(Refusal::Cluster(self.settings.cluster.clone()));
+        if *message.cluster != *self.config.cluster_name {
+            return Some(RejectReason::ClusterMismatch(
+                self.config.cluster_name.clone(),
+            ));
         }
         let is_full = self.is_full() && self.table.find(&message.from.name).is_none();
-        is_full.then_some(Refusal::Full(self.settings.members as u32))
+        is_full.then_some(RejectReason::ClusterFull(self.config.max_members as u32))
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.table.there() >= self.settings.members
+        self.table.active_count() >= self.config.max_members
     }
 
-    fn answer(&mut self, now: Duration, from: A, sender: &Life, body: Body<A>) {
+    fn handle_body(&mut self, now: Duration, from: A, sender: &MemberId, body: Body<A>) {
         match body {
-            Body::Tell | Body::Refused(_) => {}
-            Body::Ping { number, epoch } if epoch == self.me().life.epoch => {
-                self.acknowledge(from, number);
+            Body::Gossip | Body::Refused(_) => {}
+            Body::Ping {
+                seq: number,
+                generation: epoch,
+            } if epoch == self.local_member().id.generation => {
+                self.send_ack(from, number);
             }
             Body::Ping { .. } => {
-                let who_is_here = vec![self.table.me().news()];
-                self.send_with(from, Body::Tell, who_is_here);
+                let local_update = vec![self.table.local().to_update()];
+                self.send_with_updates(from, Body::Gossip, local_update);
             }
-            Body::Ack { number, sum } => {
-                if self.answered(number)
-                    && !self.rumours.has_members()
-                    && sum != self.table.sum_of_all()
+            Body::Ack {
+                seq: number,
+                digest: sum,
+            } => {
+                if self.handle_ack(number)
+                    && !self.broadcast_queue.has_member_updates()
+                    && sum != self.table.digest()
                 {
                     // One of the two has missed something.
-                    self.compare_with(from);
+                    self.start_sync(from);
                 }
             }
-            Body::PingFor {
-                number,
+            Body::PingReq {
+                seq: number,
                 address,
-                epoch,
+                generation: epoch,
             } => {
-                let asker = from;
-                self.ask_for(now, Relay { asker, number }, address, epoch);
+                let requester = from;
+                self.handle_ping_req(
+                    now,
+                    Relay {
+                        requester,
+                        seq: number,
+                    },
+                    address,
+                    epoch,
+                );
             }
-            Body::Nack(number) => self.probing.tried(number),
-            Body::Compare(ranges) => self.compare(now, from, ranges),
-            Body::Denied { epoch, .. } if epoch == self.me().life.epoch => {
-                self.doubt(now, from, sender);
+            Body::Nack(seq) => self.prober.handle_nack(seq),
+            Body::Sync(ranges) => self.handle_sync(now, from, ranges),
+            Body::DeclaredDown {
+                generation: epoch, ..
+            } if epoch == self.local_member().id.generation => {
+                self.handle_declared_down(now, from, sender);
             }
-            Body::Denied { .. } => {}
+            Body::DeclaredDown { .. } => {}
         }
     }
 }

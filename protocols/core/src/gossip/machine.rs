@@ -4,23 +4,23 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom_machine::{Machine, NodeEpoch, NodeName, Timers};
+use greenroom_machine::{Machine, NodeGeneration, NodeName, Timers};
 use rand_chacha::ChaCha8Rng;
 use rand_core::Rng;
 
-use super::counts::Counts;
-use super::health::Health;
-use super::losses::Losses;
-use super::member::{Life, Member, State};
-use super::message::{Body, Malformed, Message, News, Refusal, VERSION};
-use super::notice::Notice;
-use super::probing::Probing;
-use super::profile::Profile;
-use super::rhythm::Rhythm;
-use super::rumours::Rumours;
-use super::settings::{InvalidSettings, Settings};
-use super::table::{ME, Table};
-use crate::chance::Chance;
+use super::broadcast::BroadcastQueue;
+use super::config::{GossipConfig, GossipConfigError};
+use super::down_events::DownEventBatch;
+use super::health::LocalHealth;
+use super::member::{Member, MemberId, MemberState};
+use super::message::{Body, DecodeError, Message, PROTOCOL_VERSION, RejectReason, Update};
+use super::metadata::Metadata;
+use super::notice::BroadcastPayload;
+use super::phi_accrual::PhiAccrual;
+use super::probe::Prober;
+use super::stats::Stats;
+use super::table::{LOCAL_INDEX, MemberTable};
+use crate::rng::SeededRng;
 
 /// What happens to a [`Gossip`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -40,17 +40,17 @@ pub enum Input<A> {
         /// Where it came from.
         from: A,
         /// What is wrong with it.
-        error: Malformed,
+        error: DecodeError,
     },
     /// The node describes itself anew.
-    Describe(Profile),
+    SetMetadata(Metadata),
     /// Everybody else is to hear this.
-    Broadcast(Notice),
+    Broadcast(BroadcastPayload),
     /// The node takes its leave.
     Leave,
     /// The member of this epoch that [replaced](Event::Replaced) this node is not running, so this node
     /// rejoins with a later epoch. Ignored unless the node was replaced.
-    Reclaim(NodeEpoch),
+    Reclaim(NodeGeneration),
 }
 
 /// What a [`Gossip`] wants done or known.
@@ -78,36 +78,36 @@ pub enum Event<A> {
     /// A member has taken its leave.
     Left(Arc<Member<A>>),
     /// A member wanted this to be heard.
-    Heard(Life, Notice),
+    BroadcastReceived(MemberId, BroadcastPayload),
     /// Others took this node for dead: it begins another life, and finds its cluster anew.
-    Renewed(Life),
+    Rejoining(MemberId),
     /// Somebody at this address doesn't talk to this node, or isn't talked to, for this reason.
-    Refused(A, Refusal),
+    Refused(A, RejectReason),
     /// Something has come from this address that is no message.
-    Malformed(A, Malformed),
+    Malformed(A, DecodeError),
     /// Another node has this name, and began later: this one is no member any more.
-    Replaced(Arc<Member<A>>),
+    NameConflict(Arc<Member<A>>),
     /// All who had to know that this node leaves have been told.
-    Departed,
+    LeaveCompleted,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Timer {
-    Period,
-    Unanswered,
-    Spread,
-    Search,
-    Losses,
+    ProbeInterval,
+    ProbeTimeout,
+    Gossip,
+    Reconnect,
+    FlushDownEvents,
     Relay(u32),
     Suspicion(u32),
-    Forget(u32),
+    Tombstone(u32),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Phase {
-    Member,
+    Active,
     Leaving,
-    Over,
+    Stopped,
 }
 
 /// Membership by gossip, at one node.
@@ -115,22 +115,22 @@ pub(super) enum Phase {
 /// ```
 /// use std::time::Duration;
 ///
-/// use greenroom_protocols_core::gossip::{Gossip, Input, Life, Member, Output, Profile, Settings};
-/// use greenroom_machine::{Machine, NodeEpoch};
+/// use greenroom_protocols_core::gossip::{Gossip, Input, MemberId, Member, Output, Metadata, GossipConfig};
+/// use greenroom_machine::{Machine, NodeGeneration};
 /// use rand_chacha::ChaCha8Rng;
 /// use rand_core::SeedableRng;
 ///
 /// let node = |name: &str, address: u64| {
-///     let life = Life { name: name.parse().unwrap(), epoch: NodeEpoch::begin(1_000, 0, 7) };
-///     let me = Member { life, address, profile: Profile::default() };
-///     Gossip::new(me, Settings::default(), ChaCha8Rng::seed_from_u64(address)).unwrap()
+///     let life = MemberId { name: name.parse().unwrap(), generation: NodeGeneration::new(1_000, 0, 7) };
+///     let me = Member { id: life, address, metadata: Metadata::default() };
+///     Gossip::new(me, GossipConfig::default(), ChaCha8Rng::seed_from_u64(address)).unwrap()
 /// };
 /// let mut nodes = [node("a", 0), node("b", 1)];
 /// nodes[0].handle(Duration::ZERO, Input::Join(vec![1]));
 ///
 /// // Messages arrive at once here.
 /// while let Some((from, (to, message))) = nodes.iter_mut().find_map(|node| {
-///     let from = node.me().address;
+///     let from = node.local_member().address;
 ///     std::iter::from_fn(|| node.poll_output()).find_map(|output| match output {
 ///         Output::Send(to, message) => Some((from, (to, message))),
 ///         Output::Event(_) => None,
@@ -142,25 +142,25 @@ pub(super) enum Phase {
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Gossip<A> {
-    pub(super) settings: Settings,
-    cluster: Arc<str>,
-    pub(super) chance: Chance,
-    pub(super) table: Table<A>,
-    pub(super) rumours: Rumours,
-    pub(super) probing: Probing<A>,
-    pub(super) losses: Losses<A>,
-    pub(super) health: Health,
+    pub(super) config: GossipConfig,
+    cluster_name: Arc<str>,
+    pub(super) rng: SeededRng,
+    pub(super) table: MemberTable<A>,
+    pub(super) broadcast_queue: BroadcastQueue,
+    pub(super) prober: Prober<A>,
+    pub(super) pending_down: DownEventBatch<A>,
+    pub(super) health: LocalHealth,
     /// Where some members are, and the place of the last one that was known to be there.
     pub(super) seeds: Vec<(A, u32)>,
     /// Where some members were in an earlier life.
-    pub(super) refuge: Vec<A>,
+    pub(super) rejoin_addresses: Vec<A>,
     pub(super) timers: Timers<Timer>,
     /// Who said that this node is down, and how many of its probes were answered since.
-    pub(super) denied: Option<(NodeName, u32)>,
+    pub(super) declared_down_by: Option<(NodeName, u32)>,
     pub(super) phase: Phase,
-    pub(super) counts: Counts,
+    pub(super) stats: Stats,
     /// Broadcasts of this life.
-    pub(super) broadcasts: u32,
+    pub(super) broadcast_seq: u32,
     outputs: VecDeque<Output<A>>,
 }
 
@@ -171,28 +171,28 @@ impl<A: Clone + Eq> Gossip<A> {
     ///
     /// [`InvalidSettings`], if they can't work.
     pub fn new(
-        me: Member<A>,
-        settings: Settings,
+        local_member: Member<A>,
+        config: GossipConfig,
         mut rng: ChaCha8Rng,
-    ) -> Result<Self, InvalidSettings> {
-        settings.check()?;
+    ) -> Result<Self, GossipConfigError> {
+        config.validate()?;
         Ok(Self {
-            cluster: settings.cluster.as_str().into(),
-            settings,
+            cluster_name: config.cluster_name.as_str().into(),
+            config,
             // An answer to an earlier life is none to this one.
-            probing: Probing::new(rng.next_u32()),
-            chance: Chance(rng),
-            table: Table::new(me),
-            rumours: Rumours::default(),
-            losses: Losses::default(),
-            health: Health::default(),
+            prober: Prober::new(rng.next_u32()),
+            rng: SeededRng(rng),
+            table: MemberTable::new(local_member),
+            broadcast_queue: BroadcastQueue::default(),
+            pending_down: DownEventBatch::default(),
+            health: LocalHealth::default(),
             seeds: Vec::new(),
-            refuge: Vec::new(),
+            rejoin_addresses: Vec::new(),
             timers: Timers::new(),
-            denied: None,
-            phase: Phase::Member,
-            counts: Counts::default(),
-            broadcasts: 0,
+            declared_down_by: None,
+            phase: Phase::Active,
+            stats: Stats::default(),
+            broadcast_seq: 0,
             outputs: VecDeque::new(),
         })
     }
@@ -200,10 +200,10 @@ impl<A: Clone + Eq> Gossip<A> {
     /// Lets it know these members from the beginning, as one that was there for long. They are told
     /// to nobody, and no event tells of them.
     #[must_use]
-    pub fn knowing(mut self, members: impl IntoIterator<Item = Arc<Member<A>>>) -> Self {
+    pub fn with_members(mut self, members: impl IntoIterator<Item = Arc<Member<A>>>) -> Self {
         for member in members {
-            if self.table.find(&member.life.name).is_none() {
-                self.add(Duration::ZERO, member, 0);
+            if self.table.find(&member.id.name).is_none() {
+                self.add_member(Duration::ZERO, member, 0);
             }
         }
         self
@@ -211,20 +211,20 @@ impl<A: Clone + Eq> Gossip<A> {
 
     /// This node, as others are to know it.
     #[must_use]
-    pub fn me(&self) -> &Member<A> {
-        &self.table.me().member
+    pub fn local_member(&self) -> &Member<A> {
+        &self.table.local().member
     }
 
     /// All who are there, this node included, in the order of their names. Who is suspected is
     /// there still.
     pub fn members(&self) -> impl Iterator<Item = &Arc<Member<A>>> {
-        let there = self.table.iter().filter(|entry| entry.state().is_there());
-        there.map(|entry| &entry.member)
+        let active = self.table.iter().filter(|entry| entry.state().is_active());
+        active.map(|entry| &entry.member)
     }
 
     /// What is thought of a member; `None` if nothing is known of it.
     #[must_use]
-    pub fn state(&self, name: &NodeName) -> Option<State> {
+    pub fn state(&self, name: &NodeName) -> Option<MemberState> {
         Some(self.table.get(self.table.find(name)?).state())
     }
 
@@ -234,8 +234,8 @@ impl<A: Clone + Eq> Gossip<A> {
     #[must_use]
     pub fn phi(&self, now: Duration, name: &NodeName) -> Option<f64> {
         match self.table.find(name)? {
-            ME => Some(0.0),
-            place => Some(self.table.get(place).rhythm.phi(now)),
+            LOCAL_INDEX => Some(0.0),
+            index => Some(self.table.get(index).phi_accrual.phi(now)),
         }
     }
 
@@ -248,111 +248,122 @@ impl<A: Clone + Eq> Gossip<A> {
 
     /// By how much this node stretches its times, since it does not trust itself: from 1 to 9.
     #[must_use]
-    pub const fn patience(&self) -> u32 {
-        self.health.patience()
+    pub const fn local_health_multiplier(&self) -> u32 {
+        self.health.multiplier()
     }
 
     /// How often what has happened.
     #[must_use]
-    pub const fn counts(&self) -> Counts {
-        self.counts
+    pub const fn stats(&self) -> Stats {
+        self.stats
     }
 
     /// Notes a member that is there, and lets it be probed in its turn.
-    pub(super) fn add(&mut self, now: Duration, member: Arc<Member<A>>, incarnation: u32) -> u32 {
-        let rhythm = self.rhythm(now);
-        let place = self.table.add(member, incarnation, rhythm);
-        self.probing.add(place, &mut self.chance.0);
-        self.see_seed(place);
-        place
+    pub(super) fn add_member(
+        &mut self,
+        now: Duration,
+        member: Arc<Member<A>>,
+        incarnation: u32,
+    ) -> u32 {
+        let phi_accrual = self.new_phi_accrual(now);
+        let index = self.table.add(member, incarnation, phi_accrual);
+        self.prober.add(index, &mut self.rng.0);
+        self.match_seed(index);
+        index
     }
 
     /// Notes whether a member is where a seed is.
-    pub(super) fn see_seed(&mut self, place: u32) {
-        let address = &self.table.get(place).member.address;
+    pub(super) fn match_seed(&mut self, index: u32) {
+        let address = &self.table.get(index).member.address;
         let mut seeds = self.seeds.iter_mut();
         if let Some(seed) = seeds.find(|(seed, _)| seed == address) {
-            seed.1 = place;
+            seed.1 = index;
         }
     }
 
     /// How often somebody new will be heard from: each node is asked by another one once a period,
     /// and asks one.
-    pub(super) fn rhythm(&self, now: Duration) -> Rhythm {
-        let gap = self.settings.period * (self.table.there() as u32).div_ceil(2);
-        Rhythm::new(now, gap)
+    pub(super) fn new_phi_accrual(&self, now: Duration) -> PhiAccrual {
+        let mean_interval =
+            self.config.probe_interval * (self.table.active_count() as u32).div_ceil(2);
+        PhiAccrual::new(now, mean_interval)
     }
 
-    pub(super) fn event(&mut self, event: Event<A>) {
-        self.output(Output::Event(event));
+    pub(super) fn emit(&mut self, event: Event<A>) {
+        self.push_output(Output::Event(event));
     }
 
-    fn output(&mut self, output: Output<A>) {
-        if self.phase != Phase::Over {
+    fn push_output(&mut self, output: Output<A>) {
+        if self.phase != Phase::Stopped {
             self.outputs.push_back(output);
         }
     }
 
     /// Sends this with what is new.
     pub(super) fn send(&mut self, to: A, body: Body<A>) {
-        let (table, sends) = (&self.table, self.settings.sends(self.table.there()));
-        let bytes = self.settings.news;
-        let news = self
-            .rumours
-            .take(bytes, sends, |place| table.get(place).news());
-        self.send_with(to, body, news);
+        let (table, retransmit_limit) = (
+            &self.table,
+            self.config.retransmit_limit(self.table.active_count()),
+        );
+        let max_bytes = self.config.max_piggyback_bytes;
+        let updates = self
+            .broadcast_queue
+            .take(max_bytes, retransmit_limit, |index| {
+                table.get(index).to_update()
+            });
+        self.send_with_updates(to, body, updates);
     }
 
     /// Sends this with these news alone.
-    pub(super) fn send_with(&mut self, to: A, body: Body<A>, news: Vec<News<A>>) {
+    pub(super) fn send_with_updates(&mut self, to: A, body: Body<A>, updates: Vec<Update<A>>) {
         let message = Message {
-            version: VERSION,
-            cluster: Arc::clone(&self.cluster),
-            from: self.me().life.clone(),
+            version: PROTOCOL_VERSION,
+            cluster: Arc::clone(&self.cluster_name),
+            from: self.local_member().id.clone(),
             body,
-            news,
+            updates,
         };
-        self.output(Output::Send(to, message));
+        self.push_output(Output::Send(to, message));
     }
 
     /// Something is new of this member: all are to hear it.
-    pub(super) fn tell_of(&mut self, now: Duration, place: u32) {
-        self.rumours.tell_of(place);
-        self.spread_soon(now);
+    pub(super) fn disseminate(&mut self, now: Duration, index: u32) {
+        self.broadcast_queue.push_member(index);
+        self.schedule_gossip(now);
     }
 
     /// At once if nothing was told for a round: so news are with most after a few hops, and not
     /// after as many rounds.
-    pub(super) fn spread_soon(&mut self, now: Duration) {
-        if self.timers.get(&Timer::Spread).is_none() {
-            self.timers.set(Timer::Spread, now);
+    pub(super) fn schedule_gossip(&mut self, now: Duration) {
+        if self.timers.get(&Timer::Gossip).is_none() {
+            self.timers.set(Timer::Gossip, now);
         }
     }
 
     /// This node is no member any more, and says nothing more.
-    pub(super) fn end(&mut self, event: Event<A>) {
-        self.event(event);
-        self.phase = Phase::Over;
+    pub(super) fn stop(&mut self, event: Event<A>) {
+        self.emit(event);
+        self.phase = Phase::Stopped;
     }
 
     /// Has done what there was to do.
-    fn settle(&mut self, now: Duration) {
+    fn flush(&mut self, now: Duration) {
         match self.phase {
-            Phase::Over => self.timers = Timers::new(),
-            Phase::Member | Phase::Leaving => self.tell_losses(now, false),
+            Phase::Stopped => self.timers = Timers::new(),
+            Phase::Active | Phase::Leaving => self.flush_down_events(now, false),
         }
     }
 
-    fn due(&mut self, now: Duration, timer: Timer) {
+    fn handle_timer(&mut self, now: Duration, timer: Timer) {
         match timer {
-            Timer::Period => self.begin_period(now),
-            Timer::Unanswered => self.ask_others(),
-            Timer::Spread => self.spread(now),
-            Timer::Search => self.search(now),
-            Timer::Losses => self.tell_losses(now, true),
-            Timer::Relay(number) => self.give_up_relay(number),
-            Timer::Suspicion(place) => self.lose(now, place),
-            Timer::Forget(place) => self.forget(place),
+            Timer::ProbeInterval => self.start_probe(now),
+            Timer::ProbeTimeout => self.send_ping_reqs(),
+            Timer::Gossip => self.gossip(now),
+            Timer::Reconnect => self.reconnect(now),
+            Timer::FlushDownEvents => self.flush_down_events(now, true),
+            Timer::Relay(seq) => self.handle_relay_timeout(seq),
+            Timer::Suspicion(index) => self.mark_down(now, index),
+            Timer::Tombstone(index) => self.remove_tombstone(index),
         }
     }
 }
@@ -362,42 +373,44 @@ impl<A: Clone + Eq> Machine for Gossip<A> {
     type Output = Output<A>;
 
     fn handle(&mut self, now: Duration, input: Input<A>) {
-        if self.phase == Phase::Over && !matches!(input, Input::Reclaim(_)) {
+        if self.phase == Phase::Stopped && !matches!(input, Input::Reclaim(_)) {
             return;
         }
         match input {
             Input::Join(seeds) => {
-                self.seeds = seeds.into_iter().map(|seed| (seed, ME)).collect();
-                (0..self.table.places()).for_each(|place| self.see_seed(place));
-                self.begin_period(now);
-                self.timers
-                    .set(Timer::Search, now.saturating_add(self.settings.search));
+                self.seeds = seeds.into_iter().map(|seed| (seed, LOCAL_INDEX)).collect();
+                (0..self.table.slot_count()).for_each(|index| self.match_seed(index));
+                self.start_probe(now);
+                self.timers.set(
+                    Timer::Reconnect,
+                    now.saturating_add(self.config.reconnect_interval),
+                );
             }
-            Input::Received { from, message } => self.receive(now, from, message),
+            Input::Received { from, message } => self.handle_message(now, from, message),
             Input::Malformed { from, error } => {
-                self.counts.refused += 1;
-                self.event(Event::Malformed(from, error));
+                self.stats.refused_messages += 1;
+                self.emit(Event::Malformed(from, error));
             }
-            Input::Describe(profile) => self.describe(now, profile),
-            Input::Broadcast(body) => self.broadcast(now, body),
+            Input::SetMetadata(metadata) => self.set_metadata(now, metadata),
+            Input::Broadcast(payload) => self.broadcast(now, payload),
             Input::Leave => self.leave(now),
-            Input::Reclaim(epoch) => self.reclaim(now, epoch),
+            Input::Reclaim(generation) => self.reclaim(now, generation),
         }
-        self.settle(now);
+        self.flush(now);
     }
 
     fn handle_timeout(&mut self, now: Duration) {
-        while let Some(timer) = self.timers.pop_due(now) {
-            self.due(now, timer);
+        while let Some(timer) = self.timers.pop_expired(now) {
+            self.handle_timer(now, timer);
         }
-        self.settle(now);
+        self.flush(now);
     }
 
     fn poll_output(&mut self) -> Option<Output<A>> {
         self.outputs.pop_front()
     }
 
-    fn next_deadline(&self) -> Option<Duration> {
-        self.timers.next()
+    fn poll_timeout(&self) -> Option<Duration> {
+        self.timers.next_deadline()
     }
 }

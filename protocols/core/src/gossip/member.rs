@@ -2,43 +2,43 @@
 
 use std::cmp::Ordering;
 
-use greenroom_machine::{NodeEpoch, NodeName};
+use greenroom_machine::{NodeGeneration, NodeName};
 use serde::{Deserialize, Serialize};
 
-use super::profile::Profile;
+use super::metadata::Metadata;
 
 /// A node in one of its lives, as it describes itself.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Member<A> {
     /// Which node it is.
-    pub life: Life,
+    pub id: MemberId,
     /// Where it can be reached.
     pub address: A,
     /// What it tells of itself.
-    pub profile: Profile,
+    pub metadata: Metadata,
 }
 
 /// One life of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Life {
+pub struct MemberId {
     /// The name of the node.
     pub name: NodeName,
     /// Which of its lives.
-    pub epoch: NodeEpoch,
+    pub generation: NodeGeneration,
 }
 
-impl Life {
+impl MemberId {
     /// Which of two lives of one node is the later one. Two that claim the same beginning are put
     /// in some order, which is the same for everybody.
-    pub(super) fn order(&self, other: &Self) -> Ordering {
-        let key = |life: &Self| (life.epoch.life(), life.epoch.nonce());
+    pub(super) fn cmp_generation(&self, other: &Self) -> Ordering {
+        let key = |id: &Self| (id.generation.number(), id.generation.nonce());
         key(self).cmp(&key(other))
     }
 }
 
 /// What is thought of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum State {
+pub enum MemberState {
     /// It is there.
     Alive,
     /// It did not answer, and has some time to say that it is there.
@@ -49,10 +49,10 @@ pub enum State {
     Left,
 }
 
-impl State {
+impl MemberState {
     /// Whether it may still answer.
     #[must_use]
-    pub const fn is_there(self) -> bool {
+    pub const fn is_active(self) -> bool {
         matches!(self, Self::Alive | Self::Suspect)
     }
 }

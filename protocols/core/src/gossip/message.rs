@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use greenroom_machine::{NodeEpoch, NodeName};
+use greenroom_machine::{NodeGeneration, NodeName};
 use postcard::{from_bytes, take_from_bytes, to_allocvec};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::member::{Life, Member};
-use super::notice::Notice;
+use super::member::{Member, MemberId};
+use super::notice::BroadcastPayload;
 
 /// What one node says to another.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -19,70 +19,70 @@ pub struct Message<A> {
     /// Its cluster.
     pub cluster: Arc<str>,
     /// Who says it.
-    pub from: Life,
+    pub from: MemberId,
     /// What it is for.
     pub body: Body<A>,
     /// What it has heard lately.
-    pub news: Vec<News<A>>,
+    pub updates: Vec<Update<A>>,
 }
 
 /// What a message is for.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Body<A> {
     /// To tell what is new.
-    Tell,
+    Gossip,
     /// Are you there?
     Ping {
         /// The number of the question.
-        number: u32,
+        seq: u32,
         /// The life that is meant: somebody else may have got its address.
-        epoch: NodeEpoch,
+        generation: NodeGeneration,
     },
     /// I am, and all that I know sums up to this.
     Ack {
         /// The number of the question.
-        number: u32,
+        seq: u32,
         /// The sum.
-        sum: u64,
+        digest: u64,
     },
     /// Ask that one for me, which does not answer me.
-    PingFor {
+    PingReq {
         /// The number of the question.
-        number: u32,
+        seq: u32,
         /// Whom to ask.
         address: A,
         /// In which life.
-        epoch: NodeEpoch,
+        generation: NodeGeneration,
     },
     /// I am there, and the one that you want to know of does not answer me either.
     Nack(u32),
     /// Do we know the same? All names are divided among these ranges, in their order.
-    Compare(Vec<Range<A>>),
+    Sync(Vec<SyncRange<A>>),
     /// To me you are down.
-    Denied {
+    DeclaredDown {
         /// In this life.
-        epoch: NodeEpoch,
+        generation: NodeGeneration,
         /// How many are not, with the one who says so.
-        members: u32,
+        member_count: u32,
         /// What they sum up to: where two parts are as large, all of one say the same.
-        sum: u64,
+        digest: u64,
     },
     /// I don't talk to you.
-    Refused(Refusal),
+    Refused(RejectReason),
 }
 
 /// Something that is told on.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum News<A> {
+pub enum Update<A> {
     /// A node is there, and describes itself. The number rises each time that it does, or
     /// contradicts.
     Alive(u32, Arc<Member<A>>),
     /// These have found by themselves that it did not answer, since it has last said this number.
-    Suspect(u32, Life, Vec<NodeName>),
+    Suspect(u32, MemberId, Vec<NodeName>),
     /// It did not contradict that in time.
-    Down(u32, Life),
+    Down(u32, MemberId),
     /// It has taken its leave.
-    Left(Life),
+    Left(MemberId),
     /// What a node wants all to hear.
     Broadcast(Broadcast),
 }
@@ -91,57 +91,57 @@ pub enum News<A> {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Broadcast {
     /// Whose it is.
-    pub from: Life,
+    pub from: MemberId,
     /// Counts those of this node, from 1.
-    pub number: u32,
+    pub seq: u32,
     /// What is to be heard.
-    pub body: Notice,
+    pub payload: BroadcastPayload,
 }
 
 /// Some of the names, from where the range before ends.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Range<A> {
+pub struct SyncRange<A> {
     /// The first name that is not in it; `None` if it holds all that are left.
-    pub until: Option<NodeName>,
+    pub end: Option<NodeName>,
     /// What is known of those in it.
-    pub known: Known<A>,
+    pub summary: RangeSummary<A>,
 }
 
 /// What is known of the members in a range of names.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Known<A> {
+pub enum RangeSummary<A> {
     /// The same as you know.
-    Same,
+    InSync,
     /// All of it sums up to this.
-    Sum(u64),
+    Digest(u64),
     /// All of them.
-    All(Vec<News<A>>),
+    Full(Vec<Update<A>>),
 }
 
 /// Why a node does not talk to another one.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, Error)]
-pub enum Refusal {
+pub enum RejectReason {
     /// It is of another cluster.
     #[error("this is the cluster {0:?}, not yours")]
-    Cluster(String),
+    ClusterMismatch(String),
     /// It speaks another version of the protocol.
     #[error("version {0} of the gossip protocol is spoken here, not yours")]
-    Version(u8),
+    VersionMismatch(u8),
     /// It has no place for another member.
     #[error("this cluster has {0} members already: that is its limit")]
-    Full(u32),
+    ClusterFull(u32),
 }
 
 /// Bytes that are no message.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Error)]
-#[error("{length} bytes are no gossip message: {why}")]
-pub struct Malformed {
+#[error("{length} bytes are no gossip message: {reason}")]
+pub struct DecodeError {
     length: usize,
-    why: String,
+    reason: String,
 }
 
 /// The version of the protocol.
-pub(super) const VERSION: u8 = 1;
+pub(super) const PROTOCOL_VERSION: u8 = 1;
 
 impl<A: Serialize + DeserializeOwned> Message<A> {
     /// The message as bytes.
@@ -160,30 +160,30 @@ impl<A: Serialize + DeserializeOwned> Message<A> {
     /// # Errors
     ///
     /// [`Malformed`], with the reason.
-    pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        let malformed = |why: postcard::Error| Malformed {
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        let decode_error = |error: postcard::Error| DecodeError {
             length: bytes.len(),
-            why: why.to_string(),
+            reason: error.to_string(),
         };
-        from_bytes(bytes).or_else(|why| match take_from_bytes(bytes) {
-            Ok(((version, cluster, from), _)) if version != VERSION => Ok(Self {
+        from_bytes(bytes).or_else(|error| match take_from_bytes(bytes) {
+            Ok(((version, cluster, from), _)) if version != PROTOCOL_VERSION => Ok(Self {
                 version,
                 cluster,
                 from,
-                body: Body::Tell,
-                news: Vec::new(),
+                body: Body::Gossip,
+                updates: Vec::new(),
             }),
-            _ => Err(malformed(why)),
+            _ => Err(decode_error(error)),
         })
     }
 }
 
-impl<A> News<A> {
+impl<A> Update<A> {
     /// Whom it is about, unless it is for all.
-    pub(super) fn about(&self) -> Option<&Life> {
+    pub(super) fn subject(&self) -> Option<&MemberId> {
         match self {
-            Self::Alive(_, member) => Some(&member.life),
-            Self::Suspect(_, life, _) | Self::Down(_, life) | Self::Left(life) => Some(life),
+            Self::Alive(_, member) => Some(&member.id),
+            Self::Suspect(_, id, _) | Self::Down(_, id) | Self::Left(id) => Some(id),
             Self::Broadcast(_) => None,
         }
     }
@@ -191,14 +191,14 @@ impl<A> News<A> {
     /// About how many bytes it takes in a message.
     pub(super) fn size(&self) -> usize {
         /// Of an epoch, an address and some numbers.
-        const REST: usize = 40;
-        let name = self.about().map_or(0, |life| life.name.as_str().len());
-        let more = match self {
-            Self::Alive(_, member) => member.profile.size(),
-            Self::Suspect(_, _, by) => by.iter().map(|name| name.as_str().len()).sum(),
-            Self::Broadcast(broadcast) => broadcast.body.len(),
+        const OVERHEAD: usize = 40;
+        let name_size = self.subject().map_or(0, |id| id.name.as_str().len());
+        let payload_size = match self {
+            Self::Alive(_, member) => member.metadata.size(),
+            Self::Suspect(_, _, accusers) => accusers.iter().map(|name| name.as_str().len()).sum(),
+            Self::Broadcast(broadcast) => broadcast.payload.len(),
             Self::Down(..) | Self::Left(_) => 0,
         };
-        REST + name + more
+        OVERHEAD + name_size + payload_size
     }
 }

@@ -5,37 +5,39 @@
 //! the additions of Lifeguard, by Dadgar, Phillips and Currey (2018), which keep a slow node from
 //! calling others dead.
 //!
-//! Two numbers tell what holds. A [`NodeEpoch`](greenroom_machine::NodeEpoch) names one life of a
+//! Two numbers tell what holds. A [`NodeGeneration`](greenroom_machine::NodeGeneration) names one life of a
 //! node, and to be down is final for it. Within a life, the *incarnation* rises each time that the
 //! node contradicts a suspicion.
 
-mod comparing;
-mod counts;
+mod anti_entropy;
+mod broadcast;
+mod config;
+mod down_events;
 mod health;
 mod hearing;
-mod learning;
-mod lives;
-mod losses;
 mod machine;
 mod member;
 mod message;
+mod metadata;
 mod notice;
-mod probing;
-mod profile;
-mod rhythm;
-mod rumours;
+mod phi_accrual;
+mod probe;
+mod refute;
 mod seen;
-mod settings;
+mod stats;
 mod suspicion;
 mod table;
+mod update;
 
-pub use counts::Counts;
+pub use config::{GossipConfig, GossipConfigError};
 pub use machine::{Event, Gossip, Input, Output};
-pub use member::{Life, Member, State};
-pub use message::{Body, Broadcast, Known, Malformed, Message, News, Range, Refusal};
-pub use notice::{Notice, NoticeTooLarge};
-pub use profile::{Profile, ProfileTooLarge};
-pub use settings::{InvalidSettings, Settings};
+pub use member::{Member, MemberId, MemberState};
+pub use message::{
+    Body, Broadcast, DecodeError, Message, RangeSummary, RejectReason, SyncRange, Update,
+};
+pub use metadata::{Metadata, MetadataTooLarge};
+pub use notice::{BroadcastPayload, BroadcastTooLarge};
+pub use stats::Stats;
 
 #[cfg(test)]
 mod tests;

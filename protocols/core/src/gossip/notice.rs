@@ -10,40 +10,42 @@ use thiserror::Error;
 /// them.
 ///
 /// ```
-/// use greenroom_protocols_core::gossip::Notice;
+/// use greenroom_protocols_core::gossip::BroadcastPayload;
 ///
-/// assert_eq!(&*Notice::new(*b"prices changed")?, b"prices changed");
-/// let error = Notice::new([0; 2_000]).unwrap_err();
+/// assert_eq!(&*BroadcastPayload::new(*b"prices changed")?, b"prices changed");
+/// let error = BroadcastPayload::new([0; 2_000]).unwrap_err();
 /// assert_eq!(error.to_string(), "2000 bytes can't be told to all: 1024 at most");
-/// # Ok::<(), greenroom_protocols_core::gossip::NoticeTooLarge>(())
+/// # Ok::<(), greenroom_protocols_core::gossip::BroadcastTooLarge>(())
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "Vec<u8>")]
-pub struct Notice(Arc<[u8]>);
+pub struct BroadcastPayload(Arc<[u8]>);
 
 /// More bytes than go along with news.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("{0} bytes can't be told to all: {limit} at most", limit = Notice::LIMIT)]
-pub struct NoticeTooLarge(usize);
+#[error("{0} bytes can't be told to all: {limit} at most", limit = BroadcastPayload::MAX_SIZE)]
+pub struct BroadcastTooLarge(usize);
 
-impl Notice {
+impl BroadcastPayload {
     /// The most bytes: several of them then fit a message.
-    pub const LIMIT: usize = 1_024;
+    pub const MAX_SIZE: usize = 1_024;
 
     /// These bytes, for all to hear.
     ///
     /// # Errors
     ///
-    /// [`NoticeTooLarge`] past the [limit](Self::LIMIT).
-    pub fn new(bytes: impl AsRef<[u8]>) -> Result<Self, NoticeTooLarge> {
+    /// [`BroadcastTooLarge`] past the [limit](Self::LIMIT).
+    pub fn new(bytes: impl AsRef<[u8]>) -> Result<Self, BroadcastTooLarge> {
         match bytes.as_ref() {
-            long if long.len() > Self::LIMIT => Err(NoticeTooLarge(long.len())),
+            oversized if oversized.len() > Self::MAX_SIZE => {
+                Err(BroadcastTooLarge(oversized.len()))
+            }
             bytes => Ok(Self(bytes.into())),
         }
     }
 }
 
-impl Deref for Notice {
+impl Deref for BroadcastPayload {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
@@ -51,10 +53,10 @@ impl Deref for Notice {
     }
 }
 
-impl TryFrom<Vec<u8>> for Notice {
-    type Error = NoticeTooLarge;
+impl TryFrom<Vec<u8>> for BroadcastPayload {
+    type Error = BroadcastTooLarge;
 
-    fn try_from(bytes: Vec<u8>) -> Result<Self, NoticeTooLarge> {
+    fn try_from(bytes: Vec<u8>) -> Result<Self, BroadcastTooLarge> {
         Self::new(bytes)
     }
 }

@@ -6,18 +6,18 @@ use std::time::Duration;
 use greenroom_machine::{Machine, Timers};
 use rand_chacha::ChaCha8Rng;
 
-use super::attempt::Attempt;
-use super::journal::Saved;
-use super::message::{Ballot, Message, Promise, Proposal, Statement};
-use super::outbox::Outbox;
-use crate::chance::Chance;
+use super::message::{Ballot, ImmediateMessage, Message, PersistedMessage, Proposal};
+use super::output::OutputQueue;
+use super::proposer::ProposerState;
+use super::storage::AcceptorState;
 use crate::quorum::Quorum;
+use crate::rng::SeededRng;
 
 /// How long a node waits for answers at first: far longer than they take within a data centre.
-const FIRST: Duration = Duration::from_millis(100);
+const INITIAL_RETRY_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// It waits twice as long each time, up to this: enough for slow disks and far places.
-const LONGEST: Duration = Duration::from_millis(1_600);
+const MAX_RETRY_TIMEOUT: Duration = Duration::from_millis(1_600);
 
 /// What happens to a [`Paxos`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -39,7 +39,7 @@ pub enum Output<N, V> {
     /// To write this to the journal, in place of what is there. The next one comes after
     /// [`Input::Persisted`]. If it fails, the host says nothing, and the node promises nothing any
     /// more until it is opened again.
-    Persist(Saved<N, V>),
+    Persist(AcceptorState<N, V>),
     /// This value is chosen, and no other one ever will be. It is told once, and again to whoever
     /// proposes something later.
     Chosen(V),
@@ -51,31 +51,36 @@ pub enum Output<N, V> {
 /// example.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Paxos<N, V> {
-    me: N,
-    members: Quorum<N>,
-    saved: Saved<N, V>,
+    local_id: N,
+    quorum: Quorum<N>,
+    acceptor: AcceptorState<N, V>,
     /// What it does to have a value chosen, if it wants that.
-    attempt: Option<Attempt<N, V>>,
+    proposer: Option<ProposerState<N, V>>,
     chosen: Option<V>,
-    chance: Chance,
+    rng: SeededRng,
     /// Until then it waits for answers.
     timers: Timers<()>,
-    outbox: Outbox<N, V>,
+    outputs: OutputQueue<N, V>,
 }
 
 impl<N: Ord + Clone, V: Clone + Eq> Paxos<N, V> {
     /// Begins with what the journal holds, or with [nothing](Saved::default) the first time. All
     /// nodes have the same members.
     #[must_use]
-    pub fn open(me: N, members: Quorum<N>, saved: Saved<N, V>, rng: ChaCha8Rng) -> Self {
+    pub fn open(
+        local_id: N,
+        quorum: Quorum<N>,
+        acceptor: AcceptorState<N, V>,
+        rng: ChaCha8Rng,
+    ) -> Self {
         Self {
-            outbox: Outbox::new(me.clone(), saved.clone()),
-            me,
-            members,
-            saved,
-            attempt: None,
+            outputs: OutputQueue::new(local_id.clone(), acceptor.clone()),
+            local_id,
+            quorum,
+            acceptor,
+            proposer: None,
             chosen: None,
-            chance: Chance(rng),
+            rng: SeededRng(rng),
             timers: Timers::new(),
         }
     }
@@ -87,148 +92,157 @@ impl<N: Ord + Clone, V: Clone + Eq> Paxos<N, V> {
     }
 
     /// Wants a value to be chosen, by a ballot after all that it has heard of.
-    fn begin(&mut self, now: Duration, value: V, patience: Duration) {
-        let last = self.saved.promised.as_ref().map_or(0, |it| it.round);
+    fn start_ballot(&mut self, now: Duration, value: V, retry_timeout: Duration) {
+        let last_round = self
+            .acceptor
+            .promised
+            .as_ref()
+            .map_or(0, |ballot| ballot.round);
         // Nothing comes after the last number, which nobody gets to by counting.
-        let Some(round) = last.checked_add(1) else {
+        let Some(round) = last_round.checked_add(1) else {
             return;
         };
-        let node = self.me.clone();
+        let node = self.local_id.clone();
         let ballot = Ballot { round, node };
         // So it is in the journal before anybody hears of it, and is never used for another value.
-        self.saved.promised = Some(ballot.clone());
-        self.attempt = Some(Attempt {
+        self.acceptor.promised = Some(ballot.clone());
+        self.proposer = Some(ProposerState {
             ballot,
             value,
-            adopted: None,
-            is_proposed: false,
-            answers: BTreeSet::new(),
-            patience,
+            adopted_ballot: None,
+            in_accept_phase: false,
+            responders: BTreeSet::new(),
+            retry_timeout,
         });
-        self.ask(now);
+        self.send_requests(now);
     }
 
     /// Asks those who have not answered (phases 1a and 2a).
-    fn ask(&mut self, now: Duration) {
-        let Some(attempt) = &self.attempt else {
+    fn send_requests(&mut self, now: Duration) {
+        let Some(proposer) = &self.proposer else {
             return;
         };
-        let members = self.members.members();
-        for member in members.filter(|it| !attempt.answers.contains(it)) {
-            let (to, ballot) = (member.clone(), attempt.ballot.clone());
-            if attempt.is_proposed {
-                let value = attempt.value.clone();
+        let members = self.quorum.members();
+        for member in members.filter(|it| !proposer.responders.contains(it)) {
+            let (to, ballot) = (member.clone(), proposer.ballot.clone());
+            if proposer.in_accept_phase {
+                let value = proposer.value.clone();
                 let proposal = Proposal { ballot, value };
-                self.outbox.say(to, Statement::Accept(proposal));
+                self.outputs.send(to, ImmediateMessage::Accept(proposal));
             } else {
-                self.outbox.promise(to, Promise::Prepare(ballot));
+                self.outputs
+                    .send_after_persist(to, PersistedMessage::Prepare(ballot));
             }
         }
         // Two who hinder each other would go on for ever, if chance did not part them (2.4).
-        let wait = attempt.patience + self.chance.time(attempt.patience);
-        self.timers.set((), now.saturating_add(wait));
+        let timeout = proposer.retry_timeout + self.rng.duration_up_to(proposer.retry_timeout);
+        self.timers.set((), now.saturating_add(timeout));
     }
 
     /// Has waited in vain: asks again, or begins anew if others have come further.
-    fn insist(&mut self, now: Duration) {
-        let Some(attempt) = &mut self.attempt else {
+    fn retry(&mut self, now: Duration) {
+        let Some(proposer) = &mut self.proposer else {
             return;
         };
-        attempt.patience = LONGEST.min(attempt.patience * 2);
-        if self.saved.promised.as_ref() > Some(&attempt.ballot) {
-            let (value, patience) = (attempt.value.clone(), attempt.patience);
-            self.begin(now, value, patience);
+        proposer.retry_timeout = MAX_RETRY_TIMEOUT.min(proposer.retry_timeout * 2);
+        if self.acceptor.promised.as_ref() > Some(&proposer.ballot) {
+            let (value, retry_timeout) = (proposer.value.clone(), proposer.retry_timeout);
+            self.start_ballot(now, value, retry_timeout);
         } else {
-            self.ask(now);
+            self.send_requests(now);
         }
     }
 
-    fn receive(&mut self, now: Duration, from: N, message: Message<N, V>) {
+    fn handle_message(&mut self, now: Duration, from: N, message: Message<N, V>) {
         if let Some(chosen) = self.chosen.clone() {
             // Who speaks of anything else does not know it.
-            if !matches!(message, Message::Statement(Statement::Chosen(_))) {
-                self.outbox.say(from, Statement::Chosen(chosen));
+            if !matches!(message, Message::Immediate(ImmediateMessage::Chosen(_))) {
+                self.outputs.send(from, ImmediateMessage::Chosen(chosen));
             }
             return;
         }
         match message {
-            Message::Promise(Promise::Prepare(ballot)) => {
-                if self.listens(&from, &ballot) {
-                    let accepted = self.saved.accepted.clone();
-                    let promise = Promise::Prepared(ballot, accepted);
-                    self.outbox.promise(from, promise);
+            Message::AfterPersist(PersistedMessage::Prepare(ballot)) => {
+                if self.try_promise(&from, &ballot) {
+                    let accepted = self.acceptor.accepted.clone();
+                    let response = PersistedMessage::Promise(ballot, accepted);
+                    self.outputs.send_after_persist(from, response);
                 }
             }
-            Message::Promise(Promise::Prepared(ballot, accepted)) => {
-                self.prepared(now, from, &ballot, accepted);
+            Message::AfterPersist(PersistedMessage::Promise(ballot, accepted)) => {
+                self.handle_promise(now, from, &ballot, accepted);
             }
-            Message::Statement(Statement::Accept(proposal)) => {
-                if self.listens(&from, &proposal.ballot) {
-                    let promise = Promise::Accepted(proposal.ballot.clone());
-                    self.saved.accepted = Some(proposal);
-                    self.outbox.promise(from, promise);
+            Message::Immediate(ImmediateMessage::Accept(proposal)) => {
+                if self.try_promise(&from, &proposal.ballot) {
+                    let response = PersistedMessage::Accepted(proposal.ballot.clone());
+                    self.acceptor.accepted = Some(proposal);
+                    self.outputs.send_after_persist(from, response);
                 }
             }
-            Message::Promise(Promise::Accepted(ballot)) => self.accepted(from, &ballot),
+            Message::AfterPersist(PersistedMessage::Accepted(ballot)) => {
+                self.handle_accepted(from, &ballot)
+            }
             // Then this node does not either, and goes past it the next time.
-            Message::Statement(Statement::Outdated(by)) => {
-                self.saved.promised = self.saved.promised.take().max(Some(by));
+            Message::Immediate(ImmediateMessage::Nack(promised)) => {
+                self.acceptor.promised = self.acceptor.promised.take().max(Some(promised));
             }
-            Message::Statement(Statement::Chosen(value)) => self.learn(value),
+            Message::Immediate(ImmediateMessage::Chosen(value)) => self.learn(value),
         }
     }
 
     /// Whether it has not promised to listen only to later ballots. From now on it listens to none
     /// before this one (2.2, P1a).
-    fn listens(&mut self, from: &N, ballot: &Ballot<N>) -> bool {
-        match &self.saved.promised {
-            Some(later) if later > ballot => {
-                let outdated = Statement::Outdated(later.clone());
-                self.outbox.say(from.clone(), outdated);
+    fn try_promise(&mut self, from: &N, ballot: &Ballot<N>) -> bool {
+        match &self.acceptor.promised {
+            Some(promised) if promised > ballot => {
+                let nack = ImmediateMessage::Nack(promised.clone());
+                self.outputs.send(from.clone(), nack);
                 false
             }
             _ => {
-                self.saved.promised = Some(ballot.clone());
+                self.acceptor.promised = Some(ballot.clone());
                 true
             }
         }
     }
 
     /// Somebody listens to this ballot. Once a quorum does, the value is proposed.
-    fn prepared(
+    fn handle_promise(
         &mut self,
         now: Duration,
         from: N,
         ballot: &Ballot<N>,
         accepted: Option<Proposal<N, V>>,
     ) {
-        if let Some(attempt) = &mut self.attempt
-            && attempt.ballot == *ballot
-            && !attempt.is_proposed
+        if let Some(proposer) = &mut self.proposer
+            && proposer.ballot == *ballot
+            && !proposer.in_accept_phase
         {
-            accepted.into_iter().for_each(|it| attempt.adopt(it));
-            attempt.answers.insert(from);
-            if self.members.is_reached(&attempt.answers) {
-                attempt.is_proposed = true;
-                attempt.answers.clear();
-                self.ask(now);
+            accepted
+                .into_iter()
+                .for_each(|proposal| proposer.adopt(proposal));
+            proposer.responders.insert(from);
+            if self.quorum.is_reached(&proposer.responders) {
+                proposer.in_accept_phase = true;
+                proposer.responders.clear();
+                self.send_requests(now);
             }
         }
     }
 
     /// Somebody has accepted what was proposed. Once a quorum has, it is chosen, and all are told
     /// (2.3).
-    fn accepted(&mut self, from: N, ballot: &Ballot<N>) {
-        if let Some(attempt) = &mut self.attempt
-            && attempt.ballot == *ballot
-            && attempt.is_proposed
+    fn handle_accepted(&mut self, from: N, ballot: &Ballot<N>) {
+        if let Some(proposer) = &mut self.proposer
+            && proposer.ballot == *ballot
+            && proposer.in_accept_phase
         {
-            attempt.answers.insert(from);
-            if self.members.is_reached(&attempt.answers) {
-                let value = attempt.value.clone();
-                for member in self.members.members() {
-                    let chosen = Statement::Chosen(value.clone());
-                    self.outbox.say(member.clone(), chosen);
+            proposer.responders.insert(from);
+            if self.quorum.is_reached(&proposer.responders) {
+                let value = proposer.value.clone();
+                for member in self.quorum.members() {
+                    let chosen = ImmediateMessage::Chosen(value.clone());
+                    self.outputs.send(member.clone(), chosen);
                 }
                 self.learn(value);
             }
@@ -236,18 +250,18 @@ impl<N: Ord + Clone, V: Clone + Eq> Paxos<N, V> {
     }
 
     fn learn(&mut self, value: V) {
-        self.attempt = None;
+        self.proposer = None;
         self.timers.cancel(&());
-        self.outbox.chosen(value.clone());
+        self.outputs.emit_chosen(value.clone());
         self.chosen = Some(value);
     }
 
     /// Lets go what can go, and hears what it has said to itself.
-    fn settle(&mut self, now: Duration) {
-        self.outbox.flush(&self.saved);
-        while let Some(message) = self.outbox.own() {
-            self.receive(now, self.me.clone(), message);
-            self.outbox.flush(&self.saved);
+    fn flush(&mut self, now: Duration) {
+        self.outputs.flush(&self.acceptor);
+        while let Some(message) = self.outputs.poll_loopback() {
+            self.handle_message(now, self.local_id.clone(), message);
+            self.outputs.flush(&self.acceptor);
         }
     }
 }
@@ -259,29 +273,31 @@ impl<N: Ord + Clone, V: Clone + Eq> Machine for Paxos<N, V> {
     fn handle(&mut self, now: Duration, input: Input<N, V>) {
         match input {
             Input::Propose(value) => match &self.chosen {
-                Some(chosen) => self.outbox.chosen(chosen.clone()),
-                None if self.attempt.is_none() => self.begin(now, value, FIRST),
+                Some(chosen) => self.outputs.emit_chosen(chosen.clone()),
+                None if self.proposer.is_none() => {
+                    self.start_ballot(now, value, INITIAL_RETRY_TIMEOUT)
+                }
                 // What comes of the attempt answers this one too.
                 None => {}
             },
-            Input::Received(from, message) => self.receive(now, from, message),
-            Input::Persisted => self.outbox.persisted(),
+            Input::Received(from, message) => self.handle_message(now, from, message),
+            Input::Persisted => self.outputs.handle_persisted(),
         }
-        self.settle(now);
+        self.flush(now);
     }
 
     fn handle_timeout(&mut self, now: Duration) {
-        if self.timers.pop_due(now).is_some() {
-            self.insist(now);
+        if self.timers.pop_expired(now).is_some() {
+            self.retry(now);
         }
-        self.settle(now);
+        self.flush(now);
     }
 
     fn poll_output(&mut self) -> Option<Output<N, V>> {
-        self.outbox.poll()
+        self.outputs.poll()
     }
 
-    fn next_deadline(&self) -> Option<Duration> {
-        self.timers.next()
+    fn poll_timeout(&self) -> Option<Duration> {
+        self.timers.next_deadline()
     }
 }

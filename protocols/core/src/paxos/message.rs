@@ -24,29 +24,29 @@ pub struct Proposal<N, V> {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Message<N, V> {
     /// Something that the sender may forget.
-    Statement(Statement<N, V>),
+    Immediate(ImmediateMessage<N, V>),
     /// Something that the sender has to remember. It leaves the machine once it is in the journal.
-    Promise(Promise<N, V>),
+    AfterPersist(PersistedMessage<N, V>),
 }
 
 /// What a node may say at any time.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Statement<N, V> {
+pub enum ImmediateMessage<N, V> {
     /// Accept this (phase 2a).
     Accept(Proposal<N, V>),
     /// I don't listen to your ballot any more, but to this one.
-    Outdated(Ballot<N>),
+    Nack(Ballot<N>),
     /// This value is chosen (2.3).
     Chosen(V),
 }
 
 /// What a node has to remember, and so may say only once it is in its journal.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Promise<N, V> {
+pub enum PersistedMessage<N, V> {
     /// I begin this ballot, and never will again. Listen to none before it (phase 1a).
     Prepare(Ballot<N>),
     /// I listen to none before this ballot, and this is what I have accepted last (phase 1b).
-    Prepared(Ballot<N>, Option<Proposal<N, V>>),
+    Promise(Ballot<N>, Option<Proposal<N, V>>),
     /// I have accepted what was proposed in this ballot (phase 2b).
     Accepted(Ballot<N>),
 }

@@ -3,15 +3,15 @@
 //!
 #![doc = include_str!("../../docs/paxos.md")]
 
-mod attempt;
-mod journal;
 mod machine;
 mod message;
-mod outbox;
+mod output;
+mod proposer;
+mod storage;
 
-pub use journal::Saved;
 pub use machine::{Input, Output, Paxos};
-pub use message::{Ballot, Message, Promise, Proposal, Statement};
+pub use message::{Ballot, ImmediateMessage, Message, PersistedMessage, Proposal};
+pub use storage::AcceptorState;
 
 #[cfg(test)]
 mod tests;

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::configuration::Configuration;
+use super::membership::Configuration;
 
 /// The place of an entry, and the term of the leader that has put it there.
 ///
@@ -11,7 +11,7 @@ use super::configuration::Configuration;
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
-pub struct Position {
+pub struct EntryId {
     /// The term, from 1; 0 before the first entry.
     pub term: u64,
     /// The index, from 1; 0 before the first entry.
@@ -22,9 +22,9 @@ pub struct Position {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Entry<C> {
     /// Where it stands.
-    pub position: Position,
+    pub id: EntryId,
     /// How many bytes the command has, as who has proposed it said.
-    pub bytes: u32,
+    pub command_size: u32,
     /// What it says.
     pub payload: Payload<C>,
 }
@@ -34,7 +34,7 @@ pub struct Entry<C> {
 pub enum Payload<C> {
     /// Nothing. A leader begins its term with it, since it may commit what others have left only
     /// with an entry of its own (thesis, 3.6.2).
-    Blank,
+    Noop,
     /// A command for the application.
     Command(C),
     /// These keep the log from here on.
@@ -43,10 +43,10 @@ pub enum Payload<C> {
 
 impl<C> Entry<C> {
     /// What an entry takes besides its command.
-    const FRAME: usize = 32;
+    const OVERHEAD: usize = 32;
 
     /// About how many bytes it takes in a message or a journal.
     pub(super) const fn size(&self) -> usize {
-        self.bytes as usize + Self::FRAME
+        self.command_size as usize + Self::OVERHEAD
     }
 }

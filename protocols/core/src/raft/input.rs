@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use super::configuration::Configuration;
+use super::id::ReplicaId;
+use super::membership::Configuration;
 use super::message::Message;
-use super::output::Fetch;
 #[cfg(doc)]
 use super::output::Output;
-use super::replica::ReplicaId;
-use super::snapshot::Content;
+use super::output::SnapshotChunkRequest;
+use super::snapshot::SnapshotDigest;
 
 /// What happens to a [`Raft`](super::Raft).
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -26,7 +26,7 @@ pub enum Input<C> {
         /// For the answer.
         id: u64,
         /// How many bytes the command takes.
-        bytes: u32,
+        size: u32,
         /// The command.
         command: C,
     },
@@ -35,27 +35,27 @@ pub enum Input<C> {
     Read(u64),
     /// These are to keep the log from now on. The answer is [`Output::Commit`], once the change is
     /// complete, [`Output::Refused`] or [`Output::Unknown`], with this id.
-    Change {
+    ChangeMembership {
         /// For the answer.
         id: u64,
         /// All of them, also those that stay.
         members: Configuration,
     },
     /// This voter is to lead. Either this replica [steps down](super::Event::SteppedDown), or that
-    /// one is [not there](super::Event::NotTransferred) in time.
-    Transfer(ReplicaId),
+    /// one is [not there](super::Event::TransferFailed) in time.
+    TransferLeader(ReplicaId),
     /// The application has written down what it has come to, with all entries up to this index, and
     /// it is durable. Nothing happens if there is a later one, or the entry was not given out.
     ///
     /// The host keeps the former snapshot too: it may be on its way to another replica.
-    Snapshot {
+    SnapshotTaken {
         /// The last entry that is in it.
         index: u64,
-        /// What it holds. A [witness](super::Duty::Witness) says that it is nothing.
-        content: Content,
+        /// What it holds. A [witness](super::MemberKind::Witness) says that it is nothing.
+        digest: SnapshotDigest,
     },
     /// What [`Output::Fetch`] has asked for; `None` if the snapshot is not there any more. If that
     /// is the last one, the leader [stops](super::Event::Fenced): nobody could begin with its
     /// journal again.
-    Fetched(Fetch, Option<Arc<[u8]>>),
+    SnapshotChunkLoaded(SnapshotChunkRequest, Option<Arc<[u8]>>),
 }

@@ -3,195 +3,214 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::entry::{Entry, Payload, Position};
-use super::leader::Leader;
+use super::entry::{Entry, EntryId, Payload};
+use super::error::RequestError;
+use super::id::ReplicaId;
+use super::leader::LeaderState;
 use super::machine::{Raft, Timer};
-use super::message::{Heartbeat, Statement};
+use super::message::{Heartbeat, ImmediateMessage};
 use super::output::Event;
 use super::progress::Progress;
-use super::refusal::Refusal;
-use super::replica::ReplicaId;
 use super::role::Role;
 use crate::Epoch;
 
 impl<C> Raft<C> {
     /// It was elected.
-    pub(super) fn lead(&mut self, now: Duration) {
-        let first = self.log.last().index + 1;
-        self.role = Role::Leader(Box::new(Leader::new(first, self.is_blind())));
-        self.revoked = Some(0);
-        self.meet_peers();
-        self.leader = Some(self.me.clone());
+    pub(super) fn become_leader(&mut self, now: Duration) {
+        let term_start_index = self.log.last_entry_id().index + 1;
+        self.role = Role::Leader(Box::new(LeaderState::new(
+            term_start_index,
+            self.lacks_state_machine(),
+        )));
+        self.revoked_transfer = Some(0);
+        self.sync_progress();
+        self.leader = Some(self.local_id.clone());
         self.timers.cancel(&Timer::Election);
-        self.timers.cancel(&Timer::Loyalty);
-        let until = now.saturating_add(self.settings.election_max);
-        self.timers.set(Timer::Quorum, until);
-        let epoch = Epoch::of(self.id, self.ballot.term);
-        self.outbox.event(Event::Elected(epoch));
-        self.add(0, Payload::Blank);
-        self.tick(now);
+        self.timers.cancel(&Timer::LeaderLease);
+        let deadline = now.saturating_add(self.config.election_timeout_max);
+        self.timers.set(Timer::CheckQuorum, deadline);
+        let epoch = Epoch::new(self.group, self.hard_state.term);
+        self.outputs.emit(Event::BecameLeader(epoch));
+        self.append_entry(0, Payload::Noop);
+        self.tick_heartbeat(now);
     }
 
     /// It is time for the next heartbeat, and to look whom something was lost for.
-    pub(super) fn tick(&mut self, now: Duration) {
-        let heartbeat = now.saturating_add(self.settings.heartbeat);
-        self.timers.set(Timer::Heartbeat, heartbeat);
+    pub(super) fn tick_heartbeat(&mut self, now: Duration) {
+        let next_heartbeat = now.saturating_add(self.config.heartbeat_interval);
+        self.timers.set(Timer::Heartbeat, next_heartbeat);
         if let Role::Leader(leader) = &mut self.role {
             leader.peers.values_mut().for_each(Progress::tick);
         }
-        self.beat(now);
-        self.promote();
+        self.broadcast_heartbeat(now);
+        self.maybe_promote_staging();
     }
 
     /// Leads those that the configuration names, and nobody else.
-    pub(super) fn meet_peers(&mut self) {
+    pub(super) fn sync_progress(&mut self) {
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
         let configuration = self.log.configuration();
-        let next = self.log.last().index + 1;
+        let next_index = self.log.last_entry_id().index + 1;
         leader
             .peers
-            .retain(|it, _| configuration.duty(it).is_some());
+            .retain(|peer, _| configuration.kind_of(peer).is_some());
         for (replica, _) in configuration.members() {
-            if *replica != self.me && !leader.peers.contains_key(replica) {
-                leader.peers.insert(replica.clone(), Progress::new(next));
+            if *replica != self.local_id && !leader.peers.contains_key(replica) {
+                leader
+                    .peers
+                    .insert(replica.clone(), Progress::new(next_index));
             }
         }
     }
 
     /// Adds an entry to the log, and gives its index.
-    pub(super) fn add(&mut self, bytes: u32, payload: Payload<C>) -> u64 {
-        let position = Position {
-            term: self.ballot.term,
-            index: self.log.last().index + 1,
+    pub(super) fn append_entry(&mut self, command_size: u32, payload: Payload<C>) -> u64 {
+        let id = EntryId {
+            term: self.hard_state.term,
+            index: self.log.last_entry_id().index + 1,
         };
         let entry = Arc::new(Entry {
-            position,
-            bytes,
+            id,
+            command_size,
             payload,
         });
-        self.outbox.write_entry(Arc::clone(&entry));
+        self.outputs.write_entry(Arc::clone(&entry));
         self.log.push(entry);
-        position.index
+        id.index
     }
 
     /// Somebody wants a command in the log.
-    pub(super) fn propose(&mut self, id: u64, bytes: u32, command: C) {
+    pub(super) fn propose(&mut self, id: u64, size: u32, command: C) {
         let leader = match &self.role {
-            Role::Leader(leader) if !leader.is_blind => leader,
-            _ => return self.refuse_to_lead(id),
+            Role::Leader(leader) if !leader.lacks_state_machine => leader,
+            _ => return self.refuse_not_leader(id),
         };
         if let Some(transfer) = &leader.transfer {
-            let why = Refusal::Transferring(transfer.to.clone());
-            return self.outbox.refuse(id, why);
+            let reason = RequestError::TransferInProgress(transfer.to.clone());
+            return self.outputs.refuse(id, reason);
         }
-        let (most, backlog) = (self.settings.command, self.settings.backlog);
-        let waiting = leader.proposals.bytes;
-        if bytes > most {
-            return self.outbox.refuse(id, Refusal::TooLarge { bytes, most });
+        let (limit, max_uncommitted_size) = (
+            self.config.max_command_size,
+            self.config.max_uncommitted_size,
+        );
+        let uncommitted_size = leader.proposals.uncommitted_size;
+        if size > limit {
+            return self
+                .outputs
+                .refuse(id, RequestError::TooLarge { size, limit });
         }
-        if waiting + bytes as usize > backlog {
-            let (bytes, most) = (waiting, backlog);
-            return self.outbox.refuse(id, Refusal::Busy { bytes, most });
+        if uncommitted_size + size as usize > max_uncommitted_size {
+            let (size, limit) = (uncommitted_size, max_uncommitted_size);
+            return self
+                .outputs
+                .refuse(id, RequestError::UncommittedLimit { size, limit });
         }
-        let index = self.add(bytes, Payload::Command(command));
-        let size = self.log.size(index);
+        let index = self.append_entry(size, Payload::Command(command));
+        let entry_size = self.log.entry_size(index);
         if let Role::Leader(leader) = &mut self.role {
-            leader.proposals.add(index, id, size);
+            leader.proposals.push(index, id, entry_size);
         }
     }
 
     /// Begins a round of heartbeats, and relies on it as long as its answers can tell that nobody
     /// else leads.
-    pub(super) fn beat(&mut self, now: Duration) {
+    pub(super) fn broadcast_heartbeat(&mut self, now: Duration) {
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
-        leader.round += 1;
-        let round = leader.round;
+        leader.heartbeat_round += 1;
+        let round = leader.heartbeat_round;
         for (peer, progress) in &leader.peers {
-            let heartbeat = Statement::Heartbeat(Heartbeat {
+            let heartbeat = ImmediateMessage::Heartbeat(Heartbeat {
                 round,
-                commit: self.commit,
-                matched: progress.matched,
-                matched_term: self.log.term(progress.matched),
-                revoked: self.revoked.unwrap_or_default(),
+                leader_commit: self.commit_index,
+                match_index: progress.match_index,
+                match_term: self.log.term(progress.match_index),
+                revoked_transfer: self.revoked_transfer.unwrap_or_default(),
             });
-            self.outbox.say(self.ballot.term, peer, heartbeat);
+            self.outputs.send(self.hard_state.term, peer, heartbeat);
         }
-        let until = now.saturating_add(self.settings.election_max);
-        self.timers.set(Timer::Round(round), until);
-        self.confirm(now);
+        let deadline = now.saturating_add(self.config.election_timeout_max);
+        self.timers.set(Timer::HeartbeatRound(round), deadline);
+        self.confirm_leadership(now);
     }
 
     /// Looks which heartbeats a majority has heard. From when the last of them was sent, nobody
     /// else can be elected for a while (thesis, 6.4.1), and who has heard of no majority for longer
     /// gives up (thesis, 6.2).
-    fn confirm(&mut self, now: Duration) {
+    fn confirm_leadership(&mut self, now: Duration) {
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
-        let heard = |replica: &ReplicaId| match leader.peers.get(replica) {
-            Some(progress) => progress.heard,
-            None if *replica == self.me => leader.round,
+        let acked_round = |replica: &ReplicaId| match leader.peers.get(replica) {
+            Some(progress) => progress.acked_round,
+            None if *replica == self.local_id => leader.heartbeat_round,
             None => 0,
         };
-        let round = self.log.configuration().reached(heard);
-        if round <= leader.confirmed {
+        let round = self.log.configuration().quorum_value(acked_round);
+        if round <= leader.confirmed_round {
             return;
         }
-        if let Some(until) = self.timers.get(&Timer::Round(round)) {
-            self.timers.set(Timer::Quorum, until);
-            let lease = until + self.settings.lease() - self.settings.election_max;
-            if lease > now && leader.can_lease(round) {
-                self.timers.set(Timer::Lease, lease);
-                self.outbox.event(Event::Leased(lease));
+        if let Some(quorum_deadline) = self.timers.get(&Timer::HeartbeatRound(round)) {
+            self.timers.set(Timer::CheckQuorum, quorum_deadline);
+            let lease_expiry =
+                quorum_deadline + self.config.lease_duration() - self.config.election_timeout_max;
+            if lease_expiry > now && leader.can_extend_lease(round) {
+                self.timers.set(Timer::LeaseExpiry, lease_expiry);
+                self.outputs.emit(Event::LeaseExtended(lease_expiry));
             }
         }
-        for round in leader.confirmed..=round {
-            self.timers.cancel(&Timer::Round(round));
+        for round in leader.confirmed_round..=round {
+            self.timers.cancel(&Timer::HeartbeatRound(round));
         }
-        leader.confirmed = round;
-        leader.reads.confirmed(round);
+        leader.confirmed_round = round;
+        leader.reads.confirm_round(round);
     }
 
     /// Somebody wants to read. What was committed by now has to be applied by then, and that nobody
     /// else led by now is told by the next round of heartbeats (thesis, 6.4), or by the lease
     /// (6.4.1).
-    pub(super) fn read(&mut self, now: Duration, id: u64) {
+    pub(super) fn handle_read(&mut self, now: Duration, id: u64) {
         if let Role::Leader(leader) = &mut self.role
-            && !leader.is_blind
+            && !leader.lacks_state_machine
         {
-            let index = self.commit.max(leader.first);
-            let lease = self.timers.get(&Timer::Lease);
-            let is_leased = self.settings.lease_reads && lease.is_some_and(|until| now < until);
-            let round = (!is_leased).then_some(leader.round + 1);
-            leader.reads.add(id, round, index);
+            let read_index = self.commit_index.max(leader.term_start_index);
+            let lease_expiry = self.timers.get(&Timer::LeaseExpiry);
+            let has_lease =
+                self.config.lease_reads && lease_expiry.is_some_and(|expiry| now < expiry);
+            let round = (!has_lease).then_some(leader.heartbeat_round + 1);
+            leader.reads.push(id, round, read_index);
         } else {
-            self.refuse_to_lead(id);
+            self.refuse_not_leader(id);
         }
     }
 
     /// Somebody else is to be asked, if it is known whom: a witness leads for a moment only.
-    fn refuse_to_lead(&mut self, id: u64) {
-        let leader = self.leader.clone().filter(|leader| *leader != self.me);
-        self.outbox.refuse(id, Refusal::NotLeader(leader));
+    fn refuse_not_leader(&mut self, id: u64) {
+        let leader = self
+            .leader
+            .clone()
+            .filter(|leader| *leader != self.local_id);
+        self.outputs.refuse(id, RequestError::NotLeader(leader));
     }
 
     /// Does what a leader has to do by now. While a round is on its way for those who want to read,
     /// the next one waits, and takes all that come meanwhile.
-    pub(super) fn lead_on(&mut self, now: Duration) {
+    pub(super) fn advance_leader(&mut self, now: Duration) {
         let Role::Leader(leader) = &self.role else {
             return;
         };
-        let wanted = leader.reads.round();
-        if leader.confirmed == leader.round && wanted.is_some_and(|it| it > leader.round) {
-            self.beat(now);
+        let awaited_round = leader.reads.last_awaited_round();
+        if leader.confirmed_round == leader.heartbeat_round
+            && awaited_round.is_some_and(|round| round > leader.heartbeat_round)
+        {
+            self.broadcast_heartbeat(now);
         }
-        self.go_on_changing();
-        self.retire(now);
-        self.hand_over(now);
+        self.maybe_leave_joint();
+        self.maybe_transfer_leader(now);
+        self.send_timeout_now(now);
     }
 
     /// Sends the others what they don't have: several messages, one after the other, without
@@ -202,77 +221,96 @@ impl<C> Raft<C> {
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
-        let last = match leader.transfer {
-            None => self.outbox.begun(self.settings.writes),
+        let last_index = match leader.transfer {
+            None => self
+                .outputs
+                .submitted_index(self.config.max_inflight_writes),
             // Who takes over needs all, however slow the disk is here.
-            Some(_) => self.log.last().index,
+            Some(_) => self.log.last_entry_id().index,
         };
-        let term = self.ballot.term;
-        let mut behind = Vec::new();
+        let term = self.hard_state.term;
+        let mut need_snapshot = Vec::new();
         for (peer, progress) in &mut leader.peers {
-            while progress.is_due(last, self.settings.pipeline) {
-                let Some(prev) = self.log.position(progress.next - 1) else {
-                    behind.push(peer.clone());
+            while progress.should_send(last_index, self.config.max_inflight_msgs) {
+                let Some(prev) = self.log.entry_id(progress.next_index - 1) else {
+                    need_snapshot.push(peer.clone());
                     break;
                 };
-                let entries = self.log.range(progress.next, last, self.settings.batch);
-                progress.sent(prev.index + entries.len() as u64);
-                let append = Statement::Append {
+                let entries = self.log.range(
+                    progress.next_index,
+                    last_index,
+                    self.config.max_size_per_msg,
+                );
+                progress.record_sent(prev.index + entries.len() as u64);
+                let append = ImmediateMessage::AppendEntries {
                     prev,
                     entries,
-                    commit: self.commit,
+                    leader_commit: self.commit_index,
                 };
-                self.outbox.say(term, peer, append);
+                self.outputs.send(term, peer, append);
             }
         }
         // What these lack is gone.
-        behind.iter().for_each(|peer| self.send_snapshot(peer));
+        need_snapshot
+            .iter()
+            .for_each(|peer| self.send_snapshot(peer));
     }
 
     /// A replica has all up to this index in its journal.
-    pub(super) fn appended(&mut self, from: &ReplicaId, index: u64) {
+    pub(super) fn handle_append_accepted(&mut self, from: &ReplicaId, index: u64) {
         if let Role::Leader(leader) = &mut self.role
             && let Some(progress) = leader.peers.get_mut(from)
         {
-            progress.appended(index.min(self.log.last().index));
-            self.count();
+            progress.handle_append_accepted(index.min(self.log.last_entry_id().index));
+            self.maybe_commit();
         }
     }
 
     /// What a majority has is committed, if it is of this term (thesis, 3.6.2).
-    pub(super) fn count(&mut self) {
+    pub(super) fn maybe_commit(&mut self) {
         let Role::Leader(leader) = &self.role else {
             return;
         };
-        let matched = |replica: &ReplicaId| match leader.peers.get(replica) {
-            Some(progress) => progress.matched,
-            None if *replica == self.me => self.outbox.stored(),
+        let match_index = |replica: &ReplicaId| match leader.peers.get(replica) {
+            Some(progress) => progress.match_index,
+            None if *replica == self.local_id => self.outputs.persisted_index(),
             None => 0,
         };
-        let index = self.log.configuration().reached(matched);
-        if index > self.commit && self.log.term(index) == Some(self.ballot.term) {
-            self.commit = index;
+        let index = self.log.configuration().quorum_value(match_index);
+        if index > self.commit_index && self.log.term(index) == Some(self.hard_state.term) {
+            self.commit_index = index;
         }
     }
 
     /// A replica has something else there. Both look for the last entry that they can have in
     /// common, a whole term at a time (thesis, 3.5).
-    pub(super) fn back_up(&mut self, from: &ReplicaId, prev: Position, hint: Position) {
+    pub(super) fn handle_append_rejected(
+        &mut self,
+        from: &ReplicaId,
+        prev: EntryId,
+        hint: EntryId,
+    ) {
         if let Role::Leader(leader) = &mut self.role
             && let Some(progress) = leader.peers.get_mut(from)
-            && progress.can_refuse(prev.index)
+            && progress.is_rejection_current(prev.index)
         {
-            progress.back_up(self.log.at_most(hint).index);
+            progress.become_probe(self.log.find_conflict(hint).index);
         }
     }
 
     /// A replica has heard a heartbeat.
-    pub(super) fn heard(&mut self, now: Duration, from: &ReplicaId, round: u64, received: u64) {
+    pub(super) fn handle_heartbeat_response(
+        &mut self,
+        now: Duration,
+        from: &ReplicaId,
+        round: u64,
+        received_index: u64,
+    ) {
         if let Role::Leader(leader) = &mut self.role
             && let Some(progress) = leader.peers.get_mut(from)
         {
-            progress.heard(round.min(leader.round), received);
-            self.confirm(now);
+            progress.handle_heartbeat_response(round.min(leader.heartbeat_round), received_index);
+            self.confirm_leadership(now);
         }
     }
 }

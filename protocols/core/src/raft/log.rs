@@ -3,44 +3,44 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::configuration::Configuration;
-use super::entry::{Entry, Payload, Position};
+use super::entry::{Entry, EntryId, Payload};
+use super::membership::Configuration;
 
 /// The entries after the last snapshot, without a gap.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) struct Log<C> {
+pub(super) struct RaftLog<C> {
     /// The position before the first entry.
-    base: Position,
+    compacted: EntryId,
     entries: VecDeque<Arc<Entry<C>>>,
     /// About how many bytes they have.
-    bytes: usize,
+    total_size: usize,
     /// From which index which configuration holds: that at the base first.
     configurations: VecDeque<(u64, Arc<Configuration>)>,
 }
 
-impl<C> Log<C> {
+impl<C> RaftLog<C> {
     /// A log that goes on after this position, where this configuration held.
-    pub(super) fn after(base: Position, configuration: Arc<Configuration>) -> Self {
+    pub(super) fn new(compacted: EntryId, configuration: Arc<Configuration>) -> Self {
         Self {
-            base,
+            compacted,
             entries: VecDeque::new(),
-            bytes: 0,
-            configurations: VecDeque::from([(base.index, configuration)]),
+            total_size: 0,
+            configurations: VecDeque::from([(compacted.index, configuration)]),
         }
     }
 
-    pub(super) const fn base(&self) -> Position {
-        self.base
+    pub(super) const fn compacted(&self) -> EntryId {
+        self.compacted
     }
 
     /// About how many bytes all entries take.
-    pub(super) const fn bytes(&self) -> usize {
-        self.bytes
+    pub(super) const fn total_size(&self) -> usize {
+        self.total_size
     }
 
     /// The position of the last entry.
-    pub(super) fn last(&self) -> Position {
-        self.entries.back().map_or(self.base, |last| last.position)
+    pub(super) fn last_entry_id(&self) -> EntryId {
+        self.entries.back().map_or(self.compacted, |last| last.id)
     }
 
     /// The configuration in use: the last one in the log, committed or not (thesis, 4.1).
@@ -49,78 +49,88 @@ impl<C> Log<C> {
     }
 
     /// Where the configuration in use stands.
-    pub(super) fn configured_at(&self) -> u64 {
+    pub(super) fn configuration_index(&self) -> u64 {
         self.configurations[self.configurations.len() - 1].0
     }
 
     /// All configurations since the base, and that at the base.
     pub(super) fn configurations(&self) -> impl Iterator<Item = &Configuration> {
-        self.configurations.iter().map(|(_, it)| &**it)
+        self.configurations
+            .iter()
+            .map(|(_, configuration)| &**configuration)
     }
 
     /// The configuration at this index.
     pub(super) fn configuration_at(&self, index: u64) -> &Arc<Configuration> {
-        let after = self.configurations.partition_point(|(at, _)| *at <= index);
-        &self.configurations[after.saturating_sub(1)].1
+        let count = self
+            .configurations
+            .partition_point(|(start_index, _)| *start_index <= index);
+        &self.configurations[count.saturating_sub(1)].1
     }
 
-    fn place(&self, index: u64) -> Option<usize> {
-        let place = index.checked_sub(self.base.index + 1)?;
-        usize::try_from(place).ok()
+    fn offset(&self, index: u64) -> Option<usize> {
+        let offset = index.checked_sub(self.compacted.index + 1)?;
+        usize::try_from(offset).ok()
     }
 
     /// The term of the entry at this index, if it is known.
     pub(super) fn term(&self, index: u64) -> Option<u64> {
-        match self.place(index) {
-            Some(place) => Some(self.entries.get(place)?.position.term),
-            None => (index == self.base.index).then_some(self.base.term),
+        match self.offset(index) {
+            Some(offset) => Some(self.entries.get(offset)?.id.term),
+            None => (index == self.compacted.index).then_some(self.compacted.term),
         }
     }
 
     /// The position at this index, if it is known.
-    pub(super) fn position(&self, index: u64) -> Option<Position> {
+    pub(super) fn entry_id(&self, index: u64) -> Option<EntryId> {
         let term = self.term(index)?;
-        Some(Position { term, index })
+        Some(EntryId { term, index })
     }
 
     /// About how many bytes the entry at this index takes.
-    pub(super) fn size(&self, index: u64) -> usize {
-        let entry = self.place(index).and_then(|place| self.entries.get(place));
+    pub(super) fn entry_size(&self, index: u64) -> usize {
+        let entry = self
+            .offset(index)
+            .and_then(|offset| self.entries.get(offset));
         entry.map_or(0, |entry| entry.size())
     }
 
     /// The last position that is neither later nor of a higher term than this one: where two logs
     /// may agree at the best.
-    pub(super) fn at_most(&self, position: Position) -> Position {
-        let until = position.index.saturating_sub(self.base.index);
-        let until = usize::try_from(until).unwrap_or(usize::MAX);
-        let low = self
+    pub(super) fn find_conflict(&self, id: EntryId) -> EntryId {
+        let max_count = id.index.saturating_sub(self.compacted.index);
+        let max_count = usize::try_from(max_count).unwrap_or(usize::MAX);
+        let term_count = self
             .entries
-            .partition_point(|entry| entry.position.term <= position.term);
-        match low.min(until).min(self.entries.len()).checked_sub(1) {
-            Some(place) => self.entries[place].position,
-            None if self.base.term <= position.term && self.base.index <= position.index => {
-                self.base
+            .partition_point(|entry| entry.id.term <= id.term);
+        match term_count
+            .min(max_count)
+            .min(self.entries.len())
+            .checked_sub(1)
+        {
+            Some(offset) => self.entries[offset].id,
+            None if self.compacted.term <= id.term && self.compacted.index <= id.index => {
+                self.compacted
             }
-            None => Position {
-                index: position.index.min(self.base.index.saturating_sub(1)),
-                ..position
+            None => EntryId {
+                index: id.index.min(self.compacted.index.saturating_sub(1)),
+                ..id
             },
         }
     }
 
     /// The entries from this index on: at least one if there is any, and no more than so many bytes
     /// or up to the other index.
-    pub(super) fn range(&self, from: u64, until: u64, bytes: usize) -> Vec<Arc<Entry<C>>> {
-        let Some(place) = self.place(from) else {
+    pub(super) fn range(&self, from: u64, last_index: u64, max_size: usize) -> Vec<Arc<Entry<C>>> {
+        let Some(offset) = self.offset(from) else {
             return Vec::new();
         };
-        let first = place.min(self.entries.len());
-        let mut left = bytes;
+        let first = offset.min(self.entries.len());
+        let mut remaining = max_size;
         let fitting = self.entries.range(first..).take_while(|entry| {
-            let at = entry.position.index;
-            let fits = at <= until && (at == from || entry.size() <= left);
-            left = left.saturating_sub(entry.size());
+            let index = entry.id.index;
+            let fits = index <= last_index && (index == from || entry.size() <= remaining);
+            remaining = remaining.saturating_sub(entry.size());
             fits
         });
         let count = fitting.count();
@@ -128,56 +138,62 @@ impl<C> Log<C> {
     }
 
     /// Whether all after this index takes no more than so many bytes.
-    pub(super) fn is_close(&self, index: u64, bytes: usize) -> bool {
-        let behind = self.last().index.saturating_sub(index) as usize;
-        let entries = self.entries.iter().rev().take(behind);
-        let mut sizes = entries.scan(0, |sum, entry| {
-            *sum += entry.size();
-            Some(*sum)
+    pub(super) fn is_lag_within(&self, index: u64, max_size: usize) -> bool {
+        let lag = self.last_entry_id().index.saturating_sub(index) as usize;
+        let entries = self.entries.iter().rev().take(lag);
+        let mut sizes = entries.scan(0, |total, entry| {
+            *total += entry.size();
+            Some(*total)
         });
-        index >= self.base.index && sizes.all(|sum| sum <= bytes)
+        index >= self.compacted.index && sizes.all(|total| total <= max_size)
     }
 
     /// Adds an entry after the last one.
     pub(super) fn push(&mut self, entry: Arc<Entry<C>>) {
-        let last = self.last();
+        let last = self.last_entry_id();
         assert!(
-            entry.position.index == last.index + 1 && entry.position.term >= last.term,
+            entry.id.index == last.index + 1 && entry.id.term >= last.term,
             "{:?} can't follow {last:?}",
-            entry.position
+            entry.id
         );
         if let Payload::Configuration(configuration) = &entry.payload {
             let configuration = Arc::new(configuration.clone());
             self.configurations
-                .push_back((entry.position.index, configuration));
+                .push_back((entry.id.index, configuration));
         }
-        self.bytes += entry.size();
+        self.total_size += entry.size();
         self.entries.push_back(entry);
     }
 
     /// Removes the entries from this index on, and what they configured.
     pub(super) fn truncate(&mut self, from: u64) {
-        if let Some(place) = self.place(from)
-            && place < self.entries.len()
+        if let Some(offset) = self.offset(from)
+            && offset < self.entries.len()
         {
-            let gone = self.entries.drain(place..);
-            self.bytes -= gone.map(|entry| entry.size()).sum::<usize>();
-            while self.configurations.len() > 1 && self.configured_at() >= from {
+            let removed = self.entries.drain(offset..);
+            self.total_size -= removed.map(|entry| entry.size()).sum::<usize>();
+            while self.configurations.len() > 1 && self.configuration_index() >= from {
                 self.configurations.pop_back();
             }
         }
     }
 
     /// Forgets the entries up to this index.
-    pub(super) fn compact(&mut self, until: u64) {
-        let Some(base) = self.position(until).filter(|_| until > self.base.index) else {
+    pub(super) fn compact(&mut self, last_index: u64) {
+        let Some(compacted) = self
+            .entry_id(last_index)
+            .filter(|_| last_index > self.compacted.index)
+        else {
             return;
         };
-        let configuration = Arc::clone(self.configuration_at(until));
-        let gone = self.entries.drain(..(until - self.base.index) as usize);
-        self.bytes -= gone.map(|entry| entry.size()).sum::<usize>();
-        self.configurations.retain(|(at, _)| *at > until);
-        self.configurations.push_front((until, configuration));
-        self.base = base;
+        let configuration = Arc::clone(self.configuration_at(last_index));
+        let removed = self
+            .entries
+            .drain(..(last_index - self.compacted.index) as usize);
+        self.total_size -= removed.map(|entry| entry.size()).sum::<usize>();
+        self.configurations
+            .retain(|(start_index, _)| *start_index > last_index);
+        self.configurations.push_front((last_index, configuration));
+        self.compacted = compacted;
     }
 }

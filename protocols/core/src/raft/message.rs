@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::entry::{Entry, Position};
-use super::replica::{LogId, ReplicaId};
-use super::snapshot::Chunk;
+use super::entry::{Entry, EntryId};
+use super::id::{GroupId, ReplicaId};
+use super::snapshot::SnapshotChunk;
 
 /// What one replica says to another.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Message<C> {
     /// The log that it is about.
-    pub log: LogId,
+    pub group: GroupId,
     /// Who says it.
     pub from: ReplicaId,
     /// To whom.
@@ -24,27 +24,38 @@ pub struct Message<C> {
 }
 
 /// More entries and terms than there will ever be. Up to here numbers can be counted on from.
-const MOST: u64 = 1 << 44;
+const MAX_TERM_OR_INDEX: u64 = 1 << 44;
 
 impl<C> Message<C> {
     /// Whether there can be what it speaks of. Who speaks of anything else is broken, or means
     /// harm.
-    pub(super) fn is_possible(&self) -> bool {
-        let nothing = Position::default();
-        let positions = match &self.body {
-            Body::Statement(Statement::PreVote { last, .. })
-            | Body::Promise(Promise::RequestVote { last, .. } | Promise::Stored { last, .. }) => {
-                [*last, nothing]
+    pub(super) fn is_valid(&self) -> bool {
+        let zero = EntryId::default();
+        let ids = match &self.body {
+            Body::Immediate(ImmediateMessage::PreVote {
+                last_entry: last, ..
+            })
+            | Body::AfterPersist(
+                PersistedMessage::RequestVote {
+                    last_entry: last, ..
+                }
+                | PersistedMessage::InstallSnapshotResponse {
+                    last_included: last,
+                    ..
+                },
+            ) => [*last, zero],
+            Body::Immediate(ImmediateMessage::AppendEntries { prev, entries, .. }) => {
+                [*prev, entries.last().map_or(zero, |entry| entry.id)]
             }
-            Body::Statement(Statement::Append { prev, entries, .. }) => {
-                [*prev, entries.last().map_or(nothing, |it| it.position)]
+            Body::Immediate(ImmediateMessage::AppendRejected { prev, hint }) => [*prev, *hint],
+            Body::Immediate(ImmediateMessage::InstallSnapshot(chunk)) => {
+                [chunk.snapshot.last_included, zero]
             }
-            Body::Statement(Statement::Conflict { prev, hint }) => [*prev, *hint],
-            Body::Statement(Statement::Chunk(chunk)) => [chunk.snapshot.last, nothing],
-            _ => [nothing; 2],
+            _ => [zero; 2],
         };
-        let mut positions = positions.iter();
-        self.term < MOST && positions.all(|it| it.term <= self.term && it.index < MOST)
+        let mut ids = ids.iter();
+        self.term < MAX_TERM_OR_INDEX
+            && ids.all(|id| id.term <= self.term && id.index < MAX_TERM_OR_INDEX)
     }
 }
 
@@ -52,58 +63,58 @@ impl<C> Message<C> {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Body<C> {
     /// Something that the sender may forget.
-    Statement(Statement<C>),
+    Immediate(ImmediateMessage<C>),
     /// Something that the sender has to remember. It leaves the machine once what it rests on is
     /// in the journal.
-    Promise(Promise),
+    AfterPersist(PersistedMessage),
 }
 
 /// What a replica may say at any time.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Statement<C> {
+pub enum ImmediateMessage<C> {
     /// I hear no leader. Would you vote for me (thesis, 9.6)?
     PreVote {
         /// The number of the question.
-        ask: u64,
+        round: u64,
         /// The last entry of the sender.
-        last: Position,
+        last_entry: EntryId,
     },
     /// I would: the answer to this question.
     PreVoteGranted(u64),
     /// These entries come after that position (thesis, 3.5).
-    Append {
+    AppendEntries {
         /// What is before the first of them.
-        prev: Position,
+        prev: EntryId,
         /// The entries.
         entries: Vec<Arc<Entry<C>>>,
         /// Up to here all are committed.
-        commit: u64,
+        leader_commit: u64,
     },
     /// I have not what was before those entries.
-    Conflict {
+    AppendRejected {
         /// The position that was asked for.
-        prev: Position,
+        prev: EntryId,
         /// The last one at which both may agree.
-        hint: Position,
+        hint: EntryId,
     },
     /// I lead still.
     Heartbeat(Heartbeat),
     /// I have heard this heartbeat.
-    Heard {
+    HeartbeatResponse {
         /// Its number.
         round: u64,
         /// The last index that has come from this leader, in the journal or not.
-        received: u64,
+        received_index: u64,
     },
     /// You lack entries that are gone here. This is a part of what they came to (thesis, 5.3).
-    Chunk(Chunk),
+    InstallSnapshot(SnapshotChunk),
     /// Lead: you have all that I have (thesis, 3.10). It is the so many-th time that I say so to
     /// anybody.
     TimeoutNow(u64),
     /// Your term is over: see mine.
-    Outdated,
+    StaleTerm,
     /// I lead, and you don't keep this log.
-    Stranger,
+    NotAMember,
 }
 
 /// That a leader leads still.
@@ -112,33 +123,33 @@ pub struct Heartbeat {
     /// Counts those of this leader.
     pub round: u64,
     /// Up to here all are committed.
-    pub commit: u64,
+    pub leader_commit: u64,
     /// Up to here the receiver is known to have all. If it has more, its word on that was lost.
-    pub matched: u64,
+    pub match_index: u64,
     /// The term of the entry at `matched`, unless the leader has compacted it.
-    pub matched_term: Option<u64>,
+    pub match_term: Option<u64>,
     /// The last transfer that nobody may go on with.
-    pub revoked: u64,
+    pub revoked_transfer: u64,
 }
 
 /// What a replica has to remember, and so may say only once it is in its journal (thesis, 3.8).
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Promise {
+pub enum PersistedMessage {
     /// I vote for myself in this term, and ask you to do so too (thesis, 3.4).
     RequestVote {
         /// The last entry of the sender.
-        last: Position,
+        last_entry: EntryId,
         /// The transfer by which the leader has asked for that, if it has.
-        transfer: Option<u64>,
+        transfer_seq: Option<u64>,
     },
     /// I vote for you in this term, and for nobody else.
-    Vote,
+    VoteGranted,
     /// I have all that you have, up to this index.
-    Appended(u64),
+    AppendAccepted(u64),
     /// I have so much of this snapshot.
-    Stored {
+    InstallSnapshotResponse {
         /// The last entry in it.
-        last: Position,
+        last_included: EntryId,
         /// How many of its bytes.
         length: u64,
         /// Whether a part has come that is not the next one: what is before it was lost.

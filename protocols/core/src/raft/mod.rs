@@ -2,39 +2,41 @@
 //!
 #![doc = include_str!("../../docs/raft.md")]
 
-mod changing;
-mod configuration;
+mod conf_change;
+mod config;
 mod election;
 mod entry;
-mod following;
+mod error;
+mod follower;
+mod id;
 mod input;
-mod journal;
 mod leader;
 mod leading;
 mod log;
 mod machine;
+mod membership;
 mod message;
 mod outbox;
 mod output;
 mod progress;
-mod refusal;
-mod replica;
 mod role;
-mod settings;
 mod snapshot;
 mod snapshots;
+mod storage;
 
-pub use configuration::{Configuration, Duty, InvalidConfiguration};
-pub use entry::{Entry, Payload, Position};
+pub use config::{RaftConfig, RaftConfigError};
+pub use entry::{Entry, EntryId, Payload};
+pub use error::RequestError;
+pub use id::{GroupId, ReplicaId};
 pub use input::Input;
-pub use journal::{Ballot, Compaction, Gap, Saved, Write};
-pub use machine::{CannotOpen, Raft};
-pub use message::{Body, Heartbeat, Message, Promise, Statement};
-pub use output::{Committed, Event, Failure, Fetch, Output, SteppedDown};
-pub use refusal::Refusal;
-pub use replica::{LogId, ReplicaId};
-pub use settings::{InvalidSettings, Settings};
-pub use snapshot::{Chunk, Content, Partial, Snapshot};
+pub use machine::{Raft, RaftOpenError};
+pub use membership::{Configuration, ConfigurationError, MemberKind};
+pub use message::{Body, Heartbeat, ImmediateMessage, Message, PersistedMessage};
+pub use output::{
+    CommittedEntries, Event, FatalError, Output, SnapshotChunkRequest, StepDownReason,
+};
+pub use snapshot::{PartialSnapshot, SnapshotChunk, SnapshotDigest, SnapshotMeta};
+pub use storage::{Compaction, HardState, LogGapError, PersistentState, StorageWrite};
 
 #[cfg(test)]
 mod tests;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::leader::Leader;
-use super::replica::ReplicaId;
+use super::id::ReplicaId;
+use super::leader::LeaderState;
 
 /// What a replica does at the moment (thesis, 3.3).
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -11,16 +11,16 @@ pub(super) enum Role {
     /// It follows a leader, or waits for one.
     Follower,
     /// It asks who would vote for it, and these would (thesis, 9.6).
-    Asking(BTreeSet<ReplicaId>),
+    PreCandidate(BTreeSet<ReplicaId>),
     /// It wants to be leader.
     Candidate {
         /// The write with its vote for itself.
-        ballot: u64,
+        vote_seq: u64,
         /// Who has voted for it.
         votes: BTreeSet<ReplicaId>,
     },
     /// It leads.
-    Leader(Box<Leader>),
+    Leader(Box<LeaderState>),
     /// It has stopped for ever.
-    Fenced,
+    Halted,
 }

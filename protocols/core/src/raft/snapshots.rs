@@ -3,48 +3,58 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::configuration::{Configuration, Duty};
-use super::entry::Position;
-use super::log::Log;
+use super::entry::EntryId;
+use super::id::ReplicaId;
+use super::log::RaftLog;
 use super::machine::Raft;
-use super::message::{Promise, Statement};
-use super::output::{Event, Failure, Fetch};
-use super::replica::ReplicaId;
+use super::membership::{Configuration, MemberKind};
+use super::message::{ImmediateMessage, PersistedMessage};
+use super::output::{Event, FatalError, SnapshotChunkRequest};
 use super::role::Role;
-use super::snapshot::{Chunk, Content, Partial, Snapshot};
+use super::snapshot::{PartialSnapshot, SnapshotChunk, SnapshotDigest, SnapshotMeta};
 
 impl<C> Raft<C> {
     /// The application has written down what it has come to. The entries before the *former*
     /// snapshot go, and the one before that (thesis, 5.1): others are seldom further behind. If
     /// somebody is, and catches up, the log is cut the next time.
-    pub(super) fn compact(&mut self, index: u64, content: Content) {
-        let former = self.snapshot.as_ref().map_or(0, |it| it.last.index);
-        let Some(last) = self.log.position(index) else {
+    pub(super) fn compact(&mut self, index: u64, digest: SnapshotDigest) {
+        let previous_index = self
+            .snapshot
+            .as_ref()
+            .map_or(0, |snapshot| snapshot.last_included.index);
+        let Some(last_included) = self.log.entry_id(index) else {
             return;
         };
-        if index > self.applied || index <= former || self.is_needed_before(former) {
+        if index > self.applied_index
+            || index <= previous_index
+            || self.follower_needs_entries_before(previous_index)
+        {
             return;
         }
-        let snapshot = Arc::new(Snapshot {
-            last,
+        let snapshot = Arc::new(SnapshotMeta {
+            last_included,
             configuration: Configuration::clone(self.log.configuration_at(index)),
-            content: (!self.is_blind()).then_some(content),
+            digest: (!self.lacks_state_machine()).then_some(digest),
         });
-        self.log.compact(former);
-        self.outbox.write_snapshot(&snapshot, &self.log);
+        self.log.compact(previous_index);
+        self.outputs.write_snapshot(&snapshot, &self.log);
         self.snapshot = Some(snapshot);
     }
 
     /// Whether somebody gets on with the entries up to this index, or a snapshot before it. Not for
     /// ever: the entries have no more bytes than the snapshot, or some more.
-    fn is_needed_before(&self, index: u64) -> bool {
+    fn follower_needs_entries_before(&self, index: u64) -> bool {
         let Role::Leader(leader) = &self.role else {
             return false;
         };
-        let length = self.snapshot.as_ref().map_or(0, |it| it.length());
-        let most = self.settings.backlog.max(length as usize);
+        let length = self
+            .snapshot
+            .as_ref()
+            .map_or(0, |snapshot| snapshot.length());
+        let max_retained_size = self.config.max_uncommitted_size.max(length as usize);
         let mut peers = leader.peers.values();
-        self.log.bytes() < most && peers.any(|it| it.matched < index && it.gets_on())
+        self.log.total_size() < max_retained_size
+            && peers.any(|progress| progress.match_index < index && progress.is_progressing())
     }
 
     /// Sends another replica the next part of the snapshot, while no more are on their way than of
@@ -57,124 +67,146 @@ impl<C> Raft<C> {
             return;
         };
         let mut latest = Arc::clone(latest);
-        if self.log.configuration().duty(to) == Some(Duty::Witness) {
-            Arc::make_mut(&mut latest).content = None;
-        } else if latest.content.is_none() {
+        if self.log.configuration().kind_of(to) == Some(MemberKind::Witness) {
+            Arc::make_mut(&mut latest).digest = None;
+        } else if latest.digest.is_none() {
             // This is a witness, and can't help.
             return;
         }
-        let most = self.settings.batch.saturating_mul(self.settings.pipeline);
-        let Some((snapshot, offset)) = progress.next_part(&latest, most) else {
+        let max_inflight_bytes = self
+            .config
+            .max_size_per_msg
+            .saturating_mul(self.config.max_inflight_msgs);
+        let Some((snapshot, offset)) = progress.next_chunk(&latest, max_inflight_bytes) else {
             return;
         };
         let length = snapshot.length();
         if length == 0 {
-            let chunk = Chunk::new(snapshot, 0, Arc::default());
-            return self.say(to, Statement::Chunk(chunk));
+            let chunk = SnapshotChunk::new(snapshot, 0, Arc::default());
+            return self.send(to, ImmediateMessage::InstallSnapshot(chunk));
         }
-        let left = usize::try_from(length.saturating_sub(offset)).unwrap_or(usize::MAX);
-        self.outbox.fetch(Fetch {
+        let remaining = usize::try_from(length.saturating_sub(offset)).unwrap_or(usize::MAX);
+        self.outputs.load_snapshot_chunk(SnapshotChunkRequest {
             to: to.clone(),
             snapshot,
             offset,
-            length: left.min(self.settings.batch),
+            length: remaining.min(self.config.max_size_per_msg),
         });
     }
 
     /// The host has read a part of a snapshot, or has it no more.
-    pub(super) fn fetched(&mut self, fetch: Fetch, bytes: Option<Arc<[u8]>>) {
-        let Fetch {
+    pub(super) fn handle_chunk_loaded(
+        &mut self,
+        request: SnapshotChunkRequest,
+        bytes: Option<Arc<[u8]>>,
+    ) {
+        let SnapshotChunkRequest {
             to,
             snapshot,
             offset,
             ..
-        } = fetch;
+        } = request;
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
         let Some(progress) = leader.peers.get_mut(&to) else {
             return;
         };
-        let Some(sending) = progress.reading(&snapshot, offset) else {
+        let Some(transfer) = progress.transfer_awaiting_chunk(&snapshot, offset) else {
             return;
         };
         match bytes.filter(|bytes| !bytes.is_empty()) {
             Some(bytes) => {
-                sending.went_on(bytes.len() as u64);
-                let chunk = Chunk::new(snapshot, offset, bytes);
-                self.say(&to, Statement::Chunk(chunk));
+                transfer.record_sent(bytes.len() as u64);
+                let chunk = SnapshotChunk::new(snapshot, offset, bytes);
+                self.send(&to, ImmediateMessage::InstallSnapshot(chunk));
             }
-            None if self.snapshot.as_ref() != Some(&snapshot) => progress.sending = None,
+            None if self.snapshot.as_ref() != Some(&snapshot) => progress.snapshot_transfer = None,
             // It has to be there: without it this replica could not begin again either.
-            None => self.fence(Failure::Snapshot),
+            None => self.halt(FatalError::SnapshotUnreadable),
         }
     }
 
     /// A part of a snapshot has come from the leader. The answer says how much is there, so that
     /// any leader that has the same snapshot can go on with it (thesis, 5.3).
-    pub(super) fn take_chunk(&mut self, now: Duration, from: &ReplicaId, chunk: Chunk) {
-        if !self.follow(now, from) || !chunk.is_whole() {
+    pub(super) fn handle_install_snapshot(
+        &mut self,
+        now: Duration,
+        from: &ReplicaId,
+        chunk: SnapshotChunk,
+    ) {
+        if !self.accept_leader(now, from) || !chunk.has_valid_checksum() {
             return;
         }
-        let (term, last, offset) = (self.ballot.term, chunk.snapshot.last, chunk.offset);
-        if last.index <= self.commit || self.log.position(last.index) == Some(last) {
+        let (term, last_included, offset) = (
+            self.hard_state.term,
+            chunk.snapshot.last_included,
+            chunk.offset,
+        );
+        if last_included.index <= self.commit_index
+            || self.log.entry_id(last_included.index) == Some(last_included)
+        {
             // What is in a snapshot is committed, and it is here already.
-            self.commit = self.commit.max(last.index);
-            self.received = self.received.max(last.index);
-            let promise = Promise::Appended(last.index);
-            return self.outbox.promise(term, from, promise);
+            self.commit_index = self.commit_index.max(last_included.index);
+            self.received_index = self.received_index.max(last_included.index);
+            let accepted = PersistedMessage::AppendAccepted(last_included.index);
+            return self.outputs.send_after_persist(term, from, accepted);
         }
-        let mut partial = match self.partial.take() {
+        let mut partial = match self.partial_snapshot.take() {
             Some(partial) if partial.snapshot == chunk.snapshot => partial,
-            _ => Partial::new(Arc::clone(&chunk.snapshot)),
+            _ => PartialSnapshot::new(Arc::clone(&chunk.snapshot)),
         };
-        if partial.add(&chunk) {
-            self.outbox.write_chunk(chunk);
+        if partial.append(&chunk) {
+            self.outputs.write_chunk(chunk);
         }
-        let stored = |length, has_gap| Promise::Stored {
-            last,
+        let response = |length, has_gap| PersistedMessage::InstallSnapshotResponse {
+            last_included,
             length,
             has_gap,
         };
-        let Content { length, .. } = partial.content;
+        let SnapshotDigest { length, .. } = partial.digest;
         if length < partial.snapshot.length() {
-            self.partial = Some(partial);
+            self.partial_snapshot = Some(partial);
             return self
-                .outbox
-                .promise(term, from, stored(length, offset > length));
+                .outputs
+                .send_after_persist(term, from, response(length, offset > length));
         }
-        if partial.content == partial.snapshot.content.unwrap_or_default() {
-            self.install(partial.snapshot);
-            self.outbox
-                .promise(term, from, Promise::Appended(last.index));
+        if partial.digest == partial.snapshot.digest.unwrap_or_default() {
+            self.install_snapshot(partial.snapshot);
+            self.outputs.send_after_persist(
+                term,
+                from,
+                PersistedMessage::AppendAccepted(last_included.index),
+            );
         } else {
-            self.outbox.event(Event::DamagedSnapshot(from.clone()));
-            self.outbox.promise(term, from, stored(0, false));
+            self.outputs.emit(Event::CorruptSnapshot(from.clone()));
+            self.outputs
+                .send_after_persist(term, from, response(0, false));
         }
     }
 
     /// The log goes on after this snapshot. Nothing that it had after the same index can have been
     /// committed, or it would have had that entry too (thesis, 5.3).
-    fn install(&mut self, snapshot: Arc<Snapshot>) {
-        let last = snapshot.last;
-        self.log = Log::after(last, Arc::new(snapshot.configuration.clone()));
-        (self.commit, self.received) = (last.index, last.index);
-        self.outbox.install(&snapshot, &self.log);
+    fn install_snapshot(&mut self, snapshot: Arc<SnapshotMeta>) {
+        let last_included = snapshot.last_included;
+        self.log = RaftLog::new(last_included, Arc::new(snapshot.configuration.clone()));
+        (self.commit_index, self.received_index) = (last_included.index, last_included.index);
+        self.outputs.install_snapshot(&snapshot, &self.log);
         self.snapshot = Some(snapshot);
     }
 
     /// A replica has so much of a snapshot in its journal.
-    pub(super) fn chunk_stored(
+    pub(super) fn handle_snapshot_response(
         &mut self,
         from: &ReplicaId,
-        last: Position,
+        last_included: EntryId,
         length: u64,
         has_gap: bool,
     ) {
         if let Role::Leader(leader) = &mut self.role
             && let Some(progress) = leader.peers.get_mut(from)
         {
-            progress.stored(last, length, has_gap);
+            progress.handle_snapshot_response(last_included, length, has_gap);
         }
     }
 }

@@ -5,18 +5,18 @@ use std::time::Duration;
 
 use greenroom_machine::{Machine, Timers};
 
-use super::definition::{Definition, Kind};
-use super::outbox::{End, Outbox, Output, Record};
-use super::settings::Settings;
-use super::state::{Answer, State};
+use super::config::SagaConfig;
+use super::output::{Output, OutputQueue, SagaLogRecord, SagaOutcome};
+use super::state::{StepOutcome, StepState};
+use super::step_graph::{StepGraph, StepKind};
 
 /// What happens to a [`Saga`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Input<R> {
     /// This has come of a step.
-    Answered(usize, Answer<R>),
+    StepFinished(usize, StepOutcome<R>),
     /// A step is undone, or that has failed.
-    Undone(usize, bool),
+    CompensationFinished(usize, bool),
     /// The write of this number is durable.
     Persisted(u64),
     /// Somebody wants it undone. Nothing happens once it is decided.
@@ -28,7 +28,7 @@ pub enum Input<R> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Timer {
     /// A step is to be tried again, or to be undone.
-    Again(usize),
+    Retry(usize),
     Deadline,
 }
 
@@ -36,16 +36,16 @@ enum Timer {
 /// reverse order if one is refused.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Saga<R> {
-    definition: Arc<Definition>,
-    settings: Settings,
-    steps: Vec<State<R>>,
+    graph: Arc<StepGraph>,
+    config: SagaConfig,
+    steps: Vec<StepState<R>>,
     /// Whether everything is to be undone: as soon as it is sure that it still can be.
-    turns: bool,
+    abort_requested: bool,
     /// Whether everything is undone from now on.
-    is_back: bool,
-    end: Option<End>,
+    is_compensating: bool,
+    outcome: Option<SagaOutcome>,
     timers: Timers<Timer>,
-    outbox: Outbox<R>,
+    outputs: OutputQueue<R>,
 }
 
 impl<R: Clone> Saga<R> {
@@ -54,244 +54,270 @@ impl<R: Clone> Saga<R> {
     #[must_use]
     pub fn open(
         now: Duration,
-        definition: Arc<Definition>,
-        records: impl IntoIterator<Item = Record<R>>,
-        settings: Settings,
+        graph: Arc<StepGraph>,
+        records: impl IntoIterator<Item = SagaLogRecord<R>>,
+        config: SagaConfig,
     ) -> Self {
-        let steps = definition.steps().map(|_| State::Waits).collect();
+        let steps = graph.steps().map(|_| StepState::Pending).collect();
         let mut saga = Self {
-            definition,
-            settings,
+            graph,
+            config,
             steps,
-            turns: false,
-            is_back: false,
-            end: None,
+            abort_requested: false,
+            is_compensating: false,
+            outcome: None,
             timers: Timers::new(),
-            outbox: Outbox::new(),
+            outputs: OutputQueue::new(),
         };
         for record in records {
             let (step, state) = match record {
-                Record::Begun(step) => (step, State::Tried(0)),
-                Record::Done(step, result) => (step, State::Done(result)),
-                Record::Undone(step) => (step, State::Undone),
-                Record::Cancelled => {
-                    saga.turns = true;
+                SagaLogRecord::StepStarted(step) => (step, StepState::Executing(0)),
+                SagaLogRecord::StepCompleted(step, result) => (step, StepState::Completed(result)),
+                SagaLogRecord::StepCompensated(step) => (step, StepState::Compensated),
+                SagaLogRecord::Cancelled => {
+                    saga.abort_requested = true;
                     continue;
                 }
-                Record::Back => {
-                    saga.is_back = true;
+                SagaLogRecord::CompensationStarted => {
+                    saga.is_compensating = true;
                     continue;
                 }
-                Record::Ended(end) => {
-                    saga.end = Some(end);
+                SagaLogRecord::Finished(outcome) => {
+                    saga.outcome = Some(outcome);
                     continue;
                 }
             };
-            if let Some(known) = saga.steps.get_mut(step) {
-                *known = state;
+            if let Some(slot) = saga.steps.get_mut(step) {
+                *slot = state;
             }
         }
-        if saga.end.is_none() {
+        if saga.outcome.is_none() {
             // Before anything is tried again that is to be undone.
-            if saga.turns && !saga.is_back {
-                saga.turn();
+            if saga.abort_requested && !saga.is_compensating {
+                saga.maybe_start_compensation();
             }
             for step in 0..saga.steps.len() {
-                if !saga.is_back && matches!(saga.steps[step], State::Tried(_)) {
+                if !saga.is_compensating && matches!(saga.steps[step], StepState::Executing(_)) {
                     saga.attempt(step);
                 }
             }
-            if let Some(deadline) = saga.settings.deadline {
+            if let Some(deadline) = saga.config.deadline {
                 saga.timers.set(Timer::Deadline, deadline.max(now));
             }
-            saga.go_on();
+            saga.advance();
         }
         saga
     }
 
     /// How it has ended, if it has.
     #[must_use]
-    pub const fn end(&self) -> Option<End> {
-        self.end
+    pub const fn outcome(&self) -> Option<SagaOutcome> {
+        self.outcome
     }
 
     /// The result of a step that is done.
     #[must_use]
     pub fn result(&self, step: usize) -> Option<&R> {
         match self.steps.get(step) {
-            Some(State::Done(result)) => Some(result),
+            Some(StepState::Completed(result)) => Some(result),
             _ => None,
         }
     }
 
-    fn kind(&self, step: usize) -> Kind {
-        self.definition.all()[step].kind
+    fn kind(&self, step: usize) -> StepKind {
+        self.graph.as_slice()[step].kind
     }
 
     /// Tries a step, or tries it again.
     fn attempt(&mut self, step: usize) {
         match &mut self.steps[step] {
-            State::Tried(attempts) => {
+            StepState::Executing(attempts) => {
                 *attempts += 1;
-                self.outbox.want(Output::Do(step));
+                self.outputs.emit_after_persist(Output::Execute(step));
             }
-            State::Closed(attempts) => {
+            StepState::Resolving(attempts) => {
                 *attempts += 1;
-                self.outbox.want(Output::Close(step));
+                self.outputs
+                    .emit_after_persist(Output::ResolveOrReject(step));
             }
-            State::Undoing(attempts) => {
+            StepState::Compensating(attempts) => {
                 *attempts += 1;
-                self.outbox.want(Output::Undo(step));
+                self.outputs.emit_after_persist(Output::Compensate(step));
             }
             _ => {}
         }
     }
 
-    fn wait(&mut self, now: Duration, step: usize, attempts: u32) {
-        let pause = self.settings.after(attempts);
+    fn schedule_retry(&mut self, now: Duration, step: usize, attempts: u32) {
+        let backoff = self.config.backoff(attempts);
         self.timers
-            .set(Timer::Again(step), now.saturating_add(pause));
+            .set(Timer::Retry(step), now.saturating_add(backoff));
     }
 
     /// Does what can be done by now.
-    fn go_on(&mut self) {
-        if self.end.is_some() {
+    fn advance(&mut self) {
+        if self.outcome.is_some() {
             return;
         }
-        if self.turns && !self.is_back {
-            self.turn();
+        if self.abort_requested && !self.is_compensating {
+            self.maybe_start_compensation();
         }
         for step in 0..self.steps.len() {
-            match self.is_back {
-                true => self.go_back(step),
-                false => self.go_ahead(step),
+            match self.is_compensating {
+                true => self.maybe_compensate_step(step),
+                false => self.maybe_start_step(step),
             }
         }
-        let (mut done, mut undone) = (true, true);
+        let (mut all_completed, mut all_compensated) = (true, true);
         for step in &self.steps {
-            done &= matches!(step, State::Done(_));
-            undone &= matches!(step, State::Waits | State::Undone);
+            all_completed &= matches!(step, StepState::Completed(_));
+            all_compensated &= matches!(step, StepState::Pending | StepState::Compensated);
         }
-        let end = match self.is_back {
-            true => undone.then_some(End::Compensated),
-            false => done.then_some(End::Completed),
+        let outcome = match self.is_compensating {
+            true => all_compensated.then_some(SagaOutcome::Compensated),
+            false => all_completed.then_some(SagaOutcome::Completed),
         };
-        if let Some(end) = end {
+        if let Some(outcome) = outcome {
             self.timers = Timers::new();
-            self.end = Some(end);
-            self.outbox.write(Record::Ended(end));
-            self.outbox.want(Output::Ended(end));
+            self.outcome = Some(outcome);
+            self.outputs.write(SagaLogRecord::Finished(outcome));
+            self.outputs.emit_after_persist(Output::Finished(outcome));
         }
     }
 
     /// Begins a step, once all before it are done. That it has to be undone then, is durable before
     /// it is done.
-    fn go_ahead(&mut self, step: usize) {
-        let after = &self.definition.all()[step].after;
-        let is_done = |it: &usize| matches!(self.steps[*it], State::Done(_));
-        let is_next = matches!(self.steps[step], State::Waits) && after.iter().all(is_done);
-        if is_next && !self.turns {
-            self.steps[step] = State::Tried(0);
-            self.outbox.write(Record::Begun(step));
+    fn maybe_start_step(&mut self, step: usize) {
+        let dependencies = &self.graph.as_slice()[step].dependencies;
+        let is_completed =
+            |dependency: &usize| matches!(self.steps[*dependency], StepState::Completed(_));
+        let is_ready =
+            matches!(self.steps[step], StepState::Pending) && dependencies.iter().all(is_completed);
+        if is_ready && !self.abort_requested {
+            self.steps[step] = StepState::Executing(0);
+            self.outputs.write(SagaLogRecord::StepStarted(step));
             self.attempt(step);
         }
     }
 
     /// Undoes a step that was done, or may have been, once all after it are undone.
-    fn go_back(&mut self, step: usize) {
-        let is_undone = |it: &usize| matches!(self.steps[*it], State::Waits | State::Undone);
-        let may_be_done = matches!(self.steps[step], State::Tried(_) | State::Done(_));
-        if may_be_done && self.definition.all()[step].before.iter().all(is_undone) {
-            self.timers.cancel(&Timer::Again(step));
-            self.steps[step] = State::Undoing(0);
+    fn maybe_compensate_step(&mut self, step: usize) {
+        let is_compensated = |dependent: &usize| {
+            matches!(
+                self.steps[*dependent],
+                StepState::Pending | StepState::Compensated
+            )
+        };
+        let may_have_run = matches!(
+            self.steps[step],
+            StepState::Executing(_) | StepState::Completed(_)
+        );
+        if may_have_run
+            && self.graph.as_slice()[step]
+                .dependents
+                .iter()
+                .all(is_compensated)
+        {
+            self.timers.cancel(&Timer::Retry(step));
+            self.steps[step] = StepState::Compensating(0);
             self.attempt(step);
         }
     }
 
     /// Begins to undo everything, unless it is decided. Who may be deciding it is asked first.
-    fn turn(&mut self) {
+    fn maybe_start_compensation(&mut self) {
         let steps = 0..self.steps.len();
-        let mut decided = steps.filter(|step| self.kind(*step) != Kind::Compensatable);
-        let deciding =
-            decided.find(|step| !matches!(self.steps[*step], State::Waits | State::Undone));
-        match deciding {
+        let mut irreversible = steps.filter(|step| self.kind(*step) != StepKind::Compensatable);
+        let started = irreversible.find(|step| {
+            !matches!(
+                self.steps[*step],
+                StepState::Pending | StepState::Compensated
+            )
+        });
+        match started {
             None => {
-                self.is_back = true;
-                self.outbox.write(Record::Back);
+                self.is_compensating = true;
+                self.outputs.write(SagaLogRecord::CompensationStarted);
             }
-            Some(step) if self.kind(step) == Kind::Pivot => {
-                if matches!(self.steps[step], State::Tried(_)) {
-                    self.steps[step] = State::Closed(0);
-                    self.timers.cancel(&Timer::Again(step));
+            Some(step) if self.kind(step) == StepKind::Pivot => {
+                if matches!(self.steps[step], StepState::Executing(_)) {
+                    self.steps[step] = StepState::Resolving(0);
+                    self.timers.cancel(&Timer::Retry(step));
                     self.attempt(step);
                 }
                 // Too late.
-                self.turns = !matches!(self.steps[step], State::Done(_));
+                self.abort_requested = !matches!(self.steps[step], StepState::Completed(_));
             }
-            Some(_) => self.turns = false,
+            Some(_) => self.abort_requested = false,
         }
     }
 
-    fn answered(&mut self, now: Duration, step: usize, answer: Answer<R>) {
-        let (attempts, is_closed) = match self.steps.get(step) {
-            Some(State::Tried(attempts)) => (*attempts, false),
-            Some(State::Closed(attempts)) => (*attempts, true),
+    fn handle_step_finished(&mut self, now: Duration, step: usize, outcome: StepOutcome<R>) {
+        let (attempts, is_resolving) = match self.steps.get(step) {
+            Some(StepState::Executing(attempts)) => (*attempts, false),
+            Some(StepState::Resolving(attempts)) => (*attempts, true),
             // It has come too late.
             _ => return,
         };
-        match (answer, self.kind(step)) {
-            (Answer::Done(result), _) => {
-                self.timers.cancel(&Timer::Again(step));
-                self.steps[step] = State::Done(result.clone());
-                self.outbox.write(Record::Done(step, result));
+        match (outcome, self.kind(step)) {
+            (StepOutcome::Done(result), _) => {
+                self.timers.cancel(&Timer::Retry(step));
+                self.steps[step] = StepState::Completed(result.clone());
+                self.outputs
+                    .write(SagaLogRecord::StepCompleted(step, result));
             }
-            (Answer::Refused, Kind::Compensatable | Kind::Pivot) => {
-                self.timers.cancel(&Timer::Again(step));
-                self.steps[step] = State::Undone;
-                self.outbox.write(Record::Undone(step));
-                self.turns = true;
+            (StepOutcome::Refused, StepKind::Compensatable | StepKind::Pivot) => {
+                self.timers.cancel(&Timer::Retry(step));
+                self.steps[step] = StepState::Compensated;
+                self.outputs.write(SagaLogRecord::StepCompensated(step));
+                self.abort_requested = true;
             }
-            (Answer::Unknown, Kind::Compensatable) if attempts >= self.settings.attempts => {
-                self.turns = true;
+            (StepOutcome::Unknown, StepKind::Compensatable)
+                if attempts >= self.config.max_attempts =>
+            {
+                self.abort_requested = true;
             }
-            (Answer::Unknown, Kind::Pivot) if attempts >= self.settings.attempts && !is_closed => {
-                self.steps[step] = State::Closed(0);
+            (StepOutcome::Unknown, StepKind::Pivot)
+                if attempts >= self.config.max_attempts && !is_resolving =>
+            {
+                self.steps[step] = StepState::Resolving(0);
                 self.attempt(step);
             }
-            _ => self.wait(now, step, attempts),
+            _ => self.schedule_retry(now, step, attempts),
         }
-        self.go_on();
+        self.advance();
     }
 
-    fn undone(&mut self, now: Duration, step: usize, is_undone: bool) {
-        let Some(State::Undoing(attempts)) = self.steps.get(step) else {
+    fn handle_compensation_finished(&mut self, now: Duration, step: usize, succeeded: bool) {
+        let Some(StepState::Compensating(attempts)) = self.steps.get(step) else {
             return;
         };
         let attempts = *attempts;
-        if is_undone {
-            self.steps[step] = State::Undone;
-            self.outbox.write(Record::Undone(step));
-            self.go_on();
-        } else if attempts >= self.settings.undo {
-            self.steps[step] = State::Parked;
-            self.outbox.want(Output::Parked(step));
+        if succeeded {
+            self.steps[step] = StepState::Compensated;
+            self.outputs.write(SagaLogRecord::StepCompensated(step));
+            self.advance();
+        } else if attempts >= self.config.max_compensation_attempts {
+            self.steps[step] = StepState::Stuck;
+            self.outputs
+                .emit_after_persist(Output::CompensationStuck(step));
         } else {
-            self.wait(now, step, attempts);
+            self.schedule_retry(now, step, attempts);
         }
     }
 
     fn cancel(&mut self) {
-        if self.end.is_none() && !self.turns && !self.is_back {
-            self.turns = true;
-            self.outbox.write(Record::Cancelled);
-            self.go_on();
+        if self.outcome.is_none() && !self.abort_requested && !self.is_compensating {
+            self.abort_requested = true;
+            self.outputs.write(SagaLogRecord::Cancelled);
+            self.advance();
         }
     }
 
     fn resume(&mut self) {
         for step in 0..self.steps.len() {
-            if matches!(self.steps[step], State::Parked) {
-                self.steps[step] = State::Undoing(0);
+            if matches!(self.steps[step], StepState::Stuck) {
+                self.steps[step] = StepState::Compensating(0);
                 self.attempt(step);
             }
         }
@@ -304,28 +330,30 @@ impl<R: Clone> Machine for Saga<R> {
 
     fn handle(&mut self, now: Duration, input: Input<R>) {
         match input {
-            Input::Answered(step, answer) => self.answered(now, step, answer),
-            Input::Undone(step, is_undone) => self.undone(now, step, is_undone),
-            Input::Persisted(number) => self.outbox.persisted(number),
+            Input::StepFinished(step, outcome) => self.handle_step_finished(now, step, outcome),
+            Input::CompensationFinished(step, succeeded) => {
+                self.handle_compensation_finished(now, step, succeeded)
+            }
+            Input::Persisted(seq) => self.outputs.handle_persisted(seq),
             Input::Cancel => self.cancel(),
             Input::Resume => self.resume(),
         }
     }
 
     fn handle_timeout(&mut self, now: Duration) {
-        while let Some(timer) = self.timers.pop_due(now) {
+        while let Some(timer) = self.timers.pop_expired(now) {
             match timer {
-                Timer::Again(step) => self.attempt(step),
+                Timer::Retry(step) => self.attempt(step),
                 Timer::Deadline => self.cancel(),
             }
         }
     }
 
     fn poll_output(&mut self) -> Option<Output<R>> {
-        self.outbox.poll()
+        self.outputs.poll()
     }
 
-    fn next_deadline(&self) -> Option<Duration> {
-        self.timers.next()
+    fn poll_timeout(&self) -> Option<Duration> {
+        self.timers.next_deadline()
     }
 }

@@ -3,25 +3,25 @@
 //!
 #![doc = include_str!("../../docs/saga.md")]
 
-mod claims;
-mod definition;
+mod config;
+mod idempotency;
 mod key;
 mod machine;
-mod outbox;
+mod output;
 mod progress;
-mod receipts;
-mod settings;
+mod semantic_locks;
 mod state;
+mod step_graph;
 
-pub use claims::{Claimed, Claims};
-pub use definition::{Definition, DefinitionBuilder, InvalidDefinition, Kind};
-pub use key::Key;
+pub use config::SagaConfig;
+pub use idempotency::{IdempotencyTable, ReceiverError};
+pub use key::IdempotencyKey;
 pub use machine::{Input, Saga};
-pub use outbox::{End, Output, Record};
-pub use progress::{Fact, Move, Progress};
-pub use receipts::{NotDone, Receipts};
-pub use settings::Settings;
-pub use state::Answer;
+pub use output::{Output, SagaLogRecord, SagaOutcome};
+pub use progress::{Progress, StepAction, StepStatus};
+pub use semantic_locks::{LockConflict, SemanticLocks};
+pub use state::StepOutcome;
+pub use step_graph::{InvalidDefinition, StepGraph, StepGraphBuilder, StepKind};
 
 #[cfg(test)]
 mod tests;

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// What has come of a step, or of an attempt to undo it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Answer<R> {
+pub enum StepOutcome<R> {
     /// It is done, with this result.
     Done(R),
     /// It is not done, and will not be.
@@ -15,18 +15,18 @@ pub enum Answer<R> {
 
 /// How far a step is.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) enum State<R> {
+pub(super) enum StepState<R> {
     /// It was not begun.
-    Waits,
+    Pending,
     /// It was tried so often. It may be done.
-    Tried(u32),
+    Executing(u32),
     /// It is asked whether it is done, and never will be if it is not.
-    Closed(u32),
-    Done(R),
+    Resolving(u32),
+    Completed(R),
     /// It is not done, or not any more.
-    Undone,
+    Compensated,
     /// It was tried so often to undo it.
-    Undoing(u32),
+    Compensating(u32),
     /// Somebody has to look after it.
-    Parked,
+    Stuck,
 }

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use greenroom_machine::{Machine, Timers};
 
-use super::input::{Input, Output};
-use super::journal::{Ledger, Record};
-use super::message::{Message, Terms};
-use super::settings::Settings;
-use super::stage::{Stage, Transaction};
-use super::transaction::{Aborted, Decision, Presumption, Refusal, TransactionId, Vote};
+use super::config::TwoPhaseConfig;
+use super::input::{CoordinatorInput, CoordinatorOutput};
+use super::log::{CoordinatorLog, CoordinatorRecord};
+use super::message::{Message, PrepareInfo};
+use super::stage::{Phase, Transaction};
+use super::transaction::{CommitError, Decision, NoVoteReason, Presumption, TransactionId, Vote};
 
 /// Asks participants for their votes, decides, and sees to it that all know it.
 ///
@@ -18,319 +18,355 @@ use super::transaction::{Aborted, Decision, Presumption, Refusal, TransactionId,
 /// does when.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Coordinator<N: Ord + Clone, W> {
-    me: N,
+    local_id: N,
     epoch: u64,
-    settings: Settings,
+    config: TwoPhaseConfig,
     /// The number of the next transaction.
-    next: u64,
+    next_number: u64,
     transactions: BTreeMap<TransactionId<N>, Transaction<N, W>>,
     /// Which one waits for which record.
-    writing: BTreeMap<u64, TransactionId<N>>,
-    written: u64,
+    awaiting_persist: BTreeMap<u64, TransactionId<N>>,
+    last_write_seq: u64,
     timers: Timers<TransactionId<N>>,
-    outputs: VecDeque<Output<N, W>>,
+    outputs: VecDeque<CoordinatorOutput<N, W>>,
 }
 
 impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
     /// Begins with what the journal holds, in an epoch after all before.
     #[must_use]
-    pub fn open(now: Duration, me: N, epoch: u64, ledger: Ledger<N>, settings: Settings) -> Self {
+    pub fn open(
+        now: Duration,
+        local_id: N,
+        epoch: u64,
+        log: CoordinatorLog<N>,
+        config: TwoPhaseConfig,
+    ) -> Self {
         let mut coordinator = Self {
-            me,
+            local_id,
             epoch,
-            settings,
-            next: 0,
+            config,
+            next_number: 0,
             transactions: BTreeMap::new(),
-            writing: BTreeMap::new(),
-            written: 0,
+            awaiting_persist: BTreeMap::new(),
+            last_write_seq: 0,
             timers: Timers::new(),
             outputs: VecDeque::new(),
         };
-        for (id, (decision, yes)) in ledger.0 {
+        for (id, (decision, to_notify)) in log.0 {
             let transaction = Transaction {
                 client: None,
-                age: 0,
-                participants: yes.clone(),
-                silent: BTreeMap::new(),
-                yes,
-                stage: Stage::Ends(decision),
+                conflict_retries: 0,
+                participants: to_notify.clone(),
+                missing_votes: BTreeMap::new(),
+                to_notify,
+                phase: Phase::Notifying(decision),
                 attempts: 0,
             };
             coordinator.transactions.insert(id.clone(), transaction);
-            coordinator.insist(now, &id);
+            coordinator.send_pending(now, &id);
         }
         coordinator
     }
 
     fn send(&mut self, to: &N, message: Message<N, W>) {
-        self.outputs.push_back(Output::Send(to.clone(), message));
+        self.outputs
+            .push_back(CoordinatorOutput::Send(to.clone(), message));
     }
 
-    fn persist(&mut self, record: Record<N>, waiting: Option<&TransactionId<N>>) {
-        self.written += 1;
-        let (number, is_forced) = (self.written, waiting.is_some());
-        self.outputs.push_back(Output::Persist {
-            number,
+    fn persist(&mut self, record: CoordinatorRecord<N>, waiter: Option<&TransactionId<N>>) {
+        self.last_write_seq += 1;
+        let (seq, is_forced) = (self.last_write_seq, waiter.is_some());
+        self.outputs.push_back(CoordinatorOutput::Persist {
+            seq,
             record,
             is_forced,
         });
-        if let Some(id) = waiting {
-            self.writing.insert(number, id.clone());
+        if let Some(id) = waiter {
+            self.awaiting_persist.insert(seq, id.clone());
         }
     }
 
-    fn begin(&mut self, now: Duration, client: u64, age: u32, works: BTreeMap<N, W>) {
-        if self.transactions.len() >= self.settings.most {
-            return self
-                .outputs
-                .push_back(Output::Decided(client, Err(Aborted::Busy)));
+    fn begin(
+        &mut self,
+        now: Duration,
+        client: u64,
+        conflict_retries: u32,
+        operations: BTreeMap<N, W>,
+    ) {
+        if self.transactions.len() >= self.config.max_in_flight {
+            return self.outputs.push_back(CoordinatorOutput::Decided(
+                client,
+                Err(CommitError::Overloaded),
+            ));
         }
         let id = TransactionId {
-            coordinator: self.me.clone(),
+            coordinator: self.local_id.clone(),
             epoch: self.epoch,
-            number: self.next,
+            number: self.next_number,
         };
-        self.next += 1;
-        let participants: BTreeSet<_> = works.keys().cloned().collect();
+        self.next_number += 1;
+        let participants: BTreeSet<_> = operations.keys().cloned().collect();
         // Of one participant nothing has to be known here: it decides.
-        let is_remembered =
-            self.settings.presumption == Presumption::Commit && participants.len() > 1;
+        let needs_initial_record =
+            self.config.presumption == Presumption::Commit && participants.len() > 1;
         let transaction = Transaction {
             client: Some(client),
-            age,
+            conflict_retries,
             participants: participants.clone(),
-            silent: works,
-            yes: BTreeSet::new(),
-            stage: Stage::Begins,
+            missing_votes: operations,
+            to_notify: BTreeSet::new(),
+            phase: Phase::Initiating,
             attempts: 0,
         };
         self.transactions.insert(id.clone(), transaction);
-        match is_remembered {
+        match needs_initial_record {
             true => {
-                let record = Record::Remember(id.clone(), Decision::Abort, participants);
+                let record = CoordinatorRecord::Decision(id.clone(), Decision::Abort, participants);
                 self.persist(record, Some(&id));
             }
-            false => self.ask_votes(now, &id),
+            false => self.start_voting(now, &id),
         }
     }
 
-    fn ask_votes(&mut self, now: Duration, id: &TransactionId<N>) {
-        let until = now.saturating_add(self.settings.votes);
-        self.enter(id, Stage::Votes(until));
-        self.insist(now, id);
-        self.count(id);
+    fn start_voting(&mut self, now: Duration, id: &TransactionId<N>) {
+        let deadline = now.saturating_add(self.config.prepare_timeout);
+        self.set_phase(id, Phase::Voting(deadline));
+        self.send_pending(now, id);
+        self.maybe_commit(id);
     }
 
-    fn enter(&mut self, id: &TransactionId<N>, stage: Stage) {
+    fn set_phase(&mut self, id: &TransactionId<N>, phase: Phase) {
         if let Some(transaction) = self.transactions.get_mut(id) {
-            (transaction.stage, transaction.attempts) = (stage, 0);
+            (transaction.phase, transaction.attempts) = (phase, 0);
         }
     }
 
     /// All below are decided, and whoever had to be told was.
-    fn mark(&self) -> u64 {
-        let own = self.transactions.keys();
-        let mut own = own.filter(|id| id.coordinator == self.me && id.epoch == self.epoch);
-        own.next().map_or(self.next, |id| id.number)
+    fn low_watermark(&self) -> u64 {
+        let current_epoch = self.transactions.keys();
+        let mut current_epoch =
+            current_epoch.filter(|id| id.coordinator == self.local_id && id.epoch == self.epoch);
+        current_epoch
+            .next()
+            .map_or(self.next_number, |id| id.number)
     }
 
     /// Asks, or tells, those who have said nothing yet.
-    fn insist(&mut self, now: Duration, id: &TransactionId<N>) {
-        let mark = self.mark();
+    fn send_pending(&mut self, now: Duration, id: &TransactionId<N>) {
+        let low_watermark = self.low_watermark();
         let Some(transaction) = self.transactions.get_mut(id) else {
             return;
         };
-        let wait = self.settings.after(transaction.attempts);
+        let delay = self.config.backoff(transaction.attempts);
         transaction.attempts += 1;
-        self.timers.set(id.clone(), now.saturating_add(wait));
+        self.timers.set(id.clone(), now.saturating_add(delay));
         let transaction = transaction.clone();
-        match transaction.stage {
-            Stage::Votes(until) if until > now => {
-                for (to, work) in transaction.silent {
-                    let mut others = transaction.participants.clone();
-                    others.remove(&to);
-                    let terms = Terms {
-                        mark,
-                        age: transaction.age,
-                        presumption: self.settings.presumption,
-                        others,
+        match transaction.phase {
+            Phase::Voting(deadline) if deadline > now => {
+                for (to, operation) in transaction.missing_votes {
+                    let mut other_participants = transaction.participants.clone();
+                    other_participants.remove(&to);
+                    let info = PrepareInfo {
+                        low_watermark,
+                        conflict_retries: transaction.conflict_retries,
+                        presumption: self.config.presumption,
+                        other_participants,
                     };
-                    self.send(&to, Message::Prepare(id.clone(), terms, work));
+                    self.send(&to, Message::Prepare(id.clone(), info, operation));
                 }
             }
             // It may have decided. If it has not begun, it never will now.
-            Stage::Votes(until) if transaction.participants.len() == 1 => {
-                if now >= until.saturating_add(self.settings.votes) {
-                    let silent = transaction.participants.into_iter().next();
-                    return self.end(id, silent.map_or(Ok(()), |it| Err(Aborted::Unknown(it))));
+            Phase::Voting(deadline) if transaction.participants.len() == 1 => {
+                if now >= deadline.saturating_add(self.config.prepare_timeout) {
+                    let sole_participant = transaction.participants.into_iter().next();
+                    return self.finish(
+                        id,
+                        sole_participant
+                            .map_or(Ok(()), |participant| Err(CommitError::Unknown(participant))),
+                    );
                 }
-                let ask = Message::Ask(id.clone(), Presumption::Abort);
+                let inquiry = Message::Inquiry(id.clone(), Presumption::Abort);
                 transaction
-                    .silent
+                    .missing_votes
                     .keys()
-                    .for_each(|to| self.send(to, ask.clone()));
+                    .for_each(|to| self.send(to, inquiry.clone()));
             }
-            Stage::Votes(_) => {
-                let silent = transaction.silent.into_keys().collect();
-                self.abort(now, id, Aborted::Silent(silent));
+            Phase::Voting(_) => {
+                let missing_votes = transaction.missing_votes.into_keys().collect();
+                self.abort(now, id, CommitError::PrepareTimeout(missing_votes));
             }
-            Stage::Ends(decision) => {
+            Phase::Notifying(decision) => {
                 if transaction.attempts > 1 {
                     // It is decided, and somebody can't say yet that it has done so.
-                    self.answer(id, Ok(()));
+                    self.reply_to_client(id, Ok(()));
                 }
-                let decide = Message::Decide(id.clone(), decision);
+                let message = Message::Decision(id.clone(), decision);
                 transaction
-                    .yes
+                    .to_notify
                     .iter()
-                    .for_each(|to| self.send(to, decide.clone()));
+                    .for_each(|to| self.send(to, message.clone()));
             }
-            Stage::Begins | Stage::Commits => {}
+            Phase::Initiating | Phase::Committing => {}
         }
     }
 
-    fn vote(&mut self, now: Duration, from: &N, id: &TransactionId<N>, vote: Vote) {
+    fn handle_vote(&mut self, now: Duration, from: &N, id: &TransactionId<N>, vote: Vote) {
         let Some(transaction) = self.transactions.get_mut(id) else {
             return;
         };
-        if !matches!(transaction.stage, Stage::Votes(_)) || !transaction.silent.contains_key(from) {
+        if !matches!(transaction.phase, Phase::Voting(_))
+            || !transaction.missing_votes.contains_key(from)
+        {
             return;
         }
-        transaction.silent.remove(from);
+        transaction.missing_votes.remove(from);
         match vote {
-            Vote::Yes => drop(transaction.yes.insert(from.clone())),
+            Vote::Yes => drop(transaction.to_notify.insert(from.clone())),
             Vote::ReadOnly => {}
-            Vote::No(why) => {
+            Vote::No(reason) => {
                 // It has written nothing down, and may yet prepare what it is asked for again.
-                if why == Refusal::Busy && self.settings.presumption == Presumption::Commit {
-                    transaction.yes.insert(from.clone());
+                if reason == NoVoteReason::Overloaded
+                    && self.config.presumption == Presumption::Commit
+                {
+                    transaction.to_notify.insert(from.clone());
                 }
-                return self.abort(now, id, Aborted::Refused(from.clone(), why));
+                return self.abort(now, id, CommitError::Refused(from.clone(), reason));
             }
         }
-        self.count(id);
+        self.maybe_commit(id);
     }
 
     /// Commits, if all have voted, and none has voted no.
-    fn count(&mut self, id: &TransactionId<N>) {
-        let presumption = self.settings.presumption;
-        let Some(transaction) = self.transactions.get(id).filter(|it| it.silent.is_empty()) else {
+    fn maybe_commit(&mut self, id: &TransactionId<N>) {
+        let presumption = self.config.presumption;
+        let Some(transaction) = self
+            .transactions
+            .get(id)
+            .filter(|txn| txn.missing_votes.is_empty())
+        else {
             return;
         };
-        let yes = transaction.yes.clone();
+        let yes_voters = transaction.to_notify.clone();
         let record = match presumption {
             // Nobody has anything to do any more.
-            Presumption::Abort if yes.is_empty() => return self.end(id, Ok(())),
-            Presumption::Abort => Record::Remember(id.clone(), Decision::Commit, yes),
-            Presumption::Commit => Record::Forget(id.clone()),
+            Presumption::Abort if yes_voters.is_empty() => return self.finish(id, Ok(())),
+            Presumption::Abort => {
+                CoordinatorRecord::Decision(id.clone(), Decision::Commit, yes_voters)
+            }
+            Presumption::Commit => CoordinatorRecord::End(id.clone()),
         };
         self.timers.cancel(id);
-        self.enter(id, Stage::Commits);
+        self.set_phase(id, Phase::Committing);
         self.persist(record, Some(id));
     }
 
     /// What something waited for is durable.
-    fn persisted(&mut self, now: Duration, number: u64) {
-        let Some(id) = self.writing.remove(&number) else {
+    fn handle_persisted(&mut self, now: Duration, seq: u64) {
+        let Some(id) = self.awaiting_persist.remove(&seq) else {
             return;
         };
-        let stage = self.transactions.get(&id).map(|it| it.stage);
-        match (stage, self.settings.presumption) {
-            (Some(Stage::Begins), _) => self.ask_votes(now, &id),
-            (Some(Stage::Commits), presumption) => {
-                self.enter(&id, Stage::Ends(Decision::Commit));
-                self.insist(now, &id);
+        let phase = self.transactions.get(&id).map(|txn| txn.phase);
+        match (phase, self.config.presumption) {
+            (Some(Phase::Initiating), _) => self.start_voting(now, &id),
+            (Some(Phase::Committing), presumption) => {
+                self.set_phase(&id, Phase::Notifying(Decision::Commit));
+                self.send_pending(now, &id);
                 if presumption == Presumption::Commit {
                     // Nobody says that it has done so.
-                    self.end(&id, Ok(()));
+                    self.finish(&id, Ok(()));
                 }
             }
             _ => {}
         }
     }
 
-    fn abort(&mut self, now: Duration, id: &TransactionId<N>, why: Aborted<N>) {
-        self.answer(id, Err(why));
-        let is_alone = |it: &Transaction<_, _>| it.participants.len() == 1;
-        let is_alone = self.transactions.get(id).is_some_and(is_alone);
+    fn abort(&mut self, now: Duration, id: &TransactionId<N>, error: CommitError<N>) {
+        self.reply_to_client(id, Err(error));
+        let is_one_phase = |txn: &Transaction<_, _>| txn.participants.len() == 1;
+        let is_one_phase = self.transactions.get(id).is_some_and(is_one_phase);
         if let Some(transaction) = self.transactions.get_mut(id) {
-            let silent = std::mem::take(&mut transaction.silent);
-            transaction.yes.extend(silent.into_keys());
+            let missing_votes = std::mem::take(&mut transaction.missing_votes);
+            transaction.to_notify.extend(missing_votes.into_keys());
         }
-        self.enter(id, Stage::Ends(Decision::Abort));
-        self.insist(now, id);
-        match self.settings.presumption {
+        self.set_phase(id, Phase::Notifying(Decision::Abort));
+        self.send_pending(now, id);
+        match self.config.presumption {
             // Who has not heard it will ask, and hear that nobody knows of it.
-            Presumption::Abort => self.forget(id),
-            Presumption::Commit if is_alone => self.forget(id),
-            Presumption::Commit => self.close(id),
+            Presumption::Abort => self.remove(id),
+            Presumption::Commit if is_one_phase => self.remove(id),
+            Presumption::Commit => self.maybe_end(id),
         }
     }
 
-    fn answer(&mut self, id: &TransactionId<N>, end: Result<(), Aborted<N>>) {
+    fn reply_to_client(&mut self, id: &TransactionId<N>, result: Result<(), CommitError<N>>) {
         let client = self.transactions.get_mut(id);
-        if let Some(client) = client.and_then(|it| it.client.take()) {
-            self.outputs.push_back(Output::Decided(client, end));
+        if let Some(client) = client.and_then(|txn| txn.client.take()) {
+            self.outputs
+                .push_back(CoordinatorOutput::Decided(client, result));
         }
     }
 
-    fn forget(&mut self, id: &TransactionId<N>) {
+    fn remove(&mut self, id: &TransactionId<N>) {
         self.transactions.remove(id);
         self.timers.cancel(id);
     }
 
-    fn end(&mut self, id: &TransactionId<N>, end: Result<(), Aborted<N>>) {
-        self.answer(id, end);
-        self.forget(id);
+    fn finish(&mut self, id: &TransactionId<N>, result: Result<(), CommitError<N>>) {
+        self.reply_to_client(id, result);
+        self.remove(id);
     }
 
     /// A participant has done what it was told to.
-    fn done(&mut self, from: &N, id: &TransactionId<N>) {
+    fn handle_ack(&mut self, from: &N, id: &TransactionId<N>) {
         let transaction = self.transactions.get_mut(id);
-        let Some(transaction) = transaction.filter(|it| matches!(it.stage, Stage::Ends(_))) else {
+        let Some(transaction) = transaction.filter(|txn| matches!(txn.phase, Phase::Notifying(_)))
+        else {
             return;
         };
-        transaction.yes.remove(from);
-        self.close(id);
+        transaction.to_notify.remove(from);
+        self.maybe_end(id);
     }
 
     /// Forgets it once all have been told.
-    fn close(&mut self, id: &TransactionId<N>) {
+    fn maybe_end(&mut self, id: &TransactionId<N>) {
         if self
             .transactions
             .get(id)
-            .is_some_and(|it| it.yes.is_empty())
+            .is_some_and(|txn| txn.to_notify.is_empty())
         {
-            self.end(id, Ok(()));
-            self.persist(Record::Forget(id.clone()), None);
+            self.finish(id, Ok(()));
+            self.persist(CoordinatorRecord::End(id.clone()), None);
         }
     }
 
     /// Somebody is in doubt.
-    fn ask(&mut self, from: &N, id: TransactionId<N>, presumption: Presumption) {
-        let is_own = id.coordinator == self.me && id.epoch <= self.epoch;
-        let decision = match self.transactions.get(&id).map(|it| it.stage) {
-            Some(Stage::Ends(decision)) => decision,
+    fn handle_inquiry(&mut self, from: &N, id: TransactionId<N>, presumption: Presumption) {
+        let is_own = id.coordinator == self.local_id && id.epoch <= self.epoch;
+        let decision = match self.transactions.get(&id).map(|txn| txn.phase) {
+            Some(Phase::Notifying(decision)) => decision,
             None if is_own => presumption.decision(),
             _ => return,
         };
-        self.send(from, Message::Decide(id, decision));
+        self.send(from, Message::Decision(id, decision));
     }
 
-    fn receive(&mut self, now: Duration, from: &N, message: Message<N, W>) {
+    fn handle_message(&mut self, now: Duration, from: &N, message: Message<N, W>) {
         match message {
-            Message::Vote(id, vote) => self.vote(now, from, &id, vote),
-            Message::Done(id) => self.done(from, &id),
-            Message::Ask(id, presumption) => self.ask(from, id, presumption),
+            Message::Vote(id, vote) => self.handle_vote(now, from, &id, vote),
+            Message::Ack(id) => self.handle_ack(from, &id),
+            Message::Inquiry(id, presumption) => self.handle_inquiry(from, id, presumption),
             // The only participant has decided.
-            Message::Decide(id, decision) => {
+            Message::Decision(id, decision) => {
                 let transaction = self.transactions.get(&id);
-                if transaction.is_some_and(|it| it.participants.iter().eq([from])) {
-                    let end = match decision {
+                if transaction.is_some_and(|txn| txn.participants.iter().eq([from])) {
+                    let result = match decision {
                         Decision::Commit => Ok(()),
-                        Decision::Abort => Err(Aborted::Refused(from.clone(), Refusal::Over)),
+                        Decision::Abort => Err(CommitError::Refused(
+                            from.clone(),
+                            NoVoteReason::AlreadyFinished,
+                        )),
                     };
-                    self.end(&id, end);
+                    self.finish(&id, result);
                 }
             }
             Message::Prepare(..) => {}
@@ -339,28 +375,32 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
 }
 
 impl<N: Ord + Clone, W: Clone> Machine for Coordinator<N, W> {
-    type Input = Input<N, W>;
-    type Output = Output<N, W>;
+    type Input = CoordinatorInput<N, W>;
+    type Output = CoordinatorOutput<N, W>;
 
-    fn handle(&mut self, now: Duration, input: Input<N, W>) {
+    fn handle(&mut self, now: Duration, input: CoordinatorInput<N, W>) {
         match input {
-            Input::Begin { id, age, works } => self.begin(now, id, age, works),
-            Input::Received(from, message) => self.receive(now, &from, message),
-            Input::Persisted(number) => self.persisted(now, number),
+            CoordinatorInput::Begin {
+                id,
+                conflict_retries: age,
+                operations: works,
+            } => self.begin(now, id, age, works),
+            CoordinatorInput::Received(from, message) => self.handle_message(now, &from, message),
+            CoordinatorInput::Persisted(seq) => self.handle_persisted(now, seq),
         }
     }
 
     fn handle_timeout(&mut self, now: Duration) {
-        while let Some(id) = self.timers.pop_due(now) {
-            self.insist(now, &id);
+        while let Some(id) = self.timers.pop_expired(now) {
+            self.send_pending(now, &id);
         }
     }
 
-    fn poll_output(&mut self) -> Option<Output<N, W>> {
+    fn poll_output(&mut self) -> Option<CoordinatorOutput<N, W>> {
         self.outputs.pop_front()
     }
 
-    fn next_deadline(&self) -> Option<Duration> {
-        self.timers.next()
+    fn poll_timeout(&self) -> Option<Duration> {
+        self.timers.next_deadline()
     }
 }

@@ -4,26 +4,28 @@
 //!
 #![doc = include_str!("../../docs/two_phase.md")]
 
+mod config;
 mod coordinator;
 mod input;
-mod journal;
 mod known;
+mod log;
 mod message;
 mod participant;
-mod settings;
 mod stage;
 mod task;
 mod transaction;
 
+pub use config::TwoPhaseConfig;
 pub use coordinator::Coordinator;
-pub use input::{Input, Output};
-pub use journal::{Ledger, Record};
-pub use known::{Entry, Known, Saved};
-pub use message::{Message, Terms};
-pub use participant::{Doubt, Participant};
-pub use settings::Settings;
-pub use task::{Task, Told};
-pub use transaction::{Aborted, Decision, End, Presumption, Refusal, TransactionId, Vote};
+pub use input::{CoordinatorInput, CoordinatorOutput};
+pub use known::{CoordinatorHistory, ParticipantLog, ParticipantRecord};
+pub use log::{CoordinatorLog, CoordinatorRecord};
+pub use message::{Message, PrepareInfo};
+pub use participant::{InDoubt, Participant};
+pub use task::{ParticipantInput, ParticipantOutput};
+pub use transaction::{
+    BranchOutcome, CommitError, Decision, NoVoteReason, Presumption, TransactionId, Vote,
+};
 
 #[cfg(test)]
 mod tests;

@@ -5,65 +5,65 @@ use std::time::Duration;
 
 use greenroom_machine::{Machine, Timers};
 
-use super::known::{Entry, Saved};
-use super::message::{Message, Terms};
-use super::settings::Settings;
-use super::task::{Task, Told};
-use super::transaction::{Decision, End, Presumption, Refusal, TransactionId, Vote};
+use super::config::TwoPhaseConfig;
+use super::known::{ParticipantLog, ParticipantRecord};
+use super::message::{Message, PrepareInfo};
+use super::task::{ParticipantInput, ParticipantOutput};
+use super::transaction::{BranchOutcome, Decision, NoVoteReason, Presumption, TransactionId, Vote};
 
 /// Does its part of transactions.
 ///
 /// The [module](super) says what it does when.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Participant<N: Ord + Clone, W> {
-    settings: Settings,
-    saved: Saved<N>,
-    parts: BTreeMap<TransactionId<N>, Part<N>>,
+    config: TwoPhaseConfig,
+    log: ParticipantLog<N>,
+    branches: BTreeMap<TransactionId<N>, BranchState<N>>,
     timers: Timers<TransactionId<N>>,
-    tasks: VecDeque<Task<N, W>>,
+    outputs: VecDeque<ParticipantOutput<N, W>>,
 }
 
 /// A transaction that a participant has voted yes to, and does not know the end of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Doubt<'a, N: Ord> {
+pub struct InDoubt<'a, N: Ord> {
     /// Which one. Its coordinator knows its end, or will decide it.
     pub id: &'a TransactionId<N>,
     /// The other participants, which may know it too.
-    pub others: &'a BTreeSet<N>,
+    pub other_participants: &'a BTreeSet<N>,
     /// When it has voted, or was started again after that.
     pub since: Duration,
 }
 
 /// What it does for a transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-enum Part<N: Ord> {
+enum BranchState<N: Ord> {
     /// It tries whether it can commit.
-    Prepares(Terms<N>),
+    Preparing(PrepareInfo<N>),
     /// It has voted yes then, and asked so often what has become of it.
-    InDoubt(Terms<N>, Duration, u32),
+    InDoubt(PrepareInfo<N>, Duration, u32),
     /// The end is written down.
-    Finishes(Ending<N>),
+    Finishing(PendingOutcome<N>),
 }
 
 /// How a part ends, and who is told once that is durable.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct Ending<N: Ord> {
-    end: End,
+struct PendingOutcome<N: Ord> {
+    outcome: BranchOutcome,
     /// The coordinator waits for this vote.
     vote: Option<Vote>,
     /// The coordinator has decided so, and waits until it is done.
-    is_told: bool,
+    needs_ack: bool,
     /// They have asked.
-    doubters: BTreeSet<N>,
+    inquirers: BTreeSet<N>,
 }
 
-impl<N: Ord> Ending<N> {
-    const fn of(end: End) -> Self {
+impl<N: Ord> PendingOutcome<N> {
+    const fn new(outcome: BranchOutcome) -> Self {
         Self {
-            end,
+            outcome,
             vote: None,
-            is_told: false,
-            doubters: BTreeSet::new(),
+            needs_ack: false,
+            inquirers: BTreeSet::new(),
         }
     }
 }
@@ -71,208 +71,247 @@ impl<N: Ord> Ending<N> {
 impl<N: Ord + Clone, W> Participant<N, W> {
     /// Begins with what it has written down.
     #[must_use]
-    pub fn open(now: Duration, saved: Saved<N>, settings: Settings) -> Self {
-        let prepared = saved.prepared.iter();
+    pub fn open(now: Duration, log: ParticipantLog<N>, config: TwoPhaseConfig) -> Self {
+        let prepared = log.prepared.iter();
         let in_doubt =
-            prepared.map(|(id, terms)| (id.clone(), Part::InDoubt(terms.clone(), now, 0)));
+            prepared.map(|(id, info)| (id.clone(), BranchState::InDoubt(info.clone(), now, 0)));
         let mut participant = Self {
-            settings,
-            parts: in_doubt.collect(),
-            saved,
+            config,
+            branches: in_doubt.collect(),
+            log,
             timers: Timers::new(),
-            tasks: VecDeque::new(),
+            outputs: VecDeque::new(),
         };
-        for id in participant.parts.keys().cloned().collect::<Vec<_>>() {
-            participant.wait(now, &id, 0);
+        for id in participant.branches.keys().cloned().collect::<Vec<_>>() {
+            participant.schedule_inquiry(now, &id, 0);
         }
         participant
     }
 
     /// What it has voted yes to, and does not know the end of: what they have locked, stays so.
-    pub fn in_doubt(&self) -> impl Iterator<Item = Doubt<'_, N>> {
-        self.parts.iter().filter_map(|(id, part)| match part {
-            Part::InDoubt(Terms { others, .. }, since, _) => Some(Doubt {
-                id,
-                others,
-                since: *since,
-            }),
-            _ => None,
-        })
+    pub fn in_doubt(&self) -> impl Iterator<Item = InDoubt<'_, N>> {
+        self.branches
+            .iter()
+            .filter_map(|(id, branch)| match branch {
+                BranchState::InDoubt(
+                    PrepareInfo {
+                        other_participants, ..
+                    },
+                    since,
+                    _,
+                ) => Some(InDoubt {
+                    id,
+                    other_participants,
+                    since: *since,
+                }),
+                _ => None,
+            })
     }
 
     /// Whether it does nothing, and has nothing to do.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        self.parts.is_empty() && self.tasks.is_empty()
+        self.branches.is_empty() && self.outputs.is_empty()
     }
 
     fn send(&mut self, to: &N, message: Message<N, W>) {
-        self.tasks.push_back(Task::Send(to.clone(), message));
+        self.outputs
+            .push_back(ParticipantOutput::Send(to.clone(), message));
     }
 
-    fn wait(&mut self, now: Duration, id: &TransactionId<N>, attempts: u32) {
-        let wait = self.settings.after(attempts);
-        self.timers.set(id.clone(), now.saturating_add(wait));
+    fn schedule_inquiry(&mut self, now: Duration, id: &TransactionId<N>, attempts: u32) {
+        let delay = self.config.backoff(attempts);
+        self.timers.set(id.clone(), now.saturating_add(delay));
     }
 
-    fn prepare(&mut self, id: TransactionId<N>, terms: Terms<N>, work: W) {
+    fn handle_prepare(&mut self, id: TransactionId<N>, info: PrepareInfo<N>, operation: W) {
         let coordinator = id.coordinator.clone();
-        match self.parts.get(&id) {
-            Some(Part::InDoubt(..)) => {
+        match self.branches.get(&id) {
+            Some(BranchState::InDoubt(..)) => {
                 return self.send(&coordinator, Message::Vote(id, Vote::Yes));
             }
             Some(_) => return,
             None => {}
         }
-        let (is_alone, most) = (terms.others.is_empty(), self.settings.most);
-        let known = self.saved.known.get(&coordinator);
-        if let Some(end) = known.and_then(|it| it.end(id.epoch, id.number)) {
-            let message = match end {
-                End::Decided(decision) if is_alone => Message::Decide(id, decision),
-                End::Decided(Decision::Commit) => Message::Done(id),
-                End::Decided(Decision::Abort) => Message::Vote(id, Vote::No(Refusal::Over)),
-                End::ReadOnly => Message::Vote(id, Vote::ReadOnly),
+        let (is_one_phase, max_in_flight) = (
+            info.other_participants.is_empty(),
+            self.config.max_in_flight,
+        );
+        let history = self.log.coordinators.get(&coordinator);
+        if let Some(outcome) = history.and_then(|seen| seen.outcome(id.epoch, id.number)) {
+            let message = match outcome {
+                BranchOutcome::Decided(decision) if is_one_phase => Message::Decision(id, decision),
+                BranchOutcome::Decided(Decision::Commit) => Message::Ack(id),
+                BranchOutcome::Decided(Decision::Abort) => {
+                    Message::Vote(id, Vote::No(NoVoteReason::AlreadyFinished))
+                }
+                BranchOutcome::ReadOnly => Message::Vote(id, Vote::ReadOnly),
             };
             return self.send(&coordinator, message);
         }
-        if known.is_some_and(|it| it.is_over(id.epoch, id.number)) {
+        if history.is_some_and(|seen| seen.is_stale(id.epoch, id.number)) {
             // What it has decided alone, and forgotten, it can't refuse any more.
-            if !is_alone {
-                self.send(&coordinator, Message::Vote(id, Vote::No(Refusal::Over)));
+            if !is_one_phase {
+                self.send(
+                    &coordinator,
+                    Message::Vote(id, Vote::No(NoVoteReason::AlreadyFinished)),
+                );
             }
             return;
         }
-        if self.parts.len() >= most {
-            if is_alone {
+        if self.branches.len() >= max_in_flight {
+            if is_one_phase {
                 // It may have room when it is asked again, and must not do then what it refuses
                 // now.
-                self.remember(&id, End::Decided(Decision::Abort));
+                self.record_outcome(&id, BranchOutcome::Decided(Decision::Abort));
             }
-            return self.send(&coordinator, Message::Vote(id, Vote::No(Refusal::Busy)));
+            return self.send(
+                &coordinator,
+                Message::Vote(id, Vote::No(NoVoteReason::Overloaded)),
+            );
         }
-        self.saved.of(&id).hear(id.epoch, terms.mark);
-        let entry = match is_alone {
-            true => Entry::Finished(id.clone(), End::Decided(Decision::Commit)),
-            false => Entry::Prepared(id.clone(), terms.clone()),
+        self.log
+            .history_mut(&id)
+            .observe(id.epoch, info.low_watermark);
+        let record = match is_one_phase {
+            true => {
+                ParticipantRecord::Finished(id.clone(), BranchOutcome::Decided(Decision::Commit))
+            }
+            false => ParticipantRecord::Prepared(id.clone(), info.clone()),
         };
-        self.parts.insert(id, Part::Prepares(terms));
-        self.tasks.push_back(Task::Prepare(entry, work));
+        self.branches.insert(id, BranchState::Preparing(info));
+        self.outputs
+            .push_back(ParticipantOutput::Prepare(record, operation));
     }
 
     /// It has tried whether it can commit.
-    fn prepared(&mut self, now: Duration, id: TransactionId<N>, vote: Vote) {
-        let terms = match self.parts.remove(&id) {
-            Some(Part::Prepares(terms)) => terms,
-            Some(part) => return drop(self.parts.insert(id, part)),
+    fn handle_prepared(&mut self, now: Duration, id: TransactionId<N>, vote: Vote) {
+        let info = match self.branches.remove(&id) {
+            Some(BranchState::Preparing(info)) => info,
+            Some(branch) => return drop(self.branches.insert(id, branch)),
             None => return,
         };
         let coordinator = id.coordinator.clone();
-        if terms.others.is_empty() {
+        if info.other_participants.is_empty() {
             let (decision, message) = match vote {
                 Vote::No(_) => (Decision::Abort, Message::Vote(id.clone(), vote)),
                 Vote::Yes | Vote::ReadOnly => {
                     let decision = Decision::Commit;
-                    (decision, Message::Decide(id.clone(), decision))
+                    (decision, Message::Decision(id.clone(), decision))
                 }
             };
-            self.remember(&id, End::Decided(decision));
+            self.record_outcome(&id, BranchOutcome::Decided(decision));
             return self.send(&coordinator, message);
         }
-        let end = match vote {
+        let outcome = match vote {
             Vote::Yes => {
-                self.parts.insert(id.clone(), Part::InDoubt(terms, now, 0));
-                self.wait(now, &id, 0);
+                self.branches
+                    .insert(id.clone(), BranchState::InDoubt(info, now, 0));
+                self.schedule_inquiry(now, &id, 0);
                 return self.send(&coordinator, Message::Vote(id, Vote::Yes));
             }
-            Vote::No(_) => End::Decided(Decision::Abort),
-            Vote::ReadOnly => End::ReadOnly,
+            Vote::No(_) => BranchOutcome::Decided(Decision::Abort),
+            Vote::ReadOnly => BranchOutcome::ReadOnly,
         };
-        match terms.presumption {
-            Presumption::Abort if end != End::ReadOnly || self.settings.reads => {
-                self.remember(&id, end);
+        match info.presumption {
+            Presumption::Abort
+                if outcome != BranchOutcome::ReadOnly || self.config.read_only_optimization =>
+            {
+                self.record_outcome(&id, outcome);
                 self.send(&coordinator, Message::Vote(id, vote));
             }
             // If it forgot that, it could refuse what others have committed; and under presumed
             // commit, if asked for its vote once more, it would be told that all have committed.
             _ => {
                 let vote = Some(vote);
-                let ending = Ending::of(end);
-                self.finish(&id, Ending { vote, ..ending });
+                let pending = PendingOutcome::new(outcome);
+                self.finish(&id, PendingOutcome { vote, ..pending });
             }
         }
     }
 
-    fn remember(&mut self, id: &TransactionId<N>, end: End) {
-        self.saved.apply(&Entry::Finished(id.clone(), end));
+    fn record_outcome(&mut self, id: &TransactionId<N>, outcome: BranchOutcome) {
+        self.log
+            .apply(&ParticipantRecord::Finished(id.clone(), outcome));
     }
 
     /// Writes down how it ends, which somebody waits for.
-    fn finish(&mut self, id: &TransactionId<N>, ending: Ending<N>) {
-        self.tasks.push_back(Task::Finish {
-            entry: Entry::Finished(id.clone(), ending.end),
+    fn finish(&mut self, id: &TransactionId<N>, pending: PendingOutcome<N>) {
+        self.outputs.push_back(ParticipantOutput::Finish {
+            record: ParticipantRecord::Finished(id.clone(), pending.outcome),
             is_forced: true,
         });
         self.timers.cancel(id);
-        self.parts.insert(id.clone(), Part::Finishes(ending));
+        self.branches
+            .insert(id.clone(), BranchState::Finishing(pending));
     }
 
     /// How it ends is durable: whoever waits for that is told.
-    fn finished(&mut self, id: &TransactionId<N>) {
-        let ending = match self.parts.remove(id) {
-            Some(Part::Finishes(ending)) => ending,
-            Some(part) => return drop(self.parts.insert(id.clone(), part)),
+    fn handle_finished(&mut self, id: &TransactionId<N>) {
+        let pending = match self.branches.remove(id) {
+            Some(BranchState::Finishing(pending)) => pending,
+            Some(branch) => return drop(self.branches.insert(id.clone(), branch)),
             None => return,
         };
-        self.remember(id, ending.end);
-        if let Some(vote) = ending.vote {
+        self.record_outcome(id, pending.outcome);
+        if let Some(vote) = pending.vote {
             self.send(&id.coordinator, Message::Vote(id.clone(), vote));
         }
-        if ending.is_told {
-            self.send(&id.coordinator, Message::Done(id.clone()));
+        if pending.needs_ack {
+            self.send(&id.coordinator, Message::Ack(id.clone()));
         }
-        for doubter in ending.doubters {
-            self.tell(&doubter, id, ending.end);
+        for inquirer in pending.inquirers {
+            self.send_decision(&inquirer, id, pending.outcome);
         }
     }
 
     /// Answers who is in doubt, if it knows more.
-    fn tell(&mut self, to: &N, id: &TransactionId<N>, end: End) {
-        if let Some(decision) = end.decision() {
-            self.send(to, Message::Decide(id.clone(), decision));
+    fn send_decision(&mut self, to: &N, id: &TransactionId<N>, outcome: BranchOutcome) {
+        if let Some(decision) = outcome.decision() {
+            self.send(to, Message::Decision(id.clone(), decision));
         }
     }
 
     /// Somebody knows what has become of it.
-    fn decide(&mut self, from: &N, id: &TransactionId<N>, decision: Decision) {
-        let is_told = *from == id.coordinator;
-        let ending = Ending::of(End::Decided(decision));
-        let ending = Ending { is_told, ..ending };
-        match self.parts.get_mut(id) {
+    fn handle_decision(&mut self, from: &N, id: &TransactionId<N>, decision: Decision) {
+        let is_from_coordinator = *from == id.coordinator;
+        let pending = PendingOutcome::new(BranchOutcome::Decided(decision));
+        let pending = PendingOutcome {
+            needs_ack: is_from_coordinator,
+            ..pending
+        };
+        match self.branches.get_mut(id) {
             // What would be presumed anyhow need not be durable at once.
-            Some(Part::InDoubt(terms, ..)) if terms.presumption.decision() == decision => {
+            Some(BranchState::InDoubt(info, ..)) if info.presumption.decision() == decision => {
                 self.timers.cancel(id);
-                self.parts.remove(id);
-                self.remember(id, End::Decided(decision));
-                self.tasks.push_back(Task::Finish {
-                    entry: Entry::Finished(id.clone(), End::Decided(decision)),
+                self.branches.remove(id);
+                self.record_outcome(id, BranchOutcome::Decided(decision));
+                self.outputs.push_back(ParticipantOutput::Finish {
+                    record: ParticipantRecord::Finished(
+                        id.clone(),
+                        BranchOutcome::Decided(decision),
+                    ),
                     is_forced: false,
                 });
             }
-            Some(Part::InDoubt(..)) => self.finish(id, ending),
-            Some(Part::Finishes(ending)) => ending.is_told |= is_told,
+            Some(BranchState::InDoubt(..)) => self.finish(id, pending),
+            Some(BranchState::Finishing(pending)) => pending.needs_ack |= is_from_coordinator,
             // It will vote first.
-            Some(Part::Prepares(_)) => {}
-            None if is_told => {
-                let known = self.saved.known.get(&id.coordinator);
-                let is_known = known.is_some_and(|it| {
-                    it.is_over(id.epoch, id.number) || it.end(id.epoch, id.number).is_some()
+            Some(BranchState::Preparing(_)) => {}
+            None if is_from_coordinator => {
+                let history = self.log.coordinators.get(&id.coordinator);
+                let is_known = history.is_some_and(|seen| {
+                    seen.is_stale(id.epoch, id.number)
+                        || seen.outcome(id.epoch, id.number).is_some()
                 });
                 match decision {
                     // It has come before its question, which is refused then.
-                    Decision::Abort if !is_known => self.finish(id, ending),
+                    Decision::Abort if !is_known => self.finish(id, pending),
                     // Its coordinator is not to forget it: what is lost may be found.
-                    Decision::Commit if !is_known => self.tasks.push_back(Task::Lost(id.clone())),
-                    _ => self.send(from, Message::Done(id.clone())),
+                    Decision::Commit if !is_known => self
+                        .outputs
+                        .push_back(ParticipantOutput::PreparedStateLost(id.clone())),
+                    _ => self.send(from, Message::Ack(id.clone())),
                 }
             }
             None => {}
@@ -280,96 +319,104 @@ impl<N: Ord + Clone, W> Participant<N, W> {
     }
 
     /// Somebody has decided for the coordinator.
-    fn resolved(&mut self, id: &TransactionId<N>, decision: Decision) {
-        let known = self.saved.known.get(&id.coordinator);
-        let is_known = known.is_some_and(|it| {
-            it.is_over(id.epoch, id.number) || it.end(id.epoch, id.number).is_some()
+    fn handle_heuristic_decision(&mut self, id: &TransactionId<N>, decision: Decision) {
+        let history = self.log.coordinators.get(&id.coordinator);
+        let is_known = history.is_some_and(|seen| {
+            seen.is_stale(id.epoch, id.number) || seen.outcome(id.epoch, id.number).is_some()
         });
-        let is_open = match self.parts.get(id) {
+        let is_undecided = match self.branches.get(id) {
             None => !is_known,
-            Some(part) => matches!(part, Part::InDoubt(..)),
+            Some(branch) => matches!(branch, BranchState::InDoubt(..)),
         };
-        if is_open {
-            self.finish(id, Ending::of(End::Decided(decision)));
+        if is_undecided {
+            self.finish(id, PendingOutcome::new(BranchOutcome::Decided(decision)));
         }
     }
 
     /// Somebody is in doubt. If this one has not voted, it never will, and so the others can end
     /// (cooperative termination).
-    fn ask(&mut self, from: N, id: &TransactionId<N>) {
-        if let Some(part) = self.parts.get_mut(id) {
-            if let Part::Finishes(ending) = part {
-                ending.doubters.insert(from);
+    fn handle_inquiry(&mut self, from: N, id: &TransactionId<N>) {
+        if let Some(branch) = self.branches.get_mut(id) {
+            if let BranchState::Finishing(pending) = branch {
+                pending.inquirers.insert(from);
             }
             return;
         }
-        let known = self.saved.known.get(&id.coordinator);
-        if let Some(end) = known.and_then(|it| it.end(id.epoch, id.number)) {
-            return self.tell(&from, id, end);
+        let history = self.log.coordinators.get(&id.coordinator);
+        if let Some(outcome) = history.and_then(|seen| seen.outcome(id.epoch, id.number)) {
+            return self.send_decision(&from, id, outcome);
         }
-        let is_over = known.is_some_and(|it| it.is_over(id.epoch, id.number));
-        let is_full = self.parts.len() >= self.settings.most;
+        let is_stale = history.is_some_and(|seen| seen.is_stale(id.epoch, id.number));
+        let is_full = self.branches.len() >= self.config.max_in_flight;
         // Who decides alone has not forgotten anything that matters.
-        let is_alone = from == id.coordinator;
-        if !is_over && !is_full && (is_alone || !self.settings.reads) {
-            let ending = Ending::of(End::Decided(Decision::Abort));
-            let doubters = [from].into();
-            self.finish(id, Ending { doubters, ..ending });
+        let is_one_phase = from == id.coordinator;
+        if !is_stale && !is_full && (is_one_phase || !self.config.read_only_optimization) {
+            let pending = PendingOutcome::new(BranchOutcome::Decided(Decision::Abort));
+            let inquirers = [from].into();
+            self.finish(
+                id,
+                PendingOutcome {
+                    inquirers,
+                    ..pending
+                },
+            );
         }
     }
 
     /// It is in doubt for long: it asks who decides, and then the others too.
-    fn doubt(&mut self, now: Duration, id: &TransactionId<N>) {
-        let Some(Part::InDoubt(terms, _, attempts)) = self.parts.get_mut(id) else {
+    fn send_inquiries(&mut self, now: Duration, id: &TransactionId<N>) {
+        let Some(BranchState::InDoubt(info, _, attempts)) = self.branches.get_mut(id) else {
             return;
         };
-        let presumption = terms.presumption;
-        let others = terms.others.iter().filter(|_| *attempts > 0);
-        let others: Vec<_> = others.chain([&id.coordinator]).cloned().collect();
+        let presumption = info.presumption;
+        let recipients = info.other_participants.iter().filter(|_| *attempts > 0);
+        let recipients: Vec<_> = recipients.chain([&id.coordinator]).cloned().collect();
         *attempts += 1;
         let attempts = *attempts;
-        self.wait(now, id, attempts);
-        for other in others {
-            self.send(&other, Message::Ask(id.clone(), presumption));
+        self.schedule_inquiry(now, id, attempts);
+        for recipient in recipients {
+            self.send(&recipient, Message::Inquiry(id.clone(), presumption));
         }
     }
 
-    fn receive(&mut self, from: N, message: Message<N, W>) {
+    fn handle_message(&mut self, from: N, message: Message<N, W>) {
         match message {
-            Message::Prepare(id, terms, work) if from == id.coordinator => {
-                self.prepare(id, terms, work);
+            Message::Prepare(id, info, operation) if from == id.coordinator => {
+                self.handle_prepare(id, info, operation);
             }
-            Message::Decide(id, decision) => self.decide(&from, &id, decision),
-            Message::Ask(id, _) => self.ask(from, &id),
-            Message::Prepare(..) | Message::Vote(..) | Message::Done(_) => {}
+            Message::Decision(id, decision) => self.handle_decision(&from, &id, decision),
+            Message::Inquiry(id, _) => self.handle_inquiry(from, &id),
+            Message::Prepare(..) | Message::Vote(..) | Message::Ack(_) => {}
         }
     }
 }
 
 impl<N: Ord + Clone, W> Machine for Participant<N, W> {
-    type Input = Told<N, W>;
-    type Output = Task<N, W>;
+    type Input = ParticipantInput<N, W>;
+    type Output = ParticipantOutput<N, W>;
 
-    fn handle(&mut self, now: Duration, told: Told<N, W>) {
-        match told {
-            Told::Received(from, message) => self.receive(from, message),
-            Told::Prepared(id, vote) => self.prepared(now, id, vote),
-            Told::Finished(id) => self.finished(&id),
-            Told::Resolved(id, decision) => self.resolved(&id, decision),
+    fn handle(&mut self, now: Duration, input: ParticipantInput<N, W>) {
+        match input {
+            ParticipantInput::Received(from, message) => self.handle_message(from, message),
+            ParticipantInput::Prepared(id, vote) => self.handle_prepared(now, id, vote),
+            ParticipantInput::Finished(id) => self.handle_finished(&id),
+            ParticipantInput::HeuristicDecision(id, decision) => {
+                self.handle_heuristic_decision(&id, decision)
+            }
         }
     }
 
     fn handle_timeout(&mut self, now: Duration) {
-        while let Some(id) = self.timers.pop_due(now) {
-            self.doubt(now, &id);
+        while let Some(id) = self.timers.pop_expired(now) {
+            self.send_inquiries(now, &id);
         }
     }
 
-    fn poll_output(&mut self) -> Option<Task<N, W>> {
-        self.tasks.pop_front()
+    fn poll_output(&mut self) -> Option<ParticipantOutput<N, W>> {
+        self.outputs.pop_front()
     }
 
-    fn next_deadline(&self) -> Option<Duration> {
-        self.timers.next()
+    fn poll_timeout(&self) -> Option<Duration> {
+        self.timers.next_deadline()
     }
 }

@@ -10,26 +10,26 @@ use super::transaction::Decision;
 pub(super) struct Transaction<N: Ord, W> {
     /// Who wants to know its end. Nobody, after a restart.
     pub(super) client: Option<u64>,
-    pub(super) age: u32,
+    pub(super) conflict_retries: u32,
     pub(super) participants: BTreeSet<N>,
     /// Those who have not voted, and what each is to do.
-    pub(super) silent: BTreeMap<N, W>,
+    pub(super) missing_votes: BTreeMap<N, W>,
     /// Who has voted yes, and later who has to be told.
-    pub(super) yes: BTreeSet<N>,
-    pub(super) stage: Stage,
+    pub(super) to_notify: BTreeSet<N>,
+    pub(super) phase: Phase,
     /// How often somebody was asked or told in this stage.
     pub(super) attempts: u32,
 }
 
 /// How far a transaction is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) enum Stage {
+pub(super) enum Phase {
     /// That it has begun is written down.
-    Begins,
+    Initiating,
     /// Who has not voted by then does not have to.
-    Votes(Duration),
+    Voting(Duration),
     /// That it is committed is written down.
-    Commits,
+    Committing,
     /// All who have voted yes are told, until they say that they have done so.
-    Ends(Decision),
+    Notifying(Decision),
 }

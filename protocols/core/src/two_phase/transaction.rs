@@ -29,38 +29,38 @@ pub enum Vote {
     /// It can commit its part, and will if it is told to, whatever happens to it meanwhile.
     Yes,
     /// It will not commit its part.
-    No(Refusal),
+    No(NoVoteReason),
     /// Its part has changed nothing, so it does not matter to it what becomes of the others.
     ReadOnly,
 }
 
 /// Why a participant votes no.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Error, Serialize, Deserialize)]
-pub enum Refusal {
+pub enum NoVoteReason {
     /// What it was to do can't be done, for this reason.
     #[error("{0}")]
     Declined(String),
     /// Something that it needs is locked, for an older transaction or for too long. To begin again
     /// helps, with a higher [age](super::Terms::age).
     #[error("another transaction has locked what this one needs")]
-    Conflict,
+    LockConflict,
     /// It takes part in as many transactions as it may.
     #[error("it takes part in as many transactions as it may")]
-    Busy,
+    Overloaded,
     /// It was asked too late, or has refused already.
     #[error("it was asked too late, or has refused already")]
-    Over,
+    AlreadyFinished,
 }
 
 /// Why a transaction was not committed, or not as far as anybody knows.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Aborted<N: Ord> {
+pub enum CommitError<N: Ord> {
     /// This participant has voted no.
-    Refused(N, Refusal),
+    Refused(N, NoVoteReason),
     /// The coordinator decides as many as it may. Nobody was asked.
-    Busy,
+    Overloaded,
     /// These have not voted in time.
-    Silent(BTreeSet<N>),
+    PrepareTimeout(BTreeSet<N>),
     /// It may be committed or not: this participant decides alone, and does not answer.
     Unknown(N),
 }
@@ -76,14 +76,14 @@ pub enum Decision {
 
 /// How a participant's part of a transaction has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum End {
+pub enum BranchOutcome {
     /// As was decided.
     Decided(Decision),
     /// It has changed nothing, and so does not know how the others have ended.
     ReadOnly,
 }
 
-impl End {
+impl BranchOutcome {
     /// What was decided, if it is known.
     #[must_use]
     pub const fn decision(self) -> Option<Decision> {

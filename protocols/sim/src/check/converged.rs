@@ -24,17 +24,20 @@ use crate::node::NodeId;
 pub fn converged<V: Ord + Debug>(
     views: impl IntoIterator<Item = (NodeId, V)>,
 ) -> Result<(), Violation> {
-    let mut seen: BTreeMap<V, Vec<String>> = BTreeMap::new();
+    let mut nodes_by_view: BTreeMap<V, Vec<String>> = BTreeMap::new();
     for (node, view) in views {
-        seen.entry(view).or_default().push(node.0.to_string());
+        nodes_by_view
+            .entry(view)
+            .or_default()
+            .push(node.0.to_string());
     }
-    if seen.len() < 2 {
+    if nodes_by_view.len() < 2 {
         return Ok(());
     }
-    let mut seen: Vec<_> = seen.into_iter().collect();
-    seen.sort_by_key(|(_, nodes)| usize::MAX - nodes.len());
+    let mut nodes_by_view: Vec<_> = nodes_by_view.into_iter().collect();
+    nodes_by_view.sort_by_key(|(_, nodes)| usize::MAX - nodes.len());
     let mut text = "nodes see different things:\n".to_owned();
-    for (view, nodes) in seen {
+    for (view, nodes) in nodes_by_view {
         writeln!(text, "  {}: {view:?}", nodes.join(", ")).expect("a text takes everything");
     }
     Err(Violation(text))

@@ -38,27 +38,29 @@ pub fn exactly_once<K: Ord + Debug>(
     calls: impl IntoIterator<Item = (K, Outcome)>,
     effects: impl IntoIterator<Item = K>,
 ) -> Result<(), Violation> {
-    let mut effects = effects.into_iter().fold(BTreeMap::new(), |mut sum, call| {
-        *sum.entry(call).or_insert(0_u64) += 1;
-        sum
-    });
+    let mut effects = effects
+        .into_iter()
+        .fold(BTreeMap::new(), |mut counts, call| {
+            *counts.entry(call).or_insert(0_u64) += 1;
+            counts
+        });
     for (call, outcome) in calls {
-        let times = effects.remove(&call).unwrap_or(0);
-        let is_right = match outcome {
-            Outcome::Done => times == 1,
-            Outcome::Refused => times == 0,
-            Outcome::Unknown => times <= 1,
+        let count = effects.remove(&call).unwrap_or(0);
+        let is_valid = match outcome {
+            Outcome::Done => count == 1,
+            Outcome::Refused => count == 0,
+            Outcome::Unknown => count <= 1,
         };
-        if !is_right {
+        if !is_valid {
             return Err(Violation(format!(
-                "{call:?} has taken effect {times} times, and its caller knows: {outcome:?}"
+                "{call:?} has taken effect {count} times, and its caller knows: {outcome:?}"
             )));
         }
     }
     match effects.pop_first() {
         None => Ok(()),
-        Some((call, times)) => Err(Violation(format!(
-            "{call:?} has taken effect {times} times, and nobody has called"
+        Some((call, count)) => Err(Violation(format!(
+            "{call:?} has taken effect {count} times, and nobody has called"
         ))),
     }
 }
@@ -68,15 +70,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_outcome_allows_its_effects_and_no_others() {
+    fn each_outcome_allows_only_its_effect_counts() {
         for (outcome, allowed) in [
             (Outcome::Done, [false, true, false]),
             (Outcome::Refused, [true, false, false]),
             (Outcome::Unknown, [true, true, false]),
         ] {
-            for (times, allowed) in allowed.into_iter().enumerate() {
-                let checked = exactly_once([(7, outcome)], vec![7; times]);
-                assert_eq!(checked.is_ok(), allowed, "{outcome:?}, {times} times");
+            for (count, allowed) in allowed.into_iter().enumerate() {
+                let result = exactly_once([(7, outcome)], vec![7; count]);
+                assert_eq!(result.is_ok(), allowed, "{outcome:?}, {count} times");
             }
         }
         assert!(exactly_once([], [7]).is_err());

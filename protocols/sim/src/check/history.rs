@@ -14,8 +14,8 @@ use std::time::Duration;
 /// struct Tickets(u64);
 ///
 /// impl Model for Tickets {
-///     type Call = ();
-///     type Answer = u64;
+///     type Op = ();
+///     type Ret = u64;
 ///
 ///     fn apply(&mut self, (): &()) -> u64 {
 ///         self.0 += 1;
@@ -25,17 +25,17 @@ use std::time::Duration;
 /// ```
 pub trait Model: Clone + Default + Eq + Hash {
     /// What it can be asked for.
-    type Call: Clone + Debug;
+    type Op: Clone + Debug;
 
     /// What it answers.
-    type Answer: Clone + PartialEq + Debug;
+    type Ret: Clone + PartialEq + Debug;
 
     /// Does this, and answers.
-    fn apply(&mut self, call: &Self::Call) -> Self::Answer;
+    fn apply(&mut self, op: &Self::Op) -> Self::Ret;
 
     /// Calls with different numbers here don't concern each other, as those for different keys, and
     /// are checked apart, which takes far less time. By default all concern each other.
-    fn part(_call: &Self::Call) -> u64 {
+    fn partition(_op: &Self::Op) -> u64 {
         0
     }
 }
@@ -44,7 +44,7 @@ pub trait Model: Clone + Default + Eq + Hash {
 #[derive(Debug, Clone)]
 pub struct History<M: Model> {
     pub(crate) calls: Vec<Call<M>>,
-    recorded: u64,
+    last_seq: u64,
 }
 
 /// A call of a [`History`].
@@ -52,18 +52,18 @@ pub struct History<M: Model> {
 pub struct CallId(usize);
 
 /// What is recorded at the same time is ordered by the number of the record.
-pub(crate) type Moment = (Duration, u64);
+pub(crate) type Timestamp = (Duration, u64);
 
 #[derive(Clone)]
 pub(crate) struct Call<M: Model> {
-    pub(crate) call: M::Call,
-    pub(crate) begun: Moment,
-    pub(crate) ended: End<M::Answer>,
+    pub(crate) op: M::Op,
+    pub(crate) invoked_at: Timestamp,
+    pub(crate) completion: Completion<M::Ret>,
 }
 
 #[derive(Debug, Clone)]
-pub(crate) enum End<A> {
-    Answered(Moment, A),
+pub(crate) enum Completion<A> {
+    Returned(Timestamp, A),
     Refused,
     Unknown,
 }
@@ -74,47 +74,47 @@ impl<M: Model> History<M> {
     pub const fn new() -> Self {
         Self {
             calls: Vec::new(),
-            recorded: 0,
+            last_seq: 0,
         }
     }
 
     /// Somebody asks for this. As long as no answer is recorded, it may have been done, or not, or
     /// may still be.
-    pub fn call(&mut self, at: Duration, call: M::Call) -> CallId {
-        let begun = self.moment(at);
+    pub fn invoke(&mut self, at: Duration, op: M::Op) -> CallId {
+        let invoked_at = self.next_timestamp(at);
         self.calls.push(Call {
-            call,
-            begun,
-            ended: End::Unknown,
+            op,
+            invoked_at,
+            completion: Completion::Unknown,
         });
         CallId(self.calls.len() - 1)
     }
 
     /// How many calls were answered. Where there are few, little is shown.
     #[must_use]
-    pub fn answered(&self) -> usize {
-        let is_answered = |call: &&Call<M>| matches!(call.ended, End::Answered(..));
-        self.calls.iter().filter(is_answered).count()
+    pub fn ok_count(&self) -> usize {
+        let has_returned = |call: &&Call<M>| matches!(call.completion, Completion::Returned(..));
+        self.calls.iter().filter(has_returned).count()
     }
 
     /// This call was answered.
-    pub fn answer(&mut self, at: Duration, call: CallId, answer: M::Answer) {
-        let moment = self.moment(at);
-        if let Some(call) = self.calls.get_mut(call.0) {
-            call.ended = End::Answered(moment, answer);
+    pub fn ok(&mut self, at: Duration, id: CallId, ret: M::Ret) {
+        let returned_at = self.next_timestamp(at);
+        if let Some(call) = self.calls.get_mut(id.0) {
+            call.completion = Completion::Returned(returned_at, ret);
         }
     }
 
     /// This call was certainly not done, and will not be.
-    pub fn refuse(&mut self, call: CallId) {
-        if let Some(call) = self.calls.get_mut(call.0) {
-            call.ended = End::Refused;
+    pub fn fail(&mut self, id: CallId) {
+        if let Some(call) = self.calls.get_mut(id.0) {
+            call.completion = Completion::Refused;
         }
     }
 
-    const fn moment(&mut self, at: Duration) -> Moment {
-        self.recorded += 1;
-        (at, self.recorded)
+    const fn next_timestamp(&mut self, at: Duration) -> Timestamp {
+        self.last_seq += 1;
+        (at, self.last_seq)
     }
 }
 
@@ -126,12 +126,16 @@ impl<M: Model> Default for History<M> {
 
 impl<M: Model> Debug for Call<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { call, begun, ended } = self;
+        let Self {
+            op,
+            invoked_at: begun,
+            completion: ended,
+        } = self;
         write!(f, "{:?}", begun.0)?;
         match ended {
-            End::Answered(at, answer) => write!(f, " to {:?}: {call:?} -> {answer:?}", at.0),
-            End::Refused => write!(f, ": {call:?}, refused"),
-            End::Unknown => write!(f, ": {call:?}, without an answer"),
+            Completion::Returned(at, ret) => write!(f, " to {:?}: {op:?} -> {ret:?}", at.0),
+            Completion::Refused => write!(f, ": {op:?}, refused"),
+            Completion::Unknown => write!(f, ": {op:?}, without an answer"),
         }
     }
 }

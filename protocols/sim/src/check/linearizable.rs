@@ -6,16 +6,16 @@ use std::fmt::Write;
 use std::hash::BuildHasherDefault;
 use std::time::Duration;
 
-use super::history::{Call, End, Moment};
+use super::history::{Call, Completion, Timestamp};
 use super::{History, Model, Violation};
 use crate::faults::shrink;
-use crate::trace::Trace;
+use crate::trace::TraceHasher;
 
 /// So many orders of calls are tried; more would take minutes, and all memory.
-const TRIED: usize = 1_000_000;
+const MAX_STATES: usize = 1_000_000;
 
 /// So many are tried to find out whether a part of the calls is enough for a contradiction.
-const TRIED_TO_SHRINK: usize = 10_000;
+const MAX_SHRINK_STATES: usize = 10_000;
 
 /// Checks that there is an order of the calls in which the model gives the same answers, and in
 /// which each call comes after all that had been answered before it began (Herlihy and Wing).
@@ -34,18 +34,18 @@ const TRIED_TO_SHRINK: usize = 10_000;
 /// ```
 /// use std::time::Duration;
 ///
-/// use greenroom_sim::check::{Access, Accessed, History, Register, linearizable};
+/// use greenroom_sim::check::{RegisterOp, RegisterRet, History, Register, linearizable};
 ///
 /// let at = Duration::from_secs;
 /// let mut history: History<Register<u32>> = History::new();
 /// for value in [1, 2, 3] {
-///     let write = history.call(at(value), Access::Write(value as u32));
-///     history.answer(at(value), write, Accessed::Written);
+///     let write = history.invoke(at(value), RegisterOp::Write(value as u32));
+///     history.ok(at(value), write, RegisterRet::Written);
 /// }
-/// let read = history.call(at(5), Access::Read);
+/// let read = history.invoke(at(5), RegisterOp::Read);
 /// assert!(linearizable(&history).is_ok());
 ///
-/// history.answer(at(6), read, Accessed::Value(Some(2)));
+/// history.ok(at(6), read, RegisterRet::Value(Some(2)));
 /// assert_eq!(
 ///     linearizable(&history).unwrap_err().to_string(),
 ///     "no order of these calls explains their answers, whatever became of 1 other:\n  \
@@ -55,22 +55,22 @@ const TRIED_TO_SHRINK: usize = 10_000;
 /// );
 /// ```
 pub fn linearizable<M: Model>(history: &History<M>) -> Result<(), Violation> {
-    let mut parts: BTreeMap<u64, Vec<Call<M>>> = BTreeMap::new();
+    let mut partitions: BTreeMap<u64, Vec<Call<M>>> = BTreeMap::new();
     for call in &history.calls {
-        if !matches!(call.ended, End::Refused) {
-            parts
-                .entry(M::part(&call.call))
+        if !matches!(call.completion, Completion::Refused) {
+            partitions
+                .entry(M::partition(&call.op))
                 .or_default()
                 .push(call.clone());
         }
     }
-    for mut calls in parts.into_values() {
-        calls.sort_by_key(|call| call.begun);
-        match is_explained(&calls, TRIED) {
+    for mut calls in partitions.into_values() {
+        calls.sort_by_key(|call| call.invoked_at);
+        match is_linearizable(&calls, MAX_STATES) {
             Some(true) => {}
-            Some(false) => return Err(contradiction(&calls)),
+            Some(false) => return Err(minimal_violation(&calls)),
             None => {
-                let text = format!("gave up after {TRIED} orders of {} calls", calls.len());
+                let text = format!("gave up after {MAX_STATES} orders of {} calls", calls.len());
                 return Err(Violation(text));
             }
         }
@@ -80,23 +80,23 @@ pub fn linearizable<M: Model>(history: &History<M>) -> Result<(), Violation> {
 
 /// What is left when each answer is forgotten that is not needed for the contradiction. To forget
 /// an answer allows more orders and forbids none, so what is left contradicts itself.
-fn contradiction<M: Model>(calls: &[Call<M>]) -> Violation {
-    let answered: Vec<usize> = (0..calls.len())
-        .filter(|index| matches!(calls[*index].ended, End::Answered(..)))
+fn minimal_violation<M: Model>(calls: &[Call<M>]) -> Violation {
+    let completed: Vec<usize> = (0..calls.len())
+        .filter(|index| matches!(calls[*index].completion, Completion::Returned(..)))
         .collect();
-    let needed = shrink(&answered, |needed| {
+    let needed = shrink(&completed, |needed| {
         let mut calls = calls.to_vec();
-        for index in &answered {
+        for index in &completed {
             if needed.binary_search(index).is_err() {
-                calls[*index].ended = End::Unknown;
+                calls[*index].completion = Completion::Unknown;
             }
         }
-        is_explained(&calls, TRIED_TO_SHRINK) == Some(false)
+        is_linearizable(&calls, MAX_SHRINK_STATES) == Some(false)
     });
     let mut text = "no order of these calls explains their answers".to_owned();
     match calls.len() - needed.len() {
         0 => {}
-        others => text += &format!(", whatever became of {others} other"),
+        omitted => text += &format!(", whatever became of {omitted} other"),
     }
     text += ":\n";
     for index in needed {
@@ -106,15 +106,15 @@ fn contradiction<M: Model>(calls: &[Call<M>]) -> Violation {
 }
 
 /// A set of calls, by their places.
-type Places = Vec<u64>;
+type BitSet = Vec<u64>;
 
 /// Calls that were done in some order.
-struct Done<M> {
+struct SearchState<M> {
     /// Those that were answered, and the first place that is not among them.
-    answered: Places,
-    first: usize,
+    completed: BitSet,
+    first_remaining: usize,
     /// Those without an answer. To have done fewer of them is never worse.
-    others: Places,
+    indeterminate: BitSet,
     state: M,
 }
 
@@ -123,70 +123,77 @@ struct Done<M> {
 /// first, so that those of which there are many don't matter where they are not needed.
 ///
 /// `None` after so many tries.
-fn is_explained<M: Model>(calls: &[Call<M>], tries: usize) -> Option<bool> {
-    let (answered, others): (Vec<_>, Vec<_>) = calls
+fn is_linearizable<M: Model>(calls: &[Call<M>], max_states: usize) -> Option<bool> {
+    let (completed, indeterminate): (Vec<_>, Vec<_>) = calls
         .iter()
-        .partition(|call| matches!(call.ended, End::Answered(..)));
-    let nothing = Done {
-        answered: vec![0; answered.len().div_ceil(64)],
-        first: 0,
-        others: vec![0; others.len().div_ceil(64)],
+        .partition(|call| matches!(call.completion, Completion::Returned(..)));
+    let initial = SearchState {
+        completed: vec![0; completed.len().div_ceil(64)],
+        first_remaining: 0,
+        indeterminate: vec![0; indeterminate.len().div_ceil(64)],
         state: M::default(),
     };
-    let mut tried = vec![nothing];
-    let mut next = BinaryHeap::from([(Reverse(0), 0, 0)]);
-    let mut known: HashMap<(Places, M), Vec<Places>, BuildHasherDefault<Trace>> =
+    let mut states = vec![initial];
+    let mut frontier = BinaryHeap::from([(Reverse(0), 0, 0)]);
+    let mut visited: HashMap<(BitSet, M), Vec<BitSet>, BuildHasherDefault<TraceHasher>> =
         HashMap::default();
-    while let Some((Reverse(used), count, index)) = next.pop() {
-        if count == answered.len() {
+    while let Some((Reverse(indeterminate_count), completed_count, index)) = frontier.pop() {
+        if completed_count == completed.len() {
             return Some(true);
         }
-        for (is_answered, place) in candidates(&tried[index], &answered, &others) {
-            let done = &tried[index];
-            let call = if is_answered {
-                answered[place]
+        for (is_completed, position) in candidates(&states[index], &completed, &indeterminate) {
+            let current = &states[index];
+            let call = if is_completed {
+                completed[position]
             } else {
-                others[place]
+                indeterminate[position]
             };
-            let mut state = done.state.clone();
-            let answer = state.apply(&call.call);
-            let is_explained = match &call.ended {
-                End::Answered(_, expected) => answer == *expected,
+            let mut state = current.state.clone();
+            let ret = state.apply(&call.op);
+            let is_consistent = match &call.completion {
+                Completion::Returned(_, expected) => ret == *expected,
                 _ => true,
             };
-            if !is_explained {
+            if !is_consistent {
                 continue;
             }
-            let mut after = Done {
-                answered: done.answered.clone(),
-                first: done.first,
-                others: done.others.clone(),
+            let mut successor = SearchState {
+                completed: current.completed.clone(),
+                first_remaining: current.first_remaining,
+                indeterminate: current.indeterminate.clone(),
                 state,
             };
-            if is_answered {
-                insert(&mut after.answered, place);
-                while contains(&after.answered, after.first) {
-                    after.first += 1;
+            if is_completed {
+                insert(&mut successor.completed, position);
+                while contains(&successor.completed, successor.first_remaining) {
+                    successor.first_remaining += 1;
                 }
             } else {
-                insert(&mut after.others, place);
+                insert(&mut successor.indeterminate, position);
             }
-            let before = known
-                .entry((after.answered.clone(), after.state.clone()))
+            let seen_sets = visited
+                .entry((successor.completed.clone(), successor.state.clone()))
                 .or_default();
-            if before.iter().any(|fewer| is_within(fewer, &after.others)) {
+            if seen_sets
+                .iter()
+                .any(|subset| is_subset(subset, &successor.indeterminate))
+            {
                 continue;
             }
-            before.push(after.others.clone());
-            if tried.len() == tries {
+            seen_sets.push(successor.indeterminate.clone());
+            if states.len() == max_states {
                 return None;
             }
-            tried.push(after);
-            let (used, count) = match is_answered {
-                true => (used, count + 1),
-                false => (used + 1, count),
+            states.push(successor);
+            let (indeterminate_count, completed_count) = match is_completed {
+                true => (indeterminate_count, completed_count + 1),
+                false => (indeterminate_count + 1, completed_count),
             };
-            next.push((Reverse(used), count, tried.len() - 1));
+            frontier.push((
+                Reverse(indeterminate_count),
+                completed_count,
+                states.len() - 1,
+            ));
         }
     }
     Some(false)
@@ -194,46 +201,45 @@ fn is_explained<M: Model>(calls: &[Call<M>], tries: usize) -> Option<bool> {
 
 /// Which calls may be next: those that had begun before the first end of one that is not done.
 fn candidates<M: Model>(
-    done: &Done<M>,
-    answered: &[&Call<M>],
-    others: &[&Call<M>],
+    current: &SearchState<M>,
+    completed: &[&Call<M>],
+    indeterminate: &[&Call<M>],
 ) -> Vec<(bool, usize)> {
-    let mut end: Moment = (Duration::MAX, u64::MAX);
+    let mut earliest_return: Timestamp = (Duration::MAX, u64::MAX);
     let mut found = Vec::new();
-    for (place, call) in answered.iter().enumerate().skip(done.first) {
-        if call.begun >= end {
+    for (position, call) in completed.iter().enumerate().skip(current.first_remaining) {
+        if call.invoked_at >= earliest_return {
             break;
         }
-        if let End::Answered(at, _) = &call.ended
-            && !contains(&done.answered, place)
+        if let Completion::Returned(at, _) = &call.completion
+            && !contains(&current.completed, position)
         {
-            end = end.min(*at);
-            found.push((true, place));
+            earliest_return = earliest_return.min(*at);
+            found.push((true, position));
         }
     }
-    let begun = others.iter().enumerate();
-    let begun = begun.take_while(|(_, call)| call.begun < end);
+    let invoked = indeterminate.iter().enumerate();
+    let invoked = invoked.take_while(|(_, call)| call.invoked_at < earliest_return);
     found.extend(
-        begun
-            .filter(|(place, _)| !contains(&done.others, *place))
-            .map(|(place, _)| (false, place)),
+        invoked
+            .filter(|(position, _)| !contains(&current.indeterminate, *position))
+            .map(|(position, _)| (false, position)),
     );
     found
 }
 
-fn contains(places: &Places, place: usize) -> bool {
-    places
-        .get(place / 64)
-        .is_some_and(|word| word >> (place % 64) & 1 == 1)
+fn contains(set: &BitSet, position: usize) -> bool {
+    set.get(position / 64)
+        .is_some_and(|word| word >> (position % 64) & 1 == 1)
 }
 
-fn insert(places: &mut Places, place: usize) {
-    places[place / 64] |= 1 << (place % 64);
+fn insert(set: &mut BitSet, position: usize) {
+    set[position / 64] |= 1 << (position % 64);
 }
 
-fn is_within(fewer: &Places, more: &Places) -> bool {
-    fewer
+fn is_subset(subset: &BitSet, superset: &BitSet) -> bool {
+    subset
         .iter()
-        .zip(more)
-        .all(|(fewer, more)| fewer & !more == 0)
+        .zip(superset)
+        .all(|(subset, superset)| subset & !superset == 0)
 }

@@ -3,7 +3,7 @@
 //! Each returns a [`Violation`] that says what contradicts what, and no more: `unwrap()` it in a
 //! scenario.
 
-mod commitment;
+mod atomic_commit;
 mod converged;
 mod effects;
 mod history;
@@ -11,10 +11,10 @@ mod linearizable;
 mod register;
 mod violation;
 
-pub use commitment::{Ballot, commitment_agrees, commitment_ends};
+pub use atomic_commit::{CommitEvent, check_commit_safety, check_commit_termination};
 pub use converged::converged;
 pub use effects::{Outcome, exactly_once};
 pub use history::{CallId, History, Model};
 pub use linearizable::linearizable;
-pub use register::{Access, Accessed, KeyValue, Register};
+pub use register::{KeyValue, Register, RegisterOp, RegisterRet};
 pub use violation::Violation;

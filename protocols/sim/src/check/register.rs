@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use std::hash::{Hash, Hasher};
 
 use super::Model;
-use crate::trace::Trace;
+use crate::trace::TraceHasher;
 
 /// A place that holds one value, or none yet.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -17,33 +17,33 @@ pub struct KeyValue<K, V>(BTreeMap<K, V>);
 
 /// What a register can be asked for.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Access<V> {
-    /// Its value: [`Accessed::Value`].
+pub enum RegisterOp<V> {
+    /// Its value: [`RegisterRet::Value`].
     Read,
-    /// To hold this value: [`Accessed::Written`].
+    /// To hold this value: [`RegisterRet::Written`].
     Write(V),
-    /// To hold the second value if it holds the first: [`Accessed::Written`], or else
-    /// [`Accessed::Value`].
-    Swap(Option<V>, V),
+    /// To hold the second value if it holds the first: [`RegisterRet::Written`], or else
+    /// [`RegisterRet::Value`].
+    CompareAndSwap(Option<V>, V),
 }
 
 /// What a register answers.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Accessed<V> {
+pub enum RegisterRet<V> {
     /// It holds this.
     Value(Option<V>),
     /// It holds the new value.
     Written,
 }
 
-impl<V: Clone + PartialEq> Access<V> {
-    fn apply(&self, value: &mut Option<V>) -> Accessed<V> {
+impl<V: Clone + PartialEq> RegisterOp<V> {
+    fn apply(&self, value: &mut Option<V>) -> RegisterRet<V> {
         match self {
             Self::Write(new) => *value = Some(new.clone()),
-            Self::Swap(old, new) if old == value => *value = Some(new.clone()),
-            Self::Read | Self::Swap(..) => return Accessed::Value(value.clone()),
+            Self::CompareAndSwap(old, new) if old == value => *value = Some(new.clone()),
+            Self::Read | Self::CompareAndSwap(..) => return RegisterRet::Value(value.clone()),
         }
-        Accessed::Written
+        RegisterRet::Written
     }
 }
 
@@ -54,11 +54,11 @@ impl<V> Default for Register<V> {
 }
 
 impl<V: Clone + Eq + Hash + Debug> Model for Register<V> {
-    type Call = Access<V>;
-    type Answer = Accessed<V>;
+    type Op = RegisterOp<V>;
+    type Ret = RegisterRet<V>;
 
-    fn apply(&mut self, access: &Access<V>) -> Accessed<V> {
-        access.apply(&mut self.0)
+    fn apply(&mut self, op: &RegisterOp<V>) -> RegisterRet<V> {
+        op.apply(&mut self.0)
     }
 }
 
@@ -73,18 +73,18 @@ where
     K: Clone + Ord + Hash + Debug,
     V: Clone + Eq + Hash + Debug,
 {
-    type Call = (K, Access<V>);
-    type Answer = Accessed<V>;
+    type Op = (K, RegisterOp<V>);
+    type Ret = RegisterRet<V>;
 
-    fn apply(&mut self, (key, access): &(K, Access<V>)) -> Accessed<V> {
+    fn apply(&mut self, (key, op): &(K, RegisterOp<V>)) -> RegisterRet<V> {
         let mut value = self.0.remove(key);
-        let accessed = access.apply(&mut value);
+        let ret = op.apply(&mut value);
         self.0.extend(value.map(|value| (key.clone(), value)));
-        accessed
+        ret
     }
 
-    fn part((key, _): &(K, Access<V>)) -> u64 {
-        let mut hasher = Trace::default();
+    fn partition((key, _): &(K, RegisterOp<V>)) -> u64 {
+        let mut hasher = TraceHasher::default();
         key.hash(&mut hasher);
         hasher.finish()
     }

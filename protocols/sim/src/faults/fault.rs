@@ -23,7 +23,7 @@ pub enum Fault {
     Pause(NodeId),
 
     /// The stream between these two is cut, if one is open. Both learn it at this very time.
-    Cut(NodeId, NodeId),
+    ConnectionReset(NodeId, NodeId),
     /// Nothing comes through from the first node to the second: datagrams are lost, and streams
     /// hold everything until the way is free. What is under way already arrives.
     Clog(NodeId, NodeId),
@@ -59,7 +59,7 @@ pub enum Fault {
     /// What the scenario itself does with this node, under a name of its own: nobody asks it for
     /// anything or all do, it joins or leaves, another version runs there. The scenario looks for
     /// it in [`World::lasting`](crate::World::lasting).
-    Own(&'static str, NodeId),
+    Custom(&'static str, NodeId),
 }
 
 impl Fault {
@@ -71,7 +71,7 @@ impl Fault {
             Self::Wipe(_) => "wipe",
             Self::Removal(_) => "removal",
             Self::Pause(_) => "pause",
-            Self::Cut(..) => "cut",
+            Self::ConnectionReset(..) => "cut",
             Self::Clog(..) => "clog",
             Self::Partition(_) => "partition",
             Self::OneWay(_) => "one way",
@@ -85,20 +85,23 @@ impl Fault {
             Self::FullDisk(_) => "full disk",
             Self::ClockJump(..) => "clock jump",
             Self::ClockDrift(..) => "clock drift",
-            Self::Own(name, _) => name,
+            Self::Custom(name, _) => name,
         }
     }
 
     /// Whether it is over as soon as it has begun.
-    pub(crate) const fn is_momentary(&self) -> bool {
-        matches!(self, Self::Cut(..) | Self::BitRot(_) | Self::ClockJump(..))
+    pub(crate) const fn is_instantaneous(&self) -> bool {
+        matches!(
+            self,
+            Self::ConnectionReset(..) | Self::BitRot(_) | Self::ClockJump(..)
+        )
     }
 
     /// Whether it counts when it strikes: a stream has to be open, a disk to be written to.
-    pub(crate) const fn strikes_later(&self) -> bool {
+    pub(crate) const fn is_counted_on_trigger(&self) -> bool {
         matches!(
             self,
-            Self::Cut(..)
+            Self::ConnectionReset(..)
                 | Self::TornWrite(_)
                 | Self::BitRot(_)
                 | Self::MisdirectedWrite(_)
@@ -109,18 +112,18 @@ impl Fault {
     }
 
     /// Whether this node can't run while it lasts.
-    pub(crate) fn downs(&self, node: NodeId) -> bool {
-        matches!(self, Self::Crash(it) | Self::Wipe(it) | Self::Removal(it) if *it == node)
+    pub(crate) fn keeps_down(&self, node: NodeId) -> bool {
+        matches!(self, Self::Crash(target) | Self::Wipe(target) | Self::Removal(target) if *target == node)
     }
 
     /// Whether nothing comes through this way while it lasts.
     pub(crate) fn blocks(&self, from: NodeId, to: NodeId) -> bool {
         match self {
             Self::Clog(a, b) => (*a, *b) == (from, to),
-            Self::Partition(apart) => apart.contains(&from) != apart.contains(&to),
-            Self::OneWay(mute) => mute.contains(&from) && !mute.contains(&to),
-            Self::Bridge(bridge, apart) => {
-                *bridge != from && *bridge != to && apart.contains(&from) != apart.contains(&to)
+            Self::Partition(side) => side.contains(&from) != side.contains(&to),
+            Self::OneWay(senders) => senders.contains(&from) && !senders.contains(&to),
+            Self::Bridge(bridge, side) => {
+                *bridge != from && *bridge != to && side.contains(&from) != side.contains(&to)
             }
             Self::Chain => from.0.abs_diff(to.0) > 1,
             _ => false,
@@ -135,33 +138,38 @@ impl fmt::Display for Fault {
             Self::Wipe(node) => write!(f, "{node} is down, and its disk is lost"),
             Self::Removal(node) => write!(f, "{node} is gone for ever"),
             Self::Pause(node) => write!(f, "{node} stands still"),
-            Self::Cut(a, b) => write!(f, "the stream between {a} and {b} is cut"),
+            Self::ConnectionReset(a, b) => write!(f, "the stream between {a} and {b} is cut"),
             Self::Clog(from, to) => write!(f, "nothing gets from {from} to {to}"),
-            Self::Partition(apart) => write!(f, "{} cut off", Nodes(apart)),
-            Self::OneWay(mute) => write!(f, "{} not heard by the others", Nodes(mute)),
-            Self::Bridge(bridge, apart) => {
-                write!(f, "{} cut off, but for {bridge}", Nodes(apart))
+            Self::Partition(side) => write!(f, "{} cut off", NodeList(side)),
+            Self::OneWay(senders) => write!(f, "{} not heard by the others", NodeList(senders)),
+            Self::Bridge(bridge, side) => {
+                write!(f, "{} cut off, but for {bridge}", NodeList(side))
             }
             Self::Chain => f.write_str("each node reaches its neighbours alone"),
             Self::TornWrite(node) => write!(f, "{node} crashes while it writes to its disk"),
             Self::BitRot(node) => write!(f, "a record on the disk of {node} is damaged"),
             Self::MisdirectedWrite(node) => write!(f, "{node} writes to the wrong place"),
-            Self::SlowDisk(node, by) => write!(f, "each write of {node} takes {by:?} more"),
+            Self::SlowDisk(node, delay) => write!(f, "each write of {node} takes {delay:?} more"),
             Self::FailingDisk(node) => write!(f, "no write of {node} succeeds"),
             Self::FullDisk(node) => write!(f, "the disk of {node} is full"),
-            Self::ClockJump(node, by) => write!(f, "the clock of {node} jumps ahead by {by:?}"),
-            Self::ClockDrift(node, drift) => {
-                write!(f, "the clock of {node} goes wrong by {drift:+} millionths")
+            Self::ClockJump(node, offset) => {
+                write!(f, "the clock of {node} jumps ahead by {offset:?}")
             }
-            Self::Own(name, node) => write!(f, "{name} at {node}"),
+            Self::ClockDrift(node, drift_ppm) => {
+                write!(
+                    f,
+                    "the clock of {node} goes wrong by {drift_ppm:+} millionths"
+                )
+            }
+            Self::Custom(name, node) => write!(f, "{name} at {node}"),
         }
     }
 }
 
 /// `nodes 1 and 4 are`
-struct Nodes<'a>(&'a BTreeSet<NodeId>);
+struct NodeList<'a>(&'a BTreeSet<NodeId>);
 
-impl fmt::Display for Nodes<'_> {
+impl fmt::Display for NodeList<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let numbers: Vec<_> = self.0.iter().map(|node| node.0.to_string()).collect();
         match numbers.split_last() {

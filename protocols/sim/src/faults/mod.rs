@@ -1,12 +1,12 @@
 //! What goes wrong: faults as data, schedules of them, and how they are drawn and shrunk.
 
-mod draw;
 mod fault;
 mod inject;
+mod sampler;
 mod schedule;
 mod shrink;
 
-pub use draw::{Draw, Mix};
 pub use fault::Fault;
-pub use schedule::{Episode, Schedule};
+pub use sampler::{FaultMix, FaultSampler};
+pub use schedule::{Schedule, ScheduledFault};
 pub(crate) use shrink::shrink;

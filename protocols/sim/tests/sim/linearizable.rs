@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use greenroom_sim::check::{
-    Access::{self, *},
-    Accessed::{self, *},
-    History, KeyValue, Model, Register, linearizable,
+    History, KeyValue, Model, Register,
+    RegisterOp::{self, *},
+    RegisterRet::{self, *},
+    linearizable,
 };
 use proptest::prelude::*;
 
@@ -14,52 +15,52 @@ const fn at(seconds: u64) -> Duration {
 }
 
 /// Begin, end, what for, and the answer, if there was one.
-type Record = (u64, u64, Access<u8>, Option<Accessed<u8>>);
+type CallRecord = (u64, u64, RegisterOp<u8>, Option<RegisterRet<u8>>);
 
-fn history(records: &[Record]) -> History<Register<u8>> {
+fn history(records: &[CallRecord]) -> History<Register<u8>> {
     let mut history = History::new();
-    for (begin, end, access, answer) in records {
-        let call = history.call(at(*begin), access.clone());
-        if let Some(answer) = answer {
-            history.answer(at(*end), call, answer.clone());
+    for (start, end, op, ret) in records {
+        let call = history.invoke(at(*start), op.clone());
+        if let Some(ret) = ret {
+            history.ok(at(*end), call, ret.clone());
         }
     }
     history
 }
 
 /// Whether some order of the calls that are left explains their answers, by trying them all.
-fn any_order(register: &Register<u8>, left: &[Record]) -> bool {
-    left.iter().all(|(.., answer)| answer.is_none())
-        || (0..left.len()).any(|next| {
-            let mut rest = left.to_vec();
-            let (begin, _, access, answer) = rest.remove(next);
-            let must_wait = |other: &Record| other.3.is_some() && other.1 < begin;
+fn brute_force_linearizable(register: &Register<u8>, remaining: &[CallRecord]) -> bool {
+    remaining.iter().all(|(.., ret)| ret.is_none())
+        || (0..remaining.len()).any(|next| {
+            let mut rest = remaining.to_vec();
+            let (start, _, op, ret) = rest.remove(next);
+            let must_wait = |other: &CallRecord| other.3.is_some() && other.1 < start;
             let mut register = register.clone();
-            let given = register.apply(&access);
+            let actual = register.apply(&op);
             !rest.iter().any(must_wait)
-                && answer.is_none_or(|answer| answer == given)
-                && any_order(&register, &rest)
+                && ret.is_none_or(|ret| ret == actual)
+                && brute_force_linearizable(&register, &rest)
         })
 }
 
-fn record() -> impl Strategy<Value = Record> {
-    let access = prop_oneof![
+fn any_record() -> impl Strategy<Value = CallRecord> {
+    let op = prop_oneof![
         Just(Read),
         (0..3_u8).prop_map(Write),
-        (0..3_u8, 0..3_u8).prop_map(|(from, to)| Swap(Some(from), to)),
+        (0..3_u8, 0..3_u8).prop_map(|(from, to)| CompareAndSwap(Some(from), to)),
     ];
     let value = prop_oneof![Just(None), (0..3_u8).prop_map(Some)];
-    let answer = (any::<bool>(), value);
-    (0..10_u64, 0..6_u64, access, answer, 0..5).prop_map(
-        |(begin, takes, access, (is_written, value), answered)| {
-            let answer = match access {
+    let ret = (any::<bool>(), value);
+    (0..10_u64, 0..6_u64, op, ret, 0..5).prop_map(
+        |(start, duration, op, (is_written, value), returns)| {
+            let ret = match op {
                 Read => Value(value),
-                Swap(..) if !is_written => Value(value),
-                Write(_) | Swap(..) => Written,
+                CompareAndSwap(..) if !is_written => Value(value),
+                Write(_) | CompareAndSwap(..) => Written,
             };
             // Nothing ends when something begins: then the order of the records would count.
-            let (begin, end) = (2 * begin, 2 * (begin + takes) + 1);
-            (begin, end, access, (answered > 0).then_some(answer))
+            let (start, end) = (2 * start, 2 * (start + duration) + 1);
+            (start, end, op, (returns > 0).then_some(ret))
         },
     )
 }
@@ -68,22 +69,22 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
     #[test]
-    fn it_finds_an_order_where_there_is_one(
-        records in proptest::collection::vec(record(), 0..6),
+    fn checker_agrees_with_brute_force(
+        records in proptest::collection::vec(any_record(), 0..6),
     ) {
         let found = linearizable(&history(&records));
-        prop_assert_eq!(found.is_ok(), any_order(&Register::default(), &records), "{:?}", found);
+        prop_assert_eq!(found.is_ok(), brute_force_linearizable(&Register::default(), &records), "{:?}", found);
     }
 }
 
 #[test]
-fn call_that_was_refused_has_not_been_done() {
+fn failed_call_has_no_effect() {
     let mut history = history(&[(1, 0, Write(1), None), (3, 4, Read, Some(Value(Some(1))))]);
     assert!(linearizable(&history).is_ok());
-    let refused = history.call(at(1), Write(2));
-    history.refuse(refused);
-    let read = history.call(at(5), Read);
-    history.answer(at(6), read, Value(Some(2)));
+    let refused = history.invoke(at(1), Write(2));
+    history.fail(refused);
+    let read = history.invoke(at(5), Read);
+    history.ok(at(6), read, Value(Some(2)));
     let error = linearizable(&history).unwrap_err().to_string();
     assert!(
         error.ends_with(":\n  5s to 6s: Read -> Value(Some(2))\n"),
@@ -92,11 +93,11 @@ fn call_that_was_refused_has_not_been_done() {
 }
 
 #[test]
-fn which_of_two_calls_without_an_answer_came_first_matters() {
+fn both_orders_of_indeterminate_calls_are_explored() {
     let history = history(&[
         (1, 2, Write(1), Some(Written)),
         (3, 0, Write(2), None),
-        (3, 0, Swap(Some(1), 2), None),
+        (3, 0, CompareAndSwap(Some(1), 2), None),
         (4, 5, Read, Some(Value(Some(2)))),
         (6, 7, Write(3), Some(Written)),
         // Only the write can have come so late.
@@ -106,28 +107,28 @@ fn which_of_two_calls_without_an_answer_came_first_matters() {
 }
 
 /// Four clients at 25 keys, each of which sees what it should; some never hear of their writes.
-fn busy(calls: u64) -> History<KeyValue<u64, u64>> {
+fn large_history(calls: u64) -> History<KeyValue<u64, u64>> {
     let mut history = History::new();
     let mut values = vec![None; 25];
     for number in 0..calls {
         let key = number * 7 % 25;
-        let call = history.call(at(number), (key, Write(number)));
-        let read = history.call(at(number), (key, Read));
+        let call = history.invoke(at(number), (key, Write(number)));
+        let read = history.invoke(at(number), (key, Read));
         if number % 10 > 0 {
-            history.answer(at(number + 3), call, Written);
+            history.ok(at(number + 3), call, Written);
         }
         values[key as usize] = Some(number);
-        history.answer(at(number + 3), read, Value(values[key as usize]));
+        history.ok(at(number + 3), read, Value(values[key as usize]));
     }
     history
 }
 
 #[test]
-fn many_calls_at_many_keys_take_no_time_and_one_wrong_answer_is_found() {
-    let mut history = busy(2_000);
+fn large_history_is_checked_and_one_stale_read_is_found() {
+    let mut history = large_history(2_000);
     linearizable(&history).unwrap();
-    let read = history.call(at(9_000), (3, Read));
-    history.answer(at(9_001), read, Value(Some(4)));
+    let read = history.invoke(at(9_000), (3, Read));
+    history.ok(at(9_001), read, Value(Some(4)));
     let error = linearizable(&history).unwrap_err().to_string();
     // The write of the value that was read, one after it, and the read.
     assert_eq!(error.lines().count(), 4, "{error}");

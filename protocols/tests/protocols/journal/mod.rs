@@ -1,32 +1,32 @@
 //! Journals: what was acknowledged is there again, and what is damaged is found.
 
-mod damage;
+mod corruption;
+mod group_commit;
 #[cfg(feature = "postgres")]
 mod postgres;
-mod power;
-mod together;
+mod power_loss;
 
 use greenroom::testkit;
 use greenroom_protocols::journal::{
-    Disk, JournalError, Journals, MemoryStorage, RedbStorage, conforms,
+    JournalError, JournalStore, MemoryDisk, MemoryStorage, RedbStorage, run_conformance_suite,
 };
 
 #[test]
-fn memory_conforms() {
-    let disk = Disk::default();
-    conforms(|| MemoryStorage::on(&disk));
+fn memory_storage_passes_conformance_suite() {
+    let disk = MemoryDisk::default();
+    run_conformance_suite(|| MemoryStorage::with_disk(&disk));
 }
 
 #[test]
-fn a_file_conforms() {
-    let folder = tempfile::tempdir().expect("a folder");
-    conforms(|| RedbStorage::open(folder.path().join("journals")).expect("it opens"));
+fn redb_storage_passes_conformance_suite() {
+    let dir = tempfile::tempdir().expect("a folder");
+    run_conformance_suite(|| RedbStorage::open(dir.path().join("journals")).expect("it opens"));
 }
 
 #[test]
-fn a_file_that_is_no_journal_or_open_already_is_refused() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let path = folder.path().join("journals");
+fn invalid_or_already_open_file_is_rejected() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let path = dir.path().join("journals");
     std::fs::write(
         &path,
         "a shopping list, which is long enough to be a database",
@@ -45,12 +45,12 @@ fn a_file_that_is_no_journal_or_open_already_is_refused() {
 }
 
 #[test]
-fn a_journal_is_claimed_once_and_keeps_its_owner() {
+fn journal_is_claimed_once_and_keeps_its_owner() {
     testkit::run(1, async |system| {
-        let journals = Journals::open(&system, "journals", MemoryStorage::default())
+        let store = JournalStore::open(&system, "journals", MemoryStorage::default())
             .await
             .unwrap();
-        let claim = async |owner| journals.journal("accounts").claim(owner).await;
+        let claim = async |owner| store.journal("accounts").claim(owner).await;
         let is_refused =
             |result| matches!(result, Err(JournalError::Claimed { owner, .. }) if owner == "north");
         let (first, concurrent) = futures::future::join(claim("north"), claim("south")).await;

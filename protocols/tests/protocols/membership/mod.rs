@@ -1,7 +1,7 @@
 //! What users of a cluster notice of its membership: real nodes in one thread, with faults.
 
-mod faults;
-mod nodes;
-mod parting;
-mod storm;
-mod telling;
+mod broadcast_and_leave;
+mod failure_detection;
+mod random_faults;
+mod split_brain;
+mod support;

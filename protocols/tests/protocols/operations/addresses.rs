@@ -7,7 +7,7 @@ use greenroom_protocols::membership::Membership;
 use tokio::time::sleep;
 
 use super::deployment::{Deployment, SECOND};
-use crate::log::members::NODES;
+use crate::replicated_log::support::NODES;
 
 /// Each resolver lists the own address first and a partner second, so stopping at the first other
 /// node would form two clusters.
@@ -25,7 +25,7 @@ fn every_address_of_a_seed_name_is_contacted() {
             cluster.set_dns(&format!("seeds-{name}"), &records);
             let start = async move |system: System, node: NodeBuilder| {
                 let node = node.start(&system).await.unwrap();
-                let membership = Membership::of(&node).address(name);
+                let membership = Membership::builder(&node).advertise_address(name);
                 membership
                     .seeds([format!("seeds-{name}")])
                     .start(&system)

@@ -1,18 +1,18 @@
 //! Journals that are restored from a backup.
 
 use greenroom::testkit::run_cluster;
-use greenroom_protocols::journal::Disk;
+use greenroom_protocols::journal::MemoryDisk;
 use tokio::time::sleep;
 
 use super::deployment::{Deployment, SECOND};
-use crate::log::members::NODES;
+use crate::replicated_log::support::NODES;
 
 #[test]
 fn restored_follower_halts_until_its_journal_is_emptied() {
     run_cluster(1, async |cluster| {
         let nodes = Deployment::start(cluster, &NODES).await;
         let [leader, restored, other] = nodes.by_role();
-        let (disk, backup) = (nodes.host(restored).disk, Disk::default());
+        let (disk, backup) = (nodes.host(restored).disk, MemoryDisk::default());
         backup.copy_from(&disk);
         assert_eq!(nodes.increment(leader).await, Some(1));
         sleep(SECOND).await;
@@ -42,7 +42,7 @@ fn journal_that_was_replaced_by_an_empty_one_halts_when_it_is_restored() {
         run_cluster(1, async |cluster| {
             let nodes = Deployment::start(cluster, &NODES).await;
             let [leader, restored, _] = nodes.by_role();
-            let (disk, backup) = (nodes.host(restored).disk, Disk::default());
+            let (disk, backup) = (nodes.host(restored).disk, MemoryDisk::default());
             backup.copy_from(&disk);
             cluster.kill(restored);
             disk.wipe();
@@ -73,7 +73,7 @@ fn whole_cluster_is_restored_from_one_backup() {
     run_cluster(1, async |cluster| {
         let nodes = Deployment::start(cluster, &NODES).await;
         assert_eq!(nodes.increment("ann").await, Some(1));
-        let backups = NODES.map(|name| (name, Disk::default()));
+        let backups = NODES.map(|name| (name, MemoryDisk::default()));
         for (name, backup) in &backups {
             backup.copy_from(&nodes.host(name).disk);
         }

@@ -8,24 +8,26 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{join_all, try_join};
 use greenroom::remote::{Node, NodeBuilder};
-use greenroom::testkit::Cluster;
+use greenroom::testkit::TestCluster;
 use greenroom::{Failure, System};
-use greenroom_protocols::entities::Shards;
-use greenroom_protocols::journal::{Disk, Journals, MemoryStorage};
-use greenroom_protocols::log::{self, Application, Duty, Log, LogBuilder};
+use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage};
 use greenroom_protocols::membership::{self, Membership};
+use greenroom_protocols::replicated_log::{
+    self, MemberKind, ReplicatedLog, ReplicatedLogBuilder, StateMachine,
+};
+use greenroom_protocols::sharding::Sharding;
 use tokio::time::{Instant, sleep};
 
-use crate::log::members::{Command, Registers};
+use crate::replicated_log::support::{Command, Registers};
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 
 /// A disk, and the process that was last started on it.
 #[derive(Clone, Default)]
 pub(super) struct Host {
-    pub(super) disk: Disk,
+    pub(super) disk: MemoryDisk,
     pub(super) system: Option<System>,
-    pub(super) services: Option<(Membership, Log<Registers>, Shards)>,
+    pub(super) services: Option<(Membership, ReplicatedLog<Registers>, Sharding)>,
 }
 
 /// Nodes that find each other by host name.
@@ -43,7 +45,7 @@ impl Deployment {
         }
     }
 
-    pub(super) async fn start(cluster: &Cluster, names: &'static [&'static str]) -> Self {
+    pub(super) async fn start(cluster: &TestCluster, names: &'static [&'static str]) -> Self {
         let nodes = Self::new(names);
         join_all(
             names
@@ -75,37 +77,37 @@ impl Deployment {
         host: &'static str,
         system: &System,
         node: NodeBuilder,
-    ) -> Result<(Membership, Log<Registers>, Shards), Failure> {
-        let node = node.lost_after(Duration::MAX).start(system).await?;
-        let membership = Membership::of(&node)
-            .address(host)
+    ) -> Result<(Membership, ReplicatedLog<Registers>, Sharding), Failure> {
+        let node = node.down_after(Duration::MAX).start(system).await?;
+        let membership = Membership::builder(&node)
+            .advertise_address(host)
             .seeds(self.names.iter().copied())
-            .settings(membership::Settings {
-                search: 5 * SECOND,
+            .config(membership::GossipConfig {
+                reconnect_interval: 5 * SECOND,
                 ..Default::default()
             })
             .start(system)
             .await?;
-        let storage = MemoryStorage::on(&self.host(host).disk);
-        let journals = Journals::open(system, "journals", storage).await?;
+        let storage = MemoryStorage::with_disk(&self.host(host).disk);
+        let store = JournalStore::open(system, "journals", storage).await?;
         let counter = self.configure_log(&node, "counter");
         let table = self.configure_log(&node, "shards");
         let (counter, table) = try_join(
-            counter.start(system, journals.journal("counter")),
-            table.start(system, journals.journal("shards")),
+            counter.start(system, store.journal("counter")),
+            table.start(system, store.journal("shards")),
         )
         .await?;
-        let shards = Shards::of(&node, "shards").log(&table);
+        let shards = Sharding::builder(&node, "shards").coordinator_log(&table);
         Ok((membership, counter, shards.start(system).await?))
     }
 
-    fn configure_log<A: Application>(&self, node: &Node, name: &str) -> LogBuilder<A> {
-        let log = Log::of(node, name).settings(log::Settings {
-            heartbeat: SECOND / 10,
+    fn configure_log<A: StateMachine>(&self, node: &Node, name: &str) -> ReplicatedLogBuilder<A> {
+        let log = ReplicatedLog::builder(node, name).config(replicated_log::RaftConfig {
+            heartbeat_interval: SECOND / 10,
             ..Default::default()
         });
         self.names.iter().fold(log, |log, name| {
-            log.member(name.parse().unwrap(), Duty::Voter, *name)
+            log.initial_member(name.parse().unwrap(), MemberKind::Voter, *name)
         })
     }
 
@@ -113,7 +115,7 @@ impl Deployment {
         self.hosts.borrow_mut().entry(host).or_default().clone()
     }
 
-    pub(super) fn log(&self, host: &'static str) -> Log<Registers> {
+    pub(super) fn log(&self, host: &'static str) -> ReplicatedLog<Registers> {
         self.host(host).services.expect("the node has started").1
     }
 
@@ -141,7 +143,7 @@ impl Deployment {
             return false;
         };
         let members = membership.members().await.unwrap_or_default();
-        let raft = log.embedded().expect("the log uses the embedded Raft");
+        let raft = log.raft_handle().expect("the log uses the embedded Raft");
         hosts
             .iter()
             .all(|host| members.iter().any(|member| member.address == *host))
@@ -151,7 +153,7 @@ impl Deployment {
                 status
                     .members
                     .members()
-                    .all(|(_, duty)| duty == Duty::Voter)
+                    .all(|(_, kind)| kind == MemberKind::Voter)
             })
     }
 
@@ -173,6 +175,6 @@ impl Deployment {
     fn has_one_owner_per_key(&self, hosts: &[&'static str]) -> bool {
         let services = hosts.iter().filter_map(|host| self.host(host).services);
         let shards: Vec<_> = services.map(|(.., shards)| shards).collect();
-        (0..100).all(|key| shards.iter().filter(|shards| shards.has(&key)).count() == 1)
+        (0..100).all(|key| shards.iter().filter(|shards| shards.is_local(&key)).count() == 1)
     }
 }

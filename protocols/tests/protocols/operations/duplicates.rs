@@ -4,11 +4,11 @@ use futures::future::{join, join_all};
 use greenroom::System;
 use greenroom::remote::NodeBuilder;
 use greenroom::testkit::run_cluster;
-use greenroom_machine::NodeEpoch;
+use greenroom_machine::NodeGeneration;
 use tokio::time::sleep;
 
 use super::deployment::{Deployment, SECOND};
-use crate::log::members::NODES;
+use crate::replicated_log::support::NODES;
 
 #[track_caller]
 fn assert_is_duplicate(nodes: &Deployment, host: &'static str) {
@@ -19,7 +19,7 @@ fn assert_is_duplicate(nodes: &Deployment, host: &'static str) {
 }
 
 #[test]
-fn duplicate_fails_and_the_original_keeps_its_seat() {
+fn duplicate_fails_and_the_original_stays_a_member() {
     for is_copy in [false, true] {
         run_cluster(1, async |cluster| {
             let nodes = Deployment::start(cluster, &NODES).await;
@@ -60,7 +60,11 @@ fn restart_on_a_new_address_is_not_a_duplicate() {
             let nodes = Deployment::new(&NODES);
             let program = nodes.program("cal");
             let first = cluster.start("cal", async move |system: System, node: NodeBuilder| {
-                program(system, node.after(NodeEpoch::begin(clock_lead, 0, 0))).await;
+                program(
+                    system,
+                    node.previous_generation(NodeGeneration::new(clock_lead, 0, 0)),
+                )
+                .await;
             });
             let others = ["ann", "bea"].map(|name| cluster.start(name, nodes.program(name)));
             join(first, join_all(others)).await;

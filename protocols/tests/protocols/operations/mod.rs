@@ -4,5 +4,5 @@ mod addresses;
 mod backups;
 mod deployment;
 mod duplicates;
-mod storm;
+mod random_faults;
 mod warnings;

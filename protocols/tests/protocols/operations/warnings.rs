@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::future::join_all;
 use greenroom::System;
 use greenroom::remote::Node;
-use greenroom::testkit::{Authority, run_cluster};
+use greenroom::testkit::{TestCa, run_cluster};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 use tracing::field::Field;
@@ -14,7 +14,7 @@ use tracing::span::{Attributes, Id, Record};
 use tracing::{Dispatch, Event, Level, Metadata, Subscriber};
 
 use super::deployment::{Deployment, SECOND};
-use crate::log::members::NODES;
+use crate::replicated_log::support::NODES;
 
 #[derive(Clone, Default)]
 struct Warnings(Arc<Mutex<Vec<String>>>);
@@ -78,10 +78,10 @@ fn bootstrap_names_the_missing_member_and_the_cause() {
 #[tokio::test]
 async fn node_without_tls_is_told_that_its_peer_may_use_it() {
     let system = System::new("test");
-    let identity = Authority::new().unwrap().issue("secure").unwrap();
-    let secure = Node::bind("secure", "127.0.0.1:0").tls(identity.identity());
+    let identity = TestCa::new().unwrap().issue("secure").unwrap();
+    let secure = Node::builder("secure", "127.0.0.1:0").tls(identity.identity());
     let secure = secure.start(&system).await.unwrap();
-    let plain = Node::bind("plain", "127.0.0.1:0").start(&system).await;
+    let plain = Node::builder("plain", "127.0.0.1:0").start(&system).await;
     let error = plain.unwrap().connect(secure.address()).await.unwrap_err();
     assert!(error.to_string().contains("all nodes use TLS"), "{error}");
 }
@@ -92,8 +92,8 @@ async fn repeated_handshake_failures_are_logged_once_on_each_side() {
     let _guard = warnings.capture();
     let system = System::new("test");
     let start = async |name: &str| {
-        let identity = Authority::new().unwrap().issue(name).unwrap().identity();
-        Node::bind(name, "127.0.0.1:0")
+        let identity = TestCa::new().unwrap().issue(name).unwrap().identity();
+        Node::builder(name, "127.0.0.1:0")
             .tls(identity)
             .start(&system)
             .await

@@ -8,22 +8,23 @@ use std::time::Duration;
 
 use greenroom::prelude::*;
 use greenroom::remote::NodeBuilder;
-use greenroom::testkit::Cluster;
-use greenroom_protocols::journal::{Disk, Journal, Journals, MemoryStorage};
+use greenroom::testkit::TestCluster;
+use greenroom_protocols::journal::{Journal, JournalStore, MemoryDisk, MemoryStorage};
 use greenroom_protocols::membership::Membership;
 use greenroom_protocols::two_phase::{
-    Party, Rows, Seat, Settings, Table, TransactionError, Transactions, Work, share,
+    Coordinator, Participant, ParticipantKey, TableOperation, TableTransaction, TransactionError,
+    TransactionalTable, TwoPhaseConfig, enable_discovery,
 };
 use serde::{Deserialize, Serialize};
 
 /// Changes an account by so many cents, if there are enough.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Change(pub(crate) String, pub(crate) i64);
+pub(crate) struct Adjust(pub(crate) String, pub(crate) i64);
 
-impl Work for Change {
+impl TableOperation for Adjust {
     type Row = i64;
 
-    fn perform(&self, accounts: &mut Rows<'_, i64>) -> ActorResult {
+    fn execute(&self, accounts: &mut TableTransaction<'_, i64>) -> ActorResult {
         let Self(account, cents) = self;
         let balance = accounts.get(account)?.unwrap_or_default() + cents;
         if balance < 0 {
@@ -37,50 +38,56 @@ impl Work for Change {
     }
 }
 
-pub(crate) const NORTH: Party<Change> = Party::named("north");
-pub(crate) const SOUTH: Party<Change> = Party::named("south");
+pub(crate) const NORTH: ParticipantKey<Adjust> = ParticipantKey::from_static("north");
+pub(crate) const SOUTH: ParticipantKey<Adjust> = ParticipantKey::from_static("south");
 pub(crate) const NODES: [&str; 3] = ["bank", "north", "south"];
 
-pub(crate) type Accounts = (Arc<Table<Change>>, Seat<Table<Change>>);
+pub(crate) type Accounts = (
+    Arc<TransactionalTable<Adjust>>,
+    Participant<TransactionalTable<Adjust>>,
+);
 
 /// Opens accounts, in a journal of their own.
-pub(crate) async fn accounts(
+pub(crate) async fn open_accounts(
     system: &System,
-    party: &Party<Change>,
+    key: &ParticipantKey<Adjust>,
     journal: Journal,
 ) -> Result<Accounts, SpawnError> {
-    let table = Arc::new(Table::new(journal));
-    let seat = party.open(system, Arc::clone(&table), Settings::default());
-    let seat = seat.await?;
-    Ok((table, seat))
+    let table = Arc::new(TransactionalTable::new(journal));
+    let participant = key.open(system, Arc::clone(&table), TwoPhaseConfig::default());
+    let participant = participant.await?;
+    Ok((table, participant))
 }
 
 /// What the nodes have, each in its last life.
 #[derive(Clone, Default)]
 pub(crate) struct Bank {
     accounts: Rc<RefCell<BTreeMap<&'static str, Accounts>>>,
-    transactions: Rc<RefCell<Option<Transactions>>>,
+    coordinator: Rc<RefCell<Option<Coordinator>>>,
 }
 
 impl Bank {
-    pub(crate) async fn start(cluster: &Cluster) -> Self {
+    pub(crate) async fn start(cluster: &TestCluster) -> Self {
         let bank = Self::default();
         for name in NODES {
-            let (bank, disk) = (bank.clone(), Disk::default());
+            let (bank, disk) = (bank.clone(), MemoryDisk::default());
             let start = async move |system: System, node: NodeBuilder| {
                 let node = node.start(&system).await.expect("a node starts");
-                let membership = Membership::of(&node).address(name).seeds(NODES);
+                let membership = Membership::builder(&node)
+                    .advertise_address(name)
+                    .seeds(NODES);
                 membership.start(&system).await.expect("it begins");
-                share(&node).await.expect("there is room");
-                let storage = MemoryStorage::on(&disk);
-                let journals = Journals::open(&system, "journals", storage).await;
-                let journal = journals.expect("it opens").journal(1);
+                enable_discovery(&node).await.expect("there is room");
+                let storage = MemoryStorage::with_disk(&disk);
+                let store = JournalStore::open(&system, "journals", storage).await;
+                let journal = store.expect("it opens").journal(1);
                 if name == "bank" {
-                    let settings = Settings::default();
-                    let transactions = Transactions::open(&system, name, journal, settings).await;
-                    *bank.transactions.borrow_mut() = Some(transactions.expect("it opens"));
+                    let config = TwoPhaseConfig::default();
+                    let coordinator = Coordinator::open(&system, name, journal, config).await;
+                    *bank.coordinator.borrow_mut() = Some(coordinator.expect("it opens"));
                 } else {
-                    let accounts = accounts(&system, &Party::named(name), journal).await;
+                    let accounts =
+                        open_accounts(&system, &ParticipantKey::from_static(name), journal).await;
                     let accounts = accounts.expect("they open");
                     bank.accounts.borrow_mut().insert(name, accounts);
                 }
@@ -97,33 +104,33 @@ impl Bank {
         to: &str,
         cents: i64,
     ) -> Result<(), TransactionError> {
-        let transactions = self.transactions.borrow().clone().expect("it has started");
-        let transfer = transactions.begin();
-        let transfer = transfer.ask(&NORTH, &Change(from.to_owned(), -cents));
-        let transfer = transfer.ask(&SOUTH, &Change(to.to_owned(), cents));
+        let coordinator = self.coordinator.borrow().clone().expect("it has started");
+        let transfer = coordinator.begin();
+        let transfer = transfer.enlist(&NORTH, &Adjust(from.to_owned(), -cents));
+        let transfer = transfer.enlist(&SOUTH, &Adjust(to.to_owned(), cents));
         transfer.commit().await
     }
 
-    pub(crate) fn seat(&self, at: &str) -> Seat<Table<Change>> {
-        self.accounts.borrow()[at].1.clone()
+    pub(crate) fn participant(&self, node_name: &str) -> Participant<TransactionalTable<Adjust>> {
+        self.accounts.borrow()[node_name].1.clone()
     }
 
     /// All that is on the accounts of a node.
-    pub(crate) async fn sum(&self, at: &str) -> i64 {
-        let table = Arc::clone(&self.accounts.borrow()[at].0);
+    pub(crate) async fn total_balance(&self, node_name: &str) -> i64 {
+        let table = Arc::clone(&self.accounts.borrow()[node_name].0);
         table.rows().await.values().sum()
     }
 
     /// Puts the first money onto an account.
-    pub(crate) async fn pay_in(&self, party: &Party<Change>, account: &str, cents: i64) {
-        let transactions = self.transactions.borrow().clone().expect("it has started");
-        let change = Change(account.to_owned(), cents);
+    pub(crate) async fn deposit(&self, key: &ParticipantKey<Adjust>, account: &str, cents: i64) {
+        let coordinator = self.coordinator.borrow().clone().expect("it has started");
+        let operation = Adjust(account.to_owned(), cents);
         loop {
-            let transaction = transactions.begin().ask(party, &change);
+            let transaction = coordinator.begin().enlist(key, &operation);
             match transaction.commit().await {
                 Ok(()) => return,
                 // They don't know each other yet, so it was not asked.
-                Err(TransactionError::Silent(_)) => {}
+                Err(TransactionError::PrepareTimeout(_)) => {}
                 Err(error) => panic!("{error}"),
             }
         }
@@ -131,9 +138,9 @@ impl Bank {
 }
 
 /// Waits for something that has to come.
-pub(crate) async fn until<F: Future<Output = bool>>(holds: impl Fn() -> F) {
+pub(crate) async fn wait_until<F: Future<Output = bool>>(condition: impl Fn() -> F) {
     for _ in 0..10_000 {
-        if holds().await {
+        if condition().await {
             return;
         }
         tokio::time::sleep(Duration::from_millis(10)).await;

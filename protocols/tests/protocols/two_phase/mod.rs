@@ -1,11 +1,11 @@
 //! Two-phase commit with real participants, whose nodes die.
 
 mod bank;
-mod edges;
+mod conformance;
+mod coordinator_failover;
 #[cfg(feature = "redb")]
-mod kills;
-mod participants;
+mod crashes;
+mod errors;
+mod fault_injection;
 #[cfg(feature = "postgres")]
 mod postgres;
-mod replicated;
-mod storm;

@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom::{ActorResult, Failure, System};
-use greenroom_protocols::journal::{Disk, Journals, MemoryStorage};
+use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage};
 use greenroom_protocols::postgres::Postgres;
 use greenroom_protocols::two_phase::{
-    Database, Party, Settings, SqlWork, TransactionError, Transactions, conforms,
+    Coordinator, ParticipantKey, PostgresResource, SqlOperation, TransactionError, TwoPhaseConfig,
+    run_conformance_suite,
 };
 use greenroom_support::postgres::Server;
 use serde::{Deserialize, Serialize};
@@ -16,27 +17,28 @@ use tokio_postgres::{Client, NoTls};
 
 /// Changes an account by so many cents, if there are enough.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-struct Change(String, i64);
+struct Adjust(String, i64);
 
-impl SqlWork for Change {
-    async fn perform(&self, database: &Client) -> ActorResult {
+impl SqlOperation for Adjust {
+    async fn execute(&self, client: &Client) -> ActorResult {
         let Self(account, cents) = self;
-        let change = "INSERT INTO accounts VALUES ($1, $2)
+        let upsert_sql = "INSERT INTO accounts VALUES ($1, $2)
             ON CONFLICT (name) DO UPDATE SET cents = accounts.cents + excluded.cents";
         if *cents == 0 {
-            database
+            client
                 .query("SELECT * FROM accounts WHERE name = $1", &[account])
                 .await?;
             return Ok(());
         }
-        let taken = "UPDATE accounts SET cents = cents + $2 WHERE name = $1 AND cents + $2 >= 0";
+        let debit_sql =
+            "UPDATE accounts SET cents = cents + $2 WHERE name = $1 AND cents + $2 >= 0";
         match cents {
-            ..0 if database.execute(taken, &[account, cents]).await? == 0 => {
+            ..0 if client.execute(debit_sql, &[account, cents]).await? == 0 => {
                 Err(Failure::message(format!("{account} has not so much")))
             }
             ..0 => Ok(()),
             _ => {
-                database.execute(change, &[account, cents]).await?;
+                client.execute(upsert_sql, &[account, cents]).await?;
                 Ok(())
             }
         }
@@ -51,56 +53,63 @@ async fn connect(address: String) -> Result<Client, tokio_postgres::Error> {
 
 fn address(server: &Server, name: &str) -> String {
     server
-        .address()
+        .connection_string()
         .replace("dbname=postgres", &format!("dbname={name}"))
 }
 
 /// A database of this name in this server, with accounts.
-async fn database(server: &Server, name: &str) -> Database<Change> {
-    let client = connect(server.address()).await.expect("it answers");
+async fn create_resource(server: &Server, name: &str) -> PostgresResource<Adjust> {
+    let client = connect(server.connection_string())
+        .await
+        .expect("it answers");
     // It may be there already.
     let _ = client
         .execute(&format!("CREATE DATABASE {name}"), &[])
         .await;
     let address = address(server, name);
     let client = connect(address.clone()).await.expect("it answers");
-    let accounts = "CREATE TABLE IF NOT EXISTS accounts (name text PRIMARY KEY, cents bigint)";
+    let create_table_sql =
+        "CREATE TABLE IF NOT EXISTS accounts (name text PRIMARY KEY, cents bigint)";
     client
-        .batch_execute(accounts)
+        .batch_execute(create_table_sql)
         .await
         .expect("it can be made");
-    Database::new(&Postgres::new(&address).expect("the URL is valid"))
+    PostgresResource::new(&Postgres::new(&address).expect("the URL is valid"))
 }
 
 #[cfg(feature = "redb")]
 #[test]
 #[ignore = "requires PostgreSQL"]
-fn a_thousand_transfers_lose_nothing_whenever_their_process_dies() {
+fn transfers_conserve_money_across_process_crashes() {
     let server = Server::start().expect("PostgreSQL is installed");
-    let parties = ["north", "south"].map(Party::<Change>::named);
-    let disk = Disk::default();
+    let keys = ["north", "south"].map(ParticipantKey::<Adjust>::from_static);
+    let disk = MemoryDisk::default();
     let open = async |system: &System| {
-        let journals = Journals::open(system, "journals", MemoryStorage::on(&disk)).await;
-        let journal = journals.expect("it opens").journal(1);
-        let bank = Transactions::open(system, "bank", journal, Settings::default()).await;
-        let mut seats = Vec::new();
-        for party in &parties {
-            let database = Arc::new(database(&server, party.name()).await);
-            let seat = party.open(system, database, Settings::default()).await;
-            seats.push(seat.expect("nobody else goes by its name"));
+        let store = JournalStore::open(system, "journals", MemoryStorage::with_disk(&disk)).await;
+        let journal = store.expect("it opens").journal(1);
+        let coordinator =
+            Coordinator::open(system, "bank", journal, TwoPhaseConfig::default()).await;
+        let mut participants = Vec::new();
+        for key in &keys {
+            let resource = Arc::new(create_resource(&server, key.name()).await);
+            let participant = key.open(system, resource, TwoPhaseConfig::default()).await;
+            participants.push(participant.expect("nobody else goes by its name"));
         }
-        let seats: [_; 2] = seats.try_into().expect("there are two");
-        (bank.expect("it opens"), seats)
+        let participants: [_; 2] = participants.try_into().expect("there are two");
+        (coordinator.expect("it opens"), participants)
     };
-    let change = |account: &str, cents| Change(account.to_owned(), cents);
-    super::kills::live(&parties, change, Duration::from_millis(500), &open);
+    let adjust = |account: &str, cents| Adjust(account.to_owned(), cents);
+    super::crashes::run_transfers_with_crashes(&keys, adjust, Duration::from_millis(500), &open);
     Runtime::new().expect("a runtime").block_on(async {
         let mut sum = 0;
-        for party in &parties {
-            let client = connect(address(&server, party.name())).await;
+        for key in &keys {
+            let client = connect(address(&server, key.name())).await;
             let client = client.expect("it answers");
-            let all = "SELECT sum(cents)::bigint FROM accounts";
-            let row = client.query_one(all, &[]).await.expect("it can be read");
+            let total_sql = "SELECT sum(cents)::bigint FROM accounts";
+            let row = client
+                .query_one(total_sql, &[])
+                .await
+                .expect("it can be read");
             sum += row.get::<_, i64>(0);
         }
         assert_eq!(sum, 5_000);
@@ -109,14 +118,15 @@ fn a_thousand_transfers_lose_nothing_whenever_their_process_dies() {
 
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
-async fn a_database_that_prepares_nothing_says_what_to_set() {
-    let server = Server::with("-c max_prepared_transactions=0").expect("PostgreSQL is installed");
+async fn disabled_prepared_transactions_error_names_the_setting() {
+    let server = Server::start_with_options("-c max_prepared_transactions=0")
+        .expect("PostgreSQL is installed");
     let system = System::new("bank");
-    let party = Party::<Change>::named("north");
-    let opened = party.open(
+    let key = ParticipantKey::<Adjust>::from_static("north");
+    let opened = key.open(
         &system,
-        Arc::new(database(&server, party.name()).await),
-        Settings::default(),
+        Arc::new(create_resource(&server, key.name()).await),
+        TwoPhaseConfig::default(),
     );
     let error = opened
         .await
@@ -128,9 +138,9 @@ async fn a_database_that_prepares_nothing_says_what_to_set() {
 
 async fn balance(server: &Server, name: &str, account: &str) -> i64 {
     let client = connect(address(server, name)).await.expect("it answers");
-    let balance = "SELECT cents FROM accounts WHERE name = $1";
+    let balance_sql = "SELECT cents FROM accounts WHERE name = $1";
     let row = client
-        .query_opt(balance, &[&account])
+        .query_opt(balance_sql, &[&account])
         .await
         .expect("it can be read");
     row.map_or(0, |row| row.get(0))
@@ -138,11 +148,11 @@ async fn balance(server: &Server, name: &str, account: &str) -> i64 {
 
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
-async fn a_database_conforms() {
+async fn postgres_resource_passes_conformance_suite() {
     let server = Server::start().expect("PostgreSQL is installed");
-    let add = |account: &str, cents| Change(account.to_owned(), cents);
-    conforms(
-        async || database(&server, "north").await,
+    let add = |account: &str, cents| Adjust(account.to_owned(), cents);
+    run_conformance_suite(
+        async || create_resource(&server, "north").await,
         add,
         async |_, account| balance(&server, "north", account).await,
     )
@@ -152,74 +162,83 @@ async fn a_database_conforms() {
 /// citusdata/citus#8855: who recovers after a change of nodes has aborted what others had prepared.
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
-async fn who_opens_a_database_leaves_alone_what_others_have_prepared() {
+async fn recovery_ignores_transactions_of_other_participants() {
     let server = Server::start().expect("PostgreSQL is installed");
-    let client = connect(server.address()).await.expect("it answers");
-    let foreign = "CREATE TABLE other (); BEGIN; INSERT INTO other DEFAULT VALUES;
+    let client = connect(server.connection_string())
+        .await
+        .expect("it answers");
+    let foreign_prepare_sql = "CREATE TABLE other (); BEGIN; INSERT INTO other DEFAULT VALUES;
         PREPARE TRANSACTION 'greenroom/southern/bank/1/0/0/a/'";
-    let first = database(&server, "north").await;
+    let resource = create_resource(&server, "north").await;
     let north = connect(address(&server, "north"))
         .await
         .expect("it answers");
     north
-        .batch_execute(foreign)
+        .batch_execute(foreign_prepare_sql)
         .await
         .expect("it can be prepared");
     let system = System::new("bank");
-    let party = Party::<Change>::numbered("south".to_owned());
-    let seat = party
-        .open(&system, Arc::new(first), Settings::default())
+    let key = ParticipantKey::<Adjust>::new("south".to_owned());
+    let participant = key
+        .open(&system, Arc::new(resource), TwoPhaseConfig::default())
         .await;
-    seat.expect("it opens")
-        .settled()
+    participant
+        .expect("it opens")
+        .wait_idle()
         .await
         .expect("it is there");
-    let count = "SELECT count(*) FROM pg_prepared_xacts";
-    let row = client.query_one(count, &[]).await.expect("it can be read");
+    let count_sql = "SELECT count(*) FROM pg_prepared_xacts";
+    let row = client
+        .query_one(count_sql, &[])
+        .await
+        .expect("it can be read");
     assert_eq!(row.get::<_, i64>(0), 1);
 }
 
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
-async fn a_database_goes_on_after_its_connections_were_cut() {
+async fn resource_recovers_after_its_connections_are_terminated() {
     let server = Server::start().expect("PostgreSQL is installed");
     let system = System::new("bank");
-    let journals = Journals::open(&system, "journals", MemoryStorage::default()).await;
-    let journals = journals.expect("it opens");
-    let bank = Transactions::open(&system, "bank", journals.journal(1), Settings::default()).await;
-    let bank = bank.expect("it opens");
-    let parties = ["north", "south"].map(Party::<Change>::named);
-    for party in &parties {
-        let database = Arc::new(database(&server, party.name()).await);
-        party
-            .open(&system, database, Settings::default())
+    let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
+    let store = store.expect("it opens");
+    let coordinator =
+        Coordinator::open(&system, "bank", store.journal(1), TwoPhaseConfig::default()).await;
+    let coordinator = coordinator.expect("it opens");
+    let keys = ["north", "south"].map(ParticipantKey::<Adjust>::from_static);
+    for key in &keys {
+        let resource = Arc::new(create_resource(&server, key.name()).await);
+        key.open(&system, resource, TwoPhaseConfig::default())
             .await
             .expect("it opens");
     }
-    let [north, south] = &parties;
-    let change = |name: &str, by| Change(name.to_owned(), by);
+    let [north, south] = &keys;
+    let adjust = |name: &str, delta| Adjust(name.to_owned(), delta);
     let pay = async |cents: i64| {
-        let transfer = bank.begin().ask(north, &change("ann", -cents));
-        transfer.ask(south, &change("bob", cents)).commit().await
+        let transfer = coordinator.begin().enlist(north, &adjust("ann", -cents));
+        transfer.enlist(south, &adjust("bob", cents)).commit().await
     };
-    bank.begin()
-        .ask(north, &change("ann", 1_000))
+    coordinator
+        .begin()
+        .enlist(north, &adjust("ann", 1_000))
         .commit()
         .await
         .expect("it is new");
     let mut paid = 0;
     for round in 0..20 {
         if round % 5 == 4 {
-            let client = connect(server.address()).await.expect("it answers");
-            let cut = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+            let client = connect(server.connection_string())
+                .await
+                .expect("it answers");
+            let terminate_sql = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
                 WHERE pid <> pg_backend_pid() AND backend_type = 'client backend'";
-            let (transfer, _) = tokio::join!(pay(7), client.execute(cut, &[]));
+            let (transfer, _) = tokio::join!(pay(7), client.execute(terminate_sql, &[]));
             paid += if transfer.is_ok() { 7 } else { 0 };
         }
         match pay(7).await {
             Ok(()) => paid += 7,
             // They are not there again yet.
-            Err(TransactionError::Silent(_)) => {}
+            Err(TransactionError::PrepareTimeout(_)) => {}
             Err(error) => panic!("{error}"),
         }
     }

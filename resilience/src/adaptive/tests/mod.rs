@@ -1,12 +1,15 @@
 //! The machine rule by rule, in every short run, and before a simulated service.
 
-mod rules;
-mod service;
+mod simulation;
+mod state;
 
 use std::time::Duration;
 
-use super::{AdaptiveError, AdaptiveLimit, AdaptiveLimiter, AtLimit, Machine, Permit};
-use crate::verdict::Verdict;
+use super::{
+    AdaptiveLimiter, AdaptiveLimiterConfig, AdaptiveLimiterConfigError, AdaptiveLimiterCore,
+    LimitExceeded, Permit,
+};
+use crate::classification::Classification;
 
 fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)

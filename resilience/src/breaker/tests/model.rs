@@ -9,29 +9,29 @@ use crate::breaker::{BreakerState, Window};
 
 /// What the settings of the runs are: a rate over a window of calls.
 #[derive(Debug, Clone, Copy)]
-struct Shape {
+struct ModelParams {
     rate: f64,
     window: u32,
     min_calls: u32,
     trials: u32,
 }
 
-impl Shape {
-    fn settings(self) -> Breaker {
-        Breaker::rate(self.rate)
+impl ModelParams {
+    fn config(self) -> CircuitBreakerConfig {
+        CircuitBreakerConfig::failure_rate(self.rate)
             .window(Window::calls(self.window))
             .min_calls(self.min_calls)
-            .open_for(ms(10))
+            .open_duration(ms(10))
             .half_open(HalfOpen::Calls(self.trials))
-            .half_open_limit(ms(25))
+            .half_open_timeout(ms(25))
     }
 }
 
 /// A breaker by the book: which state, since when, and all that was ever recorded in it.
 #[derive(Debug, Clone)]
 struct Model {
-    shape: Shape,
-    epoch: u32,
+    params: ModelParams,
+    generation: u32,
     phase: Phase,
 }
 
@@ -51,13 +51,13 @@ enum Phase {
 }
 
 impl Model {
-    fn enter(&mut self, phase: Phase) {
-        self.epoch += 1;
+    fn transition_to(&mut self, phase: Phase) {
+        self.generation += 1;
         self.phase = phase;
     }
 
     fn open(&mut self, now: Duration) {
-        self.enter(Phase::Open {
+        self.transition_to(Phase::Open {
             until: now + ms(10),
         });
     }
@@ -66,7 +66,7 @@ impl Model {
         if let Phase::HalfOpen {
             since, admitted, ..
         } = self.phase
-            && admitted == self.shape.trials
+            && admitted == self.params.trials
             && now >= since + ms(25)
         {
             self.open(now);
@@ -75,53 +75,55 @@ impl Model {
             && now >= until
         {
             let (since, admitted, failed) = (now, 0, Vec::new());
-            self.enter(Phase::HalfOpen {
+            self.transition_to(Phase::HalfOpen {
                 since,
                 admitted,
                 failed,
             });
         }
         match &mut self.phase {
-            Phase::Closed { .. } => Some(self.epoch),
+            Phase::Closed { .. } => Some(self.generation),
             Phase::Open { .. } => None,
-            Phase::HalfOpen { admitted, .. } if *admitted == self.shape.trials => None,
+            Phase::HalfOpen { admitted, .. } if *admitted == self.params.trials => None,
             Phase::HalfOpen {
                 since, admitted, ..
             } => {
                 *since = now;
                 *admitted += 1;
-                Some(self.epoch)
+                Some(self.generation)
             }
         }
     }
 
-    fn record(&mut self, epoch: u32, verdict: Verdict, now: Duration) {
-        if epoch != self.epoch {
+    fn record(&mut self, generation: u32, classification: Classification, now: Duration) {
+        if generation != self.generation {
             return;
         }
-        let too_many = |failed: &[bool], of: usize| {
+        let too_many = |failed: &[bool], total: usize| {
             let count = failed.iter().filter(|failed| **failed).count();
-            count > 0 && count as f64 >= self.shape.rate * of as f64
+            count > 0 && count as f64 >= self.params.rate * total as f64
         };
         match &mut self.phase {
             Phase::Open { .. } => unreachable!("nothing was admitted in it"),
-            Phase::Closed { .. } if verdict == Verdict::Ignored => {}
-            Phase::HalfOpen { admitted, .. } if verdict == Verdict::Ignored => *admitted -= 1,
+            Phase::Closed { .. } if classification == Classification::Ignored => {}
+            Phase::HalfOpen { admitted, .. } if classification == Classification::Ignored => {
+                *admitted -= 1
+            }
             Phase::Closed { failed } => {
-                failed.push(verdict.is_failure());
-                let start = failed.len().saturating_sub(self.shape.window as usize);
+                failed.push(classification.is_failure());
+                let start = failed.len().saturating_sub(self.params.window as usize);
                 let last = &failed[start..];
-                if last.len() >= self.shape.min_calls as usize && too_many(last, last.len()) {
+                if last.len() >= self.params.min_calls as usize && too_many(last, last.len()) {
                     self.open(now);
                 }
             }
             Phase::HalfOpen { failed, .. } => {
-                failed.push(verdict.is_failure());
-                let trials = self.shape.trials as usize;
+                failed.push(classification.is_failure());
+                let trials = self.params.trials as usize;
                 if too_many(failed, trials) {
                     self.open(now);
                 } else if failed.len() == trials {
-                    self.enter(Phase::Closed { failed: Vec::new() });
+                    self.transition_to(Phase::Closed { failed: Vec::new() });
                 }
             }
         }
@@ -140,62 +142,65 @@ impl Model {
 enum Step {
     Acquire,
     /// The oldest or the newest call under way ends.
-    End {
+    Complete {
         oldest: bool,
-        verdict: Verdict,
+        classification: Classification,
     },
     Wait(u64),
 }
 
 /// Machine and model side by side, and the calls under way.
 #[derive(Clone)]
-struct Run {
-    scene: Scene,
+struct ModelRun {
+    harness: Harness,
     model: Model,
-    calls: VecDeque<(u64, u32)>,
+    in_flight: VecDeque<(u64, u32)>,
 }
 
-impl Run {
-    fn new(shape: Shape) -> Self {
+impl ModelRun {
+    fn new(params: ModelParams) -> Self {
         Self {
-            scene: Scene::new(shape.settings()),
+            harness: Harness::new(params.config()),
             model: Model {
-                shape,
-                epoch: 0,
+                params,
+                generation: 0,
                 phase: Phase::Closed { failed: Vec::new() },
             },
-            calls: VecDeque::new(),
+            in_flight: VecDeque::new(),
         }
     }
 
     fn step(&mut self, step: Step) {
-        let now = self.scene.now;
+        let now = self.harness.now;
         match step {
             Step::Acquire => {
-                let admitted = self.scene.acquire().ok();
+                let admitted = self.harness.acquire().ok();
                 let expected = self.model.acquire(now);
                 assert_eq!(admitted.is_some(), expected.is_some());
-                if let (Some(permit), Some(epoch)) = (admitted, expected) {
-                    self.calls.push_back((permit.generation(), epoch));
+                if let (Some(permit), Some(generation)) = (admitted, expected) {
+                    self.in_flight.push_back((permit.generation(), generation));
                 }
             }
-            Step::End { oldest, verdict } => {
+            Step::Complete {
+                oldest,
+                classification: verdict,
+            } => {
                 let call = match oldest {
-                    true => self.calls.pop_front(),
-                    false => self.calls.pop_back(),
+                    true => self.in_flight.pop_front(),
+                    false => self.in_flight.pop_back(),
                 };
-                if let Some((permit, epoch)) = call {
-                    self.scene.record(Permit::of(permit), verdict);
-                    self.model.record(epoch, verdict, now);
+                if let Some((permit, generation)) = call {
+                    self.harness.record(Permit::new(permit), verdict);
+                    self.model.record(generation, verdict, now);
                 }
             }
-            Step::Wait(millis) => self.scene.now += ms(millis),
+            Step::Wait(millis) => self.harness.now += ms(millis),
         }
-        assert_eq!(self.scene.machine.state(), self.model.state());
+        assert_eq!(self.harness.core.state(), self.model.state());
     }
 }
 
-const SHAPE: Shape = Shape {
+const PARAMS: ModelParams = ModelParams {
     rate: 0.5,
     window: 2,
     min_calls: 2,
@@ -203,19 +208,22 @@ const SHAPE: Shape = Shape {
 };
 
 #[test]
-fn every_run_of_seven_steps_agrees_with_the_model() {
-    let end = |oldest, verdict| Step::End { oldest, verdict };
+fn all_seven_step_sequences_match_model() {
+    let complete = |oldest, classification| Step::Complete {
+        oldest,
+        classification,
+    };
     let steps = [
         Step::Acquire,
-        end(true, Verdict::Success),
-        end(true, Verdict::Unknown),
-        end(false, Verdict::Success),
-        end(false, Verdict::Refused),
-        end(true, Verdict::Ignored),
+        complete(true, Classification::Success),
+        complete(true, Classification::Unknown),
+        complete(false, Classification::Success),
+        complete(false, Classification::Refused),
+        complete(true, Classification::Ignored),
         Step::Wait(10),
     ];
     // Opened first, since the way there would use up the steps.
-    let mut run = Run::new(SHAPE);
+    let mut run = ModelRun::new(PARAMS);
     for step in [
         Step::Acquire,
         Step::Acquire,
@@ -227,7 +235,7 @@ fn every_run_of_seven_steps_agrees_with_the_model() {
     }
     assert_eq!(run.model.state(), BreakerState::Open);
     let mut states = Vec::new();
-    for (run, depth) in [(Run::new(SHAPE), 7), (run, 7)] {
+    for (run, depth) in [(ModelRun::new(PARAMS), 7), (run, 7)] {
         explore(&run, &steps, depth, &mut states);
     }
     for state in [
@@ -239,7 +247,7 @@ fn every_run_of_seven_steps_agrees_with_the_model() {
     }
 }
 
-fn explore(run: &Run, steps: &[Step], depth: usize, reached: &mut Vec<BreakerState>) {
+fn explore(run: &ModelRun, steps: &[Step], depth: usize, reached: &mut Vec<BreakerState>) {
     if !reached.contains(&run.model.state()) {
         reached.push(run.model.state());
     }
@@ -247,7 +255,7 @@ fn explore(run: &Run, steps: &[Step], depth: usize, reached: &mut Vec<BreakerSta
         return;
     }
     for &step in steps {
-        if matches!(step, Step::End { .. }) && run.calls.is_empty() {
+        if matches!(step, Step::Complete { .. }) && run.in_flight.is_empty() {
             continue;
         }
         let mut run = run.clone();
@@ -257,24 +265,28 @@ fn explore(run: &Run, steps: &[Step], depth: usize, reached: &mut Vec<BreakerSta
 }
 
 fn any_step() -> impl Strategy<Value = Step> {
-    let verdict = prop::sample::select(&[
-        Verdict::Success,
-        Verdict::Success,
-        Verdict::Refused,
-        Verdict::Unknown,
-        Verdict::Ignored,
+    let classification = prop::sample::select(&[
+        Classification::Success,
+        Classification::Success,
+        Classification::Refused,
+        Classification::Unknown,
+        Classification::Ignored,
     ]);
-    let end = (any::<bool>(), verdict).prop_map(|(oldest, verdict)| Step::End { oldest, verdict });
+    let complete =
+        (any::<bool>(), classification).prop_map(|(oldest, classification)| Step::Complete {
+            oldest,
+            classification,
+        });
     prop_oneof![
         4 => Just(Step::Acquire),
-        4 => end,
+        4 => complete,
         1 => (0_u64..30).prop_map(Step::Wait),
     ]
 }
 
 proptest! {
     #[test]
-    fn long_runs_agree_with_the_model(
+    fn long_random_sequences_match_model(
         rate in 0.05..=1.0,
         window in 1_u32..12,
         min_calls in 1_u32..12,
@@ -282,7 +294,7 @@ proptest! {
         steps in prop::collection::vec(any_step(), 0..300),
     ) {
         let min_calls = min_calls.min(window);
-        let mut run = Run::new(Shape { rate, window, min_calls, trials });
+        let mut run = ModelRun::new(ModelParams { rate, window, min_calls, trials });
         steps.into_iter().for_each(|step| run.step(step));
     }
 }

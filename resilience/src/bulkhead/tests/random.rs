@@ -4,17 +4,17 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 
-use super::super::Bulkhead;
-use super::crowd::{Crowd, Step};
+use super::super::BulkheadConfig;
+use super::model::{ModelHarness, Step};
 
 const CALLERS: usize = 24;
 
 fn any_step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        6 => (0..CALLERS, 0_u8..=3).prop_map(|(caller, priority)| Step::Enter(caller, priority)),
-        3 => (0..CALLERS).prop_map(Step::Leave),
+        6 => (0..CALLERS, 0_u8..=3).prop_map(|(caller, priority)| Step::Acquire(caller, priority)),
+        3 => (0..CALLERS).prop_map(Step::Release),
         4 => (0..CALLERS).prop_map(Step::Poll),
-        2 => (0..CALLERS).prop_map(Step::Abandon),
+        2 => (0..CALLERS).prop_map(Step::Cancel),
         1 => (1..8_usize).prop_map(Step::Resize),
         2 => (0..6_u64).prop_map(Step::Tick),
     ]
@@ -22,24 +22,24 @@ fn any_step() -> impl Strategy<Value = Step> {
 
 proptest! {
     #[test]
-    fn random_steps_agree_with_the_model(
-        (places, queue, wait) in (1..6_usize, 0..10_usize, 1..20_u64),
-        newest_first in any::<bool>(),
+    fn random_steps_match_model(
+        (max_concurrent, max_queued, wait) in (1..6_usize, 0..10_usize, 1..20_u64),
+        lifo in any::<bool>(),
         steps in prop::collection::vec(any_step(), 0..300),
     ) {
-        let mut settings = Bulkhead::concurrent(places);
-        if queue > 0 {
-            settings = settings.queue(queue).max_wait(Duration::from_millis(wait));
+        let mut config = BulkheadConfig::max_concurrent_calls(max_concurrent);
+        if max_queued > 0 {
+            config = config.max_queued(max_queued).max_wait(Duration::from_millis(wait));
         }
-        if newest_first {
-            settings = settings.lifo();
+        if lifo {
+            config = config.lifo();
         }
-        let mut crowd = Crowd::new(&settings, CALLERS);
+        let mut harness = ModelHarness::new(&config, CALLERS);
         for step in steps {
-            crowd.step(step);
+            harness.step(step);
         }
         // As many as may have been granted places at one time, and wait at one time.
-        prop_assert!(crowd.machine.waiters.slots() <= queue + 8);
-        crowd.disperse();
+        prop_assert!(harness.core.waiters.slot_count() <= max_queued + 8);
+        harness.drain();
     }
 }

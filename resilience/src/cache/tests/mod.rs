@@ -1,6 +1,6 @@
 //! Answers that are kept, on a paused clock.
 
-mod keeping;
+mod caching;
 mod stale;
 
 use std::cell::Cell;
@@ -10,21 +10,21 @@ use tokio::time::{advance, sleep};
 
 use super::*;
 
-type Answer = Result<u32, &'static str>;
+type TestResult = Result<u32, &'static str>;
 
 fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-fn cache(settings: Cache) -> CallCache<String, u32, &'static str> {
-    CallCache::new(&settings).expect("sound settings")
+fn cache(config: CacheConfig) -> Cache<String, u32, &'static str> {
+    Cache::new(&config).expect("sound settings")
 }
 
 /// Keeps answers for 100 ms.
-fn short() -> Cache {
-    Cache::new(100).ttl(ms(100))
+fn short_ttl() -> CacheConfig {
+    CacheConfig::new(100).ttl(ms(100))
 }
 
-async fn ask(cache: &CallCache<String, u32, &'static str>, answer: Answer) -> Answer {
-    cache.get_or_call("a", || async move { answer }).await
+async fn fetch(cache: &Cache<String, u32, &'static str>, result: TestResult) -> TestResult {
+    cache.get_or_call("a", || async move { result }).await
 }

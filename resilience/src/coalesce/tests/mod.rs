@@ -1,7 +1,7 @@
 //! Calls that share one, on a paused clock, in every order, and from many threads.
 
-mod drops;
-mod every_order;
+mod cancellation;
+mod exhaustive;
 mod panics;
 mod sharing;
 
@@ -19,8 +19,8 @@ fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-fn flights<V: Clone>() -> Flights<String, V> {
-    Flights::new(&Coalesce::new(10)).expect("sound settings")
+fn single_flight<V: Clone>() -> SingleFlight<String, V> {
+    SingleFlight::new(&SingleFlightConfig::new(10)).expect("sound settings")
 }
 
 /// What is called: it answers when it is told to.
@@ -28,7 +28,7 @@ fn flights<V: Clone>() -> Flights<String, V> {
 struct Service {
     running: Cell<u32>,
     waker: RefCell<Option<Waker>>,
-    answers: Cell<u32>,
+    pending_responses: Cell<u32>,
 }
 
 impl Service {
@@ -44,9 +44,9 @@ impl Service {
         let _running = Running(&self.running);
         assert_eq!(self.running.get(), 1, "one call at a time");
         poll_fn(|cx| {
-            let answers = self.answers.get();
-            if answers > 0 {
-                self.answers.set(answers - 1);
+            let responses = self.pending_responses.get();
+            if responses > 0 {
+                self.pending_responses.set(responses - 1);
                 return Poll::Ready(number);
             }
             *self.waker.borrow_mut() = Some(cx.waker().clone());
@@ -55,8 +55,8 @@ impl Service {
         .await
     }
 
-    fn answer(&self) {
-        self.answers.set(self.answers.get() + 1);
+    fn respond(&self) {
+        self.pending_responses.set(self.pending_responses.get() + 1);
         if let Some(waker) = self.waker.borrow_mut().take() {
             waker.wake();
         }
@@ -66,13 +66,14 @@ impl Service {
 type Caller<'a> = Pin<Box<dyn Future<Output = u32> + 'a>>;
 
 /// Callers for one key, each of which has come and waits; the first has made its call.
-async fn in_line<'a, const N: usize>(
-    flights: &'a Flights<String, u32>,
+async fn enqueue_callers<'a, const N: usize>(
+    single_flight: &'a SingleFlight<String, u32>,
     service: &'a Service,
     numbers: [u32; N],
 ) -> [Caller<'a>; N] {
-    let mut callers = numbers
-        .map(|number| -> Caller<'a> { Box::pin(flights.call("a", move || service.call(number))) });
+    let mut callers = numbers.map(|number| -> Caller<'a> {
+        Box::pin(single_flight.call("a", move || service.call(number)))
+    });
     for caller in &mut callers {
         assert!(poll!(caller).is_pending());
     }

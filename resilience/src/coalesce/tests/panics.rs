@@ -10,12 +10,12 @@ use tokio::task::yield_now;
 use super::*;
 
 #[tokio::test]
-async fn a_panic_is_that_of_one_caller_and_the_next_makes_its_call() {
-    let flights = Arc::new(flights::<u32>());
+async fn leader_panic_is_isolated_and_next_waiter_calls() {
+    let single_flight = Arc::new(single_flight::<u32>());
     let caller = |number| {
-        let flights = Arc::clone(&flights);
+        let single_flight = Arc::clone(&single_flight);
         tokio::spawn(async move {
-            let call = flights.call("a", || async move {
+            let call = single_flight.call("a", || async move {
                 yield_now().await;
                 assert_ne!(number, 0, "the first one panics");
                 number
@@ -24,50 +24,54 @@ async fn a_panic_is_that_of_one_caller_and_the_next_makes_its_call() {
         })
     };
     let callers = [0, 1, 2].map(caller);
-    let mut answers = Vec::new();
+    let mut results = Vec::new();
     for caller in callers {
-        answers.push(caller.await.ok());
+        results.push(caller.await.ok());
     }
-    assert_eq!(answers, [None, Some(1), Some(1)]);
-    assert!(flights.is_empty());
+    assert_eq!(results, [None, Some(1), Some(1)]);
+    assert!(single_flight.is_empty());
 }
 
 #[tokio::test]
-async fn a_panic_that_is_caught_holds_up_nobody_while_the_future_is_kept() {
-    let (flights, service) = (flights(), Service::default());
-    let mut panics = Box::pin(flights.call("a", || async {
+async fn caught_panic_unblocks_waiters_before_future_is_dropped() {
+    let (single_flight, service) = (single_flight(), Service::default());
+    let mut panicking = Box::pin(single_flight.call("a", || async {
         yield_now().await;
         panic!("after its first poll")
     }));
-    let mut next = Box::pin(flights.call("a", || service.call(2)));
-    assert!(poll!(&mut panics).is_pending());
+    let mut next = Box::pin(single_flight.call("a", || service.call(2)));
+    assert!(poll!(&mut panicking).is_pending());
     assert!(poll!(&mut next).is_pending());
     let mut cx = Context::from_waker(Waker::noop());
-    let caught = catch_unwind(AssertUnwindSafe(|| panics.as_mut().poll(&mut cx)));
+    let caught = catch_unwind(AssertUnwindSafe(|| panicking.as_mut().poll(&mut cx)));
     assert!(caught.is_err());
-    service.answer();
+    service.respond();
     assert_eq!(poll!(&mut next), Poll::Ready(2));
-    drop(panics);
-    assert!(flights.is_empty());
+    drop(panicking);
+    assert!(single_flight.is_empty());
 }
 
 #[tokio::test]
-async fn what_panics_before_it_makes_a_future_or_about_its_answer_holds_up_nobody() {
-    let (flights, service) = (flights().share(|number| *number > 0), Service::default());
+async fn panic_in_factory_or_share_predicate_unblocks_waiters() {
+    let (single_flight, service) = (
+        single_flight().share_if(|number| *number > 0),
+        Service::default(),
+    );
     let mut cx = Context::from_waker(Waker::noop());
-    let makes_none = || -> std::future::Ready<u32> { panic!("no future") };
-    let mut first = Box::pin(flights.call("a", makes_none));
+    let panicking_factory = || -> std::future::Ready<u32> { panic!("no future") };
+    let mut first = Box::pin(single_flight.call("a", panicking_factory));
     let caught = catch_unwind(AssertUnwindSafe(|| first.as_mut().poll(&mut cx)));
     assert!(caught.is_err());
-    assert!(flights.is_empty());
+    assert!(single_flight.is_empty());
 
-    let judged = Flights::<String, u32>::new(&Coalesce::new(1)).expect("sound settings");
-    let judged = judged.share(|number| *number / (*number - 1) > 0);
-    let [mut first, mut second] = in_line(&judged, &service, [1, 2]).await;
-    service.answer();
+    let with_predicate =
+        SingleFlight::<String, u32>::new(&SingleFlightConfig::new(1)).expect("sound settings");
+    let with_predicate = with_predicate.share_if(|number| *number / (*number - 1) > 0);
+    let [mut first, mut second] = enqueue_callers(&with_predicate, &service, [1, 2]).await;
+    service.respond();
     let caught = catch_unwind(AssertUnwindSafe(|| first.as_mut().poll(&mut cx)));
     assert!(caught.is_err(), "it divides by zero");
-    service.answer();
+    service.respond();
     assert_eq!(poll!(&mut second), Poll::Ready(2));
-    assert!(judged.is_empty());
+    assert!(with_predicate.is_empty());
 }

@@ -3,36 +3,38 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::hedge::latencies::{Latencies, WINDOW};
+use crate::hedge::latencies::{LatencyWindow, WINDOW_SIZE};
 
-fn of(millis: impl IntoIterator<Item = u64>) -> Latencies {
-    let mut latencies = Latencies::new();
-    millis.into_iter().for_each(|it| latencies.record(ms(it)));
+fn window_of(millis: impl IntoIterator<Item = u64>) -> LatencyWindow {
+    let mut latencies = LatencyWindow::new();
+    millis
+        .into_iter()
+        .for_each(|latency| latencies.record(ms(latency)));
     latencies
 }
 
 #[test]
-fn few_calls_say_nothing() {
-    assert_eq!(of(0..19).quantile(0.5), None);
-    assert_eq!(of(0..20).quantile(0.5), Some(ms(9)));
-    assert_eq!(of(0..20).quantile(0.95), Some(ms(18)));
-    assert_eq!(of(0..99).quantile(0.99), None);
-    assert_eq!(of(0..100).quantile(0.99), Some(ms(98)));
-    assert_eq!(of(0..20).quantile(0.001), Some(ms(0)));
+fn quantile_needs_minimum_samples() {
+    assert_eq!(window_of(0..19).quantile(0.5), None);
+    assert_eq!(window_of(0..20).quantile(0.5), Some(ms(9)));
+    assert_eq!(window_of(0..20).quantile(0.95), Some(ms(18)));
+    assert_eq!(window_of(0..99).quantile(0.99), None);
+    assert_eq!(window_of(0..100).quantile(0.99), Some(ms(98)));
+    assert_eq!(window_of(0..20).quantile(0.001), Some(ms(0)));
 }
 
 #[test]
-fn old_calls_are_forgotten() {
-    let window = WINDOW as u64;
+fn old_samples_are_evicted() {
+    let window = WINDOW_SIZE as u64;
     let changed = (0..window).map(|_| 5).chain((0..window).map(|_| 100));
-    assert_eq!(of(changed.clone()).quantile(0.01), Some(ms(100)));
-    let last_of_old = changed.take(2 * WINDOW - 1);
-    assert_eq!(of(last_of_old).quantile(0.001), Some(ms(5)));
+    assert_eq!(window_of(changed.clone()).quantile(0.01), Some(ms(100)));
+    let last_of_old = changed.take(2 * WINDOW_SIZE - 1);
+    assert_eq!(window_of(last_of_old).quantile(0.001), Some(ms(5)));
 }
 
 #[test]
-fn no_latency_is_too_long() {
-    let mut latencies = of(0..19);
+fn huge_latency_saturates() {
+    let mut latencies = window_of(0..19);
     latencies.record(Duration::MAX);
     let longest = Duration::from_nanos(u64::MAX);
     assert_eq!(latencies.quantile(0.95), Some(ms(18)));
@@ -42,16 +44,16 @@ fn no_latency_is_too_long() {
 
 proptest! {
     #[test]
-    fn quantiles_are_those_of_the_last_calls(
-        calls in prop::collection::vec(0_u64..200, 0..3 * WINDOW),
+    fn quantiles_match_sorted_recent_samples(
+        calls in prop::collection::vec(0_u64..200, 0..3 * WINDOW_SIZE),
         slower in 1_usize..100,
     ) {
-        let share = 1.0 - slower as f64 / 100.0;
-        let mut last: Vec<u64> = calls.iter().rev().take(WINDOW).copied().collect();
+        let quantile = 1.0 - slower as f64 / 100.0;
+        let mut last: Vec<u64> = calls.iter().rev().take(WINDOW_SIZE).copied().collect();
         last.sort_unstable();
-        let over = last.len() * slower / 100;
-        let known = last.len() >= 20 && over >= 1;
-        let expected = known.then(|| ms(last[last.len().saturating_sub(over + 1)]));
-        prop_assert_eq!(of(calls).quantile(share), expected);
+        let slower_count = last.len() * slower / 100;
+        let has_enough_samples = last.len() >= 20 && slower_count >= 1;
+        let expected = has_enough_samples.then(|| ms(last[last.len().saturating_sub(slower_count + 1)]));
+        prop_assert_eq!(window_of(calls).quantile(quantile), expected);
     }
 }

@@ -1,8 +1,8 @@
 //! Settings, the latencies of the last calls, and races.
 
+mod attempts;
+mod config;
 mod latencies;
-mod races;
-mod settings;
 
 use std::time::Duration;
 

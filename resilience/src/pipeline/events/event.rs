@@ -4,9 +4,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::breaker::{BreakerState, Change};
-use crate::pipeline::rejected::Reason;
-use crate::retry::Why;
+use crate::breaker::{BreakerState, StateTransition};
+use crate::pipeline::error::RejectReason;
+use crate::retry::GiveUpReason;
 
 /// Something that a policy of a pipeline did.
 ///
@@ -16,11 +16,11 @@ use crate::retry::Why;
 ///
 /// ```
 /// use greenroom_resilience::Pipeline;
-/// use greenroom_resilience::breaker::{Breaker, Control};
+/// use greenroom_resilience::breaker::{CircuitBreakerConfig, ManualControl};
 ///
-/// let shop = Pipeline::builder("shop").circuit_breaker(Breaker::rate(0.5)).build()?;
+/// let shop = Pipeline::builder("shop").circuit_breaker(CircuitBreakerConfig::failure_rate(0.5)).build()?;
 /// let mut events = shop.subscribe();
-/// shop.breaker().expect("it has one").set_control(Control::ForceOpen);
+/// shop.breaker().expect("it has one").set_control(ManualControl::ForceOpen);
 /// let event = events.try_recv().expect("the breaker told of it");
 /// assert_eq!(event.to_string(), "shop: circuit_breaker is forced open");
 /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -43,7 +43,7 @@ pub enum EventKind {
     /// The circuit breaker opened: calls are rejected for so long.
     BreakerOpened {
         /// How long it stays open.
-        open_for: Duration,
+        open_duration: Duration,
     },
     /// The circuit breaker tries whether the service works again.
     BreakerHalfOpened,
@@ -57,26 +57,26 @@ pub enum EventKind {
     /// A call, or an attempt of it, was not let in.
     Rejected {
         /// Why.
-        reason: Reason,
+        reason: RejectReason,
         /// When the policy will look at calls differently, where it knows.
         retry_after: Option<Duration>,
     },
     /// A call, or an attempt of it, was ended because it took too long.
     TimedOut {
         /// How long it might have taken.
-        limit: Duration,
+        timeout: Duration,
     },
     /// An attempt failed, and is made again.
     Retried {
         /// How many attempts there were.
         attempts: u32,
         /// The pause before the next.
-        after: Duration,
+        delay: Duration,
     },
     /// An attempt failed, and is not made again.
     GaveUp {
         /// Why.
-        why: Why,
+        reason: GiveUpReason,
     },
     /// Another attempt was begun beside those that do not answer.
     Hedged {
@@ -87,17 +87,19 @@ pub enum EventKind {
     /// room for it.
     HedgeDenied,
     /// A call failed, and its [fallback](crate::fallback) was asked.
-    FellBack,
+    FallbackInvoked,
 }
 
 impl EventKind {
     /// What ended a call or an attempt, where that was not the service.
-    pub(in crate::pipeline) const fn stopped(
-        reason: Reason,
+    pub(in crate::pipeline) const fn from_rejection(
+        reason: RejectReason,
         retry_after: Option<Duration>,
     ) -> Self {
         match reason {
-            Reason::Timeout(limit) | Reason::AttemptTimeout(limit) => Self::TimedOut { limit },
+            RejectReason::Timeout(timeout) | RejectReason::AttemptTimeout(timeout) => {
+                Self::TimedOut { timeout }
+            }
             _ => Self::Rejected {
                 reason,
                 retry_after,
@@ -119,16 +121,16 @@ impl EventKind {
             Self::GaveUp { .. } => "gave_up",
             Self::Hedged { .. } => "hedged",
             Self::HedgeDenied => "hedge_denied",
-            Self::FellBack => "fell_back",
+            Self::FallbackInvoked => "fell_back",
         }
     }
 }
 
-impl From<Change> for EventKind {
-    fn from(change: Change) -> Self {
-        match change.to {
+impl From<StateTransition> for EventKind {
+    fn from(transition: StateTransition) -> Self {
+        match transition.to {
             BreakerState::Open => Self::BreakerOpened {
-                open_for: change.open_for.unwrap_or_default(),
+                open_duration: transition.open_duration.unwrap_or_default(),
             },
             BreakerState::HalfOpen => Self::BreakerHalfOpened,
             BreakerState::Closed => Self::BreakerClosed,
@@ -140,21 +142,26 @@ impl From<Change> for EventKind {
 impl fmt::Display for EventKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::BreakerOpened { open_for } => write!(f, "opened for {open_for:?}"),
+            Self::BreakerOpened {
+                open_duration: open_for,
+            } => write!(f, "opened for {open_for:?}"),
             Self::BreakerHalfOpened => f.write_str("tries whether the service works"),
             Self::BreakerClosed => f.write_str("closed"),
             Self::BreakerForced { state } => write!(f, "is {state}"),
             Self::Rejected { reason, .. } => write!(f, "rejected a call: {reason}"),
-            Self::TimedOut { limit } => write!(f, "ended a call after {limit:?}"),
-            Self::Retried { attempts, after } => {
+            Self::TimedOut { timeout: limit } => write!(f, "ended a call after {limit:?}"),
+            Self::Retried {
+                attempts,
+                delay: after,
+            } => {
                 write!(f, "tries again in {after:?} (attempts: {attempts})")
             }
-            Self::GaveUp { why } => write!(f, "gave up: {why}"),
+            Self::GaveUp { reason: why } => write!(f, "gave up: {why}"),
             Self::Hedged { attempts } => {
                 write!(f, "began an attempt beside others (attempts: {attempts})")
             }
             Self::HedgeDenied => f.write_str("began no attempt beside others: budget empty"),
-            Self::FellBack => f.write_str("is asked for a call that failed"),
+            Self::FallbackInvoked => f.write_str("is asked for a call that failed"),
         }
     }
 }

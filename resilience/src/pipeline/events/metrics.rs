@@ -8,40 +8,40 @@ use metrics::{counter, gauge};
 use parking_lot::Mutex;
 
 use crate::breaker::BreakerState;
-use crate::pipeline::policy::Ending;
+use crate::pipeline::policy::Completion;
 use crate::pipeline::{Pipeline, Snapshot};
 use crate::registry::Registry;
 
 /// What a call can end as, in the order of [`Counts::calls`].
-const ENDS: [&str; 3] = ["succeeded", "failed", "rejected"];
+const RESULT_LABELS: [&str; 3] = ["succeeded", "failed", "rejected"];
 
 /// What happened since somebody wants to know.
 #[derive(Debug, Default)]
-pub(super) struct Counts {
+pub(super) struct Counters {
     calls: [AtomicU64; 3],
     /// How often each policy did what. Both are names that stand in the source, so there are some
     /// dozens of pairs.
     events: Mutex<BTreeMap<(&'static str, &'static str), u64>>,
     /// Which gauges were reported last.
-    gauges: Mutex<Vec<Gauge>>,
+    last_gauges: Mutex<Vec<GaugeKey>>,
 }
 
 /// A gauge by its name, and by the state of a breaker where there is one for each.
-type Gauge = (&'static str, Option<BreakerState>);
+type GaugeKey = (&'static str, Option<BreakerState>);
 
-impl Counts {
-    pub(super) fn add_call(&self, ending: &Ending, attempts: u32) {
-        let end = match ending.verdict {
+impl Counters {
+    pub(super) fn record_call(&self, completion: &Completion, attempts: u32) {
+        let index = match completion.classification {
             _ if attempts == 0 => 2,
             // A policy did not let it be repeated.
-            _ if !ending.started => 1,
-            Some(verdict) if verdict.is_failure() => 1,
+            _ if !completion.attempted => 1,
+            Some(classification) if classification.is_failure() => 1,
             _ => 0,
         };
-        self.calls[end].fetch_add(1, Ordering::Relaxed);
+        self.calls[index].fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(super) fn add_event(&self, policy: &'static str, event: &'static str) {
+    pub(super) fn record_event(&self, policy: &'static str, event: &'static str) {
         *self.events.lock().entry((policy, event)).or_default() += 1;
     }
 }
@@ -59,11 +59,11 @@ impl Pipeline {
     /// ```
     /// use std::time::Duration;
     ///
-    /// use greenroom_resilience::{Bulkhead, Pipeline};
+    /// use greenroom_resilience::{BulkheadConfig, Pipeline};
     ///
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// let shop = Pipeline::builder("shop").bulkhead(Bulkhead::concurrent(8)).build()?;
+    /// let shop = Pipeline::builder("shop").bulkhead(BulkheadConfig::max_concurrent_calls(8)).build()?;
     /// tokio::spawn(async move {
     ///     let mut every = tokio::time::interval(Duration::from_secs(5));
     ///     loop {
@@ -74,18 +74,18 @@ impl Pipeline {
     /// # Ok(()) }
     /// ```
     pub fn report_metrics(&self) {
-        let hub = self.hub();
-        let counts = hub.counts();
+        let event_bus = self.event_bus();
+        let counters = event_bus.counters();
         let snapshot = self.snapshot();
-        for (end, count) in ENDS.iter().zip(&counts.calls) {
+        for (result, count) in RESULT_LABELS.iter().zip(&counters.calls) {
             counter!(
                 "greenroom_pipeline_calls",
-                "pipeline" => Arc::clone(&snapshot.pipeline), "ended" => *end
+                "pipeline" => Arc::clone(&snapshot.pipeline), "ended" => *result
             )
             .absolute(count.load(Ordering::Relaxed));
         }
         // Copied first: a recorder is code of the user's, and runs under no lock.
-        let events = counts.events.lock().clone();
+        let events = counters.events.lock().clone();
         for ((policy, event), count) in events {
             counter!(
                 "greenroom_pipeline_events",
@@ -95,11 +95,14 @@ impl Pipeline {
         }
         let gauges = snapshot.gauges();
         let names = gauges.iter().map(|(gauge, _)| *gauge).collect();
-        let before = std::mem::replace(&mut *counts.gauges.lock(), names);
+        let previous = std::mem::replace(&mut *counters.last_gauges.lock(), names);
         // A policy that was taken out would seem to be as it was for ever.
-        let is_gone = |gauge: &Gauge| gauges.iter().all(|(other, _)| other != gauge);
-        let gone = before.into_iter().filter(is_gone).map(|gauge| (gauge, 0.0));
-        for ((name, state), value) in gauges.iter().copied().chain(gone) {
+        let is_stale = |gauge: &GaugeKey| gauges.iter().all(|(other, _)| other != gauge);
+        let stale = previous
+            .into_iter()
+            .filter(is_stale)
+            .map(|gauge| (gauge, 0.0));
+        for ((name, state), value) in gauges.iter().copied().chain(stale) {
             let pipeline = Arc::clone(&snapshot.pipeline);
             match state {
                 Some(state) => gauge!(name, "pipeline" => pipeline, "state" => state.to_string()),
@@ -123,7 +126,7 @@ impl Registry {
 
 impl Snapshot {
     /// What is so now, of the policies that there are.
-    fn gauges(&self) -> Vec<(Gauge, f64)> {
+    fn gauges(&self) -> Vec<(GaugeKey, f64)> {
         let breaker = self.breaker.as_ref().map(|breaker| {
             [
                 ("greenroom_breaker_calls", breaker.window.calls.into()),
@@ -131,12 +134,15 @@ impl Snapshot {
                     "greenroom_breaker_failure_rate",
                     breaker.window.failure_rate(),
                 ),
-                ("greenroom_breaker_slow_rate", breaker.window.slow_rate()),
+                (
+                    "greenroom_breaker_slow_rate",
+                    breaker.window.slow_call_rate(),
+                ),
             ]
         });
         let bulkhead = self.bulkhead.as_ref().map(|bulkhead| {
             [
-                ("greenroom_bulkhead_places", bulkhead.places as f64),
+                ("greenroom_bulkhead_places", bulkhead.max_concurrent as f64),
                 ("greenroom_bulkhead_in_use", bulkhead.in_use as f64),
                 ("greenroom_bulkhead_queued", bulkhead.queued as f64),
             ]
@@ -147,31 +153,36 @@ impl Snapshot {
                 ("greenroom_adaptive_in_flight", adaptive.in_flight as f64),
             ]
         });
-        let single = [
-            ("greenroom_rate_limit_permits", self.permits.map(f64::from)),
+        let scalars = [
+            (
+                "greenroom_rate_limit_permits",
+                self.rate_limit_permits_available.map(f64::from),
+            ),
             (
                 "greenroom_retry_budget",
-                self.budget.map(|left| left as f64),
+                self.retry_budget_available
+                    .map(|available| available as f64),
             ),
             ("greenroom_load_shed_utilization", self.utilization),
-            ("greenroom_throttle_share", self.throttled),
+            ("greenroom_throttle_share", self.throttle_rejection_ratio),
             (
                 "greenroom_hedge_after_seconds",
-                self.hedge_after.map(|after| after.as_secs_f64()),
+                self.hedge_delay.map(|delay| delay.as_secs_f64()),
             ),
         ];
         // All states each time, so that it never looks to be in two.
         let states = self.breaker.iter().flat_map(|breaker| {
-            let is_in = |state| f64::from(u8::from(state == breaker.state));
-            BreakerState::ALL.map(|state| (("greenroom_breaker_state", Some(state)), is_in(state)))
+            let state_value = |state| f64::from(u8::from(state == breaker.state));
+            BreakerState::ALL
+                .map(|state| (("greenroom_breaker_state", Some(state)), state_value(state)))
         });
-        let single = single
+        let scalars = scalars
             .into_iter()
             .filter_map(|(name, value)| Some((name, value?)));
         (breaker.into_iter().flatten())
             .chain(bulkhead.into_iter().flatten())
             .chain(adaptive.into_iter().flatten())
-            .chain(single)
+            .chain(scalars)
             .map(|(name, value)| ((name, None), value))
             .chain(states)
             .collect()

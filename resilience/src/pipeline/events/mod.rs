@@ -2,15 +2,15 @@
 
 #![doc = include_str!("../../../docs/events.md")]
 
+mod bus;
 mod event;
-mod hub;
 mod log;
 #[cfg(feature = "metrics")]
 mod metrics;
 mod subscription;
 
+pub(super) use bus::EventBus;
 pub use event::{Event, EventKind};
-pub(super) use hub::Hub;
 pub use subscription::Events;
 
 #[cfg(test)]

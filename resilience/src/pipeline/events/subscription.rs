@@ -5,8 +5,8 @@ use std::sync::Weak;
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 
+use super::bus::EventBus;
 use super::event::Event;
-use super::hub::Hub;
 
 /// The events of a pipeline since [`subscribe`](crate::Pipeline::subscribe), in their order.
 ///
@@ -16,15 +16,15 @@ use super::hub::Hub;
 #[must_use = "dropped, it hears nothing"]
 pub struct Events {
     receiver: Receiver<Event>,
-    hub: Weak<Hub>,
+    event_bus: Weak<EventBus>,
     missed: u64,
 }
 
 impl Events {
-    pub(super) fn new(receiver: Receiver<Event>, hub: Weak<Hub>) -> Self {
+    pub(super) fn new(receiver: Receiver<Event>, event_bus: Weak<EventBus>) -> Self {
         Self {
             receiver,
-            hub,
+            event_bus,
             missed: 0,
         }
     }
@@ -65,8 +65,8 @@ impl Events {
 
 impl Drop for Events {
     fn drop(&mut self) {
-        if let Some(hub) = self.hub.upgrade() {
-            hub.unlisten();
+        if let Some(event_bus) = self.event_bus.upgrade() {
+            event_bus.remove_listener();
         }
     }
 }

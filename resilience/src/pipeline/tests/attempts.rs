@@ -2,10 +2,12 @@
 
 use super::*;
 use crate::backoff::Jitter;
-use crate::retry::Retry;
+use crate::retry::RetryConfig;
 
-fn retry() -> Retry {
-    Retry::constant(ms(10)).jitter(Jitter::None).no_budget()
+fn retry() -> RetryConfig {
+    RetryConfig::constant(ms(10))
+        .jitter(Jitter::None)
+        .no_budget()
 }
 
 fn build(builder: PipelineBuilder) -> Pipeline {
@@ -17,28 +19,30 @@ fn builder() -> PipelineBuilder {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_attempt_knows_its_number_its_time_and_what_went_before() {
+async fn attempt_exposes_number_remaining_time_and_last_error() {
     let pipeline = build(
         builder()
             .timeout(ms(100))
-            .retry(retry().attempts(4))
+            .retry(retry().max_attempts(4))
             .attempt_timeout(ms(40))
             .idempotent(),
     );
-    let mut told = Vec::new();
-    let answer = pipeline.with().call_with(|attempt: Attempt<'_, &str>| {
-        let last = attempt.last_error().map(ToString::to_string);
-        let number = attempt.number();
-        told.push((number, attempt.remaining(), last.unwrap_or_default()));
-        async move {
-            match number {
-                1 => Answer::Err("busy"),
-                2 => pending().await,
-                _ => Answer::Ok(number),
+    let mut observed = Vec::new();
+    let result = pipeline
+        .call_builder()
+        .call_with(|attempt: Attempt<'_, &str>| {
+            let last_error = attempt.last_error().map(ToString::to_string);
+            let number = attempt.number();
+            observed.push((number, attempt.remaining(), last_error.unwrap_or_default()));
+            async move {
+                match number {
+                    1 => ServiceResult::Err("busy"),
+                    2 => pending().await,
+                    _ => ServiceResult::Ok(number),
+                }
             }
-        }
-    });
-    assert_eq!(answer.await, Ok(3));
+        });
+    assert_eq!(result.await, Ok(3));
     let timed_out = "pipeline \"told\" ended the call: an attempt took longer than 40ms \
                      (attempts: 2)";
     let expected = [
@@ -46,98 +50,113 @@ async fn each_attempt_knows_its_number_its_time_and_what_went_before() {
         (2, Some(ms(40)), "busy"),
         (3, Some(ms(40)), timed_out),
     ];
-    let expected = expected.map(|(number, left, last)| (number, left, last.to_owned()));
-    assert_eq!(told, expected);
+    let expected =
+        expected.map(|(number, remaining, last_error)| (number, remaining, last_error.to_owned()));
+    assert_eq!(observed, expected);
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_time_of_an_attempt_is_what_the_call_has_left() {
+async fn attempt_remaining_time_is_bounded_by_call_deadline() {
     let remaining = async |pipeline: &Pipeline| {
-        let call = pipeline.with().call_with(|attempt: Attempt<'_, ()>| {
-            let remaining = attempt.remaining();
-            async move { Ok(remaining) }
-        });
+        let call = pipeline
+            .call_builder()
+            .call_with(|attempt: Attempt<'_, ()>| {
+                let remaining = attempt.remaining();
+                async move { Ok(remaining) }
+            });
         call.await
     };
     let unbounded = build(builder());
     assert_eq!(remaining(&unbounded).await, Ok(None));
-    let near = Deadline::after(ms(50));
-    let inside = near.scope(remaining(&unbounded)).await;
+    let deadline = Deadline::after(ms(50));
+    let inside = deadline.scope(remaining(&unbounded)).await;
     assert_eq!(inside, Ok(Some(ms(50))));
     let bounded = build(builder().timeout(ms(30)));
-    let inside = near.scope(remaining(&bounded)).await;
+    let inside = deadline.scope(remaining(&bounded)).await;
     assert_eq!(inside, Ok(Some(ms(30))));
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_attempts_that_are_made_are_counted() {
-    let breaker = Breaker::consecutive(1).open_for(ms(100));
-    let patient = builder().timeout(ms(1_000));
-    let pipeline = build(patient.retry(retry()).circuit_breaker(breaker));
-    let mut told = Vec::new();
-    let call = pipeline.with().idempotent();
-    let answer = call.call_with(|attempt| {
+async fn attempt_number_skips_rejected_attempts() {
+    let breaker = CircuitBreakerConfig::consecutive_failures(1).open_duration(ms(100));
+    let with_timeout = builder().timeout(ms(1_000));
+    let pipeline = build(with_timeout.retry(retry()).circuit_breaker(breaker));
+    let mut observed = Vec::new();
+    let call = pipeline.call_builder().idempotent();
+    let result = call.call_with(|attempt| {
         let rejected = matches!(attempt.last_error(), Some(CallError::Rejected(_)));
-        told.push((attempt.number(), rejected));
+        observed.push((attempt.number(), rejected));
         let first = attempt.number() == 1;
-        async move { if first { Answer::Err("down") } else { Ok(7) } }
+        async move {
+            if first {
+                ServiceResult::Err("down")
+            } else {
+                Ok(7)
+            }
+        }
     });
-    assert_eq!(answer.await, Ok(7));
+    assert_eq!(result.await, Ok(7));
     // Between the two the open breaker refused one.
-    assert_eq!(told, [(1, false), (2, true)]);
+    assert_eq!(observed, [(1, false), (2, true)]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failure_that_is_a_value_is_no_error() {
+async fn ok_classified_as_failure_leaves_no_last_error() {
     let pipeline = build(builder().retry(retry()));
-    let mut told = Vec::new();
-    let call = pipeline.with().classify(|_: &Answer| Verdict::Refused);
-    let answer = call.call_with(|attempt| {
-        told.push(attempt.last_error().is_some());
-        let answer = if attempt.number() == 1 {
+    let mut observed = Vec::new();
+    let call = pipeline
+        .call_builder()
+        .classify(|_: &ServiceResult| Classification::Refused);
+    let result = call.call_with(|attempt| {
+        observed.push(attempt.last_error().is_some());
+        let result = if attempt.number() == 1 {
             Err("busy")
         } else {
             Ok(503)
         };
-        async move { answer }
+        async move { result }
     });
-    assert_eq!(answer.await, Ok(503));
-    assert_eq!(told, [false, true, false]);
+    assert_eq!(result.await, Ok(503));
+    assert_eq!(observed, [false, true, false]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_says_when_to_come_back() {
-    let breaker = Breaker::consecutive(2).open_for(ms(1_000));
+async fn retry_after_delays_retry_and_extends_breaker_open_time() {
+    let breaker = CircuitBreakerConfig::consecutive_failures(2).open_duration(ms(1_000));
     let pipeline = build(
         builder()
-            .retry(retry().attempts(2))
+            .retry(retry().max_attempts(2))
             .circuit_breaker(breaker),
     );
-    let began = Instant::now();
-    let call = pipeline.with().classify(|answer: &Answer| match answer {
-        Ok(_) => Verdict::Success,
-        Err(_) => Verdict::Refused,
-    });
-    let call = call.retry_after(|answer: &Answer| answer.is_err().then_some(ms(3_000)));
-    let answer = call.call(|| async { Answer::Err("busy") }).await;
-    assert_eq!(answer, Err(CallError::Inner("busy", Outcome::Refused)));
-    assert_eq!(began.elapsed(), ms(3_010), "so long, and a delay");
-    let next = pipeline.with().timeout(ms(100));
-    let next = next.call(|| async { Answer::Ok(7) }).await;
-    assert_eq!(rejected(next).retry_after, Some(ms(3_000)));
+    let start = Instant::now();
+    let call = pipeline
+        .call_builder()
+        .classify(|result: &ServiceResult| match result {
+            Ok(_) => Classification::Success,
+            Err(_) => Classification::Refused,
+        });
+    let call = call.retry_after(|result: &ServiceResult| result.is_err().then_some(ms(3_000)));
+    let result = call.call(|| async { ServiceResult::Err("busy") }).await;
+    assert_eq!(result, Err(CallError::Inner("busy", Outcome::Refused)));
+    assert_eq!(start.elapsed(), ms(3_010), "so long, and a delay");
+    let next = pipeline.call_builder().timeout(ms(100));
+    let next = next.call(|| async { ServiceResult::Ok(7) }).await;
+    assert_eq!(expect_rejected(next).retry_after, Some(ms(3_000)));
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_carried_out_at_last_is_done() {
+async fn final_done_outcome_overrides_earlier_unknown() {
     let pipeline = build(builder().retry(retry()).idempotent());
-    let call = pipeline.with().classify(|answer: &Answer| match answer {
-        Err("not found") => Verdict::Ignored,
-        _ => Verdict::Unknown,
-    });
-    let answer = call.call_with(|attempt| {
+    let call = pipeline
+        .call_builder()
+        .classify(|result: &ServiceResult| match result {
+            Err("not found") => Classification::Ignored,
+            _ => Classification::Unknown,
+        });
+    let result = call.call_with(|attempt| {
         let first = attempt.number() == 1;
-        async move { Answer::Err(if first { "lost" } else { "not found" }) }
+        async move { ServiceResult::Err(if first { "lost" } else { "not found" }) }
     });
     let expected = CallError::Inner("not found", Outcome::Done);
-    assert_eq!(answer.await, Err(expected));
+    assert_eq!(result.await, Err(expected));
 }

@@ -4,11 +4,13 @@ use futures::poll;
 
 use super::*;
 use crate::breaker::OnCancel;
-use crate::bulkhead::{Bulkhead, BulkheadError, Rejected as Full};
+use crate::bulkhead::{AcquireError as Full, BulkheadConfig, BulkheadConfigError};
 
 /// One place, and one in the queue for 100 ms.
-fn narrow() -> Bulkhead {
-    Bulkhead::concurrent(1).queue(1).max_wait(ms(100))
+fn single_permit_bulkhead() -> BulkheadConfig {
+    BulkheadConfig::max_concurrent_calls(1)
+        .max_queued(1)
+        .max_wait(ms(100))
 }
 
 fn build(builder: PipelineBuilder) -> Pipeline {
@@ -24,17 +26,17 @@ async fn call(
     pipeline: &Pipeline,
     work: Duration,
 ) -> (Result<u32, CallError<&'static str>>, Duration) {
-    let began = Instant::now();
-    let answer = pipeline.call(|| async {
+    let start = Instant::now();
+    let result = pipeline.call(|| async {
         sleep(work).await;
-        Answer::Ok(7)
+        ServiceResult::Ok(7)
     });
-    (answer.await, began.elapsed())
+    (result.await, start.elapsed())
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_waits_for_a_place_and_one_too_many_is_rejected() {
-    let pipeline = build(builder().bulkhead(narrow()));
+async fn call_queues_for_permit_and_is_rejected_when_queue_is_full() {
+    let pipeline = build(builder().bulkhead(single_permit_bulkhead()));
     let (first, second, third) = tokio::join!(
         call(&pipeline, ms(60)),
         call(&pipeline, ms(10)),
@@ -43,54 +45,56 @@ async fn a_call_waits_for_a_place_and_one_too_many_is_rejected() {
     assert_eq!(first, (Ok(7), ms(60)));
     assert_eq!(second, (Ok(7), ms(70)));
     let full = Full::Full {
-        places: 1,
+        max_concurrent: 1,
         queued: 1,
     };
-    let rejected = rejected(third.0);
-    assert_eq!(rejected.reason, Reason::Bulkhead(full));
+    let rejected = expect_rejected(third.0);
+    assert_eq!(rejected.reason, RejectReason::Bulkhead(full));
     assert_eq!(rejected.reason.policy(), "bulkhead");
     assert_eq!((third.1, rejected.outcome()), (ms(0), Outcome::Refused));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wait_ends_with_its_time() {
-    let pipeline = build(builder().bulkhead(narrow()));
-    let (_, (second, took)) = tokio::join!(call(&pipeline, ms(500)), call(&pipeline, ms(1)));
+async fn queued_call_is_rejected_after_max_wait() {
+    let pipeline = build(builder().bulkhead(single_permit_bulkhead()));
+    let (_, (second, elapsed)) = tokio::join!(call(&pipeline, ms(500)), call(&pipeline, ms(1)));
     let waited = ms(100);
-    let reason = Reason::Bulkhead(Full::TimedOut { waited });
-    assert_eq!((rejected(second).reason, took), (reason, waited));
+    let reason = RejectReason::Bulkhead(Full::TimedOut { waited });
+    assert_eq!((expect_rejected(second).reason, elapsed), (reason, waited));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_that_is_dropped_in_the_queue_leaves_it() {
-    let policies = builder().timeout(ms(80)).circuit_breaker(brittle());
-    let pipeline = build(policies.bulkhead(narrow()));
-    let mut runs = Box::pin(call(&pipeline, ms(70)));
-    assert!(poll!(&mut runs).is_pending());
+async fn dropped_call_leaves_the_queue() {
+    let policies = builder()
+        .timeout(ms(80))
+        .circuit_breaker(sensitive_breaker());
+    let pipeline = build(policies.bulkhead(single_permit_bulkhead()));
+    let mut running = Box::pin(call(&pipeline, ms(70)));
+    assert!(poll!(&mut running).is_pending());
     advance(ms(60)).await;
     for _ in 0..3 {
-        let mut waits = Box::pin(pipeline.call(pending::<Answer>));
-        assert!(poll!(&mut waits).is_pending());
-        drop(waits);
+        let mut waiting = Box::pin(pipeline.call(pending::<ServiceResult>));
+        assert!(poll!(&mut waiting).is_pending());
+        drop(waiting);
     }
-    let (runs, (waited, took)) = tokio::join!(runs, call(&pipeline, ms(20)));
-    assert_eq!(runs, (Ok(7), ms(70)));
-    assert_eq!((waited, took), (Ok(7), ms(30)));
+    let (running, (queued, elapsed)) = tokio::join!(running, call(&pipeline, ms(20)));
+    assert_eq!(running, (Ok(7), ms(70)));
+    assert_eq!((queued, elapsed), (Ok(7), ms(30)));
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_time_out_of_the_call_counts_in_the_queue_too() {
-    let pipeline = build(builder().timeout(ms(30)).bulkhead(narrow()));
-    let mut hanging = Box::pin(pipeline.call(pending::<Answer>));
+async fn call_timeout_applies_while_queued() {
+    let pipeline = build(builder().timeout(ms(30)).bulkhead(single_permit_bulkhead()));
+    let mut hanging = Box::pin(pipeline.call(pending::<ServiceResult>));
     assert!(poll!(&mut hanging).is_pending());
-    let (waits, took) = call(&pipeline, ms(1)).await;
-    let rejected = rejected(waits);
-    assert_eq!(rejected.reason, Reason::Timeout(ms(30)));
+    let (waiting, elapsed) = call(&pipeline, ms(1)).await;
+    let rejected = expect_rejected(waiting);
+    assert_eq!(rejected.reason, RejectReason::Timeout(ms(30)));
     assert_eq!(
         (rejected.attempts, rejected.outcome()),
         (0, Outcome::Refused)
     );
-    assert_eq!(took, ms(30));
+    assert_eq!(elapsed, ms(30));
     drop(hanging);
     assert_eq!(
         call(&pipeline, ms(1)).await,
@@ -100,51 +104,57 @@ async fn the_time_out_of_the_call_counts_in_the_queue_too() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_that_is_dropped_in_the_queue_is_no_failure_of_the_service() {
-    let strict = brittle().on_cancel(OnCancel::Failure);
-    let policies = builder().circuit_breaker(strict).bulkhead(narrow());
+async fn call_dropped_while_queued_is_not_a_breaker_failure() {
+    let strict = sensitive_breaker().on_cancel(OnCancel::Failure);
+    let policies = builder()
+        .circuit_breaker(strict)
+        .bulkhead(single_permit_bulkhead());
     let pipeline = build(policies);
-    let mut runs = Box::pin(call(&pipeline, ms(10)));
-    assert!(poll!(&mut runs).is_pending());
+    let mut running = Box::pin(call(&pipeline, ms(10)));
+    assert!(poll!(&mut running).is_pending());
     for _ in 0..3 {
-        let mut waits = Box::pin(pipeline.call(pending::<Answer>));
-        assert!(poll!(&mut waits).is_pending());
+        let mut waiting = Box::pin(pipeline.call(pending::<ServiceResult>));
+        assert!(poll!(&mut waiting).is_pending());
     }
-    assert_eq!(runs.await.0, Ok(7));
+    assert_eq!(running.await.0, Ok(7));
     for _ in 0..2 {
-        let mut runs = Box::pin(pipeline.call(pending::<Answer>));
-        assert!(poll!(&mut runs).is_pending(), "the breaker is closed");
+        let mut running = Box::pin(pipeline.call(pending::<ServiceResult>));
+        assert!(poll!(&mut running).is_pending(), "the breaker is closed");
     }
-    assert!(!is_let_in(&pipeline).await, "two that ran were dropped");
+    assert!(!is_admitted(&pipeline).await, "two that ran were dropped");
 }
 
 #[tokio::test(start_paused = true)]
-async fn ten_thousand_dropped_calls_leave_no_place_taken() {
-    let wide = Bulkhead::concurrent(10).queue(9_990).max_wait(ms(100));
-    let pipeline = build(builder().bulkhead(wide));
+async fn ten_thousand_dropped_calls_leak_no_permits() {
+    let large = BulkheadConfig::max_concurrent_calls(10)
+        .max_queued(9_990)
+        .max_wait(ms(100));
+    let pipeline = build(builder().bulkhead(large));
     let mut calls: Vec<_> = (0..10_000)
-        .map(|_| Box::pin(pipeline.call(pending::<Answer>)))
+        .map(|_| Box::pin(pipeline.call(pending::<ServiceResult>)))
         .collect();
     for call in &mut calls {
         assert!(poll!(call).is_pending());
     }
-    let one_more = call(&pipeline, ms(1)).await.0;
+    let overflow = call(&pipeline, ms(1)).await.0;
     assert!(matches!(
-        rejected(one_more).reason,
-        Reason::Bulkhead(Full::Full { .. })
+        expect_rejected(overflow).reason,
+        RejectReason::Bulkhead(Full::Full { .. })
     ));
     drop(calls);
-    let (answer, took) = call(&pipeline, ms(1)).await;
-    assert_eq!((answer, took), (Ok(7), ms(1)));
+    let (result, elapsed) = call(&pipeline, ms(1)).await;
+    assert_eq!((result, elapsed), (Ok(7), ms(1)));
 }
 
 #[test]
-fn a_bulkhead_that_cannot_work_is_refused() {
-    let never = builder().bulkhead(Bulkhead::concurrent(1).queue(5)).build();
-    let error = never.expect_err("it can't work");
+fn invalid_bulkhead_config_fails_validation() {
+    let invalid = builder()
+        .bulkhead(BulkheadConfig::max_concurrent_calls(1).max_queued(5))
+        .build();
+    let error = invalid.expect_err("it can't work");
     let expected = matches!(
         error,
-        PipelineError::Bulkhead(BulkheadError::QueueWithoutWait { .. })
+        PipelineError::Bulkhead(BulkheadConfigError::QueueWithoutWait { .. })
     );
     assert!(expected, "{error}");
 }

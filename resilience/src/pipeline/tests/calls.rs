@@ -3,28 +3,31 @@
 use super::*;
 
 #[tokio::test(start_paused = true)]
-async fn answers_and_errors_pass_through() {
+async fn values_and_errors_pass_through() {
     let pipeline = Pipeline::builder("plain")
         .build()
         .expect("nothing to check");
-    assert_eq!(pipeline.call(|| async { Answer::Ok(7) }).await, Ok(7));
+    assert_eq!(
+        pipeline.call(|| async { ServiceResult::Ok(7) }).await,
+        Ok(7)
+    );
     fail(&pipeline, 3).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn clones_share_their_breaker_and_an_open_one_calls_nobody() {
+async fn clones_share_breaker_and_open_breaker_skips_the_call() {
     let pipeline = with_breaker();
     fail(&pipeline.clone(), 2).await;
     advance(ms(300)).await;
     let called = Cell::new(false);
-    let answer = pipeline.call(|| {
+    let response = pipeline.call(|| {
         called.set(true);
-        async { Answer::Ok(7) }
+        async { ServiceResult::Ok(7) }
     });
-    let rejected = rejected(answer.await);
+    let rejected = expect_rejected(response.await);
     assert!(!called.get());
     assert_eq!(&*rejected.pipeline, "shop");
-    assert_eq!(rejected.reason, Reason::Breaker(BreakerState::Open));
+    assert_eq!(rejected.reason, RejectReason::Breaker(BreakerState::Open));
     assert_eq!(rejected.reason.policy(), "circuit_breaker");
     assert_eq!(rejected.retry_after, Some(ms(700)));
     assert_eq!(
@@ -36,29 +39,34 @@ async fn clones_share_their_breaker_and_an_open_one_calls_nobody() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_classifier_says_what_counts() {
+async fn classifier_decides_what_breaker_counts_as_failure() {
     let pipeline = with_breaker();
-    let classify = |result: &Answer| match result {
-        Ok(503) => Verdict::Refused,
-        Ok(_) => Verdict::Success,
-        Err(_) => Verdict::Ignored,
+    let classify = |result: &ServiceResult| match result {
+        Ok(503) => Classification::Refused,
+        Ok(_) => Classification::Success,
+        Err(_) => Classification::Ignored,
     };
     for _ in 0..5 {
-        let answer = pipeline.with().classify(classify);
-        let answer = answer.call(|| async { Answer::Err("not found") }).await;
-        assert_eq!(answer, Err(CallError::Inner("not found", Outcome::Done)));
+        let response = pipeline.call_builder().classify(classify);
+        let response = response
+            .call(|| async { ServiceResult::Err("not found") })
+            .await;
+        assert_eq!(response, Err(CallError::Inner("not found", Outcome::Done)));
     }
     for _ in 0..2 {
-        let answer = pipeline.with().classify(classify);
-        assert_eq!(answer.call(|| async { Answer::Ok(503) }).await, Ok(503));
+        let response = pipeline.call_builder().classify(classify);
+        assert_eq!(
+            response.call(|| async { ServiceResult::Ok(503) }).await,
+            Ok(503)
+        );
     }
-    assert!(!is_let_in(&pipeline).await, "two answers of 503 in a row");
+    assert!(!is_admitted(&pipeline).await, "two answers of 503 in a row");
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_first_time_out_ends_the_call_and_drops_the_work() {
-    struct Flag<'a>(&'a Cell<bool>);
-    impl Drop for Flag<'_> {
+async fn earliest_timeout_rejects_call_and_drops_attempt() {
+    struct DropFlag<'a>(&'a Cell<bool>);
+    impl Drop for DropFlag<'_> {
         fn drop(&mut self) {
             self.0.set(true);
         }
@@ -68,58 +76,58 @@ async fn the_first_time_out_ends_the_call_and_drops_the_work() {
         .attempt_timeout(ms(40))
         .build()
         .expect("sound policies");
-    let whole = Pipeline::builder("whole").timeout(ms(100)).build();
-    let whole = whole.expect("sound policies");
+    let call_only = Pipeline::builder("whole").timeout(ms(100)).build();
+    let call_only = call_only.expect("sound policies");
     let cases = [
-        (&both, Reason::AttemptTimeout(ms(40)), 40),
-        (&whole, Reason::Timeout(ms(100)), 100),
+        (&both, RejectReason::AttemptTimeout(ms(40)), 40),
+        (&call_only, RejectReason::Timeout(ms(100)), 100),
     ];
-    for (pipeline, reason, after) in cases {
-        let (dropped, began) = (Cell::new(false), Instant::now());
-        let answer = pipeline.call(|| {
-            let flag = Flag(&dropped);
+    for (pipeline, reason, expected_ms) in cases {
+        let (dropped, start) = (Cell::new(false), Instant::now());
+        let response = pipeline.call(|| {
+            let flag = DropFlag(&dropped);
             async move {
                 let _flag = flag;
-                pending::<Answer>().await
+                pending::<ServiceResult>().await
             }
         });
-        let rejected = rejected(answer.await);
+        let rejected = expect_rejected(response.await);
         assert_eq!(rejected.reason, reason);
         assert_eq!(
             (rejected.attempts, rejected.outcome()),
             (1, Outcome::Unknown)
         );
-        assert_eq!(began.elapsed(), ms(after));
+        assert_eq!(start.elapsed(), ms(expected_ms));
         assert!(dropped.get());
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_that_is_ready_with_its_time_out_has_its_answer() {
+async fn result_ready_at_timeout_instant_is_returned() {
     let pipeline = Pipeline::builder("edge").timeout(ms(100)).build();
     let pipeline = pipeline.expect("sound policies");
-    let answer = pipeline.call(|| async {
+    let response = pipeline.call(|| async {
         sleep(ms(100)).await;
-        Answer::Ok(7)
+        ServiceResult::Ok(7)
     });
-    assert_eq!(answer.await, Ok(7));
+    assert_eq!(response.await, Ok(7));
 }
 
 #[tokio::test(start_paused = true)]
-async fn attempts_that_time_out_open_the_breaker() {
+async fn attempt_timeouts_open_the_breaker() {
     let pipeline = Pipeline::builder("slow")
-        .circuit_breaker(brittle())
+        .circuit_breaker(sensitive_breaker())
         .attempt_timeout(ms(10))
         .build()
         .expect("sound policies");
     for _ in 0..2 {
-        assert!(pipeline.call(pending::<Answer>).await.is_err());
+        assert!(pipeline.call(pending::<ServiceResult>).await.is_err());
     }
-    assert!(!is_let_in(&pipeline).await);
+    assert!(!is_admitted(&pipeline).await);
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_called_runs_under_the_time_outs_as_its_deadline() {
+async fn timeout_is_propagated_as_attempt_deadline() {
     let pipeline = Pipeline::builder("nested").timeout(ms(100)).build();
     let pipeline = pipeline.expect("sound policies");
     let remaining = || async {
@@ -127,8 +135,8 @@ async fn what_is_called_runs_under_the_time_outs_as_its_deadline() {
         sleep(ms(10)).await;
         Ok::<_, ()>((first, Deadline::current().map(Deadline::remaining)))
     };
-    let near = Deadline::after(ms(50));
-    let inside = near.scope(pipeline.call(remaining)).await;
+    let deadline = Deadline::after(ms(50));
+    let inside = deadline.scope(pipeline.call(remaining)).await;
     assert_eq!(inside, Ok((Some(ms(50)), Some(ms(40)))));
     let inside = pipeline.call(remaining).await;
     assert_eq!(inside, Ok((Some(ms(100)), Some(ms(90)))));
@@ -136,38 +144,38 @@ async fn what_is_called_runs_under_the_time_outs_as_its_deadline() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nobody_is_called_after_the_deadline() {
+async fn expired_deadline_rejects_without_calling() {
     let pipeline = with_breaker();
-    let late = Deadline::after(ms(0));
-    let answer = late.scope(pipeline.call(|| async { panic!("it is called") }));
-    let rejected = rejected::<()>(answer.await);
-    assert_eq!(rejected.reason, Reason::Expired);
+    let expired = Deadline::after(ms(0));
+    let response = expired.scope(pipeline.call(|| async { panic!("it is called") }));
+    let rejected = expect_rejected::<()>(response.await);
+    assert_eq!(rejected.reason, RejectReason::DeadlineExceeded);
     assert_eq!(rejected.remaining, Some(ms(0)));
     assert_eq!(rejected.outcome(), Outcome::Refused);
 }
 
 #[test]
-fn an_error_that_knows_rejections_takes_them_in() {
+fn flatten_converts_rejection_into_caller_error() {
     #[derive(Debug, PartialEq)]
-    enum Mine {
-        Own,
+    enum AppError {
+        Inner,
         Rejected(&'static str),
     }
-    impl From<Rejected> for Mine {
+    impl From<Rejected> for AppError {
         fn from(rejected: Rejected) -> Self {
             Self::Rejected(rejected.reason.policy())
         }
     }
     let rejected = Rejected {
         pipeline: "shop".into(),
-        reason: Reason::Expired,
+        reason: RejectReason::DeadlineExceeded,
         retry_after: None,
         attempts: 0,
         remaining: None,
         outcome: Outcome::Refused,
     };
-    let flat = CallError::<Mine>::from(rejected).flatten();
-    assert_eq!(flat, Mine::Rejected("deadline"));
-    let flat = CallError::Inner(Mine::Own, Outcome::Unknown).flatten();
-    assert_eq!(flat, Mine::Own);
+    let flat = CallError::<AppError>::from(rejected).flatten();
+    assert_eq!(flat, AppError::Rejected("deadline"));
+    let flat = CallError::Inner(AppError::Inner, Outcome::Unknown).flatten();
+    assert_eq!(flat, AppError::Inner);
 }

@@ -4,9 +4,9 @@ use futures::poll;
 
 use super::*;
 use crate::backoff::Jitter;
-use crate::bulkhead::{Bulkhead, Rejected as Full};
-use crate::rate_limit::RateLimit;
-use crate::retry::Retry;
+use crate::bulkhead::{AcquireError as Full, BulkheadConfig};
+use crate::rate_limit::RateLimiterConfig;
+use crate::retry::RetryConfig;
 
 fn build(builder: PipelineBuilder) -> Pipeline {
     builder.build().expect("sound policies")
@@ -17,33 +17,41 @@ fn builder() -> PipelineBuilder {
 }
 
 /// Fails with an error of unknown effect, again and again; says how often it was called.
-async fn calls(with: With<'_, Unclassified>) -> u32 {
+async fn count_attempts(call_builder: CallBuilder<'_, Unclassified>) -> u32 {
     let calls = Cell::new(0);
-    let failed = with.call(|| {
+    let failed = call_builder.call(|| {
         calls.set(calls.get() + 1);
-        async { Answer::Err("lost") }
+        async { ServiceResult::Err("lost") }
     });
     assert!(failed.await.is_err());
     calls.get()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_says_for_itself_whether_it_may_be_repeated() {
-    let retry = || Retry::constant(ms(10)).no_budget();
-    let never = build(builder().retry(retry()).only_refused());
-    assert_eq!(calls(never.with()).await, 1);
-    assert_eq!(calls(never.with().idempotent()).await, 3);
-    let always = build(builder().retry(retry()).idempotent());
-    assert_eq!(calls(always.with()).await, 3);
-    assert_eq!(calls(always.with().only_refused()).await, 1);
+async fn per_call_idempotency_overrides_pipeline() {
+    let retry = || RetryConfig::constant(ms(10)).no_budget();
+    let non_idempotent = build(builder().retry(retry()).non_idempotent());
+    assert_eq!(count_attempts(non_idempotent.call_builder()).await, 1);
+    assert_eq!(
+        count_attempts(non_idempotent.call_builder().idempotent()).await,
+        3
+    );
+    let idempotent = build(builder().retry(retry()).idempotent());
+    assert_eq!(count_attempts(idempotent.call_builder()).await, 3);
+    assert_eq!(
+        count_attempts(idempotent.call_builder().non_idempotent()).await,
+        1
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_time_out_of_its_own_takes_the_place_of_the_pipelines() {
+async fn per_call_timeout_overrides_pipeline() {
     let bounded = build(builder().timeout(ms(100)));
     let unbounded = build(builder());
-    let retry = Retry::constant(ms(10)).jitter(Jitter::None).attempts(9);
-    let within = build(builder().retry(retry).attempt_timeout(ms(30)).idempotent());
+    let retry = RetryConfig::constant(ms(10))
+        .jitter(Jitter::None)
+        .max_attempts(9);
+    let retrying = build(builder().retry(retry).attempt_timeout(ms(30)).idempotent());
     let cases = [
         (&bounded, None, Some(100)),
         (&bounded, Some(40), Some(40)),
@@ -52,90 +60,103 @@ async fn a_time_out_of_its_own_takes_the_place_of_the_pipelines() {
         (&unbounded, None, None),
         (&unbounded, Some(40), Some(40)),
         // Two attempts; the delay after the second would be over.
-        (&within, Some(75), Some(70)),
-        (&within, Some(20), Some(20)),
+        (&retrying, Some(75), Some(70)),
+        (&retrying, Some(20), Some(20)),
     ];
-    for (pipeline, limit, expected) in cases {
-        let with = limit.map_or_else(
-            || pipeline.with(),
-            |limit| pipeline.with().timeout(ms(limit)),
+    for (pipeline, timeout_ms, expected) in cases {
+        let call_builder = timeout_ms.map_or_else(
+            || pipeline.call_builder(),
+            |timeout_ms| pipeline.call_builder().timeout(ms(timeout_ms)),
         );
-        let began = Instant::now();
-        let call = with.call(|| async {
+        let start = Instant::now();
+        let call = call_builder.call(|| async {
             sleep(ms(1_000)).await;
-            Answer::Ok(7)
+            ServiceResult::Ok(7)
         });
-        let answer = call.await;
+        let result = call.await;
         let Some(expected) = expected else {
-            assert_eq!(answer, Ok(7));
+            assert_eq!(result, Ok(7));
             continue;
         };
-        assert_eq!(began.elapsed(), ms(expected), "{limit:?}");
-        let reason = match rejected(answer).reason {
-            Reason::AttemptTimeout(_) => Reason::AttemptTimeout(ms(30)),
-            _ => Reason::Timeout(ms(expected)),
+        assert_eq!(start.elapsed(), ms(expected), "{timeout_ms:?}");
+        let reason = match expect_rejected(result).reason {
+            RejectReason::AttemptTimeout(_) => RejectReason::AttemptTimeout(ms(30)),
+            _ => RejectReason::Timeout(ms(expected)),
         };
-        let whole = limit.is_none_or(|limit| limit == expected);
-        assert_eq!(reason.policy() == "timeout", whole, "{limit:?}");
+        let is_call_timeout = timeout_ms.is_none_or(|timeout_ms| timeout_ms == expected);
+        assert_eq!(
+            reason.policy() == "timeout",
+            is_call_timeout,
+            "{timeout_ms:?}"
+        );
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_called_has_the_calls_own_time_out_as_its_deadline() {
+async fn per_call_timeout_is_propagated_as_deadline() {
     let pipeline = build(builder());
-    let call = pipeline.with().timeout(ms(100)).call(|| {
-        let made = Deadline::current().map(Deadline::remaining);
-        async move { Ok::<_, ()>((made, Deadline::current().map(Deadline::remaining))) }
+    let call = pipeline.call_builder().timeout(ms(100)).call(|| {
+        let at_creation = Deadline::current().map(Deadline::remaining);
+        async move { Ok::<_, ()>((at_creation, Deadline::current().map(Deadline::remaining))) }
     });
     assert_eq!(call.await, Ok((Some(ms(100)), Some(ms(100)))));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_pays_its_cost_to_the_rate_limit() {
-    let pipeline = build(builder().rate_limit(RateLimit::per_second(10)));
+async fn call_cost_is_charged_to_rate_limit() {
+    let pipeline = build(builder().rate_limit(RateLimiterConfig::per_second(10)));
     let call = async |cost| {
-        let call = pipeline.with().cost(cost).call(|| async { Answer::Ok(7) });
+        let call = pipeline
+            .call_builder()
+            .cost(cost)
+            .call(|| async { ServiceResult::Ok(7) });
         call.await
     };
     assert_eq!(call(8).await, Ok(7));
-    assert_eq!(rejected(call(3).await).retry_after, Some(ms(100)));
+    assert_eq!(expect_rejected(call(3).await).retry_after, Some(ms(100)));
     assert_eq!(call(2).await, Ok(7));
-    assert_eq!(rejected(call(11).await).retry_after, None, "it never can");
+    assert_eq!(
+        expect_rejected(call(11).await).retry_after,
+        None,
+        "it never can"
+    );
     assert_eq!(call(0).await, Ok(7));
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_matters_more_waits_in_front() {
-    let narrow = Bulkhead::concurrent(1).queue(1).max_wait(ms(100));
-    let pipeline = build(builder().bulkhead(narrow));
+async fn higher_priority_call_displaces_queued_call() {
+    let bulkhead = BulkheadConfig::max_concurrent_calls(1)
+        .max_queued(1)
+        .max_wait(ms(100));
+    let pipeline = build(builder().bulkhead(bulkhead));
     let call = |priority| {
-        let call = pipeline.with().priority(priority).call(|| async {
+        let call = pipeline.call_builder().priority(priority).call(|| async {
             sleep(ms(10)).await;
-            Answer::Ok(7)
+            ServiceResult::Ok(7)
         });
         Box::pin(call)
     };
-    let mut waits = [call(0), call(0), call(2)];
-    for call in &mut waits {
+    let mut pending_calls = [call(0), call(0), call(2)];
+    for call in &mut pending_calls {
         assert!(poll!(call).is_pending());
     }
-    let [runs, displaced, first] = waits;
-    let displaced = rejected(displaced.await);
-    assert_eq!(displaced.reason, Reason::Bulkhead(Full::Displaced));
-    assert_eq!((runs.await, first.await), (Ok(7), Ok(7)));
+    let [running, displaced, first] = pending_calls;
+    let displaced = expect_rejected(displaced.await);
+    assert_eq!(displaced.reason, RejectReason::Bulkhead(Full::Displaced));
+    assert_eq!((running.await, first.await), (Ok(7), Ok(7)));
 }
 
 #[test]
-fn options_are_those_said_last() {
+fn later_options_override_earlier_ones() {
     let pipeline = build(builder());
-    let all = Options::new()
+    let all = CallOptions::new()
         .idempotent()
         .cost(3)
         .priority(1)
         .timeout(ms(5));
-    let said = pipeline.with().cost(9).options(all).priority(2);
-    let said = format!("{:?}", said.only_refused());
-    let expected = format!("{:?}", all.priority(2).only_refused());
-    assert!(said.contains(&expected), "{said}");
-    assert_eq!(Options::default(), Options::new());
+    let configured = pipeline.call_builder().cost(9).options(all).priority(2);
+    let configured = format!("{:?}", configured.non_idempotent());
+    let expected = format!("{:?}", all.priority(2).non_idempotent());
+    assert!(configured.contains(&expected), "{configured}");
+    assert_eq!(CallOptions::default(), CallOptions::new());
 }

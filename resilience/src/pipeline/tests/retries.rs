@@ -4,17 +4,19 @@ use futures::poll;
 
 use super::*;
 use crate::backoff::Jitter;
-use crate::retry::{Budget, Retry};
+use crate::retry::{RetryBudgetConfig, RetryConfig};
 
-fn retry() -> Retry {
-    Retry::constant(ms(10)).jitter(Jitter::None).no_budget()
+fn retry() -> RetryConfig {
+    RetryConfig::constant(ms(10))
+        .jitter(Jitter::None)
+        .no_budget()
 }
 
-fn classify(result: &Answer) -> Verdict {
+fn classify(result: &ServiceResult) -> Classification {
     match result {
-        Ok(503) | Err("busy") => Verdict::Refused,
-        Ok(_) => Verdict::Success,
-        Err(_) => Verdict::Unknown,
+        Ok(503) | Err("busy") => Classification::Refused,
+        Ok(_) => Classification::Success,
+        Err(_) => Classification::Unknown,
     }
 }
 
@@ -28,46 +30,46 @@ fn builder() -> PipelineBuilder {
 
 /// Makes one call that answers with one after the other; says what came back, how often the service
 /// was called and how long it took.
-async fn answers(
+async fn call_scripted(
     pipeline: &Pipeline,
-    answers: &[Answer],
+    responses: &[ServiceResult],
 ) -> (Result<u32, CallError<&'static str>>, usize, Duration) {
-    let (calls, began) = (Cell::new(0), Instant::now());
-    let call = pipeline.with().classify(classify).call(|| {
-        let answer = answers[calls.get().min(answers.len() - 1)];
+    let (calls, start) = (Cell::new(0), Instant::now());
+    let call = pipeline.call_builder().classify(classify).call(|| {
+        let response = responses[calls.get().min(responses.len() - 1)];
         calls.set(calls.get() + 1);
-        async move { answer }
+        async move { response }
     });
     let result = call.await;
-    (result, calls.get(), began.elapsed())
+    (result, calls.get(), start.elapsed())
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_refused_is_tried_again_after_a_pause() {
+async fn refused_attempt_is_retried_after_backoff() {
     let pipeline = build(builder().retry(retry()));
-    let answer = answers(&pipeline, &[Err("busy"), Ok(503), Ok(7)]).await;
-    assert_eq!(answer, (Ok(7), 3, ms(20)));
-    let answer = answers(&pipeline, &[Ok(503)]).await;
-    assert_eq!(answer, (Ok(503), 3, ms(20)), "the last answer, as it is");
+    let result = call_scripted(&pipeline, &[Err("busy"), Ok(503), Ok(7)]).await;
+    assert_eq!(result, (Ok(7), 3, ms(20)));
+    let result = call_scripted(&pipeline, &[Ok(503)]).await;
+    assert_eq!(result, (Ok(503), 3, ms(20)), "the last answer, as it is");
     let error = CallError::Inner("busy", Outcome::Refused);
-    let answer = answers(&pipeline, &[Err("busy")]).await;
-    assert_eq!(answer, (Err(error), 3, ms(20)));
+    let result = call_scripted(&pipeline, &[Err("busy")]).await;
+    assert_eq!(result, (Err(error), 3, ms(20)));
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_may_have_had_its_effect_is_tried_again_only_if_that_does_no_harm() {
+async fn unknown_outcome_is_retried_only_if_idempotent() {
     let unknown = || Err(CallError::Inner("lost", Outcome::Unknown));
-    let once = build(builder().retry(retry()));
+    let non_idempotent = build(builder().retry(retry()));
     assert_eq!(
-        answers(&once, &[Err("lost"), Ok(7)]).await,
+        call_scripted(&non_idempotent, &[Err("lost"), Ok(7)]).await,
         (unknown(), 1, ms(0))
     );
-    let again = build(builder().retry(retry()).idempotent());
+    let idempotent = build(builder().retry(retry()).idempotent());
     assert_eq!(
-        answers(&again, &[Err("lost"), Ok(7)]).await,
+        call_scripted(&idempotent, &[Err("lost"), Ok(7)]).await,
         (Ok(7), 2, ms(10))
     );
-    let (result, ..) = answers(&again, &[Err("lost"), Err("busy")]).await;
+    let (result, ..) = call_scripted(&idempotent, &[Err("lost"), Err("busy")]).await;
     let error = result.expect_err("the last attempt was refused");
     assert_eq!(
         error.outcome(),
@@ -77,29 +79,29 @@ async fn what_may_have_had_its_effect_is_tried_again_only_if_that_does_no_harm()
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_attempt_has_its_time_and_the_call_has_its_own() {
+async fn attempt_timeout_and_call_timeout_apply_independently() {
     let pipeline = build(
         builder()
             .timeout(ms(100))
-            .retry(retry().attempts(9))
+            .retry(retry().max_attempts(9))
             .attempt_timeout(ms(25))
             .idempotent(),
     );
-    let (calls, began) = (Cell::new(0), Instant::now());
-    let answer = pipeline.call(|| {
+    let (calls, start) = (Cell::new(0), Instant::now());
+    let result = pipeline.call(|| {
         calls.set(calls.get() + 1);
-        pending::<Answer>()
+        pending::<ServiceResult>()
     });
-    let rejected = rejected(answer.await);
+    let rejected = expect_rejected(result.await);
     // 25, and 35 for each repeat: the third repeat would begin at 105.
-    assert_eq!(began.elapsed(), ms(95));
-    assert_eq!(rejected.reason, Reason::AttemptTimeout(ms(25)));
+    assert_eq!(start.elapsed(), ms(95));
+    assert_eq!(rejected.reason, RejectReason::AttemptTimeout(ms(25)));
     assert_eq!((rejected.attempts, calls.get()), (3, 3));
     let slow = pipeline.call(|| {
         calls.set(calls.get() + 1);
         async {
             sleep(ms(24)).await;
-            Answer::Err("slow")
+            ServiceResult::Err("slow")
         }
     });
     let error = slow.await.expect_err("it fails three times");
@@ -107,100 +109,104 @@ async fn each_attempt_has_its_time_and_the_call_has_its_own() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_time_out_of_the_call_ends_it_in_the_middle_of_an_attempt() {
+async fn call_timeout_interrupts_running_attempt() {
     let pipeline = build(builder().timeout(ms(100)).retry(retry()));
     let calls = Cell::new(0);
-    let answer = pipeline.with().classify(classify).call(|| {
+    let result = pipeline.call_builder().classify(classify).call(|| {
         calls.set(calls.get() + 1);
         let wait = if calls.get() == 1 { ms(60) } else { ms(1_000) };
         async move {
             sleep(wait).await;
-            Answer::Err("busy")
+            ServiceResult::Err("busy")
         }
     });
-    let began = Instant::now();
-    let rejected = rejected(answer.await);
-    assert_eq!(rejected.reason, Reason::Timeout(ms(100)));
-    assert_eq!((rejected.attempts, began.elapsed()), (2, ms(100)));
+    let start = Instant::now();
+    let rejected = expect_rejected(result.await);
+    assert_eq!(rejected.reason, RejectReason::Timeout(ms(100)));
+    assert_eq!((rejected.attempts, start.elapsed()), (2, ms(100)));
     assert_eq!(rejected.outcome(), Outcome::Unknown);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rejection_of_its_own_is_waited_out_only_where_it_fits() {
-    let guarded = |limit| {
+async fn open_breaker_is_waited_out_only_within_timeout() {
+    let guarded = |timeout| {
         build(
             builder()
-                .timeout(limit)
-                .retry(retry().attempts(4))
-                .circuit_breaker(brittle()),
+                .timeout(timeout)
+                .retry(retry().max_attempts(4))
+                .circuit_breaker(sensitive_breaker()),
         )
     };
-    let patient = guarded(ms(5_000));
-    let (result, calls, took) = answers(&patient, &[Err("busy"), Err("busy"), Ok(7)]).await;
+    let long_timeout = guarded(ms(5_000));
+    let (result, calls, elapsed) =
+        call_scripted(&long_timeout, &[Err("busy"), Err("busy"), Ok(7)]).await;
     assert_eq!((result, calls), (Ok(7), 3));
     assert_eq!(
-        took,
+        elapsed,
         ms(10) + ms(1_010),
         "the open time, and a delay on top"
     );
-    let hasty = guarded(ms(500));
-    let (result, calls, took) = answers(&hasty, &[Err("busy")]).await;
-    assert_eq!(rejected(result).reason, Reason::Breaker(BreakerState::Open));
+    let short_timeout = guarded(ms(500));
+    let (result, calls, elapsed) = call_scripted(&short_timeout, &[Err("busy")]).await;
+    assert_eq!(
+        expect_rejected(result).reason,
+        RejectReason::Breaker(BreakerState::Open)
+    );
     // After the second failure it pauses, and finds the breaker open.
-    assert_eq!((calls, took), (2, ms(20)));
+    assert_eq!((calls, elapsed), (2, ms(20)));
 }
 
 #[tokio::test(start_paused = true)]
-async fn repeats_are_a_share_of_all_calls_and_a_dropped_one_gives_its_own_back() {
-    let budget = Budget::share(0.1).at_least_per_second(1);
-    let pipeline = build(builder().retry(retry().attempts(2).budget(budget)));
+async fn budget_limits_retries_and_dropped_call_refunds_it() {
+    let budget = RetryBudgetConfig::ratio(0.1).min_per_second(1);
+    let pipeline = build(builder().retry(retry().max_attempts(2).budget(budget)));
     for _ in 0..5 {
-        let mut call = Box::pin(answers(&pipeline, &[Err("busy"), Ok(7)]));
+        let mut call = Box::pin(call_scripted(&pipeline, &[Err("busy"), Ok(7)]));
         assert!(poll!(&mut call).is_pending(), "it waits for its repeat");
     }
-    let (_, calls, _) = answers(&pipeline, &[Err("busy")]).await;
+    let (_, calls, _) = call_scripted(&pipeline, &[Err("busy")]).await;
     assert_eq!(calls, 2, "the one repeat of this second is left");
-    let (_, calls, _) = answers(&pipeline, &[Err("busy")]).await;
+    let (_, calls, _) = call_scripted(&pipeline, &[Err("busy")]).await;
     assert_eq!(calls, 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_repeat_that_the_breaker_refused_is_given_back() {
-    let budget = Budget::share(0.1).at_least_per_second(1);
+async fn retry_rejected_by_breaker_is_refunded_to_budget() {
+    let budget = RetryBudgetConfig::ratio(0.1).min_per_second(1);
     let guarded = |builder: PipelineBuilder| {
-        let breaker = Breaker::consecutive(1).open_for(ms(100));
+        let breaker = CircuitBreakerConfig::consecutive_failures(1).open_duration(ms(100));
         build(
             builder
                 .retry(retry().budget(budget))
                 .circuit_breaker(breaker),
         )
     };
-    let patient = guarded(builder().timeout(ms(1_000)));
-    let answer = answers(&patient, &[Err("busy"), Ok(7)]).await;
-    assert_eq!(answer, (Ok(7), 2, ms(110)), "refused once, and tried again");
+    let long_timeout = guarded(builder().timeout(ms(1_000)));
+    let result = call_scripted(&long_timeout, &[Err("busy"), Ok(7)]).await;
+    assert_eq!(result, (Ok(7), 2, ms(110)), "refused once, and tried again");
     let pipeline = guarded(builder().timeout(ms(50)));
     for _ in 0..3 {
         // The failure opens it, and the repeat of this second finds it so.
-        let (answer, calls, took) = answers(&pipeline, &[Err("busy")]).await;
-        let reason = rejected(answer).reason;
-        assert_eq!(reason, Reason::Breaker(BreakerState::Open));
-        assert_eq!((calls, took), (1, ms(10)));
+        let (result, calls, elapsed) = call_scripted(&pipeline, &[Err("busy")]).await;
+        let reason = expect_rejected(result).reason;
+        assert_eq!(reason, RejectReason::Breaker(BreakerState::Open));
+        assert_eq!((calls, elapsed), (1, ms(10)));
         advance(ms(90)).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn pipelines_of_one_seed_pause_alike_and_others_do_not() {
-    let jittery = || builder().retry(Retry::constant(ms(1_000)).attempts(2));
-    let took = async |builder| answers(&build(builder), &[Err("busy")]).await.2;
-    let of_seed = |seed| jittery().seed(seed);
-    assert_eq!(took(of_seed(1)).await, took(of_seed(1)).await);
-    assert_ne!(took(of_seed(1)).await, took(of_seed(2)).await);
+async fn jitter_is_deterministic_only_with_same_seed() {
+    let jittery = || builder().retry(RetryConfig::constant(ms(1_000)).max_attempts(2));
+    let total_delay = async |builder| call_scripted(&build(builder), &[Err("busy")]).await.2;
+    let seeded = |seed| jittery().seed(seed);
+    assert_eq!(total_delay(seeded(1)).await, total_delay(seeded(1)).await);
+    assert_ne!(total_delay(seeded(1)).await, total_delay(seeded(2)).await);
 
-    let first = took(jittery()).await;
+    let first = total_delay(jittery()).await;
     let mut others = Vec::new();
     for _ in 0..10 {
-        others.push(took(jittery()).await);
+        others.push(total_delay(jittery()).await);
     }
     assert!(
         others.iter().any(|&other| other != first),

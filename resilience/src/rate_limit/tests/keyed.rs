@@ -5,15 +5,17 @@ use std::collections::HashMap;
 use proptest::prelude::*;
 
 use super::{THIRTY_YEARS, ms};
-use crate::rate_limit::{Keyed, RateLimit, RateLimitError, RateLimiter};
+use crate::rate_limit::{
+    KeyedRateLimiter, RateLimiterConfig, RateLimiterConfigError, RateLimiterCore,
+};
 
-fn keyed(limit: &RateLimit, capacity: usize) -> Keyed<u32> {
-    Keyed::with_capacity(limit, capacity).expect("a limit that makes sense")
+fn keyed(config: &RateLimiterConfig, capacity: usize) -> KeyedRateLimiter<u32> {
+    KeyedRateLimiter::with_capacity(config, capacity).expect("a limit that makes sense")
 }
 
 #[test]
-fn each_key_has_a_limit_of_its_own() {
-    let mut keyed = keyed(&RateLimit::per_second(2), 10);
+fn each_key_has_independent_limit() {
+    let mut keyed = keyed(&RateLimiterConfig::per_second(2), 10);
     for key in 0..5 {
         assert!(keyed.try_acquire(&key, 2, ms(0)).is_ok());
         assert!(keyed.try_acquire(&key, 1, ms(0)).is_err());
@@ -22,12 +24,12 @@ fn each_key_has_a_limit_of_its_own() {
 }
 
 #[test]
-fn million_keys_take_no_more_room_than_the_capacity() {
-    for limit in [
-        RateLimit::per_second(5),
-        RateLimit::per_second(5).sliding_window(),
+fn key_count_is_bounded_by_capacity() {
+    for config in [
+        RateLimiterConfig::per_second(5),
+        RateLimiterConfig::per_second(5).sliding_window(),
     ] {
-        let mut keyed = keyed(&limit, 1_000);
+        let mut keyed = keyed(&config, 1_000);
         for key in 0..1_000_000 {
             assert!(keyed.try_acquire(&key, 5, ms(0)).is_ok());
             assert!(keyed.len() <= 1_000);
@@ -40,8 +42,8 @@ fn million_keys_take_no_more_room_than_the_capacity() {
 }
 
 #[test]
-fn key_whose_bucket_is_full_again_is_forgotten_and_not_counted() {
-    let mut keyed = keyed(&RateLimit::per_second(10), 3);
+fn removing_idle_key_is_not_counted_as_eviction() {
+    let mut keyed = keyed(&RateLimiterConfig::per_second(10), 3);
     for key in 0..3 {
         assert!(keyed.try_acquire(&key, 1, ms(0)).is_ok());
     }
@@ -52,8 +54,8 @@ fn key_whose_bucket_is_full_again_is_forgotten_and_not_counted() {
 }
 
 #[test]
-fn key_that_is_full_again_goes_before_an_older_one_that_is_not() {
-    let mut keyed = keyed(&RateLimit::per_second(10), 2);
+fn idle_key_is_removed_before_older_active_key() {
+    let mut keyed = keyed(&RateLimiterConfig::per_second(10), 2);
     assert!(keyed.try_acquire(&1, 10, ms(0)).is_ok());
     assert!(keyed.try_acquire(&2, 1, ms(0)).is_ok());
     assert!(keyed.try_acquire(&3, 1, ms(100)).is_ok());
@@ -63,7 +65,7 @@ fn key_that_is_full_again_goes_before_an_older_one_that_is_not() {
 
 #[test]
 fn least_recently_used_key_is_evicted_and_counted() {
-    let mut keyed = keyed(&RateLimit::per_second(10), 3);
+    let mut keyed = keyed(&RateLimiterConfig::per_second(10), 3);
     for key in [1, 2, 3] {
         assert!(keyed.try_acquire(&key, 10, ms(0)).is_ok());
     }
@@ -75,28 +77,28 @@ fn least_recently_used_key_is_evicted_and_counted() {
 }
 
 #[test]
-fn call_that_takes_nothing_makes_no_key_remembered() {
-    let mut keyed = keyed(&RateLimit::per_second(10), 3);
+fn zero_cost_or_rejected_call_does_not_insert_key() {
+    let mut keyed = keyed(&RateLimiterConfig::per_second(10), 3);
     assert!(keyed.try_acquire(&1, 0, ms(0)).is_ok());
     assert!(keyed.try_acquire(&2, 11, ms(0)).is_err());
     assert!(keyed.is_empty());
 }
 
 #[test]
-fn keys_are_forgotten_on_request_once_their_limit_is_unused() {
-    for limit in [
-        RateLimit::per_second(10),
-        RateLimit::per_second(10).sliding_window(),
+fn evict_idle_removes_only_idle_keys() {
+    for config in [
+        RateLimiterConfig::per_second(10),
+        RateLimiterConfig::per_second(10).sliding_window(),
     ] {
-        let mut keyed = keyed(&limit, 100);
+        let mut keyed = keyed(&config, 100);
         for key in 0..100 {
             let now = ms(u64::from(key % 2) * 5_000);
             assert!(keyed.try_acquire(&key, 10, now).is_ok());
         }
         // Half of them came at 0, as far as they knew; the limiter had seen 5,000 ms by then.
-        assert_eq!(keyed.forget_unused(ms(1_000)), 1);
-        assert_eq!(keyed.forget_unused(ms(5_999)), 0);
-        assert_eq!(keyed.forget_unused(ms(6_000)), 99);
+        assert_eq!(keyed.evict_idle(ms(1_000)), 1);
+        assert_eq!(keyed.evict_idle(ms(5_999)), 0);
+        assert_eq!(keyed.evict_idle(ms(6_000)), 99);
         assert!(keyed.is_empty());
         assert!(keyed.try_acquire(&7, 10, THIRTY_YEARS).is_ok());
         assert_eq!(keyed.evicted(), 0);
@@ -104,86 +106,93 @@ fn keys_are_forgotten_on_request_once_their_limit_is_unused() {
 }
 
 #[test]
-fn cancelled_call_gives_back_to_its_key_alone() {
-    let mut keyed = keyed(&RateLimit::per_second(2), 10);
-    let mine = keyed.try_acquire(&1, 2, ms(0)).unwrap();
+fn refund_affects_only_its_key() {
+    let mut keyed = keyed(&RateLimiterConfig::per_second(2), 10);
+    let reservation = keyed.try_acquire(&1, 2, ms(0)).unwrap();
     assert!(keyed.try_acquire(&2, 2, ms(0)).is_ok());
-    keyed.refund(&1, mine, ms(0));
+    keyed.refund(&1, reservation, ms(0));
     assert_eq!(keyed.available(&1, ms(0)), 2);
     assert_eq!(keyed.available(&2, ms(0)), 0);
 }
 
 #[test]
-fn cancelled_call_of_a_key_gives_nothing_back_behind_a_promised_turn() {
-    let mut keyed = keyed(&RateLimit::per_second(10).burst(1).max_wait(ms(500)), 10);
-    let mut permits: Vec<_> = (0..4)
+fn refund_is_lost_if_later_reservation_exists() {
+    let mut keyed = keyed(
+        &RateLimiterConfig::per_second(10).burst(1).max_wait(ms(500)),
+        10,
+    );
+    let mut reservations: Vec<_> = (0..4)
         .map(|_| keyed.try_acquire(&1, 1, ms(0)).unwrap())
         .collect();
-    keyed.refund(&1, permits.remove(1), ms(0));
+    keyed.refund(&1, reservations.remove(1), ms(0));
     let next = keyed.try_acquire(&1, 1, ms(0)).unwrap();
-    assert_eq!(next.after(), ms(400));
+    assert_eq!(next.delay(), ms(400));
     // The last ones do come back.
     keyed.refund(&1, next, ms(0));
-    keyed.refund(&1, permits.remove(2), ms(0));
-    assert_eq!(keyed.try_acquire(&1, 1, ms(0)).unwrap().after(), ms(300));
+    keyed.refund(&1, reservations.remove(2), ms(0));
+    assert_eq!(keyed.try_acquire(&1, 1, ms(0)).unwrap().delay(), ms(300));
 }
 
 #[test]
-fn cancelled_call_of_a_forgotten_key_gives_nothing_back() {
-    let mut keyed = keyed(&RateLimit::per_second(2), 1);
-    let lost = keyed.try_acquire(&1, 2, ms(0)).unwrap();
+fn refund_for_evicted_key_is_ignored() {
+    let mut keyed = keyed(&RateLimiterConfig::per_second(2), 1);
+    let evicted = keyed.try_acquire(&1, 2, ms(0)).unwrap();
     assert!(keyed.try_acquire(&2, 2, ms(0)).is_ok());
-    keyed.refund(&1, lost, ms(0));
+    keyed.refund(&1, evicted, ms(0));
     assert_eq!((keyed.len(), keyed.evicted()), (1, 1));
 }
 
 #[test]
-fn bucket_of_a_key_is_one_number() {
-    let size = size_of::<crate::rate_limit::bucket::Bucket>();
+fn per_key_bucket_is_size_of_duration() {
+    let size = size_of::<crate::rate_limit::bucket::TokenBucket>();
     assert_eq!(size, size_of::<std::time::Duration>());
 }
 
 #[test]
-fn limit_without_sense_and_capacity_without_room_are_refused() {
-    let error = Keyed::<u32>::new(&RateLimit::per_second(0)).unwrap_err();
-    assert!(matches!(error, RateLimitError::ZeroRate { .. }));
-    let error = Keyed::<u32>::with_capacity(&RateLimit::per_second(1), 0).unwrap_err();
-    assert_eq!(error, RateLimitError::InvalidCapacity { capacity: 0 });
+fn invalid_config_or_capacity_is_rejected() {
+    let error = KeyedRateLimiter::<u32>::new(&RateLimiterConfig::per_second(0)).unwrap_err();
+    assert!(matches!(error, RateLimiterConfigError::ZeroRate { .. }));
+    let error =
+        KeyedRateLimiter::<u32>::with_capacity(&RateLimiterConfig::per_second(1), 0).unwrap_err();
+    assert_eq!(
+        error,
+        RateLimiterConfigError::InvalidCapacity { capacity: 0 }
+    );
 }
 
 proptest! {
     #[test]
-    fn with_room_for_all_a_key_is_limited_as_if_it_were_alone(
+    fn key_matches_standalone_limiter_below_capacity(
         is_window in any::<bool>(),
         calls in prop::collection::vec((0_u32..6, 0_u32..6, 0_u64..400, any::<bool>()), 1..100),
     ) {
-        let limit = RateLimit::per_second(5).max_wait(ms(200));
-        let limit = if is_window { limit.sliding_window() } else { limit };
-        let mut keyed = keyed(&limit, 6);
-        let mut alone = HashMap::new();
+        let config = RateLimiterConfig::per_second(5).max_wait(ms(200));
+        let config = if is_window { config.sliding_window() } else { config };
+        let mut keyed = keyed(&config, 6);
+        let mut standalone = HashMap::new();
         let mut now = ms(0);
-        for (key, cost, step, forgets) in calls {
+        for (key, cost, step, evict_idle) in calls {
             now += ms(step);
-            if forgets {
-                keyed.forget_unused(now);
+            if evict_idle {
+                keyed.evict_idle(now);
             }
-            let alone = alone.entry(key).or_insert_with(|| RateLimiter::new(&limit).unwrap());
-            prop_assert_eq!(keyed.available(&key, now), alone.available(now));
-            prop_assert_eq!(keyed.try_acquire(&key, cost, now), alone.try_acquire(cost, now));
+            let standalone = standalone.entry(key).or_insert_with(|| RateLimiterCore::new(&config).unwrap());
+            prop_assert_eq!(keyed.available(&key, now), standalone.available(now));
+            prop_assert_eq!(keyed.try_acquire(&key, cost, now), standalone.try_acquire(cost, now));
         }
         prop_assert_eq!(keyed.evicted(), 0);
     }
 
     #[test]
-    fn without_room_the_least_recently_used_goes_first(
+    fn eviction_at_capacity_follows_lru_order(
         keys in prop::collection::vec(0_u32..12, 1..200),
     ) {
         // Nothing comes back within the run, so nothing is forgotten but by eviction.
-        let mut keyed = keyed(&RateLimit::per_second(1), 4);
+        let mut keyed = keyed(&RateLimiterConfig::per_second(1), 4);
         let (mut recent, mut evicted) = (Vec::new(), 0);
         for key in keys {
-            let was_there = recent.contains(&key);
-            prop_assert_eq!(keyed.try_acquire(&key, 1, ms(0)).is_err(), was_there);
+            let was_tracked = recent.contains(&key);
+            prop_assert_eq!(keyed.try_acquire(&key, 1, ms(0)).is_err(), was_tracked);
             recent.retain(|other| *other != key);
             recent.push(key);
             if recent.len() > 4 {

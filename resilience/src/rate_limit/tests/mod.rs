@@ -1,17 +1,17 @@
 //! Limits as a whole: against naive models, at small sizes exhaustively, and at the edges.
 
-mod edges;
-mod exploration;
+mod acquire;
+mod edge_cases;
+mod exhaustive;
 mod keyed;
-mod naive;
+mod model;
 mod properties;
 mod reconfigure;
 mod refunds;
-mod shared;
 
 use std::time::Duration;
 
-use super::{RateLimit, RateLimiter};
+use super::{RateLimiterConfig, RateLimiterCore};
 
 /// How far a broken clock jumps.
 const THIRTY_YEARS: Duration = Duration::from_secs(30 * 365 * 24 * 3_600);
@@ -24,6 +24,6 @@ fn ns(nanos: u64) -> Duration {
     Duration::from_nanos(nanos)
 }
 
-fn limiter(limit: &RateLimit) -> RateLimiter {
-    RateLimiter::new(limit).expect("a limit that makes sense")
+fn limiter(config: &RateLimiterConfig) -> RateLimiterCore {
+    RateLimiterCore::new(config).expect("a limit that makes sense")
 }

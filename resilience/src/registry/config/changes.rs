@@ -3,12 +3,12 @@
 use std::fmt;
 use std::sync::Arc;
 
-use super::settings::Settings;
+use super::settings::SettingsMap;
 
 /// One thing that is different.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Change {
+pub enum ConfigChange {
     /// There is a new pipeline.
     Added {
         /// Its name.
@@ -20,7 +20,7 @@ pub enum Change {
         pipeline: Arc<str>,
     },
     /// A setting of a pipeline is another.
-    Setting {
+    Modified {
         /// The name of the pipeline.
         pipeline: Arc<str>,
         /// The setting, such as `retry.attempts`.
@@ -33,19 +33,25 @@ pub enum Change {
 }
 
 /// As `+ billing`, `- billing` or `inventory: retry.attempts: 3 -> 5`.
-impl fmt::Display for Change {
+impl fmt::Display for ConfigChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Added { pipeline } => write!(f, "+ {pipeline}"),
             Self::Removed { pipeline } => write!(f, "- {pipeline}"),
-            Self::Setting {
+            Self::Modified {
                 pipeline,
                 path,
                 old,
                 new,
             } => {
-                let said = |value: &Option<String>| value.as_deref().unwrap_or("unset").to_owned();
-                write!(f, "{pipeline}: {path}: {} -> {}", said(old), said(new))
+                let or_unset =
+                    |value: &Option<String>| value.as_deref().unwrap_or("unset").to_owned();
+                write!(
+                    f,
+                    "{pipeline}: {path}: {} -> {}",
+                    or_unset(old),
+                    or_unset(new)
+                )
             }
         }
     }
@@ -53,14 +59,14 @@ impl fmt::Display for Change {
 
 /// All that loading a file made different, by name of the pipeline. Prints a line for each.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Changes {
-    pub(super) list: Vec<Change>,
+pub struct ConfigChanges {
+    pub(super) list: Vec<ConfigChange>,
 }
 
-impl Changes {
+impl ConfigChanges {
     /// The changes.
     #[must_use]
-    pub fn list(&self) -> &[Change] {
+    pub fn as_slice(&self) -> &[ConfigChange] {
         &self.list
     }
 
@@ -71,38 +77,43 @@ impl Changes {
     }
 
     /// Notes each setting of a pipeline that is another.
-    pub(super) fn compare(&mut self, pipeline: &Arc<str>, old: &Settings, new: &Settings) {
-        let mut paths: Vec<_> = old.leaves.keys().chain(new.leaves.keys()).collect();
+    pub(super) fn record_diff(
+        &mut self,
+        pipeline: &Arc<str>,
+        old: &SettingsMap,
+        new: &SettingsMap,
+    ) {
+        let mut paths: Vec<_> = old.by_path.keys().chain(new.by_path.keys()).collect();
         paths.sort();
         paths.dedup();
         for &path in paths {
             if old.value(path) == new.value(path) {
                 continue;
             }
-            let shown = |settings: &Settings| {
-                let leaf = settings.leaves.get(path)?;
-                let is_table = leaf.value == super::settings::Value::Table;
+            let display_value = |settings: &SettingsMap| {
+                let setting = settings.by_path.get(path)?;
+                let is_table = setting.value == super::settings::Value::Table;
                 Some(if is_table {
                     "on".to_owned()
                 } else {
-                    leaf.written.clone()
+                    setting.source_text.clone()
                 })
             };
-            self.list.push(Change::Setting {
+            self.list.push(ConfigChange::Modified {
                 pipeline: Arc::clone(pipeline),
                 path,
-                old: shown(old),
-                new: shown(new),
+                old: display_value(old),
+                new: display_value(new),
             });
         }
     }
 }
 
-impl fmt::Display for Changes {
+impl fmt::Display for ConfigChanges {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, change) in self.list.iter().enumerate() {
-            let end = if index == 0 { "" } else { "\n" };
-            write!(f, "{end}{change}")?;
+            let separator = if index == 0 { "" } else { "\n" };
+            write!(f, "{separator}{change}")?;
         }
         Ok(())
     }

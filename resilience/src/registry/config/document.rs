@@ -3,35 +3,35 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::diagnostic::DiagnosticCollector;
 use super::error::ConfigError;
-use super::mistake::Collector;
-use super::settings::{Settings, join};
-use super::tree::{Entry, Node, Tree};
+use super::settings::{SettingsMap, join_path};
+use super::tree::{Entry, Node, NodeKind};
 use super::{json, pipelines, toml};
 use crate::pipeline::PipelineBuilder;
 
 /// The set that every instance extends.
-const DEFAULT: &str = "default";
+const DEFAULT_SET: &str = "default";
 
 /// A pipeline as a file asks for it.
 #[derive(Debug)]
 pub(super) struct Instance {
     /// With all that it inherits.
-    pub(super) settings: Settings,
+    pub(super) settings: SettingsMap,
     pub(super) builder: PipelineBuilder,
     /// Where it stands.
-    pub(super) at: usize,
+    pub(super) offset: usize,
 }
 
 /// By name.
 pub(super) type Instances = BTreeMap<String, Instance>;
 
 /// Reads a file and notes all that is wrong in it.
-pub(super) fn read(
+pub(super) fn parse(
     file: &Arc<str>,
     text: &str,
     seed: Option<u64>,
-    notes: &mut Collector<'_>,
+    diagnostics: &mut DiagnosticCollector<'_>,
 ) -> Result<Instances, ConfigError> {
     let parsed = match file.rsplit_once('.') {
         Some((_, "toml")) => toml::parse(text),
@@ -42,55 +42,59 @@ pub(super) fn read(
         }
     };
     match parsed {
-        Ok(root) => Ok(of_root(&root, seed, notes)),
+        Ok(root) => Ok(read_root(&root, seed, diagnostics)),
         Err(errors) => {
             for error in errors {
-                notes.note_at(error.at, "", error.problem);
+                diagnostics.report_at(error.offset, "", error.message);
             }
             Ok(Instances::new())
         }
     }
 }
 
-fn of_root(root: &Node, seed: Option<u64>, notes: &mut Collector<'_>) -> Instances {
-    let Some(entries) = table(root, "", notes) else {
+fn read_root(
+    root: &Node,
+    seed: Option<u64>,
+    diagnostics: &mut DiagnosticCollector<'_>,
+) -> Instances {
+    let Some(entries) = expect_table(root, "", diagnostics) else {
         return Instances::new();
     };
     let (mut sets, mut instances) = (BTreeMap::new(), None);
     for entry in entries {
-        let mut section = || table(&entry.node, &entry.key, notes);
+        let mut section = || expect_table(&entry.node, &entry.key, diagnostics);
         match entry.key.as_str() {
             "defaults" => {
                 let entries = section().unwrap_or(&[]);
-                sets = read_sets(entries, notes);
+                sets = read_sets(entries, diagnostics);
             }
             "instances" => instances = Some(section().unwrap_or(&[])),
             // For editors.
             "$schema" => {}
             key => {
-                let problem = "unknown; there are defaults, instances";
-                notes.note_at(entry.key_span.start, key, problem);
+                let message = "unknown; there are defaults, instances";
+                diagnostics.report_at(entry.key_span.start, key, message);
             }
         }
     }
     let Some(entries) = instances else {
-        let problem = "has to be said: the pipelines, by name";
-        notes.note_at(root.span.start, "instances", problem);
+        let message = "has to be said: the pipelines, by name";
+        diagnostics.report_at(root.span.start, "instances", message);
         return Instances::new();
     };
-    read_instances(entries, &sets, seed, notes)
+    read_instances(entries, &sets, seed, diagnostics)
 }
 
-type Sets = BTreeMap<String, Settings>;
+type DefaultSets = BTreeMap<String, SettingsMap>;
 
-fn read_sets(entries: &[Entry], notes: &mut Collector<'_>) -> Sets {
-    let mut sets = Sets::new();
+fn read_sets(entries: &[Entry], diagnostics: &mut DiagnosticCollector<'_>) -> DefaultSets {
+    let mut sets = DefaultSets::new();
     for entry in entries {
-        let section = join("defaults", &entry.key);
-        if let Some(entries) = table(&entry.node, &section, notes) {
-            let settings = Settings::read(&section, entries, notes);
+        let section = join_path("defaults", &entry.key);
+        if let Some(entries) = expect_table(&entry.node, &section, diagnostics) {
+            let settings = SettingsMap::read(&section, entries, diagnostics);
             if sets.insert(entry.key.clone(), settings).is_some() {
-                notes.note_at(entry.key_span.start, &section, "said twice");
+                diagnostics.report_at(entry.key_span.start, &section, "said twice");
             }
         }
     }
@@ -99,75 +103,79 @@ fn read_sets(entries: &[Entry], notes: &mut Collector<'_>) -> Sets {
 
 fn read_instances(
     entries: &[Entry],
-    sets: &Sets,
+    sets: &DefaultSets,
     seed: Option<u64>,
-    notes: &mut Collector<'_>,
+    diagnostics: &mut DiagnosticCollector<'_>,
 ) -> Instances {
     let mut instances = Instances::new();
     for entry in entries {
-        let (name, at) = (entry.key.as_str(), entry.key_span.start);
-        let section = join("instances", name);
-        let Some(entries) = table(&entry.node, &section, notes) else {
+        let (name, offset) = (entry.key.as_str(), entry.key_span.start);
+        let section = join_path("instances", name);
+        let Some(entries) = expect_table(&entry.node, &section, diagnostics) else {
             continue;
         };
         if name.is_empty() {
-            notes.note_at(at, "instances", "a pipeline without a name");
+            diagnostics.report_at(offset, "instances", "a pipeline without a name");
         }
-        let mut base = sets.get(DEFAULT).cloned().unwrap_or_default();
+        let mut base = sets.get(DEFAULT_SET).cloned().unwrap_or_default();
         let (extends, own): (Vec<_>, Vec<_>) = entries
             .iter()
             .cloned()
             .partition(|entry| entry.key == "extends");
         for entry in &extends {
-            if let Some(set) = extended(entry, &section, sets, notes) {
-                base = base.overlaid(set);
+            if let Some(set) = resolve_extends(entry, &section, sets, diagnostics) {
+                base = base.merged_with(set);
             }
         }
-        let settings = base.overlaid(&Settings::read(&section, &own, notes));
-        let builder = pipelines::builder(name, at, &settings, seed, notes);
+        let settings = base.merged_with(&SettingsMap::read(&section, &own, diagnostics));
+        let builder = pipelines::builder(name, offset, &settings, seed, diagnostics);
         let instance = Instance {
             settings,
             builder,
-            at,
+            offset,
         };
         if instances.insert(name.to_owned(), instance).is_some() {
-            notes.note_at(at, &section, "said twice");
+            diagnostics.report_at(offset, &section, "said twice");
         }
     }
     instances
 }
 
 /// The set that an instance names.
-fn extended<'s>(
+fn resolve_extends<'s>(
     entry: &Entry,
     section: &str,
-    sets: &'s Sets,
-    notes: &mut Collector<'_>,
-) -> Option<&'s Settings> {
-    let set = match &entry.node.tree {
-        Tree::Text(name) => sets.get(name),
+    sets: &'s DefaultSets,
+    diagnostics: &mut DiagnosticCollector<'_>,
+) -> Option<&'s SettingsMap> {
+    let set = match &entry.node.kind {
+        NodeKind::String(name) => sets.get(name),
         _ => None,
     };
     if set.is_none() {
         let names: Vec<_> = sets.keys().map(|name| format!("{name:?}")).collect();
-        let problem = match names.as_slice() {
+        let message = match names.as_slice() {
             [] => "expected the name of a set in defaults, of which there is none".to_owned(),
             names => format!(
                 "expected the name of a set in defaults: {}",
                 names.join(" or ")
             ),
         };
-        let path = join(section, "extends");
-        notes.note(entry.node.span.clone(), &path, problem);
+        let path = join_path(section, "extends");
+        diagnostics.report_value(entry.node.span.clone(), &path, message);
     }
     set
 }
 
-fn table<'n>(node: &'n Node, path: &str, notes: &mut Collector<'_>) -> Option<&'n [Entry]> {
-    match &node.tree {
-        Tree::Table(entries) => Some(entries),
+fn expect_table<'n>(
+    node: &'n Node,
+    path: &str,
+    diagnostics: &mut DiagnosticCollector<'_>,
+) -> Option<&'n [Entry]> {
+    match &node.kind {
+        NodeKind::Table(entries) => Some(entries),
         _ => {
-            notes.note(node.span.clone(), path, "expected a table");
+            diagnostics.report_value(node.span.clone(), path, "expected a table");
             None
         }
     }

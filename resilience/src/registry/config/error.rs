@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
-use super::file::FILE_MAX;
-use super::mistake::Mistakes;
+use super::diagnostic::Diagnostics;
+use super::file::MAX_FILE_SIZE;
 
 /// Why a configuration file changed nothing: all pipelines are as they were.
 #[derive(Debug, Error)]
@@ -27,9 +27,9 @@ pub enum ConfigError {
         /// The path.
         file: Arc<str>,
     },
-    /// The file is larger than [`FILE_MAX`]. It is hardly a configuration; if it is, make several
+    /// The file is larger than [`MAX_FILE_SIZE`]. It is hardly a configuration; if it is, make several
     /// files of it.
-    #[error("{file}: over the most a configuration can have, {FILE_MAX} bytes")]
+    #[error("{file}: over the most a configuration can have, {MAX_FILE_SIZE} bytes")]
     TooLarge {
         /// The file.
         file: Arc<str>,
@@ -42,12 +42,12 @@ pub enum ConfigError {
         file: Arc<str>,
     },
     /// The file is not text.
-    #[error("{file}: not UTF-8 after {valid} bytes")]
-    NotText {
+    #[error("{file}: not UTF-8 after {valid_up_to} bytes")]
+    InvalidUtf8 {
         /// The file.
         file: Arc<str>,
         /// How many bytes of it are.
-        valid: usize,
+        valid_up_to: usize,
     },
     /// The name says neither TOML nor JSON. Let it end in `.toml` or `.json`.
     #[error("{file}: neither .toml nor .json")]
@@ -57,5 +57,5 @@ pub enum ConfigError {
     },
     /// What is in it is not right.
     #[error(transparent)]
-    Mistakes(#[from] Mistakes),
+    Invalid(#[from] Diagnostics),
 }

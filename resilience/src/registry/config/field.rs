@@ -4,43 +4,43 @@ use super::fields;
 
 /// A setting of a pipeline.
 #[derive(Debug)]
-pub(super) struct Field {
+pub(super) struct FieldSpec {
     /// From the pipeline down: `retry.attempts`.
     pub(super) path: &'static str,
     /// What can stand there.
-    pub(super) kinds: &'static [Kind],
+    pub(super) types: &'static [ValueType],
     /// What holds where nothing stands there, as it would be written; none where it is then off, or
     /// has to be said.
     pub(super) default: Option<&'static str>,
     /// What it is for, and the reason of the default.
-    pub(super) about: &'static str,
+    pub(super) description: &'static str,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) enum Kind {
+pub(super) enum ValueType {
     /// `false`: off, whatever is inherited.
     Off,
-    Flag,
+    Bool,
     /// Whole, from 0 to `u32::MAX`.
     Count,
     Number,
     /// As "250ms".
-    Time,
-    Word(&'static [&'static str]),
+    Duration,
+    Enum(&'static [&'static str]),
     Table,
 }
 
-impl Kind {
+impl ValueType {
     pub(super) fn expected(self) -> String {
         match self {
             Self::Off => "false".to_owned(),
-            Self::Flag => "true or false".to_owned(),
+            Self::Bool => "true or false".to_owned(),
             Self::Count => "a whole number".to_owned(),
             Self::Number => "a number".to_owned(),
-            Self::Time => "a time such as \"250ms\"".to_owned(),
-            Self::Word(words) => words
+            Self::Duration => "a time such as \"250ms\"".to_owned(),
+            Self::Enum(variants) => variants
                 .iter()
-                .map(|word| format!("{word:?}"))
+                .map(|variant| format!("{variant:?}"))
                 .collect::<Vec<_>>()
                 .join(" or "),
             Self::Table => "a table".to_owned(),
@@ -48,21 +48,25 @@ impl Kind {
     }
 }
 
-impl Field {
-    pub(super) fn of(path: &str) -> Option<&'static Self> {
+impl FieldSpec {
+    pub(super) fn lookup(path: &str) -> Option<&'static Self> {
         fields::all().find(|field| field.path == path)
     }
 
     /// Those right below a path; of the empty one, those of a pipeline.
-    pub(super) fn below(path: &str) -> impl Iterator<Item = (&'static str, &'static Self)> {
+    pub(super) fn children(path: &str) -> impl Iterator<Item = (&'static str, &'static Self)> {
         fields::all().filter_map(move |field| {
-            let (above, key) = field.path.rsplit_once('.').unwrap_or(("", field.path));
-            (above == path).then_some((key, field))
+            let (parent, key) = field.path.rsplit_once('.').unwrap_or(("", field.path));
+            (parent == path).then_some((key, field))
         })
     }
 
     pub(super) fn expected(&self) -> String {
-        let kinds: Vec<_> = self.kinds.iter().map(|kind| kind.expected()).collect();
-        kinds.join(" or ")
+        let types: Vec<_> = self
+            .types
+            .iter()
+            .map(|value_type| value_type.expected())
+            .collect();
+        types.join(" or ")
     }
 }

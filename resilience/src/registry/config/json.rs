@@ -4,7 +4,7 @@ use jsonc_parser::ast::{Object, Value};
 use jsonc_parser::common::Ranged;
 use jsonc_parser::{CollectOptions, ParseOptions, parse_to_ast};
 
-use super::tree::{Entry, Node, SyntaxError, Tree};
+use super::tree::{Entry, Node, NodeKind, SyntaxError};
 
 const STRICT: ParseOptions = ParseOptions {
     allow_comments: false,
@@ -23,40 +23,43 @@ const STRICT: ParseOptions = ParseOptions {
 pub(super) fn parse(text: &str) -> Result<Node, Vec<SyntaxError>> {
     let parsed = parse_to_ast(text, &CollectOptions::default(), &STRICT);
     let parsed = parsed.map_err(|error| {
-        let problem = error.kind().to_string().to_lowercase();
-        let at = error.range().start;
-        vec![SyntaxError { at, problem }]
+        let message = error.kind().to_string().to_lowercase();
+        let offset = error.range().start;
+        vec![SyntaxError { offset, message }]
     })?;
-    parsed.value.as_ref().map(node).ok_or_else(|| {
-        let problem = "there is no value".to_owned();
-        vec![SyntaxError { at: 0, problem }]
+    parsed.value.as_ref().map(to_node).ok_or_else(|| {
+        let message = "there is no value".to_owned();
+        vec![SyntaxError { offset: 0, message }]
     })
 }
 
-fn node(value: &Value<'_>) -> Node {
+fn to_node(value: &Value<'_>) -> Node {
     let range = value.range();
-    let tree = match value {
-        Value::StringLit(text) => Tree::Text(text.value.to_string()),
-        Value::BooleanLit(flag) => Tree::Bool(flag.value),
+    let kind = match value {
+        Value::StringLit(text) => NodeKind::String(text.value.to_string()),
+        Value::BooleanLit(flag) => NodeKind::Bool(flag.value),
         Value::NumberLit(number) => match number.value.parse() {
-            Ok(integer) => Tree::Integer(integer),
-            Err(_) => number.value.parse().map_or(Tree::Other, Tree::Number),
+            Ok(integer) => NodeKind::Integer(integer),
+            Err(_) => number
+                .value
+                .parse()
+                .map_or(NodeKind::Unsupported, NodeKind::Number),
         },
-        Value::Object(object) => Tree::Table(entries(object)),
-        Value::Array(_) | Value::NullKeyword(_) => Tree::Other,
+        Value::Object(object) => NodeKind::Table(to_entries(object)),
+        Value::Array(_) | Value::NullKeyword(_) => NodeKind::Unsupported,
     };
     let span = range.start..range.end;
-    Node { tree, span }
+    Node { kind, span }
 }
 
-fn entries(object: &Object<'_>) -> Vec<Entry> {
+fn to_entries(object: &Object<'_>) -> Vec<Entry> {
     let properties = object.properties.iter();
     let entry = |property: &jsonc_parser::ast::ObjectProp<'_>| {
         let range = property.name.range();
         Entry {
             key: property.name.as_str().to_owned(),
             key_span: range.start..range.end,
-            node: node(&property.value),
+            node: to_node(&property.value),
         }
     };
     properties.map(entry).collect()

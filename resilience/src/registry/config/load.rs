@@ -3,21 +3,21 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::changes::{Change, Changes};
+use super::changes::{ConfigChange, ConfigChanges};
+use super::diagnostic::DiagnosticCollector;
 use super::document::{self, Instances};
 use super::error::ConfigError;
 use super::file;
-use super::mistake::Collector;
-use super::settings::{Settings, join};
-use super::watch::Watch;
+use super::settings::{SettingsMap, join_path};
+use super::watcher::ConfigWatcher;
 use crate::pipeline::Pipeline;
 use crate::registry::Registry;
 use crate::registry::registry::{Entry, Shared};
 
 /// What a file said of a pipeline when it was last loaded.
-pub(in crate::registry) struct Written {
+pub(in crate::registry) struct FileConfig {
     pub(in crate::registry) file: Arc<str>,
-    settings: Settings,
+    settings: SettingsMap,
 }
 
 impl Registry {
@@ -46,10 +46,10 @@ impl Registry {
     /// # Errors
     ///
     /// A [`ConfigError`] with all that is wrong; nothing is changed then.
-    pub fn load(&self, path: impl AsRef<Path>) -> Result<Changes, ConfigError> {
+    pub fn load(&self, path: impl AsRef<Path>) -> Result<ConfigChanges, ConfigError> {
         let path = path.as_ref();
         let text = file::read(path)?;
-        self.load_str(&file::label(path), &text)
+        self.load_str(&file::display_name(path), &text)
     }
 
     /// As [`load`](Self::load), for a file whose text comes from elsewhere. The end of its name
@@ -72,22 +72,22 @@ impl Registry {
     ///      found \"2 parsecs\"",
     /// );
     /// ```
-    pub fn load_str(&self, name: &str, text: &str) -> Result<Changes, ConfigError> {
+    pub fn load_str(&self, name: &str, text: &str) -> Result<ConfigChanges, ConfigError> {
         let file: Arc<str> = name.into();
-        if text.len() as u64 > file::FILE_MAX {
+        if text.len() as u64 > file::MAX_FILE_SIZE {
             return Err(ConfigError::TooLarge { file });
         }
         if text.trim().is_empty() {
             return Err(ConfigError::Empty { file });
         }
-        let mut notes = Collector::new(text);
-        let instances = document::read(&file, text, self.shared.seed, &mut notes)?;
-        self.apply(&file, instances, notes)
+        let mut diagnostics = DiagnosticCollector::new(text);
+        let instances = document::parse(&file, text, self.shared.seed, &mut diagnostics)?;
+        self.apply(&file, instances, diagnostics)
     }
 
     /// Follows a file: see [`Watch`].
-    pub fn watch(&self, path: impl Into<PathBuf>) -> Watch {
-        Watch::new(self.clone(), path.into())
+    pub fn watch(&self, path: impl Into<PathBuf>) -> ConfigWatcher {
+        ConfigWatcher::new(self.clone(), path.into())
     }
 
     /// All changes by files come through here.
@@ -95,49 +95,59 @@ impl Registry {
         &self,
         file: &Arc<str>,
         instances: Instances,
-        mut notes: Collector<'_>,
-    ) -> Result<Changes, ConfigError> {
+        mut diagnostics: DiagnosticCollector<'_>,
+    ) -> Result<ConfigChanges, ConfigError> {
         let mut entries = self.shared.entries.lock();
-        let is_ours =
-            |entry: &Entry| matches!(&entry.written, Some(by) if file::is_same(&by.file, file));
+        let is_from_this_file = |entry: &Entry| matches!(&entry.file_config, Some(owner) if file::is_same_path(&owner.file, file));
         for (name, instance) in &instances {
             if entries
                 .get(name.as_str())
-                .is_some_and(|entry| !is_ours(entry))
+                .is_some_and(|entry| !is_from_this_file(entry))
             {
-                let problem = "there is a pipeline of this name, of code or of another file";
-                notes.note_at(instance.at, &join("instances", name), problem);
+                let message = "there is a pipeline of this name, of code or of another file";
+                diagnostics.report_at(instance.offset, &join_path("instances", name), message);
             }
         }
-        if !notes.is_empty() {
-            return Err(notes.finish(Arc::clone(file)).into());
+        if !diagnostics.is_empty() {
+            return Err(diagnostics.finish(Arc::clone(file)).into());
         }
-        let mut changes = Changes::default();
-        let gone = |name: &str, entry: &Entry| is_ours(entry) && !instances.contains_key(name);
-        let removed = entries.extract_if(.., |name, entry| gone(name, entry));
-        let removed = removed.map(|(pipeline, _)| Change::Removed { pipeline });
+        let mut changes = ConfigChanges::default();
+        let is_removed =
+            |name: &str, entry: &Entry| is_from_this_file(entry) && !instances.contains_key(name);
+        let removed = entries.extract_if(.., |name, entry| is_removed(name, entry));
+        let removed = removed.map(|(pipeline, _)| ConfigChange::Removed { pipeline });
         changes.list.extend(removed);
         for (name, instance) in instances {
             let name: Arc<str> = name.into();
-            let written = Written {
+            let file_config = FileConfig {
                 file: Arc::clone(file),
                 settings: instance.settings,
             };
             // Its problems would have been noted.
-            let sound = "its policies were checked";
+            let already_validated = "its policies were checked";
             match entries.get_mut(&name) {
                 None => {
-                    let pipeline = Pipeline::live(instance.builder).expect(sound);
-                    let written = Some(written);
-                    entries.insert(Arc::clone(&name), Entry { pipeline, written });
-                    changes.list.push(Change::Added { pipeline: name });
+                    let pipeline =
+                        Pipeline::new_reloadable(instance.builder).expect(already_validated);
+                    let file_config = Some(file_config);
+                    entries.insert(
+                        Arc::clone(&name),
+                        Entry {
+                            pipeline,
+                            file_config,
+                        },
+                    );
+                    changes.list.push(ConfigChange::Added { pipeline: name });
                 }
                 Some(entry) => {
-                    entry.pipeline.reconfigure(&instance.builder).expect(sound);
-                    if let Some(old) = &entry.written {
-                        changes.compare(&name, &old.settings, &written.settings);
+                    entry
+                        .pipeline
+                        .reconfigure(&instance.builder)
+                        .expect(already_validated);
+                    if let Some(old) = &entry.file_config {
+                        changes.record_diff(&name, &old.settings, &file_config.settings);
                     }
-                    entry.written = Some(written);
+                    entry.file_config = Some(file_config);
                 }
             }
         }

@@ -3,6 +3,7 @@
 //! See the [module above](super) for what a file can say.
 
 mod changes;
+mod diagnostic;
 mod document;
 mod error;
 mod field;
@@ -10,7 +11,6 @@ mod fields;
 mod file;
 mod json;
 mod load;
-mod mistake;
 mod overload;
 mod pipelines;
 mod place;
@@ -18,15 +18,15 @@ mod schema;
 mod settings;
 mod toml;
 mod tree;
-mod watch;
+mod watcher;
 
-pub use changes::{Change, Changes};
+pub use changes::{ConfigChange, ConfigChanges};
+pub use diagnostic::{Diagnostic, Diagnostics, MAX_DIAGNOSTICS};
 pub use error::ConfigError;
-pub use file::FILE_MAX;
-pub(super) use load::Written;
-pub use mistake::{MISTAKES_MAX, Mistake, Mistakes};
+pub use file::MAX_FILE_SIZE;
+pub(super) use load::FileConfig;
 pub use schema::schema;
-pub use watch::Watch;
+pub use watcher::ConfigWatcher;
 
 #[cfg(test)]
 #[cfg(not(greenroom_loom))]

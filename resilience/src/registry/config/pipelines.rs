@@ -2,24 +2,24 @@
 
 use std::time::Duration;
 
-use super::mistake::Collector;
+use super::diagnostic::DiagnosticCollector;
 use super::overload;
-use super::place::{place, problem};
-use super::settings::{Settings, Value, join};
+use super::place::{error_message, error_path};
+use super::settings::{SettingsMap, Value, join_path};
 use crate::backoff::{Backoff, Jitter};
-use crate::breaker::{Breaker, HalfOpen, OnCancel, Window};
-use crate::bulkhead::Bulkhead;
+use crate::breaker::{CircuitBreakerConfig, HalfOpen, OnCancel, Window};
+use crate::bulkhead::BulkheadConfig;
 use crate::pipeline::{Pipeline, PipelineBuilder, PipelineError};
-use crate::rate_limit::RateLimit;
-use crate::retry::{Budget, Retry};
+use crate::rate_limit::RateLimiterConfig;
+use crate::retry::{RetryBudgetConfig, RetryConfig};
 
 /// The pipeline that the settings of `instances.NAME` ask for. Notes what can't work.
 pub(super) fn builder(
     name: &str,
-    at: usize,
-    settings: &Settings,
+    offset: usize,
+    settings: &SettingsMap,
     seed: Option<u64>,
-    notes: &mut Collector<'_>,
+    diagnostics: &mut DiagnosticCollector<'_>,
 ) -> PipelineBuilder {
     let mut builder = Pipeline::builder(name);
     if let Some(seed) = seed {
@@ -27,161 +27,186 @@ pub(super) fn builder(
     }
     builder = match settings.value("idempotent") {
         None => builder,
-        Some(Value::Flag(true)) => builder.idempotent(),
-        Some(_) => builder.only_refused(),
+        Some(Value::Bool(true)) => builder.idempotent(),
+        Some(_) => builder.non_idempotent(),
     };
-    if let Some(limit) = settings.time("timeout") {
-        builder = builder.timeout(limit);
+    if let Some(timeout) = settings.duration("timeout") {
+        builder = builder.timeout(timeout);
     }
-    if settings.is_on("retry") {
+    if settings.is_enabled("retry") {
         builder = builder.retry(retry(settings));
     }
-    if settings.is_on("circuit_breaker") && has_all(settings, BREAKER_NEEDS, notes) {
+    if settings.is_enabled("circuit_breaker")
+        && require_all(settings, REQUIRED_BREAKER_KEYS, diagnostics)
+    {
         builder = builder.circuit_breaker(breaker(settings));
     }
-    if settings.is_on("throttle") {
+    if settings.is_enabled("throttle") {
         builder = builder.throttle(overload::throttle(settings));
     }
-    if settings.is_on("rate_limit") && has_all(settings, &["rate_limit.permits"], notes) {
+    if settings.is_enabled("rate_limit")
+        && require_all(settings, &["rate_limit.permits"], diagnostics)
+    {
         builder = builder.rate_limit(rate_limit(settings));
     }
-    if settings.is_on("bulkhead") && has_all(settings, &["bulkhead.concurrent"], notes) {
+    if settings.is_enabled("bulkhead")
+        && require_all(settings, &["bulkhead.concurrent"], diagnostics)
+    {
         builder = builder.bulkhead(bulkhead(settings));
     }
-    if settings.is_on("load_shed")
-        && has_one(settings, &["target", "in_flight"], "load_shed", notes)
+    if settings.is_enabled("load_shed")
+        && require_exactly_one(settings, &["target", "in_flight"], "load_shed", diagnostics)
     {
         builder = builder.load_shed(overload::load_shed(settings));
     }
-    if settings.is_on("adaptive_concurrency")
-        && has_all(settings, &["adaptive_concurrency.algorithm"], notes)
+    if settings.is_enabled("adaptive_concurrency")
+        && require_all(settings, &["adaptive_concurrency.algorithm"], diagnostics)
     {
         builder = builder.adaptive_concurrency(overload::adaptive(settings));
     }
-    if let Some(limit) = settings.time("attempt_timeout") {
-        builder = builder.attempt_timeout(limit);
+    if let Some(timeout) = settings.duration("attempt_timeout") {
+        builder = builder.attempt_timeout(timeout);
     }
-    if settings.is_on("hedge") && has_one(settings, &["after", "quantile"], "hedge", notes) {
+    if settings.is_enabled("hedge")
+        && require_exactly_one(settings, &["after", "quantile"], "hedge", diagnostics)
+    {
         builder = builder.hedge(overload::hedge(settings));
     }
-    for error in builder.problems() {
-        note(name, at, settings, &error, notes);
+    for error in builder.validation_errors() {
+        report_error(name, offset, settings, &error, diagnostics);
     }
     builder
 }
 
-const BREAKER_NEEDS: &[&str] = &[
+const REQUIRED_BREAKER_KEYS: &[&str] = &[
     "circuit_breaker.slow.longer_than",
     "circuit_breaker.slow.rate",
 ];
 
 /// Whether settings are there that have no default, so far as what they belong to is there.
-fn has_all(settings: &Settings, paths: &[&str], notes: &mut Collector<'_>) -> bool {
-    let mut has_all = true;
+fn require_all(
+    settings: &SettingsMap,
+    paths: &[&str],
+    diagnostics: &mut DiagnosticCollector<'_>,
+) -> bool {
+    let mut all_present = true;
     for path in paths {
-        let (above, key) = path.rsplit_once('.').unwrap_or(("", path));
-        if settings.is_on(above) && settings.value(path).is_none() {
-            let leaf = &settings.leaves[above];
-            let problem = format!("{key:?} has to be said");
-            notes.note_at(leaf.span.start, &leaf.place, problem);
-            has_all = false;
+        let (parent, key) = path.rsplit_once('.').unwrap_or(("", path));
+        if settings.is_enabled(parent) && settings.value(path).is_none() {
+            let setting = &settings.by_path[parent];
+            let message = format!("{key:?} has to be said");
+            diagnostics.report_at(setting.span.start, &setting.full_path, message);
+            all_present = false;
         }
     }
-    has_all
+    all_present
 }
 
 /// Whether one of two settings is there, and not the other.
-fn has_one(settings: &Settings, keys: &[&str; 2], above: &str, notes: &mut Collector<'_>) -> bool {
-    let is_on = |key: &&&str| settings.is_on(&join(above, key));
-    let [one, other] = keys;
-    let problem = match keys.iter().filter(is_on).count() {
+fn require_exactly_one(
+    settings: &SettingsMap,
+    keys: &[&str; 2],
+    parent: &str,
+    diagnostics: &mut DiagnosticCollector<'_>,
+) -> bool {
+    let is_enabled = |key: &&&str| settings.is_enabled(&join_path(parent, key));
+    let [first, second] = keys;
+    let message = match keys.iter().filter(is_enabled).count() {
         1 => return true,
-        0 => format!("{one:?} or {other:?} has to be said"),
-        _ => format!("either {one:?} or {other:?}: it goes by one of them"),
+        0 => format!("{first:?} or {second:?} has to be said"),
+        _ => format!("either {first:?} or {second:?}: it goes by one of them"),
     };
-    let leaf = &settings.leaves[above];
-    notes.note_at(leaf.span.start, &leaf.place, problem);
+    let setting = &settings.by_path[parent];
+    diagnostics.report_at(setting.span.start, &setting.full_path, message);
     false
 }
 
 /// Notes what can't work where it is written, in a set of defaults if it is inherited.
-fn note(
+fn report_error(
     name: &str,
-    at: usize,
-    settings: &Settings,
+    offset: usize,
+    settings: &SettingsMap,
     error: &PipelineError,
-    notes: &mut Collector<'_>,
+    diagnostics: &mut DiagnosticCollector<'_>,
 ) {
-    let path = place(error);
-    match settings.nearest(path) {
-        Some(leaf) if leaf.value == Value::Table => {
-            notes.note_at(leaf.span.start, &leaf.place, problem(error));
+    let path = error_path(error);
+    match settings.get_or_ancestor(path) {
+        Some(setting) if setting.value == Value::Table => {
+            diagnostics.report_at(setting.span.start, &setting.full_path, error_message(error));
         }
-        Some(leaf) => notes.note(leaf.span.clone(), &leaf.place, problem(error)),
-        None => notes.note_at(at, &join(&join("instances", name), path), problem(error)),
+        Some(setting) => diagnostics.report_value(
+            setting.span.clone(),
+            &setting.full_path,
+            error_message(error),
+        ),
+        None => diagnostics.report_at(
+            offset,
+            &join_path(&join_path("instances", name), path),
+            error_message(error),
+        ),
     }
 }
 
-fn retry(settings: &Settings) -> Retry {
+fn retry(settings: &SettingsMap) -> RetryConfig {
     let (min, max) = (Duration::from_millis(50), Duration::from_secs(1));
-    let mut retry = Retry::backoff(match settings.time("retry.backoff") {
+    let mut retry = RetryConfig::backoff(match settings.duration("retry.backoff") {
         Some(delay) => Backoff::constant(delay),
-        None => growing(settings, "retry.backoff", (min, max), Jitter::Full),
+        None => read_backoff(settings, "retry.backoff", (min, max), Jitter::Full),
     });
-    if let Some(attempts) = settings.count("retry.attempts") {
-        retry = retry.attempts(attempts);
+    if let Some(max_attempts) = settings.count("retry.attempts") {
+        retry = retry.max_attempts(max_attempts);
     }
-    if let Some(max) = settings.time("retry.max_elapsed") {
+    if let Some(max) = settings.duration("retry.max_elapsed") {
         retry = retry.max_elapsed(max);
     }
-    if let Some(max) = settings.time("retry.retry_after_max") {
-        retry = retry.retry_after_max(max);
+    if let Some(max) = settings.duration("retry.retry_after_max") {
+        retry = retry.max_retry_after(max);
     }
     match budget(settings, "retry.budget") {
-        Grant::Unsaid => retry,
-        Grant::Unbounded => retry.no_budget(),
-        Grant::Budget(budget) => retry.budget(budget),
+        BudgetSetting::Unspecified => retry,
+        BudgetSetting::Unlimited => retry.no_budget(),
+        BudgetSetting::Limited(budget) => retry.budget(budget),
     }
 }
 
 /// What is said of a budget.
-pub(super) enum Grant {
-    Unsaid,
-    Unbounded,
-    Budget(Budget),
+pub(super) enum BudgetSetting {
+    Unspecified,
+    Unlimited,
+    Limited(RetryBudgetConfig),
 }
 
-pub(super) fn budget(settings: &Settings, path: &str) -> Grant {
+pub(super) fn budget(settings: &SettingsMap, path: &str) -> BudgetSetting {
     match settings.value(path) {
-        None => return Grant::Unsaid,
-        Some(Value::Off) => return Grant::Unbounded,
+        None => return BudgetSetting::Unspecified,
+        Some(Value::Off) => return BudgetSetting::Unlimited,
         Some(_) => {}
     }
-    let share = settings.number(&join(path, "share"));
-    let mut budget = share.map_or_else(Budget::default, Budget::share);
-    if let Some(repeats) = settings.count(&join(path, "per_second")) {
-        budget = budget.at_least_per_second(repeats);
+    let ratio = settings.number(&join_path(path, "share"));
+    let mut budget = ratio.map_or_else(RetryBudgetConfig::default, RetryBudgetConfig::ratio);
+    if let Some(min_per_second) = settings.count(&join_path(path, "per_second")) {
+        budget = budget.min_per_second(min_per_second);
     }
-    Grant::Budget(budget)
+    BudgetSetting::Limited(budget)
 }
 
 /// A backoff of a table, or what such a table would be if it were there.
-fn growing(
-    settings: &Settings,
+fn read_backoff(
+    settings: &SettingsMap,
     path: &str,
     (min, max): (Duration, Duration),
     jitter: Jitter,
 ) -> Backoff {
-    let min = settings.time(&join(path, "min")).unwrap_or(min);
-    let max = settings.time(&join(path, "max")).unwrap_or(max);
-    let mut backoff = match settings.word(&join(path, "schedule")) {
+    let min = settings.duration(&join_path(path, "min")).unwrap_or(min);
+    let max = settings.duration(&join_path(path, "max")).unwrap_or(max);
+    let mut backoff = match settings.enum_value(&join_path(path, "schedule")) {
         Some("fibonacci") => Backoff::fibonacci(min..=max),
         _ => Backoff::exponential(min..=max),
     };
-    if let Some(factor) = settings.number(&join(path, "factor")) {
+    if let Some(factor) = settings.number(&join_path(path, "factor")) {
         backoff = backoff.factor(factor);
     }
-    backoff.jitter(match settings.word(&join(path, "jitter")) {
+    backoff.jitter(match settings.enum_value(&join_path(path, "jitter")) {
         Some("full") => Jitter::Full,
         Some("equal") => Jitter::Equal,
         Some("decorrelated") => Jitter::Decorrelated,
@@ -190,76 +215,81 @@ fn growing(
     })
 }
 
-fn breaker(settings: &Settings) -> Breaker {
+fn breaker(settings: &SettingsMap) -> CircuitBreakerConfig {
     let failure_rate = match settings.value("circuit_breaker.failure_rate") {
         None => Some(0.5),
         Some(_) => settings.number("circuit_breaker.failure_rate"),
     };
-    let mut breaker = Breaker::opening(failure_rate, settings.count("circuit_breaker.consecutive"));
-    let slow = settings.time("circuit_breaker.slow.longer_than");
-    if let Some((longer_than, rate)) = slow.zip(settings.number("circuit_breaker.slow.rate")) {
-        breaker = breaker.slow(longer_than, rate);
+    let mut breaker = CircuitBreakerConfig::from_thresholds(
+        failure_rate,
+        settings.count("circuit_breaker.consecutive"),
+    );
+    let slow = settings.duration("circuit_breaker.slow.longer_than");
+    if let Some((threshold, rate)) = slow.zip(settings.number("circuit_breaker.slow.rate")) {
+        breaker = breaker.slow_calls(threshold, rate);
     }
     match settings.value("circuit_breaker.window") {
         Some(Value::Count(calls)) => breaker = breaker.window(Window::calls(*calls)),
-        Some(Value::Time(time)) => breaker = breaker.window(Window::time(*time)),
+        Some(Value::Duration(duration)) => breaker = breaker.window(Window::time(*duration)),
         _ => {}
     }
     if let Some(calls) = settings.count("circuit_breaker.min_calls") {
         breaker = breaker.min_calls(calls);
     }
     let (min, max) = (Duration::from_secs(5), Duration::from_secs(60));
-    breaker = match settings.time("circuit_breaker.open_for") {
-        Some(time) => breaker.open_for(time),
+    breaker = match settings.duration("circuit_breaker.open_for") {
+        Some(duration) => breaker.open_duration(duration),
         None => {
             let path = "circuit_breaker.open_for";
-            breaker.open_backoff(growing(settings, path, (min, max), Jitter::Equal))
+            breaker.open_backoff(read_backoff(settings, path, (min, max), Jitter::Equal))
         }
     };
     match settings.value("circuit_breaker.half_open") {
         Some(Value::Count(calls)) => breaker = breaker.half_open(HalfOpen::Calls(*calls)),
-        Some(Value::Time(every)) => breaker = breaker.half_open(HalfOpen::Ramp(*every)),
+        Some(Value::Duration(step_interval)) => {
+            breaker = breaker.half_open(HalfOpen::Ramp(*step_interval))
+        }
         _ => {}
     }
-    if let Some(limit) = settings.time("circuit_breaker.half_open_limit") {
-        breaker = breaker.half_open_limit(limit);
+    if let Some(timeout) = settings.duration("circuit_breaker.half_open_limit") {
+        breaker = breaker.half_open_timeout(timeout);
     }
-    if let Some(max) = settings.time("circuit_breaker.retry_after_max") {
-        breaker = breaker.retry_after_max(max);
+    if let Some(max) = settings.duration("circuit_breaker.retry_after_max") {
+        breaker = breaker.max_retry_after(max);
     }
-    match settings.word("circuit_breaker.on_cancel") {
+    match settings.enum_value("circuit_breaker.on_cancel") {
         Some("success") => breaker.on_cancel(OnCancel::Success),
         Some("failure") => breaker.on_cancel(OnCancel::Failure),
         _ => breaker,
     }
 }
 
-fn rate_limit(settings: &Settings) -> RateLimit {
+fn rate_limit(settings: &SettingsMap) -> RateLimiterConfig {
     let permits = settings.count("rate_limit.permits").unwrap_or_default();
-    let per = settings.time("rate_limit.per");
-    let mut limit = RateLimit::per(permits, per.unwrap_or(Duration::from_secs(1)));
+    let period = settings.duration("rate_limit.per");
+    let mut limit = RateLimiterConfig::per(permits, period.unwrap_or(Duration::from_secs(1)));
     if let Some(burst) = settings.count("rate_limit.burst") {
         limit = limit.burst(burst);
     }
-    if let Some(wait) = settings.time("rate_limit.max_wait") {
+    if let Some(wait) = settings.duration("rate_limit.max_wait") {
         limit = limit.max_wait(wait);
     }
-    match settings.word("rate_limit.kind") {
+    match settings.enum_value("rate_limit.kind") {
         Some("sliding_window") => limit.sliding_window(),
         _ => limit,
     }
 }
 
-fn bulkhead(settings: &Settings) -> Bulkhead {
-    let places = settings.count("bulkhead.concurrent").unwrap_or_default();
-    let mut bulkhead = Bulkhead::concurrent(places as usize);
-    if let Some(callers) = settings.count("bulkhead.queue") {
-        bulkhead = bulkhead.queue(callers as usize);
+fn bulkhead(settings: &SettingsMap) -> BulkheadConfig {
+    let max_concurrent_calls = settings.count("bulkhead.concurrent").unwrap_or_default();
+    let mut bulkhead = BulkheadConfig::max_concurrent_calls(max_concurrent_calls as usize);
+    if let Some(max_queued) = settings.count("bulkhead.queue") {
+        bulkhead = bulkhead.max_queued(max_queued as usize);
     }
-    if let Some(wait) = settings.time("bulkhead.max_wait") {
+    if let Some(wait) = settings.duration("bulkhead.max_wait") {
         bulkhead = bulkhead.max_wait(wait);
     }
-    match settings.word("bulkhead.order") {
+    match settings.enum_value("bulkhead.order") {
         Some("lifo") => bulkhead.lifo(),
         _ => bulkhead,
     }

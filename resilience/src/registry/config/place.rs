@@ -1,46 +1,47 @@
 //! Which setting an error of a policy is about.
 
-use crate::adaptive::AdaptiveError;
+use crate::adaptive::AdaptiveLimiterConfigError;
 use crate::backoff::BackoffError;
-use crate::breaker::BreakerError;
-use crate::bulkhead::BulkheadError;
-use crate::hedge::HedgeError;
+use crate::breaker::CircuitBreakerConfigError;
+use crate::bulkhead::BulkheadConfigError;
+use crate::hedge::HedgeConfigError;
 use crate::pipeline::PipelineError;
-use crate::rate_limit::RateLimitError;
-use crate::retry::RetryError;
-use crate::shed::ShedError;
-use crate::throttle::ThrottleError;
+use crate::rate_limit::RateLimiterConfigError;
+use crate::retry::RetryConfigError;
+use crate::shed::LoadShedderConfigError;
+use crate::throttle::ThrottleConfigError;
 
 /// The path of the setting, from the pipeline down. Where several take part, of the one that is
 /// mostly changed.
-pub(super) fn place(error: &PipelineError) -> &'static str {
+pub(super) fn error_path(error: &PipelineError) -> &'static str {
     match error {
-        PipelineError::ZeroTimeout { policy } | PipelineError::Twice { policy } => policy,
-        PipelineError::AttemptOutlastsCall { .. } | PipelineError::AttemptTimeoutOutside { .. } => {
-            "attempt_timeout"
+        PipelineError::ZeroTimeout { policy } | PipelineError::DuplicatePolicy { policy } => policy,
+        PipelineError::AttemptTimeoutTooLong { .. }
+        | PipelineError::AttemptTimeoutNotInnermost { .. } => "attempt_timeout",
+        PipelineError::IdempotencyUnspecified(_) => "idempotent",
+        PipelineError::TimeoutNotOutermost { .. } | PipelineError::InvalidCapacity { .. } => {
+            "timeout"
         }
-        PipelineError::RepeatsUnsaid(_) => "idempotent",
-        PipelineError::TimeoutInside { .. } | PipelineError::InvalidCapacity { .. } => "timeout",
-        PipelineError::OutsideRetry { policy } => policy,
-        PipelineError::NothingToWaitFor => "load_shed.target",
-        PipelineError::HedgeOutside { .. } => "hedge",
-        PipelineError::HedgeUnmarked => "idempotent",
-        PipelineError::HedgeBudget => "hedge.budget",
-        PipelineError::Retry(error) => of_retry(error),
-        PipelineError::Breaker(error) => of_breaker(error),
-        PipelineError::RateLimit(error) => of_rate_limit(error),
-        PipelineError::Bulkhead(error) => of_bulkhead(error),
-        PipelineError::LoadShed(error) => of_load_shed(error),
-        PipelineError::Throttle(error) => of_throttle(error),
-        PipelineError::Adaptive(error) => of_adaptive(error),
-        PipelineError::Hedge(error) => of_hedge(error),
+        PipelineError::PolicyOutsideRetry { policy } => policy,
+        PipelineError::ShedWithoutQueue => "load_shed.target",
+        PipelineError::HedgeNotInnermost { .. } => "hedge",
+        PipelineError::HedgeRequiresIdempotent => "idempotent",
+        PipelineError::HedgeBudgetWithRetry => "hedge.budget",
+        PipelineError::Retry(error) => retry_error_path(error),
+        PipelineError::Breaker(error) => breaker_error_path(error),
+        PipelineError::RateLimit(error) => rate_limit_error_path(error),
+        PipelineError::Bulkhead(error) => bulkhead_error_path(error),
+        PipelineError::LoadShed(error) => load_shed_error_path(error),
+        PipelineError::Throttle(error) => throttle_error_path(error),
+        PipelineError::Adaptive(error) => adaptive_error_path(error),
+        PipelineError::Hedge(error) => hedge_error_path(error),
         #[cfg(feature = "chaos")]
-        PipelineError::ChaosOutside { .. } | PipelineError::Chaos(_) => "attempt_timeout",
+        PipelineError::ChaosNotInnermost { .. } | PipelineError::Chaos(_) => "attempt_timeout",
     }
 }
 
 /// What is wrong; which policy it is of, its place says.
-pub(super) fn problem(error: &PipelineError) -> String {
+pub(super) fn error_message(error: &PipelineError) -> String {
     match error {
         PipelineError::Retry(error) => error.to_string(),
         PipelineError::Breaker(error) => error.to_string(),
@@ -50,8 +51,8 @@ pub(super) fn problem(error: &PipelineError) -> String {
         PipelineError::Throttle(error) => error.to_string(),
         PipelineError::Adaptive(error) => error.to_string(),
         PipelineError::Hedge(error) => error.to_string(),
-        PipelineError::RepeatsUnsaid(limit) => format!(
-            "to be said: after the attempt_timeout of {limit:?} nobody knows whether an attempt \
+        PipelineError::IdempotencyUnspecified(timeout) => format!(
+            "to be said: after the attempt_timeout of {timeout:?} nobody knows whether an attempt \
              had its effect; true if a call may have it twice, false to repeat only what was \
              refused"
         ),
@@ -59,103 +60,112 @@ pub(super) fn problem(error: &PipelineError) -> String {
     }
 }
 
-fn of_retry(error: &RetryError) -> &'static str {
+fn retry_error_path(error: &RetryConfigError) -> &'static str {
     match error {
-        RetryError::Backoff(error) => match error {
+        RetryConfigError::Backoff(error) => match error {
             BackoffError::InvertedRange { .. } => "retry.backoff.max",
             BackoffError::ZeroMinimum => "retry.backoff.min",
             BackoffError::InvalidFactor { .. } | BackoffError::UnusedFactor { .. } => {
                 "retry.backoff.factor"
             }
-            BackoffError::NothingToDecorrelate { .. } => "retry.backoff.jitter",
+            BackoffError::EmptyDecorrelatedRange { .. } => "retry.backoff.jitter",
         },
-        RetryError::ZeroAttempts | RetryError::TooManyAttempts { .. } => "retry.attempts",
-        RetryError::ZeroMaxElapsed => "retry.max_elapsed",
-        RetryError::InvalidShare { .. } => "retry.budget.share",
-        RetryError::EmptyBudget => "retry.budget",
+        RetryConfigError::ZeroAttempts | RetryConfigError::TooManyAttempts { .. } => {
+            "retry.attempts"
+        }
+        RetryConfigError::ZeroMaxElapsed => "retry.max_elapsed",
+        RetryConfigError::InvalidBudgetRatio { .. } => "retry.budget.share",
+        RetryConfigError::EmptyBudget => "retry.budget",
     }
 }
 
-fn of_breaker(error: &BreakerError) -> &'static str {
+fn breaker_error_path(error: &CircuitBreakerConfigError) -> &'static str {
     match error {
-        BreakerError::InvalidRate { what, .. } if *what == "slow-call rate" => {
+        CircuitBreakerConfigError::InvalidRate { name: what, .. } if *what == "slow-call rate" => {
             "circuit_breaker.slow.rate"
         }
-        BreakerError::InvalidRate { .. } | BreakerError::NoRule => "circuit_breaker.failure_rate",
-        BreakerError::NoFailures => "circuit_breaker.consecutive",
-        BreakerError::EmptyWindow | BreakerError::WindowTooLarge { .. } => "circuit_breaker.window",
-        BreakerError::MinCallsOverWindow { .. } | BreakerError::NoMinCalls => {
-            "circuit_breaker.min_calls"
-        }
-        BreakerError::AllSlow => "circuit_breaker.slow.longer_than",
-        BreakerError::NeverOpen => "circuit_breaker.open_for",
-        BreakerError::Open(error) => match error {
+        CircuitBreakerConfigError::InvalidRate { .. }
+        | CircuitBreakerConfigError::NoTripCondition => "circuit_breaker.failure_rate",
+        CircuitBreakerConfigError::ZeroConsecutiveFailures => "circuit_breaker.consecutive",
+        CircuitBreakerConfigError::EmptyWindow
+        | CircuitBreakerConfigError::WindowTooLarge { .. } => "circuit_breaker.window",
+        CircuitBreakerConfigError::MinCallsExceedWindow { .. }
+        | CircuitBreakerConfigError::ZeroMinCalls => "circuit_breaker.min_calls",
+        CircuitBreakerConfigError::ZeroSlowCallThreshold => "circuit_breaker.slow.longer_than",
+        CircuitBreakerConfigError::ZeroOpenDuration => "circuit_breaker.open_for",
+        CircuitBreakerConfigError::OpenBackoff(error) => match error {
             BackoffError::InvertedRange { .. } => "circuit_breaker.open_for.max",
             BackoffError::ZeroMinimum => "circuit_breaker.open_for.min",
             BackoffError::InvalidFactor { .. } | BackoffError::UnusedFactor { .. } => {
                 "circuit_breaker.open_for.factor"
             }
-            BackoffError::NothingToDecorrelate { .. } => "circuit_breaker.open_for.jitter",
+            BackoffError::EmptyDecorrelatedRange { .. } => "circuit_breaker.open_for.jitter",
         },
-        BreakerError::NoTrial => "circuit_breaker.half_open",
-        BreakerError::NoTrialTime => "circuit_breaker.half_open_limit",
+        CircuitBreakerConfigError::ZeroHalfOpenCalls => "circuit_breaker.half_open",
+        CircuitBreakerConfigError::ZeroHalfOpenTimeout => "circuit_breaker.half_open_limit",
     }
 }
 
-const fn of_rate_limit(error: &RateLimitError) -> &'static str {
+const fn rate_limit_error_path(error: &RateLimiterConfigError) -> &'static str {
     match error {
-        RateLimitError::ZeroRate { .. }
-        | RateLimitError::WindowTooLong { .. }
-        | RateLimitError::InvalidCapacity { .. } => "rate_limit.permits",
-        RateLimitError::ZeroPeriod { .. } => "rate_limit.per",
-        RateLimitError::ZeroBurst | RateLimitError::UnusedBurst { .. } => "rate_limit.burst",
+        RateLimiterConfigError::ZeroRate { .. }
+        | RateLimiterConfigError::WindowTooLarge { .. }
+        | RateLimiterConfigError::InvalidCapacity { .. } => "rate_limit.permits",
+        RateLimiterConfigError::ZeroPeriod { .. } => "rate_limit.per",
+        RateLimiterConfigError::ZeroBurst | RateLimiterConfigError::UnusedBurst { .. } => {
+            "rate_limit.burst"
+        }
     }
 }
 
-const fn of_bulkhead(error: &BulkheadError) -> &'static str {
+const fn bulkhead_error_path(error: &BulkheadConfigError) -> &'static str {
     match error {
-        BulkheadError::NoPlaces => "bulkhead.concurrent",
-        BulkheadError::QueueTooLong { .. } | BulkheadError::QueueWithoutWait { .. } => {
+        BulkheadConfigError::ZeroConcurrency => "bulkhead.concurrent",
+        BulkheadConfigError::QueueTooLong { .. } | BulkheadConfigError::QueueWithoutWait { .. } => {
             "bulkhead.queue"
         }
-        BulkheadError::WaitWithoutQueue { .. } => "bulkhead.max_wait",
-        BulkheadError::OrderWithoutQueue => "bulkhead.order",
+        BulkheadConfigError::WaitWithoutQueue { .. } => "bulkhead.max_wait",
+        BulkheadConfigError::OrderWithoutQueue => "bulkhead.order",
     }
 }
 
-const fn of_load_shed(error: &ShedError) -> &'static str {
+const fn load_shed_error_path(error: &LoadShedderConfigError) -> &'static str {
     match error {
-        ShedError::ZeroTarget => "load_shed.target",
-        ShedError::IntervalTooShort { .. } => "load_shed.interval",
-        ShedError::NoPlaces => "load_shed.in_flight",
-        ShedError::InvalidMarks { .. } | ShedError::Inverted { .. } => "load_shed",
+        LoadShedderConfigError::ZeroTarget => "load_shed.target",
+        LoadShedderConfigError::IntervalTooShort { .. } => "load_shed.interval",
+        LoadShedderConfigError::ZeroLimit => "load_shed.in_flight",
+        LoadShedderConfigError::InvalidWatermarks { .. }
+        | LoadShedderConfigError::InvertedWatermarks { .. } => "load_shed",
     }
 }
 
-const fn of_throttle(error: &ThrottleError) -> &'static str {
+const fn throttle_error_path(error: &ThrottleConfigError) -> &'static str {
     match error {
-        ThrottleError::InvalidFactor { .. } => "throttle.factor",
-        ThrottleError::EmptyWindow => "throttle.window",
+        ThrottleConfigError::InvalidFactor { .. } => "throttle.factor",
+        ThrottleConfigError::EmptyWindow => "throttle.window",
     }
 }
 
-const fn of_adaptive(error: &AdaptiveError) -> &'static str {
+const fn adaptive_error_path(error: &AdaptiveLimiterConfigError) -> &'static str {
     match error {
-        AdaptiveError::ZeroMin => "adaptive_concurrency.min",
-        AdaptiveError::EmptyRange { .. } => "adaptive_concurrency.max",
-        AdaptiveError::InitialOutOfBounds { .. } => "adaptive_concurrency.initial",
-        AdaptiveError::EmptyWindow => "adaptive_concurrency.window",
-        AdaptiveError::InvalidRate { .. } => "adaptive_concurrency.failure_rate",
-        AdaptiveError::AllSlow | AdaptiveError::UnusedSlow => "adaptive_concurrency.slow",
+        AdaptiveLimiterConfigError::ZeroMin => "adaptive_concurrency.min",
+        AdaptiveLimiterConfigError::EmptyRange { .. } => "adaptive_concurrency.max",
+        AdaptiveLimiterConfigError::InitialOutOfBounds { .. } => "adaptive_concurrency.initial",
+        AdaptiveLimiterConfigError::EmptyWindow => "adaptive_concurrency.window",
+        AdaptiveLimiterConfigError::InvalidFailureRate { .. } => {
+            "adaptive_concurrency.failure_rate"
+        }
+        AdaptiveLimiterConfigError::ZeroLatencyThreshold
+        | AdaptiveLimiterConfigError::UnusedLatencyThreshold => "adaptive_concurrency.slow",
     }
 }
 
-const fn of_hedge(error: &HedgeError) -> &'static str {
+const fn hedge_error_path(error: &HedgeConfigError) -> &'static str {
     match error {
-        HedgeError::NoDelay => "hedge.after",
-        HedgeError::InvalidQuantile { .. } => "hedge.quantile",
-        HedgeError::InvalidAttempts { .. } => "hedge.attempts",
-        HedgeError::InvalidShare { .. } => "hedge.budget.share",
-        HedgeError::EmptyBudget => "hedge.budget",
+        HedgeConfigError::ZeroDelay => "hedge.after",
+        HedgeConfigError::InvalidQuantile { .. } => "hedge.quantile",
+        HedgeConfigError::InvalidAttempts { .. } => "hedge.attempts",
+        HedgeConfigError::InvalidBudgetRatio { .. } => "hedge.budget.share",
+        HedgeConfigError::EmptyBudget => "hedge.budget",
     }
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::field::{Field, Kind};
+use super::field::{FieldSpec, ValueType};
 
 /// The JSON schema of a configuration file, as text: what `schema/pipelines.schema.json` of this
 /// crate holds.
@@ -19,10 +19,11 @@ pub fn schema() -> String {
         "extends".to_owned(),
         json!({ "description": extends, "type": "string" }),
     );
-    let by_name = |of: &Value| json!({ "type": "object", "additionalProperties": of });
+    let map_of =
+        |value_schema: &Value| json!({ "type": "object", "additionalProperties": value_schema });
     let mut definitions = Map::new();
-    for (key, field) in Field::below("") {
-        definitions.insert(key.to_owned(), of_field(field));
+    for (key, field) in FieldSpec::children("") {
+        definitions.insert(key.to_owned(), field_schema(field));
     }
     let schema = json!({
         "$schema": "http://json-schema.org/draft-07/schema#",
@@ -30,8 +31,8 @@ pub fn schema() -> String {
         "type": "object",
         "properties": {
             "$schema": { "type": "string" },
-            "defaults": by_name(&set),
-            "instances": by_name(&object(&instance)),
+            "defaults": map_of(&set),
+            "instances": map_of(&object(&instance)),
         },
         "required": ["instances"],
         "additionalProperties": false,
@@ -42,14 +43,14 @@ pub fn schema() -> String {
 
 /// What is right below a path; policies by reference, as sets and instances share them.
 fn properties(path: &str) -> Map<String, Value> {
-    let property = |(key, field): (&'static str, &'static Field)| {
-        let of = match path {
+    let property = |(key, field): (&'static str, &'static FieldSpec)| {
+        let property_schema = match path {
             "" => json!({ "$ref": format!("#/definitions/{key}") }),
-            _ => of_field(field),
+            _ => field_schema(field),
         };
-        (key.to_owned(), of)
+        (key.to_owned(), property_schema)
     };
-    Field::below(path).map(property).collect()
+    FieldSpec::children(path).map(property).collect()
 }
 
 fn object(properties: &Map<String, Value>) -> Value {
@@ -60,32 +61,35 @@ fn object(properties: &Map<String, Value>) -> Value {
     })
 }
 
-fn of_field(field: &'static Field) -> Value {
-    let mut of = match field.kinds {
-        [kind] => of_kind(*kind, field),
-        kinds => {
-            let each: Vec<_> = kinds.iter().map(|kind| of_kind(*kind, field)).collect();
-            json!({ "anyOf": each })
+fn field_schema(field: &'static FieldSpec) -> Value {
+    let mut definition = match field.types {
+        [value_type] => type_schema(*value_type, field),
+        types => {
+            let alternatives: Vec<_> = types
+                .iter()
+                .map(|value_type| type_schema(*value_type, field))
+                .collect();
+            json!({ "anyOf": alternatives })
         }
     };
-    let about = match field.default {
-        Some(default) => format!("{}. Unless set: {default}", field.about),
-        None => field.about.to_owned(),
+    let description = match field.default {
+        Some(default) => format!("{}. Unless set: {default}", field.description),
+        None => field.description.to_owned(),
     };
-    of["description"] = json!(about);
-    of
+    definition["description"] = json!(description);
+    definition
 }
 
-fn of_kind(kind: Kind, field: &'static Field) -> Value {
-    match kind {
-        Kind::Off => json!({ "const": false }),
-        Kind::Flag => json!({ "type": "boolean" }),
-        Kind::Count => json!({ "type": "integer", "minimum": 0, "maximum": u32::MAX }),
-        Kind::Number => json!({ "type": "number" }),
-        Kind::Time => {
+fn type_schema(value_type: ValueType, field: &'static FieldSpec) -> Value {
+    match value_type {
+        ValueType::Off => json!({ "const": false }),
+        ValueType::Bool => json!({ "type": "boolean" }),
+        ValueType::Count => json!({ "type": "integer", "minimum": 0, "maximum": u32::MAX }),
+        ValueType::Number => json!({ "type": "number" }),
+        ValueType::Duration => {
             json!({ "type": "string", "pattern": "^\\s*([0-9][0-9.]*\\s*[a-zA-Zµ]+\\s*)+$" })
         }
-        Kind::Word(words) => json!({ "enum": words }),
-        Kind::Table => object(&properties(field.path)),
+        ValueType::Enum(variants) => json!({ "enum": variants }),
+        ValueType::Table => object(&properties(field.path)),
     }
 }

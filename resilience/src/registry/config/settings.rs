@@ -4,108 +4,114 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use super::field::{Field, Kind};
-use super::mistake::Collector;
-use super::tree::{Entry, Node, Tree};
+use super::diagnostic::DiagnosticCollector;
+use super::field::{FieldSpec, ValueType};
+use super::tree::{Entry, Node, NodeKind};
 
 /// A value that stands where it may.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Value {
     Off,
-    Flag(bool),
+    Bool(bool),
     Count(u32),
     Number(f64),
-    Time(Duration),
-    Word(&'static str),
+    Duration(Duration),
+    Enum(&'static str),
     Table,
     /// What stands there can't be read, which has been noted.
-    Bad,
+    Invalid,
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct Leaf {
+pub(super) struct Setting {
     pub(super) value: Value,
     /// As it is written.
-    pub(super) written: String,
+    pub(super) source_text: String,
     pub(super) span: Range<usize>,
     /// With the section: `defaults.default.retry.attempts`.
-    pub(super) place: String,
+    pub(super) full_path: String,
 }
 
 /// By path from the pipeline down.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Settings {
-    pub(super) leaves: BTreeMap<&'static str, Leaf>,
+pub(super) struct SettingsMap {
+    pub(super) by_path: BTreeMap<&'static str, Setting>,
 }
 
-impl Settings {
+impl SettingsMap {
     /// Reads a section, such as `instances.inventory`, and notes what can't be read.
-    pub(super) fn read(section: &str, entries: &[Entry], notes: &mut Collector<'_>) -> Self {
+    pub(super) fn read(
+        section: &str,
+        entries: &[Entry],
+        diagnostics: &mut DiagnosticCollector<'_>,
+    ) -> Self {
         let mut settings = Self::default();
-        settings.read_below(section, "", entries, notes);
+        settings.read_table(section, "", entries, diagnostics);
         settings
     }
 
-    fn read_below(
+    fn read_table(
         &mut self,
         section: &str,
-        above: &str,
+        parent: &str,
         entries: &[Entry],
-        notes: &mut Collector<'_>,
+        diagnostics: &mut DiagnosticCollector<'_>,
     ) {
         for entry in entries {
-            let path = join(above, &entry.key);
-            let place = join(section, &path);
-            let Some(field) = Field::of(&path) else {
-                let known: Vec<_> = Field::below(above).map(|(key, _)| key).collect();
-                let problem = format!("unknown; there are {}", known.join(", "));
-                notes.note_at(entry.key_span.start, &place, problem);
+            let path = join_path(parent, &entry.key);
+            let full_path = join_path(section, &path);
+            let Some(field) = FieldSpec::lookup(&path) else {
+                let known: Vec<_> = FieldSpec::children(parent).map(|(key, _)| key).collect();
+                let message = format!("unknown; there are {}", known.join(", "));
+                diagnostics.report_at(entry.key_span.start, &full_path, message);
                 continue;
             };
-            let value = read_value(field, &entry.node, &place, notes);
+            let value = read_value(field, &entry.node, &full_path, diagnostics);
             let span = match value {
                 Value::Table => entry.key_span.clone(),
                 _ => entry.node.span.clone(),
             };
-            let leaf = Leaf {
-                written: notes.shown(&entry.node.span),
+            let setting = Setting {
+                source_text: diagnostics.snippet(&entry.node.span),
                 value,
                 span,
-                place: place.clone(),
+                full_path: full_path.clone(),
             };
-            if self.leaves.insert(field.path, leaf).is_some() {
-                notes.note_at(entry.key_span.start, &place, "said twice");
+            if self.by_path.insert(field.path, setting).is_some() {
+                diagnostics.report_at(entry.key_span.start, &full_path, "said twice");
             }
-            if let (Tree::Table(entries), true) = (&entry.node.tree, field.allows_table()) {
-                self.read_below(section, field.path, entries, notes);
+            if let (NodeKind::Table(entries), true) = (&entry.node.kind, field.allows_table()) {
+                self.read_table(section, field.path, entries, diagnostics);
             }
         }
     }
 
     /// These, with what `others` say over them: setting by setting, and `false` or a single value
     /// where there was a table ends all of it.
-    pub(super) fn overlaid(&self, others: &Self) -> Self {
-        let mut leaves = self.leaves.clone();
-        for (path, leaf) in &others.leaves {
-            if leaf.value != Value::Table {
-                leaves.retain(|other, _| !is_below(path, other));
+    pub(super) fn merged_with(&self, overrides: &Self) -> Self {
+        let mut by_path = self.by_path.clone();
+        for (path, setting) in &overrides.by_path {
+            if setting.value != Value::Table {
+                by_path.retain(|other, _| !is_descendant(path, other));
             }
-            leaves.insert(path, leaf.clone());
+            by_path.insert(path, setting.clone());
         }
-        Self { leaves }
+        Self { by_path }
     }
 
     /// What stands there, if it can be read.
     pub(super) fn value(&self, path: &str) -> Option<&Value> {
-        self.leaves.get(path).map(|leaf| &leaf.value)
+        self.by_path.get(path).map(|setting| &setting.value)
     }
 
     /// Whether there is such a policy, and all that is said of it can be read.
-    pub(super) fn is_on(&self, path: &str) -> bool {
-        let said = self.value(path).is_some_and(|value| *value != Value::Off);
-        let of_it = |other: &str| other == path || is_below(path, other);
-        let mut leaves = self.leaves.iter();
-        said && !leaves.any(|(other, leaf)| of_it(other) && leaf.value == Value::Bad)
+    pub(super) fn is_enabled(&self, path: &str) -> bool {
+        let is_set = self.value(path).is_some_and(|value| *value != Value::Off);
+        let is_in_subtree = |other: &str| other == path || is_descendant(path, other);
+        let mut entries = self.by_path.iter();
+        is_set
+            && !entries
+                .any(|(other, setting)| is_in_subtree(other) && setting.value == Value::Invalid)
     }
 
     pub(super) fn count(&self, path: &str) -> Option<u32> {
@@ -122,72 +128,83 @@ impl Settings {
         }
     }
 
-    pub(super) fn time(&self, path: &str) -> Option<Duration> {
+    pub(super) fn duration(&self, path: &str) -> Option<Duration> {
         match self.value(path)? {
-            Value::Time(time) => Some(*time),
+            Value::Duration(duration) => Some(*duration),
             _ => None,
         }
     }
 
-    pub(super) fn word(&self, path: &str) -> Option<&'static str> {
+    pub(super) fn enum_value(&self, path: &str) -> Option<&'static str> {
         match self.value(path)? {
-            Value::Word(word) => Some(word),
+            Value::Enum(variant) => Some(variant),
             _ => None,
         }
     }
 
     /// What stands at the path, or at the nearest above it.
-    pub(super) fn nearest(&self, path: &str) -> Option<&Leaf> {
-        let leaf = self.leaves.get(path);
-        leaf.or_else(|| self.nearest(path.rsplit_once('.')?.0))
+    pub(super) fn get_or_ancestor(&self, path: &str) -> Option<&Setting> {
+        let setting = self.by_path.get(path);
+        setting.or_else(|| self.get_or_ancestor(path.rsplit_once('.')?.0))
     }
 }
 
-impl Field {
+impl FieldSpec {
     fn allows_table(&self) -> bool {
-        self.kinds.contains(&Kind::Table)
+        self.types.contains(&ValueType::Table)
     }
 }
 
-pub(super) fn join(above: &str, key: &str) -> String {
-    match above {
+pub(super) fn join_path(parent: &str, key: &str) -> String {
+    match parent {
         "" => key.to_owned(),
-        above => format!("{above}.{key}"),
+        parent => format!("{parent}.{key}"),
     }
 }
 
-fn is_below(above: &str, path: &str) -> bool {
-    let rest = path.strip_prefix(above);
+fn is_descendant(parent: &str, path: &str) -> bool {
+    let rest = path.strip_prefix(parent);
     rest.is_some_and(|rest| rest.starts_with('.'))
 }
 
-fn read_value(field: &Field, node: &Node, place: &str, notes: &mut Collector<'_>) -> Value {
-    let mut kinds = field.kinds.iter();
-    if let Some(value) = kinds.find_map(|kind| kind.read(&node.tree)) {
+fn read_value(
+    field: &FieldSpec,
+    node: &Node,
+    full_path: &str,
+    diagnostics: &mut DiagnosticCollector<'_>,
+) -> Value {
+    let mut types = field.types.iter();
+    if let Some(value) = types.find_map(|value_type| value_type.read(&node.kind)) {
         return value;
     }
-    let problem = format!("expected {}", field.expected());
-    match node.tree {
-        Tree::Table(_) => notes.note_at(node.span.start, place, format!("{problem}, not a table")),
-        _ => notes.note(node.span.clone(), place, problem),
+    let message = format!("expected {}", field.expected());
+    match node.kind {
+        NodeKind::Table(_) => diagnostics.report_at(
+            node.span.start,
+            full_path,
+            format!("{message}, not a table"),
+        ),
+        _ => diagnostics.report_value(node.span.clone(), full_path, message),
     }
-    Value::Bad
+    Value::Invalid
 }
 
-impl Kind {
-    fn read(self, tree: &Tree) -> Option<Value> {
-        match (self, tree) {
-            (Self::Off, Tree::Bool(false)) => Some(Value::Off),
-            (Self::Flag, Tree::Bool(flag)) => Some(Value::Flag(*flag)),
-            (Self::Count, Tree::Integer(count)) => u32::try_from(*count).ok().map(Value::Count),
-            (Self::Number, Tree::Number(number)) => Some(Value::Number(*number)),
-            (Self::Number, Tree::Integer(number)) => Some(Value::Number(*number as f64)),
-            (Self::Time, Tree::Text(text)) => humantime::parse_duration(text).ok().map(Value::Time),
-            (Self::Word(words), Tree::Text(text)) => {
-                let word = words.iter().find(|word| *word == text);
-                word.map(|word| Value::Word(word))
+impl ValueType {
+    fn read(self, node_kind: &NodeKind) -> Option<Value> {
+        match (self, node_kind) {
+            (Self::Off, NodeKind::Bool(false)) => Some(Value::Off),
+            (Self::Bool, NodeKind::Bool(flag)) => Some(Value::Bool(*flag)),
+            (Self::Count, NodeKind::Integer(count)) => u32::try_from(*count).ok().map(Value::Count),
+            (Self::Number, NodeKind::Number(number)) => Some(Value::Number(*number)),
+            (Self::Number, NodeKind::Integer(number)) => Some(Value::Number(*number as f64)),
+            (Self::Duration, NodeKind::String(text)) => {
+                humantime::parse_duration(text).ok().map(Value::Duration)
             }
-            (Self::Table, Tree::Table(_)) => Some(Value::Table),
+            (Self::Enum(variants), NodeKind::String(text)) => {
+                let variant = variants.iter().find(|variant| *variant == text);
+                variant.map(|variant| Value::Enum(variant))
+            }
+            (Self::Table, NodeKind::Table(_)) => Some(Value::Table),
             _ => None,
         }
     }

@@ -5,20 +5,20 @@ use std::ops::Range;
 /// A value and where it stands, in bytes from the beginning of the file.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Node {
-    pub(super) tree: Tree,
+    pub(super) kind: NodeKind,
     pub(super) span: Range<usize>,
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Tree {
+pub(super) enum NodeKind {
     Bool(bool),
     Integer(i128),
     Number(f64),
-    Text(String),
+    String(String),
     /// Entries as they were written; a key may be there twice.
     Table(Vec<Entry>),
     /// Something that no setting can be.
-    Other,
+    Unsupported,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -31,6 +31,6 @@ pub(super) struct Entry {
 /// Where and why a file can't be read at all.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct SyntaxError {
-    pub(super) at: usize,
-    pub(super) problem: String,
+    pub(super) offset: usize,
+    pub(super) message: String,
 }

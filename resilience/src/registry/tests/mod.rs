@@ -1,14 +1,14 @@
 //! Pipelines by name, whose policies change while calls go through them.
 
+mod in_flight;
 mod names;
 mod overload;
 mod state;
-mod under_way;
 
 use std::time::Duration;
 
 use super::{Registry, RegistryError};
-use crate::pipeline::{CallError, Pipeline, PipelineBuilder, Reason};
+use crate::pipeline::{CallError, Pipeline, PipelineBuilder, RejectReason};
 
 fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -27,19 +27,19 @@ fn update(registry: &Registry, builder: PipelineBuilder) {
     registry.update(builder).expect("sound policies");
 }
 
-type Answer = Result<u32, CallError<&'static str>>;
+type PipelineResult = Result<u32, CallError<&'static str>>;
 
-async fn call(pipeline: &Pipeline) -> Answer {
+async fn call(pipeline: &Pipeline) -> PipelineResult {
     pipeline.call(|| async { Ok(7) }).await
 }
 
-async fn fail(pipeline: &Pipeline) -> Answer {
+async fn fail(pipeline: &Pipeline) -> PipelineResult {
     pipeline.call(|| async { Err("down") }).await
 }
 
 /// Why a call was rejected.
-fn reason(answer: Answer) -> Option<Reason> {
-    match answer {
+fn reject_reason(result: PipelineResult) -> Option<RejectReason> {
+    match result {
         Err(CallError::Rejected(rejected)) => Some(rejected.reason),
         Ok(_) | Err(CallError::Inner(..)) => None,
     }

@@ -1,10 +1,10 @@
 //! What is in a registry, and what is refused.
 
 use super::*;
-use crate::{Breaker, Bulkhead};
+use crate::{BulkheadConfig, CircuitBreakerConfig};
 
 #[test]
-fn a_pipeline_is_had_by_its_name_until_it_is_removed() {
+fn pipeline_is_found_by_name_until_removed() {
     let registry = Registry::new();
     insert(&registry, builder());
     insert(&registry, Pipeline::builder("billing"));
@@ -17,11 +17,11 @@ fn a_pipeline_is_had_by_its_name_until_it_is_removed() {
 }
 
 #[test]
-fn a_name_is_taken_once() {
+fn duplicate_name_is_rejected() {
     let registry = Registry::new();
     insert(&registry, builder());
     let error = registry.insert(builder()).expect_err("it is taken");
-    assert_eq!(error, RegistryError::Taken("inventory".into()));
+    assert_eq!(error, RegistryError::AlreadyExists("inventory".into()));
     assert_eq!(
         error.to_string(),
         "there is a pipeline \"inventory\" already"
@@ -29,26 +29,26 @@ fn a_name_is_taken_once() {
 }
 
 #[test]
-fn only_what_is_there_is_updated() {
+fn update_of_unknown_pipeline_fails() {
     let error = Registry::new().update(builder()).expect_err("it is empty");
-    assert_eq!(error, RegistryError::Unknown("inventory".into()));
+    assert_eq!(error, RegistryError::NotFound("inventory".into()));
 }
 
 #[tokio::test(start_paused = true)]
-async fn policies_that_cannot_work_change_nothing() {
+async fn invalid_policies_leave_registry_unchanged() {
     let registry = Registry::new();
     let pipeline = insert(
         &registry,
-        builder().circuit_breaker(Breaker::consecutive(1)),
+        builder().circuit_breaker(CircuitBreakerConfig::consecutive_failures(1)),
     );
     let bad = builder()
-        .circuit_breaker(Breaker::consecutive(9))
-        .bulkhead(Bulkhead::concurrent(0));
+        .circuit_breaker(CircuitBreakerConfig::consecutive_failures(9))
+        .bulkhead(BulkheadConfig::max_concurrent_calls(0));
     let error = registry.update(bad).expect_err("it has no places");
     assert!(matches!(error, RegistryError::Pipeline(..)), "{error}");
     fail(&pipeline).await.expect_err("it is down");
     assert!(
-        reason(call(&pipeline).await).is_some(),
+        reject_reason(call(&pipeline).await).is_some(),
         "one failure still opens it"
     );
     let bad = Pipeline::builder("new").timeout(ms(0));

@@ -1,8 +1,8 @@
 //! The machines before simulated queues, and rule by rule; the shell on a paused clock.
 
-mod marks;
-mod queue;
-mod rules;
+mod codel;
+mod simulation;
+mod watermarks;
 
 use std::time::Duration;
 
@@ -10,7 +10,10 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 
 use super::Criticality::{Critical, CriticalPlus, Sheddable, SheddablePlus};
-use super::{Codel, Criticality, LoadShed, Marks, QueueTime, Shed, ShedError, Shedder};
+use super::{
+    Codel, CodelConfig, Criticality, LoadShedder, LoadShedderConfig, LoadShedderConfigError,
+    ShedReason, Watermarks,
+};
 
 fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)

@@ -1,10 +1,10 @@
 //! Layers around services that are not servers, on a paused clock.
 
-mod answers;
 mod readiness;
 mod requests;
 mod responses;
-mod sharing;
+mod shared_state;
+mod typed_layers;
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -19,10 +19,13 @@ use tower::limit::ConcurrencyLimit;
 use tower::{Service, ServiceBuilder, ServiceExt, service_fn};
 
 use super::*;
-use crate::pipeline::{CallError, Options, PipelineBuilder, Reason, Rejected};
-use crate::{Breaker, Bulkhead, Jitter, Outcome, Pipeline, RateLimit, Retry, Verdict};
+use crate::pipeline::{CallError, CallOptions, PipelineBuilder, RejectReason, Rejected};
+use crate::{
+    BulkheadConfig, CircuitBreakerConfig, Classification, Jitter, Outcome, Pipeline,
+    RateLimiterConfig, RetryConfig,
+};
 
-type Answer = Result<u32, &'static str>;
+type ServiceResult = Result<u32, &'static str>;
 
 fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -34,19 +37,23 @@ fn build(builder: PipelineBuilder) -> Pipeline {
 
 /// Up to three attempts, ten milliseconds apart.
 fn retrying() -> PipelineBuilder {
-    let retry = Retry::constant(ms(10)).jitter(Jitter::None).no_budget();
+    let retry = RetryConfig::constant(ms(10))
+        .jitter(Jitter::None)
+        .no_budget();
     Pipeline::builder("shop").retry(retry)
 }
 
-fn refused(result: &Answer) -> Verdict {
+fn classify_errors_as_refused(result: &ServiceResult) -> Classification {
     match result {
-        Ok(_) => Verdict::Success,
-        Err(_) => Verdict::Refused,
+        Ok(_) => Classification::Success,
+        Err(_) => Classification::Refused,
     }
 }
 
-fn rejected<T: std::fmt::Debug, E: std::fmt::Debug>(ended: Result<T, CallError<E>>) -> Rejected {
-    match ended {
+fn expect_rejected<T: std::fmt::Debug, E: std::fmt::Debug>(
+    result: Result<T, CallError<E>>,
+) -> Rejected {
+    match result {
         Err(CallError::Rejected(rejected)) => rejected,
         other => panic!("not rejected: {other:?}"),
     }

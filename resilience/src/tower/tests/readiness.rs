@@ -5,60 +5,60 @@ use super::*;
 /// Says no sooner that it is ready than `ready_at`, or that it will never be; what is called
 /// without being asked first panics, and a clone has to be asked anew.
 #[derive(Debug)]
-struct Strict {
+struct StrictService {
     readiness: Rc<Cell<Readiness>>,
-    asked: bool,
+    polled_ready: bool,
     calls: Rc<Cell<u32>>,
 }
 
 #[derive(Debug, Clone, Copy)]
 enum Readiness {
-    Now,
+    Ready,
     Never,
     /// Fails, and is ready the next time.
     FailsOnce,
 }
 
-fn strict(readiness: Readiness) -> Strict {
-    Strict {
+fn strict_service(readiness: Readiness) -> StrictService {
+    StrictService {
         readiness: Rc::new(Cell::new(readiness)),
-        asked: false,
+        polled_ready: false,
         calls: Rc::default(),
     }
 }
 
-impl Clone for Strict {
+impl Clone for StrictService {
     fn clone(&self) -> Self {
         Self {
             readiness: Rc::clone(&self.readiness),
-            asked: false,
+            polled_ready: false,
             calls: Rc::clone(&self.calls),
         }
     }
 }
 
-impl Service<u32> for Strict {
+impl Service<u32> for StrictService {
     type Response = u32;
     type Error = &'static str;
-    type Future = Ready<Answer>;
+    type Future = Ready<ServiceResult>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), &'static str>> {
         match self.readiness.get() {
-            Readiness::Now => {
-                self.asked = true;
+            Readiness::Ready => {
+                self.polled_ready = true;
                 Poll::Ready(Ok(()))
             }
             Readiness::Never => Poll::Pending,
             Readiness::FailsOnce => {
-                self.readiness.set(Readiness::Now);
+                self.readiness.set(Readiness::Ready);
                 Poll::Ready(Err("no connection"))
             }
         }
     }
 
-    fn call(&mut self, request: u32) -> Ready<Answer> {
+    fn call(&mut self, request: u32) -> Ready<ServiceResult> {
         assert!(
-            std::mem::take(&mut self.asked),
+            std::mem::take(&mut self.polled_ready),
             "called without being ready"
         );
         self.calls.set(self.calls.get() + 1);
@@ -71,25 +71,27 @@ impl Service<u32> for Strict {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_attempt_waits_for_the_clone_that_it_calls() {
-    let inner = strict(Readiness::Now);
-    let layer = build(retrying()).layer().classify(refused);
+async fn each_attempt_polls_its_own_clone_for_readiness() {
+    let inner = strict_service(Readiness::Ready);
+    let layer = build(retrying())
+        .layer()
+        .classify(classify_errors_as_refused);
     let mut service = ServiceBuilder::new().layer(layer).service(inner);
     // Also without being asked itself: it is always ready.
     assert_eq!(service.call(7).await, Ok(7), "at the third attempt");
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_inner_service_that_is_never_ready_times_out_and_was_refused() {
-    let inner = strict(Readiness::Never);
+async fn never_ready_service_times_out_as_refused() {
+    let inner = strict_service(Readiness::Never);
     let calls = Rc::clone(&inner.calls);
-    let pipeline = retrying().attempt_timeout(ms(50)).only_refused();
+    let pipeline = retrying().attempt_timeout(ms(50)).non_idempotent();
     let service = ServiceBuilder::new()
         .layer(build(pipeline).layer().once())
         .service(inner);
-    let began = Instant::now();
-    let rejected = rejected(service.oneshot(7).await);
-    assert_eq!(rejected.reason, Reason::AttemptTimeout(ms(50)));
+    let start = Instant::now();
+    let rejected = expect_rejected(service.oneshot(7).await);
+    assert_eq!(rejected.reason, RejectReason::AttemptTimeout(ms(50)));
     assert_eq!(
         rejected.outcome(),
         Outcome::Refused,
@@ -98,14 +100,14 @@ async fn an_inner_service_that_is_never_ready_times_out_and_was_refused() {
     // The request came back each time, so it is repeated, though there is no copy of it.
     assert_eq!(rejected.attempts, 3);
     assert_eq!(
-        (began.elapsed(), calls.get()),
+        (start.elapsed(), calls.get()),
         (ms(50 + 10 + 50 + 10 + 50), 0)
     );
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_service_that_failed_to_become_ready_was_refused() {
-    let inner = strict(Readiness::FailsOnce);
+async fn readiness_error_is_treated_as_refused() {
+    let inner = strict_service(Readiness::FailsOnce);
     inner.calls.set(9);
     let layer = build(retrying()).layer().once();
     let service = ServiceBuilder::new().layer(layer).service(inner.clone());
@@ -115,8 +117,8 @@ async fn a_service_that_failed_to_become_ready_was_refused() {
         "at the second attempt"
     );
     inner.readiness.set(Readiness::FailsOnce);
-    let alone = build(Pipeline::builder("shop")).layer();
-    let service = ServiceBuilder::new().layer(alone).service(inner);
+    let plain_layer = build(Pipeline::builder("shop")).layer();
+    let service = ServiceBuilder::new().layer(plain_layer).service(inner);
     let error = service.oneshot(7).await;
     assert_eq!(
         error,
@@ -125,7 +127,7 @@ async fn a_service_that_failed_to_become_ready_was_refused() {
 }
 
 /// One place inside, which is reserved by `poll_ready`, as tower's limit has it.
-fn one_place<K, Q, R>(
+fn limited_service<K, Q, R>(
     layer: PipelineLayer<K, Q, R>,
 ) -> PipelineService<
     ConcurrencyLimit<impl Service<Duration, Response = u32, Error = &'static str> + Clone>,
@@ -139,9 +141,9 @@ where
     Q: Clone,
     R: Clone,
 {
-    let slow = service_fn(async |time| {
-        sleep(time).await;
-        Answer::Ok(7)
+    let slow = service_fn(async |duration| {
+        sleep(duration).await;
+        ServiceResult::Ok(7)
     });
     ServiceBuilder::new()
         .layer(layer)
@@ -150,8 +152,8 @@ where
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_service_that_was_asked_and_not_called_holds_nothing() {
-    let service = one_place(build(Pipeline::builder("shop").timeout(ms(100))).layer());
+async fn poll_ready_without_call_reserves_nothing() {
+    let service = limited_service(build(Pipeline::builder("shop").timeout(ms(100))).layer());
     let mut idle = Vec::new();
     for _ in 0..10 {
         let mut clone = service.clone();
@@ -169,8 +171,8 @@ async fn a_service_that_was_asked_and_not_called_holds_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_that_waits_for_readiness_and_is_dropped_gives_its_turn_back() {
-    let service = one_place(build(Pipeline::builder("shop")).layer());
+async fn call_dropped_while_awaiting_readiness_releases_reservation() {
+    let service = limited_service(build(Pipeline::builder("shop")).layer());
     let mut first = Box::pin(service.clone().oneshot(ms(50)));
     assert!(poll!(&mut first).is_pending());
     let mut second = Box::pin(service.clone().oneshot(ms(50)));
@@ -183,24 +185,26 @@ async fn a_call_that_waits_for_readiness_and_is_dropped_gives_its_turn_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_attempt_that_timed_out_unready_holds_no_turn_during_its_pause() {
-    let retry = Retry::constant(ms(100)).jitter(Jitter::None).no_budget();
+async fn unready_attempt_holds_no_reservation_during_backoff() {
+    let retry = RetryConfig::constant(ms(100))
+        .jitter(Jitter::None)
+        .no_budget();
     let pipeline = Pipeline::builder("shop")
         .retry(retry)
         .attempt_timeout(ms(20))
-        .only_refused();
-    let service = one_place(build(pipeline).layer());
-    let other = one_place_of(&service);
+        .non_idempotent();
+    let service = limited_service(build(pipeline).layer());
+    let other = inner_service(&service);
     let mut busy = Box::pin(other.clone().oneshot(ms(30)));
     assert!(
         poll!(&mut busy).is_pending(),
         "it has the one place, for 30 ms"
     );
-    let mut waits = Box::pin(service.oneshot(ms(5)));
-    assert!(poll!(&mut waits).is_pending());
+    let mut waiting = Box::pin(service.oneshot(ms(5)));
+    assert!(poll!(&mut waiting).is_pending());
     advance(ms(20)).await;
     assert!(
-        poll!(&mut waits).is_pending(),
+        poll!(&mut waiting).is_pending(),
         "its first attempt is over, it pauses"
     );
     advance(ms(10)).await;
@@ -210,10 +214,10 @@ async fn an_attempt_that_timed_out_unready_holds_no_turn_during_its_pause() {
     assert!(poll!(&mut next).is_pending());
     advance(ms(5)).await;
     assert_eq!(poll!(&mut next), Poll::Ready(Ok(7)));
-    assert_eq!(waits.await, Ok(7), "at its second attempt");
+    assert_eq!(waiting.await, Ok(7), "at its second attempt");
 }
 
 /// The service inside of it.
-fn one_place_of<S: Clone, K, Q, R>(service: &PipelineService<S, K, Q, R>) -> S {
+fn inner_service<S: Clone, K, Q, R>(service: &PipelineService<S, K, Q, R>) -> S {
     service.inner.clone()
 }

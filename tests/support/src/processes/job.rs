@@ -9,35 +9,35 @@ use serde::de::DeserializeOwned;
 use tokio::process::Command;
 
 /// Where a process finds what it is to do.
-const JOB: &str = "GREENROOM_EXAMPLE_JOB";
+const JOB_ENV: &str = "GREENROOM_EXAMPLE_JOB";
 
 /// What this process is to do, if another one has started it.
-pub fn job<J: DeserializeOwned>() -> Option<J> {
-    serde_json::from_str(&env::var(JOB).ok()?).ok()
+pub fn current_job<J: DeserializeOwned>() -> Option<J> {
+    serde_json::from_str(&env::var(JOB_ENV).ok()?).ok()
 }
 
 /// What has become of a process.
-pub struct Ended {
+pub struct JobOutput {
     pub was_killed: bool,
     /// The lines that it has printed by then.
-    pub said: Vec<String>,
+    pub stdout_lines: Vec<String>,
 }
 
 /// Has another process do this, and waits for its end.
-pub async fn delegate(job: &impl Serialize) -> Result<Ended, Box<dyn Error>> {
-    let process = Command::new(env::current_exe()?)
-        .env(JOB, serde_json::to_string(job)?)
+pub async fn run_job(job: &impl Serialize) -> Result<JobOutput, Box<dyn Error>> {
+    let output = Command::new(env::current_exe()?)
+        .env(JOB_ENV, serde_json::to_string(job)?)
         .stderr(Stdio::inherit())
         .output();
-    let process = process.await?;
+    let output = output.await?;
     // One that was killed has no code.
-    let code = process.status.code();
+    let code = output.status.code();
     if code.is_some_and(|code| code != 0) {
-        return Err(format!("a process has failed: {}", process.status).into());
+        return Err(format!("a process has failed: {}", output.status).into());
     }
-    let said = String::from_utf8(process.stdout)?;
-    Ok(Ended {
+    let stdout = String::from_utf8(output.stdout)?;
+    Ok(JobOutput {
         was_killed: code.is_none(),
-        said: said.lines().map(str::to_owned).collect(),
+        stdout_lines: stdout.lines().map(str::to_owned).collect(),
     })
 }

@@ -2,23 +2,23 @@
 //! them, and a screen with keys to make trouble.
 
 mod cluster;
-mod hosts;
+mod crashing_storage;
 mod job;
-mod mortal;
+mod namespaces;
 mod net;
+mod node_spec;
 mod relay;
 mod replica;
-#[cfg(feature = "tui")]
-mod screen;
-mod seat;
 mod signal;
-
-pub use cluster::{Cluster, Place};
-pub use job::{Ended, delegate, job};
-pub use mortal::{Mortal, moment};
-pub use net::Net;
-pub use replica::{Begun, replica};
 #[cfg(feature = "tui")]
-pub use screen::{View, show};
-pub use seat::Seat;
-pub use signal::{stand_still, told_to_end};
+mod tui;
+
+pub use cluster::{NodeHandle, ProcessCluster};
+pub use crashing_storage::{CrashingStorage, describe_crash_point};
+pub use job::{JobOutput, current_job, run_job};
+pub use net::Net;
+pub use node_spec::NodeSpec;
+pub use replica::{RunningNode, start_replica};
+pub use signal::{pause_self, wait_for_shutdown_signal};
+#[cfg(feature = "tui")]
+pub use tui::{View, run_tui};

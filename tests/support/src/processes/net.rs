@@ -7,7 +7,7 @@ use std::path::Path;
 use futures::future::try_join_all;
 use tokio::process::Command;
 
-use super::hosts::Hosts;
+use super::namespaces::Namespaces;
 use super::relay::Relay;
 
 /// Nodes are meant by their places, and who is outside by the place after the last.
@@ -15,35 +15,35 @@ pub enum Net {
     /// All are on this machine. From each to each node there is a way through this process.
     Relays(Vec<Vec<Relay>>),
     /// Each is on a host of its own.
-    Hosts(Hosts),
+    Namespaces(Namespaces),
 }
 
 /// Where nodes listen that have a host of their own.
 const PORT: u16 = 7_000;
 
 impl Net {
-    pub async fn relays(count: usize) -> io::Result<Self> {
+    pub async fn with_relays(count: usize) -> io::Result<Self> {
         let from = (0..=count).map(|_| try_join_all((0..count).map(|_| Relay::start())));
         Ok(Self::Relays(try_join_all(from).await?))
     }
 
-    pub fn hosts(count: usize) -> io::Result<Self> {
-        Ok(Self::Hosts(Hosts::start(count)?))
+    pub fn with_namespaces(count: usize) -> io::Result<Self> {
+        Ok(Self::Namespaces(Namespaces::create(count)?))
     }
 
     /// Where one reaches a node.
     pub fn address(&self, from: usize, node: usize) -> String {
         match self {
-            Self::Relays(ways) => ways[from][node].address.to_string(),
-            Self::Hosts(hosts) => format!("{}:{PORT}", hosts.address(node)),
+            Self::Relays(relays) => relays[from][node].address.to_string(),
+            Self::Namespaces(namespaces) => format!("{}:{PORT}", namespaces.address(node)),
         }
     }
 
     /// Where somebody listens.
-    pub fn own_address(&self, who: usize) -> String {
+    pub fn listen_address(&self, node: usize) -> String {
         match self {
             Self::Relays(_) => "127.0.0.1:0".to_owned(),
-            Self::Hosts(hosts) => format!("{}:{PORT}", hosts.address(who)),
+            Self::Namespaces(namespaces) => format!("{}:{PORT}", namespaces.address(node)),
         }
     }
 
@@ -51,27 +51,27 @@ impl Net {
     pub fn command(&self, node: usize, program: &Path) -> Command {
         match self {
             Self::Relays(_) => Command::new(program),
-            Self::Hosts(hosts) => hosts.command(node, program),
+            Self::Namespaces(namespaces) => namespaces.command(node, program),
         }
     }
 
     /// A node listens here now.
-    pub fn lead(&self, node: usize, address: SocketAddr) {
-        if let Self::Relays(ways) = self {
-            for ways in ways {
-                ways[node].target.send_replace(Some(address));
+    pub fn set_target(&self, node: usize, address: SocketAddr) {
+        if let Self::Relays(relays) = self {
+            for row in relays {
+                row[node].target.send_replace(Some(address));
             }
         }
     }
 
     /// Cuts the way from one to a node, or mends it.
-    pub fn cut(&mut self, from: usize, node: usize, is_cut: bool) -> io::Result<()> {
+    pub fn set_blocked(&mut self, from: usize, node: usize, is_blocked: bool) -> io::Result<()> {
         match self {
-            Self::Relays(ways) => {
-                ways[from][node].is_cut.send_replace(is_cut);
+            Self::Relays(relays) => {
+                relays[from][node].is_blocked.send_replace(is_blocked);
                 Ok(())
             }
-            Self::Hosts(hosts) => hosts.cut(from, node, is_cut),
+            Self::Namespaces(namespaces) => namespaces.set_blocked(from, node, is_blocked),
         }
     }
 }

@@ -13,7 +13,7 @@ pub struct Relay {
     pub address: SocketAddr,
     /// Where it listens, once that is known.
     pub target: watch::Sender<Option<SocketAddr>>,
-    pub is_cut: watch::Sender<bool>,
+    pub is_blocked: watch::Sender<bool>,
 }
 
 impl Relay {
@@ -22,15 +22,15 @@ impl Relay {
         let relay = Self {
             address: listener.local_addr()?,
             target: watch::Sender::new(None),
-            is_cut: watch::Sender::new(false),
+            is_blocked: watch::Sender::new(false),
         };
-        let (targets, is_cut) = (relay.target.subscribe(), relay.is_cut.subscribe());
+        let (targets, is_blocked) = (relay.target.subscribe(), relay.is_blocked.subscribe());
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let (target, is_cut) = (*targets.borrow(), is_cut.clone());
+                let (target, is_blocked) = (*targets.borrow(), is_blocked.clone());
                 if let Some(target) = target {
                     // Whichever end goes first, or neither can say more.
-                    tokio::spawn(async move { pass(stream, target, is_cut).await.ok() });
+                    tokio::spawn(async move { forward(stream, target, is_blocked).await.ok() });
                 }
             }
         });
@@ -38,19 +38,19 @@ impl Relay {
     }
 }
 
-async fn pass(
-    mut caller: TcpStream,
+async fn forward(
+    mut inbound: TcpStream,
     target: SocketAddr,
-    mut is_cut: watch::Receiver<bool>,
+    mut is_blocked: watch::Receiver<bool>,
 ) -> io::Result<()> {
-    let cut = is_cut.wait_for(|it| *it);
-    let passed = async {
-        let mut node = TcpStream::connect(target).await?;
-        copy_bidirectional(&mut caller, &mut node).await
+    let cut = is_blocked.wait_for(|it| *it);
+    let copied = async {
+        let mut outbound = TcpStream::connect(target).await?;
+        copy_bidirectional(&mut inbound, &mut outbound).await
     };
     tokio::select! {
         biased;
-        cut = cut => cut.map(drop).map_err(io::Error::other),
-        passed = passed => passed.map(drop),
+        result = cut => result.map(drop).map_err(io::Error::other),
+        copied = copied => copied.map(drop),
     }
 }

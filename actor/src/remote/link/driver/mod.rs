@@ -9,128 +9,139 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use greenroom_machine::{Machine, NodeEpoch};
+use greenroom_machine::{Machine, NodeGeneration};
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{Sleep, sleep};
 
 use crate::refs::ActorRef;
-use crate::remote::landing::arrivals::Arrivals;
-use crate::remote::line::Line;
-use crate::remote::link::connection::{Connection, Track};
-use crate::remote::link::gather::Gather;
-use crate::remote::link::happens::{Dial, Happens};
-use crate::remote::link::long::Long;
-use crate::remote::node::directory::{Published, Question};
-use crate::remote::node::{PeerState, Report};
-use crate::remote::session::{Event, Frame, Hello, Identity, Input, Output, Session, Settings};
-use crate::remote::wire::Parcel;
+use crate::remote::association::Association;
+use crate::remote::inbound::dispatcher::InboundDispatcher;
+use crate::remote::link::coalesce::WriteCoalescer;
+use crate::remote::link::command::{Dialer, LinkCommand};
+use crate::remote::link::connection::{Channel, Connection};
+use crate::remote::link::fragment::Fragmenter;
+use crate::remote::node::directory::{DirectoryMsg, PublishedActor};
+use crate::remote::node::{PeerState, StateReporter};
+use crate::remote::session::{
+    Event, Frame, Hello, Input, NodeIdentity, Output, Session, SessionConfig,
+};
+use crate::remote::wire::Packet;
 
 /// The most of what it is told that is done before it looks at its connection again.
-const BATCH: usize = 1_024;
+const MAX_STEPS_PER_POLL: usize = 1_024;
 
 pub(in crate::remote) struct Link {
-    line: Arc<Line>,
-    epoch: Option<NodeEpoch>,
-    report: Report,
-    told: UnboundedReceiver<Happens>,
-    settings: Settings,
-    session: Session<Parcel>,
-    dial: Option<Dial>,
-    dialling: Option<BoxFuture<'static, io::Result<Connection>>>,
+    association: Arc<Association>,
+    peer_generation: Option<NodeGeneration>,
+    reporter: StateReporter,
+    commands: UnboundedReceiver<LinkCommand>,
+    config: SessionConfig,
+    session: Session<Packet>,
+    dialer: Option<Dialer>,
+    pending_dial: Option<BoxFuture<'static, io::Result<Connection>>>,
     connection: Option<Connection>,
     /// As of the last time it woke: to read the clock for each frame costs as much as the frame.
     now: Duration,
-    alarm: Pin<Box<Sleep>>,
-    arrivals: Arrivals,
-    gather: Gather,
+    timer: Pin<Box<Sleep>>,
+    dispatcher: InboundDispatcher,
+    coalescer: WriteCoalescer,
     /// What is written in parts.
-    long: Long,
+    fragmenter: Fragmenter,
     /// Whether senders wait until the other side has taken more.
-    is_behind: bool,
+    is_backpressured: bool,
     /// Whether this node has opened it.
-    is_ours: bool,
+    is_outbound: bool,
     /// Where both nodes open a connection at once, that of the one that leads stays.
-    leads: bool,
+    wins_tie_break: bool,
 }
 
 /// What the end of a wait was.
-enum Next {
-    Time,
+enum Wakeup {
+    Timeout,
     /// There is room for another part of a long body.
-    Room,
-    Frame(io::Result<Frame<Parcel>>),
-    Dialled(io::Result<Connection>),
-    Told(Option<Happens>),
+    Writable,
+    Frame(io::Result<Frame<Packet>>),
+    Dialed(io::Result<Connection>),
+    Command(Option<LinkCommand>),
 }
 
 impl Link {
     /// A link from the node `me` to another, which opens connections where it can `dial`.
     pub(in crate::remote) fn new(
-        line: &Arc<Line>,
-        told: UnboundedReceiver<Happens>,
-        settings: Settings,
-        me: Identity,
-        dial: Option<Dial>,
-        report: Report,
+        association: &Arc<Association>,
+        commands: UnboundedReceiver<LinkCommand>,
+        config: SessionConfig,
+        identity: NodeIdentity,
+        dialer: Option<Dialer>,
+        reporter: StateReporter,
     ) -> Self {
-        let rng = ChaCha8Rng::seed_from_u64(line.environment.random());
-        let (now, leads) = (line.environment.now(), me.name < line.terms.name);
-        let mut session = Session::new(settings.clone(), me, dial.is_some(), rng);
-        if line.terms.track == Track::Main {
+        let rng = ChaCha8Rng::seed_from_u64(association.environment.random());
+        let (now, wins_tie_break) = (
+            association.environment.uptime(),
+            identity.name < association.config.peer_name,
+        );
+        let mut session = Session::new(config.clone(), identity, dialer.is_some(), rng);
+        if association.config.channel == Channel::Main {
             // That for control ends with it.
-            session.handle(now, Input::Expect);
+            session.handle(now, Input::ExpectConnection);
         }
         Self {
-            line: Arc::clone(line),
-            told,
-            leads,
+            association: Arc::clone(association),
+            commands,
+            wins_tie_break,
             session,
-            settings,
-            epoch: None,
-            report,
-            dial,
-            dialling: None,
+            config,
+            peer_generation: None,
+            reporter,
+            dialer,
+            pending_dial: None,
             connection: None,
             now,
-            alarm: Box::pin(sleep(Duration::ZERO)),
-            arrivals: Arrivals::new(line),
-            gather: Gather::default(),
-            long: Long::default(),
-            is_behind: false,
-            is_ours: false,
+            timer: Box::pin(sleep(Duration::ZERO)),
+            dispatcher: InboundDispatcher::new(association),
+            coalescer: WriteCoalescer::default(),
+            fragmenter: Fragmenter::default(),
+            is_backpressured: false,
+            is_outbound: false,
         }
     }
 
     /// Goes on until the session has ended. The other node may ask the `directory`.
-    pub(in crate::remote) async fn drive(mut self, directory: ActorRef<Question<Published>>) {
-        self.line.open(&directory);
-        let mut is_over = self.see_to_outputs(&directory);
-        while !is_over {
-            let next = self.next().await;
-            self.now = self.line.environment.now();
-            match next {
-                Next::Time | Next::Room => {}
-                Next::Frame(frame) => self.came(frame),
-                Next::Told(happens) => self.told(happens),
-                Next::Dialled(Ok(connection)) => self.connect(connection, true),
+    pub(in crate::remote) async fn run(
+        mut self,
+        directory: ActorRef<DirectoryMsg<PublishedActor>>,
+    ) {
+        self.association.export_directory(&directory);
+        let mut is_closed = self.handle_outputs(&directory);
+        while !is_closed {
+            let wakeup = self.next_wakeup().await;
+            self.now = self.association.environment.uptime();
+            match wakeup {
+                Wakeup::Timeout | Wakeup::Writable => {}
+                Wakeup::Frame(frame) => self.handle_read(frame),
+                Wakeup::Command(command) => self.handle_command(command),
+                Wakeup::Dialed(Ok(connection)) => self.set_connection(connection, true),
                 // It dials again after a while.
-                Next::Dialled(Err(error)) => {
+                Wakeup::Dialed(Err(error)) => {
                     tracing::debug!(%error, "another node can't be reached");
-                    self.session.handle(self.now, Input::Cut);
+                    self.session.handle(self.now, Input::Disconnected);
                 }
             }
-            let due = self.session.next_deadline();
-            if due.is_some_and(|due| due <= self.now) {
+            let deadline = self.session.poll_timeout();
+            if deadline.is_some_and(|deadline| deadline <= self.now) {
                 self.session.handle_timeout(self.now);
-                self.arrivals.settle(self.now);
+                self.dispatcher.report_progress(self.now);
             }
-            self.weigh();
+            self.update_backpressure();
             loop {
-                is_over = self.go_on(&directory);
-                self.arrivals.move_in();
-                if is_over || !self.is_to_gather() || !self.gather.more(&self.told).await {
+                is_closed = self.process_ready(&directory);
+                self.dispatcher.flush();
+                if is_closed
+                    || !self.should_coalesce()
+                    || !self.coalescer.yield_for_more(&self.commands).await
+                {
                     break;
                 }
             }
@@ -138,78 +149,91 @@ impl Link {
     }
 
     /// Whether there is something to write, and it may wait for more.
-    fn is_to_gather(&self) -> bool {
+    fn should_coalesce(&self) -> bool {
         let connection = self.connection.as_ref();
-        self.line.terms.track == Track::Main && connection.is_some_and(Connection::takes_more)
+        self.association.config.channel == Channel::Main
+            && connection.is_some_and(Connection::can_coalesce)
     }
 
     /// Does what there is to do already, in turns, so that neither side waits for the other. True
     /// once the session has ended.
-    fn go_on(&mut self, directory: &ActorRef<Question<Published>>) -> bool {
-        for _ in 0..BATCH {
+    fn process_ready(&mut self, directory: &ActorRef<DirectoryMsg<PublishedActor>>) -> bool {
+        for _ in 0..MAX_STEPS_PER_POLL {
             // What was to be written goes over the connection that there was.
-            if self.see_to_outputs(directory) {
+            if self.handle_outputs(directory) {
                 return true;
             }
-            let frame = self.connection.as_mut().and_then(Connection::buffered);
-            let is_idle = frame.is_none() && !self.write_part();
+            let frame = self
+                .connection
+                .as_mut()
+                .and_then(Connection::try_next_frame);
+            let is_idle = frame.is_none() && !self.write_next_fragment();
             if let Some(frame) = frame {
-                self.came(frame);
-                if self.see_to_outputs(directory) {
+                self.handle_read(frame);
+                if self.handle_outputs(directory) {
                     return true;
                 }
             }
-            match self.told.try_recv() {
-                Ok(happens) => self.told(Some(happens)),
+            match self.commands.try_recv() {
+                Ok(command) => self.handle_command(Some(command)),
                 Err(_) if is_idle => return false,
                 Err(_) => {}
             }
         }
-        self.see_to_outputs(directory)
+        self.handle_outputs(directory)
     }
 
-    async fn next(&mut self) -> Next {
-        let due = self.session.next_deadline();
-        if let Some(due) = due.map(|due| self.line.environment.origin + due)
-            && (due < self.alarm.deadline() || self.alarm.is_elapsed())
+    async fn next_wakeup(&mut self) -> Wakeup {
+        let deadline = self.session.poll_timeout();
+        if let Some(deadline) =
+            deadline.map(|deadline| self.association.environment.origin + deadline)
+            && (deadline < self.timer.deadline() || self.timer.is_elapsed())
         {
             // Else it rings too early, which does no harm and is less work.
-            self.alarm.as_mut().reset(due);
+            self.timer.as_mut().reset(deadline);
         }
         tokio::select! {
             biased;
-            frame = frame(&mut self.connection, !self.long.is_empty()) => {
-                frame.transpose().map_or(Next::Room, Next::Frame)
+            frame = read_frame(&mut self.connection, !self.fragmenter.is_empty()) => {
+                frame.transpose().map_or(Wakeup::Writable, Wakeup::Frame)
             }
-            happens = self.told.recv() => Next::Told(happens),
-            connection = dialled(&mut self.dialling) => {
-                self.dialling = None;
-                Next::Dialled(connection)
+            command = self.commands.recv() => Wakeup::Command(command),
+            connection = wait_for_dial(&mut self.pending_dial) => {
+                self.pending_dial = None;
+                Wakeup::Dialed(connection)
             }
-            () = self.alarm.as_mut(), if due.is_some() => Next::Time,
+            () = self.timer.as_mut(), if deadline.is_some() => Wakeup::Timeout,
         }
     }
 
-    fn told(&mut self, happens: Option<Happens>) {
+    fn handle_command(&mut self, command: Option<LinkCommand>) {
         let now = self.now;
-        match happens {
-            Some(Happens::Send(parcel)) => self.send(parcel),
-            Some(Happens::Written(to)) => to.take().into_iter().for_each(|it| self.send(it)),
-            Some(Happens::Behind(parcel)) => self.session.handle(now, Input::Send(parcel)),
-            Some(Happens::CanDial(dial)) => {
-                self.dial = Some(dial);
-                self.session.handle(now, Input::CanDial);
+        match command {
+            Some(LinkCommand::Send(packet)) => self.send(packet),
+            Some(LinkCommand::BatchReady(import)) => import
+                .take_packet()
+                .into_iter()
+                .for_each(|packet| self.send(packet)),
+            Some(LinkCommand::SendDeferred(packet)) => {
+                self.session.handle(now, Input::Send(packet))
+            }
+            Some(LinkCommand::SetDialer(dialer)) => {
+                self.dialer = Some(dialer);
+                self.session.handle(now, Input::EnableDialing);
             }
             // There may be one by now, over which both talk already.
-            Some(Happens::Dialled(_)) if self.connection.is_some() => {}
-            Some(Happens::Dialled(connection)) => self.connect(*connection, true),
-            Some(Happens::Called(called)) => self.called(called.0, called.1),
+            Some(LinkCommand::Dialed(_)) if self.connection.is_some() => {}
+            Some(LinkCommand::Dialed(connection)) => self.set_connection(*connection, true),
+            Some(LinkCommand::Accepted(accepted)) => self.handle_accepted(accepted.0, accepted.1),
             // News of its last life may come when the next one has called already.
-            Some(Happens::Lose(lost)) if self.epoch.is_some_and(|it| it.life() > lost.life()) => {}
-            Some(Happens::Lose(_)) => self.session.handle(now, Input::Lose),
-            Some(Happens::Leave) | None => {
-                while let Some(part) = self.long.pop() {
-                    self.session.handle(now, Input::Send(part));
+            Some(LinkCommand::MarkDown(generation))
+                if self
+                    .peer_generation
+                    .is_some_and(|current| current.number() > generation.number()) => {}
+            Some(LinkCommand::MarkDown(_)) => self.session.handle(now, Input::MarkDown),
+            Some(LinkCommand::Leave) | None => {
+                while let Some(fragment) = self.fragmenter.pop() {
+                    self.session.handle(now, Input::Send(fragment));
                 }
                 self.session.handle(now, Input::Leave);
             }
@@ -218,78 +242,86 @@ impl Link {
 
     /// Takes the connection of the other node, unless both have opened one at once, and this node's
     /// is to stay.
-    fn called(&mut self, connection: Connection, hello: Hello) {
-        let is_known = self.epoch.is_none_or(|epoch| epoch == hello.who.epoch);
-        if self.leads && self.is_ours && self.connection.is_some() && is_known {
+    fn handle_accepted(&mut self, connection: Connection, hello: Hello) {
+        let is_known = self
+            .peer_generation
+            .is_none_or(|generation| generation == hello.identity.generation);
+        if self.wins_tie_break && self.is_outbound && self.connection.is_some() && is_known {
             return;
         }
-        self.connect(connection, false);
-        self.frame(Frame::Hello(hello));
+        self.set_connection(connection, false);
+        self.handle_frame(Frame::Hello(hello));
     }
 
-    fn came(&mut self, frame: io::Result<Frame<Parcel>>) {
+    fn handle_read(&mut self, frame: io::Result<Frame<Packet>>) {
         match frame {
-            Ok(frame) => self.frame(frame),
+            Ok(frame) => self.handle_frame(frame),
             Err(error) => {
                 tracing::debug!(%error, "a connection to another node has ended");
-                self.hang_up();
+                self.disconnect();
             }
         }
     }
 
-    fn frame(&mut self, frame: Frame<Parcel>) {
+    fn handle_frame(&mut self, frame: Frame<Packet>) {
         if let Frame::Hello(hello) = &frame
-            && hello.who.name != self.line.terms.name
+            && hello.identity.name != self.association.config.peer_name
         {
-            tracing::warn!(said = %hello.who.name, "a node has two names");
-            return self.hang_up();
+            tracing::warn!(said = %hello.identity.name, "a node has two names");
+            return self.disconnect();
         }
         self.session.handle(self.now, Input::Frame(frame));
     }
 
     /// What the last connection brought and was not read is not taken.
-    fn connect(&mut self, connection: Connection, is_ours: bool) {
-        self.hang_up();
-        self.dialling = None;
+    fn set_connection(&mut self, connection: Connection, is_outbound: bool) {
+        self.disconnect();
+        self.pending_dial = None;
         self.connection = Some(connection);
-        self.is_ours = is_ours;
-        self.session.handle(self.now, Input::Opened);
+        self.is_outbound = is_outbound;
+        self.session.handle(self.now, Input::Connected);
     }
 
-    fn hang_up(&mut self) {
+    fn disconnect(&mut self) {
         if self.connection.take().is_some() {
-            self.session.handle(self.now, Input::Cut);
+            self.session.handle(self.now, Input::Disconnected);
         }
     }
 
     /// Does what the session wants done; true once it has ended.
-    fn see_to_outputs(&mut self, directory: &ActorRef<Question<Published>>) -> bool {
+    fn handle_outputs(&mut self, directory: &ActorRef<DirectoryMsg<PublishedActor>>) -> bool {
         while let Some(output) = self.session.poll_output() {
             match output {
-                Output::Open => self.dialling = self.dial.as_ref().map(|dial| dial()),
+                Output::Dial => self.pending_dial = self.dialer.as_ref().map(|dialer| dialer()),
                 Output::Close => self.connection = None,
                 Output::Write(mut frame) => {
-                    if let Frame::Parcel(parcel) = &mut frame {
-                        parcel.stamp(self.now);
+                    if let Frame::Packet(packet) = &mut frame {
+                        packet.stamp_queue_time(self.now);
                     }
-                    let written = self.connection.as_mut().map(|it| it.write(&frame));
+                    let written = self
+                        .connection
+                        .as_mut()
+                        .map(|connection| connection.write_frame(&frame));
                     if let Some(Err(error)) = written {
                         tracing::error!(%error, "a frame can't be written");
-                        self.hang_up();
+                        self.disconnect();
                     }
                 }
-                Output::Received(parcel) => {
-                    if let Err(how) = self.arrivals.receive(parcel) {
-                        self.session.handle(self.now, Input::Broken(how));
+                Output::Received(packet) => {
+                    if let Err(reason) = self.dispatcher.handle_packet(packet) {
+                        self.session
+                            .handle(self.now, Input::ProtocolViolation(reason));
                     }
                 }
-                Output::Lost(parcel, fate) => self.line.lose(&parcel, fate),
-                Output::Event(Event::Ended) => return true,
+                Output::Undelivered(packet, outcome) => {
+                    self.association.handle_undelivered(&packet, outcome)
+                }
+                Output::Event(Event::Closed) => return true,
                 Output::Event(event) => {
-                    let is_lost = event == Event::Lost;
-                    self.note(event, directory);
+                    let is_lost = event == Event::PeerLost;
+                    self.handle_event(event, directory);
                     // A connection that is still open belongs to the lost peer's successor.
-                    if is_lost && self.dial.is_none() && self.connection.is_none() {
+                    if is_lost && self.dialer.is_none() && self.connection.is_none() {
                         // If it comes back, it calls as if it had never been here.
                         return true;
                     }
@@ -299,67 +331,75 @@ impl Link {
         false
     }
 
-    fn note(&mut self, event: Event, directory: &ActorRef<Question<Published>>) {
-        tracing::debug!(node = %self.line.terms.name, ?event, "the link to another node");
+    fn handle_event(&mut self, event: Event, directory: &ActorRef<DirectoryMsg<PublishedActor>>) {
+        tracing::debug!(node = %self.association.config.peer_name, ?event, "the link to another node");
         let state = match event {
-            Event::Up { peer, .. } => {
-                self.epoch = Some(peer.epoch);
-                *self.line.instance.lock() = self.connection.as_ref().map(|it| it.instance.clone());
+            Event::Established { peer, .. } => {
+                self.peer_generation = Some(peer.generation);
+                *self.association.peer_instance.lock() = self
+                    .connection
+                    .as_ref()
+                    .map(|connection| connection.peer_instance.clone());
                 PeerState::Connected
             }
-            Event::Down => PeerState::Disconnected,
-            Event::Lost => {
-                self.arrivals.clear();
-                let others = self.give_up(true);
-                self.line.open(directory);
-                others.into_iter().for_each(|it| self.told(Some(it)));
+            Event::Disconnected => PeerState::Disconnected,
+            Event::PeerLost => {
+                self.dispatcher.reset();
+                let other_commands = self.close_association(true);
+                self.association.export_directory(directory);
+                other_commands
+                    .into_iter()
+                    .for_each(|command| self.handle_command(Some(command)));
                 PeerState::Lost
             }
             Event::Refused(refusal) => {
-                self.report.refused(&refusal, self.line.terms.track);
+                self.reporter
+                    .handle_refusal(&refusal, self.association.config.channel);
                 PeerState::Refused(refusal.to_string())
             }
-            Event::Broken(how) => PeerState::Refused(format!("it broke the protocol: {how}")),
-            Event::Ended => return,
+            Event::ProtocolViolation(reason) => {
+                PeerState::Refused(format!("it broke the protocol: {reason}"))
+            }
+            Event::Closed => return,
         };
-        self.report.say(state);
+        self.reporter.set_state(state);
     }
 
     /// The other node is gone, and what was on its way to it from here never left. Hands out what
     /// else there was to do.
-    fn give_up(&mut self, is_lost: bool) -> Vec<Happens> {
-        let mut others = Vec::new();
-        while let Ok(happens) = self.told.try_recv() {
-            others.extend(self.line.lose_unsent(happens));
+    fn close_association(&mut self, is_lost: bool) -> Vec<LinkCommand> {
+        let mut other_commands = Vec::new();
+        while let Ok(command) = self.commands.try_recv() {
+            other_commands.extend(self.association.fail_unsent(command));
         }
-        self.line.end(self.long.give_up(), is_lost);
-        others
+        self.association.close(self.fragmenter.take_all(), is_lost);
+        other_commands
     }
 }
 
 /// Also of one that is dropped: nobody waits for ever, and nothing is lost uncounted.
 impl Drop for Link {
     fn drop(&mut self) {
-        self.told.close();
-        self.give_up(!self.session.has_parted());
+        self.commands.close();
+        self.close_association(!self.session.closed_gracefully());
     }
 }
 
-async fn frame(
+async fn read_frame(
     connection: &mut Option<Connection>,
-    or_room: bool,
-) -> io::Result<Option<Frame<Parcel>>> {
+    return_on_capacity: bool,
+) -> io::Result<Option<Frame<Packet>>> {
     match connection {
-        Some(connection) => connection.next(or_room).await,
+        Some(connection) => connection.next_frame(return_on_capacity).await,
         None => pending().await,
     }
 }
 
-async fn dialled(
-    dialling: &mut Option<BoxFuture<'static, io::Result<Connection>>>,
+async fn wait_for_dial(
+    pending_dial: &mut Option<BoxFuture<'static, io::Result<Connection>>>,
 ) -> io::Result<Connection> {
-    match dialling {
-        Some(dialling) => dialling.await,
+    match pending_dial {
+        Some(pending_dial) => pending_dial.await,
         None => pending().await,
     }
 }

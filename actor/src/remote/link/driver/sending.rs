@@ -5,60 +5,79 @@ use std::sync::Arc;
 use greenroom_machine::Machine;
 
 use super::Link;
-use crate::remote::landing::after::After;
-use crate::remote::link::happens::Happens;
+use crate::remote::inbound::barrier::DropBarrier;
+use crate::remote::link::command::LinkCommand;
 use crate::remote::session::Input;
-use crate::remote::wire::{Head, Parcel};
+use crate::remote::wire::{Header, Packet};
 
 impl Link {
-    pub(super) fn send(&mut self, mut parcel: Parcel) {
-        if matches!(parcel.head, Head::Ended(_)) && !self.long.is_empty() {
+    pub(super) fn send(&mut self, mut packet: Packet) {
+        if matches!(packet.header, Header::Terminated(_)) && !self.fragmenter.is_empty() {
             // It comes after all that the actor has said.
-            let line = Arc::clone(&self.line);
-            let after = After::new(move || drop(line.tell(Happens::Behind(parcel))));
-            return self.long.hold(&after);
+            let association = Arc::clone(&self.association);
+            let barrier = DropBarrier::new(move || {
+                drop(association.send_command(LinkCommand::SendDeferred(packet)))
+            });
+            return self.fragmenter.hold_barrier(&barrier);
         }
-        if matches!(parcel.head, Head::Answer(_)) && self.untaken() > self.settings.most / 2 {
+        if matches!(packet.header, Header::Reply(_))
+            && self.unacked_bytes() > self.config.max_unacked_bytes / 2
+        {
             tracing::warn!(
-                node = %self.line.terms.name,
+                node = %self.association.config.peer_name,
                 "answers are dropped: it asks for more than its connection carries"
             );
-            self.line.unwrite(&parcel.held, None);
-            parcel = self.line.no_answer(parcel.head);
+            self.association
+                .rollback_descriptors(&packet.descriptors, None);
+            packet = self.association.no_reply_packet(packet.header);
         }
-        parcel.taken = self.now.as_micros() as u64;
-        if let Some(parcel) = self.long.keep(parcel) {
-            self.session.handle(self.now, Input::Send(parcel));
+        packet.enqueued_at_micros = self.now.as_micros() as u64;
+        if let Some(packet) = self.fragmenter.enqueue_or_pass(packet) {
+            self.session.handle(self.now, Input::Send(packet));
         }
     }
 
     /// Writes the next part of a long body, if there is one and room for it.
-    pub(super) fn write_part(&mut self) -> bool {
-        let has_room = self.connection.as_ref().is_some_and(|it| it.has_room());
-        let part = if has_room { self.long.pop() } else { None };
-        let part = part.map(|part| self.session.handle(self.now, Input::Send(part)));
-        part.is_some()
+    pub(super) fn write_next_fragment(&mut self) -> bool {
+        let has_capacity = self
+            .connection
+            .as_ref()
+            .is_some_and(|connection| connection.has_capacity());
+        let fragment = if has_capacity {
+            self.fragmenter.pop()
+        } else {
+            None
+        };
+        let fragment =
+            fragment.map(|fragment| self.session.handle(self.now, Input::Send(fragment)));
+        fragment.is_some()
     }
 
     /// The bytes that wait here until the other side has taken them.
-    fn untaken(&self) -> u64 {
-        let told = self.told.len() as u64 * size_of::<Happens>() as u64;
-        self.session.untaken() + self.long.bytes() + told
+    fn unacked_bytes(&self) -> u64 {
+        let queued_command_bytes = self.commands.len() as u64 * size_of::<LinkCommand>() as u64;
+        self.session.unacked_bytes() + self.fragmenter.queued_bytes() + queued_command_bytes
     }
 
     /// Lets senders wait where the other side takes less than they write, and gives it up where it
     /// asks for ever more and takes nothing.
-    pub(super) fn weigh(&mut self) {
-        let untaken = self.untaken();
-        let behind = self.settings.behind;
-        let is_behind = untaken > if self.is_behind { behind / 2 } else { behind };
-        if is_behind != self.is_behind {
-            self.is_behind = is_behind;
-            self.line.hold(is_behind);
+    pub(super) fn update_backpressure(&mut self) {
+        let unacked_bytes = self.unacked_bytes();
+        let threshold = self.config.backpressure_threshold;
+        let is_backpressured = unacked_bytes
+            > if self.is_backpressured {
+                threshold / 2
+            } else {
+                threshold
+            };
+        if is_backpressured != self.is_backpressured {
+            self.is_backpressured = is_backpressured;
+            self.association.set_backpressure(is_backpressured);
         }
-        if untaken > self.settings.most {
-            let how = "it does not take what it asks for";
-            self.session.handle(self.now, Input::Broken(how));
+        if unacked_bytes > self.config.max_unacked_bytes {
+            let reason = "it does not take what it asks for";
+            self.session
+                .handle(self.now, Input::ProtocolViolation(reason));
         }
     }
 }

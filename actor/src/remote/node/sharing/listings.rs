@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use super::{Common, Outbox, Said, Sender, ShareError};
+use super::{SenderName, ShareError, SharedResource, SharingMsg, UpdatePublisher};
 use crate::behavior::Context;
+use crate::discovery::{Listing, Receptionist, ServiceKey, SlowSubscriber};
 use crate::failure::{ActorResult, Failure};
-use crate::groups::{Listing, Receptionist, ServiceKey, SlowSubscriber};
 use crate::refs::ActorRef;
-use crate::remote::messages::typed::RemoteMessage;
+use crate::remote::messages::remote_message::RemoteMessage;
 use crate::remote::node::Node;
 use crate::sync::Mutex;
 
@@ -21,69 +21,78 @@ impl Node {
     /// [`ShareError`]: the system takes no more names, or is about to end.
     pub async fn share<M: RemoteMessage>(&self, key: &ServiceKey<M>) -> Result<(), ShareError> {
         let name = format!("greenroom/service/{}", key.name());
-        let common = Shared {
+        let resource = SharedListing {
             key: ServiceKey::<M>::new(key.name()),
             receptionist: self.shared.system.receptionist(),
-            known: Mutex::new(Known {
-                own: Vec::new(),
-                foreign: BTreeMap::new(),
+            registrations: Mutex::new(Registrations {
+                local: Vec::new(),
+                remote: BTreeMap::new(),
             }),
         };
-        self.begin_sharing(name, SlowSubscriber::Wait, common).await
+        self.start_sharing(name, SlowSubscriber::Wait, resource)
+            .await
     }
 }
 
-struct Shared<M> {
+struct SharedListing<M> {
     key: ServiceKey<M>,
     receptionist: Receptionist,
-    known: Mutex<Known<M>>,
+    registrations: Mutex<Registrations<M>>,
 }
 
 /// Who is registered at this node, and at others.
-struct Known<M> {
-    own: Actors<M>,
-    foreign: BTreeMap<String, Actors<M>>,
+struct Registrations<M> {
+    local: Actors<M>,
+    remote: BTreeMap<String, Actors<M>>,
 }
 
 type Actors<M> = Vec<ActorRef<M>>;
 
-impl<M: RemoteMessage> Common for Shared<M> {
+impl<M: RemoteMessage> SharedResource for SharedListing<M> {
     type Event = Listing<M>;
-    type News = Actors<M>;
+    type Update = Actors<M>;
 
-    fn listen(&self, ctx: &mut Context<Outbox<Self>>) -> ActorResult {
+    fn subscribe_local(&self, ctx: &mut Context<UpdatePublisher<Self>>) -> ActorResult {
         match self.receptionist.subscribe(&self.key, &ctx.myself()) {
             true => Ok(()),
             false => Err(Failure::message("the system has too many names")),
         }
     }
 
-    fn tell(&self, listing: Listing<M>) -> Option<Actors<M>> {
+    fn update_for(&self, listing: Listing<M>) -> Option<Actors<M>> {
         let mut listed = listing.actors;
         // By what they are, not by what others have told: that may be newer than this listing.
-        listed.retain(|actor| !actor.port().is_distant());
-        let before = std::mem::replace(&mut self.known.lock().own, listed.clone());
-        (before != listed).then_some(listed)
+        listed.retain(|actor| !actor.inner().is_remote());
+        let previous = std::mem::replace(&mut self.registrations.lock().local, listed.clone());
+        (previous != listed).then_some(listed)
     }
 
-    fn greet(&self, newcomer: &ActorRef<Said<Actors<M>>>) {
-        let mut told = None;
+    fn send_initial_state(&self, peer: &ActorRef<SharingMsg<Actors<M>>>) {
+        let mut last_sent = None;
         loop {
-            let own = self.known.lock().own.clone();
+            let local = self.registrations.lock().local.clone();
             // It may have been told of something newer just before this.
-            if told.as_ref() == Some(&own) {
+            if last_sent.as_ref() == Some(&local) {
                 return;
             }
             // It has all its places still.
-            let _ = newcomer.try_tell(Said::News(Sender::default(), own.clone()));
-            told = Some(own);
+            let _ = peer.try_tell(SharingMsg::Update(SenderName::default(), local.clone()));
+            last_sent = Some(local);
         }
     }
 
-    async fn hear(&self, node: String, actors: Actors<M>) {
-        let before = self.known.lock().foreign.insert(node, actors.clone());
-        for gone in before.iter().flatten().filter(|it| !actors.contains(it)) {
-            self.receptionist.deregister(&self.key, gone);
+    async fn apply_update(&self, node: String, actors: Actors<M>) {
+        let previous = self
+            .registrations
+            .lock()
+            .remote
+            .insert(node, actors.clone());
+        for removed in previous
+            .iter()
+            .flatten()
+            .filter(|actor| !actors.contains(actor))
+        {
+            self.receptionist.deregister(&self.key, removed);
         }
         for actor in actors {
             // The key is known, so there is room for it.
@@ -91,9 +100,9 @@ impl<M: RemoteMessage> Common for Shared<M> {
         }
     }
 
-    fn forget(&self, node: &str) {
+    fn remove_peer(&self, node: &str) {
         // They have ended with their node, which the receptionist notices.
-        let gone = self.known.lock().foreign.remove(node);
-        drop(gone);
+        let removed = self.registrations.lock().remote.remove(node);
+        drop(removed);
     }
 }

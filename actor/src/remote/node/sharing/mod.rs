@@ -1,7 +1,7 @@
-//! [`Sharing`]: an actor of each node that keeps something in common with those of other nodes.
+//! [`UpdateReceiver`]: an actor of each node that keeps something in common with those of other nodes.
 
-mod circle;
 mod listings;
+mod peer_set;
 mod topics;
 
 use std::future::Future;
@@ -11,80 +11,80 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::Node;
 use crate::behavior::{Actor, Context};
+use crate::discovery::{SlowSubscriber, TopicError};
 use crate::failure::ActorResult;
-use crate::groups::{SlowSubscriber, TopicError};
 use crate::refs::ActorRef;
 use crate::remote::messages::message::Message;
+use crate::remote::messages::remote_message::RemoteMessage;
 use crate::remote::messages::scope;
-use crate::remote::messages::typed::RemoteMessage;
 use crate::runtime::SpawnError;
 use crate::sync::Mutex;
-use circle::{Circle, Lookout};
+use peer_set::{PeerSet, PeerWatcher};
 
 /// What nodes have in common.
-trait Common: Sized + Send + Sync + 'static {
+trait SharedResource: Sized + Send + Sync + 'static {
     /// What happens at this node.
     type Event: Send + 'static;
 
     /// What other nodes are told of that.
-    type News: Message + Clone;
+    type Update: Message + Clone;
 
     /// Has that actor told what happens here.
-    fn listen(&self, ctx: &mut Context<Outbox<Self>>) -> ActorResult;
+    fn subscribe_local(&self, ctx: &mut Context<UpdatePublisher<Self>>) -> ActorResult;
 
     /// What others are to be told of an event.
-    fn tell(&self, event: Self::Event) -> Option<Self::News>;
+    fn update_for(&self, event: Self::Event) -> Option<Self::Update>;
 
     /// Tells a node that was not there before what is so already. It hears of what is new too.
-    fn greet(&self, newcomer: &ActorRef<Said<Self::News>>);
+    fn send_initial_state(&self, peer: &ActorRef<SharingMsg<Self::Update>>);
 
     /// Something happened at another node.
-    fn hear(&self, node: String, news: Self::News) -> impl Future<Output = ()> + Send;
+    fn apply_update(&self, node: String, update: Self::Update) -> impl Future<Output = ()> + Send;
 
     /// Another node is gone.
-    fn forget(&self, node: &str);
+    fn remove_peer(&self, node: &str);
 }
 
 /// What such actors of different nodes say to each other.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(bound = "T: Message")]
-pub(in crate::remote) enum Said<T: Message> {
-    Here(Sender, ActorRef<Self>),
-    News(Sender, T),
+pub(in crate::remote) enum SharingMsg<T: Message> {
+    Join(SenderName, ActorRef<Self>),
+    Update(SenderName, T),
 }
 
-impl<T: Message> RemoteMessage for Said<T> {
+impl<T: Message> RemoteMessage for SharingMsg<T> {
     const NAME: &'static str = "greenroom/sharing@1";
 }
 
 /// The node that says it. It is not written: who reads knows it, and nobody can say another one.
 #[derive(Clone, Default)]
-pub(in crate::remote) struct Sender(String);
+pub(in crate::remote) struct SenderName(String);
 
-impl Serialize for Sender {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.serialize_unit()
+impl Serialize for SenderName {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_unit()
     }
 }
 
-impl<'de> Deserialize<'de> for Sender {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        <()>::deserialize(from)?;
-        let name = scope::with(|scope| scope.line.terms.name.to_string());
+impl<'de> Deserialize<'de> for SenderName {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        <()>::deserialize(deserializer)?;
+        let name = scope::with_current(|scope| scope.association.config.peer_name.to_string());
         Ok(Self(name.unwrap_or_default()))
     }
 }
 
 /// Hears what happens at other nodes.
-struct Sharing<C: Common>(Arc<Circle<C>>);
+struct UpdateReceiver<C: SharedResource>(Arc<PeerSet<C>>);
 
-impl<C: Common> Actor for Sharing<C> {
-    type Msg = Said<C::News>;
+impl<C: SharedResource> Actor for UpdateReceiver<C> {
+    type Msg = SharingMsg<C::Update>;
 
-    async fn handle(&mut self, said: Self::Msg, _: &mut Context<Self>) -> ActorResult {
-        match said {
-            Said::Here(node, other) => self.0.join(node.0, &other.reliable()),
-            Said::News(node, news) => self.0.common.hear(node.0, news).await,
+    async fn handle(&mut self, msg: Self::Msg, _: &mut Context<Self>) -> ActorResult {
+        match msg {
+            SharingMsg::Join(node, peer) => self.0.add(node.0, &peer.reliable()),
+            SharingMsg::Update(node, update) => self.0.resource.apply_update(node.0, update).await,
         }
         Ok(())
     }
@@ -92,19 +92,19 @@ impl<C: Common> Actor for Sharing<C> {
 
 /// Tells others what happens here. An actor of its own, since it may have to wait for them: if
 /// nodes that wait for each other did not listen meanwhile, they would do so for ever.
-struct Outbox<C: Common>(Arc<Circle<C>>);
+struct UpdatePublisher<C: SharedResource>(Arc<PeerSet<C>>);
 
-impl<C: Common> Actor for Outbox<C> {
+impl<C: SharedResource> Actor for UpdatePublisher<C> {
     type Msg = C::Event;
 
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
-        self.0.common.listen(ctx)
+        self.0.resource.subscribe_local(ctx)
     }
 
     async fn handle(&mut self, event: C::Event, _: &mut Context<Self>) -> ActorResult {
-        if let Some(news) = self.0.common.tell(event) {
-            let news = Said::News(Sender::default(), news);
-            self.0.others.publish(news).await;
+        if let Some(update) = self.0.resource.update_for(event) {
+            let update = SharingMsg::Update(SenderName::default(), update);
+            self.0.updates.publish(update).await;
         }
         Ok(())
     }
@@ -112,40 +112,41 @@ impl<C: Common> Actor for Outbox<C> {
 
 impl Node {
     /// Keeps something in common with the nodes that do the same under that name.
-    async fn begin_sharing<C: Common>(
+    async fn start_sharing<C: SharedResource>(
         &self,
         name: String,
-        slow: SlowSubscriber,
-        common: C,
+        slow_subscriber: SlowSubscriber,
+        resource: C,
     ) -> Result<(), ShareError> {
-        if self.shared.names.lock().published.contains_key(&name) {
+        if self.shared.registry.lock().published.contains_key(&name) {
             return Ok(());
         }
         let system = &self.shared.system;
-        let circle = Arc::new(Circle {
+        let peer_set = Arc::new(PeerSet {
             node: self.clone(),
             name: name.clone(),
-            common,
-            known: Mutex::default(),
-            others: system.topic(&format!("{name} of other nodes"))?,
-            slow,
+            resource,
+            members: Mutex::default(),
+            updates: system.topic(&format!("{name} of other nodes"))?,
+            slow_subscriber,
         });
-        let [hears, tells, looks] = [(); 3].map(|()| Arc::clone(&circle));
-        let number = system.environment().next_id().number();
-        let sharing = system.spawn(format!("sharing-{number}"), move || {
-            Sharing(Arc::clone(&hears))
+        let [receiver_peers, publisher_peers, watcher_peers] =
+            [(); 3].map(|()| Arc::clone(&peer_set));
+        let id = system.environment().next_id().as_u64();
+        let spawn_receiver = system.spawn(format!("sharing-{id}"), move || {
+            UpdateReceiver(Arc::clone(&receiver_peers))
         });
-        let me = sharing.await?;
-        self.publish(name, &me);
-        let outbox = system.spawn(format!("sharing-{number}-outbox"), move || {
-            Outbox(Arc::clone(&tells))
+        let receiver = spawn_receiver.await?;
+        self.publish(name, &receiver);
+        let publisher = system.spawn(format!("sharing-{id}-outbox"), move || {
+            UpdatePublisher(Arc::clone(&publisher_peers))
         });
-        outbox.await?;
-        let lookout = system.spawn(format!("sharing-{number}-lookout"), move || Lookout {
-            circle: Arc::clone(&looks),
-            me: me.clone(),
+        publisher.await?;
+        let watcher = system.spawn(format!("sharing-{id}-lookout"), move || PeerWatcher {
+            peer_set: Arc::clone(&watcher_peers),
+            receiver: receiver.clone(),
         });
-        lookout.await?;
+        watcher.await?;
         Ok(())
     }
 }

@@ -3,10 +3,10 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Common, Outbox, Said, ShareError};
+use super::{ShareError, SharedResource, SharingMsg, UpdatePublisher};
 use crate::behavior::Context;
+use crate::discovery::{SlowSubscriber, Topic};
 use crate::failure::ActorResult;
-use crate::groups::{SlowSubscriber, Topic};
 use crate::refs::{ActorRef, WatcherId};
 use crate::remote::messages::message::Message;
 use crate::remote::node::Node;
@@ -25,52 +25,53 @@ impl Node {
     pub async fn share_topic<M>(
         &self,
         topic: &Topic<M>,
-        slow: SlowSubscriber,
+        slow_subscriber: SlowSubscriber,
     ) -> Result<(), ShareError>
     where
         M: Serialize + DeserializeOwned + Clone + Send + 'static,
     {
         let name = format!("greenroom/topic/{}", topic.name());
-        let common = Shared {
+        let resource = SharedTopic {
             topic: topic.clone(),
-            slow,
-            sharer: Mutex::default(),
+            slow_subscriber,
+            publisher_id: Mutex::default(),
         };
-        self.begin_sharing(name, slow, common).await
+        self.start_sharing(name, slow_subscriber, resource).await
     }
 }
 
-struct Shared<M> {
+struct SharedTopic<M> {
     topic: Topic<M>,
-    slow: SlowSubscriber,
+    slow_subscriber: SlowSubscriber,
     /// The actor that tells others, which is not to hear what they have said.
-    sharer: Mutex<Option<WatcherId>>,
+    publisher_id: Mutex<Option<WatcherId>>,
 }
 
-impl<M: Message + Clone> Common for Shared<M> {
+impl<M: Message + Clone> SharedResource for SharedTopic<M> {
     type Event = M;
-    type News = M;
+    type Update = M;
 
-    fn listen(&self, ctx: &mut Context<Outbox<Self>>) -> ActorResult {
+    fn subscribe_local(&self, ctx: &mut Context<UpdatePublisher<Self>>) -> ActorResult {
         let myself = ctx.myself();
-        let sharer = WatcherId::new(myself.port().environment(), myself.id());
-        *self.sharer.lock() = Some(sharer);
-        self.topic.subscribe_as(ctx, self.slow, |message| message)?;
+        let publisher_id = WatcherId::new(myself.inner().environment(), myself.id());
+        *self.publisher_id.lock() = Some(publisher_id);
+        self.topic
+            .subscribe_as(ctx, self.slow_subscriber, |message| message)?;
         Ok(())
     }
 
-    fn tell(&self, message: M) -> Option<M> {
+    fn update_for(&self, message: M) -> Option<M> {
         Some(message)
     }
 
-    fn greet(&self, _: &ActorRef<Said<M>>) {}
+    fn send_initial_state(&self, _: &ActorRef<SharingMsg<M>>) {}
 
-    async fn hear(&self, _: String, message: M) {
-        let sharer = *self.sharer.lock();
-        if let Some(sharer) = sharer {
-            self.topic.publish_beside(sharer, message).await;
+    async fn apply_update(&self, _: String, message: M) {
+        let publisher_id = *self.publisher_id.lock();
+        if let Some(publisher_id) = publisher_id {
+            self.topic.publish_except(publisher_id, message).await;
         }
     }
 
-    fn forget(&self, _: &str) {}
+    fn remove_peer(&self, _: &str) {}
 }

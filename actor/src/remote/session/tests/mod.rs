@@ -1,12 +1,12 @@
 //! Sessions in the simulator: two nodes, and what chance does to their connections.
 
 mod chaos;
-mod ends;
-mod resting;
+mod idle_close;
+mod lifecycle;
 
 use std::time::Duration;
 
-use greenroom_machine::{Machine, NodeEpoch};
+use greenroom_machine::{Machine, NodeGeneration};
 use greenroom_sim::{Effect, Link, Node, NodeId, Received, World};
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
@@ -19,56 +19,56 @@ fn ms(millis: u64) -> Duration {
 
 /// A parcel with its number in the order in which they were sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-struct Letter {
-    number: u32,
-    kept: bool,
+struct TestPacket {
+    seq: u32,
+    is_reliable: bool,
 }
 
-impl Parcel for Letter {
-    fn is_kept(&self) -> bool {
-        self.kept
+impl SessionPacket for TestPacket {
+    fn is_reliable(&self) -> bool {
+        self.is_reliable
     }
 
-    fn weight(&self) -> u64 {
+    fn buffered_size(&self) -> u64 {
         1
     }
 }
 
 /// What a scenario sees of a session.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-enum Seen {
-    Received(Letter),
-    Lost(Letter, Fate),
+enum Observed {
+    Received(TestPacket),
+    Undelivered(TestPacket, DeliveryOutcome),
     Event(Event),
 }
 
 /// One end of a link, as a node of a simulated world.
 #[derive(Debug)]
-struct End {
-    session: Session<Letter>,
+struct Endpoint {
+    session: Session<TestPacket>,
     /// Known to the one that dials, and to the other once it was called.
     peer: Option<NodeId>,
 }
 
-enum Happens {
-    Session(Input<Letter>),
-    Received(Received<Frame<Letter>>),
+enum EndpointInput {
+    Session(Input<TestPacket>),
+    Received(Received<Frame<TestPacket>>),
 }
 
-impl Machine for End {
-    type Input = Happens;
-    type Output = Effect<Frame<Letter>, Seen>;
+impl Machine for Endpoint {
+    type Input = EndpointInput;
+    type Output = Effect<Frame<TestPacket>, Observed>;
 
-    fn handle(&mut self, now: Duration, happens: Happens) {
-        let input = match happens {
-            Happens::Session(input) => input,
-            Happens::Received(Received::Opened(peer)) => {
+    fn handle(&mut self, now: Duration, endpoint_input: EndpointInput) {
+        let input = match endpoint_input {
+            EndpointInput::Session(input) => input,
+            EndpointInput::Received(Received::Opened(peer)) => {
                 self.peer = Some(peer);
-                Input::Opened
+                Input::Connected
             }
-            Happens::Received(Received::Message { message, .. }) => Input::Frame(message),
-            Happens::Received(Received::Cut(_)) => Input::Cut,
-            Happens::Received(_) => unreachable!("a session persists nothing"),
+            EndpointInput::Received(Received::Message { message, .. }) => Input::Frame(message),
+            EndpointInput::Received(Received::Closed(_)) => Input::Disconnected,
+            EndpointInput::Received(_) => unreachable!("a session persists nothing"),
         };
         self.session.handle(now, input);
     }
@@ -80,27 +80,29 @@ impl Machine for End {
     fn poll_output(&mut self) -> Option<Self::Output> {
         let to = || self.peer.expect("nothing is written to nobody");
         Some(match self.session.poll_output()? {
-            Output::Open => Effect::Open(to()),
+            Output::Dial => Effect::Open(to()),
             Output::Close => Effect::Close(to()),
             Output::Write(message) => Effect::Send { to: to(), message },
-            Output::Received(letter) => Effect::Event(Seen::Received(letter)),
-            Output::Lost(letter, fate) => Effect::Event(Seen::Lost(letter, fate)),
-            Output::Event(event) => Effect::Event(Seen::Event(event)),
+            Output::Received(packet) => Effect::Event(Observed::Received(packet)),
+            Output::Undelivered(packet, outcome) => {
+                Effect::Event(Observed::Undelivered(packet, outcome))
+            }
+            Output::Event(event) => Effect::Event(Observed::Event(event)),
         })
     }
 
-    fn next_deadline(&self) -> Option<Duration> {
-        self.session.next_deadline()
+    fn poll_timeout(&self) -> Option<Duration> {
+        self.session.poll_timeout()
     }
 }
 
-impl Node for End {
-    type Message = Frame<Letter>;
-    type Event = Seen;
+impl Node for Endpoint {
+    type Message = Frame<TestPacket>;
+    type Event = Observed;
     type Record = ();
 
-    fn received(received: Received<Frame<Letter>>) -> Happens {
-        Happens::Received(received)
+    fn received(received: Received<Frame<TestPacket>>) -> EndpointInput {
+        EndpointInput::Received(received)
     }
 
     fn effect(output: Self::Output) -> Self::Output {
@@ -108,44 +110,54 @@ impl Node for End {
     }
 }
 
-fn identity(name: &str) -> Identity {
-    Identity {
-        versions: Versions {
+fn identity(name: &str) -> NodeIdentity {
+    NodeIdentity {
+        versions: ProtocolVersions {
             oldest: 1,
             newest: 2,
         },
         cluster: "shop".into(),
         name: name.parse().expect("a name"),
-        epoch: NodeEpoch::begin(1, 0, name.len() as u64),
+        generation: NodeGeneration::new(1, 0, name.len() as u64),
     }
 }
 
 /// Two nodes: `a` dials, `b` is called.
-struct Pair {
-    world: World<End>,
+struct SessionPair {
+    world: World<Endpoint>,
     a: NodeId,
     b: NodeId,
     sent: u32,
 }
 
-impl Pair {
+impl SessionPair {
     fn new(seed: u64, link: Link) -> Self {
-        Self::of(seed, link, [identity("a"), identity("b-1")])
+        Self::with_identities(seed, link, [identity("a"), identity("b-1")])
     }
 
-    fn of(seed: u64, link: Link, who: [Identity; 2]) -> Self {
-        Self::with(&Settings::default(), seed, link, who)
+    fn with_identities(seed: u64, link: Link, identities: [NodeIdentity; 2]) -> Self {
+        Self::with_config(&SessionConfig::default(), seed, link, identities)
     }
 
-    fn with(settings: &Settings, seed: u64, link: Link, [a, b]: [Identity; 2]) -> Self {
+    fn with_config(
+        config: &SessionConfig,
+        seed: u64,
+        link: Link,
+        [a, b]: [NodeIdentity; 2],
+    ) -> Self {
         let mut world = World::new(seed, link);
-        let mut add = |me: Identity, calls: Option<NodeId>| {
-            let settings = settings.clone();
+        let mut add = |identity: NodeIdentity, dial_target: Option<NodeId>| {
+            let config = config.clone();
             world.add(move |boot| {
                 let rng = ChaCha8Rng::seed_from_u64(boot.seed);
-                End {
-                    session: Session::new(settings.clone(), me.clone(), calls.is_some(), rng),
-                    peer: calls,
+                Endpoint {
+                    session: Session::new(
+                        config.clone(),
+                        identity.clone(),
+                        dial_target.is_some(),
+                        rng,
+                    ),
+                    peer: dial_target,
                 }
             })
         };
@@ -159,29 +171,30 @@ impl Pair {
         }
     }
 
-    fn send(&mut self, from: NodeId, kept: bool) -> Letter {
+    fn send(&mut self, from: NodeId, is_reliable: bool) -> TestPacket {
         self.sent += 1;
-        let letter = Letter {
-            number: self.sent,
-            kept,
+        let packet = TestPacket {
+            seq: self.sent,
+            is_reliable,
         };
-        self.input(from, Input::Send(letter));
-        letter
+        self.input(from, Input::Send(packet));
+        packet
     }
 
-    fn input(&mut self, node: NodeId, input: Input<Letter>) {
-        self.world.input(node, Happens::Session(input));
+    fn input(&mut self, node: NodeId, input: Input<TestPacket>) {
+        self.world.input(node, EndpointInput::Session(input));
     }
 
-    fn run(&mut self, time: Duration) {
-        self.world.run(time);
+    fn run(&mut self, duration: Duration) {
+        self.world.run(duration);
     }
 
     /// What a node has seen since the last time; the other one's is forgotten.
-    fn seen(&mut self, by: NodeId) -> Vec<Seen> {
-        let seen = self.world.take_events().into_iter();
-        seen.filter(|(_, node, _)| *node == by)
-            .map(|(.., seen)| seen)
+    fn take_observed(&mut self, observer: NodeId) -> Vec<Observed> {
+        let observed = self.world.take_events().into_iter();
+        observed
+            .filter(|(_, node, _)| *node == observer)
+            .map(|(.., observed)| observed)
             .collect()
     }
 }

@@ -9,89 +9,97 @@ use ::actix::{
 use futures::future::BoxFuture;
 use tokio::sync::oneshot;
 
-use super::{CAPACITY, CROWD, Capacity, Kind, System, TIME_OUT, built_in};
+use super::{
+    CALL_TIMEOUT, CAPACITY, Capacity, MEMORY_ACTORS, SystemKind, SystemUnderTest, always_available,
+};
 use crate::clock;
-use crate::drive::{self, Places};
-use crate::measurement::{Fault, Outcome};
+use crate::harness::{self, Slots};
+use crate::measurement::{BoxError, RoundResult};
 use crate::scenario::{Load, Scenario};
 use crate::tally::{Counter, Tally};
 
-pub(crate) const SYSTEM: System = System {
+pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     name: "actix",
-    kind: Kind::Actors,
+    kind: SystemKind::Actors,
     capacity: || Capacity::Unbounded,
     setup: "`do_send`, its only tell that neither fails nor awaits the handler, and which its \
             mailbox's bound does not hold; `send(m).timeout(5 s).await`; supervised, no names; \
             sender and actor in two arbiters, one for spawn and memory",
-    crowd: CROWD,
-    available: built_in,
-    host,
-    cells: &[
+    memory_actors: MEMORY_ACTORS,
+    available: always_available,
+    block_on: host,
+    benchmarks: &[
         (Scenario::Tell1To1, |load| Box::pin(tell(load, 1))),
         (Scenario::Tell4To1, |load| Box::pin(tell(load, 4))),
         (Scenario::Ask, |load| {
-            Box::pin(ask(load.at_most(WAKE_UPS), query))
+            Box::pin(ask(load.capped_at(MAX_CROSS_THREAD_MESSAGES), ask_all))
         }),
         (Scenario::AskUntimed, |load| {
-            Box::pin(ask(load.at_most(WAKE_UPS), query_untimed))
+            Box::pin(ask(
+                load.capped_at(MAX_CROSS_THREAD_MESSAGES),
+                ask_all_untimed,
+            ))
         }),
-        (Scenario::Pingpong, |load| {
-            Box::pin(pingpong(load.at_most(WAKE_UPS)))
+        (Scenario::PingPong, |load| {
+            Box::pin(ping_pong(load.capped_at(MAX_CROSS_THREAD_MESSAGES)))
         }),
         (Scenario::Spawn, |load| {
-            Box::pin(drive::spawn(load, populate))
+            Box::pin(harness::spawn(load, populate))
         }),
         (Scenario::Memory, |load| {
-            Box::pin(drive::memory(load, populate))
+            Box::pin(harness::memory(load, populate))
         }),
     ],
-    alone: &[],
+    single_task_only: &[],
     policies: &[],
 };
 
 /// So many messages that each wake another thread: that takes up to fifty microseconds.
-const WAKE_UPS: u64 = 100_000;
+const MAX_CROSS_THREAD_MESSAGES: u64 = 100_000;
 
 /// The main thread waits; the arbiters' threads do the work.
-fn host(cell: BoxFuture<'static, Outcome>) -> Outcome {
-    Actix::new().block_on(cell)
+fn block_on_actix(benchmark: BoxFuture<'static, RoundResult>) -> RoundResult {
+    Actix::new().block_on(benchmark)
 }
 
-async fn tell(load: Load, senders: u64) -> Outcome {
-    let (tally, totals) = Tally::new(load.count());
-    let (home, away) = (Arbiter::new(), Arbiter::new());
-    let sink = Supervisor::start_in_arbiter(&home.handle(), |_| Sink(tally));
+async fn tell(load: Load, senders: u64) -> RoundResult {
+    let (tally, reports) = Tally::new(load.count());
+    let (first_arbiter, second_arbiter) = (Arbiter::new(), Arbiter::new());
+    let sink = Supervisor::start_in_arbiter(&first_arbiter.handle(), |_| Sink(tally));
     let started = clock::now();
-    for share in load.shares(senders) {
-        away.spawn(feed(sink.clone(), share));
+    for range in load.split(senders) {
+        second_arbiter.spawn(send_all(sink.clone(), range));
     }
-    totals.settle(started, load, 1).await
+    reports.finish(started, load, 1).await
 }
 
-async fn feed(sink: Addr<Sink>, values: Range<u64>) {
+async fn send_all(sink: Addr<Sink>, values: Range<u64>) {
     for value in values {
         sink.do_send(Tell(value));
     }
 }
 
-async fn ask<Fut: Future<Output = Result<u64, Fault>> + Send + 'static>(
+async fn ask<Fut: Future<Output = Result<u64, BoxError>> + Send + 'static>(
     load: Load,
     query: fn(Addr<Adder>, Range<u64>) -> Fut,
-) -> Outcome {
-    let (home, away) = (Arbiter::new(), Arbiter::new());
-    let adder = Supervisor::start_in_arbiter(&home.handle(), |_| Adder::default());
-    drive::ask(load, adder, |adder, values| on(&away, query(adder, values))).await
+) -> RoundResult {
+    let (first_arbiter, second_arbiter) = (Arbiter::new(), Arbiter::new());
+    let adder = Supervisor::start_in_arbiter(&first_arbiter.handle(), |_| Adder::default());
+    harness::ask(load, adder, |adder, values| {
+        run_on(&second_arbiter, query(adder, values))
+    })
+    .await
 }
 
-async fn query(adder: Addr<Adder>, values: Range<u64>) -> Result<u64, Fault> {
+async fn ask_all(adder: Addr<Adder>, values: Range<u64>) -> Result<u64, BoxError> {
     let mut sum = 0;
     for value in values {
-        sum = adder.send(Ask(value)).timeout(TIME_OUT).await?;
+        sum = adder.send(Ask(value)).timeout(CALL_TIMEOUT).await?;
     }
     Ok(sum)
 }
 
-async fn query_untimed(adder: Addr<Adder>, values: Range<u64>) -> Result<u64, Fault> {
+async fn ask_all_untimed(adder: Addr<Adder>, values: Range<u64>) -> Result<u64, BoxError> {
     let mut sum = 0;
     for value in values {
         sum = adder.send(Ask(value)).await?;
@@ -99,46 +107,48 @@ async fn query_untimed(adder: Addr<Adder>, values: Range<u64>) -> Result<u64, Fa
     Ok(sum)
 }
 
-async fn pingpong(load: Load) -> Outcome {
-    let (tally, totals) = Tally::new(load.count() / 2);
-    let (home, away) = (Arbiter::new(), Arbiter::new());
+async fn ping_pong(load: Load) -> RoundResult {
+    let (tally, reports) = Tally::new(load.count() / 2);
+    let (first_arbiter, second_arbiter) = (Arbiter::new(), Arbiter::new());
     let player = Player {
         tally,
-        end: load.count(),
-        other: None,
+        total_messages: load.count(),
+        peer: None,
     };
-    let twin = player.clone();
-    let ping = Supervisor::start_in_arbiter(&home.handle(), |_| player);
-    let pong = Supervisor::start_in_arbiter(&away.handle(), |_| twin);
-    ping.send(Meet(pong.clone())).await?;
-    pong.send(Meet(ping.clone())).await?;
+    let second_player = player.clone();
+    let ping = Supervisor::start_in_arbiter(&first_arbiter.handle(), |_| player);
+    let pong = Supervisor::start_in_arbiter(&second_arbiter.handle(), |_| second_player);
+    ping.send(SetPeer(pong.clone())).await?;
+    pong.send(SetPeer(ping.clone())).await?;
     let started = clock::now();
     ping.do_send(Tell(0));
-    totals.settle(started, load, 2).await
+    reports.finish(started, load, 2).await
 }
 
-async fn populate(places: Places<Addr<Adder>>) -> Result<(Places<Addr<Adder>>, u64), Fault> {
-    on(&Arbiter::new(), settle_in(places)).await
+async fn populate(slots: Slots<Addr<Adder>>) -> Result<(Slots<Addr<Adder>>, u64), BoxError> {
+    run_on(&Arbiter::new(), spawn_adders(slots)).await
 }
 
-async fn settle_in(mut places: Places<Addr<Adder>>) -> Result<(Places<Addr<Adder>>, u64), Fault> {
+async fn spawn_adders(
+    mut slots: Slots<Addr<Adder>>,
+) -> Result<(Slots<Addr<Adder>>, u64), BoxError> {
     let mut sum = 0;
-    for (number, place) in (0_u64..).zip(&mut places) {
+    for (number, slot) in (0_u64..).zip(&mut slots) {
         let adder = Supervisor::start(|_| Adder::default());
-        sum += adder.send(Ask(number)).timeout(TIME_OUT).await?;
-        *place = Some(adder);
+        sum += adder.send(Ask(number)).timeout(CALL_TIMEOUT).await?;
+        *slot = Some(adder);
     }
-    Ok((places, sum))
+    Ok((slots, sum))
 }
 
 /// Runs a future in an arbiter's thread and waits for what it yields.
-fn on<T: Send + 'static>(
+fn run_on<T: Send + 'static>(
     arbiter: &Arbiter,
-    work: impl Future<Output = Result<T, Fault>> + Send + 'static,
-) -> impl Future<Output = Result<T, Fault>> {
+    work: impl Future<Output = Result<T, BoxError>> + Send + 'static,
+) -> impl Future<Output = Result<T, BoxError>> {
     let (sender, receiver) = oneshot::channel();
     arbiter.spawn(async move {
-        let _nobody_waits = sender.send(work.await);
+        let _ignored = sender.send(work.await);
     });
     async move { receiver.await? }
 }
@@ -163,7 +173,7 @@ impl Handler<Tell> for Sink {
     type Result = ();
 
     fn handle(&mut self, Tell(value): Tell, _: &mut Context<Self>) {
-        self.0.count(value);
+        self.0.record(value);
     }
 }
 
@@ -194,13 +204,13 @@ impl Handler<Ask> for Adder {
 
 #[derive(Message)]
 #[rtype(result = "()")]
-struct Meet(Addr<Player>);
+struct SetPeer(Addr<Player>);
 
 #[derive(Clone)]
 struct Player {
     tally: Tally,
-    end: u64,
-    other: Option<Addr<Self>>,
+    total_messages: u64,
+    peer: Option<Addr<Self>>,
 }
 
 impl Actor for Player {
@@ -213,11 +223,11 @@ impl Actor for Player {
 
 impl Supervised for Player {}
 
-impl Handler<Meet> for Player {
+impl Handler<SetPeer> for Player {
     type Result = ();
 
-    fn handle(&mut self, Meet(other): Meet, _: &mut Context<Self>) {
-        self.other = Some(other);
+    fn handle(&mut self, SetPeer(peer): SetPeer, _: &mut Context<Self>) {
+        self.peer = Some(peer);
     }
 }
 
@@ -225,11 +235,11 @@ impl Handler<Tell> for Player {
     type Result = ();
 
     fn handle(&mut self, Tell(value): Tell, _: &mut Context<Self>) {
-        self.tally.count(value);
-        if let Some(other) = &self.other
-            && value + 1 < self.end
+        self.tally.record(value);
+        if let Some(peer) = &self.peer
+            && value + 1 < self.total_messages
         {
-            other.do_send(Tell(value + 1));
+            peer.do_send(Tell(value + 1));
         }
     }
 }

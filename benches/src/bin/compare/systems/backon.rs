@@ -4,33 +4,35 @@ use std::ops::Range;
 
 use ::backon::{ExponentialBuilder, Retryable};
 
-use super::{Capacity, Kind, System, built_in, two_workers};
-use crate::drive;
-use crate::measurement::{Fault, Outcome};
-use crate::policy::{Policy, Tasks, work};
+use super::{Capacity, SystemKind, SystemUnderTest, always_available, block_on_tokio};
+use crate::harness;
+use crate::measurement::{BoxError, RoundResult};
+use crate::policy::{Policy, Tasks, ready_call};
 use crate::scenario::Load;
 
-pub(crate) const SYSTEM: System = System {
+pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     name: "backon",
-    kind: Kind::Policies,
+    kind: SystemKind::Policies,
     capacity: || Capacity::None,
     setup: "`.retry(ExponentialBuilder::default())`",
-    crowd: 0,
-    available: built_in,
-    host: two_workers,
-    cells: &[],
-    alone: &[],
-    policies: &[(Policy::Retry, |load, tasks| Box::pin(retried(load, tasks)))],
+    memory_actors: 0,
+    available: always_available,
+    block_on: block_on_tokio,
+    benchmarks: &[],
+    single_task_only: &[],
+    policies: &[(Policy::Retry, |load, tasks| {
+        Box::pin(bench_retry(load, tasks))
+    })],
 };
 
-async fn retried(load: Load, tasks: Tasks) -> Outcome {
-    drive::calls(load, tasks, ExponentialBuilder::default(), feed).await
+async fn bench_retry(load: Load, tasks: Tasks) -> RoundResult {
+    harness::calls(load, tasks, ExponentialBuilder::default(), call_all).await
 }
 
-async fn feed(backoff: ExponentialBuilder, values: Range<u64>) -> Result<u64, Fault> {
+async fn call_all(backoff: ExponentialBuilder, values: Range<u64>) -> Result<u64, BoxError> {
     let mut sum = 0;
     for value in values {
-        sum += (|| work(value)).retry(backoff).await?;
+        sum += (|| ready_call(value)).retry(backoff).await?;
     }
     Ok(sum)
 }

@@ -10,54 +10,54 @@ use ::governor::middleware::NoOpMiddleware;
 use ::governor::state::{InMemoryState, NotKeyed};
 use ::governor::{Quota, RateLimiter};
 
-use super::{Capacity, Kind, System, built_in, two_workers};
-use crate::drive;
-use crate::measurement::{Fault, Outcome};
-use crate::policy::{Policy, Tasks, work};
+use super::{Capacity, SystemKind, SystemUnderTest, always_available, block_on_tokio};
+use crate::harness;
+use crate::measurement::{BoxError, RoundResult};
+use crate::policy::{Policy, Tasks, ready_call};
 use crate::scenario::Load;
 
-pub(crate) const SYSTEM: System = System {
+pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     name: "governor",
-    kind: Kind::Policies,
+    kind: SystemKind::Policies,
     capacity: || Capacity::None,
     setup: "`check()` before each call, its quanta clock",
-    crowd: 0,
-    available: built_in,
-    host: two_workers,
-    cells: &[],
-    alone: &[],
+    memory_actors: 0,
+    available: always_available,
+    block_on: block_on_tokio,
+    benchmarks: &[],
+    single_task_only: &[],
     policies: &[(Policy::RateLimit, |load, tasks| {
-        Box::pin(limited(load, tasks, DefaultClock::default()))
+        Box::pin(bench_rate_limit(load, tasks, DefaultClock::default()))
     })],
 };
 
 /// The clock of the standard library, which can't be read from the processor's counter alone.
-pub(crate) const ON_STD_CLOCK: System = System {
+pub(crate) const STD_CLOCK_SYSTEM: SystemUnderTest = SystemUnderTest {
     name: "governor_std",
     setup: "`check()` before each call, `MonotonicClock`",
     policies: &[(Policy::RateLimit, |load, tasks| {
-        Box::pin(limited(load, tasks, MonotonicClock))
+        Box::pin(bench_rate_limit(load, tasks, MonotonicClock))
     })],
     ..SYSTEM
 };
 
 type Limiter<C> = RateLimiter<NotKeyed, InMemoryState, C, NoOpMiddleware<<C as Clock>::Instant>>;
 
-async fn limited<C>(load: Load, tasks: Tasks, clock: C) -> Outcome
+async fn bench_rate_limit<C>(load: Load, tasks: Tasks, clock: C) -> RoundResult
 where
     C: Clock + Send + Sync + 'static,
     C::Instant: Send + Sync,
 {
     let rate = NonZeroU32::new(1_000_000_000).expect("it is not zero");
     let limiter = RateLimiter::direct_with_clock(Quota::per_second(rate), clock);
-    drive::calls(load, tasks, Arc::new(limiter), feed).await
+    harness::calls(load, tasks, Arc::new(limiter), call_all).await
 }
 
-async fn feed<C: Clock>(limiter: Arc<Limiter<C>>, values: Range<u64>) -> Result<u64, Fault> {
+async fn call_all<C: Clock>(limiter: Arc<Limiter<C>>, values: Range<u64>) -> Result<u64, BoxError> {
     let mut sum = 0;
     for value in values {
         limiter.check().map_err(|_| "the limit is reached")?;
-        sum += work(value).await?;
+        sum += ready_call(value).await?;
     }
     Ok(sum)
 }

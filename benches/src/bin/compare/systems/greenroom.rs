@@ -5,112 +5,114 @@ use std::ops::Range;
 use ::greenroom::System as Greenroom;
 use ::greenroom::prelude::*;
 
-#[cfg(feature = "logs")]
-use super::logs;
-#[cfg(feature = "nodes")]
-use super::nodes;
 use super::pipelines;
-use super::{CAPACITY, Capacity, Kind, OURS, System, built_in, two_workers};
+#[cfg(feature = "nodes")]
+use super::remote;
+#[cfg(feature = "logs")]
+use super::replicated_log;
+use super::{
+    CAPACITY, Capacity, GREENROOM, SystemKind, SystemUnderTest, always_available, block_on_tokio,
+};
 use crate::clock;
-use crate::drive::{self, Places};
-use crate::measurement::{Fault, Outcome};
+use crate::harness::{self, Slots};
+use crate::measurement::{BoxError, RoundResult};
 use crate::scenario::{Load, Scenario};
 use crate::tally::{Counter, Tally};
 
-pub(crate) const SYSTEM: System = System {
-    name: OURS,
-    kind: Kind::Actors,
+pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
+    name: GREENROOM,
+    kind: SystemKind::Actors,
     // What a mailbox has by default; nothing here sets another.
     capacity: || Capacity::Messages(CAPACITY),
     setup: "`tell(m).await`, `ask(f).await`, both with the time-out of 5 s that they have by \
             default; a default system, named and supervised actors, their default mailbox, start \
             awaited",
-    crowd: 1_000_000,
-    available: built_in,
-    host: two_workers,
-    cells: &[
+    memory_actors: 1_000_000,
+    available: always_available,
+    block_on: block_on_tokio,
+    benchmarks: &[
         (Scenario::Tell1To1, |load| Box::pin(tell(load, 1))),
         (Scenario::Tell4To1, |load| Box::pin(tell(load, 4))),
         (Scenario::Ask, |load| Box::pin(ask(load))),
         // It has none without.
         (Scenario::AskUntimed, |load| Box::pin(ask(load))),
-        (Scenario::Pingpong, |load| Box::pin(pingpong(load))),
+        (Scenario::PingPong, |load| Box::pin(ping_pong(load))),
         (Scenario::Spawn, |load| Box::pin(spawn(load))),
         (Scenario::Memory, |load| Box::pin(memory(load))),
         #[cfg(feature = "nodes")]
         (Scenario::RemoteTell, |load| {
-            Box::pin(nodes::greenroom::tell(load))
+            Box::pin(remote::greenroom::tell(load))
         }),
         #[cfg(feature = "nodes")]
         (Scenario::RemoteTell1k, |load| {
-            Box::pin(nodes::greenroom::tell_1k(load))
+            Box::pin(remote::greenroom::tell_1k(load))
         }),
         #[cfg(feature = "nodes")]
         (Scenario::RemoteAsk, |load| {
-            Box::pin(nodes::greenroom::ask(load, 1))
+            Box::pin(remote::greenroom::ask(load, 1))
         }),
         #[cfg(feature = "nodes")]
         (Scenario::RemoteAsk64, |load| {
-            Box::pin(nodes::greenroom::ask_64(load))
+            Box::pin(remote::greenroom::ask_64(load))
         }),
         #[cfg(feature = "logs")]
         (Scenario::Raft1, |load| {
-            Box::pin(logs::greenroom::commit(load, 1))
+            Box::pin(replicated_log::greenroom::commit(load, 1))
         }),
         #[cfg(feature = "logs")]
         (Scenario::Raft64, |load| {
-            Box::pin(logs::greenroom::commit(load, 64))
+            Box::pin(replicated_log::greenroom::commit(load, 64))
         }),
         #[cfg(feature = "logs")]
         (Scenario::Raft1024, |load| {
-            Box::pin(logs::greenroom::commit(load, 1_024))
+            Box::pin(replicated_log::greenroom::commit(load, 1_024))
         }),
         #[cfg(feature = "logs")]
         (Scenario::RaftFsync, |load| {
-            Box::pin(logs::greenroom::commit_to_files(load, 1))
+            Box::pin(replicated_log::greenroom::commit_to_files(load, 1))
         }),
         #[cfg(feature = "logs")]
         (Scenario::RaftFsync64, |load| {
-            Box::pin(logs::greenroom::commit_to_files(load, 64))
+            Box::pin(replicated_log::greenroom::commit_to_files(load, 64))
         }),
         #[cfg(feature = "log-nodes")]
         (Scenario::RaftTls, |load| {
-            Box::pin(logs::processes::commit(load, 1))
+            Box::pin(replicated_log::multi_process::commit(load, 1))
         }),
         #[cfg(feature = "log-nodes")]
         (Scenario::RaftTls64, |load| {
-            Box::pin(logs::processes::commit(load, 64))
+            Box::pin(replicated_log::multi_process::commit(load, 64))
         }),
         #[cfg(feature = "log-nodes")]
         (Scenario::Failover, |load| {
-            Box::pin(logs::failover::elect(load))
+            Box::pin(replicated_log::failover::bench_failover(load))
         }),
     ],
-    alone: &[],
-    policies: pipelines::CELLS,
+    single_task_only: &[],
+    policies: pipelines::BENCHMARKS,
 };
 
-async fn tell(load: Load, senders: u64) -> Outcome {
-    let (tally, totals) = Tally::new(load.count());
+async fn tell(load: Load, senders: u64) -> RoundResult {
+    let (tally, reports) = Tally::new(load.count());
     let system = Greenroom::new("bench");
     let sink = system.spawn("sink", move || Sink(tally.clone())).await?;
-    drive::tell(load, senders, sink, totals, feed).await
+    harness::tell(load, senders, sink, reports, send_all).await
 }
 
-async fn feed(sink: ActorRef<u64>, values: Range<u64>) -> Result<(), Fault> {
+async fn send_all(sink: ActorRef<u64>, values: Range<u64>) -> Result<(), BoxError> {
     for value in values {
         sink.tell(value).await?;
     }
     Ok(())
 }
 
-async fn ask(load: Load) -> Outcome {
+async fn ask(load: Load) -> RoundResult {
     let system = Greenroom::new("bench");
     let adder = system.spawn("adder", Adder::default).await?;
-    drive::ask(load, adder, query).await
+    harness::ask(load, adder, ask_all).await
 }
 
-async fn query(adder: ActorRef<Add>, values: Range<u64>) -> Result<u64, Fault> {
+async fn ask_all(adder: ActorRef<Add>, values: Range<u64>) -> Result<u64, BoxError> {
     let mut sum = 0;
     for value in values {
         sum = adder.ask(|reply| Add(value, reply)).await?;
@@ -118,47 +120,47 @@ async fn query(adder: ActorRef<Add>, values: Range<u64>) -> Result<u64, Fault> {
     Ok(sum)
 }
 
-async fn pingpong(load: Load) -> Outcome {
-    let (tally, totals) = Tally::new(load.count() / 2);
+async fn ping_pong(load: Load) -> RoundResult {
+    let (tally, reports) = Tally::new(load.count() / 2);
     let system = Greenroom::new("bench");
     let player = Player {
         tally,
-        end: load.count(),
-        other: None,
+        total_messages: load.count(),
+        peer: None,
     };
-    let twin = player.clone();
+    let second_player = player.clone();
     let ping = system.spawn("ping", move || player.clone()).await?;
-    let pong = system.spawn("pong", move || twin.clone()).await?;
-    ping.tell(Rally::Meet(pong.clone())).await?;
-    pong.tell(Rally::Meet(ping.clone())).await?;
+    let pong = system.spawn("pong", move || second_player.clone()).await?;
+    ping.tell(PlayerMsg::SetPeer(pong.clone())).await?;
+    pong.tell(PlayerMsg::SetPeer(ping.clone())).await?;
     let started = clock::now();
-    ping.tell(Rally::Ball(0)).await?;
-    totals.settle(started, load, 2).await
+    ping.tell(PlayerMsg::Ball(0)).await?;
+    reports.finish(started, load, 2).await
 }
 
-async fn spawn(load: Load) -> Outcome {
+async fn spawn(load: Load) -> RoundResult {
     let system = Greenroom::new("bench");
-    drive::spawn(load, |places| populate(&system, places)).await
+    harness::spawn(load, |slots| populate(&system, slots)).await
 }
 
-async fn memory(load: Load) -> Outcome {
+async fn memory(load: Load) -> RoundResult {
     let system = Greenroom::new("bench");
-    drive::memory(load, |places| populate(&system, places)).await
+    harness::memory(load, |slots| populate(&system, slots)).await
 }
 
 async fn populate(
     system: &Greenroom,
-    mut places: Places<ActorRef<Add>>,
-) -> Result<(Places<ActorRef<Add>>, u64), Fault> {
+    mut slots: Slots<ActorRef<Add>>,
+) -> Result<(Slots<ActorRef<Add>>, u64), BoxError> {
     let mut sum = 0;
-    for (number, place) in (0_u64..).zip(&mut places) {
+    for (number, slot) in (0_u64..).zip(&mut slots) {
         let adder = system
             .spawn(format!("adder-{number}"), Adder::default)
             .await?;
         sum += adder.ask(|reply| Add(number, reply)).await?;
-        *place = Some(adder);
+        *slot = Some(adder);
     }
-    Ok((places, sum))
+    Ok((slots, sum))
 }
 
 struct Sink(Tally);
@@ -167,7 +169,7 @@ impl Actor for Sink {
     type Msg = u64;
 
     async fn handle(&mut self, value: u64, _: &mut Context<Self>) -> ActorResult {
-        self.0.count(value);
+        self.0.record(value);
         Ok(())
     }
 }
@@ -189,27 +191,27 @@ impl Actor for Adder {
 #[derive(Clone)]
 struct Player {
     tally: Tally,
-    end: u64,
-    other: Option<ActorRef<Rally>>,
+    total_messages: u64,
+    peer: Option<ActorRef<PlayerMsg>>,
 }
 
-enum Rally {
-    Meet(ActorRef<Self>),
+enum PlayerMsg {
+    SetPeer(ActorRef<Self>),
     Ball(u64),
 }
 
 impl Actor for Player {
-    type Msg = Rally;
+    type Msg = PlayerMsg;
 
-    async fn handle(&mut self, message: Rally, _: &mut Context<Self>) -> ActorResult {
+    async fn handle(&mut self, message: PlayerMsg, _: &mut Context<Self>) -> ActorResult {
         match message {
-            Rally::Meet(other) => self.other = Some(other),
-            Rally::Ball(value) => {
-                self.tally.count(value);
-                if let Some(other) = &self.other
-                    && value + 1 < self.end
+            PlayerMsg::SetPeer(peer) => self.peer = Some(peer),
+            PlayerMsg::Ball(value) => {
+                self.tally.record(value);
+                if let Some(peer) = &self.peer
+                    && value + 1 < self.total_messages
                 {
-                    other.tell(Rally::Ball(value + 1)).await?;
+                    peer.tell(PlayerMsg::Ball(value + 1)).await?;
                 }
             }
         }

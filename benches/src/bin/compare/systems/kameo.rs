@@ -7,16 +7,19 @@ use ::kameo::error::Infallible;
 use ::kameo::message::{Context, Message};
 use ::kameo::{Actor, mailbox};
 
-use super::{CAPACITY, CROWD, Capacity, Kind, System, TIME_OUT, built_in, two_workers};
+use super::{
+    CALL_TIMEOUT, CAPACITY, Capacity, MEMORY_ACTORS, SystemKind, SystemUnderTest, always_available,
+    block_on_tokio,
+};
 use crate::clock;
-use crate::drive::{self, Places};
-use crate::measurement::{Fault, Outcome};
+use crate::harness::{self, Slots};
+use crate::measurement::{BoxError, RoundResult};
 use crate::scenario::{Load, Scenario};
 use crate::tally::{Counter, Tally};
 
-pub(crate) const SYSTEM: System = System {
+pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     name: "kameo",
-    kind: Kind::Actors,
+    kind: SystemKind::Actors,
     capacity: || {
         let (sender, _receiver) = mailbox::bounded::<Adder>(CAPACITY);
         sender
@@ -25,56 +28,56 @@ pub(crate) const SYSTEM: System = System {
     },
     setup: "`tell(m).send().await`, `ask(m).reply_timeout(5 s).send().await`; registered by name, \
             supervised by a parent, start-up awaited",
-    crowd: CROWD,
-    available: built_in,
-    host: two_workers,
-    cells: &[
+    memory_actors: MEMORY_ACTORS,
+    available: always_available,
+    block_on: block_on_tokio,
+    benchmarks: &[
         (Scenario::Tell1To1, |load| Box::pin(tell(load, 1))),
         (Scenario::Tell4To1, |load| Box::pin(tell(load, 4))),
-        (Scenario::Ask, |load| Box::pin(ask(load, query))),
+        (Scenario::Ask, |load| Box::pin(ask(load, ask_all))),
         (Scenario::AskUntimed, |load| {
-            Box::pin(ask(load, query_untimed))
+            Box::pin(ask(load, ask_all_untimed))
         }),
-        (Scenario::Pingpong, |load| Box::pin(pingpong(load))),
+        (Scenario::PingPong, |load| Box::pin(ping_pong(load))),
         (Scenario::Spawn, |load| Box::pin(spawn(load))),
         (Scenario::Memory, |load| Box::pin(memory(load))),
     ],
-    alone: &[],
+    single_task_only: &[],
     policies: &[],
 };
 
-async fn tell(load: Load, senders: u64) -> Outcome {
-    let (tally, totals) = Tally::new(load.count());
+async fn tell(load: Load, senders: u64) -> RoundResult {
+    let (tally, reports) = Tally::new(load.count());
     let parent = Parent::spawn(Parent);
     let sink = start(&parent, "sink".to_owned(), move || Sink(tally.clone())).await?;
-    drive::tell(load, senders, sink, totals, feed).await
+    harness::tell(load, senders, sink, reports, send_all).await
 }
 
-async fn feed(sink: ActorRef<Sink>, values: Range<u64>) -> Result<(), Fault> {
+async fn send_all(sink: ActorRef<Sink>, values: Range<u64>) -> Result<(), BoxError> {
     for value in values {
         sink.tell(value).send().await?;
     }
     Ok(())
 }
 
-async fn ask<Fut: Future<Output = Result<u64, Fault>>>(
+async fn ask<Fut: Future<Output = Result<u64, BoxError>>>(
     load: Load,
     query: fn(ActorRef<Adder>, Range<u64>) -> Fut,
-) -> Outcome {
+) -> RoundResult {
     let parent = Parent::spawn(Parent);
     let adder = start(&parent, "adder".to_owned(), Adder::default).await?;
-    drive::ask(load, adder, query).await
+    harness::ask(load, adder, query).await
 }
 
-async fn query(adder: ActorRef<Adder>, values: Range<u64>) -> Result<u64, Fault> {
+async fn ask_all(adder: ActorRef<Adder>, values: Range<u64>) -> Result<u64, BoxError> {
     let mut sum = 0;
     for value in values {
-        sum = adder.ask(value).reply_timeout(TIME_OUT).send().await?;
+        sum = adder.ask(value).reply_timeout(CALL_TIMEOUT).send().await?;
     }
     Ok(sum)
 }
 
-async fn query_untimed(adder: ActorRef<Adder>, values: Range<u64>) -> Result<u64, Fault> {
+async fn ask_all_untimed(adder: ActorRef<Adder>, values: Range<u64>) -> Result<u64, BoxError> {
     let mut sum = 0;
     for value in values {
         sum = adder.ask(value).send().await?;
@@ -82,45 +85,45 @@ async fn query_untimed(adder: ActorRef<Adder>, values: Range<u64>) -> Result<u64
     Ok(sum)
 }
 
-async fn pingpong(load: Load) -> Outcome {
-    let (tally, totals) = Tally::new(load.count() / 2);
+async fn ping_pong(load: Load) -> RoundResult {
+    let (tally, reports) = Tally::new(load.count() / 2);
     let parent = Parent::spawn(Parent);
     let player = Player {
         tally,
-        end: load.count(),
-        other: None,
+        total_messages: load.count(),
+        peer: None,
     };
-    let twin = player.clone();
+    let second_player = player.clone();
     let ping = start(&parent, "ping".to_owned(), move || player.clone()).await?;
-    let pong = start(&parent, "pong".to_owned(), move || twin.clone()).await?;
-    ping.tell(Meet(pong.clone())).send().await?;
-    pong.tell(Meet(ping.clone())).send().await?;
+    let pong = start(&parent, "pong".to_owned(), move || second_player.clone()).await?;
+    ping.tell(SetPeer(pong.clone())).send().await?;
+    pong.tell(SetPeer(ping.clone())).send().await?;
     let started = clock::now();
     ping.tell(Ball(0)).send().await?;
-    totals.settle(started, load, 2).await
+    reports.finish(started, load, 2).await
 }
 
-async fn spawn(load: Load) -> Outcome {
+async fn spawn(load: Load) -> RoundResult {
     let parent = Parent::spawn(Parent);
-    drive::spawn(load, |places| populate(parent.clone(), places)).await
+    harness::spawn(load, |slots| populate(parent.clone(), slots)).await
 }
 
-async fn memory(load: Load) -> Outcome {
+async fn memory(load: Load) -> RoundResult {
     let parent = Parent::spawn(Parent);
-    drive::memory(load, |places| populate(parent.clone(), places)).await
+    harness::memory(load, |slots| populate(parent.clone(), slots)).await
 }
 
 async fn populate(
     parent: ActorRef<Parent>,
-    mut places: Places<ActorRef<Adder>>,
-) -> Result<(Places<ActorRef<Adder>>, u64), Fault> {
+    mut slots: Slots<ActorRef<Adder>>,
+) -> Result<(Slots<ActorRef<Adder>>, u64), BoxError> {
     let mut sum = 0;
-    for (number, place) in (0_u64..).zip(&mut places) {
+    for (number, slot) in (0_u64..).zip(&mut slots) {
         let adder = start(&parent, format!("adder-{number}"), Adder::default).await?;
-        sum += adder.ask(number).reply_timeout(TIME_OUT).send().await?;
-        *place = Some(adder);
+        sum += adder.ask(number).reply_timeout(CALL_TIMEOUT).send().await?;
+        *slot = Some(adder);
     }
-    Ok((places, sum))
+    Ok((slots, sum))
 }
 
 /// Starts an actor with all that a greenroom actor has by default: a parent that restarts it, a
@@ -128,12 +131,12 @@ async fn populate(
 async fn start<A>(
     parent: &ActorRef<Parent>,
     name: String,
-    make: impl Fn() -> A + Send + Sync + 'static,
-) -> Result<ActorRef<A>, Fault>
+    factory: impl Fn() -> A + Send + Sync + 'static,
+) -> Result<ActorRef<A>, BoxError>
 where
     A: Actor<Args = A> + Sync,
 {
-    let actor = A::supervise_with(parent, make)
+    let actor = A::supervise_with(parent, factory)
         .spawn_with_mailbox(mailbox::bounded(CAPACITY))
         .await;
     // With remote actors names are of all nodes, and this one is alone.
@@ -172,7 +175,7 @@ impl Message<u64> for Sink {
     type Reply = ();
 
     async fn handle(&mut self, value: u64, _: &mut Context<Self, ()>) {
-        self.0.count(value);
+        self.0.record(value);
     }
 }
 
@@ -199,11 +202,11 @@ impl Message<u64> for Adder {
 #[derive(Clone)]
 struct Player {
     tally: Tally,
-    end: u64,
-    other: Option<ActorRef<Self>>,
+    total_messages: u64,
+    peer: Option<ActorRef<Self>>,
 }
 
-struct Meet(ActorRef<Player>);
+struct SetPeer(ActorRef<Player>);
 
 struct Ball(u64);
 
@@ -216,11 +219,11 @@ impl Actor for Player {
     }
 }
 
-impl Message<Meet> for Player {
+impl Message<SetPeer> for Player {
     type Reply = ();
 
-    async fn handle(&mut self, Meet(other): Meet, _: &mut Context<Self, ()>) {
-        self.other = Some(other);
+    async fn handle(&mut self, SetPeer(peer): SetPeer, _: &mut Context<Self, ()>) {
+        self.peer = Some(peer);
     }
 }
 
@@ -228,12 +231,11 @@ impl Message<Ball> for Player {
     type Reply = ();
 
     async fn handle(&mut self, Ball(value): Ball, _: &mut Context<Self, ()>) {
-        self.tally.count(value);
-        if let Some(other) = &self.other
-            && value + 1 < self.end
+        self.tally.record(value);
+        if let Some(peer) = &self.peer
+            && value + 1 < self.total_messages
         {
-            other
-                .tell(Ball(value + 1))
+            peer.tell(Ball(value + 1))
                 .send()
                 .await
                 .expect("the other player never stops");

@@ -2,7 +2,7 @@
 
 use futures::future::BoxFuture;
 
-use crate::measurement::Outcome;
+use crate::measurement::RoundResult;
 use crate::policy::{Policy, Tasks};
 use crate::scenario::{Load, Scenario};
 
@@ -24,15 +24,15 @@ mod greenroom;
 mod kameo;
 #[cfg(feature = "compare")]
 mod kanal;
-#[cfg(feature = "logs")]
-mod logs;
-#[cfg(feature = "nodes")]
-mod nodes;
 mod pipelines;
 #[cfg(feature = "compare")]
 mod ractor;
 #[cfg(feature = "compare")]
 mod recloser;
+#[cfg(feature = "nodes")]
+mod remote;
+#[cfg(feature = "logs")]
+mod replicated_log;
 #[cfg(feature = "compare")]
 mod seatbelt;
 #[cfg(feature = "compare")]
@@ -48,7 +48,7 @@ mod tower_resilience;
 mod xtra;
 
 /// Every system, in the order in which the first round takes them.
-pub(crate) const ALL: &[System] = &[
+pub(crate) const ALL: &[SystemUnderTest] = &[
     greenroom::SYSTEM,
     #[cfg(feature = "compare")]
     ractor::SYSTEM,
@@ -69,13 +69,13 @@ pub(crate) const ALL: &[System] = &[
     #[cfg(feature = "compare")]
     async_channel::SYSTEM,
     #[cfg(feature = "nodes")]
-    nodes::raw_tls::SYSTEM,
+    remote::raw_tls::SYSTEM,
     #[cfg(feature = "nodes")]
-    nodes::ractor_cluster::SYSTEM,
+    remote::ractor_cluster::SYSTEM,
     #[cfg(feature = "nodes")]
-    erlang::NODES,
+    erlang::REMOTE_SYSTEM,
     #[cfg(feature = "kameo-nodes")]
-    nodes::kameo::SYSTEM,
+    remote::kameo::SYSTEM,
     #[cfg(feature = "compare")]
     recloser::SYSTEM,
     #[cfg(feature = "failsafe")]
@@ -86,83 +86,83 @@ pub(crate) const ALL: &[System] = &[
     tower_resilience::SYSTEM,
     #[cfg(feature = "compare")]
     tower::SYSTEM,
-    pipelines::LIMITER,
+    pipelines::LIMITER_SYSTEM,
     #[cfg(feature = "compare")]
     governor::SYSTEM,
     #[cfg(feature = "compare")]
-    governor::ON_STD_CLOCK,
+    governor::STD_CLOCK_SYSTEM,
     #[cfg(feature = "backon")]
     backon::SYSTEM,
     #[cfg(feature = "throttle-net")]
     throttle_net::SYSTEM,
     #[cfg(feature = "logs")]
-    logs::openraft::SYSTEM,
+    replicated_log::openraft::SYSTEM,
     #[cfg(feature = "logs")]
-    logs::disk::SYSTEM,
+    replicated_log::disk::SYSTEM,
     #[cfg(feature = "logs")]
-    logs::journals::SYSTEM,
+    replicated_log::journals::SYSTEM,
 ];
 
 /// The system that the others are peers of.
-pub(crate) const OURS: &str = "greenroom";
+pub(crate) const GREENROOM: &str = "greenroom";
 
 /// The capacity that mailboxes and channels are given, where they take one.
 pub(crate) const CAPACITY: usize = 1_024;
 
 /// The time-out of an ask, where there is one to arm.
-pub(crate) const TIME_OUT: std::time::Duration = std::time::Duration::from_secs(5);
+pub(crate) const CALL_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// Worker threads of the runtime that a system runs on.
-pub(crate) const WORKERS: usize = 2;
+pub(crate) const WORKER_THREADS: usize = 2;
 
 /// Actors over which the memory of a peer is measured.
-pub(crate) const CROWD: u64 = 100_000;
+pub(crate) const MEMORY_ACTORS: u64 = 100_000;
 
 /// One system, and what it is measured in.
-pub(crate) struct System {
+pub(crate) struct SystemUnderTest {
     /// Its crate's name, or the runtime's.
     pub(crate) name: &'static str,
-    pub(crate) kind: Kind,
+    pub(crate) kind: SystemKind,
     /// The mailbox's capacity that is in force, read back from the system where it tells.
     pub(crate) capacity: fn() -> Capacity,
     /// How it is set up: verbs, time-out.
     pub(crate) setup: &'static str,
     /// Actors over which its memory is measured.
-    pub(crate) crowd: u64,
+    pub(crate) memory_actors: u64,
     /// Whether it can run on this machine, or why not.
     pub(crate) available: fn() -> Result<(), String>,
     /// Runs a cell to its end, on the threads that the system wants.
-    pub(crate) host: fn(BoxFuture<'static, Outcome>) -> Outcome,
+    pub(crate) block_on: fn(BoxFuture<'static, RoundResult>) -> RoundResult,
     /// What it is measured in.
-    pub(crate) cells: &'static [(Scenario, Cell)],
+    pub(crate) benchmarks: &'static [(Scenario, BenchmarkFn)],
     /// Policies that it is measured in by one task alone.
-    pub(crate) alone: &'static [Policy],
+    pub(crate) single_task_only: &'static [Policy],
     /// The policies that it has.
-    pub(crate) policies: &'static [(Policy, Calls)],
+    pub(crate) policies: &'static [(Policy, PolicyBenchmarkFn)],
 }
 
 /// One round of one scenario in one system.
-pub(crate) type Cell = fn(Load) -> BoxFuture<'static, Outcome>;
+pub(crate) type BenchmarkFn = fn(Load) -> BoxFuture<'static, RoundResult>;
 
 /// One round of calls through a policy of one system, by so many tasks.
-pub(crate) type Calls = fn(Load, Tasks) -> BoxFuture<'static, Outcome>;
+pub(crate) type PolicyBenchmarkFn = fn(Load, Tasks) -> BoxFuture<'static, RoundResult>;
 
 /// A round that is about to begin.
-pub(crate) type Round = Box<dyn Fn(Load) -> BoxFuture<'static, Outcome>>;
+pub(crate) type RoundFn = Box<dyn Fn(Load) -> BoxFuture<'static, RoundResult>>;
 
 /// What a system is, since an actor does more than a channel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum SystemKind {
     /// Actors with their own state, lifecycle and replies.
     Actors,
     /// A bare channel with a task at its end.
     Channel,
     /// Something in another process.
-    Nodes,
+    Remote,
     /// Policies around calls.
     Policies,
     /// Replicated logs.
-    Logs,
+    ReplicatedLog,
 }
 
 /// How much a mailbox holds before a sender waits.
@@ -175,54 +175,60 @@ pub(crate) enum Capacity {
     None,
 }
 
-impl System {
+impl SystemUnderTest {
     /// The system of that name.
-    pub(crate) fn named(name: &str) -> Option<&'static Self> {
+    pub(crate) fn by_name(name: &str) -> Option<&'static Self> {
         ALL.iter().find(|system| system.name == name)
     }
 
     /// The cell for a scenario, if the system takes part in it.
-    pub(crate) fn cell(&self, scenario: Scenario) -> Option<Round> {
+    pub(crate) fn benchmark(&self, scenario: Scenario) -> Option<RoundFn> {
         if let Scenario::Calls(policy, tasks) = scenario {
-            if tasks != Tasks::One && self.alone.contains(&policy) {
+            if tasks != Tasks::One && self.single_task_only.contains(&policy) {
                 return None;
             }
-            let (_, calls) = *self.policies.iter().find(|(of, _)| *of == policy)?;
+            let (_, calls) = *self
+                .policies
+                .iter()
+                .find(|(candidate, _)| *candidate == policy)?;
             return Some(Box::new(move |load| calls(load, tasks)));
         }
-        let (_, cell) = *self.cells.iter().find(|(of, _)| *of == scenario)?;
-        Some(Box::new(cell))
+        let (_, benchmark) = *self
+            .benchmarks
+            .iter()
+            .find(|(candidate, _)| *candidate == scenario)?;
+        Some(Box::new(benchmark))
     }
 }
 
 /// Be another process of a round of this system.
 #[cfg(any(feature = "nodes", feature = "log-nodes"))]
-pub(crate) async fn serve(system: &str) -> Result<(), crate::measurement::Fault> {
+pub(crate) async fn serve(system: &str) -> Result<(), crate::measurement::BoxError> {
     match system {
         #[cfg(feature = "log-nodes")]
-        "log" => logs::processes::serve().await,
+        "log" => replicated_log::multi_process::serve().await,
         #[cfg(feature = "nodes")]
-        system => nodes::serve(system).await,
+        system => remote::serve(system).await,
         #[cfg(not(feature = "nodes"))]
         _ => Err("it has no other process".into()),
     }
 }
 
 /// The `available` of a system that is compiled in.
-pub(crate) fn built_in() -> Result<(), String> {
+pub(crate) fn always_available() -> Result<(), String> {
     Ok(())
 }
 
 /// The host of everything that runs on tokio. The cell is a task of its own, since the thread that
 /// enters the runtime would be a third beside the workers.
-pub(crate) fn two_workers(cell: BoxFuture<'static, Outcome>) -> Outcome {
+pub(crate) fn block_on_tokio(benchmark: BoxFuture<'static, RoundResult>) -> RoundResult {
     let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(WORKERS)
+        .worker_threads(WORKER_THREADS)
         .enable_all()
         .build()?;
-    let outcome = runtime.block_on(async { tokio::spawn(cell).await })?;
+    let result = runtime.block_on(async { tokio::spawn(benchmark).await })?;
     runtime.shutdown_background();
-    outcome
+    result
 }
 
 #[cfg(test)]
@@ -231,50 +237,53 @@ mod tests {
 
     /// A cell that is missing would be left out of every table without a word.
     #[test]
-    fn names_are_there_once_and_so_is_each_cell_of_their_kind() {
-        for (place, system) in ALL.iter().enumerate() {
+    fn systems_have_unique_names_and_all_benchmarks_of_their_kind() {
+        for (index, system) in ALL.iter().enumerate() {
             assert!(
-                ALL[..place].iter().all(|other| other.name != system.name),
+                ALL[..index].iter().all(|other| other.name != system.name),
                 "{}",
                 system.name
             );
             for (policy, _) in system.policies {
-                let cells = system.policies.iter().filter(|(of, _)| of == policy);
-                assert_eq!(cells.count(), 1, "{} in {policy:?}", system.name);
+                let benchmarks = system
+                    .policies
+                    .iter()
+                    .filter(|(candidate, _)| candidate == policy);
+                assert_eq!(benchmarks.count(), 1, "{} in {policy:?}", system.name);
             }
             for &scenario in Scenario::all() {
                 if matches!(scenario, Scenario::Calls(..)) {
                     continue;
                 }
-                let cells = system
-                    .cells
+                let benchmarks = system
+                    .benchmarks
                     .iter()
-                    .filter(|(of, _)| *of == scenario)
+                    .filter(|(candidate, _)| *candidate == scenario)
                     .count();
-                let told = matches!(scenario, Scenario::Tell1To1 | Scenario::Tell4To1);
+                let is_tell = matches!(scenario, Scenario::Tell1To1 | Scenario::Tell4To1);
                 let expected = match system.kind {
                     // Which logs have a network or a disk, they say.
-                    Kind::Logs => cells.min(usize::from(scenario.is_log())),
-                    _ if scenario.is_log() => usize::from(system.name == OURS),
-                    Kind::Nodes => usize::from(scenario.is_remote()),
-                    _ if scenario.is_remote() => usize::from(system.name == OURS),
-                    Kind::Actors => 1,
-                    Kind::Channel => usize::from(told),
-                    Kind::Policies => 0,
+                    SystemKind::ReplicatedLog => benchmarks.min(usize::from(scenario.is_log())),
+                    _ if scenario.is_log() => usize::from(system.name == GREENROOM),
+                    SystemKind::Remote => usize::from(scenario.is_remote()),
+                    _ if scenario.is_remote() => usize::from(system.name == GREENROOM),
+                    SystemKind::Actors => 1,
+                    SystemKind::Channel => usize::from(is_tell),
+                    SystemKind::Policies => 0,
                 };
-                assert_eq!(cells, expected, "{} in {scenario}", system.name);
+                assert_eq!(benchmarks, expected, "{} in {scenario}", system.name);
             }
         }
     }
 
     #[test]
-    fn what_has_a_bound_has_the_same() {
+    fn bounded_systems_use_the_same_capacity() {
         for system in ALL {
             let capacity = (system.capacity)();
             let bounds = match system.kind {
-                Kind::Policies | Kind::Logs => vec![Capacity::None],
-                Kind::Nodes => vec![Capacity::None, Capacity::Unbounded],
-                Kind::Actors | Kind::Channel => {
+                SystemKind::Policies | SystemKind::ReplicatedLog => vec![Capacity::None],
+                SystemKind::Remote => vec![Capacity::None, Capacity::Unbounded],
+                SystemKind::Actors | SystemKind::Channel => {
                     vec![Capacity::Messages(CAPACITY), Capacity::Unbounded]
                 }
             };

@@ -6,132 +6,152 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom_resilience::breaker::Window;
-use greenroom_resilience::pipeline::{CallError, PipelineBuilder, Reason};
-use greenroom_resilience::rate_limit::SharedLimiter;
-use greenroom_resilience::{Breaker, Bulkhead, Pipeline, RateLimit, Retry};
+use greenroom_resilience::pipeline::{CallError, PipelineBuilder, RejectReason};
+use greenroom_resilience::rate_limit::RateLimiter;
+use greenroom_resilience::{
+    BulkheadConfig, CircuitBreakerConfig, Pipeline, RateLimiterConfig, RetryConfig,
+};
 
-use super::{Calls, Capacity, Kind, System, TIME_OUT, built_in, two_workers};
-use crate::drive;
-use crate::measurement::{Fault, Outcome};
-use crate::policy::{Down, Policy, Tasks, work};
+use super::{
+    CALL_TIMEOUT, Capacity, PolicyBenchmarkFn, SystemKind, SystemUnderTest, always_available,
+    block_on_tokio,
+};
+use crate::harness;
+use crate::measurement::{BoxError, RoundResult};
+use crate::policy::{Policy, ServiceDown, Tasks, ready_call};
 use crate::scenario::Load;
 
-pub(super) const CELLS: &[(Policy, Calls)] = &[
+pub(super) const BENCHMARKS: &[(Policy, PolicyBenchmarkFn)] = &[
     (Policy::Breaker, |load, tasks| {
-        Box::pin(through(load, tasks, |one| one.circuit_breaker(breaker())))
+        Box::pin(bench_pipeline(load, tasks, |builder| {
+            builder.circuit_breaker(breaker())
+        }))
     }),
     (Policy::BreakerWindow, |load, tasks| {
         let window = Window::time(Duration::from_secs(10));
-        let breaker = breaker().window(window).slow(Duration::from_secs(1), 0.5);
-        Box::pin(through(load, tasks, |one| one.circuit_breaker(breaker)))
+        let breaker = breaker()
+            .window(window)
+            .slow_calls(Duration::from_secs(1), 0.5);
+        Box::pin(bench_pipeline(load, tasks, |builder| {
+            builder.circuit_breaker(breaker)
+        }))
     }),
     (Policy::BreakerOpen, |load, tasks| {
-        Box::pin(rejected(load, tasks))
+        Box::pin(bench_open(load, tasks))
     }),
     (Policy::Bulkhead, |load, tasks| {
-        Box::pin(through(load, tasks, |one| {
-            one.bulkhead(Bulkhead::concurrent(64))
+        Box::pin(bench_pipeline(load, tasks, |builder| {
+            builder.bulkhead(BulkheadConfig::max_concurrent_calls(64))
         }))
     }),
     (Policy::Timeout, |load, tasks| {
-        Box::pin(through(load, tasks, |one| one.timeout(TIME_OUT)))
+        Box::pin(bench_pipeline(load, tasks, |builder| {
+            builder.timeout(CALL_TIMEOUT)
+        }))
     }),
     (Policy::Retry, |load, tasks| {
-        Box::pin(through(load, tasks, |one| one.retry(retry())))
+        Box::pin(bench_pipeline(load, tasks, |builder| {
+            builder.retry(retry())
+        }))
     }),
     (Policy::RateLimit, |load, tasks| {
-        Box::pin(through(load, tasks, |one| one.rate_limit(rate_limit())))
+        Box::pin(bench_pipeline(load, tasks, |builder| {
+            builder.rate_limit(rate_limit())
+        }))
     }),
     (Policy::Pipeline5, |load, tasks| {
-        Box::pin(through(load, tasks, |five| {
-            five.timeout(TIME_OUT)
+        Box::pin(bench_pipeline(load, tasks, |builder| {
+            builder
+                .timeout(CALL_TIMEOUT)
                 .retry(retry())
                 .circuit_breaker(breaker())
-                .bulkhead(Bulkhead::concurrent(64))
+                .bulkhead(BulkheadConfig::max_concurrent_calls(64))
                 .rate_limit(rate_limit())
         }))
     }),
 ];
 
 /// The rate limit asked before the call, as governor's is.
-pub(crate) const LIMITER: System = System {
+pub(crate) const LIMITER_SYSTEM: SystemUnderTest = SystemUnderTest {
     name: "greenroom_limiter",
-    kind: Kind::Policies,
+    kind: SystemKind::Policies,
     capacity: || Capacity::None,
     setup: "`try_acquire(1)` before each call",
-    crowd: 0,
-    available: built_in,
-    host: two_workers,
-    cells: &[],
-    alone: &[],
+    memory_actors: 0,
+    available: always_available,
+    block_on: block_on_tokio,
+    benchmarks: &[],
+    single_task_only: &[],
     policies: &[(Policy::RateLimit, |load, tasks| {
-        Box::pin(limited(load, tasks))
+        Box::pin(bench_rate_limit(load, tasks))
     })],
 };
 
-fn breaker() -> Breaker {
+fn breaker() -> CircuitBreakerConfig {
     let hour = Duration::from_secs(3_600);
-    Breaker::rate(0.5)
+    CircuitBreakerConfig::failure_rate(0.5)
         .window(Window::calls(100))
         .min_calls(10)
-        .open_for(hour)
+        .open_duration(hour)
 }
 
-fn retry() -> Retry {
-    Retry::exponential(Duration::from_millis(50)..=Duration::from_secs(1))
+fn retry() -> RetryConfig {
+    RetryConfig::exponential(Duration::from_millis(50)..=Duration::from_secs(1))
 }
 
 /// More than can be called.
-fn rate_limit() -> RateLimit {
-    RateLimit::per_second(1_000_000_000)
+fn rate_limit() -> RateLimiterConfig {
+    RateLimiterConfig::per_second(1_000_000_000)
 }
 
-async fn through(
+async fn bench_pipeline(
     load: Load,
     tasks: Tasks,
     policies: impl FnOnce(PipelineBuilder) -> PipelineBuilder,
-) -> Outcome {
+) -> RoundResult {
     let pipeline = policies(Pipeline::builder("compare")).build()?;
-    drive::calls(load, tasks, pipeline, feed).await
+    harness::calls(load, tasks, pipeline, call_all).await
 }
 
-async fn feed(pipeline: Pipeline, values: Range<u64>) -> Result<u64, Fault> {
+async fn call_all(pipeline: Pipeline, values: Range<u64>) -> Result<u64, BoxError> {
     let mut sum = 0;
     for value in values {
-        sum += pipeline.call(|| work(value)).await?;
+        sum += pipeline.call(|| ready_call(value)).await?;
     }
     Ok(sum)
 }
 
-async fn limited(load: Load, tasks: Tasks) -> Outcome {
-    let limiter = SharedLimiter::new(&rate_limit())?;
-    drive::calls(load, tasks, Arc::new(limiter), check).await
+async fn bench_rate_limit(load: Load, tasks: Tasks) -> RoundResult {
+    let limiter = RateLimiter::new(&rate_limit())?;
+    harness::calls(load, tasks, Arc::new(limiter), call_all_limited).await
 }
 
-async fn check(limiter: Arc<SharedLimiter>, values: Range<u64>) -> Result<u64, Fault> {
+async fn call_all_limited(limiter: Arc<RateLimiter>, values: Range<u64>) -> Result<u64, BoxError> {
     let mut sum = 0;
     for value in values {
-        let _spent = limiter.try_acquire(1)?;
-        sum += work(value).await?;
+        let _reservation = limiter.try_acquire(1)?;
+        sum += ready_call(value).await?;
     }
     Ok(sum)
 }
 
-async fn rejected(load: Load, tasks: Tasks) -> Outcome {
+async fn bench_open(load: Load, tasks: Tasks) -> RoundResult {
     let pipeline = Pipeline::builder("compare").circuit_breaker(breaker());
     let pipeline = pipeline.build()?;
     for _ in 0..10 {
-        let down = pipeline.call(async || Err::<u64, _>(Down)).await;
-        drop(down.expect_err("it is down"));
+        let result = pipeline.call(async || Err::<u64, _>(ServiceDown)).await;
+        drop(result.expect_err("it is down"));
     }
-    drive::calls(load, tasks, pipeline, refused).await
+    harness::calls(load, tasks, pipeline, call_all_rejected).await
 }
 
-async fn refused(pipeline: Pipeline, values: Range<u64>) -> Result<u64, Fault> {
+async fn call_all_rejected(pipeline: Pipeline, values: Range<u64>) -> Result<u64, BoxError> {
     let mut sum = 0;
     for value in values {
-        match pipeline.call(|| work(value)).await {
-            Err(CallError::Rejected(why)) if matches!(why.reason, Reason::Breaker(_)) => {
+        match pipeline.call(|| ready_call(value)).await {
+            Err(CallError::Rejected(rejection))
+                if matches!(rejection.reason, RejectReason::Breaker(_)) =>
+            {
                 sum += value;
             }
             other => return Err(format!("not rejected: {other:?}").into()),

@@ -4,70 +4,73 @@ use std::ops::Range;
 
 use ::ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, RpcReplyPort, call, call_t};
 
-use super::{CROWD, Capacity, Kind, System, TIME_OUT, built_in, two_workers};
+use super::{
+    CALL_TIMEOUT, Capacity, MEMORY_ACTORS, SystemKind, SystemUnderTest, always_available,
+    block_on_tokio,
+};
 use crate::clock;
-use crate::drive::{self, Places};
-use crate::measurement::{Fault, Outcome};
+use crate::harness::{self, Slots};
+use crate::measurement::{BoxError, RoundResult};
 use crate::scenario::{Load, Scenario};
 use crate::tally::{Counter, Tally};
 
-pub(crate) const SYSTEM: System = System {
+pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     name: "ractor",
-    kind: Kind::Actors,
+    kind: SystemKind::Actors,
     capacity: || Capacity::Unbounded,
     setup: "`cast`, its only tell, which never waits; `call_t!` with 5 s; named, \
             linked to a parent",
-    crowd: CROWD,
-    available: built_in,
-    host: two_workers,
-    cells: &[
+    memory_actors: MEMORY_ACTORS,
+    available: always_available,
+    block_on: block_on_tokio,
+    benchmarks: &[
         (Scenario::Tell1To1, |load| Box::pin(tell(load, 1))),
         (Scenario::Tell4To1, |load| Box::pin(tell(load, 4))),
-        (Scenario::Ask, |load| Box::pin(ask(load, query))),
+        (Scenario::Ask, |load| Box::pin(ask(load, ask_all))),
         (Scenario::AskUntimed, |load| {
-            Box::pin(ask(load, query_untimed))
+            Box::pin(ask(load, ask_all_untimed))
         }),
-        (Scenario::Pingpong, |load| Box::pin(pingpong(load))),
+        (Scenario::PingPong, |load| Box::pin(ping_pong(load))),
         (Scenario::Spawn, |load| Box::pin(spawn(load))),
         (Scenario::Memory, |load| Box::pin(memory(load))),
     ],
-    alone: &[],
+    single_task_only: &[],
     policies: &[],
 };
 
-async fn tell(load: Load, senders: u64) -> Outcome {
-    let (tally, totals) = Tally::new(load.count());
-    let parent = parent().await?;
+async fn tell(load: Load, senders: u64) -> RoundResult {
+    let (tally, reports) = Tally::new(load.count());
+    let parent = spawn_parent().await?;
     let (sink, _) =
         Actor::spawn_linked(Some("sink".to_owned()), Sink, tally, parent.get_cell()).await?;
-    drive::tell(load, senders, sink, totals, feed).await
+    harness::tell(load, senders, sink, reports, send_all).await
 }
 
-async fn feed(sink: ActorRef<u64>, values: Range<u64>) -> Result<(), Fault> {
+async fn send_all(sink: ActorRef<u64>, values: Range<u64>) -> Result<(), BoxError> {
     for value in values {
         sink.cast(value)?;
     }
     Ok(())
 }
 
-async fn ask<Fut: Future<Output = Result<u64, Fault>>>(
+async fn ask<Fut: Future<Output = Result<u64, BoxError>>>(
     load: Load,
     query: fn(ActorRef<Add>, Range<u64>) -> Fut,
-) -> Outcome {
-    let parent = parent().await?;
-    let adder = adder("adder".to_owned(), parent.get_cell()).await?;
-    drive::ask(load, adder, query).await
+) -> RoundResult {
+    let parent = spawn_parent().await?;
+    let adder = spawn_adder("adder".to_owned(), parent.get_cell()).await?;
+    harness::ask(load, adder, query).await
 }
 
-async fn query(adder: ActorRef<Add>, values: Range<u64>) -> Result<u64, Fault> {
+async fn ask_all(adder: ActorRef<Add>, values: Range<u64>) -> Result<u64, BoxError> {
     let mut sum = 0;
     for value in values {
-        sum = call_t!(adder, Add, TIME_OUT.as_millis() as u64, value)?;
+        sum = call_t!(adder, Add, CALL_TIMEOUT.as_millis() as u64, value)?;
     }
     Ok(sum)
 }
 
-async fn query_untimed(adder: ActorRef<Add>, values: Range<u64>) -> Result<u64, Fault> {
+async fn ask_all_untimed(adder: ActorRef<Add>, values: Range<u64>) -> Result<u64, BoxError> {
     let mut sum = 0;
     for value in values {
         sum = call!(adder, Add, value)?;
@@ -75,9 +78,9 @@ async fn query_untimed(adder: ActorRef<Add>, values: Range<u64>) -> Result<u64, 
     Ok(sum)
 }
 
-async fn pingpong(load: Load) -> Outcome {
-    let (tally, totals) = Tally::new(load.count() / 2);
-    let parent = parent().await?.get_cell();
+async fn ping_pong(load: Load) -> RoundResult {
+    let (tally, reports) = Tally::new(load.count() / 2);
+    let parent = spawn_parent().await?.get_cell();
     let arguments = (tally, load.count());
     let (ping, _) = Actor::spawn_linked(
         Some("ping".to_owned()),
@@ -87,41 +90,41 @@ async fn pingpong(load: Load) -> Outcome {
     )
     .await?;
     let (pong, _) = Actor::spawn_linked(Some("pong".to_owned()), Player, arguments, parent).await?;
-    ping.cast(Rally::Meet(pong.clone()))?;
-    pong.cast(Rally::Meet(ping.clone()))?;
+    ping.cast(PlayerMsg::SetPeer(pong.clone()))?;
+    pong.cast(PlayerMsg::SetPeer(ping.clone()))?;
     let started = clock::now();
-    ping.cast(Rally::Ball(0))?;
-    totals.settle(started, load, 2).await
+    ping.cast(PlayerMsg::Ball(0))?;
+    reports.finish(started, load, 2).await
 }
 
-async fn spawn(load: Load) -> Outcome {
-    let parent = parent().await?;
-    drive::spawn(load, |places| populate(parent.get_cell(), places)).await
+async fn spawn(load: Load) -> RoundResult {
+    let parent = spawn_parent().await?;
+    harness::spawn(load, |slots| populate(parent.get_cell(), slots)).await
 }
 
-async fn memory(load: Load) -> Outcome {
-    let parent = parent().await?;
-    drive::memory(load, |places| populate(parent.get_cell(), places)).await
+async fn memory(load: Load) -> RoundResult {
+    let parent = spawn_parent().await?;
+    harness::memory(load, |slots| populate(parent.get_cell(), slots)).await
 }
 
 async fn populate(
     parent: ActorCell,
-    mut places: Places<ActorRef<Add>>,
-) -> Result<(Places<ActorRef<Add>>, u64), Fault> {
+    mut slots: Slots<ActorRef<Add>>,
+) -> Result<(Slots<ActorRef<Add>>, u64), BoxError> {
     let mut sum = 0;
-    for (number, place) in (0..).zip(&mut places) {
-        let adder = adder(format!("adder-{number}"), parent.clone()).await?;
-        sum += call_t!(adder, Add, TIME_OUT.as_millis() as u64, number)?;
-        *place = Some(adder);
+    for (number, slot) in (0..).zip(&mut slots) {
+        let adder = spawn_adder(format!("adder-{number}"), parent.clone()).await?;
+        sum += call_t!(adder, Add, CALL_TIMEOUT.as_millis() as u64, number)?;
+        *slot = Some(adder);
     }
-    Ok((places, sum))
+    Ok((slots, sum))
 }
 
-async fn parent() -> Result<ActorRef<()>, Fault> {
+async fn spawn_parent() -> Result<ActorRef<()>, BoxError> {
     Ok(Actor::spawn(Some("parent".to_owned()), Parent, ()).await?.0)
 }
 
-async fn adder(name: String, parent: ActorCell) -> Result<ActorRef<Add>, Fault> {
+async fn spawn_adder(name: String, parent: ActorCell) -> Result<ActorRef<Add>, BoxError> {
     Ok(Actor::spawn_linked(Some(name), Adder, (), parent).await?.0)
 }
 
@@ -154,7 +157,7 @@ impl Actor for Sink {
         value: u64,
         tally: &mut Tally,
     ) -> Result<(), ActorProcessingErr> {
-        tally.count(value);
+        tally.record(value);
         Ok(())
     }
 }
@@ -168,7 +171,7 @@ struct Add(u64, RpcReplyPort<u64>);
 impl ::ractor::Message for Add {}
 
 #[cfg(feature = "nodes")]
-impl ::ractor::Message for Rally {}
+impl ::ractor::Message for PlayerMsg {}
 
 impl Actor for Adder {
     type Msg = Add;
@@ -192,48 +195,48 @@ impl Actor for Adder {
 
 struct Player;
 
-enum Rally {
-    Meet(ActorRef<Self>),
+enum PlayerMsg {
+    SetPeer(ActorRef<Self>),
     Ball(u64),
 }
 
-struct Game {
+struct PlayerState {
     tally: Tally,
-    end: u64,
-    other: Option<ActorRef<Rally>>,
+    total_messages: u64,
+    peer: Option<ActorRef<PlayerMsg>>,
 }
 
 impl Actor for Player {
-    type Msg = Rally;
-    type State = Game;
+    type Msg = PlayerMsg;
+    type State = PlayerState;
     type Arguments = (Tally, u64);
 
     async fn pre_start(
         &self,
-        _: ActorRef<Rally>,
-        (tally, end): (Tally, u64),
-    ) -> Result<Game, ActorProcessingErr> {
-        Ok(Game {
+        _: ActorRef<PlayerMsg>,
+        (tally, total_messages): (Tally, u64),
+    ) -> Result<PlayerState, ActorProcessingErr> {
+        Ok(PlayerState {
             tally,
-            end,
-            other: None,
+            total_messages,
+            peer: None,
         })
     }
 
     async fn handle(
         &self,
-        _: ActorRef<Rally>,
-        message: Rally,
-        game: &mut Game,
+        _: ActorRef<PlayerMsg>,
+        message: PlayerMsg,
+        state: &mut PlayerState,
     ) -> Result<(), ActorProcessingErr> {
         match message {
-            Rally::Meet(other) => game.other = Some(other),
-            Rally::Ball(value) => {
-                game.tally.count(value);
-                if let Some(other) = &game.other
-                    && value + 1 < game.end
+            PlayerMsg::SetPeer(peer) => state.peer = Some(peer),
+            PlayerMsg::Ball(value) => {
+                state.tally.record(value);
+                if let Some(peer) = &state.peer
+                    && value + 1 < state.total_messages
                 {
-                    other.cast(Rally::Ball(value + 1))?;
+                    peer.cast(PlayerMsg::Ball(value + 1))?;
                 }
             }
         }

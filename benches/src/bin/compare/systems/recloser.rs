@@ -6,26 +6,28 @@ use std::time::Duration;
 
 use ::recloser::{AsyncRecloser, Error, Recloser};
 
-use super::{Capacity, Kind, System, built_in, two_workers};
-use crate::drive;
-use crate::measurement::{Fault, Outcome};
-use crate::policy::{Down, Policy, Tasks, work};
+use super::{Capacity, SystemKind, SystemUnderTest, always_available, block_on_tokio};
+use crate::harness;
+use crate::measurement::{BoxError, RoundResult};
+use crate::policy::{Policy, ServiceDown, Tasks, ready_call};
 use crate::scenario::Load;
 
-pub(crate) const SYSTEM: System = System {
+pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     name: "recloser",
-    kind: Kind::Policies,
+    kind: SystemKind::Policies,
     capacity: || Capacity::None,
     setup: "`AsyncRecloser`, closed window of 100",
-    crowd: 0,
-    available: built_in,
-    host: two_workers,
-    cells: &[],
-    alone: &[],
+    memory_actors: 0,
+    available: always_available,
+    block_on: block_on_tokio,
+    benchmarks: &[],
+    single_task_only: &[],
     policies: &[
-        (Policy::Breaker, |load, tasks| Box::pin(closed(load, tasks))),
+        (Policy::Breaker, |load, tasks| {
+            Box::pin(bench_closed(load, tasks))
+        }),
         (Policy::BreakerOpen, |load, tasks| {
-            Box::pin(open(load, tasks))
+            Box::pin(bench_open(load, tasks))
         }),
     ],
 };
@@ -39,33 +41,36 @@ fn breaker() -> Arc<AsyncRecloser> {
     Arc::new(AsyncRecloser::from(recloser))
 }
 
-async fn closed(load: Load, tasks: Tasks) -> Outcome {
-    drive::calls(load, tasks, breaker(), feed).await
+async fn bench_closed(load: Load, tasks: Tasks) -> RoundResult {
+    harness::calls(load, tasks, breaker(), call_all).await
 }
 
-async fn feed(breaker: Arc<AsyncRecloser>, values: Range<u64>) -> Result<u64, Fault> {
+async fn call_all(breaker: Arc<AsyncRecloser>, values: Range<u64>) -> Result<u64, BoxError> {
     let mut sum = 0;
     for value in values {
         sum += breaker
-            .call(work(value))
+            .call(ready_call(value))
             .await
-            .map_err(|error| fault(&error))?;
+            .map_err(|error| to_box_error(&error))?;
     }
     Ok(sum)
 }
 
-async fn open(load: Load, tasks: Tasks) -> Outcome {
+async fn bench_open(load: Load, tasks: Tasks) -> RoundResult {
     let breaker = breaker();
     for _ in 0..200 {
-        drop(breaker.call(async { Err::<u64, _>(Down) }).await);
+        drop(breaker.call(async { Err::<u64, _>(ServiceDown) }).await);
     }
-    drive::calls(load, tasks, breaker, refused).await
+    harness::calls(load, tasks, breaker, call_all_rejected).await
 }
 
-async fn refused(breaker: Arc<AsyncRecloser>, values: Range<u64>) -> Result<u64, Fault> {
+async fn call_all_rejected(
+    breaker: Arc<AsyncRecloser>,
+    values: Range<u64>,
+) -> Result<u64, BoxError> {
     let mut sum = 0;
     for value in values {
-        match breaker.call(work(value)).await {
+        match breaker.call(ready_call(value)).await {
             Err(Error::Rejected) => sum += value,
             other => return Err(format!("not rejected: {other:?}").into()),
         }
@@ -74,6 +79,6 @@ async fn refused(breaker: Arc<AsyncRecloser>, values: Range<u64>) -> Result<u64,
 }
 
 /// Its error is none of the standard library's.
-fn fault(error: &Error<Down>) -> Fault {
+fn to_box_error(error: &Error<ServiceDown>) -> BoxError {
     format!("{error:?}").into()
 }

@@ -10,13 +10,15 @@ use ::seatbelt::{RecoveryInfo, ResilienceContext};
 use layered::{Execute, Service, Stack as _};
 use tick::Clock;
 
-use super::{Capacity, Kind, System, TIME_OUT, built_in, two_workers};
-use crate::drive;
-use crate::measurement::{Fault, Outcome};
-use crate::policy::{Down, Policy, Tasks, work};
+use super::{
+    CALL_TIMEOUT, Capacity, SystemKind, SystemUnderTest, always_available, block_on_tokio,
+};
+use crate::harness;
+use crate::measurement::{BoxError, RoundResult};
+use crate::policy::{Policy, ServiceDown, Tasks, ready_call};
 use crate::scenario::Load;
 
-type Answer = Result<u64, Down>;
+type CallResult = Result<u64, ServiceDown>;
 
 // The types of its layers say what is set already, so that they can't be named here.
 macro_rules! breaker {
@@ -47,37 +49,37 @@ macro_rules! timeout {
     };
 }
 
-pub(crate) const SYSTEM: System = System {
+pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     name: "seatbelt",
-    kind: Kind::Policies,
+    kind: SystemKind::Policies,
     capacity: || Capacity::None,
     setup: "`execute(v).await`, no telemetry; a time window without slow-call rate; \
             `pipeline5` is its three: retry, breaker, time-out",
-    crowd: 0,
-    available: built_in,
-    host: two_workers,
-    cells: &[],
-    alone: &[],
+    memory_actors: 0,
+    available: always_available,
+    block_on: block_on_tokio,
+    benchmarks: &[],
+    single_task_only: &[],
     policies: &[
         (Policy::BreakerWindow, |load, tasks| {
             Box::pin(async move {
                 let context = ResilienceContext::new(Clock::new_tokio());
-                let service = (breaker!(context), Execute::new(work)).into_service();
-                drive::calls(load, tasks, service, |service, values| {
-                    feed(service, values)
+                let service = (breaker!(context), Execute::new(ready_call)).into_service();
+                harness::calls(load, tasks, service, |service, values| {
+                    call_all(service, values)
                 })
                 .await
             })
         }),
         (Policy::BreakerOpen, |load, tasks| {
-            Box::pin(open(load, tasks))
+            Box::pin(bench_open(load, tasks))
         }),
         (Policy::Timeout, |load, tasks| {
             Box::pin(async move {
                 let context = ResilienceContext::new(Clock::new_tokio());
-                let service = (timeout!(context), Execute::new(work)).into_service();
-                drive::calls(load, tasks, service, |service, values| {
-                    feed(service, values)
+                let service = (timeout!(context), Execute::new(ready_call)).into_service();
+                harness::calls(load, tasks, service, |service, values| {
+                    call_all(service, values)
                 })
                 .await
             })
@@ -85,9 +87,9 @@ pub(crate) const SYSTEM: System = System {
         (Policy::Retry, |load, tasks| {
             Box::pin(async move {
                 let context = ResilienceContext::new(Clock::new_tokio());
-                let service = (retry!(context), Execute::new(work)).into_service();
-                drive::calls(load, tasks, service, |service, values| {
-                    feed(service, values)
+                let service = (retry!(context), Execute::new(ready_call)).into_service();
+                harness::calls(load, tasks, service, |service, values| {
+                    call_all(service, values)
                 })
                 .await
             })
@@ -97,9 +99,9 @@ pub(crate) const SYSTEM: System = System {
                 let context = ResilienceContext::new(Clock::new_tokio());
                 let policies = (retry!(context), breaker!(context), timeout!(context));
                 let (retry, breaker, timeout) = policies;
-                let service = (retry, breaker, timeout, Execute::new(work)).into_service();
-                drive::calls(load, tasks, service, |service, values| {
-                    feed(service, values)
+                let service = (retry, breaker, timeout, Execute::new(ready_call)).into_service();
+                harness::calls(load, tasks, service, |service, values| {
+                    call_all(service, values)
                 })
                 .await
             })
@@ -107,16 +109,16 @@ pub(crate) const SYSTEM: System = System {
     ],
 };
 
-fn recovery(answer: &Answer) -> RecoveryInfo {
-    match answer {
+fn recovery(result: &CallResult) -> RecoveryInfo {
+    match result {
         Ok(_) => RecoveryInfo::never(),
-        Err(Down) => RecoveryInfo::retry(),
+        Err(ServiceDown) => RecoveryInfo::retry(),
     }
 }
 
-async fn feed<S>(service: S, values: Range<u64>) -> Result<u64, Fault>
+async fn call_all<S>(service: S, values: Range<u64>) -> Result<u64, BoxError>
 where
-    S: Service<u64, Out = Answer>,
+    S: Service<u64, Out = CallResult>,
 {
     let mut sum = 0;
     for value in values {
@@ -125,30 +127,30 @@ where
     Ok(sum)
 }
 
-async fn open(load: Load, tasks: Tasks) -> Outcome {
+async fn bench_open(load: Load, tasks: Tasks) -> RoundResult {
     let context = ResilienceContext::new(Clock::new_tokio());
     let inner = Execute::new(async |value: u64| match value {
-        u64::MAX => Err(Down),
-        value => work(value).await,
+        u64::MAX => Err(ServiceDown),
+        value => ready_call(value).await,
     });
     let service = (breaker!(context), inner).into_service();
     for _ in 0..200 {
         let _ = service.execute(u64::MAX).await;
     }
-    drive::calls(load, tasks, service, |service, values| {
-        refused(service, values)
+    harness::calls(load, tasks, service, |service, values| {
+        call_all_rejected(service, values)
     })
     .await
 }
 
-async fn refused<S>(service: S, values: Range<u64>) -> Result<u64, Fault>
+async fn call_all_rejected<S>(service: S, values: Range<u64>) -> Result<u64, BoxError>
 where
-    S: Service<u64, Out = Answer>,
+    S: Service<u64, Out = CallResult>,
 {
     let mut sum = 0;
     for value in values {
         match service.execute(value).await {
-            Err(Down) => sum += value,
+            Err(ServiceDown) => sum += value,
             Ok(_) => return Err("not rejected".into()),
         }
     }

@@ -9,52 +9,57 @@ use ::throttle_net::{
     Trip,
 };
 
-use super::{Capacity, Kind, System, built_in, two_workers};
-use crate::drive;
-use crate::measurement::Fault;
-use crate::policy::{Down, Policy, work};
+use super::{Capacity, SystemKind, SystemUnderTest, always_available, block_on_tokio};
+use crate::harness;
+use crate::measurement::BoxError;
+use crate::policy::{Policy, ServiceDown, ready_call};
 
-pub(crate) const SYSTEM: System = System {
+pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     name: "throttle_net",
-    kind: Kind::Policies,
+    kind: SystemKind::Policies,
     capacity: || Capacity::None,
     setup: "`Throttle::acquire`, `Bulkhead::call`, `Retry::run`; `CircuitBreaker::call` around a \
             limiter that admits everybody, a window of 100",
-    crowd: 0,
-    available: built_in,
-    host: two_workers,
-    cells: &[],
-    alone: &[],
+    memory_actors: 0,
+    available: always_available,
+    block_on: block_on_tokio,
+    benchmarks: &[],
+    single_task_only: &[],
     policies: &[
         (Policy::Breaker, |load, tasks| {
-            Box::pin(drive::calls(load, tasks, breaker(), through_breaker))
+            Box::pin(harness::calls(
+                load,
+                tasks,
+                breaker(),
+                call_all_with_breaker,
+            ))
         }),
         (Policy::BreakerOpen, |load, tasks| {
             Box::pin(async move {
                 let breaker = breaker();
                 for _ in 0..100 {
-                    drop(breaker.call(|| async { Err::<u64, _>(Down) }).await);
+                    drop(breaker.call(|| async { Err::<u64, _>(ServiceDown) }).await);
                 }
-                drive::calls(load, tasks, breaker, rejected).await
+                harness::calls(load, tasks, breaker, call_all_rejected).await
             })
         }),
         (Policy::Bulkhead, |load, tasks| {
             Box::pin(async move {
                 let bulkhead = Arc::new(Bulkhead::new(64));
-                drive::calls(load, tasks, bulkhead, in_bulkhead).await
+                harness::calls(load, tasks, bulkhead, call_all_with_bulkhead).await
             })
         }),
         (Policy::Retry, |load, tasks| {
             Box::pin(async move {
                 let backoff = Backoff::exponential(Duration::from_millis(50), 2.0);
                 let retry = Arc::new(Retry::new(backoff));
-                drive::calls(load, tasks, retry, retried).await
+                harness::calls(load, tasks, retry, call_all_with_retry).await
             })
         }),
         (Policy::RateLimit, |load, tasks| {
             Box::pin(async move {
                 let throttle = Arc::new(Throttle::per_second(1_000_000_000));
-                drive::calls(load, tasks, throttle, limited).await
+                harness::calls(load, tasks, throttle, call_all_limited).await
             })
         }),
     ],
@@ -92,24 +97,24 @@ fn breaker() -> Arc<CircuitBreaker<Unlimited>> {
     Arc::new(breaker.build(Unlimited))
 }
 
-async fn through_breaker(
+async fn call_all_with_breaker(
     breaker: Arc<CircuitBreaker<Unlimited>>,
     values: Range<u64>,
-) -> Result<u64, Fault> {
+) -> Result<u64, BoxError> {
     let mut sum = 0;
     for value in values {
-        sum += breaker.call(|| work(value)).await?;
+        sum += breaker.call(|| ready_call(value)).await?;
     }
     Ok(sum)
 }
 
-async fn rejected(
+async fn call_all_rejected(
     breaker: Arc<CircuitBreaker<Unlimited>>,
     values: Range<u64>,
-) -> Result<u64, Fault> {
+) -> Result<u64, BoxError> {
     let mut sum = 0;
     for value in values {
-        match breaker.call(|| work(value)).await {
+        match breaker.call(|| ready_call(value)).await {
             Err(CallError::Rejected(_)) => sum += value,
             other => return Err(format!("not rejected: {other:?}").into()),
         }
@@ -117,29 +122,32 @@ async fn rejected(
     Ok(sum)
 }
 
-async fn in_bulkhead(bulkhead: Arc<Bulkhead>, values: Range<u64>) -> Result<u64, Fault> {
+async fn call_all_with_bulkhead(
+    bulkhead: Arc<Bulkhead>,
+    values: Range<u64>,
+) -> Result<u64, BoxError> {
     let mut sum = 0;
     for value in values {
-        sum += bulkhead.call(|| work(value)).await??;
+        sum += bulkhead.call(|| ready_call(value)).await??;
     }
     Ok(sum)
 }
 
-async fn retried(retry: Arc<Retry>, values: Range<u64>) -> Result<u64, Fault> {
+async fn call_all_with_retry(retry: Arc<Retry>, values: Range<u64>) -> Result<u64, BoxError> {
     let mut sum = 0;
     for value in values {
         sum += retry
-            .run(|| work(value), |_: &Down| RetryAction::Retry)
+            .run(|| ready_call(value), |_: &ServiceDown| RetryAction::Retry)
             .await?;
     }
     Ok(sum)
 }
 
-async fn limited(throttle: Arc<Throttle>, values: Range<u64>) -> Result<u64, Fault> {
+async fn call_all_limited(throttle: Arc<Throttle>, values: Range<u64>) -> Result<u64, BoxError> {
     let mut sum = 0;
     for value in values {
         throttle.acquire().await?;
-        sum += work(value).await?;
+        sum += ready_call(value).await?;
     }
     Ok(sum)
 }

@@ -8,48 +8,50 @@ use ::tower::retry::{Policy as RetryPolicy, Retry};
 use ::tower::timeout::Timeout;
 use ::tower::{Service, ServiceExt as _, service_fn};
 
-use super::{Capacity, Kind, System, TIME_OUT, built_in, two_workers};
-use crate::drive;
-use crate::measurement::Fault;
-use crate::policy::{Down, Policy, work};
+use super::{
+    CALL_TIMEOUT, Capacity, SystemKind, SystemUnderTest, always_available, block_on_tokio,
+};
+use crate::harness;
+use crate::measurement::BoxError;
+use crate::policy::{Policy, ServiceDown, ready_call};
 
-pub(crate) const SYSTEM: System = System {
+pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     name: "tower",
-    kind: Kind::Policies,
+    kind: SystemKind::Policies,
     capacity: || Capacity::None,
     setup: "`ready().await?.call(v).await`; `ConcurrencyLimit` of 64; a retry \
             policy that repeats an `Err` twice; its rate limit can't be cloned",
-    crowd: 0,
-    available: built_in,
-    host: two_workers,
-    cells: &[],
-    alone: &[],
+    memory_actors: 0,
+    available: always_available,
+    block_on: block_on_tokio,
+    benchmarks: &[],
+    single_task_only: &[],
     policies: &[
         (Policy::Bulkhead, |load, tasks| {
-            let service = ConcurrencyLimit::new(service_fn(work), 64);
-            Box::pin(drive::calls(load, tasks, service, |service, values| {
-                feed(service, values)
+            let service = ConcurrencyLimit::new(service_fn(ready_call), 64);
+            Box::pin(harness::calls(load, tasks, service, |service, values| {
+                call_all(service, values)
             }))
         }),
         (Policy::Timeout, |load, tasks| {
-            let service = Timeout::new(service_fn(work), TIME_OUT);
-            Box::pin(drive::calls(load, tasks, service, |service, values| {
-                feed(service, values)
+            let service = Timeout::new(service_fn(ready_call), CALL_TIMEOUT);
+            Box::pin(harness::calls(load, tasks, service, |service, values| {
+                call_all(service, values)
             }))
         }),
         (Policy::Retry, |load, tasks| {
-            let service = Retry::new(Twice(2), service_fn(work));
-            Box::pin(drive::calls(load, tasks, service, |service, values| {
-                feed(service, values)
+            let service = Retry::new(LimitedRetries(2), service_fn(ready_call));
+            Box::pin(harness::calls(load, tasks, service, |service, values| {
+                call_all(service, values)
             }))
         }),
     ],
 };
 
-pub(super) async fn feed<S>(mut service: S, values: Range<u64>) -> Result<u64, Fault>
+pub(super) async fn call_all<S>(mut service: S, values: Range<u64>) -> Result<u64, BoxError>
 where
     S: Service<u64, Response = u64>,
-    S::Error: Into<Fault>,
+    S::Error: Into<BoxError>,
 {
     let mut sum = 0;
     for value in values {
@@ -61,12 +63,12 @@ where
 
 /// Repeats what failed, so often.
 #[derive(Clone)]
-struct Twice(u32);
+struct LimitedRetries(u32);
 
-impl RetryPolicy<u64, u64, Down> for Twice {
+impl RetryPolicy<u64, u64, ServiceDown> for LimitedRetries {
     type Future = Ready<()>;
 
-    fn retry(&mut self, _: &mut u64, result: &mut Result<u64, Down>) -> Option<Ready<()>> {
+    fn retry(&mut self, _: &mut u64, result: &mut Result<u64, ServiceDown>) -> Option<Ready<()>> {
         self.0 = match result {
             Ok(_) => return None,
             Err(_) => self.0.checked_sub(1)?,

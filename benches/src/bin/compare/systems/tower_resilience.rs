@@ -10,38 +10,40 @@ use ::tower_resilience::ratelimiter::RateLimiterLayer;
 use ::tower_resilience::retry::RetryLayer;
 use ::tower_resilience::timelimiter::TimeLimiterLayer;
 
-use super::tower::feed;
-use super::{Capacity, Kind, System, TIME_OUT, built_in, two_workers};
-use crate::drive;
-use crate::measurement::{Fault, Outcome};
-use crate::policy::{Down, Policy, Tasks, work};
+use super::tower::call_all;
+use super::{
+    CALL_TIMEOUT, Capacity, SystemKind, SystemUnderTest, always_available, block_on_tokio,
+};
+use crate::harness;
+use crate::measurement::{BoxError, RoundResult};
+use crate::policy::{Policy, ServiceDown, Tasks, ready_call};
 use crate::scenario::Load;
 
-pub(crate) const SYSTEM: System = System {
+pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     name: "tower_resilience",
-    kind: Kind::Policies,
+    kind: SystemKind::Policies,
     capacity: || Capacity::None,
     setup: "`ready().await?.call(v).await`, no listeners; `breaker_window` with 20,000 calls, as \
             each looks at all calls of the window",
-    crowd: 0,
-    available: built_in,
-    host: two_workers,
-    cells: &[],
+    memory_actors: 0,
+    available: always_available,
+    block_on: block_on_tokio,
+    benchmarks: &[],
     // Several tasks at its open breaker sometimes wait for ever, none of them woken.
-    alone: &[Policy::BreakerOpen],
+    single_task_only: &[Policy::BreakerOpen],
     policies: &[
         (Policy::Breaker, |load, tasks| {
             Box::pin(async move {
                 let layer = CircuitBreakerLayer::builder().build()?;
-                let service = layer.layer(service_fn(work));
-                drive::calls(load, tasks, service, |service, values| {
-                    feed(service, values)
+                let service = layer.layer(service_fn(ready_call));
+                harness::calls(load, tasks, service, |service, values| {
+                    call_all(service, values)
                 })
                 .await
             })
         }),
         (Policy::BreakerWindow, |load, tasks| {
-            let load = load.at_most(20_000);
+            let load = load.capped_at(20_000);
             Box::pin(async move {
                 let layer = CircuitBreakerLayer::builder()
                     .sliding_window_type(SlidingWindowType::TimeBased)
@@ -49,48 +51,48 @@ pub(crate) const SYSTEM: System = System {
                     .slow_call_duration_threshold(Duration::from_secs(1))
                     .slow_call_rate_threshold(0.5)
                     .build()?;
-                let service = layer.layer(service_fn(work));
-                drive::calls(load, tasks, service, |service, values| {
-                    feed(service, values)
+                let service = layer.layer(service_fn(ready_call));
+                harness::calls(load, tasks, service, |service, values| {
+                    call_all(service, values)
                 })
                 .await
             })
         }),
         (Policy::BreakerOpen, |load, tasks| {
-            Box::pin(open(load, tasks))
+            Box::pin(bench_open(load, tasks))
         }),
         (Policy::Bulkhead, |load, tasks| {
             Box::pin(async move {
                 let layer = BulkheadLayer::builder().max_concurrent_calls(64).build()?;
-                let service = layer.layer(service_fn(work));
-                drive::calls(load, tasks, service, |service, values| {
-                    feed(service, values)
+                let service = layer.layer(service_fn(ready_call));
+                harness::calls(load, tasks, service, |service, values| {
+                    call_all(service, values)
                 })
                 .await
             })
         }),
         (Policy::Timeout, |load, tasks| {
             let layer = TimeLimiterLayer::builder()
-                .timeout_duration(TIME_OUT)
+                .timeout_duration(CALL_TIMEOUT)
                 .build();
-            let service = layer.layer(service_fn(work));
-            Box::pin(drive::calls(load, tasks, service, |service, values| {
-                feed(service, values)
+            let service = layer.layer(service_fn(ready_call));
+            Box::pin(harness::calls(load, tasks, service, |service, values| {
+                call_all(service, values)
             }))
         }),
         (Policy::Retry, |load, tasks| {
-            let layer = RetryLayer::<u64, u64, Down>::exponential_backoff().build();
-            let service = layer.layer(service_fn(work));
-            Box::pin(drive::calls(load, tasks, service, |service, values| {
-                feed(service, values)
+            let layer = RetryLayer::<u64, u64, ServiceDown>::exponential_backoff().build();
+            let service = layer.layer(service_fn(ready_call));
+            Box::pin(harness::calls(load, tasks, service, |service, values| {
+                call_all(service, values)
             }))
         }),
         (Policy::RateLimit, |load, tasks| {
             Box::pin(async move {
                 let layer = RateLimiterLayer::per_second(1_000_000_000).build()?;
-                let service = layer.layer(service_fn(work));
-                drive::calls(load, tasks, service, |service, values| {
-                    feed(service, values)
+                let service = layer.layer(service_fn(ready_call));
+                harness::calls(load, tasks, service, |service, values| {
+                    call_all(service, values)
                 })
                 .await
             })
@@ -98,27 +100,27 @@ pub(crate) const SYSTEM: System = System {
     ],
 };
 
-async fn open(load: Load, tasks: Tasks) -> Outcome {
+async fn bench_open(load: Load, tasks: Tasks) -> RoundResult {
     let layer = CircuitBreakerLayer::builder()
         .wait_duration_in_open(Duration::from_secs(3_600))
         .build()?;
     let mut service = layer.layer(service_fn(async |value: u64| match value {
-        u64::MAX => Err(Down),
-        value => work(value).await,
+        u64::MAX => Err(ServiceDown),
+        value => ready_call(value).await,
     }));
     for _ in 0..200 {
         drop(service.ready().await?.call(u64::MAX).await);
     }
-    drive::calls(load, tasks, service, |service, values| {
-        refused(service, values)
+    harness::calls(load, tasks, service, |service, values| {
+        call_all_rejected(service, values)
     })
     .await
 }
 
-async fn refused<S>(mut service: S, values: Range<u64>) -> Result<u64, Fault>
+async fn call_all_rejected<S>(mut service: S, values: Range<u64>) -> Result<u64, BoxError>
 where
     S: Service<u64, Response = u64>,
-    S::Error: Into<Fault>,
+    S::Error: Into<BoxError>,
 {
     let mut sum = 0;
     for value in values {

@@ -5,16 +5,19 @@ use std::ops::Range;
 use ::xtra::{Actor, Address, Context, Handler, Mailbox};
 use tokio::time::timeout;
 
-use super::{CAPACITY, CROWD, Capacity, Kind, System, TIME_OUT, built_in, two_workers};
+use super::{
+    CALL_TIMEOUT, CAPACITY, Capacity, MEMORY_ACTORS, SystemKind, SystemUnderTest, always_available,
+    block_on_tokio,
+};
 use crate::clock;
-use crate::drive::{self, Places};
-use crate::measurement::{Fault, Outcome};
+use crate::harness::{self, Slots};
+use crate::measurement::{BoxError, RoundResult};
 use crate::scenario::{Load, Scenario};
 use crate::tally::{Counter, Tally};
 
-pub(crate) const SYSTEM: System = System {
+pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     name: "xtra",
-    kind: Kind::Actors,
+    kind: SystemKind::Actors,
     capacity: || {
         let (address, _mailbox) = Mailbox::<Adder>::bounded(CAPACITY);
         address
@@ -23,34 +26,34 @@ pub(crate) const SYSTEM: System = System {
     },
     setup: "`send(m).detach().await`; asks by `send(m).await`, which has no time-out of its own, \
             in tokio's `timeout` of 5 s; no names, no supervision",
-    crowd: CROWD,
-    available: built_in,
-    host: two_workers,
-    cells: &[
+    memory_actors: MEMORY_ACTORS,
+    available: always_available,
+    block_on: block_on_tokio,
+    benchmarks: &[
         (Scenario::Tell1To1, |load| Box::pin(tell(load, 1))),
         (Scenario::Tell4To1, |load| Box::pin(tell(load, 4))),
-        (Scenario::Ask, |load| Box::pin(ask(load, query))),
+        (Scenario::Ask, |load| Box::pin(ask(load, ask_all))),
         (Scenario::AskUntimed, |load| {
-            Box::pin(ask(load, query_untimed))
+            Box::pin(ask(load, ask_all_untimed))
         }),
-        (Scenario::Pingpong, |load| Box::pin(pingpong(load))),
+        (Scenario::PingPong, |load| Box::pin(ping_pong(load))),
         (Scenario::Spawn, |load| {
-            Box::pin(drive::spawn(load, populate))
+            Box::pin(harness::spawn(load, populate))
         }),
         (Scenario::Memory, |load| {
-            Box::pin(drive::memory(load, populate))
+            Box::pin(harness::memory(load, populate))
         }),
     ],
-    alone: &[],
+    single_task_only: &[],
     policies: &[],
 };
 
-async fn tell(load: Load, senders: u64) -> Outcome {
-    let (tally, totals) = Tally::new(load.count());
-    drive::tell(load, senders, start(Sink(tally)), totals, feed).await
+async fn tell(load: Load, senders: u64) -> RoundResult {
+    let (tally, reports) = Tally::new(load.count());
+    harness::tell(load, senders, start(Sink(tally)), reports, send_all).await
 }
 
-async fn feed(sink: Address<Sink>, values: Range<u64>) -> Result<(), Fault> {
+async fn send_all(sink: Address<Sink>, values: Range<u64>) -> Result<(), BoxError> {
     for value in values {
         // What `detach` yields once the message is queued is the way to its reply, not wanted here.
         drop(sink.send(value).detach().await?);
@@ -58,22 +61,22 @@ async fn feed(sink: Address<Sink>, values: Range<u64>) -> Result<(), Fault> {
     Ok(())
 }
 
-async fn ask<Fut: Future<Output = Result<u64, Fault>>>(
+async fn ask<Fut: Future<Output = Result<u64, BoxError>>>(
     load: Load,
     query: fn(Address<Adder>, Range<u64>) -> Fut,
-) -> Outcome {
-    drive::ask(load, start(Adder::default()), query).await
+) -> RoundResult {
+    harness::ask(load, start(Adder::default()), query).await
 }
 
-async fn query(adder: Address<Adder>, values: Range<u64>) -> Result<u64, Fault> {
+async fn ask_all(adder: Address<Adder>, values: Range<u64>) -> Result<u64, BoxError> {
     let mut sum = 0;
     for value in values {
-        sum = timeout(TIME_OUT, adder.send(value)).await??;
+        sum = timeout(CALL_TIMEOUT, adder.send(value)).await??;
     }
     Ok(sum)
 }
 
-async fn query_untimed(adder: Address<Adder>, values: Range<u64>) -> Result<u64, Fault> {
+async fn ask_all_untimed(adder: Address<Adder>, values: Range<u64>) -> Result<u64, BoxError> {
     let mut sum = 0;
     for value in values {
         sum = adder.send(value).await?;
@@ -81,31 +84,31 @@ async fn query_untimed(adder: Address<Adder>, values: Range<u64>) -> Result<u64,
     Ok(sum)
 }
 
-async fn pingpong(load: Load) -> Outcome {
-    let (tally, totals) = Tally::new(load.count() / 2);
+async fn ping_pong(load: Load) -> RoundResult {
+    let (tally, reports) = Tally::new(load.count() / 2);
     let player = Player {
         tally,
-        end: load.count(),
-        other: None,
+        total_messages: load.count(),
+        peer: None,
     };
     let (ping, pong) = (start(player.clone()), start(player));
-    ping.send(Meet(pong.clone())).await?;
-    pong.send(Meet(ping.clone())).await?;
+    ping.send(SetPeer(pong.clone())).await?;
+    pong.send(SetPeer(ping.clone())).await?;
     let started = clock::now();
     drop(ping.send(Ball(0)).detach().await?);
-    totals.settle(started, load, 2).await
+    reports.finish(started, load, 2).await
 }
 
 async fn populate(
-    mut places: Places<Address<Adder>>,
-) -> Result<(Places<Address<Adder>>, u64), Fault> {
+    mut slots: Slots<Address<Adder>>,
+) -> Result<(Slots<Address<Adder>>, u64), BoxError> {
     let mut sum = 0;
-    for (number, place) in (0_u64..).zip(&mut places) {
+    for (number, slot) in (0_u64..).zip(&mut slots) {
         let adder = start(Adder::default());
-        sum += timeout(TIME_OUT, adder.send(number)).await??;
-        *place = Some(adder);
+        sum += timeout(CALL_TIMEOUT, adder.send(number)).await??;
+        *slot = Some(adder);
     }
-    Ok((places, sum))
+    Ok((slots, sum))
 }
 
 fn start<A: Actor<Stop = ()>>(actor: A) -> Address<A> {
@@ -124,7 +127,7 @@ impl Handler<u64> for Sink {
     type Return = ();
 
     async fn handle(&mut self, value: u64, _: &mut Context<Self>) {
-        self.0.count(value);
+        self.0.record(value);
     }
 }
 
@@ -148,11 +151,11 @@ impl Handler<u64> for Adder {
 #[derive(Clone)]
 struct Player {
     tally: Tally,
-    end: u64,
-    other: Option<Address<Self>>,
+    total_messages: u64,
+    peer: Option<Address<Self>>,
 }
 
-struct Meet(Address<Player>);
+struct SetPeer(Address<Player>);
 
 struct Ball(u64);
 
@@ -162,11 +165,11 @@ impl Actor for Player {
     async fn stopped(self) {}
 }
 
-impl Handler<Meet> for Player {
+impl Handler<SetPeer> for Player {
     type Return = ();
 
-    async fn handle(&mut self, Meet(other): Meet, _: &mut Context<Self>) {
-        self.other = Some(other);
+    async fn handle(&mut self, SetPeer(peer): SetPeer, _: &mut Context<Self>) {
+        self.peer = Some(peer);
     }
 }
 
@@ -174,11 +177,11 @@ impl Handler<Ball> for Player {
     type Return = ();
 
     async fn handle(&mut self, Ball(value): Ball, _: &mut Context<Self>) {
-        self.tally.count(value);
-        if let Some(other) = &self.other
-            && value + 1 < self.end
+        self.tally.record(value);
+        if let Some(peer) = &self.peer
+            && value + 1 < self.total_messages
         {
-            let sent = other.send(Ball(value + 1)).detach().await;
+            let sent = peer.send(Ball(value + 1)).detach().await;
             drop(sent.expect("the other player never stops"));
         }
     }

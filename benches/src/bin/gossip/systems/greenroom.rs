@@ -4,17 +4,17 @@ use std::net::SocketAddrV4;
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom_machine::{Machine, NodeEpoch};
+use greenroom_machine::{Machine, NodeGeneration};
 use greenroom_protocols_core::gossip::{
-    Event, Gossip, Input as Happens, Life, Member, Message, Notice, Output as Wanted, Profile,
-    Settings,
+    BroadcastPayload, Event, Gossip, GossipConfig, Input as GossipInput, Member, MemberId, Message,
+    Metadata, Output as GossipOutput,
 };
 use greenroom_sim::NodeId;
 use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng, SeedableRng};
 
-use super::{Fact, Input, Output, System, address, node_at};
-use crate::link::Kind;
+use super::{Input, MembershipProtocol, Observation, Output, address, node_at};
+use crate::link::LinkKind;
 
 type Address = SocketAddrV4;
 
@@ -22,71 +22,73 @@ type Address = SocketAddrV4;
 pub(crate) struct Greenroom {
     gossip: Gossip<Address>,
     /// The life in which it has told something last.
-    life: Life,
+    last_id: MemberId,
 }
 
 /// News for datagrams, which hold 1,400 bytes with the rest of a message.
-const DATAGRAM_NEWS: usize = 1_200;
+const DATAGRAM_PIGGYBACK_BYTES: usize = 1_200;
 
 /// When all nodes have begun, in milliseconds since 1970: as long on its way as it would be.
-const BEGAN: u64 = 1_790_000_000_000;
+const START_TIME_MILLIS: u64 = 1_790_000_000_000;
 
-impl System for Greenroom {
+impl MembershipProtocol for Greenroom {
     const NAME: &'static str = "greenroom";
     type Packet = Message<Address>;
-    type Roster = Vec<Arc<Member<Address>>>;
+    type MemberList = Vec<Arc<Member<Address>>>;
 
-    fn roster(size: u32) -> Self::Roster {
+    fn member_list(size: u32) -> Self::MemberList {
         let mut nonces = ChaCha8Rng::seed_from_u64(size.into());
         let member = |number| {
             let name = format!("node-{number:05}");
-            let life = Life {
+            let id = MemberId {
                 name: name.parse().expect("letters, digits and a hyphen"),
-                epoch: NodeEpoch::begin(BEGAN, 0, nonces.next_u64()),
+                generation: NodeGeneration::new(START_TIME_MILLIS, 0, nonces.next_u64()),
             };
-            let (address, profile) = (address(NodeId(number)), Profile::default());
+            let (address, metadata) = (address(NodeId(number)), Metadata::default());
             Arc::new(Member {
-                life,
+                id,
                 address,
-                profile,
+                metadata,
             })
         };
         (0..size).map(member).collect()
     }
 
-    fn new(roster: &Self::Roster, node: NodeId, kind: Kind, seed: u64) -> Self {
-        let me = Member::clone(&roster[node.index()]);
-        let defaults = Settings::default();
-        let settings = Settings {
-            news: match kind {
-                Kind::Datagram => DATAGRAM_NEWS,
-                Kind::Stream => defaults.news,
+    fn new(members: &Self::MemberList, node: NodeId, kind: LinkKind, seed: u64) -> Self {
+        let local_member = Member::clone(&members[node.index()]);
+        let defaults = GossipConfig::default();
+        let config = GossipConfig {
+            max_piggyback_bytes: match kind {
+                LinkKind::Datagram => DATAGRAM_PIGGYBACK_BYTES,
+                LinkKind::Stream => defaults.max_piggyback_bytes,
             },
             ..defaults
         };
-        let life = me.life.clone();
-        let gossip = Gossip::new(me, settings, ChaCha8Rng::seed_from_u64(seed));
+        let id = local_member.id.clone();
+        let gossip = Gossip::new(local_member, config, ChaCha8Rng::seed_from_u64(seed));
         let gossip = gossip.expect("the defaults work");
         Self {
-            gossip: gossip.knowing(roster.iter().cloned()),
-            life,
+            gossip: gossip.with_members(members.iter().cloned()),
+            last_id: id,
         }
     }
 }
 
 impl Greenroom {
     /// What others than the machine have to know of an event.
-    fn fact(&mut self, event: Event<Address>) -> Option<Fact> {
+    fn observe(&mut self, event: Event<Address>) -> Option<Observation> {
         match event {
-            Event::Heard(..) => Some(Fact::Heard),
+            Event::BroadcastReceived(..) => Some(Observation::BroadcastReceived),
             // Who begins another life parts with all others: that says nothing of them.
-            Event::Down(_) if self.life != self.gossip.me().life => None,
+            Event::Down(_) if self.last_id != self.gossip.local_member().id => None,
             Event::Down(members) => {
-                let life = |it: &Arc<Member<_>>| (node_at(it.address), it.life.epoch.life());
-                Some(Fact::Down(members.iter().map(life).collect()))
+                let to_id = |member: &Arc<Member<_>>| {
+                    (node_at(member.address), member.id.generation.number())
+                };
+                Some(Observation::Down(members.iter().map(to_id).collect()))
             }
-            Event::Renewed(_) => {
-                self.life = self.gossip.me().life.clone();
+            Event::Rejoining(_) => {
+                self.last_id = self.gossip.local_member().id.clone();
                 None
             }
             _ => None,
@@ -100,14 +102,14 @@ impl Machine for Greenroom {
 
     fn handle(&mut self, now: Duration, input: Self::Input) {
         let input = match input {
-            Input::Start => Happens::Join(Vec::new()),
-            Input::Received(from, message) => Happens::Received {
+            Input::Start => GossipInput::Join(Vec::new()),
+            Input::Received(from, message) => GossipInput::Received {
                 from: address(from),
                 message,
             },
-            Input::Announce(number) => {
-                let notice = Notice::new(number.to_be_bytes());
-                Happens::Broadcast(notice.expect("it is short"))
+            Input::Broadcast(number) => {
+                let payload = BroadcastPayload::new(number.to_be_bytes());
+                GossipInput::Broadcast(payload.expect("it is short"))
             }
         };
         self.gossip.handle(now, input);
@@ -120,20 +122,20 @@ impl Machine for Greenroom {
     fn poll_output(&mut self) -> Option<Self::Output> {
         loop {
             match self.gossip.poll_output()? {
-                Wanted::Send(to, packet) => {
+                GossipOutput::Send(to, packet) => {
                     let (to, bytes) = (node_at(to), packet.encode().len());
                     return Some(Output::Send { to, packet, bytes });
                 }
-                Wanted::Event(event) => {
-                    if let Some(fact) = self.fact(event) {
-                        return Some(Output::Fact(fact));
+                GossipOutput::Event(event) => {
+                    if let Some(observation) = self.observe(event) {
+                        return Some(Output::Observation(observation));
                     }
                 }
             }
         }
     }
 
-    fn next_deadline(&self) -> Option<Duration> {
-        self.gossip.next_deadline()
+    fn poll_timeout(&self) -> Option<Duration> {
+        self.gossip.poll_timeout()
     }
 }

@@ -11,10 +11,10 @@ use greenroom_sim::NodeId;
 
 pub(crate) use self::foca::Foca;
 pub(crate) use self::greenroom::Greenroom;
-use crate::link::Kind;
+use crate::link::LinkKind;
 
 /// Membership of a cluster, as one machine for each node.
-pub(crate) trait System:
+pub(crate) trait MembershipProtocol:
     Machine<Input = Input<Self::Packet>, Output = Output<Self::Packet>> + 'static
 {
     /// What it is called in tables.
@@ -24,13 +24,13 @@ pub(crate) trait System:
     type Packet: Clone + Hash;
 
     /// What the nodes of a cluster share, so that it is there once.
-    type Roster: 'static;
+    type MemberList: 'static;
 
     /// All nodes of a cluster of this size.
-    fn roster(size: u32) -> Self::Roster;
+    fn member_list(size: u32) -> Self::MemberList;
 
     /// A node that knows all others once it [starts](Input::Start).
-    fn new(roster: &Self::Roster, node: NodeId, kind: Kind, seed: u64) -> Self;
+    fn new(members: &Self::MemberList, node: NodeId, kind: LinkKind, seed: u64) -> Self;
 }
 
 /// What happens to a node.
@@ -38,7 +38,7 @@ pub(crate) enum Input<P> {
     Start,
     Received(NodeId, P),
     /// All others are to hear this number.
-    Announce(u32),
+    Broadcast(u32),
 }
 
 /// What a node does.
@@ -49,37 +49,37 @@ pub(crate) enum Output<P> {
         /// How long it is on its way.
         bytes: usize,
     },
-    Fact(Fact),
+    Observation(Observation),
 }
 
 /// What a node has found out.
 #[derive(Debug, Hash)]
-pub(crate) enum Fact {
+pub(crate) enum Observation {
     /// What was [announced](Input::Announce).
-    Heard,
+    BroadcastReceived,
     /// These lives of nodes are over.
     Down(Vec<(NodeId, u64)>),
 }
 
-impl Fact {
+impl Observation {
     /// Lives of nodes that are over.
-    pub(crate) fn over(&self) -> &[(NodeId, u64)] {
+    pub(crate) fn down_members(&self) -> &[(NodeId, u64)] {
         match self {
-            Self::Down(lives) => lives,
-            Self::Heard => &[],
+            Self::Down(members) => members,
+            Self::BroadcastReceived => &[],
         }
     }
 }
 
 /// Where a node is reached: both systems send addresses of this size.
 fn address(node: NodeId) -> SocketAddrV4 {
-    SocketAddrV4::new(Ipv4Addr::from(FIRST + node.0), 4_100)
+    SocketAddrV4::new(Ipv4Addr::from(BASE_ADDRESS + node.0), 4_100)
 }
 
 /// The node at this address.
 fn node_at(address: SocketAddrV4) -> NodeId {
-    NodeId(u32::from(*address.ip()) - FIRST)
+    NodeId(u32::from(*address.ip()) - BASE_ADDRESS)
 }
 
 /// 10.0.0.0.
-const FIRST: u32 = 10 << 24;
+const BASE_ADDRESS: u32 = 10 << 24;

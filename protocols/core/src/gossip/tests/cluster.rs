@@ -2,33 +2,35 @@
 
 use greenroom_sim::{Boot, Effect, Fault, Link, Node, Received, World};
 
-use super::told::Told;
+use super::event_checker::EventChecker;
 use super::*;
 
 /// A node of the simulator, whose address is its number.
 pub(super) struct Peer {
     gossip: Gossip<NodeId>,
-    life: u32,
+    boot_count: u32,
     /// About how many bytes it has sent.
-    sent: usize,
+    sent_bytes: usize,
 }
 
-pub(super) enum Happens {
+pub(super) enum PeerInput {
     Gossip(Input<NodeId>),
     /// It turns out to have known these for long.
-    Knows(Vec<Arc<Member<NodeId>>>),
-    Nothing,
+    SetMembers(Vec<Arc<Member<NodeId>>>),
+    Noop,
 }
 
 impl Machine for Peer {
-    type Input = Happens;
+    type Input = PeerInput;
     type Output = Output<NodeId>;
 
-    fn handle(&mut self, now: Duration, happens: Happens) {
-        match happens {
-            Happens::Gossip(input) => self.gossip.handle(now, input),
-            Happens::Knows(members) => self.gossip = self.gossip.clone().knowing(members),
-            Happens::Nothing => {}
+    fn handle(&mut self, now: Duration, peer_input: PeerInput) {
+        match peer_input {
+            PeerInput::Gossip(input) => self.gossip.handle(now, input),
+            PeerInput::SetMembers(members) => {
+                self.gossip = self.gossip.clone().with_members(members)
+            }
+            PeerInput::Noop => {}
         }
     }
 
@@ -40,14 +42,15 @@ impl Machine for Peer {
         let output = self.gossip.poll_output()?;
         if let Output::Send(_, message) = &output {
             /// Of what each message has.
-            const HEAD: usize = 48;
-            self.sent += HEAD + message.news.iter().map(News::size).sum::<usize>();
+            const HEADER_SIZE: usize = 48;
+            self.sent_bytes +=
+                HEADER_SIZE + message.updates.iter().map(Update::size).sum::<usize>();
         }
         Some(output)
     }
 
-    fn next_deadline(&self) -> Option<Duration> {
-        self.gossip.next_deadline()
+    fn poll_timeout(&self) -> Option<Duration> {
+        self.gossip.poll_timeout()
     }
 }
 
@@ -56,12 +59,12 @@ impl Node for Peer {
     type Event = Event<NodeId>;
     type Record = ();
 
-    fn received(received: Received<Message<NodeId>>) -> Happens {
+    fn received(received: Received<Message<NodeId>>) -> PeerInput {
         match received {
             Received::Message { from, message } => {
-                Happens::Gossip(Input::Received { from, message })
+                PeerInput::Gossip(Input::Received { from, message })
             }
-            _ => Happens::Nothing,
+            _ => PeerInput::Noop,
         }
     }
 
@@ -77,8 +80,8 @@ impl Node for Peer {
 pub(super) struct Cluster {
     pub(super) world: World<Peer>,
     pub(super) nodes: Vec<NodeId>,
-    settings: Settings,
-    told: Vec<Told>,
+    config: GossipConfig,
+    checkers: Vec<EventChecker>,
 }
 
 pub(super) fn link(loss: f64) -> Link {
@@ -88,7 +91,7 @@ pub(super) fn link(loss: f64) -> Link {
 impl Cluster {
     /// So many nodes that know the first, and have found each other.
     pub(super) fn new(seed: u64, count: usize, loss: f64) -> Self {
-        let mut cluster = Self::with(seed, count, loss, Settings::default());
+        let mut cluster = Self::with_config(seed, count, loss, GossipConfig::default());
         for node in 0..count {
             let seeds = cluster.nodes[..node.min(1)].to_vec();
             cluster.input(node, Input::Join(seeds));
@@ -98,43 +101,44 @@ impl Cluster {
     }
 
     /// So many nodes that have known each other for long.
-    pub(super) fn old(seed: u64, count: usize, loss: f64, settings: Settings) -> Self {
-        let mut cluster = Self::with(seed, count, loss, settings);
-        let members = (0..count).map(|node| Arc::new(cluster.gossip(node).me().clone()));
+    pub(super) fn converged(seed: u64, count: usize, loss: f64, config: GossipConfig) -> Self {
+        let mut cluster = Self::with_config(seed, count, loss, config);
+        let members = (0..count).map(|node| Arc::new(cluster.gossip(node).local_member().clone()));
         let members: Vec<_> = members.collect();
         for node in 0..count {
             let mut others = members.clone();
             others.remove(node);
-            cluster.told[node] = Told::knowing(others.iter().map(|it| it.life.clone()));
+            cluster.checkers[node] =
+                EventChecker::with_members(others.iter().map(|member| member.id.clone()));
             let node = cluster.nodes[node];
-            cluster.world.input(node, Happens::Knows(others));
-            let join = Happens::Gossip(Input::Join(Vec::new()));
+            cluster.world.input(node, PeerInput::SetMembers(others));
+            let join = PeerInput::Gossip(Input::Join(Vec::new()));
             cluster.world.input(node, join);
         }
         cluster.run(secs(1));
         cluster
     }
 
-    fn with(seed: u64, count: usize, loss: f64, settings: Settings) -> Self {
+    fn with_config(seed: u64, count: usize, loss: f64, config: GossipConfig) -> Self {
         let mut cluster = Self {
             world: World::new(seed, link(loss)),
             nodes: Vec::new(),
-            settings,
-            told: Vec::new(),
+            config,
+            checkers: Vec::new(),
         };
-        (0..count).for_each(|_| cluster.add());
+        (0..count).for_each(|_| cluster.add_node());
         cluster
     }
 
     /// Adds a node, which knows nobody yet.
-    pub(super) fn add(&mut self) {
-        let settings = self.settings.clone();
+    pub(super) fn add_node(&mut self) {
+        let config = self.config.clone();
         let seeds: Vec<_> = self.nodes.iter().copied().take(2).collect();
         let node = self
             .world
-            .add(move |boot| process(&boot, &settings, &seeds));
+            .add(move |boot| boot_peer(&boot, &config, &seeds));
         self.nodes.push(node);
-        self.told.push(Told::default());
+        self.checkers.push(EventChecker::default());
     }
 
     pub(super) fn crash(&mut self, node: usize) {
@@ -147,69 +151,77 @@ impl Cluster {
             self.crash(node);
         }
         self.run(Duration::ZERO);
-        self.world.lift(&Fault::Crash(self.nodes[node]));
+        self.world.clear(&Fault::Crash(self.nodes[node]));
         let seeds = seeds.iter().map(|seed| self.nodes[*seed]).collect();
         self.input(node, Input::Join(seeds));
     }
 
     pub(super) fn input(&mut self, node: usize, input: Input<NodeId>) {
-        self.world.input(self.nodes[node], Happens::Gossip(input));
+        self.world.input(self.nodes[node], PeerInput::Gossip(input));
     }
 
     /// Cuts some off from the others, for so long.
-    pub(super) fn part(&mut self, apart: &[usize], time: Duration) {
-        let apart = apart.iter().map(|node| self.nodes[*node]);
-        self.suffer(&Fault::Partition(apart.collect()), time);
+    pub(super) fn partition_for(&mut self, isolated: &[usize], duration: Duration) {
+        let isolated = isolated.iter().map(|node| self.nodes[*node]);
+        self.inject_for(&Fault::Partition(isolated.collect()), duration);
     }
 
     /// Something goes wrong, for so long.
-    pub(super) fn suffer(&mut self, fault: &Fault, time: Duration) {
+    pub(super) fn inject_for(&mut self, fault: &Fault, duration: Duration) {
         self.world.inject(fault.clone());
-        self.run(time);
-        self.world.lift(fault);
+        self.run(duration);
+        self.world.clear(fault);
     }
 
-    pub(super) fn sent(&self) -> u64 {
-        self.world.counts()["sent"]
+    pub(super) fn messages_sent(&self) -> u64 {
+        self.world.coverage()["sent"]
     }
 
     /// About how many bytes each node has sent, in the mean.
-    pub(super) fn bytes(&self) -> f64 {
-        let sent = self.nodes.iter().map(|node| self.world.node(*node).sent);
-        sent.sum::<usize>() as f64 / self.nodes.len() as f64
+    pub(super) fn mean_bytes_sent(&self) -> f64 {
+        let sent_bytes = self
+            .nodes
+            .iter()
+            .map(|node| self.world.node(*node).sent_bytes);
+        sent_bytes.sum::<usize>() as f64 / self.nodes.len() as f64
     }
 
     /// Lets time go on, and gives what was told meanwhile.
-    pub(super) fn run(&mut self, time: Duration) -> Vec<(Duration, usize, Event<NodeId>)> {
-        let (told, mut all) = (&mut self.told, Vec::new());
-        let mut follow = |world: &mut World<Peer>| {
-            for (at, by, event) in world.take_events() {
-                told[by.index()].follow(world.node(by).life, &event);
-                all.push((at, by.index(), event));
+    pub(super) fn run(&mut self, duration: Duration) -> Vec<(Duration, usize, Event<NodeId>)> {
+        let (checkers, mut events) = (&mut self.checkers, Vec::new());
+        let mut observe = |world: &mut World<Peer>| {
+            for (at, node, event) in world.take_events() {
+                checkers[node.index()].observe(world.node(node).boot_count, &event);
+                events.push((at, node.index(), event));
             }
         };
-        follow(&mut self.world);
-        self.world.watch(time, |world, _| follow(world));
-        all
+        observe(&mut self.world);
+        self.world
+            .run_with_check(duration, |world, _| observe(world));
+        events
     }
 
-    pub(super) fn gossip(&self, of: usize) -> &Gossip<NodeId> {
-        &self.world.node(self.nodes[of]).gossip
+    pub(super) fn gossip(&self, node: usize) -> &Gossip<NodeId> {
+        &self.world.node(self.nodes[node]).gossip
     }
 
-    pub(super) fn view(&self, of: usize) -> BTreeSet<(NodeName, [u64; 2])> {
-        let lives = self.gossip(of).members().map(|member| &member.life);
-        lives
-            .map(|Life { name, epoch }| (name.clone(), [epoch.life(), epoch.nonce()]))
-            .collect()
+    pub(super) fn view(&self, node: usize) -> BTreeSet<(NodeName, [u64; 2])> {
+        let ids = self.gossip(node).members().map(|member| &member.id);
+        ids.map(
+            |MemberId {
+                 name,
+                 generation: epoch,
+             }| (name.clone(), [epoch.number(), epoch.nonce()]),
+        )
+        .collect()
     }
 
-    pub(super) fn names(&self, of: usize) -> BTreeSet<NodeName> {
-        self.view(of).into_iter().map(|(name, _)| name).collect()
+    pub(super) fn names(&self, node: usize) -> BTreeSet<NodeName> {
+        self.view(node).into_iter().map(|(name, _)| name).collect()
     }
 
     /// Whether these know each other, in the same lives, and nobody else.
-    pub(super) fn agree(&self, nodes: impl IntoIterator<Item = usize>) -> bool {
+    pub(super) fn has_converged(&self, nodes: impl IntoIterator<Item = usize>) -> bool {
         let nodes: Vec<_> = nodes.into_iter().collect();
         let names: BTreeSet<_> = nodes.iter().copied().map(name).collect();
         let view = self.view(nodes[0]);
@@ -217,32 +229,36 @@ impl Cluster {
     }
 
     /// How long it takes until these agree; panics after this time.
-    pub(super) fn run_until_agreed(&mut self, nodes: &[usize], most: Duration) -> Duration {
+    pub(super) fn run_until_converged(&mut self, nodes: &[usize], timeout: Duration) -> Duration {
         let start = self.world.now();
-        while !self.agree(nodes.iter().copied()) {
-            let time = self.world.now() - start;
-            assert!(time < most, "they don't agree after {time:?}");
+        while !self.has_converged(nodes.iter().copied()) {
+            let elapsed = self.world.now() - start;
+            assert!(elapsed < timeout, "they don't agree after {elapsed:?}");
             self.run(secs(1));
         }
         self.world.now() - start
     }
 }
 
-fn process(boot: &Boot<()>, settings: &Settings, seeds: &[NodeId]) -> Peer {
-    let me = Member {
-        life: Life {
+fn boot_peer(boot: &Boot<()>, config: &GossipConfig, seeds: &[NodeId]) -> Peer {
+    let local_member = Member {
+        id: MemberId {
             name: name(boot.node.index()),
-            epoch: NodeEpoch::begin(1_000 * u64::from(boot.life), 0, boot.seed),
+            generation: NodeGeneration::new(1_000 * u64::from(boot.boot_count), 0, boot.seed),
         },
         address: boot.node,
-        profile: Profile::default(),
+        metadata: Metadata::default(),
     };
     let rng = ChaCha8Rng::seed_from_u64(boot.seed);
-    let mut gossip = Gossip::new(me, settings.clone(), rng).expect("they fit");
-    let life = boot.life;
-    if life > 1 {
+    let mut gossip = Gossip::new(local_member, config.clone(), rng).expect("they fit");
+    let boot_count = boot.boot_count;
+    if boot_count > 1 {
         gossip.handle(boot.now, Input::Join(seeds.to_vec()));
     }
-    let sent = 0;
-    Peer { gossip, life, sent }
+    let sent_bytes = 0;
+    Peer {
+        gossip,
+        boot_count,
+        sent_bytes,
+    }
 }

@@ -4,28 +4,28 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom_machine::{Machine, NodeEpoch, NodeName};
+use greenroom_machine::{Machine, NodeGeneration, NodeName};
 use greenroom_sim::{NodeId, for_seeds};
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 
 use self::cluster::Cluster;
-use super::message::VERSION;
+use super::message::PROTOCOL_VERSION;
 use super::*;
 
-mod any_messages;
-mod bad_input;
+mod anti_entropy;
+mod arbitrary_messages;
 mod cluster;
-mod comparing;
-mod driven;
-mod finding;
+mod convergence;
+mod dissemination;
+mod event_checker;
+mod generations;
+mod invalid_input;
 mod invariants;
-mod lives;
 mod probing;
 mod scenarios;
-mod spreading;
 mod suspicion;
-mod told;
+mod test_node;
 mod wire;
 
 const fn secs(secs: u64) -> Duration {

@@ -1,37 +1,39 @@
 //! Who is probed, who helps, and what a node thinks of itself.
 
-use super::driven::{Driven, is_ping, life, member, next_life, next_member, suspect};
+use super::test_node::{
+    TestNode, is_ping, member, member_id, restarted_id, restarted_member, suspect,
+};
 use super::*;
 
-const PERIOD: Duration = secs(1);
-const TIMEOUT: Duration = Duration::from_millis(500);
+const PROBE_INTERVAL: Duration = secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
-const fn asks_for_help(body: &Body<u64>) -> bool {
-    matches!(body, Body::PingFor { .. })
+const fn is_ping_req(body: &Body<u64>) -> bool {
+    matches!(body, Body::PingReq { .. })
 }
 
 /// Lets the probe of this member go unanswered that comes next.
-fn run_to_probe_of(node: &mut Driven, of: u64) -> u32 {
-    node.silent.insert(of);
+fn run_until_probe_of(node: &mut TestNode, target: u64) -> u32 {
+    node.unresponsive.insert(target);
     for _ in 0..100 {
-        node.sent();
-        node.run(PERIOD);
-        for (to, message) in node.sent() {
-            if let Body::Ping { number, .. } = message.body
-                && to == of
+        node.take_sent();
+        node.run(PROBE_INTERVAL);
+        for (to, message) in node.take_sent() {
+            if let Body::Ping { seq: number, .. } = message.body
+                && to == target
             {
                 return number;
             }
         }
     }
-    panic!("{of} is never probed");
+    panic!("{target} is never probed");
 }
 
 #[test]
-fn each_member_is_probed_once_a_round_in_another_order() {
-    let mut node = Driven::among(40);
-    node.run(PERIOD * (5 * 40 - 1));
-    let probes = node.sent_to(is_ping);
+fn each_member_is_probed_once_per_round_in_shuffled_order() {
+    let mut node = TestNode::with_peers(40);
+    node.run(PROBE_INTERVAL * (5 * 40 - 1));
+    let probes = node.take_recipients(is_ping);
     let rounds: BTreeSet<_> = probes.chunks(40).collect();
     assert_eq!(rounds.len(), 5, "an order came twice");
     for round in rounds {
@@ -42,30 +44,30 @@ fn each_member_is_probed_once_a_round_in_another_order() {
 }
 
 #[test]
-fn a_node_that_comes_back_has_one_turn_a_round() {
-    let mut node = Driven::among(10);
-    node.learn(News::Alive(0, next_member(4)));
-    node.run(PERIOD * 9 + TIMEOUT);
-    let mut round = node.sent_to(is_ping);
+fn restarted_member_is_probed_once_per_round() {
+    let mut node = TestNode::with_peers(10);
+    node.receive_update(Update::Alive(0, restarted_member(4)));
+    node.run(PROBE_INTERVAL * 9 + PROBE_TIMEOUT);
+    let mut round = node.take_recipients(is_ping);
     round.sort_unstable();
     assert_eq!(round, (1..=10).collect::<Vec<_>>());
 }
 
 #[test]
-fn who_does_not_answer_is_asked_by_others_and_cleared_by_one_answer() {
-    let mut node = Driven::among(10);
-    let number = run_to_probe_of(&mut node, 4);
-    node.run(TIMEOUT);
-    let helpers = node.sent();
+fn missed_ack_triggers_indirect_probes_and_one_ack_suffices() {
+    let mut node = TestNode::with_peers(10);
+    let seq = run_until_probe_of(&mut node, 4);
+    node.run(PROBE_TIMEOUT);
+    let helpers = node.take_sent();
     let helpers: BTreeSet<_> = helpers
         .into_iter()
-        .filter(|(_, message)| asks_for_help(&message.body))
+        .filter(|(_, message)| is_ping_req(&message.body))
         .map(|(to, message)| {
-            let epoch = life(4).epoch;
-            let expected = Body::PingFor {
-                number,
+            let generation = member_id(4).generation;
+            let expected = Body::PingReq {
+                seq,
                 address: 4,
-                epoch,
+                generation,
             };
             assert_eq!(message.body, expected);
             to
@@ -73,132 +75,147 @@ fn who_does_not_answer_is_asked_by_others_and_cleared_by_one_answer() {
         .collect();
     assert_eq!(helpers.len(), 3);
     assert!(!helpers.contains(&4) && !helpers.contains(&0));
-    let sum = node.gossip.table.sum_of_all();
-    node.hear(
+    let digest = node.gossip.table.digest();
+    node.receive(
         *helpers.first().unwrap(),
-        Body::Ack { number, sum },
+        Body::Ack { seq, digest },
         Vec::new(),
     );
-    node.run(PERIOD);
-    assert_eq!(node.state(4), Some(State::Alive));
-    assert_eq!(node.gossip.counts().failed, 0);
+    node.run(PROBE_INTERVAL);
+    assert_eq!(node.state(4), Some(MemberState::Alive));
+    assert_eq!(node.gossip.stats().failed_probes, 0);
 }
 
 #[test]
-fn who_answers_nobody_is_suspected_at_the_end_of_the_period() {
-    let mut node = Driven::among(10);
-    run_to_probe_of(&mut node, 4);
-    node.events();
-    node.run(PERIOD);
-    assert_eq!(node.events(), [Event::Suspect(member(4))]);
+fn unresponsive_member_is_suspected_after_the_probe_interval() {
+    let mut node = TestNode::with_peers(10);
+    run_until_probe_of(&mut node, 4);
+    node.take_events();
+    node.run(PROBE_INTERVAL);
+    assert_eq!(node.take_events(), [Event::Suspect(member(4))]);
     // All helpers have said that they tried: it was not this node.
-    assert_eq!(node.gossip.patience(), 1);
+    assert_eq!(node.gossip.local_health_multiplier(), 1);
 }
 
 #[test]
-fn silent_helpers_make_a_node_patient_and_answers_make_it_trust_itself_again() {
-    let mut node = Driven::among(10);
-    node.silent = (1..=10).collect();
-    node.run(PERIOD * 2);
-    assert_eq!(node.gossip.patience(), 4);
-    node.run(PERIOD * 12);
-    assert_eq!(node.gossip.patience(), 9);
-    node.sent();
-    while node.sent_to(is_ping).is_empty() {
-        node.run(PERIOD / 10);
+fn missing_nacks_raise_local_health_multiplier_and_acks_lower_it() {
+    let mut node = TestNode::with_peers(10);
+    node.unresponsive = (1..=10).collect();
+    node.run(PROBE_INTERVAL * 2);
+    assert_eq!(node.gossip.local_health_multiplier(), 4);
+    node.run(PROBE_INTERVAL * 12);
+    assert_eq!(node.gossip.local_health_multiplier(), 9);
+    node.take_sent();
+    while node.take_recipients(is_ping).is_empty() {
+        node.run(PROBE_INTERVAL / 10);
     }
-    node.run(TIMEOUT * 8);
-    assert!(node.sent_to(asks_for_help).is_empty());
-    node.run(TIMEOUT);
-    assert_eq!(node.sent_to(asks_for_help).len(), 3);
-    node.silent.clear();
-    node.run(PERIOD * 100);
-    assert_eq!(node.gossip.patience(), 1);
+    node.run(PROBE_TIMEOUT * 8);
+    assert!(node.take_recipients(is_ping_req).is_empty());
+    node.run(PROBE_TIMEOUT);
+    assert_eq!(node.take_recipients(is_ping_req).len(), 3);
+    node.unresponsive.clear();
+    node.run(PROBE_INTERVAL * 100);
+    assert_eq!(node.gossip.local_health_multiplier(), 1);
 }
 
 #[test]
-fn a_helper_tells_of_an_answer_and_of_none() {
-    let mut node = Driven::among(3);
-    node.silent.insert(2);
-    let ask = |number, of| Body::PingFor {
-        number,
-        address: of,
-        epoch: life(of).epoch,
+fn ping_req_is_answered_with_ack_or_nack() {
+    let mut node = TestNode::with_peers(3);
+    node.unresponsive.insert(2);
+    let ping_req = |seq, target| Body::PingReq {
+        seq,
+        address: target,
+        generation: member_id(target).generation,
     };
-    node.sent();
-    node.hear(1, ask(77, 2), Vec::new());
-    let [(2, message)] = &node.sent()[..] else {
+    node.take_sent();
+    node.receive(1, ping_req(77, 2), Vec::new());
+    let [(2, message)] = &node.take_sent()[..] else {
         panic!("it asks the other one alone");
     };
-    let Body::Ping { number, epoch } = message.body else {
+    let Body::Ping {
+        seq: number,
+        generation: epoch,
+    } = message.body
+    else {
         panic!("{message:?}");
     };
-    assert_eq!(epoch, life(2).epoch);
-    node.hear(2, Body::Ack { number, sum: 0 }, Vec::new());
-    let sum = node.gossip.table.sum_of_all();
-    let (to, message) = node.sent().remove(0);
-    assert_eq!((to, message.body), (1, Body::Ack { number: 77, sum }));
+    assert_eq!(epoch, member_id(2).generation);
+    node.receive(
+        2,
+        Body::Ack {
+            seq: number,
+            digest: 0,
+        },
+        Vec::new(),
+    );
+    let digest = node.gossip.table.digest();
+    let (to, message) = node.take_sent().remove(0);
+    assert_eq!((to, message.body), (1, Body::Ack { seq: 77, digest }));
 
-    node.hear(1, ask(78, 2), Vec::new());
-    let tried = |body: &Body<u64>| *body == Body::Nack(78);
-    node.run(TIMEOUT * 3 / 4);
-    assert!(node.sent_to(tried).is_empty());
-    node.run(TIMEOUT / 4);
-    assert_eq!(node.sent_to(tried), [1]);
+    node.receive(1, ping_req(78, 2), Vec::new());
+    let is_nack = |body: &Body<u64>| *body == Body::Nack(78);
+    node.run(PROBE_TIMEOUT * 3 / 4);
+    assert!(node.take_recipients(is_nack).is_empty());
+    node.run(PROBE_TIMEOUT / 4);
+    assert_eq!(node.take_recipients(is_nack), [1]);
 }
 
 #[test]
-fn only_the_life_that_is_meant_answers_a_ping() {
-    let mut node = Driven::among(3);
-    node.sent();
-    let (number, mine) = (5, life(0).epoch);
-    node.hear(
+fn only_the_addressed_generation_acks_a_ping() {
+    let mut node = TestNode::with_peers(3);
+    node.take_sent();
+    let (seq, local_generation) = (5, member_id(0).generation);
+    node.receive(
         1,
         Body::Ping {
-            number,
-            epoch: mine,
+            seq,
+            generation: local_generation,
         },
         Vec::new(),
     );
     let is_ack = |body: &Body<u64>| matches!(body, Body::Ack { .. });
-    assert_eq!(node.sent_to(is_ack), [1]);
+    assert_eq!(node.take_recipients(is_ack), [1]);
 
     // Another node had this address, or this one another life.
-    for epoch in [life(3).epoch, next_life(0).epoch] {
-        node.hear(1, Body::Ping { number, epoch }, Vec::new());
-        let (to, message) = node.sent().remove(0);
-        assert_eq!((to, message.body), (1, Body::Tell));
-        assert_eq!(message.news, [News::Alive(0, member(0))]);
+    for generation in [member_id(3).generation, restarted_id(0).generation] {
+        node.receive(1, Body::Ping { seq, generation }, Vec::new());
+        let (to, message) = node.take_sent().remove(0);
+        assert_eq!((to, message.body), (1, Body::Gossip));
+        assert_eq!(message.updates, [Update::Alive(0, member(0))]);
     }
 }
 
 #[test]
-fn a_suspect_hears_first_that_it_is_suspected() {
-    let mut node = Driven::among(10);
-    let heard = (1..=10).filter(|of| *of != 4);
-    heard.for_each(|of| node.learn(News::Alive(1, member(of))));
-    node.learn(suspect(4, 0, &[2]));
-    node.sent();
-    node.run(PERIOD * 10);
-    let pings = node.sent().into_iter();
+fn ping_to_a_suspect_carries_the_suspicion() {
+    let mut node = TestNode::with_peers(10);
+    let peers = (1..=10).filter(|target| *target != 4);
+    peers.for_each(|target| node.receive_update(Update::Alive(1, member(target))));
+    node.receive_update(suspect(4, 0, &[2]));
+    node.take_sent();
+    node.run(PROBE_INTERVAL * 10);
+    let pings = node.take_sent().into_iter();
     let mut pings = pings.filter(|(to, message)| *to == 4 && is_ping(&message.body));
     let (_, ping) = pings.next().expect("a probe in each round");
-    assert_eq!(ping.news, [suspect(4, 0, &[2])]);
+    assert_eq!(ping.updates, [suspect(4, 0, &[2])]);
 }
 
 #[test]
-fn all_are_told_and_asked_alike_beside_many_that_are_gone() {
-    let mut node = Driven::among(100);
-    (20..=80).for_each(|of| node.learn(News::Left(life(of))));
+fn gossip_targets_are_uniform_despite_many_tombstones() {
+    let mut node = TestNode::with_peers(100);
+    (20..=80).for_each(|target| node.receive_update(Update::Left(member_id(target))));
     node.run(secs(20));
-    node.sent();
-    let mut told = vec![0; 101];
-    for number in 1..=200 {
-        node.learn(News::Alive(number, member(1)));
+    node.take_sent();
+    let mut gossip_counts = vec![0; 101];
+    for incarnation in 1..=200 {
+        node.receive_update(Update::Alive(incarnation, member(1)));
         node.run(secs(2));
-        let sent = node.sent_to(|body| *body == Body::Tell);
-        sent.into_iter().for_each(|to| told[to as usize] += 1);
+        let sent = node.take_recipients(|body| *body == Body::Gossip);
+        sent.into_iter()
+            .for_each(|to| gossip_counts[to as usize] += 1);
     }
-    let (most, all) = (told.iter().max().unwrap(), told.iter().sum::<i32>());
-    assert!(*most < all / 15, "{most} of {all}: {told:?}");
+    let (max, total) = (
+        gossip_counts.iter().max().unwrap(),
+        gossip_counts.iter().sum::<i32>(),
+    );
+    assert!(*max < total / 15, "{max} of {total}: {gossip_counts:?}");
 }

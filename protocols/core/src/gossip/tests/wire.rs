@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 
-use super::driven::{life, member, message};
+use super::test_node::{member, member_id, message};
 use super::*;
 
 fn hex(bytes: &[u8]) -> String {
@@ -10,45 +10,48 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn the_bytes_of_each_kind_of_message_are_these() {
-    let (number, epoch, sum) = (300, NodeEpoch::begin(1_000, 0, 5), 7);
-    let range = |until, known| Range { until, known };
+fn message_encodings_match_golden_bytes() {
+    let (seq, generation, digest) = (300, NodeGeneration::new(1_000, 0, 5), 7);
+    let range = |end, summary| SyncRange { end, summary };
     let bodies = [
-        (Body::Tell, "00"),
-        (Body::Ping { number, epoch }, "01ac02e80705"),
-        (Body::Ack { number, sum }, "02ac0207"),
+        (Body::Gossip, "00"),
+        (Body::Ping { seq, generation }, "01ac02e80705"),
+        (Body::Ack { seq, digest }, "02ac0207"),
         (
-            Body::PingFor {
-                number,
+            Body::PingReq {
+                seq,
                 address: 9,
-                epoch,
+                generation,
             },
             "03ac0209e80705",
         ),
-        (Body::Nack(number), "04ac02"),
+        (Body::Nack(seq), "04ac02"),
         (
-            Body::Compare(vec![
-                range(Some(name(3)), Known::Same),
-                range(Some(name(5)), Known::Sum(sum)),
-                range(None, Known::All(Vec::new())),
+            Body::Sync(vec![
+                range(Some(name(3)), RangeSummary::InSync),
+                range(Some(name(5)), RangeSummary::Digest(digest)),
+                range(None, RangeSummary::Full(Vec::new())),
             ]),
             "050301026e330001026e350107000200",
         ),
         (
-            Body::Denied {
-                epoch,
-                members: 2,
-                sum,
+            Body::DeclaredDown {
+                generation,
+                member_count: 2,
+                digest,
             },
             "06e807050207",
         ),
-        (Body::Refused(Refusal::Cluster("a".to_owned())), "07000161"),
-        (Body::Refused(Refusal::Version(1)), "070101"),
-        (Body::Refused(Refusal::Full(4)), "070204"),
+        (
+            Body::Refused(RejectReason::ClusterMismatch("a".to_owned())),
+            "07000161",
+        ),
+        (Body::Refused(RejectReason::VersionMismatch(1)), "070101"),
+        (Body::Refused(RejectReason::ClusterFull(4)), "070204"),
     ];
     for (body, expected) in bodies {
         let mut message = message(2, body);
-        message.news.clear();
+        message.updates.clear();
         let bytes = message.encode();
         // Version 1, no cluster, "n2", its life and nonce; no news.
         assert_eq!(hex(&bytes), format!("0100026e32e80702{expected}00"));
@@ -57,34 +60,34 @@ fn the_bytes_of_each_kind_of_message_are_these() {
 }
 
 #[test]
-fn the_bytes_of_each_kind_of_news_are_these() {
-    let mut described = Member::clone(&member(3));
-    described.profile = Profile::default().tag("t").unwrap().set("k", "v").unwrap();
-    let body = Notice::new("hi").unwrap();
-    let from = life(3);
-    let news = [
+fn update_encodings_match_golden_bytes() {
+    let mut with_metadata = Member::clone(&member(3));
+    with_metadata.metadata = Metadata::default().tag("t").unwrap().set("k", "v").unwrap();
+    let payload = BroadcastPayload::new("hi").unwrap();
+    let from = member_id(3);
+    let updates = [
         (
-            News::Alive(1, Arc::new(described)),
+            Update::Alive(1, Arc::new(with_metadata)),
             "0001026e33e807030301017401016b0176",
         ),
         (
-            News::Suspect(1, life(3), vec![name(4)]),
+            Update::Suspect(1, member_id(3), vec![name(4)]),
             "0101026e33e8070301026e34",
         ),
-        (News::Down(1, life(3)), "0201026e33e80703"),
-        (News::Left(life(3)), "03026e33e80703"),
+        (Update::Down(1, member_id(3)), "0201026e33e80703"),
+        (Update::Left(member_id(3)), "03026e33e80703"),
         (
-            News::Broadcast(Broadcast {
+            Update::Broadcast(Broadcast {
                 from,
-                number: 1,
-                body,
+                seq: 1,
+                payload,
             }),
             "04026e33e8070301026869",
         ),
     ];
-    for (of_it, expected) in news {
-        let mut message = message(2, Body::Tell);
-        message.news = vec![of_it];
+    for (update, expected) in updates {
+        let mut message = message(2, Body::Gossip);
+        message.updates = vec![update];
         assert_eq!(
             hex(&message.encode()),
             format!("0100026e32e807020001{expected}")
@@ -93,20 +96,22 @@ fn the_bytes_of_each_kind_of_news_are_these() {
 }
 
 #[test]
-fn what_is_too_large_is_no_message() {
-    let profile = Profile::default().set("a", "x".repeat(1_023));
-    assert!(profile.clone().is_ok_and(|it| it.tag("b").is_err()));
-    assert!(Notice::new([0; 1_024]).is_ok() && Notice::new([0; 1_025]).is_err());
+fn oversized_metadata_or_payload_fails_to_decode() {
+    let metadata = Metadata::default().set("a", "x".repeat(1_023));
+    assert!(metadata.clone().is_ok_and(|full| full.tag("b").is_err()));
+    assert!(
+        BroadcastPayload::new([0; 1_024]).is_ok() && BroadcastPayload::new([0; 1_025]).is_err()
+    );
 
-    let mut described = Member::clone(&member(4));
-    described.profile = profile.unwrap();
-    let mut large = message(1, Body::Tell);
-    large.news = vec![
-        News::Alive(1, Arc::new(described)),
-        News::Broadcast(Broadcast {
-            from: life(1),
-            number: 1,
-            body: Notice::new([b'y'; 1_024]).unwrap(),
+    let mut with_metadata = Member::clone(&member(4));
+    with_metadata.metadata = metadata.unwrap();
+    let mut large = message(1, Body::Gossip);
+    large.updates = vec![
+        Update::Alive(1, Arc::new(with_metadata)),
+        Update::Broadcast(Broadcast {
+            from: member_id(1),
+            seq: 1,
+            payload: BroadcastPayload::new([b'y'; 1_024]).unwrap(),
         }),
     ];
     let bytes = large.encode();
@@ -114,11 +119,14 @@ fn what_is_too_large_is_no_message() {
     // One byte more of either, with its length (1023 and 1024, in groups of seven bits).
     for (byte, length) in [(b'x', [0xff, 0x07]), (b'y', [0x80, 0x08])] {
         let mut longer = bytes.clone();
-        let start = longer.iter().position(|it| *it == byte).unwrap();
+        let start = longer
+            .iter()
+            .position(|candidate| *candidate == byte)
+            .unwrap();
         assert_eq!(longer[start - 2..start], length);
-        let more = u16::from(length[0] & 0x7f) + (u16::from(length[1]) << 7) + 1;
-        longer[start - 2] = 0x80 | (more & 0x7f) as u8;
-        longer[start - 1] = (more >> 7) as u8;
+        let longer_length = u16::from(length[0] & 0x7f) + (u16::from(length[1]) << 7) + 1;
+        longer[start - 2] = 0x80 | (longer_length & 0x7f) as u8;
+        longer[start - 1] = (longer_length >> 7) as u8;
         longer.insert(start, byte);
         let error = Message::<u64>::decode(&longer).unwrap_err().to_string();
         assert!(error.contains("no gossip message"), "{error}");
@@ -127,12 +135,12 @@ fn what_is_too_large_is_no_message() {
 
 proptest! {
     #[test]
-    fn any_bytes_are_a_message_or_an_error(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn decoding_arbitrary_bytes_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         let _ = Message::<u64>::decode(&bytes);
         // With a beginning that is right.
-        let good = message(2, Body::Tell).encode();
-        for keep in [8, 9, 10, good.len() - 1] {
-            let mixed = [&good[..keep], &bytes[..]].concat();
+        let valid = message(2, Body::Gossip).encode();
+        for prefix_len in [8, 9, 10, valid.len() - 1] {
+            let mixed = [&valid[..prefix_len], &bytes[..]].concat();
             if let Ok(message) = Message::<u64>::decode(&mixed) {
                 prop_assert_eq!(Message::decode(&message.encode()), Ok(message));
             }

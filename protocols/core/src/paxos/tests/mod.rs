@@ -7,10 +7,10 @@ use greenroom_machine::Machine;
 use super::*;
 
 mod cluster;
-mod driven;
+mod fault_injection;
 mod peer;
 mod rules;
-mod trouble;
+mod test_node;
 
 const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)

@@ -4,19 +4,19 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use greenroom_sim::check::{Access, CallId, History, KeyValue, linearizable};
+use greenroom_sim::check::{CallId, History, KeyValue, RegisterOp, linearizable};
 use greenroom_sim::{Boot, Link, World};
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 
+use super::connections::Connections;
 use super::disk::{Disk, Record};
 use super::invariants::Invariants;
-use super::leases::Leases;
-use super::peer::{Command, Happens, Peer, Told, key};
-use super::streams::Streams;
+use super::leases::LeaseChecker;
+use super::peer::{Command, Peer, PeerEvent, PeerInput, key};
 use super::*;
 
-pub(super) const LOG: LogId = LogId(7);
+pub(super) const GROUP: GroupId = GroupId(7);
 
 /// Replicas in the simulator, and what their clients were told.
 pub(super) struct Cluster {
@@ -24,154 +24,167 @@ pub(super) struct Cluster {
     pub(super) nodes: Vec<NodeId>,
     invariants: Invariants,
     /// None, where clocks go wrong by more than replicas were told.
-    pub(super) leases: Option<Leases>,
+    pub(super) leases: Option<LeaseChecker>,
     /// Whether messages go over connections, as between real nodes.
-    is_streamed: bool,
+    uses_connections: bool,
     history: History<KeyValue<u8, u64>>,
     calls: BTreeMap<u64, CallId>,
-    pub(super) answered: u64,
-    pub(super) refused: BTreeMap<u64, Refusal>,
-    pub(super) counts: Counts,
+    pub(super) completed: u64,
+    pub(super) refused: BTreeMap<u64, RequestError>,
+    pub(super) coverage: Coverage,
 }
 
-pub(super) fn link(loss: f64) -> Link {
+pub(super) fn lossy_link(loss: f64) -> Link {
     Link::datagram(ms(1)..ms(20)).loss(loss).duplicates(loss)
 }
 
 impl Cluster {
     /// So many voters.
-    pub(super) fn new(seed: u64, voters: u32, settings: &Settings) -> Self {
-        Self::with(seed, voters, settings, link(0.02), false)
+    pub(super) fn new(seed: u64, voters: u32, config: &RaftConfig) -> Self {
+        Self::with_link(seed, voters, config, lossy_link(0.02), false)
     }
 
     /// The same over connections that stall and are cut.
-    pub(super) fn streamed(seed: u64, voters: u32, settings: &Settings) -> Self {
+    pub(super) fn with_connections(seed: u64, voters: u32, config: &RaftConfig) -> Self {
         let link = Link::stream(ms(1)..ms(20)).stalls(0.01, ms(20)..ms(300));
-        Self::with(seed, voters, settings, link, true)
+        Self::with_link(seed, voters, config, link, true)
     }
 
-    fn with(seed: u64, voters: u32, settings: &Settings, link: Link, is_streamed: bool) -> Self {
+    fn with_link(
+        seed: u64,
+        voters: u32,
+        config: &RaftConfig,
+        link: Link,
+        uses_connections: bool,
+    ) -> Self {
         let mut cluster = Self {
-            is_streamed,
+            uses_connections,
             world: World::new(seed, link),
             nodes: Vec::new(),
             invariants: Invariants::default(),
-            leases: Some(Leases::default()),
+            leases: Some(LeaseChecker::default()),
             history: History::new(),
             calls: BTreeMap::new(),
-            answered: 0,
+            completed: 0,
             refused: BTreeMap::new(),
-            counts: Counts::default(),
+            coverage: Coverage::default(),
         };
-        let members = (0..voters).map(|node| (replica(node, 1), Duty::Voter));
+        let members = (0..voters).map(|node| (replica(node, 1), MemberKind::Voter));
         let members = Configuration::new(members).expect("there are some");
         for _ in 0..voters {
-            cluster.add(Some(members.clone()), settings.clone());
+            cluster.add_node(Some(members.clone()), config.clone());
         }
         cluster
     }
 
     /// Adds a node, which waits to be a member if it knows of none.
-    pub(super) fn add(&mut self, members: Option<Configuration>, settings: Settings) {
-        let complete = Rc::new(Cell::new(0));
-        let (mut journal, is_streamed) = (1, self.is_streamed);
+    pub(super) fn add_node(&mut self, members: Option<Configuration>, config: RaftConfig) {
+        let durable_seq = Rc::new(Cell::new(0));
+        let (mut journal_id, uses_connections) = (1, self.uses_connections);
         let node = self.world.add(move |boot| {
-            if boot.disk.is_empty() && complete.get() > 0 {
+            if boot.disk.is_empty() && durable_seq.get() > 0 {
                 // All is lost, and somebody else begins in its place.
-                complete.set(0);
-                journal = boot.life;
+                durable_seq.set(0);
+                journal_id = boot.boot_count;
             }
-            let members = members.as_ref().filter(|_| journal == 1);
-            let replica = open(&boot, journal, &complete, members, &settings);
-            Peer::new(boot.life, 5, is_streamed.then(Streams::default), replica)
+            let members = members.as_ref().filter(|_| journal_id == 1);
+            let replica = open_replica(&boot, journal_id, &durable_seq, members, &config);
+            Peer::new(
+                boot.boot_count,
+                5,
+                uses_connections.then(Connections::default),
+                replica,
+            )
         });
         self.nodes.push(node);
     }
 
     /// Lets time go on, and checks all that has to hold.
-    pub(super) fn run(&mut self, time: Duration) {
+    pub(super) fn run(&mut self, duration: Duration) {
         let (invariants, mut events) = (&mut self.invariants, Vec::new());
-        self.world.watch(time, |world, node| {
+        self.world.run_with_check(duration, |world, node| {
             invariants.check(world.node(node));
             for event in world.take_events() {
-                if let Told::Answered(id, answer, (index, is_read)) = &event.2 {
-                    invariants.oracle.answer(*id, *index, *is_read, answer);
+                if let PeerEvent::Response(id, response, (index, is_read)) = &event.2 {
+                    invariants
+                        .oracle
+                        .check_response(*id, *index, *is_read, response);
                 }
                 events.push(event);
             }
         });
-        for (at, node, told) in events {
+        for (at, node, event) in events {
             if let Some(leases) = &mut self.leases {
-                leases.follow(at, node, &told);
+                leases.observe(at, node, &event);
             }
-            match told {
-                Told::Answered(id, answer, _) => {
-                    self.answered += 1;
-                    self.history.answer(at, self.calls[&id], answer);
+            match event {
+                PeerEvent::Response(id, response, _) => {
+                    self.completed += 1;
+                    self.history.ok(at, self.calls[&id], response);
                 }
-                Told::Changed(_) => self.counts.add("change", 1),
-                Told::Refused(id, why) => {
+                PeerEvent::MembershipChanged(_) => self.coverage.add("change", 1),
+                PeerEvent::Refused(id, reason) => {
                     if let Some(call) = self.calls.get(&id) {
-                        self.history.refuse(*call);
+                        self.history.fail(*call);
                     }
-                    self.refused.insert(id, why);
+                    self.refused.insert(id, reason);
                 }
-                Told::Unknown(ids) => self.counts.add("unknown", ids.len() as u64),
-                Told::Event(Event::Elected(_)) => self.counts.add("election", 1),
-                Told::Event(Event::Fenced(_)) => self.counts.add("fenced", 1),
-                Told::Event(Event::TakenOut(_)) => self.counts.add("taken out", 1),
-                Told::Restored => self.counts.add("snapshot", 1),
-                Told::Event(_) | Told::Leased(_) => {}
+                PeerEvent::Unknown(ids) => self.coverage.add("unknown", ids.len() as u64),
+                PeerEvent::Raft(Event::BecameLeader(_)) => self.coverage.add("election", 1),
+                PeerEvent::Raft(Event::Halted(_)) => self.coverage.add("fenced", 1),
+                PeerEvent::Raft(Event::Removed(_)) => self.coverage.add("taken out", 1),
+                PeerEvent::SnapshotRestored => self.coverage.add("snapshot", 1),
+                PeerEvent::Raft(_) | PeerEvent::LeaseExtended(_) => {}
             }
         }
     }
 
     /// Somebody asks this node for something, and gets a number.
-    pub(super) fn call(&mut self, node: NodeId, access: &Access<u64>) -> u64 {
+    pub(super) fn invoke(&mut self, node: NodeId, op: &RegisterOp<u64>) -> u64 {
         let id = self.calls.len() as u64;
-        self.invariants.oracle.begin(id);
-        let call = (key(id), access.clone());
-        let input = match access {
-            Access::Read => Input::Read(id),
+        self.invariants.oracle.invoke(id);
+        let call = (key(id), op.clone());
+        let input = match op {
+            RegisterOp::Read => Input::Read(id),
             _ => Input::Propose {
                 id,
-                bytes: 8,
+                size: 8,
                 command: call.clone(),
             },
         };
-        let call = self.history.call(self.world.now(), call);
+        let call = self.history.invoke(self.world.now(), call);
         self.calls.insert(id, call);
-        self.world.input(node, Happens::Input(input));
+        self.world.input(node, PeerInput::Raft(input));
         id
     }
 
     pub(super) fn input(&mut self, node: NodeId, input: Input<Command>) {
-        self.world.input(node, Happens::Input(input));
+        self.world.input(node, PeerInput::Raft(input));
     }
 
     /// The node that leads, in the latest term if there are two.
     pub(super) fn leader(&self) -> Option<NodeId> {
-        let up = self.nodes.iter().copied();
-        let leads = |node: &NodeId| self.raft(*node).is_some_and(Raft::is_leader);
-        let leaders = up.filter(leads);
+        let nodes = self.nodes.iter().copied();
+        let is_leader = |node: &NodeId| self.raft(*node).is_some_and(Raft::is_leader);
+        let leaders = nodes.filter(is_leader);
         leaders.max_by_key(|node| self.raft(*node).map(Raft::term))
     }
 
     /// A few calls of all kinds at this node.
-    pub(super) fn load(&mut self, node: NodeId, calls: u64) {
+    pub(super) fn generate_load(&mut self, node: NodeId, calls: u64) {
         for _ in 0..calls {
             let number = self.calls.len() as u64;
-            let access = match number / 11 % 3 {
-                0 => Access::Write(number),
-                1 => Access::Read,
-                _ => Access::Swap(None, number),
+            let op = match number / 11 % 3 {
+                0 => RegisterOp::Write(number),
+                1 => RegisterOp::Read,
+                _ => RegisterOp::CompareAndSwap(None, number),
             };
-            self.call(node, &access);
+            self.invoke(node, &op);
         }
     }
 
     /// Whether the clients were told what one copy of the state would have told them.
-    pub(super) fn check_history(&self) {
+    pub(super) fn check_linearizable(&self) {
         linearizable(&self.history).expect("it is as if there were one copy");
     }
 
@@ -181,22 +194,22 @@ impl Cluster {
     }
 }
 
-fn open(
+fn open_replica(
     boot: &Boot<Record>,
-    journal: u32,
-    complete: &Rc<Cell<u64>>,
+    journal_id: u32,
+    durable_seq: &Rc<Cell<u64>>,
     members: Option<&Configuration>,
-    settings: &Settings,
+    config: &RaftConfig,
 ) -> Option<(Raft<Command>, Disk)> {
-    let me = replica(boot.node.0, journal);
-    let begin = || match members {
-        Some(members) => Saved::found(LOG, me, members.clone()),
-        None => Saved::join(LOG, me),
+    let id = replica(boot.node.0, journal_id);
+    let initial_state = || match members {
+        Some(members) => PersistentState::bootstrap(GROUP, id, members.clone()),
+        None => PersistentState::join(GROUP, id),
     };
-    Disk::open(boot, complete, begin).map(|disk| {
+    Disk::open(boot, durable_seq, initial_state).map(|disk| {
         let rng = ChaCha8Rng::seed_from_u64(boot.seed);
-        let saved = disk.contents.saved.clone();
-        let raft = Raft::open(boot.now, LOG, saved, settings.clone(), rng);
+        let state = disk.contents.state.clone();
+        let raft = Raft::open(boot.now, GROUP, state, config.clone(), rng);
         (raft.expect("it is this log's"), disk)
     })
 }

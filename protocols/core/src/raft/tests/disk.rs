@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use greenroom_sim::{Boot, Effect};
 
-use super::app::App;
-use super::peer::{Command, Told};
+use super::peer::{Command, PeerEvent};
+use super::state_machine::KvStateMachine;
 use super::*;
 
 /// What goes to the disk at once: all that came while the record before was under way.
@@ -16,65 +16,74 @@ pub(super) type Record = Vec<Item>;
 
 #[derive(Debug, Clone)]
 pub(super) enum Item {
-    Write(Write<Command>),
+    Write(StorageWrite<Command>),
     /// What the application has come to with the entry of this index.
-    State(u64, Arc<[u8]>),
+    Snapshot(u64, Arc<[u8]>),
 }
 
 /// A journal. One record is under way at a time, so that none is there after one that has failed.
 pub(super) struct Disk {
-    pub(super) contents: Contents,
+    pub(super) contents: DiskContents,
     /// The last record that is complete. A real journal knows by a header that it writes after
     /// each: so it can tell what was torn by a crash from what was damaged later.
-    complete: Rc<Cell<u64>>,
-    record: Record,
+    durable_seq: Rc<Cell<u64>>,
+    inflight: Record,
     is_writing: bool,
-    waiting: Record,
+    pending: Record,
 }
 
 /// What is known to be on the disk.
-pub(super) struct Contents {
-    pub(super) saved: Saved<Command>,
+pub(super) struct DiskContents {
+    pub(super) state: PersistentState<Command>,
     /// What snapshots hold, by their last index.
-    states: BTreeMap<u64, Vec<u8>>,
+    snapshots: BTreeMap<u64, Vec<u8>>,
 }
 
-impl Contents {
-    fn apply(&mut self, record: &Record) -> Result<(), Gap> {
+impl DiskContents {
+    fn apply(&mut self, record: &Record) -> Result<(), LogGapError> {
         for item in record {
             match item {
                 Item::Write(write) => {
                     for chunk in &write.chunks {
-                        let state = self.states.entry(chunk.snapshot.last.index).or_default();
-                        state.truncate(chunk.offset as usize);
-                        state.extend(&chunk.bytes[..]);
+                        let snapshot = self
+                            .snapshots
+                            .entry(chunk.snapshot.last_included.index)
+                            .or_default();
+                        snapshot.truncate(chunk.offset as usize);
+                        snapshot.extend(&chunk.bytes[..]);
                     }
-                    self.saved.apply(write.clone())?;
+                    self.state.apply(write.clone())?;
                     if let Some(compaction) = &write.compaction {
                         // The former one may be on its way to somebody.
-                        let former = compaction.base.index;
-                        self.states.retain(|index, _| *index >= former);
+                        let previous_index = compaction.compacted.index;
+                        self.snapshots.retain(|index, _| *index >= previous_index);
                     }
                 }
-                Item::State(index, state) => drop(self.states.insert(*index, state.to_vec())),
+                Item::Snapshot(index, snapshot) => {
+                    drop(self.snapshots.insert(*index, snapshot.to_vec()))
+                }
             }
         }
         Ok(())
     }
 
     /// So many bytes of a snapshot from there on, if it is there.
-    pub(super) fn read(&self, fetch: &Fetch) -> Option<Arc<[u8]>> {
-        let state = self.states.get(&fetch.snapshot.last.index)?;
-        let offset = fetch.offset as usize;
-        Some(state[offset..offset + fetch.length].into())
+    pub(super) fn read_chunk(&self, request: &SnapshotChunkRequest) -> Option<Arc<[u8]>> {
+        let snapshot = self.snapshots.get(&request.snapshot.last_included.index)?;
+        let offset = request.offset as usize;
+        Some(snapshot[offset..offset + request.length].into())
     }
 
     /// What the application begins with.
-    pub(super) fn app(&self) -> App {
-        match &self.saved.snapshot {
-            None => App::default(),
-            Some(snapshot) if snapshot.content.is_none() => App::blind(snapshot.last.index),
-            Some(snapshot) => App::restored(&self.states[&snapshot.last.index]),
+    pub(super) fn state_machine(&self) -> KvStateMachine {
+        match &self.state.snapshot {
+            None => KvStateMachine::default(),
+            Some(snapshot) if snapshot.digest.is_none() => {
+                KvStateMachine::for_witness(snapshot.last_included.index)
+            }
+            Some(snapshot) => {
+                KvStateMachine::from_snapshot(&self.snapshots[&snapshot.last_included.index])
+            }
         }
     }
 }
@@ -83,71 +92,71 @@ impl Disk {
     /// Reads the journal; `None` if it is damaged. `begin` makes a new one.
     pub(super) fn open(
         boot: &Boot<Record>,
-        complete: &Rc<Cell<u64>>,
-        begin: impl FnOnce() -> Saved<Command>,
+        durable_seq: &Rc<Cell<u64>>,
+        initial_state: impl FnOnce() -> PersistentState<Command>,
     ) -> Option<Self> {
-        let mut contents = Contents {
-            saved: begin(),
-            states: BTreeMap::new(),
+        let mut contents = DiskContents {
+            state: initial_state(),
+            snapshots: BTreeMap::new(),
         };
-        let mut last = 0;
-        for slot in &boot.disk {
-            match &slot.record {
-                None if slot.number > complete.get() => break,
-                Some(record) if slot.number == last + 1 => {
+        let mut last_seq = 0;
+        for stored in &boot.disk {
+            match &stored.record {
+                None if stored.index > durable_seq.get() => break,
+                Some(record) if stored.index == last_seq + 1 => {
                     contents.apply(record).ok()?;
-                    last = slot.number;
+                    last_seq = stored.index;
                 }
                 _ => return None,
             }
         }
-        if last < complete.get() {
+        if last_seq < durable_seq.get() {
             return None;
         }
-        complete.set(last);
+        durable_seq.set(last_seq);
         Some(Self {
             contents,
-            complete: Rc::clone(complete),
-            record: Vec::new(),
+            durable_seq: Rc::clone(durable_seq),
+            inflight: Vec::new(),
             is_writing: false,
-            waiting: Vec::new(),
+            pending: Vec::new(),
         })
     }
 
     /// Writes this, or remembers to.
     pub(super) fn write(&mut self, item: Item) {
-        self.waiting.push(item);
+        self.pending.push(item);
     }
 
     /// What is to be written next, if nothing is under way.
-    pub(super) fn next(&mut self) -> Option<Effect<Message<Command>, Told, Record>> {
-        if self.is_writing || self.waiting.is_empty() {
+    pub(super) fn poll_write(&mut self) -> Option<Effect<Message<Command>, PeerEvent, Record>> {
+        if self.is_writing || self.pending.is_empty() {
             return None;
         }
         self.is_writing = true;
-        self.record = std::mem::take(&mut self.waiting);
+        self.inflight = std::mem::take(&mut self.pending);
         Some(Effect::Persist {
-            number: self.complete.get() + 1,
-            record: self.record.clone(),
+            index: self.durable_seq.get() + 1,
+            record: self.inflight.clone(),
         })
     }
 
     /// What was under way is durable: what the replica is to be told of it.
-    pub(super) fn written(&mut self) -> Vec<Input<Command>> {
+    pub(super) fn complete_write(&mut self) -> Vec<Input<Command>> {
         self.is_writing = false;
-        self.complete.set(self.complete.get() + 1);
-        let applied = self.contents.apply(&self.record);
+        self.durable_seq.set(self.durable_seq.get() + 1);
+        let applied = self.contents.apply(&self.inflight);
         applied.expect("writes follow each other");
-        let told = self.record.drain(..).map(|item| match item {
-            Item::Write(write) => Input::Persisted(write.number),
-            Item::State(index, state) => Input::Snapshot {
+        let inputs = self.inflight.drain(..).map(|item| match item {
+            Item::Write(write) => Input::Persisted(write.seq),
+            Item::Snapshot(index, snapshot) => Input::SnapshotTaken {
                 index,
-                content: Content {
-                    length: state.len() as u64,
-                    sum: crc32c::crc32c(&state),
+                digest: SnapshotDigest {
+                    length: snapshot.len() as u64,
+                    checksum: crc32c::crc32c(&snapshot),
                 },
             },
         });
-        told.collect()
+        inputs.collect()
     }
 }

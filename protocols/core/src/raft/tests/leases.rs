@@ -1,27 +1,28 @@
-//! [`Leases`]: that no two replicas rely on being the only leader at the same time.
+//! [`LeaseChecker`]: that no two replicas rely on being the only leader at the same time.
 
-use super::driven::Driven;
-use super::peer::Told;
+use super::peer::PeerEvent;
+use super::test_node::TestNode;
 use super::*;
 
 /// Who relies on leading, and until when at the least.
 #[derive(Default)]
-pub(super) struct Leases(Option<(NodeId, Duration)>);
+pub(super) struct LeaseChecker(Option<(NodeId, Duration)>);
 
-impl Leases {
+impl LeaseChecker {
     /// A node has told something at this time.
-    pub(super) fn follow(&mut self, at: Duration, node: NodeId, told: &Told) {
-        match told {
-            Told::Leased(time) if !time.is_zero() => {
-                if let Some((other, until)) = self.0
+    pub(super) fn observe(&mut self, now: Duration, node: NodeId, event: &PeerEvent) {
+        match event {
+            PeerEvent::LeaseExtended(remaining) if !remaining.is_zero() => {
+                if let Some((other, expiry)) = self.0
                     && other != node
                 {
-                    assert!(until <= at, "{node} and {other} lead at {at:?}");
+                    assert!(expiry <= now, "{node} and {other} lead at {now:?}");
                 }
                 // By the fastest clock that the tests have.
-                self.0 = Some((node, at + time.mul_f64(0.999_5)));
+                self.0 = Some((node, now + remaining.mul_f64(0.999_5)));
             }
-            Told::Leased(_) | Told::Event(Event::SteppedDown(_) | Event::Fenced(_)) => {
+            PeerEvent::LeaseExtended(_)
+            | PeerEvent::Raft(Event::SteppedDown(_) | Event::Halted(_)) => {
                 self.0 = self.0.filter(|(other, _)| *other != node);
             }
             _ => {}
@@ -30,27 +31,41 @@ impl Leases {
 }
 
 #[test]
-fn lease_begins_when_the_heartbeats_were_sent_and_not_when_they_were_answered() {
-    let mut leader = Driven::leading(3);
-    let until = leader.now + Settings::default().lease();
+fn lease_is_measured_from_heartbeat_send_time() {
+    let mut leader = TestNode::leader(3);
+    let expiry = leader.now + RaftConfig::default().lease_duration();
     leader.now += ms(200);
-    let (round, received) = (1, 0);
-    leader.say(1, 1, Statement::Heard { round, received });
-    let leased = Output::Event(Event::Leased(until));
-    assert!(leader.outputs().contains(&leased));
+    let (round, received_index) = (1, 0);
+    leader.receive_immediate(
+        1,
+        1,
+        ImmediateMessage::HeartbeatResponse {
+            round,
+            received_index,
+        },
+    );
+    let extended = Output::Event(Event::LeaseExtended(expiry));
+    assert!(leader.take_outputs().contains(&extended));
 }
 
 #[test]
-fn who_reads_by_the_lease_waits_for_no_heartbeat() {
+fn lease_read_does_not_wait_for_heartbeat_round() {
     for lease_reads in [false, true] {
-        let mut leader = Driven::leading(3);
-        leader.raft.settings.lease_reads = lease_reads;
-        leader.promise(1, 1, Promise::Appended(1));
-        let (round, received) = (1, 1);
-        leader.say(1, 1, Statement::Heard { round, received });
-        leader.outputs();
+        let mut leader = TestNode::leader(3);
+        leader.raft.config.lease_reads = lease_reads;
+        leader.receive_persisted(1, 1, PersistedMessage::AppendAccepted(1));
+        let (round, received_index) = (1, 1);
+        leader.receive_immediate(
+            1,
+            1,
+            ImmediateMessage::HeartbeatResponse {
+                round,
+                received_index,
+            },
+        );
+        leader.take_outputs();
         leader.input(Input::Read(9));
-        let readable = Output::Readable(vec![9]);
-        assert_eq!(leader.outputs().contains(&readable), lease_reads);
+        let ready = Output::ReadsReady(vec![9]);
+        assert_eq!(leader.take_outputs().contains(&ready), lease_reads);
     }
 }

@@ -3,37 +3,37 @@
 use std::time::Duration;
 
 use greenroom_machine::Machine;
-use greenroom_sim::{Counts, Fault, Mix, NodeId, Schedule, for_schedules, for_seeds};
+use greenroom_sim::{Coverage, Fault, FaultMix, NodeId, Schedule, for_schedules, for_seeds};
 
 use self::cluster::Cluster;
 use super::*;
 
-mod any_messages;
-mod app;
-mod bad_input;
+mod arbitrary_messages;
 mod cluster;
+mod connections;
 mod disk;
-mod driven;
+mod fault_injection;
+mod invalid_input;
 mod invariants;
 mod leases;
-mod members;
+mod membership;
 mod oracle;
 mod peer;
+mod replication;
 mod scenarios;
-mod sending;
 mod snapshots;
-mod streams;
+mod state_machine;
+mod test_node;
 mod topologies;
-mod trouble;
 
 const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
 /// The replica of a node whose journal was made at its so many-th start.
-fn replica(node: u32, journal: u32) -> ReplicaId {
+fn replica(node: u32, journal_id: u32) -> ReplicaId {
     ReplicaId {
         node: format!("n{node}").parse().expect("a name"),
-        journal: journal.into(),
+        journal_id: journal_id.into(),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use greenroom_sim::check::{Access, Accessed, KeyValue, Model};
+use greenroom_sim::check::{KeyValue, Model, RegisterOp, RegisterRet};
 
 use super::peer::{Command, key};
 use super::*;
@@ -13,73 +13,85 @@ use super::*;
 /// is looked at in the end.
 #[derive(Default)]
 pub(super) struct Oracle {
-    copy: KeyValue<u8, u64>,
+    model: KeyValue<u8, u64>,
     /// The answer of each entry, from the first index on.
-    answers: Vec<Option<Accessed<u64>>>,
+    responses: Vec<Option<RegisterRet<u64>>>,
     /// What each register has had since which index.
-    values: BTreeMap<u8, Vec<(u64, Accessed<u64>)>>,
+    values: BTreeMap<u8, Vec<(u64, RegisterRet<u64>)>>,
     /// The highest index that somebody knows of.
-    known: u64,
+    max_observed_index: u64,
     /// That when each call began.
-    begun: BTreeMap<u64, u64>,
+    index_at_invoke: BTreeMap<u64, u64>,
 }
 
 impl Oracle {
     /// The next entry is committed.
     pub(super) fn commit(&mut self, payload: &Payload<Command>) {
         let Payload::Command(command) = payload else {
-            return self.answers.push(None);
+            return self.responses.push(None);
         };
-        self.answers.push(Some(self.copy.apply(command)));
-        let value = self.copy.apply(&(command.0, Access::Read));
+        self.responses.push(Some(self.model.apply(command)));
+        let value = self.model.apply(&(command.0, RegisterOp::Read));
         let values = self.values.entry(command.0).or_default();
-        values.push((self.answers.len() as u64, value));
+        values.push((self.responses.len() as u64, value));
     }
 
-    pub(super) fn begin(&mut self, call: u64) {
-        self.begun.insert(call, self.known);
+    pub(super) fn invoke(&mut self, call: u64) {
+        self.index_at_invoke.insert(call, self.max_observed_index);
     }
 
     /// A client was told what a replica had that had applied all up to this index; of a command it
     /// is its own.
-    pub(super) fn answer(&mut self, call: u64, index: u64, is_read: bool, answer: &Accessed<u64>) {
-        let begun = self.begun[&call];
+    pub(super) fn check_response(
+        &mut self,
+        call: u64,
+        index: u64,
+        is_read: bool,
+        response: &RegisterRet<u64>,
+    ) {
+        let index_at_invoke = self.index_at_invoke[&call];
         let expected = if is_read {
-            assert!(index >= begun, "{call} misses what was known before");
+            assert!(
+                index >= index_at_invoke,
+                "{call} misses what was known before"
+            );
             let values = self.values.get(&key(call));
             let values = values.into_iter().flatten();
             let value = values.take_while(|(since, _)| *since <= index).last();
-            value.map_or(Accessed::Value(None), |(_, value)| value.clone())
+            value.map_or(RegisterRet::Value(None), |(_, value)| value.clone())
         } else {
-            assert!(index > begun, "{call} is before what was known then");
-            let answer = self.answers[index as usize - 1].clone();
-            answer.expect("it is a command")
+            assert!(
+                index > index_at_invoke,
+                "{call} is before what was known then"
+            );
+            let response = self.responses[index as usize - 1].clone();
+            response.expect("it is a command")
         };
-        assert_eq!(*answer, expected, "{call} at {index}");
-        self.known = self.known.max(index);
+        assert_eq!(*response, expected, "{call} at {index}");
+        self.max_observed_index = self.max_observed_index.max(index);
     }
 }
 
 #[test]
-fn a_wrong_answer_and_a_late_one_are_found_out() {
+fn oracle_detects_stale_and_incorrect_responses() {
     use std::panic::{AssertUnwindSafe, catch_unwind};
 
     // All calls are about the same register.
     let [first, second, read] = [0, 8, 16];
     let mut oracle = Oracle::default();
     for (call, value) in [(first, 1), (second, 2)] {
-        oracle.begin(call);
-        oracle.commit(&Payload::Command((key(call), Access::Write(value))));
+        oracle.invoke(call);
+        oracle.commit(&Payload::Command((key(call), RegisterOp::Write(value))));
     }
-    let written = Accessed::Written;
-    oracle.answer(second, 2, false, &written);
-    oracle.begin(read);
-    let value = |value| Accessed::Value(Some(value));
-    let mut is_refused = |index, answer: &Accessed<u64>| {
-        let answered = || oracle.answer(read, index, true, answer);
-        catch_unwind(AssertUnwindSafe(answered)).is_err()
+    let written = RegisterRet::Written;
+    oracle.check_response(second, 2, false, &written);
+    oracle.invoke(read);
+    let value = |value| RegisterRet::Value(Some(value));
+    let mut is_rejected = |index, response: &RegisterRet<u64>| {
+        let check = || oracle.check_response(read, index, true, response);
+        catch_unwind(AssertUnwindSafe(check)).is_err()
     };
-    assert!(is_refused(1, &value(1)), "somebody knows of the second");
-    assert!(is_refused(2, &value(1)), "it is not what is there");
-    assert!(!is_refused(2, &value(2)));
+    assert!(is_rejected(1, &value(1)), "somebody knows of the second");
+    assert!(is_rejected(2, &value(1)), "it is not what is there");
+    assert!(!is_rejected(2, &value(2)));
 }

@@ -2,139 +2,158 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use greenroom_sim::check::{Access, Accessed};
+use greenroom_sim::check::{RegisterOp, RegisterRet};
 use greenroom_sim::{Effect, Node, Received};
 
-use super::app::App;
+use super::connections::Connections;
 use super::disk::{Disk, Item, Record};
-use super::streams::Streams;
+use super::state_machine::KvStateMachine;
 use super::*;
 
 /// What the tests put into the log: accesses to a few registers.
-pub(super) type Command = (u8, Access<u64>);
+pub(super) type Command = (u8, RegisterOp<u64>);
 
 /// How many registers there are.
 pub(super) const KEYS: u64 = 8;
 
 /// What a replica tells its clients and its host.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) enum Told {
+pub(super) enum PeerEvent {
     /// By a replica that had applied all up to this index, to a read or not.
-    Answered(u64, Accessed<u64>, (u64, bool)),
+    Response(u64, RegisterRet<u64>, (u64, bool)),
     /// The members are as this one wanted.
-    Changed(u64),
-    Refused(u64, Refusal),
+    MembershipChanged(u64),
+    Refused(u64, RequestError),
     Unknown(Vec<u64>),
-    Event(Event),
+    Raft(Event),
     /// Nobody else leads for so long.
-    Leased(Duration),
+    LeaseExtended(Duration),
     /// It goes on from a snapshot.
-    Restored,
+    SnapshotRestored,
 }
 
 /// A replica with its journal. Without one, if the journal can't be read.
 pub(super) struct Peer {
     pub(super) replica: Option<(Raft<Command>, Disk)>,
     /// Counts its starts.
-    pub(super) life: u32,
-    app: App,
+    pub(super) boot_count: u32,
+    state_machine: KvStateMachine,
     /// After so many entries it writes a snapshot.
-    every: u64,
+    snapshot_threshold: u64,
     /// Where messages go over connections.
-    streams: Option<Streams>,
-    effects: VecDeque<Effect<Message<Command>, Told, Record>>,
+    connections: Option<Connections>,
+    effects: VecDeque<Effect<Message<Command>, PeerEvent, Record>>,
 }
 
-pub(super) enum Happens {
-    Input(Input<Command>),
-    World(Received<Message<Command>>),
+pub(super) enum PeerInput {
+    Raft(Input<Command>),
+    Sim(Received<Message<Command>>),
 }
 
 impl Peer {
     pub(super) fn new(
-        life: u32,
-        every: u64,
-        streams: Option<Streams>,
+        boot_count: u32,
+        snapshot_threshold: u64,
+        connections: Option<Connections>,
         replica: Option<(Raft<Command>, Disk)>,
     ) -> Self {
         let disk = replica.as_ref().map(|(_, disk)| disk);
         Self {
-            app: disk.map_or_else(App::default, |disk| disk.contents.app()),
+            state_machine: disk.map_or_else(KvStateMachine::default, |disk| {
+                disk.contents.state_machine()
+            }),
             replica,
-            life,
-            every,
-            streams,
+            boot_count,
+            snapshot_threshold,
+            connections,
             effects: VecDeque::new(),
         }
     }
 
-    fn perform(&mut self, now: Duration) {
+    fn drain_outputs(&mut self, now: Duration) {
         while let Some((raft, disk)) = &mut self.replica
             && let Some(output) = raft.poll_output()
         {
             match output {
                 Output::Send(message) => {
-                    let to = node(&message.to);
-                    let sent = match &mut self.streams {
-                        Some(streams) => streams.send(to, message),
+                    let to = node_id(&message.to);
+                    let sent = match &mut self.connections {
+                        Some(connections) => connections.send(to, message),
                         None => Some(Effect::Send { to, message }),
                     };
                     self.effects.extend(sent);
                 }
                 Output::Persist(write) => disk.write(Item::Write(write)),
-                Output::Fetch(fetch) => {
-                    let bytes = disk.contents.read(&fetch);
-                    raft.handle(now, Input::Fetched(fetch, bytes));
+                Output::LoadSnapshotChunk(request) => {
+                    let bytes = disk.contents.read_chunk(&request);
+                    raft.handle(now, Input::SnapshotChunkLoaded(request, bytes));
                 }
-                Output::Restore(snapshot) => {
-                    self.app = disk.contents.app();
-                    assert_eq!(self.app.applied, snapshot.last.index);
-                    self.tell(Told::Restored);
+                Output::RestoreSnapshot(snapshot) => {
+                    self.state_machine = disk.contents.state_machine();
+                    assert_eq!(
+                        self.state_machine.applied_index,
+                        snapshot.last_included.index
+                    );
+                    self.emit(PeerEvent::SnapshotRestored);
                 }
-                Output::Commit(committed) => self.apply(&committed),
-                Output::Readable(ids) => ids.into_iter().for_each(|id| {
-                    let value = self.app.apply(&(key(id), Access::Read));
-                    self.tell(Told::Answered(id, value, (self.app.applied, true)));
+                Output::Apply(committed) => self.apply(&committed),
+                Output::ReadsReady(ids) => ids.into_iter().for_each(|id| {
+                    let value = self.state_machine.apply(&(key(id), RegisterOp::Read));
+                    self.emit(PeerEvent::Response(
+                        id,
+                        value,
+                        (self.state_machine.applied_index, true),
+                    ));
                 }),
-                Output::Refused { id, why } => self.tell(Told::Refused(id, why)),
-                Output::Unknown(ids) => self.tell(Told::Unknown(ids)),
-                Output::Event(Event::Leased(until)) => {
-                    self.tell(Told::Leased(until.saturating_sub(now)));
+                Output::Refused { id, reason: why } => self.emit(PeerEvent::Refused(id, why)),
+                Output::Unknown(ids) => self.emit(PeerEvent::Unknown(ids)),
+                Output::Event(Event::LeaseExtended(expiry)) => {
+                    self.emit(PeerEvent::LeaseExtended(expiry.saturating_sub(now)));
                 }
-                Output::Event(event) => self.tell(Told::Event(event)),
+                Output::Event(event) => self.emit(PeerEvent::Raft(event)),
             }
         }
         if let Some((_, disk)) = &mut self.replica {
-            self.effects.extend(disk.next());
+            self.effects.extend(disk.poll_write());
         }
     }
 
-    fn apply(&mut self, committed: &Committed<Command>) {
+    fn apply(&mut self, committed: &CommittedEntries<Command>) {
         let mut proposals: BTreeMap<_, _> = committed.proposals.iter().copied().collect();
         for entry in &committed.entries {
-            self.app.applied += 1;
-            assert_eq!(entry.position.index, self.app.applied, "in order");
-            let id = proposals.remove(&entry.position.index);
-            let told = match &entry.payload {
+            self.state_machine.applied_index += 1;
+            assert_eq!(entry.id.index, self.state_machine.applied_index, "in order");
+            let id = proposals.remove(&entry.id.index);
+            let event = match &entry.payload {
                 Payload::Command(command) => {
-                    let answer = self.app.apply(command);
-                    id.map(|id| Told::Answered(id, answer, (self.app.applied, false)))
+                    let response = self.state_machine.apply(command);
+                    id.map(|id| {
+                        PeerEvent::Response(id, response, (self.state_machine.applied_index, false))
+                    })
                 }
-                _ => id.map(Told::Changed),
+                _ => id.map(PeerEvent::MembershipChanged),
             };
-            told.into_iter().for_each(|told| self.tell(told));
+            event.into_iter().for_each(|event| self.emit(event));
         }
         assert!(proposals.is_empty(), "each is among the entries");
-        let applied = self.app.applied;
+        let applied_index = self.state_machine.applied_index;
         if let Some((raft, disk)) = &mut self.replica
-            && applied >= raft.snapshot.as_ref().map_or(0, |it| it.last.index) + self.every
+            && applied_index
+                >= raft
+                    .snapshot
+                    .as_ref()
+                    .map_or(0, |snapshot| snapshot.last_included.index)
+                    + self.snapshot_threshold
         {
-            disk.write(Item::State(applied, self.app.state().into()));
+            disk.write(Item::Snapshot(
+                applied_index,
+                self.state_machine.snapshot().into(),
+            ));
         }
     }
 
-    fn tell(&mut self, told: Told) {
-        self.effects.push_back(Effect::Event(told));
+    fn emit(&mut self, event: PeerEvent) {
+        self.effects.push_back(Effect::Event(event));
     }
 }
 
@@ -144,61 +163,63 @@ pub(super) const fn key(id: u64) -> u8 {
 }
 
 /// The node of a replica.
-pub(super) fn node(replica: &ReplicaId) -> NodeId {
+pub(super) fn node_id(replica: &ReplicaId) -> NodeId {
     let number = replica.node.as_str()[1..].parse();
     NodeId(number.expect("a number"))
 }
 
 impl Machine for Peer {
-    type Input = Happens;
-    type Output = Effect<Message<Command>, Told, Record>;
+    type Input = PeerInput;
+    type Output = Effect<Message<Command>, PeerEvent, Record>;
 
-    fn handle(&mut self, now: Duration, happens: Happens) {
+    fn handle(&mut self, now: Duration, peer_input: PeerInput) {
         let Some((raft, disk)) = &mut self.replica else {
             return;
         };
-        let inputs = match happens {
-            Happens::Input(input) => vec![input],
-            Happens::World(Received::Message { message, .. }) => vec![Input::Received(message)],
-            Happens::World(Received::Persisted(_)) => disk.written(),
-            Happens::World(Received::PersistFailed(number)) => vec![Input::PersistFailed(number)],
-            Happens::World(Received::Opened(to)) => {
-                let streams = self.streams.as_mut();
-                let waited = streams.map(|streams| streams.open(to));
-                return self.effects.extend(waited.into_iter().flatten());
+        let inputs = match peer_input {
+            PeerInput::Raft(input) => vec![input],
+            PeerInput::Sim(Received::Message { message, .. }) => vec![Input::Received(message)],
+            PeerInput::Sim(Received::Persisted(_)) => disk.complete_write(),
+            PeerInput::Sim(Received::PersistFailed(seq)) => vec![Input::PersistFailed(seq)],
+            PeerInput::Sim(Received::Opened(to)) => {
+                let connections = self.connections.as_mut();
+                let queued = connections.map(|connections| connections.handle_opened(to));
+                return self.effects.extend(queued.into_iter().flatten());
             }
-            Happens::World(Received::Cut(from)) => {
-                let streams = self.streams.as_mut();
-                return streams.into_iter().for_each(|streams| streams.cut(from));
+            PeerInput::Sim(Received::Closed(from)) => {
+                let connections = self.connections.as_mut();
+                return connections
+                    .into_iter()
+                    .for_each(|connections| connections.handle_reset(from));
             }
         };
-        inputs.into_iter().for_each(|it| raft.handle(now, it));
-        self.perform(now);
+        inputs.into_iter().for_each(|input| raft.handle(now, input));
+        self.drain_outputs(now);
     }
 
     fn handle_timeout(&mut self, now: Duration) {
         if let Some((raft, _)) = &mut self.replica {
             raft.handle_timeout(now);
         }
-        self.perform(now);
+        self.drain_outputs(now);
     }
 
     fn poll_output(&mut self) -> Option<Self::Output> {
         self.effects.pop_front()
     }
 
-    fn next_deadline(&self) -> Option<Duration> {
-        self.replica.as_ref()?.0.next_deadline()
+    fn poll_timeout(&self) -> Option<Duration> {
+        self.replica.as_ref()?.0.poll_timeout()
     }
 }
 
 impl Node for Peer {
     type Message = Message<Command>;
-    type Event = Told;
+    type Event = PeerEvent;
     type Record = Record;
 
-    fn received(received: Received<Message<Command>>) -> Happens {
-        Happens::World(received)
+    fn received(received: Received<Message<Command>>) -> PeerInput {
+        PeerInput::Sim(received)
     }
 
     fn effect(effect: Self::Output) -> Self::Output {

@@ -5,111 +5,120 @@ use super::*;
 
 /// Goes through a saga that crashes at this point, if there is one: its end, and how many points
 /// there were.
-fn play(definition: &Arc<Definition>, scripts: &[Script], crash: usize) -> (End, usize) {
-    let mut receivers = Receivers::new(definition, scripts);
+fn run_with_crash(
+    graph: &Arc<StepGraph>,
+    scripts: &[Script],
+    crash_point: usize,
+) -> (SagaOutcome, usize) {
+    let mut receivers = Receivers::new(graph, scripts);
     let (mut journal, mut points) = (Vec::new(), 0);
-    let settings = Settings {
-        attempts: 3,
-        undo: 3,
-        ..Settings::default()
+    let config = SagaConfig {
+        max_attempts: 3,
+        max_compensation_attempts: 3,
+        ..SagaConfig::default()
     };
-    let mut crashes = || {
+    let mut should_crash = || {
         points += 1;
-        points == crash
+        points == crash_point
     };
-    let end = 'lives: loop {
+    let outcome = 'lives: loop {
         let mut now = Duration::ZERO;
-        let records: Vec<Record<usize>> = journal.clone();
-        let mut saga = Saga::open(now, Arc::clone(definition), records, settings.clone());
+        let records: Vec<SagaLogRecord<usize>> = journal.clone();
+        let mut saga = Saga::open(now, Arc::clone(graph), records, config.clone());
         loop {
             while let Some(output) = saga.poll_output() {
                 // Before anything comes of it, and before anybody learns what has.
-                if crashes() {
+                if should_crash() {
                     continue 'lives;
                 }
                 let input = match output {
-                    Output::Persist(number, records) => {
+                    Output::Persist(seq, records) => {
                         journal.extend(records);
-                        Input::Persisted(number)
+                        Input::Persisted(seq)
                     }
-                    Output::Do(step) => Input::Answered(step, receivers.perform(step)),
-                    Output::Close(step) => Input::Answered(step, receivers.close(step)),
-                    Output::Undo(step) => Input::Undone(step, receivers.undo(step)),
-                    Output::Parked(_) => Input::Resume,
-                    Output::Ended(end) => break 'lives end,
+                    Output::Execute(step) => Input::StepFinished(step, receivers.execute(step)),
+                    Output::ResolveOrReject(step) => {
+                        Input::StepFinished(step, receivers.resolve_or_reject(step))
+                    }
+                    Output::Compensate(step) => {
+                        Input::CompensationFinished(step, receivers.compensate(step))
+                    }
+                    Output::CompensationStuck(_) => Input::Resume,
+                    Output::Finished(outcome) => break 'lives outcome,
                 };
-                if crashes() {
+                if should_crash() {
                     continue 'lives;
                 }
                 saga.handle(now, input);
             }
-            if let Some(end) = saga.end() {
-                break 'lives end;
+            if let Some(outcome) = saga.outcome() {
+                break 'lives outcome;
             }
-            now = saga.next_deadline().expect("it waits for something");
+            now = saga.poll_timeout().expect("it waits for something");
             saga.handle_timeout(now);
         }
     };
-    receivers.check(end);
-    (end, points)
+    receivers.check(outcome);
+    (outcome, points)
 }
 
-fn definitions() -> Vec<Arc<Definition>> {
-    use Kind::{Compensatable, Pivot, Retriable};
-    let linear = Definition::named("linear")
+fn graphs() -> Vec<Arc<StepGraph>> {
+    use StepKind::{Compensatable, Pivot, Retriable};
+    let linear = StepGraph::builder("linear")
         .step("a", Compensatable, [])
         .step("b", Compensatable, ["a"])
         .step("c", Compensatable, ["b"]);
-    let parallel = Definition::named("parallel")
+    let parallel = StepGraph::builder("parallel")
         .step("a", Compensatable, [])
         .step("b", Compensatable, ["a"])
         .step("c", Compensatable, ["a"])
         .step("d", Compensatable, ["b", "c"]);
-    let decided = Definition::named("decided")
+    let with_pivot = StepGraph::builder("decided")
         .step("a", Compensatable, [])
         .step("b", Compensatable, [])
         .step("c", Pivot, ["a", "b"])
         .step("d", Retriable, ["c"])
         .step("e", Retriable, ["c"]);
     // As parts of a plan become steps: one within another, and what comes after all of it.
-    let nested = Definition::named("nested")
+    let nested = StepGraph::builder("nested")
         .step("a", Compensatable, [])
         .step("b/a", Compensatable, ["a"])
         .step("b/b/a", Compensatable, ["a", "b/a"])
         .step("b/b/b", Compensatable, ["a", "b/a"])
         .step("b/c", Compensatable, ["a", "b/b/a", "b/b/b"])
         .step("c", Pivot, ["b/a", "b/b/a", "b/b/b", "b/c"]);
-    let all = [linear, parallel, decided, nested];
-    let all = all.map(|it| Arc::new(it.build().expect("it can be")));
-    all.into()
+    let builders = [linear, parallel, with_pivot, nested];
+    let built = builders.map(|builder| Arc::new(builder.build().expect("it can be")));
+    built.into()
 }
 
 #[test]
-fn a_crash_anywhere_changes_neither_the_end_nor_the_effects() {
+fn crash_at_any_point_preserves_outcome_and_effects() {
     let mut points = 0;
-    for definition in definitions() {
-        let steps = definition.steps().count();
+    for graph in graphs() {
+        let steps = graph.steps().count();
         // Nobody refuses, or one of those that can; answers get lost, and what is undone is stuck.
         for refusing in 0..=steps {
-            let can_refuse = refusing < steps && definition.all()[refusing].kind != Kind::Retriable;
-            for trouble in 0..4 {
+            let can_refuse =
+                refusing < steps && graph.as_slice()[refusing].kind != StepKind::Retriable;
+            for fault_mode in 0..4 {
                 let script = |step| Script {
                     is_refused: can_refuse && step == refusing,
-                    lost: trouble % 2 * 2,
-                    stuck: trouble / 2 * 4,
+                    lost_responses: fault_mode % 2 * 2,
+                    compensation_failures: fault_mode / 2 * 4,
                 };
                 let scripts: Vec<_> = (0..steps).map(script).collect();
-                let (end, all) = play(&definition, &scripts, 0);
+                let (outcome, point_count) = run_with_crash(&graph, &scripts, 0);
                 let expected = match can_refuse {
-                    true => End::Compensated,
-                    false => End::Completed,
+                    true => SagaOutcome::Compensated,
+                    false => SagaOutcome::Completed,
                 };
-                assert_eq!(end, expected);
-                for crash in 1..=all {
-                    let (end, _) = play(&definition, &scripts, crash);
-                    assert_eq!(end, expected, "{}, crash {crash}", definition.name());
+                assert_eq!(outcome, expected);
+                for crash_point in 1..=point_count {
+                    let (outcome, _) = run_with_crash(&graph, &scripts, crash_point);
+                    assert_eq!(outcome, expected, "{}, crash {crash_point}", graph.name());
                 }
-                points += all;
+                points += point_count;
             }
         }
     }

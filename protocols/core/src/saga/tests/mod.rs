@@ -8,7 +8,7 @@ use greenroom_machine::Machine;
 use super::*;
 
 mod crashes;
-mod definitions;
-mod receipts;
+mod idempotency;
 mod receivers;
 mod rules;
+mod step_graph;

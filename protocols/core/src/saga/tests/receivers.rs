@@ -7,9 +7,9 @@ use super::*;
 pub(super) struct Script {
     pub(super) is_refused: bool,
     /// So many answers are lost.
-    pub(super) lost: u32,
+    pub(super) lost_responses: u32,
     /// So many attempts to undo it fail.
-    pub(super) stuck: u32,
+    pub(super) compensation_failures: u32,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,7 +22,7 @@ enum Effect {
 
 /// Who does the steps. Each remembers, with what it does, that it has done so.
 pub(super) struct Receivers {
-    definition: Arc<Definition>,
+    graph: Arc<StepGraph>,
     scripts: Vec<Script>,
     effects: Vec<Effect>,
     /// How often each was done, and undone.
@@ -30,9 +30,9 @@ pub(super) struct Receivers {
 }
 
 impl Receivers {
-    pub(super) fn new(definition: &Arc<Definition>, scripts: &[Script]) -> Self {
+    pub(super) fn new(graph: &Arc<StepGraph>, scripts: &[Script]) -> Self {
         Self {
-            definition: Arc::clone(definition),
+            graph: Arc::clone(graph),
             scripts: scripts.to_vec(),
             effects: vec![Effect::None; scripts.len()],
             counts: vec![(0, 0); scripts.len()],
@@ -40,17 +40,17 @@ impl Receivers {
     }
 
     /// Whether its answer gets lost.
-    fn lose(&mut self, step: usize) -> bool {
-        let lost = &mut self.scripts[step].lost;
-        let is_lost = *lost > 0;
-        *lost = lost.saturating_sub(1);
+    fn drop_response(&mut self, step: usize) -> bool {
+        let remaining = &mut self.scripts[step].lost_responses;
+        let is_lost = *remaining > 0;
+        *remaining = remaining.saturating_sub(1);
         is_lost
     }
 
-    pub(super) fn perform(&mut self, step: usize) -> Answer<usize> {
-        for before in &self.definition.all()[step].after {
-            let is_done = self.effects[*before] == Effect::Done;
-            assert!(is_done, "step {step} was done before step {before}");
+    pub(super) fn execute(&mut self, step: usize) -> StepOutcome<usize> {
+        for dependency in &self.graph.as_slice()[step].dependencies {
+            let is_done = self.effects[*dependency] == Effect::Done;
+            assert!(is_done, "step {step} was done before step {dependency}");
         }
         if self.effects[step] == Effect::None {
             self.effects[step] = match self.scripts[step].is_refused {
@@ -59,29 +59,29 @@ impl Receivers {
             };
             self.counts[step].0 += u32::from(!self.scripts[step].is_refused);
         }
-        self.close(step)
+        self.resolve_or_reject(step)
     }
 
-    pub(super) fn close(&mut self, step: usize) -> Answer<usize> {
+    pub(super) fn resolve_or_reject(&mut self, step: usize) -> StepOutcome<usize> {
         if self.effects[step] == Effect::None {
             self.effects[step] = Effect::Refused;
         }
-        if self.lose(step) {
-            return Answer::Unknown;
+        if self.drop_response(step) {
+            return StepOutcome::Unknown;
         }
         match self.effects[step] {
-            Effect::Done => Answer::Done(step),
-            _ => Answer::Refused,
+            Effect::Done => StepOutcome::Done(step),
+            _ => StepOutcome::Refused,
         }
     }
 
-    pub(super) fn undo(&mut self, step: usize) -> bool {
-        for later in &self.definition.all()[step].before {
-            let is_done = self.effects[*later] == Effect::Done;
-            assert!(!is_done, "step {step} was undone before step {later}");
+    pub(super) fn compensate(&mut self, step: usize) -> bool {
+        for dependent in &self.graph.as_slice()[step].dependents {
+            let is_done = self.effects[*dependent] == Effect::Done;
+            assert!(!is_done, "step {step} was undone before step {dependent}");
         }
-        if self.scripts[step].stuck > 0 {
-            self.scripts[step].stuck -= 1;
+        if self.scripts[step].compensation_failures > 0 {
+            self.scripts[step].compensation_failures -= 1;
             return false;
         }
         self.counts[step].1 += u32::from(self.effects[step] == Effect::Done);
@@ -90,15 +90,15 @@ impl Receivers {
     }
 
     /// Checks that each was done once, and undone once if it had to be.
-    pub(super) fn check(&self, end: End) {
-        for (step, (done, undone)) in self.counts.iter().enumerate() {
-            let is_right = match end {
-                End::Completed => (*done, *undone) == (1, 0),
-                End::Compensated => *done <= 1 && done == undone,
+    pub(super) fn check(&self, outcome: SagaOutcome) {
+        for (step, (executed, compensated)) in self.counts.iter().enumerate() {
+            let is_valid = match outcome {
+                SagaOutcome::Completed => (*executed, *compensated) == (1, 0),
+                SagaOutcome::Compensated => *executed <= 1 && executed == compensated,
             };
             assert!(
-                is_right,
-                "{end:?}, step {step}: done {done}, undone {undone} times"
+                is_valid,
+                "{outcome:?}, step {step}: done {executed}, undone {compensated} times"
             );
         }
     }

@@ -3,159 +3,181 @@
 use super::*;
 
 /// A hotel, a payment that decides, and tickets.
-fn trip(settings: Settings) -> Saga<char> {
-    reopened(settings, [])
+fn trip(config: SagaConfig) -> Saga<char> {
+    recover_trip(config, [])
 }
 
 /// The same, after these were written down.
-fn reopened<const N: usize>(settings: Settings, records: [Record<char>; N]) -> Saga<char> {
-    let trip = Definition::named("trip")
-        .step("hotel", Kind::Compensatable, [])
-        .step("payment", Kind::Pivot, ["hotel"])
-        .step("tickets", Kind::Retriable, ["payment"]);
+fn recover_trip<const N: usize>(
+    config: SagaConfig,
+    records: [SagaLogRecord<char>; N],
+) -> Saga<char> {
+    let trip = StepGraph::builder("trip")
+        .step("hotel", StepKind::Compensatable, [])
+        .step("payment", StepKind::Pivot, ["hotel"])
+        .step("tickets", StepKind::Retriable, ["payment"]);
     let trip = trip.build().expect("it can be");
-    Saga::open(Duration::ZERO, Arc::new(trip), records, settings)
+    Saga::open(Duration::ZERO, Arc::new(trip), records, config)
 }
 
 /// What it wants done, with all that it writes down durable at once.
-fn wants(saga: &mut Saga<char>) -> Vec<Output<char>> {
-    let mut wanted = Vec::new();
+fn drain_outputs(saga: &mut Saga<char>) -> Vec<Output<char>> {
+    let mut outputs = Vec::new();
     while let Some(output) = saga.poll_output() {
         match output {
-            Output::Persist(number, _) => saga.handle(Duration::ZERO, Input::Persisted(number)),
-            output => wanted.push(output),
+            Output::Persist(seq, _) => saga.handle(Duration::ZERO, Input::Persisted(seq)),
+            output => outputs.push(output),
         }
     }
-    wanted
+    outputs
 }
 
-fn answer(saga: &mut Saga<char>, step: usize, answer: Answer<char>) -> Vec<Output<char>> {
-    saga.handle(Duration::ZERO, Input::Answered(step, answer));
-    wants(saga)
+fn finish_step(
+    saga: &mut Saga<char>,
+    step: usize,
+    outcome: StepOutcome<char>,
+) -> Vec<Output<char>> {
+    saga.handle(Duration::ZERO, Input::StepFinished(step, outcome));
+    drain_outputs(saga)
 }
 
 #[test]
-fn nothing_is_done_before_it_is_written_down() {
-    let mut saga = trip(Settings::default());
-    let begun = Output::Persist(1, vec![Record::Begun(0)]);
-    assert_eq!(saga.poll_output(), Some(begun));
+fn step_executes_only_after_its_start_is_persisted() {
+    let mut saga = trip(SagaConfig::default());
+    let started = Output::Persist(1, vec![SagaLogRecord::StepStarted(0)]);
+    assert_eq!(saga.poll_output(), Some(started));
     assert_eq!(saga.poll_output(), None);
     saga.handle(Duration::ZERO, Input::Persisted(1));
-    assert_eq!(saga.poll_output(), Some(Output::Do(0)));
+    assert_eq!(saga.poll_output(), Some(Output::Execute(0)));
 }
 
 #[test]
-fn who_cancels_while_it_is_being_decided_gets_what_comes_of_that() {
-    for (decided, then) in [
-        (Answer::Done('p'), Output::Do(2)),
-        (Answer::Refused, Output::Undo(0)),
+fn cancel_during_pivot_follows_the_pivot_outcome() {
+    for (pivot_outcome, expected) in [
+        (StepOutcome::Done('p'), Output::Execute(2)),
+        (StepOutcome::Refused, Output::Compensate(0)),
     ] {
-        let mut saga = trip(Settings::default());
-        wants(&mut saga);
-        assert_eq!(answer(&mut saga, 0, Answer::Done('h')), [Output::Do(1)]);
+        let mut saga = trip(SagaConfig::default());
+        drain_outputs(&mut saga);
+        assert_eq!(
+            finish_step(&mut saga, 0, StepOutcome::Done('h')),
+            [Output::Execute(1)]
+        );
         saga.handle(Duration::ZERO, Input::Cancel);
         // It may be done, and is asked so that it never will be if it is not.
-        assert_eq!(wants(&mut saga), [Output::Close(1)]);
-        assert_eq!(answer(&mut saga, 1, decided), [then]);
+        assert_eq!(drain_outputs(&mut saga), [Output::ResolveOrReject(1)]);
+        assert_eq!(finish_step(&mut saga, 1, pivot_outcome), [expected]);
     }
 }
 
 #[test]
-fn what_was_cancelled_before_a_crash_is_undone_and_not_tried_again() {
-    let begun = [Record::Begun(0), Record::Cancelled];
-    let mut saga = reopened(Settings::default(), begun);
-    assert_eq!(wants(&mut saga), [Output::Undo(0)]);
+fn cancelled_saga_compensates_after_recovery_unless_past_pivot() {
+    let started = [SagaLogRecord::StepStarted(0), SagaLogRecord::Cancelled];
+    let mut saga = recover_trip(SagaConfig::default(), started);
+    assert_eq!(drain_outputs(&mut saga), [Output::Compensate(0)]);
 
     // It had come too late.
-    let decided = [
-        Record::Begun(0),
-        Record::Done(0, 'h'),
-        Record::Begun(1),
-        Record::Cancelled,
-        Record::Done(1, 'p'),
-        Record::Begun(2),
+    let past_pivot = [
+        SagaLogRecord::StepStarted(0),
+        SagaLogRecord::StepCompleted(0, 'h'),
+        SagaLogRecord::StepStarted(1),
+        SagaLogRecord::Cancelled,
+        SagaLogRecord::StepCompleted(1, 'p'),
+        SagaLogRecord::StepStarted(2),
     ];
-    let mut saga = reopened(Settings::default(), decided);
-    assert_eq!(wants(&mut saga), [Output::Do(2)]);
+    let mut saga = recover_trip(SagaConfig::default(), past_pivot);
+    assert_eq!(drain_outputs(&mut saga), [Output::Execute(2)]);
 }
 
 #[test]
-fn saga_that_takes_too_long_is_undone() {
-    let mut saga = trip(Settings {
+fn saga_compensates_when_its_deadline_expires() {
+    let mut saga = trip(SagaConfig {
         deadline: Some(Duration::from_secs(9)),
-        ..Settings::default()
+        ..SagaConfig::default()
     });
-    assert_eq!(wants(&mut saga), [Output::Do(0)]);
+    assert_eq!(drain_outputs(&mut saga), [Output::Execute(0)]);
     saga.handle_timeout(Duration::from_secs(9));
-    assert_eq!(wants(&mut saga), [Output::Undo(0)]);
+    assert_eq!(drain_outputs(&mut saga), [Output::Compensate(0)]);
     // It has come too late.
-    assert_eq!(answer(&mut saga, 0, Answer::Done('h')), []);
-    saga.handle(Duration::ZERO, Input::Undone(0, true));
-    assert_eq!(wants(&mut saga), [Output::Ended(End::Compensated)]);
+    assert_eq!(finish_step(&mut saga, 0, StepOutcome::Done('h')), []);
+    saga.handle(Duration::ZERO, Input::CompensationFinished(0, true));
+    assert_eq!(
+        drain_outputs(&mut saga),
+        [Output::Finished(SagaOutcome::Compensated)]
+    );
 }
 
 #[test]
-fn what_can_not_be_undone_is_left_to_somebody() {
-    let settings = Settings {
-        undo: 2,
-        ..Settings::default()
+fn exhausted_compensation_is_stuck_until_resumed() {
+    let config = SagaConfig {
+        max_compensation_attempts: 2,
+        ..SagaConfig::default()
     };
-    let mut saga = trip(settings);
-    wants(&mut saga);
-    answer(&mut saga, 0, Answer::Done('h'));
-    assert_eq!(answer(&mut saga, 1, Answer::Refused), [Output::Undo(0)]);
-    saga.handle(Duration::ZERO, Input::Undone(0, false));
-    let again = saga.next_deadline().expect("it tries again");
-    saga.handle_timeout(again);
-    assert_eq!(wants(&mut saga), [Output::Undo(0)]);
-    saga.handle(again, Input::Undone(0, false));
-    assert_eq!(wants(&mut saga), [Output::Parked(0)]);
-    assert_eq!(saga.next_deadline(), None);
-    saga.handle(again, Input::Resume);
-    assert_eq!(wants(&mut saga), [Output::Undo(0)]);
+    let mut saga = trip(config);
+    drain_outputs(&mut saga);
+    finish_step(&mut saga, 0, StepOutcome::Done('h'));
+    assert_eq!(
+        finish_step(&mut saga, 1, StepOutcome::Refused),
+        [Output::Compensate(0)]
+    );
+    saga.handle(Duration::ZERO, Input::CompensationFinished(0, false));
+    let retry_at = saga.poll_timeout().expect("it tries again");
+    saga.handle_timeout(retry_at);
+    assert_eq!(drain_outputs(&mut saga), [Output::Compensate(0)]);
+    saga.handle(retry_at, Input::CompensationFinished(0, false));
+    assert_eq!(drain_outputs(&mut saga), [Output::CompensationStuck(0)]);
+    assert_eq!(saga.poll_timeout(), None);
+    saga.handle(retry_at, Input::Resume);
+    assert_eq!(drain_outputs(&mut saga), [Output::Compensate(0)]);
 }
 
 #[test]
-fn a_deadline_goes_on_while_nobody_runs_the_saga() {
-    let settings = Settings {
+fn deadline_includes_time_spent_down() {
+    let config = SagaConfig {
         deadline: Some(Duration::from_secs(9)),
-        ..Settings::default()
+        ..SagaConfig::default()
     };
-    let trip = Definition::named("trip").step("hotel", Kind::Compensatable, []);
+    let trip = StepGraph::builder("trip").step("hotel", StepKind::Compensatable, []);
     let trip = Arc::new(trip.build().expect("it can be"));
     // It was begun twenty seconds ago, by somebody who has crashed since.
     let now = Duration::from_secs(20);
-    let mut saga: Saga<char> = Saga::open(now, trip, [Record::Begun(0)], settings);
-    assert_eq!(wants(&mut saga), [Output::Do(0)]);
+    let mut saga: Saga<char> = Saga::open(now, trip, [SagaLogRecord::StepStarted(0)], config);
+    assert_eq!(drain_outputs(&mut saga), [Output::Execute(0)]);
     saga.handle_timeout(now);
-    assert_eq!(wants(&mut saga), [Output::Undo(0)]);
+    assert_eq!(drain_outputs(&mut saga), [Output::Compensate(0)]);
 }
 
 /// oxidecomputer/steno#66: a step that had failed for all anybody knew was taken for one that was
 /// not done, and what it had done stayed.
 #[test]
-fn what_is_not_known_to_be_done_is_undone_too() {
-    let mut saga = trip(Settings {
-        attempts: 1,
-        ..Settings::default()
+fn step_with_unknown_outcome_is_compensated() {
+    let mut saga = trip(SagaConfig {
+        max_attempts: 1,
+        ..SagaConfig::default()
     });
-    assert_eq!(wants(&mut saga), [Output::Do(0)]);
-    assert_eq!(answer(&mut saga, 0, Answer::Unknown), [Output::Undo(0)]);
+    assert_eq!(drain_outputs(&mut saga), [Output::Execute(0)]);
+    assert_eq!(
+        finish_step(&mut saga, 0, StepOutcome::Unknown),
+        [Output::Compensate(0)]
+    );
 }
 
 /// oxidecomputer/steno#17: a node that began again while it was undoing things found two accounts
 /// of how far it was, and never got on.
 #[test]
-fn who_crashes_while_it_undoes_things_goes_on_with_that() {
+fn compensation_resumes_after_a_crash() {
     let records = [
-        Record::Begun(0),
-        Record::Done(0, 'h'),
-        Record::Begun(1),
-        Record::Undone(1),
-        Record::Back,
+        SagaLogRecord::StepStarted(0),
+        SagaLogRecord::StepCompleted(0, 'h'),
+        SagaLogRecord::StepStarted(1),
+        SagaLogRecord::StepCompensated(1),
+        SagaLogRecord::CompensationStarted,
     ];
-    let mut saga = reopened(Settings::default(), records);
-    assert_eq!(wants(&mut saga), [Output::Undo(0)]);
-    saga.handle(Duration::ZERO, Input::Undone(0, true));
-    assert_eq!(wants(&mut saga), [Output::Ended(End::Compensated)]);
+    let mut saga = recover_trip(SagaConfig::default(), records);
+    assert_eq!(drain_outputs(&mut saga), [Output::Compensate(0)]);
+    saga.handle(Duration::ZERO, Input::CompensationFinished(0, true));
+    assert_eq!(
+        drain_outputs(&mut saga),
+        [Output::Finished(SagaOutcome::Compensated)]
+    );
 }

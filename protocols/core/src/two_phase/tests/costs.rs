@@ -4,27 +4,33 @@ use std::collections::VecDeque;
 
 use super::*;
 
-type Works = BTreeMap<u8, Vote>;
+type Operations = BTreeMap<u8, Vote>;
 type Network = VecDeque<(u8, u8, Message<u8, Vote>)>;
 
 /// Does what a participant wants done, and counts the records that it waits for.
-fn settle(me: u8, participant: &mut Participant<u8, Vote>, network: &mut Network) -> usize {
+fn drain_outputs(id: u8, participant: &mut Participant<u8, Vote>, network: &mut Network) -> usize {
     let mut forced = 0;
-    while let Some(task) = participant.poll_output() {
-        match task {
-            Task::Send(to, message) => network.push_back((me, to, message)),
-            Task::Prepare(entry, vote) => {
-                let id = entry.id().clone();
+    while let Some(output) = participant.poll_output() {
+        match output {
+            ParticipantOutput::Send(to, message) => network.push_back((id, to, message)),
+            ParticipantOutput::Prepare(record, vote) => {
+                let transaction = record.id().clone();
                 // That of a single participant is written with what it does.
-                let is_waited_for = matches!(entry, Entry::Prepared(..)) && vote == Vote::Yes;
-                forced += usize::from(is_waited_for);
-                participant.handle(ms(0), Told::Prepared(id, vote));
+                let needs_sync =
+                    matches!(record, ParticipantRecord::Prepared(..)) && vote == Vote::Yes;
+                forced += usize::from(needs_sync);
+                participant.handle(ms(0), ParticipantInput::Prepared(transaction, vote));
             }
-            Task::Finish { entry, is_forced } => {
+            ParticipantOutput::Finish {
+                record: entry,
+                is_forced,
+            } => {
                 forced += usize::from(is_forced);
-                participant.handle(ms(0), Told::Finished(entry.id().clone()));
+                participant.handle(ms(0), ParticipantInput::Finished(entry.id().clone()));
             }
-            Task::Lost(id) => panic!("{me} knows nothing of {id}"),
+            ParticipantOutput::PreparedStateLost(transaction) => {
+                panic!("{id} knows nothing of {transaction}")
+            }
         }
     }
     forced
@@ -32,85 +38,88 @@ fn settle(me: u8, participant: &mut Participant<u8, Vote>, network: &mut Network
 
 /// Counts what a transaction takes whose participants vote so, and says what becomes of it.
 fn cost(presumption: Presumption, votes: &[Vote]) -> (Decision, usize, usize) {
-    let settings = Settings {
+    let config = TwoPhaseConfig {
         presumption,
-        reads: true,
-        ..Settings::default()
+        read_only_optimization: true,
+        ..TwoPhaseConfig::default()
     };
-    let mut coordinator = Coordinator::open(ms(0), 0_u8, 1, Ledger::default(), settings.clone());
-    let works: Works = (1..).zip(votes.iter().cloned()).collect();
-    let mut participants: BTreeMap<u8, Participant<u8, Vote>> = works
+    let mut coordinator =
+        Coordinator::open(ms(0), 0_u8, 1, CoordinatorLog::default(), config.clone());
+    let operations: Operations = (1..).zip(votes.iter().cloned()).collect();
+    let mut participants: BTreeMap<u8, Participant<u8, Vote>> = operations
         .keys()
-        .map(|it| {
+        .map(|node| {
             (
-                *it,
-                Participant::open(ms(0), Saved::default(), settings.clone()),
+                *node,
+                Participant::open(ms(0), ParticipantLog::default(), config.clone()),
             )
         })
         .collect();
     let (mut messages, mut forced, mut decided) = (0, 0, None);
     coordinator.handle(
         ms(0),
-        Input::Begin {
+        CoordinatorInput::Begin {
             id: 7,
-            age: 0,
-            works,
+            conflict_retries: 0,
+            operations,
         },
     );
     let mut network = Network::new();
     loop {
         while let Some(output) = coordinator.poll_output() {
             match output {
-                Output::Send(to, message) => network.push_back((0, to, message)),
-                Output::Persist {
-                    number, is_forced, ..
+                CoordinatorOutput::Send(to, message) => network.push_back((0, to, message)),
+                CoordinatorOutput::Persist {
+                    seq: number,
+                    is_forced,
+                    ..
                 } => {
                     forced += usize::from(is_forced);
-                    coordinator.handle(ms(0), Input::Persisted(number));
+                    coordinator.handle(ms(0), CoordinatorInput::Persisted(number));
                 }
-                Output::Decided(id, end) => {
-                    let decision = end.map_or(Decision::Abort, |()| Decision::Commit);
+                CoordinatorOutput::Decided(id, result) => {
+                    let decision = result.map_or(Decision::Abort, |()| Decision::Commit);
                     assert_eq!((id, decided.replace(decision)), (7, None));
                 }
             }
         }
-        for (me, participant) in &mut participants {
-            forced += settle(*me, participant, &mut network);
+        for (address, participant) in &mut participants {
+            forced += drain_outputs(*address, participant, &mut network);
         }
         let Some((from, to, message)) = network.pop_front() else {
             break;
         };
         messages += 1;
         match to {
-            0 => coordinator.handle(ms(0), Input::Received(from, message)),
+            0 => coordinator.handle(ms(0), CoordinatorInput::Received(from, message)),
             to => {
                 let participant = participants.get_mut(&to).expect("it takes part");
-                participant.handle(ms(0), Told::Received(from, message));
+                participant.handle(ms(0), ParticipantInput::Received(from, message));
             }
         }
     }
     assert!(
         participants
             .values()
-            .all(|it| it.in_doubt().next().is_none())
+            .all(|participant| participant.in_doubt().next().is_none())
     );
     (decided.expect("it has an end"), messages, forced)
 }
 
 #[test]
-fn each_end_takes_the_messages_and_records_of_the_formula() {
+fn message_and_forced_write_counts_match_the_formulas() {
     use Vote::{ReadOnly, Yes};
-    let no = Vote::No(Refusal::Conflict);
+    let no = Vote::No(NoVoteReason::LockConflict);
     for count in 2..6 {
-        let all = vec![Yes; count];
+        let all_yes = vec![Yes; count];
         let committed = (Decision::Commit, 4 * count, 2 * count + 1);
-        assert_eq!(cost(Presumption::Abort, &all), committed);
+        assert_eq!(cost(Presumption::Abort, &all_yes), committed);
         let committed = (Decision::Commit, 3 * count, count + 2);
-        assert_eq!(cost(Presumption::Commit, &all), committed);
+        assert_eq!(cost(Presumption::Commit, &all_yes), committed);
         // One more that only reads.
-        let read = [&all[..], &[ReadOnly]].concat();
+        let with_read_only = [&all_yes[..], &[ReadOnly]].concat();
         let committed = (Decision::Commit, 4 * count + 2, 2 * count + 1);
-        assert_eq!(cost(Presumption::Abort, &read), committed);
+        assert_eq!(cost(Presumption::Abort, &with_read_only), committed);
     }
     assert_eq!(
         cost(Presumption::Abort, &[ReadOnly, ReadOnly, ReadOnly]),

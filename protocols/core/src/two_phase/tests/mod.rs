@@ -9,9 +9,9 @@ use super::*;
 
 mod cluster;
 mod costs;
+mod fault_injection;
 mod peer;
 mod scenarios;
-mod trouble;
 
 const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use greenroom_sim::check::Ballot;
+use greenroom_sim::check::CommitEvent;
 use greenroom_sim::{Boot, Effect, Node, NodeId, Received};
 
 use super::*;
@@ -10,43 +10,43 @@ use super::*;
 pub(super) const COORDINATOR: NodeId = NodeId(0);
 
 pub(super) type Id = TransactionId<NodeId>;
-type Talk = Message<NodeId, Vote>;
+type PeerMessage = Message<NodeId, Vote>;
 
 /// What a node keeps on its disk.
 #[derive(Debug, Clone)]
-pub(super) enum Kept {
+pub(super) enum StoredRecord {
     Epoch,
-    Record(Record<NodeId>),
-    Entry(Entry<NodeId>),
+    Coordinator(CoordinatorRecord<NodeId>),
+    Participant(ParticipantRecord<NodeId>),
 }
 
 /// What a node says or does for a transaction, and what clients are told.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Event {
-    Cast(u64, u64, Ballot),
+    Commit(u64, u64, CommitEvent),
     /// Whether it is committed.
-    Answered(bool),
+    ClientReply(bool),
 }
 
-pub(super) enum Happens {
+pub(super) enum PeerInput {
     Begin(u64, BTreeMap<NodeId, Vote>),
-    World(Received<Talk>),
+    Sim(Received<PeerMessage>),
 }
 
 /// What follows once a record is durable.
-type Then = Option<Told<NodeId, Vote>>;
+type OnPersisted = Option<ParticipantInput<NodeId, Vote>>;
 
 pub(super) struct Peer {
     role: Role,
     /// The number of the last record.
-    last: u64,
+    last_seq: u64,
     /// What waits for which of the participant's records.
-    waiting: VecDeque<(u64, Id, Then, Option<Ballot>)>,
+    awaiting_persist: VecDeque<(u64, Id, OnPersisted, Option<CommitEvent>)>,
     /// What it has prepared, and neither committed nor aborted.
     prepared: BTreeSet<Id>,
     /// Where the coordinator's records begin.
-    first: u64,
-    effects: VecDeque<Effect<Talk, Event, Kept>>,
+    base_seq: u64,
+    effects: VecDeque<Effect<PeerMessage, Event, StoredRecord>>,
 }
 
 enum Role {
@@ -55,48 +55,56 @@ enum Role {
 }
 
 impl Peer {
-    pub(super) fn open(boot: &Boot<Kept>, settings: Settings) -> Self {
-        let last = boot.disk.last().map_or(0, |slot| slot.number);
-        let records = boot.disk.iter().filter_map(|slot| slot.record.clone());
+    pub(super) fn open(boot: &Boot<StoredRecord>, config: TwoPhaseConfig) -> Self {
+        let last_seq = boot.disk.last().map_or(0, |disk_record| disk_record.index);
+        let records = boot
+            .disk
+            .iter()
+            .filter_map(|disk_record| disk_record.record.clone());
         let role = if boot.node == COORDINATOR {
-            let mut ledger = Ledger::default();
-            records.for_each(|kept| {
-                if let Kept::Record(record) = kept {
-                    ledger.apply(&record);
+            let mut log = CoordinatorLog::default();
+            records.for_each(|stored| {
+                if let StoredRecord::Coordinator(record) = stored {
+                    log.apply(&record);
                 }
             });
-            let epoch = boot.life.into();
-            Role::Coordinator(Coordinator::open(
-                boot.now, boot.node, epoch, ledger, settings,
-            ))
+            let epoch = boot.boot_count.into();
+            Role::Coordinator(Coordinator::open(boot.now, boot.node, epoch, log, config))
         } else {
-            let mut saved = Saved::default();
-            records.for_each(|kept| {
-                if let Kept::Entry(entry) = kept {
-                    saved.apply(&entry);
+            let mut log = ParticipantLog::default();
+            records.for_each(|stored| {
+                if let StoredRecord::Participant(participant_record) = stored {
+                    log.apply(&participant_record);
                 }
             });
-            Role::Participant(Participant::open(boot.now, saved, settings))
+            Role::Participant(Participant::open(boot.now, log, config))
         };
         let mut peer = Self {
             role,
-            last,
-            waiting: VecDeque::new(),
+            last_seq,
+            awaiting_persist: VecDeque::new(),
             prepared: BTreeSet::new(),
-            first: last,
+            base_seq: last_seq,
             effects: VecDeque::new(),
         };
-        peer.persist(Kept::Epoch);
-        peer.first = peer.last;
+        peer.persist(StoredRecord::Epoch);
+        peer.base_seq = peer.last_seq;
         // It may have crashed when something was durable, and nobody knew.
-        for record in boot.disk.iter().filter_map(|slot| slot.record.as_ref()) {
+        for record in boot
+            .disk
+            .iter()
+            .filter_map(|disk_record| disk_record.record.as_ref())
+        {
             match record {
-                Kept::Entry(Entry::Prepared(id, _)) => {
+                StoredRecord::Participant(ParticipantRecord::Prepared(id, _)) => {
                     peer.prepared.insert(id.clone());
-                    peer.cast(id, Ballot::Yes);
+                    peer.emit(id, CommitEvent::VotedYes);
                 }
-                Kept::Entry(Entry::Finished(id, End::Decided(end))) if peer.prepared.remove(id) => {
-                    peer.cast(id, ballot(*end));
+                StoredRecord::Participant(ParticipantRecord::Finished(
+                    id,
+                    BranchOutcome::Decided(decision),
+                )) if peer.prepared.remove(id) => {
+                    peer.emit(id, decision_event(*decision));
                 }
                 _ => {}
             }
@@ -112,49 +120,65 @@ impl Peer {
         }
     }
 
-    fn persist(&mut self, record: Kept) {
-        self.last += 1;
-        let number = self.last;
-        self.effects.push_back(Effect::Persist { number, record });
+    fn persist(&mut self, record: StoredRecord) {
+        self.last_seq += 1;
+        let seq = self.last_seq;
+        self.effects
+            .push_back(Effect::Persist { index: seq, record });
     }
 
-    fn cast(&mut self, id: &Id, ballot: Ballot) {
-        let event = Event::Cast(id.epoch, id.number, ballot);
+    fn emit(&mut self, id: &Id, commit_event: CommitEvent) {
+        let event = Event::Commit(id.epoch, id.number, commit_event);
         self.effects.push_back(Effect::Event(event));
     }
 
-    fn settle(&mut self, now: Duration) {
+    fn drain_outputs(&mut self, now: Duration) {
         loop {
             match &mut self.role {
                 Role::Coordinator(coordinator) => match coordinator.poll_output() {
                     None => return,
-                    Some(Output::Send(to, message)) => {
+                    Some(CoordinatorOutput::Send(to, message)) => {
                         self.effects.push_back(Effect::Send { to, message });
                     }
-                    Some(Output::Persist { record, .. }) => self.persist(Kept::Record(record)),
-                    Some(Output::Decided(_, end)) => {
-                        let event = Event::Answered(end.is_ok());
+                    Some(CoordinatorOutput::Persist { record, .. }) => {
+                        self.persist(StoredRecord::Coordinator(record))
+                    }
+                    Some(CoordinatorOutput::Decided(_, result)) => {
+                        let event = Event::ClientReply(result.is_ok());
                         self.effects.push_back(Effect::Event(event));
                     }
                 },
                 Role::Participant(participant) => match participant.poll_output() {
                     None => return,
-                    Some(Task::Send(to, message)) => {
+                    Some(ParticipantOutput::Send(to, message)) => {
                         self.effects.push_back(Effect::Send { to, message });
                     }
-                    Some(Task::Prepare(entry, vote)) => self.work(now, entry, vote),
-                    Some(Task::Lost(id)) => panic!("it knows nothing of {id}"),
-                    Some(Task::Finish { entry, is_forced }) => {
-                        let Entry::Finished(id, end) = &entry else {
+                    Some(ParticipantOutput::Prepare(participant_record, vote)) => {
+                        self.execute(now, participant_record, vote)
+                    }
+                    Some(ParticipantOutput::PreparedStateLost(id)) => {
+                        panic!("it knows nothing of {id}")
+                    }
+                    Some(ParticipantOutput::Finish {
+                        record: entry,
+                        is_forced,
+                    }) => {
+                        let ParticipantRecord::Finished(id, outcome) = &entry else {
                             unreachable!("it has to end")
                         };
-                        let (id, end) = (id.clone(), *end);
-                        self.persist(Kept::Entry(entry));
-                        let then = is_forced.then(|| Told::Finished(id.clone()));
+                        let (id, outcome) = (id.clone(), *outcome);
+                        self.persist(StoredRecord::Participant(entry));
+                        let on_persisted =
+                            is_forced.then(|| ParticipantInput::Finished(id.clone()));
                         // Where nothing was prepared, nothing happens.
-                        let end = end.decision().filter(|_| self.prepared.remove(&id));
-                        let ballot = end.map(ballot);
-                        self.waiting.push_back((self.last, id, then, ballot));
+                        let decision = outcome.decision().filter(|_| self.prepared.remove(&id));
+                        let commit_event = decision.map(decision_event);
+                        self.awaiting_persist.push_back((
+                            self.last_seq,
+                            id,
+                            on_persisted,
+                            commit_event,
+                        ));
                     }
                 },
             }
@@ -162,78 +186,111 @@ impl Peer {
     }
 
     /// Does the work, which is to vote so.
-    fn work(&mut self, now: Duration, entry: Entry<NodeId>, vote: Vote) {
-        let (id, is_end) = (entry.id().clone(), matches!(entry, Entry::Finished(..)));
+    fn execute(
+        &mut self,
+        now: Duration,
+        participant_record: ParticipantRecord<NodeId>,
+        vote: Vote,
+    ) {
+        let (id, is_one_phase) = (
+            participant_record.id().clone(),
+            matches!(participant_record, ParticipantRecord::Finished(..)),
+        );
         if vote == Vote::Yes {
-            self.persist(Kept::Entry(entry));
-            if !is_end {
+            self.persist(StoredRecord::Participant(participant_record));
+            if !is_one_phase {
                 self.prepared.insert(id.clone());
             }
-            let ballot = if is_end {
-                Ballot::Committed
+            let commit_event = if is_one_phase {
+                CommitEvent::Committed
             } else {
-                Ballot::Yes
+                CommitEvent::VotedYes
             };
-            let then = Some(Told::Prepared(id.clone(), vote));
-            return self.waiting.push_back((self.last, id, then, Some(ballot)));
+            let on_persisted = Some(ParticipantInput::Prepared(id.clone(), vote));
+            return self.awaiting_persist.push_back((
+                self.last_seq,
+                id,
+                on_persisted,
+                Some(commit_event),
+            ));
         }
-        self.cast(
+        self.emit(
             &id,
             if matches!(vote, Vote::No(_)) {
-                Ballot::No
+                CommitEvent::VotedNo
             } else {
-                Ballot::Yes
+                CommitEvent::VotedYes
             },
         );
         if let Role::Participant(participant) = &mut self.role {
-            participant.handle(now, Told::Prepared(id, vote));
+            participant.handle(now, ParticipantInput::Prepared(id, vote));
         }
     }
 
-    fn persisted(&mut self, now: Duration, number: u64) {
+    fn handle_persisted(&mut self, now: Duration, seq: u64) {
         if let Role::Coordinator(coordinator) = &mut self.role {
-            if let Some(number) = number.checked_sub(self.first).filter(|it| *it > 0) {
-                coordinator.handle(now, Input::Persisted(number));
+            if let Some(seq) = seq.checked_sub(self.base_seq).filter(|offset| *offset > 0) {
+                coordinator.handle(now, CoordinatorInput::Persisted(seq));
             }
             return;
         }
-        while self.waiting.front().is_some_and(|(it, ..)| *it <= number)
-            && let Some((_, id, then, ballot)) = self.waiting.pop_front()
+        while self
+            .awaiting_persist
+            .front()
+            .is_some_and(|(write_seq, ..)| *write_seq <= seq)
+            && let Some((_, id, on_persisted, commit_event)) = self.awaiting_persist.pop_front()
         {
-            ballot.into_iter().for_each(|it| self.cast(&id, it));
+            commit_event
+                .into_iter()
+                .for_each(|event| self.emit(&id, event));
             if let Role::Participant(participant) = &mut self.role {
-                then.into_iter().for_each(|it| participant.handle(now, it));
+                on_persisted
+                    .into_iter()
+                    .for_each(|input| participant.handle(now, input));
             }
         }
     }
 }
 
-const fn ballot(decision: Decision) -> Ballot {
+const fn decision_event(decision: Decision) -> CommitEvent {
     match decision {
-        Decision::Commit => Ballot::Committed,
-        Decision::Abort => Ballot::Aborted,
+        Decision::Commit => CommitEvent::Committed,
+        Decision::Abort => CommitEvent::Aborted,
     }
 }
 
 impl Machine for Peer {
-    type Input = Happens;
-    type Output = Effect<Talk, Event, Kept>;
+    type Input = PeerInput;
+    type Output = Effect<PeerMessage, Event, StoredRecord>;
 
-    fn handle(&mut self, now: Duration, happens: Happens) {
-        match (happens, &mut self.role) {
-            (Happens::Begin(id, works), Role::Coordinator(coordinator)) => {
-                coordinator.handle(now, Input::Begin { id, age: 0, works });
+    fn handle(&mut self, now: Duration, input: PeerInput) {
+        match (input, &mut self.role) {
+            (PeerInput::Begin(id, operations), Role::Coordinator(coordinator)) => {
+                coordinator.handle(
+                    now,
+                    CoordinatorInput::Begin {
+                        id,
+                        conflict_retries: 0,
+                        operations,
+                    },
+                );
             }
-            (Happens::World(Received::Message { from, message }), Role::Coordinator(it)) => {
-                it.handle(now, Input::Received(from, message));
+            (
+                PeerInput::Sim(Received::Message { from, message }),
+                Role::Coordinator(coordinator),
+            ) => {
+                coordinator.handle(now, CoordinatorInput::Received(from, message));
             }
-            (Happens::World(Received::Message { from, message }), Role::Participant(it)) => {
-                it.handle(now, Told::Received(from, message));
+            (
+                PeerInput::Sim(Received::Message { from, message }),
+                Role::Participant(participant),
+            ) => {
+                participant.handle(now, ParticipantInput::Received(from, message));
             }
-            (Happens::World(Received::Persisted(number)), _) => self.persisted(now, number),
+            (PeerInput::Sim(Received::Persisted(seq)), _) => self.handle_persisted(now, seq),
             _ => {}
         }
-        self.settle(now);
+        self.drain_outputs(now);
     }
 
     fn handle_timeout(&mut self, now: Duration) {
@@ -241,28 +298,28 @@ impl Machine for Peer {
             Role::Coordinator(coordinator) => coordinator.handle_timeout(now),
             Role::Participant(participant) => participant.handle_timeout(now),
         }
-        self.settle(now);
+        self.drain_outputs(now);
     }
 
     fn poll_output(&mut self) -> Option<Self::Output> {
         self.effects.pop_front()
     }
 
-    fn next_deadline(&self) -> Option<Duration> {
+    fn poll_timeout(&self) -> Option<Duration> {
         match &self.role {
-            Role::Coordinator(coordinator) => coordinator.next_deadline(),
-            Role::Participant(participant) => participant.next_deadline(),
+            Role::Coordinator(coordinator) => coordinator.poll_timeout(),
+            Role::Participant(participant) => participant.poll_timeout(),
         }
     }
 }
 
 impl Node for Peer {
-    type Message = Talk;
+    type Message = PeerMessage;
     type Event = Event;
-    type Record = Kept;
+    type Record = StoredRecord;
 
-    fn received(received: Received<Talk>) -> Happens {
-        Happens::World(received)
+    fn received(received: Received<PeerMessage>) -> PeerInput {
+        PeerInput::Sim(received)
     }
 
     fn effect(effect: Self::Output) -> Self::Output {

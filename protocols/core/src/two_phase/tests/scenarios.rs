@@ -2,7 +2,7 @@
 
 use super::*;
 
-type Part = Participant<&'static str, &'static str>;
+type TestParticipant = Participant<&'static str, &'static str>;
 
 fn id(epoch: u64, number: u64) -> TransactionId<&'static str> {
     TransactionId {
@@ -13,164 +13,201 @@ fn id(epoch: u64, number: u64) -> TransactionId<&'static str> {
 }
 
 fn prepare(epoch: u64, number: u64) -> Message<&'static str, &'static str> {
-    let terms = Terms {
-        mark: 0,
-        age: 0,
+    let info = PrepareInfo {
+        low_watermark: 0,
+        conflict_retries: 0,
         presumption: Presumption::Abort,
-        others: ["south"].into(),
+        other_participants: ["south"].into(),
     };
-    Message::Prepare(id(epoch, number), terms, "work")
+    Message::Prepare(id(epoch, number), info, "work")
 }
 
 /// What a participant makes of a message. Its works succeed, and all is durable at once.
-fn hear(part: &mut Part, message: Message<&'static str, &'static str>) -> Vec<String> {
-    part.handle(ms(0), Told::Received("bank", message));
-    let mut did = Vec::new();
-    while let Some(task) = part.poll_output() {
-        match task {
-            Task::Send(to, Message::Vote(_, vote)) => did.push(format!("{vote:?} to {to}")),
-            Task::Send(to, Message::Done(_)) => did.push(format!("Done to {to}")),
-            Task::Send(..) => {}
-            Task::Prepare(entry, work) => {
-                did.push(work.to_owned());
-                part.handle(ms(0), Told::Prepared(entry.id().clone(), Vote::Yes));
+fn deliver(
+    participant: &mut TestParticipant,
+    message: Message<&'static str, &'static str>,
+) -> Vec<String> {
+    participant.handle(ms(0), ParticipantInput::Received("bank", message));
+    let mut actions = Vec::new();
+    while let Some(output) = participant.poll_output() {
+        match output {
+            ParticipantOutput::Send(to, Message::Vote(_, vote)) => {
+                actions.push(format!("{vote:?} to {to}"))
             }
-            Task::Finish { entry, .. } => {
-                did.push("end".to_owned());
-                part.handle(ms(0), Told::Finished(entry.id().clone()));
+            ParticipantOutput::Send(to, Message::Ack(_)) => actions.push(format!("Done to {to}")),
+            ParticipantOutput::Send(..) => {}
+            ParticipantOutput::Prepare(record, operation) => {
+                actions.push(operation.to_owned());
+                participant.handle(
+                    ms(0),
+                    ParticipantInput::Prepared(record.id().clone(), Vote::Yes),
+                );
             }
-            Task::Lost(_) => did.push("lost".to_owned()),
+            ParticipantOutput::Finish { record: entry, .. } => {
+                actions.push("end".to_owned());
+                participant.handle(ms(0), ParticipantInput::Finished(entry.id().clone()));
+            }
+            ParticipantOutput::PreparedStateLost(_) => actions.push("lost".to_owned()),
         }
     }
-    did
+    actions
 }
 
-fn part(settings: Settings) -> Part {
-    Participant::open(ms(0), Saved::default(), settings)
+fn new_participant(config: TwoPhaseConfig) -> TestParticipant {
+    Participant::open(ms(0), ParticipantLog::default(), config)
 }
 
 /// tikv/tikv#12615: a question that came late took locks for a transaction that had been rolled
 /// back.
 #[test]
-fn what_was_aborted_before_it_was_asked_for_is_refused() {
-    let mut part = part(Settings::default());
-    let abort = Message::Decide(id(1, 7), Decision::Abort);
-    assert_eq!(hear(&mut part, abort), ["end", "Done to bank"]);
-    assert_eq!(hear(&mut part, prepare(1, 7)), ["No(Over) to bank"]);
-    assert_eq!(hear(&mut part, prepare(1, 8)), ["work", "Yes to bank"]);
+fn prepare_arriving_after_abort_is_refused() {
+    let mut participant = new_participant(TwoPhaseConfig::default());
+    let abort = Message::Decision(id(1, 7), Decision::Abort);
+    assert_eq!(deliver(&mut participant, abort), ["end", "Done to bank"]);
+    assert_eq!(
+        deliver(&mut participant, prepare(1, 7)),
+        ["No(Over) to bank"]
+    );
+    assert_eq!(
+        deliver(&mut participant, prepare(1, 8)),
+        ["work", "Yes to bank"]
+    );
 }
 
 /// Two coordinators of one name, since one stood still and the other was started for it.
 #[test]
-fn a_coordinator_of_an_earlier_life_is_refused() {
-    let mut part = part(Settings::default());
-    assert_eq!(hear(&mut part, prepare(2, 0)), ["work", "Yes to bank"]);
-    assert_eq!(hear(&mut part, prepare(1, 9)), ["No(Over) to bank"]);
+fn prepare_from_stale_coordinator_epoch_is_refused() {
+    let mut participant = new_participant(TwoPhaseConfig::default());
+    assert_eq!(
+        deliver(&mut participant, prepare(2, 0)),
+        ["work", "Yes to bank"]
+    );
+    assert_eq!(
+        deliver(&mut participant, prepare(1, 9)),
+        ["No(Over) to bank"]
+    );
     // One that has voted before it was replaced still hears of its end.
-    let commit = Message::Decide(id(2, 0), Decision::Commit);
-    assert_eq!(hear(&mut part, commit), ["end", "Done to bank"]);
+    let commit = Message::Decision(id(2, 0), Decision::Commit);
+    assert_eq!(deliver(&mut participant, commit), ["end", "Done to bank"]);
 }
 
 /// Its disk was replaced, or an old copy of it brought back.
 #[test]
-fn who_is_to_commit_what_it_has_never_prepared_says_so() {
-    let mut part = part(Settings::default());
-    let commit = Message::Decide(id(1, 7), Decision::Commit);
+fn commit_of_unprepared_transaction_reports_lost_state() {
+    let mut participant = new_participant(TwoPhaseConfig::default());
+    let commit = Message::Decision(id(1, 7), Decision::Commit);
     // Its coordinator must not forget it: what is lost may be found.
-    assert_eq!(hear(&mut part, commit), ["lost"]);
+    assert_eq!(deliver(&mut participant, commit), ["lost"]);
     // Somebody has looked, and it is so.
-    part.handle(ms(0), Told::Resolved(id(1, 7), Decision::Commit));
-    let commit = Message::Decide(id(1, 7), Decision::Commit);
-    assert_eq!(hear(&mut part, commit), ["end", "Done to bank"]);
+    participant.handle(
+        ms(0),
+        ParticipantInput::HeuristicDecision(id(1, 7), Decision::Commit),
+    );
+    let commit = Message::Decision(id(1, 7), Decision::Commit);
+    assert_eq!(deliver(&mut participant, commit), ["end", "Done to bank"]);
 }
 
 #[test]
-fn who_takes_part_in_too_much_refuses_more() {
-    let mut part = part(Settings {
-        most: 2,
-        ..Settings::default()
+fn participant_refuses_transactions_beyond_max_in_flight() {
+    let mut participant = new_participant(TwoPhaseConfig {
+        max_in_flight: 2,
+        ..TwoPhaseConfig::default()
     });
     for number in 0..2 {
-        let did = hear(&mut part, prepare(1, number));
-        assert_eq!(did, ["work", "Yes to bank"]);
+        let actions = deliver(&mut participant, prepare(1, number));
+        assert_eq!(actions, ["work", "Yes to bank"]);
     }
-    assert_eq!(hear(&mut part, prepare(1, 2)), ["No(Busy) to bank"]);
-    hear(&mut part, Message::Decide(id(1, 0), Decision::Commit));
-    assert_eq!(hear(&mut part, prepare(1, 2)), ["work", "Yes to bank"]);
+    assert_eq!(
+        deliver(&mut participant, prepare(1, 2)),
+        ["No(Busy) to bank"]
+    );
+    deliver(
+        &mut participant,
+        Message::Decision(id(1, 0), Decision::Commit),
+    );
+    assert_eq!(
+        deliver(&mut participant, prepare(1, 2)),
+        ["work", "Yes to bank"]
+    );
 }
 
 #[test]
-fn who_decides_too_much_refuses_more() {
-    let settings = Settings {
-        most: 1,
-        ..Settings::default()
+fn coordinator_refuses_transactions_beyond_max_in_flight() {
+    let config = TwoPhaseConfig {
+        max_in_flight: 1,
+        ..TwoPhaseConfig::default()
     };
     let mut bank: Coordinator<&str, &str> =
-        Coordinator::open(ms(0), "bank", 1, Ledger::default(), settings);
+        Coordinator::open(ms(0), "bank", 1, CoordinatorLog::default(), config);
     for client in 0..2 {
-        let works = [("north", "work"), ("south", "work")].into();
-        let begin = Input::Begin {
+        let operations = [("north", "work"), ("south", "work")].into();
+        let begin = CoordinatorInput::Begin {
             id: client,
-            age: 0,
-            works,
+            conflict_retries: 0,
+            operations,
         };
         bank.handle(ms(0), begin);
     }
     let mut outputs = std::iter::from_fn(|| bank.poll_output());
-    assert!(outputs.any(|it| it == Output::Decided(1, Err(Aborted::Busy))));
+    assert!(
+        outputs.any(|output| output == CoordinatorOutput::Decided(1, Err(CommitError::Overloaded)))
+    );
 }
 
 /// A participant that says yes after no, or for another one.
 #[test]
 fn only_the_first_vote_of_each_participant_counts() {
-    let settings = Settings::default();
+    let config = TwoPhaseConfig::default();
     let mut bank: Coordinator<&str, &str> =
-        Coordinator::open(ms(0), "bank", 1, Ledger::default(), settings);
-    let works = [("north", "work"), ("south", "work")].into();
-    let begin = Input::Begin {
+        Coordinator::open(ms(0), "bank", 1, CoordinatorLog::default(), config);
+    let operations = [("north", "work"), ("south", "work")].into();
+    let begin = CoordinatorInput::Begin {
         id: 0,
-        age: 0,
-        works,
+        conflict_retries: 0,
+        operations,
     };
     bank.handle(ms(0), begin);
     let mut vote = |from, vote| {
         let vote = Message::Vote(id(1, 0), vote);
-        bank.handle(ms(0), Input::Received(from, vote));
+        bank.handle(ms(0), CoordinatorInput::Received(from, vote));
         let outputs = std::iter::from_fn(|| bank.poll_output());
-        let ends = outputs.filter_map(|it| match it {
-            Output::Decided(_, end) => Some(end),
+        let results = outputs.filter_map(|output| match output {
+            CoordinatorOutput::Decided(_, result) => Some(result),
             _ => None,
         });
-        ends.collect::<Vec<_>>()
+        results.collect::<Vec<_>>()
     };
     assert_eq!(vote("north", Vote::Yes), []);
     assert_eq!(vote("north", Vote::Yes), []);
     assert_eq!(vote("east", Vote::Yes), []);
-    let refused = Err(Aborted::Refused("south", Refusal::Conflict));
-    assert_eq!(vote("south", Vote::No(Refusal::Conflict)), [refused]);
+    let refused = Err(CommitError::Refused("south", NoVoteReason::LockConflict));
+    assert_eq!(
+        vote("south", Vote::No(NoVoteReason::LockConflict)),
+        [refused]
+    );
     assert_eq!(vote("south", Vote::Yes), []);
 }
 
 /// It may have room a moment later, and prepare what it is asked for again.
 #[test]
-fn who_was_too_busy_hears_of_an_abort_that_nobody_would_presume() {
-    let settings = Settings {
+fn overloaded_participant_is_sent_abort_under_presumed_commit() {
+    let config = TwoPhaseConfig {
         presumption: Presumption::Commit,
-        ..Settings::default()
+        ..TwoPhaseConfig::default()
     };
     let mut bank: Coordinator<&str, &str> =
-        Coordinator::open(ms(0), "bank", 1, Ledger::default(), settings);
-    let works = [("north", "work"), ("south", "work")].into();
-    let begin = Input::Begin {
+        Coordinator::open(ms(0), "bank", 1, CoordinatorLog::default(), config);
+    let operations = [("north", "work"), ("south", "work")].into();
+    let begin = CoordinatorInput::Begin {
         id: 0,
-        age: 0,
-        works,
+        conflict_retries: 0,
+        operations,
     };
     bank.handle(ms(0), begin);
-    bank.handle(ms(0), Input::Persisted(1));
-    let busy = Message::Vote(id(1, 0), Vote::No(Refusal::Busy));
-    bank.handle(ms(0), Input::Received("north", busy));
-    let abort = Message::Decide(id(1, 0), Decision::Abort);
+    bank.handle(ms(0), CoordinatorInput::Persisted(1));
+    let overloaded = Message::Vote(id(1, 0), Vote::No(NoVoteReason::Overloaded));
+    bank.handle(ms(0), CoordinatorInput::Received("north", overloaded));
+    let abort = Message::Decision(id(1, 0), Decision::Abort);
     let mut outputs = std::iter::from_fn(|| bank.poll_output());
-    assert!(outputs.any(|it| it == Output::Send("north", abort.clone())));
+    assert!(outputs.any(|output| output == CoordinatorOutput::Send("north", abort.clone())));
 }

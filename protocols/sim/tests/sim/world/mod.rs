@@ -5,12 +5,12 @@ mod disks;
 mod links;
 mod processes;
 mod runs;
-mod teller;
+mod scripted_node;
 
 use std::time::Duration;
 
 use greenroom_sim::{Effect, Fault, Link, NodeId, Received};
-use teller::{Do, Pair, Teller, Told};
+use scripted_node::{Observed, Pair, ScriptedInput, ScriptedNode};
 
 const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)

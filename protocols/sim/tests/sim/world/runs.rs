@@ -4,24 +4,25 @@ use std::env;
 use std::process::Command;
 
 use greenroom_machine::Machine;
-use greenroom_sim::{Mix, Node, World, for_schedules, for_seeds};
+use greenroom_sim::{FaultMix, Node, World, for_schedules, for_seeds};
 
 use super::*;
 
 /// A run with something of everything.
 fn run(seed: u64) -> (u64, Vec<u32>) {
     let mut pair = Pair::new(seed, Link::datagram(ms(1)..ms(50)).loss(0.1));
-    pair.world.follow(&Mix::everything(2, ms(1_000)).draw(seed));
+    pair.world
+        .apply_schedule(&FaultMix::all(2, ms(1_000)).sample(seed));
     for number in 0..100 {
         pair.send([number]);
         pair.persist([number]);
         pair.world.run(ms(10));
     }
-    (pair.world.trace(), pair.numbers())
+    (pair.world.trace_hash(), pair.take_messages())
 }
 
 #[test]
-fn same_seed_is_the_same_run_and_another_is_another() {
+fn run_is_determined_by_its_seed() {
     for_seeds(0..50, |seed| {
         assert_eq!(run(seed), run(seed));
         assert_ne!(run(seed), run(seed + 1));
@@ -29,17 +30,20 @@ fn same_seed_is_the_same_run_and_another_is_another() {
 }
 
 /// Set in a process that runs one of these tests for another one.
-const ASKED: &str = "GREENROOM_SIM_ASKED";
+const SUBPROCESS_VAR: &str = "GREENROOM_SIM_ASKED";
 
 /// What a test of this file says in a process of its own; `None` in that process.
-fn said(test: &str) -> Option<String> {
-    if env::var_os(ASKED).is_some() {
+fn subprocess_stderr(test: &str) -> Option<String> {
+    if env::var_os(SUBPROCESS_VAR).is_some() {
         return None;
     }
-    let mut other = Command::new(env::current_exe().expect("a test has a file"));
+    let mut command = Command::new(env::current_exe().expect("a test has a file"));
     let test = format!("world::runs::{test}");
-    let other = other.args([&test, "--exact", "--nocapture"]);
-    let output = other.env(ASKED, "1").env("RUST_BACKTRACE", "0").output();
+    let command = command.args([&test, "--exact", "--nocapture"]);
+    let output = command
+        .env(SUBPROCESS_VAR, "1")
+        .env("RUST_BACKTRACE", "0")
+        .output();
     let output = output.expect("it can run once more");
     Some(String::from_utf8_lossy(&output.stderr).into_owned())
 }
@@ -47,44 +51,47 @@ fn said(test: &str) -> Option<String> {
 #[test]
 fn another_process_has_the_same_trace() {
     let trace = format!("trace {:x}", run(7).0);
-    match said("another_process_has_the_same_trace") {
-        Some(said) => assert!(said.contains(&trace), "{trace} is not in: {said}"),
+    match subprocess_stderr("another_process_has_the_same_trace") {
+        Some(stderr) => assert!(stderr.contains(&trace), "{trace} is not in: {stderr}"),
         None => eprintln!("{trace}"),
     }
 }
 
 #[test]
 fn failure_is_shrunk_to_the_faults_that_matter() {
-    let Some(said) = said("failure_is_shrunk_to_the_faults_that_matter") else {
-        let counts = for_schedules(0..100, &Mix::everything(2, ms(1_000)), |seed, schedule| {
-            let mut pair = Pair::quick(seed);
-            pair.world.follow(schedule);
-            pair.world.watch(ms(1_000), |world, _| {
-                assert!(world.node(NodeId(1)).boot.life < 3, "it has lived twice");
+    let Some(stderr) = subprocess_stderr("failure_is_shrunk_to_the_faults_that_matter") else {
+        let coverage = for_schedules(0..100, &FaultMix::all(2, ms(1_000)), |seed, schedule| {
+            let mut pair = Pair::with_fixed_delay(seed);
+            pair.world.apply_schedule(schedule);
+            pair.world.run_with_check(ms(1_000), |world, _| {
+                assert!(
+                    world.node(NodeId(1)).boot.boot_count < 3,
+                    "it has lived twice"
+                );
             });
-            pair.world.counts()
+            pair.world.coverage()
         });
-        panic!("it has never lived twice:\n{counts}");
+        panic!("it has never lived twice:\n{coverage}");
     };
-    let (_, end) = said.split_once("it failed with seed ").expect(&said);
-    let (schedule, end) = end.split_once("to see it again:").expect(&said);
+    let (_, rest) = stderr.split_once("it failed with seed ").expect(&stderr);
+    let (schedule, rest) = rest.split_once("to see it again:").expect(&stderr);
     // Two lives end by two faults, whatever else there was.
-    assert!(schedule.contains("does with 2 of its "), "{said}");
-    assert_eq!(schedule.matches(": node 1 is down").count(), 2, "{said}");
+    assert!(schedule.contains("does with 2 of its "), "{stderr}");
+    assert_eq!(schedule.matches(": node 1 is down").count(), 2, "{stderr}");
     let command =
         "cargo test -p greenroom-sim world::runs::failure_is_shrunk_to_the_faults_that_matter";
-    assert!(end.contains(command), "{said}");
+    assert!(rest.contains(command), "{stderr}");
     // The first run, and the smallest one; those between them are nobody's business.
-    assert_eq!(said.matches("it has lived twice").count(), 2, "{said}");
+    assert_eq!(stderr.matches("it has lived twice").count(), 2, "{stderr}");
 }
 
 #[test]
-fn after_each_step_the_world_can_be_looked_at() {
-    let mut pair = Pair::quick(8);
+fn check_is_called_after_each_step() {
+    let mut pair = Pair::with_fixed_delay(8);
     pair.send([1, 2]);
     let mut seen = Vec::new();
     pair.world
-        .watch(ms(10), |world, node| seen.push((world.now(), node)));
+        .run_with_check(ms(10), |world, node| seen.push((world.now(), node)));
     assert_eq!(seen, [(ms(1), pair.b); 2]);
 }
 
@@ -103,7 +110,7 @@ impl Machine for Stuck {
         Some(Effect::Close(NodeId(0)))
     }
 
-    fn next_deadline(&self) -> Option<Duration> {
+    fn poll_timeout(&self) -> Option<Duration> {
         None
     }
 }
@@ -124,20 +131,26 @@ impl Node for Stuck {
 
 #[test]
 #[should_panic(expected = "node 0 goes on for ever at 0ns")]
-fn machine_that_never_comes_to_an_end_is_named() {
+fn livelock_panics_with_the_node_id() {
     World::new(6, Link::datagram(ms(1)..ms(2))).add(|_| Stuck);
 }
 
 #[test]
-fn schedules_are_over_in_time_and_their_faults_overlap() {
-    let time = ms(10_000);
-    let mix = Mix::new(5, time).with(6, |draw| Fault::Clog(draw.node(), draw.node()));
+fn sampled_faults_end_in_time_and_overlap() {
+    let duration = ms(10_000);
+    let mix =
+        FaultMix::new(5, duration).with(6, |sampler| Fault::Clog(sampler.node(), sampler.node()));
     let mut swizzled = 0;
     for seed in 0..1_000 {
-        let schedule = mix.draw(seed);
-        let times = schedule.into_iter().map(|it| (it.at, it.at + it.lasts));
+        let schedule = mix.sample(seed);
+        let times = schedule
+            .into_iter()
+            .map(|fault| (fault.at, fault.at + fault.duration));
         let times: Vec<_> = times.collect();
-        assert!(times.iter().all(|(_, end)| *end <= time), "{schedule}");
+        assert!(
+            times.iter().all(|(_, rest)| *rest <= duration),
+            "{schedule}"
+        );
         // One that begins later is over before.
         let pairs = times.iter().zip(times.iter().skip(1));
         swizzled += usize::from(pairs.filter(|(a, b)| b.1 < a.1).count() > 1);

@@ -5,18 +5,18 @@ use metrics_util::debugging::{DebugValue, DebuggingRecorder};
 use tokio::time::advance;
 
 use super::*;
-use crate::adaptive::AdaptiveLimit;
-use crate::breaker::{BreakerState, Control};
-use crate::bulkhead::Bulkhead;
-use crate::hedge::Hedge;
-use crate::rate_limit::RateLimit;
+use crate::adaptive::AdaptiveLimiterConfig;
+use crate::breaker::{BreakerState, ManualControl};
+use crate::bulkhead::BulkheadConfig;
+use crate::hedge::HedgeConfig;
+use crate::rate_limit::RateLimiterConfig;
 use crate::registry::Registry;
-use crate::retry::Retry;
-use crate::shed::LoadShed;
-use crate::throttle::Throttle;
+use crate::retry::RetryConfig;
+use crate::shed::LoadShedderConfig;
+use crate::throttle::ThrottleConfig;
 
 /// Each series by `name{label=value,..}` without the pipeline's, after a report.
-fn reported(pipeline: &Pipeline) -> Vec<(String, f64)> {
+fn collect_metrics(pipeline: &Pipeline) -> Vec<(String, f64)> {
     let recorder = DebuggingRecorder::new();
     with_local_recorder(&recorder, || pipeline.report_metrics());
     let snapshot = recorder.snapshotter().snapshot().into_vec();
@@ -26,12 +26,12 @@ fn reported(pipeline: &Pipeline) -> Vec<(String, f64)> {
             let key = key.key();
             let labels = key
                 .labels()
-                .map(|it| format!("{}={}", it.key(), it.value()));
+                .map(|label| format!("{}={}", label.key(), label.value()));
             let labels: Vec<_> = labels.collect();
             assert!(labels.contains(&"pipeline=shop".to_owned()));
             let others: Vec<_> = labels
                 .iter()
-                .filter(|it| *it != "pipeline=shop")
+                .filter(|label| *label != "pipeline=shop")
                 .cloned()
                 .collect();
             let value = match value {
@@ -42,62 +42,64 @@ fn reported(pipeline: &Pipeline) -> Vec<(String, f64)> {
             (format!("{}{{{}}}", key.name(), others.join(",")), value)
         })
         .collect();
-    series.sort_by(|one, other| one.0.cmp(&other.0));
+    series.sort_by(|a, b| a.0.cmp(&b.0));
     series
 }
 
 /// The states that are reported as the breaker's.
-fn states(pipeline: &Pipeline) -> Vec<String> {
-    let state = reported(pipeline).into_iter().filter_map(|(name, value)| {
-        let state = name.strip_prefix("greenroom_breaker_state{state=")?;
-        (value == 1.0).then(|| state.trim_end_matches('}').to_owned())
-    });
+fn reported_states(pipeline: &Pipeline) -> Vec<String> {
+    let state = collect_metrics(pipeline)
+        .into_iter()
+        .filter_map(|(name, value)| {
+            let state = name.strip_prefix("greenroom_breaker_state{state=")?;
+            (value == 1.0).then(|| state.trim_end_matches('}').to_owned())
+        });
     state.collect()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_breaker_is_reported_in_one_state_after_any_transition() {
-    let shop = build(builder().circuit_breaker(brittle()));
-    assert_eq!(states(&shop), ["closed"]);
+async fn breaker_state_gauge_reports_exactly_one_state() {
+    let shop = build(builder().circuit_breaker(sensitive_breaker()));
+    assert_eq!(reported_states(&shop), ["closed"]);
     for _ in 0..2 {
         assert!(fail(&shop).await.is_err());
     }
-    assert_eq!(states(&shop), ["open"]);
+    assert_eq!(reported_states(&shop), ["open"]);
     advance(ms(1_000)).await;
     let mut trial = Box::pin(shop.call(std::future::pending::<Result<u32, &str>>));
     assert!(futures::poll!(&mut trial).is_pending());
-    assert_eq!(states(&shop), ["half-open"]);
+    assert_eq!(reported_states(&shop), ["half-open"]);
     drop(trial);
     assert!(succeed(&shop).await.is_ok());
-    assert_eq!(states(&shop), ["closed"]);
+    assert_eq!(reported_states(&shop), ["closed"]);
     let breaker = shop.breaker().expect("it has one");
     let forced = [
-        (Control::ForceOpen, BreakerState::ForcedOpen),
-        (Control::MetricsOnly, BreakerState::MetricsOnly),
-        (Control::Disable, BreakerState::Disabled),
-        (Control::Automatic, BreakerState::Closed),
+        (ManualControl::ForceOpen, BreakerState::ForcedOpen),
+        (ManualControl::MetricsOnly, BreakerState::MetricsOnly),
+        (ManualControl::Disable, BreakerState::Disabled),
+        (ManualControl::Automatic, BreakerState::Closed),
     ];
     for (control, state) in forced {
         breaker.set_control(control);
-        assert_eq!(states(&shop), [state.to_string()]);
+        assert_eq!(reported_states(&shop), [state.to_string()]);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn events_and_calls_are_counted_from_the_first_report_on() {
-    let shop = build(builder().circuit_breaker(brittle()));
-    let counted = || -> Vec<_> {
-        let series = reported(&shop).into_iter();
+async fn events_and_calls_are_counted_from_first_report() {
+    let shop = build(builder().circuit_breaker(sensitive_breaker()));
+    let read_counters = || -> Vec<_> {
+        let series = collect_metrics(&shop).into_iter();
         let counters = series.filter(|(name, _)| name.starts_with("greenroom_pipeline"));
         counters.collect()
     };
     assert!(succeed(&shop).await.is_ok());
-    assert!(counted().iter().all(|(_, count)| *count == 0.0));
+    assert!(read_counters().iter().all(|(_, count)| *count == 0.0));
     assert!(succeed(&shop).await.is_ok());
     for _ in 0..5 {
         assert!(fail(&shop).await.is_err());
     }
-    let wanted = [
+    let expected = [
         ("greenroom_pipeline_calls{ended=failed}", 2.0),
         ("greenroom_pipeline_calls{ended=rejected}", 3.0),
         ("greenroom_pipeline_calls{ended=succeeded}", 1.0),
@@ -111,30 +113,34 @@ async fn events_and_calls_are_counted_from_the_first_report_on() {
         ),
     ];
     assert_eq!(
-        counted(),
-        wanted.map(|(name, count)| (name.to_owned(), count))
+        read_counters(),
+        expected.map(|(name, count)| (name.to_owned(), count))
     );
 }
 
 #[tokio::test(start_paused = true)]
-async fn gauges_say_what_the_policies_are() {
+async fn gauges_report_current_policy_state() {
     let shop = build(
         builder()
-            .retry(Retry::constant(ms(10)))
-            .throttle(Throttle::default())
-            .rate_limit(RateLimit::per_second(10))
-            .bulkhead(Bulkhead::concurrent(8).queue(4).max_wait(ms(10)))
-            .load_shed(LoadShed::in_flight(4))
-            .adaptive_concurrency(AdaptiveLimit::vegas().initial(30))
-            .hedge(Hedge::after(ms(250))),
+            .retry(RetryConfig::constant(ms(10)))
+            .throttle(ThrottleConfig::default())
+            .rate_limit(RateLimiterConfig::per_second(10))
+            .bulkhead(
+                BulkheadConfig::max_concurrent_calls(8)
+                    .max_queued(4)
+                    .max_wait(ms(10)),
+            )
+            .load_shed(LoadShedderConfig::in_flight(4))
+            .adaptive_concurrency(AdaptiveLimiterConfig::vegas().initial_limit(30))
+            .hedge(HedgeConfig::delay(ms(250))),
     );
     let mut call = Box::pin(shop.call(std::future::pending::<Result<u32, &str>>));
     assert!(futures::poll!(&mut call).is_pending());
-    let gauges = reported(&shop).into_iter();
+    let gauges = collect_metrics(&shop).into_iter();
     let gauges: Vec<_> = gauges
         .filter(|(name, _)| !name.contains("pipeline"))
         .collect();
-    let wanted = [
+    let expected = [
         ("greenroom_adaptive_in_flight{}", 1.0),
         ("greenroom_adaptive_limit{}", 30.0),
         ("greenroom_bulkhead_in_use{}", 1.0),
@@ -146,21 +152,24 @@ async fn gauges_say_what_the_policies_are() {
         ("greenroom_retry_budget{}", 3.0),
         ("greenroom_throttle_share{}", 0.0),
     ];
-    assert_eq!(gauges, wanted.map(|(name, value)| (name.to_owned(), value)));
+    assert_eq!(
+        gauges,
+        expected.map(|(name, value)| (name.to_owned(), value))
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_gone_is_not_reported_as_it_was() {
+async fn gauges_of_removed_policy_are_zeroed_once() {
     let registry = Registry::new();
-    let breaker = builder().circuit_breaker(brittle());
+    let breaker = builder().circuit_breaker(sensitive_breaker());
     let shop = registry.insert(breaker).expect("sound policies");
     shop.breaker()
         .expect("it has one")
-        .set_control(Control::ForceOpen);
-    assert_eq!(states(&shop), ["forced open"]);
-    let other = builder().bulkhead(Bulkhead::concurrent(2));
+        .set_control(ManualControl::ForceOpen);
+    assert_eq!(reported_states(&shop), ["forced open"]);
+    let other = builder().bulkhead(BulkheadConfig::max_concurrent_calls(2));
     registry.update(other).expect("sound policies");
     let state = ("greenroom_breaker_state{state=forced open}".to_owned(), 0.0);
-    assert!(reported(&shop).contains(&state));
-    assert!(!reported(&shop).contains(&state), "once is enough");
+    assert!(collect_metrics(&shop).contains(&state));
+    assert!(!collect_metrics(&shop).contains(&state), "once is enough");
 }

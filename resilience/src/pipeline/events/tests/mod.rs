@@ -1,14 +1,14 @@
 //! What is told of calls, on a paused clock.
 
+mod delivery;
 mod log;
 #[cfg(feature = "metrics")]
 mod metrics;
-mod order;
 
 use std::time::Duration;
 
 use super::*;
-use crate::breaker::{Breaker, HalfOpen};
+use crate::breaker::{CircuitBreakerConfig, HalfOpen};
 use crate::pipeline::{CallError, Pipeline, PipelineBuilder};
 
 fn ms(millis: u64) -> Duration {
@@ -24,24 +24,24 @@ fn build(builder: PipelineBuilder) -> Pipeline {
 }
 
 /// Opens after two failures in a row for a second, and tries with one call.
-fn brittle() -> Breaker {
-    Breaker::consecutive(2)
-        .open_for(ms(1_000))
+fn sensitive_breaker() -> CircuitBreakerConfig {
+    CircuitBreakerConfig::consecutive_failures(2)
+        .open_duration(ms(1_000))
         .half_open(HalfOpen::Calls(1))
 }
 
-type Answer = Result<u32, CallError<&'static str>>;
+type PipelineResult = Result<u32, CallError<&'static str>>;
 
-async fn succeed(pipeline: &Pipeline) -> Answer {
+async fn succeed(pipeline: &Pipeline) -> PipelineResult {
     pipeline.call(|| async { Ok(7) }).await
 }
 
-async fn fail(pipeline: &Pipeline) -> Answer {
+async fn fail(pipeline: &Pipeline) -> PipelineResult {
     pipeline.call(|| async { Err("down") }).await
 }
 
 /// What came in since the last time, a line for each.
-fn told(events: &mut Events) -> Vec<String> {
+fn drain_events(events: &mut Events) -> Vec<String> {
     let lines = std::iter::from_fn(|| events.try_recv());
     lines.map(|event| event.to_string()).collect()
 }

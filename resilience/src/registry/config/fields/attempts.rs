@@ -1,166 +1,166 @@
 //! Settings of what makes attempts, and ends them.
 
-use Kind::{Count, Flag, Number, Off, Table, Time};
+use ValueType::{Bool, Count, Duration, Number, Off, Table};
 
-use crate::registry::config::field::{Field, Kind};
+use crate::registry::config::field::{FieldSpec, ValueType};
 use crate::registry::config::fields::{JITTERS, SCHEDULES};
 
-pub(super) const TIMEOUT: &[Field] = &[
-    Field {
+pub(super) const TIMEOUT: &[FieldSpec] = &[
+    FieldSpec {
         path: "idempotent",
-        kinds: &[Flag],
+        types: &[Bool],
         default: None,
-        about: "whether a call may have its effect twice; to be said where there are `retry` and \
+        description: "whether a call may have its effect twice; to be said where there are `retry` and \
                 `attempt_timeout`, since nobody else knows",
     },
-    Field {
+    FieldSpec {
         path: "timeout",
-        kinds: &[Time, Off],
+        types: &[Duration, Off],
         default: None,
-        about: "ends the whole call, with all its attempts and pauses",
+        description: "ends the whole call, with all its attempts and pauses",
     },
 ];
 
-pub(super) const RETRY: &[Field] = &[
-    Field {
+pub(super) const RETRY: &[FieldSpec] = &[
+    FieldSpec {
         path: "retry",
-        kinds: &[Table, Off],
+        types: &[Table, Off],
         default: None,
-        about: "repeats what may be repeated",
+        description: "repeats what may be repeated",
     },
-    Field {
+    FieldSpec {
         path: "retry.attempts",
-        kinds: &[Count],
+        types: &[Count],
         default: Some("3"),
-        about: "attempts in all, the first one included; a passing fault is over by the third",
+        description: "attempts in all, the first one included; a passing fault is over by the third",
     },
-    Field {
+    FieldSpec {
         path: "retry.backoff",
-        kinds: &[Time, Table],
+        types: &[Duration, Table],
         default: Some("{ min = \"50ms\", max = \"1s\" }"),
-        about: "the pauses: a time is up to the same for each, with full jitter; a table lets \
+        description: "the pauses: a time is up to the same for each, with full jitter; a table lets \
                 them grow",
     },
-    Field {
+    FieldSpec {
         path: "retry.backoff.schedule",
-        kinds: &[SCHEDULES],
+        types: &[SCHEDULES],
         default: Some("\"exponential\""),
-        about: "how the pauses grow; doubling is the customary",
+        description: "how the pauses grow; doubling is the customary",
     },
-    Field {
+    FieldSpec {
         path: "retry.backoff.min",
-        kinds: &[Time],
+        types: &[Duration],
         default: Some("\"50ms\""),
-        about: "the first pause, at most: long against a round trip, short against patience",
+        description: "the first pause, at most: long against a round trip, short against patience",
     },
-    Field {
+    FieldSpec {
         path: "retry.backoff.max",
-        kinds: &[Time],
+        types: &[Duration],
         default: Some("\"1s\""),
-        about: "the longest pause; behind a longer one there is rarely anybody who still waits",
+        description: "the longest pause; behind a longer one there is rarely anybody who still waits",
     },
-    Field {
+    FieldSpec {
         path: "retry.backoff.factor",
-        kinds: &[Number, Off],
+        types: &[Number, Off],
         default: None,
-        about: "what an exponential pause is multiplied by: 2 unless set",
+        description: "what an exponential pause is multiplied by: 2 unless set",
     },
-    Field {
+    FieldSpec {
         path: "retry.backoff.jitter",
-        kinds: &[JITTERS],
+        types: &[JITTERS],
         default: Some("\"full\""),
-        about: "callers that failed together come back apart",
+        description: "callers that failed together come back apart",
     },
-    Field {
+    FieldSpec {
         path: "retry.max_elapsed",
-        kinds: &[Time, Off],
+        types: &[Duration, Off],
         default: None,
-        about: "within which a repeat begins; attempts and deadline are bounds already",
+        description: "within which a repeat begins; attempts and deadline are bounds already",
     },
-    Field {
+    FieldSpec {
         path: "retry.budget",
-        kinds: &[Table, Off],
+        types: &[Table, Off],
         default: Some("{}"),
-        about: "how many repeats all calls together may cause; without one, a service that is \
+        description: "how many repeats all calls together may cause; without one, a service that is \
                 down gets a multiple of its load",
     },
-    Field {
+    FieldSpec {
         path: "retry.budget.share",
-        kinds: &[Number],
+        types: &[Number],
         default: Some("0.2"),
-        about: "of the calls of the last 10 s",
+        description: "of the calls of the last 10 s",
     },
-    Field {
+    FieldSpec {
         path: "retry.budget.per_second",
-        kinds: &[Count],
+        types: &[Count],
         default: Some("3"),
-        about: "at least so many, so that a quiet client can repeat at all",
+        description: "at least so many, so that a quiet client can repeat at all",
     },
-    Field {
+    FieldSpec {
         path: "retry.retry_after_max",
-        kinds: &[Time],
+        types: &[Duration],
         default: Some("\"30s\""),
-        about: "the longest `Retry-After` that is waited for; a wrong one must not park callers",
+        description: "the longest `Retry-After` that is waited for; a wrong one must not park callers",
     },
 ];
 
-pub(super) const ATTEMPT_TIMEOUT: &[Field] = &[Field {
+pub(super) const ATTEMPT_TIMEOUT: &[FieldSpec] = &[FieldSpec {
     path: "attempt_timeout",
-    kinds: &[Time, Off],
+    types: &[Duration, Off],
     default: None,
-    about: "ends one attempt",
+    description: "ends one attempt",
 }];
 
-pub(super) const HEDGE: &[Field] = &[
-    Field {
+pub(super) const HEDGE: &[FieldSpec] = &[
+    FieldSpec {
         path: "hedge",
-        kinds: &[Table, Off],
+        types: &[Table, Off],
         default: None,
-        about: "begins another attempt beside one that does not answer, if `idempotent` is \
+        description: "begins another attempt beside one that does not answer, if `idempotent` is \
                 true; one of `after` and `quantile` is to be said",
     },
-    Field {
+    FieldSpec {
         path: "hedge.after",
-        kinds: &[Time, Off],
+        types: &[Duration, Off],
         default: None,
-        about: "after this time",
+        description: "after this time",
     },
-    Field {
+    FieldSpec {
         path: "hedge.quantile",
-        kinds: &[Number, Off],
+        types: &[Number, Off],
         default: None,
-        about: "after the time within which this share of the calls had their answers",
+        description: "after the time within which this share of the calls had their answers",
     },
-    Field {
+    FieldSpec {
         path: "hedge.min",
-        kinds: &[Time],
+        types: &[Duration],
         default: Some("\"1ms\""),
-        about: "the shortest time that a quantile gives; as exact as timers are",
+        description: "the shortest time that a quantile gives; as exact as timers are",
     },
-    Field {
+    FieldSpec {
         path: "hedge.attempts",
-        kinds: &[Count],
+        types: &[Count],
         default: Some("2"),
-        about: "attempts at once, the first one included; the second catches nearly all that \
+        description: "attempts at once, the first one included; the second catches nearly all that \
                 the first was unlucky with",
     },
-    Field {
+    FieldSpec {
         path: "hedge.budget",
-        kinds: &[Table, Off],
+        types: &[Table, Off],
         default: None,
-        about: "how many hedges all calls together may cause; not to be said beside a `retry`, \
+        description: "how many hedges all calls together may cause; not to be said beside a `retry`, \
                 whose budget is that of both",
     },
-    Field {
+    FieldSpec {
         path: "hedge.budget.share",
-        kinds: &[Number],
+        types: &[Number],
         default: None,
-        about: "of the calls of the last 10 s: 0.2 unless set",
+        description: "of the calls of the last 10 s: 0.2 unless set",
     },
-    Field {
+    FieldSpec {
         path: "hedge.budget.per_second",
-        kinds: &[Count],
+        types: &[Count],
         default: None,
-        about: "at least so many, so that a quiet client can hedge at all: 3 unless set",
+        description: "at least so many, so that a quiet client can hedge at all: 3 unless set",
     },
 ];

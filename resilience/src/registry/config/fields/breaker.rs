@@ -1,124 +1,124 @@
 //! Settings of a circuit breaker.
 
-use Kind::{Count, Number, Off, Table, Time};
+use ValueType::{Count, Duration, Number, Off, Table};
 
-use crate::registry::config::field::{Field, Kind};
+use crate::registry::config::field::{FieldSpec, ValueType};
 use crate::registry::config::fields::{JITTERS, SCHEDULES};
 
-const ON_CANCEL: Kind = Kind::Word(&["ignore", "success", "failure"]);
+const ON_CANCEL: ValueType = ValueType::Enum(&["ignore", "success", "failure"]);
 
-pub(super) const CIRCUIT_BREAKER: &[Field] = &[
-    Field {
+pub(super) const CIRCUIT_BREAKER: &[FieldSpec] = &[
+    FieldSpec {
         path: "circuit_breaker",
-        kinds: &[Table, Off],
+        types: &[Table, Off],
         default: None,
-        about: "stops calling a service that fails",
+        description: "stops calling a service that fails",
     },
-    Field {
+    FieldSpec {
         path: "circuit_breaker.failure_rate",
-        kinds: &[Number, Off],
+        types: &[Number, Off],
         default: Some("0.5"),
-        about: "the share of failures that opens it; half of the calls is no accident",
+        description: "the share of failures that opens it; half of the calls is no accident",
     },
-    Field {
+    FieldSpec {
         path: "circuit_breaker.consecutive",
-        kinds: &[Count, Off],
+        types: &[Count, Off],
         default: None,
-        about: "so many failures in a row open it too",
+        description: "so many failures in a row open it too",
     },
-    Field {
+    FieldSpec {
         path: "circuit_breaker.slow",
-        kinds: &[Table, Off],
+        types: &[Table, Off],
         default: None,
-        about: "slow calls open it too; both of its settings are to be said. What a call waits \
+        description: "slow calls open it too; both of its settings are to be said. What a call waits \
                 for its turn counts",
     },
-    Field {
+    FieldSpec {
         path: "circuit_breaker.slow.longer_than",
-        kinds: &[Time],
+        types: &[Duration],
         default: None,
-        about: "what is slow",
+        description: "what is slow",
     },
-    Field {
+    FieldSpec {
         path: "circuit_breaker.slow.rate",
-        kinds: &[Number],
+        types: &[Number],
         default: None,
-        about: "the share of slow calls that opens it",
+        description: "the share of slow calls that opens it",
     },
-    Field {
+    FieldSpec {
         path: "circuit_breaker.window",
-        kinds: &[Time, Count],
+        types: &[Duration, Count],
         default: Some("\"10s\""),
-        about: "which calls count: those within a time, or the last so many. About what a human \
+        description: "which calls count: those within a time, or the last so many. About what a human \
                 would wait",
     },
-    Field {
+    FieldSpec {
         path: "circuit_breaker.min_calls",
-        kinds: &[Count],
+        types: &[Count],
         default: Some("20"),
-        about: "below which a rate means nothing; with fewer, one unlucky call is a large share",
+        description: "below which a rate means nothing; with fewer, one unlucky call is a large share",
     },
-    Field {
+    FieldSpec {
         path: "circuit_breaker.open_for",
-        kinds: &[Time, Table],
+        types: &[Duration, Table],
         default: Some("{ min = \"5s\", max = \"60s\" }"),
-        about: "how long it stays open: a time is exactly that, each time; a table lets it grow, \
+        description: "how long it stays open: a time is exactly that, each time; a table lets it grow, \
                 so that a service that stays down is asked less and less",
     },
-    Field {
+    FieldSpec {
         path: "circuit_breaker.open_for.schedule",
-        kinds: &[SCHEDULES],
+        types: &[SCHEDULES],
         default: Some("\"exponential\""),
-        about: "how the open time grows from one opening to the next",
+        description: "how the open time grows from one opening to the next",
     },
-    Field {
+    FieldSpec {
         path: "circuit_breaker.open_for.min",
-        kinds: &[Time],
+        types: &[Duration],
         default: Some("\"5s\""),
-        about: "the first open time, at most",
+        description: "the first open time, at most",
     },
-    Field {
+    FieldSpec {
         path: "circuit_breaker.open_for.max",
-        kinds: &[Time],
+        types: &[Duration],
         default: Some("\"60s\""),
-        about: "the longest open time; a service that is well again is found out within it",
+        description: "the longest open time; a service that is well again is found out within it",
     },
-    Field {
+    FieldSpec {
         path: "circuit_breaker.open_for.factor",
-        kinds: &[Number, Off],
+        types: &[Number, Off],
         default: None,
-        about: "what an exponential open time is multiplied by: 2 unless set",
+        description: "what an exponential open time is multiplied by: 2 unless set",
     },
-    Field {
+    FieldSpec {
         path: "circuit_breaker.open_for.jitter",
-        kinds: &[JITTERS],
+        types: &[JITTERS],
         default: Some("\"equal\""),
-        about: "callers don't all come back together, and none at once",
+        description: "callers don't all come back together, and none at once",
     },
-    Field {
+    FieldSpec {
         path: "circuit_breaker.retry_after_max",
-        kinds: &[Time],
+        types: &[Duration],
         default: Some("\"5m\""),
-        about: "how far a `Retry-After` can lengthen the open time; a mistake must not shut \
+        description: "how far a `Retry-After` can lengthen the open time; a mistake must not shut \
                 callers out for a day",
     },
-    Field {
+    FieldSpec {
         path: "circuit_breaker.half_open",
-        kinds: &[Count, Time],
+        types: &[Count, Duration],
         default: Some("10"),
-        about: "how it tries again: with so many calls, or with a growing share of them, step by \
+        description: "how it tries again: with so many calls, or with a growing share of them, step by \
                 step of this time. One lucky call proves little",
     },
-    Field {
+    FieldSpec {
         path: "circuit_breaker.half_open_limit",
-        kinds: &[Time],
+        types: &[Duration],
         default: Some("\"60s\""),
-        about: "how long it waits for its trial calls; those that never end would keep all out",
+        description: "how long it waits for its trial calls; those that never end would keep all out",
     },
-    Field {
+    FieldSpec {
         path: "circuit_breaker.on_cancel",
-        kinds: &[ON_CANCEL],
+        types: &[ON_CANCEL],
         default: Some("\"ignore\""),
-        about: "how a dropped call counts; a caller that goes away says nothing about the service",
+        description: "how a dropped call counts; a caller that goes away says nothing about the service",
     },
 ];

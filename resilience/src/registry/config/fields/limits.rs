@@ -1,83 +1,83 @@
 //! Settings of what limits calls by number.
 
-use Kind::{Count, Off, Table, Time};
+use ValueType::{Count, Duration, Off, Table};
 
-use crate::registry::config::field::{Field, Kind};
+use crate::registry::config::field::{FieldSpec, ValueType};
 
-const KINDS: Kind = Kind::Word(&["token_bucket", "sliding_window"]);
-const ORDERS: Kind = Kind::Word(&["fifo", "lifo"]);
+const RATE_LIMIT_KINDS: ValueType = ValueType::Enum(&["token_bucket", "sliding_window"]);
+const QUEUE_ORDERS: ValueType = ValueType::Enum(&["fifo", "lifo"]);
 
-pub(super) const RATE_LIMIT: &[Field] = &[
-    Field {
+pub(super) const RATE_LIMIT: &[FieldSpec] = &[
+    FieldSpec {
         path: "rate_limit",
-        kinds: &[Table, Off],
+        types: &[Table, Off],
         default: None,
-        about: "lets so many calls start in a time",
+        description: "lets so many calls start in a time",
     },
-    Field {
+    FieldSpec {
         path: "rate_limit.permits",
-        kinds: &[Count],
+        types: &[Count],
         default: None,
-        about: "how many; to be said, as it is a property of what is called",
+        description: "how many; to be said, as it is a property of what is called",
     },
-    Field {
+    FieldSpec {
         path: "rate_limit.per",
-        kinds: &[Time],
+        types: &[Duration],
         default: Some("\"1s\""),
-        about: "in which time; rates are mostly given by the second",
+        description: "in which time; rates are mostly given by the second",
     },
-    Field {
+    FieldSpec {
         path: "rate_limit.kind",
-        kinds: &[KINDS],
+        types: &[RATE_LIMIT_KINDS],
         default: Some("\"token_bucket\""),
-        about: "a sliding window is exact and remembers each call, a bucket one number",
+        description: "a sliding window is exact and remembers each call, a bucket one number",
     },
-    Field {
+    FieldSpec {
         path: "rate_limit.burst",
-        kinds: &[Count, Off],
+        types: &[Count, Off],
         default: None,
-        about: "what a token bucket holds: as much as `permits` unless set",
+        description: "what a token bucket holds: as much as `permits` unless set",
     },
-    Field {
+    FieldSpec {
         path: "rate_limit.max_wait",
-        kinds: &[Time],
+        types: &[Duration],
         default: Some("\"0s\""),
-        about: "how long a call may wait for its turn; a wait nobody asked for looks like a slow \
+        description: "how long a call may wait for its turn; a wait nobody asked for looks like a slow \
                 service",
     },
 ];
 
-pub(super) const BULKHEAD: &[Field] = &[
-    Field {
+pub(super) const BULKHEAD: &[FieldSpec] = &[
+    FieldSpec {
         path: "bulkhead",
-        kinds: &[Table, Off],
+        types: &[Table, Off],
         default: None,
-        about: "limits how many calls run at once",
+        description: "limits how many calls run at once",
     },
-    Field {
+    FieldSpec {
         path: "bulkhead.concurrent",
-        kinds: &[Count],
+        types: &[Count],
         default: None,
-        about: "how many; to be said, as it is a property of what is called",
+        description: "how many; to be said, as it is a property of what is called",
     },
-    Field {
+    FieldSpec {
         path: "bulkhead.queue",
-        kinds: &[Count],
+        types: &[Count],
         default: Some("0"),
-        about: "how many may wait; of use only where calls are short against patience",
+        description: "how many may wait; of use only where calls are short against patience",
     },
-    Field {
+    FieldSpec {
         path: "bulkhead.max_wait",
-        kinds: &[Time, Off],
+        types: &[Duration, Off],
         default: None,
-        about: "how long; to be said where there is a queue, as it is a part of the caller's \
+        description: "how long; to be said where there is a queue, as it is a part of the caller's \
                 patience",
     },
-    Field {
+    FieldSpec {
         path: "bulkhead.order",
-        kinds: &[ORDERS],
+        types: &[QUEUE_ORDERS],
         default: Some("\"fifo\""),
-        about: "who is served first; `lifo` for overload, where fifo serves each just as it \
+        description: "who is served first; `lifo` for overload, where fifo serves each just as it \
                 gives up",
     },
 ];

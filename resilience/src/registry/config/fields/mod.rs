@@ -1,18 +1,18 @@
 //! Every setting that a file can have. The reader, the JSON schema and the table of the docs all
 //! come from here.
 
-use super::field::{Field, Kind};
+use super::field::{FieldSpec, ValueType};
 
 mod attempts;
 mod breaker;
 mod limits;
 mod overload;
 
-const SCHEDULES: Kind = Kind::Word(&["exponential", "fibonacci"]);
-const JITTERS: Kind = Kind::Word(&["full", "equal", "decorrelated", "none"]);
+const SCHEDULES: ValueType = ValueType::Enum(&["exponential", "fibonacci"]);
+const JITTERS: ValueType = ValueType::Enum(&["full", "equal", "decorrelated", "none"]);
 
 /// By policy, in the order in which a pipeline from a file has them.
-const FIELDS: &[&[Field]] = &[
+const FIELDS: &[&[FieldSpec]] = &[
     attempts::TIMEOUT,
     attempts::RETRY,
     breaker::CIRCUIT_BREAKER,
@@ -25,6 +25,6 @@ const FIELDS: &[&[Field]] = &[
     attempts::HEDGE,
 ];
 
-pub(super) fn all() -> impl Iterator<Item = &'static Field> {
+pub(super) fn all() -> impl Iterator<Item = &'static FieldSpec> {
     FIELDS.iter().copied().flatten()
 }

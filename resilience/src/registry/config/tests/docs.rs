@@ -4,24 +4,30 @@ use crate::registry::config::fields;
 
 const PAGE: &str = include_str!("../../../../docs/registry.md");
 
-fn row(path: &str, kinds: &str, default: Option<&str>, about: &str) -> String {
+fn row(path: &str, types: &str, default: Option<&str>, description: &str) -> String {
     let default = match default {
         Some(default) => format!("`{default}`"),
         None => String::new(),
     };
-    format!("| `{path}` | {kinds} | {default} | {about} |")
+    format!("| `{path}` | {types} | {default} | {description} |")
 }
 
 #[test]
-fn the_docs_have_every_setting_with_its_type_and_default() {
-    let rows =
-        fields::all().map(|field| row(field.path, &field.expected(), field.default, field.about));
+fn docs_list_every_setting_with_type_and_default() {
+    let rows = fields::all().map(|field| {
+        row(
+            field.path,
+            &field.expected(),
+            field.default,
+            field.description,
+        )
+    });
     let table = rows.collect::<Vec<_>>().join("\n");
     let (_, settings) = PAGE.split_once("# Settings").expect("the page has it");
-    let written = settings.lines().filter(|line| line.starts_with("| `"));
-    let written: Vec<_> = written.collect();
+    let documented = settings.lines().filter(|line| line.starts_with("| `"));
+    let documented: Vec<_> = documented.collect();
     assert!(
-        written.join("\n") == table,
+        documented.join("\n") == table,
         "put this into docs/registry.md:\n{table}"
     );
 }

@@ -6,38 +6,38 @@ use std::path::PathBuf;
 use tempfile::TempDir;
 
 use super::*;
-use crate::registry::config::FILE_MAX;
+use crate::registry::config::MAX_FILE_SIZE;
 
 /// A folder, and a file in it that need not be there.
-fn place() -> (TempDir, PathBuf) {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let path = folder.path().join("pipelines.toml");
-    (folder, path)
+fn temp_config_path() -> (TempDir, PathBuf) {
+    let dir = tempfile::tempdir().expect("a temporary folder");
+    let path = dir.path().join("pipelines.toml");
+    (dir, path)
 }
 
 #[test]
-fn a_file_is_loaded() {
-    let (_folder, path) = place();
+fn load_reads_file_from_disk() {
+    let (_dir, path) = temp_config_path();
     fs::write(&path, "[instances.shop]\n").expect("it can be written");
     let changes = Registry::new().load(&path).expect("it is right");
     assert_eq!(changes.to_string(), "+ shop");
 }
 
 #[test]
-fn mistakes_name_the_file() {
-    let (_folder, path) = place();
+fn diagnostics_name_the_file() {
+    let (_dir, path) = temp_config_path();
     fs::write(&path, "[instances.shop]\nx = 1\n").expect("it can be written");
     let error = Registry::new()
         .load(&path)
         .expect_err("x is unknown")
         .to_string();
-    let begin = format!("{}:2:1: instances.shop.x: unknown", path.display());
-    assert!(error.starts_with(&begin), "{error}");
+    let prefix = format!("{}:2:1: instances.shop.x: unknown", path.display());
+    assert!(error.starts_with(&prefix), "{error}");
 }
 
 #[test]
-fn what_is_no_readable_text_is_a_named_error() {
-    let (folder, path) = place();
+fn unreadable_files_produce_specific_errors() {
+    let (dir, path) = temp_config_path();
     let registry = Registry::new();
     let load = |content: Option<&[u8]>| {
         if let Some(content) = content {
@@ -50,19 +50,19 @@ fn what_is_no_readable_text_is_a_named_error() {
     assert!(matches!(load(Some(b" \n")), ConfigError::Empty { .. }));
     let error = load(Some(b"abc\xff"));
     assert!(
-        matches!(error, ConfigError::NotText { valid: 3, .. }),
+        matches!(error, ConfigError::InvalidUtf8 { valid_up_to: 3, .. }),
         "{error}"
     );
-    let most = FILE_MAX as usize;
-    let error = load(Some(&vec![b'#'; most]));
+    let max_size = MAX_FILE_SIZE as usize;
+    let error = load(Some(&vec![b'#'; max_size]));
     assert!(
-        matches!(error, ConfigError::Mistakes(_)),
+        matches!(error, ConfigError::Invalid(_)),
         "just small enough: {error}"
     );
-    let error = load(Some(&vec![b'#'; most + 1]));
+    let error = load(Some(&vec![b'#'; max_size + 1]));
     assert!(matches!(error, ConfigError::TooLarge { .. }), "{error}");
     let error = load(Some(&vec![b'#'; 10_000_000]));
     assert!(matches!(error, ConfigError::TooLarge { .. }), "{error}");
-    let error = registry.load(folder.path()).expect_err("a folder");
+    let error = registry.load(dir.path()).expect_err("a folder");
     assert!(matches!(error, ConfigError::NotAFile { .. }), "{error}");
 }

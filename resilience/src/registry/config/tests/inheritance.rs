@@ -1,16 +1,16 @@
 //! What an instance has from its sets of defaults.
 
 use super::*;
-use crate::breaker::Breaker;
-use crate::bulkhead::Bulkhead;
-use crate::retry::Retry;
+use crate::breaker::CircuitBreakerConfig;
+use crate::bulkhead::BulkheadConfig;
+use crate::retry::RetryConfig;
 
-fn code() -> PipelineBuilder {
+fn shop_builder() -> PipelineBuilder {
     Pipeline::builder("shop")
 }
 
 #[test]
-fn settings_are_looked_for_in_the_instance_its_set_and_the_default_one_by_one() {
+fn instance_overrides_extended_set_which_overrides_default() {
     let text = r#"
         [defaults.default]
         timeout = "9s"
@@ -22,22 +22,26 @@ fn settings_are_looked_for_in_the_instance_its_set_and_the_default_one_by_one() 
         extends = "batch"
         retry = { attempts = 9 }
     "#;
-    let expected = code()
+    let expected = shop_builder()
         .timeout(secs(9))
-        .retry(Retry::constant(ms(20)).attempts(9).max_elapsed(secs(5)))
-        .bulkhead(Bulkhead::concurrent(2));
-    assert_eq!(shop(text), expected);
+        .retry(
+            RetryConfig::constant(ms(20))
+                .max_attempts(9)
+                .max_elapsed(secs(5)),
+        )
+        .bulkhead(BulkheadConfig::max_concurrent_calls(2));
+    assert_eq!(parse_shop(text), expected);
 }
 
 #[test]
-fn without_a_set_of_its_own_an_instance_has_the_default() {
+fn instance_without_extends_inherits_default_set() {
     let text = "[defaults.default]\ntimeout = \"9s\"\n[defaults.other]\ntimeout = \"1s\"\n\
                 [instances.shop]";
-    assert_eq!(shop(text), code().timeout(secs(9)));
+    assert_eq!(parse_shop(text), shop_builder().timeout(secs(9)));
 }
 
 #[test]
-fn false_ends_what_is_inherited() {
+fn false_disables_inherited_setting() {
     let text = r#"
         [defaults.default]
         timeout = "9s"
@@ -48,12 +52,12 @@ fn false_ends_what_is_inherited() {
         retry = { max_elapsed = false }
         circuit_breaker = false
     "#;
-    let expected = code().retry(Retry::exponential(ms(50)..=secs(1)).attempts(2));
-    assert_eq!(shop(text), expected);
+    let expected = shop_builder().retry(RetryConfig::exponential(ms(50)..=secs(1)).max_attempts(2));
+    assert_eq!(parse_shop(text), expected);
 }
 
 #[test]
-fn after_false_a_policy_begins_with_its_own_defaults() {
+fn re_enabled_policy_uses_built_in_defaults() {
     let text = r#"
         [defaults.default.retry]
         attempts = 2
@@ -63,11 +67,14 @@ fn after_false_a_policy_begins_with_its_own_defaults() {
         extends = "careful"
         retry = { backoff = "20ms" }
     "#;
-    assert_eq!(shop(text), code().retry(Retry::constant(ms(20))));
+    assert_eq!(
+        parse_shop(text),
+        shop_builder().retry(RetryConfig::constant(ms(20)))
+    );
 }
 
 #[test]
-fn one_form_of_a_setting_replaces_the_other() {
+fn scalar_and_table_forms_replace_each_other() {
     let text = |set: &str, own: &str| {
         format!(
             "[defaults.default.circuit_breaker]\nopen_for = {set}\n\
@@ -76,12 +83,13 @@ fn one_form_of_a_setting_replaces_the_other() {
     };
     let table = "{ max = \"20s\" }";
     assert_eq!(
-        shop(&text(table, "\"7s\"")),
-        code().circuit_breaker(Breaker::rate(0.5).open_for(secs(7)))
+        parse_shop(&text(table, "\"7s\"")),
+        shop_builder()
+            .circuit_breaker(CircuitBreakerConfig::failure_rate(0.5).open_duration(secs(7)))
     );
     assert_eq!(
-        shop(&text("\"7s\"", table)),
-        shop(&text("{}", table)),
+        parse_shop(&text("\"7s\"", table)),
+        parse_shop(&text("{}", table)),
         "of a single value nothing is left"
     );
 }

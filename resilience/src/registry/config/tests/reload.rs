@@ -13,7 +13,7 @@ circuit_breaker = { consecutive = 2, open_for = "5s" }
 "#;
 
 #[test]
-fn at_first_everything_is_added() {
+fn first_load_adds_all_pipelines() {
     let registry = Registry::new();
     assert_eq!(
         load(&registry, BEFORE).to_string(),
@@ -24,7 +24,7 @@ fn at_first_everything_is_added() {
 }
 
 #[test]
-fn what_changed_is_told_setting_by_setting() {
+fn reload_reports_each_changed_setting() {
     let registry = Registry::new();
     load(&registry, BEFORE);
     let after = r#"
@@ -49,7 +49,7 @@ idempotent = true
 }
 
 #[tokio::test(start_paused = true)]
-async fn handles_follow_and_state_is_kept() {
+async fn reload_updates_existing_handles_and_keeps_state() {
     let registry = Registry::new();
     load(&registry, BEFORE);
     let inventory = registry.get("inventory").expect("it was added");
@@ -64,7 +64,7 @@ async fn handles_follow_and_state_is_kept() {
         ),
     );
     load(&registry, &BEFORE.replace("\"5s\"", "\"1s\""));
-    let open = Some(Reason::Breaker(BreakerState::Open));
+    let open = Some(RejectReason::Breaker(BreakerState::Open));
     assert_eq!(rejection(&inventory).await, open);
     tokio::time::advance(ms(4_999)).await;
     assert_eq!(
@@ -77,7 +77,7 @@ async fn handles_follow_and_state_is_kept() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_file_with_a_mistake_changes_nothing() {
+async fn invalid_file_changes_nothing() {
     let registry = Registry::new();
     load(&registry, BEFORE);
     let inventory = registry.get("inventory").expect("it was added");
@@ -95,7 +95,7 @@ async fn a_file_with_a_mistake_changes_nothing() {
 }
 
 #[test]
-fn a_name_belongs_to_code_or_to_one_file() {
+fn pipeline_name_is_owned_by_code_or_one_file() {
     let registry = Registry::new();
     registry
         .insert(Pipeline::builder("billing"))
@@ -116,18 +116,18 @@ fn a_name_belongs_to_code_or_to_one_file() {
         .expect_err("it is of the other");
     let update = registry.update(Pipeline::builder("inventory"));
     let (name, file) = ("inventory".into(), "other.toml".into());
-    assert_eq!(update, Err(RegistryError::OfFile { name, file }));
-    let gone = registry
+    assert_eq!(update, Err(RegistryError::ManagedByFile { name, file }));
+    let changes = registry
         .load_str("./other.toml", "instances = {}")
         .expect("it is right");
-    assert_eq!(gone.to_string(), "- inventory");
+    assert_eq!(changes.to_string(), "- inventory");
     assert_eq!(registry.names(), ["billing".into()], "that of code stays");
 }
 
 #[tokio::test(start_paused = true)]
-async fn pipelines_draw_by_the_seed_of_the_registry() {
+async fn pipelines_use_the_registry_seed() {
     let text = "[instances.shop]\ncircuit_breaker = { consecutive = 1 }\n";
-    let mut open_for = Vec::new();
+    let mut open_durations = Vec::new();
     for seed in [1, 1, 2] {
         let registry = Registry::with_seed(seed);
         load(&registry, text);
@@ -137,25 +137,25 @@ async fn pipelines_draw_by_the_seed_of_the_registry() {
         let Err(CallError::Rejected(rejected)) = rejected else {
             panic!("it is open")
         };
-        open_for.push(rejected.retry_after);
+        open_durations.push(rejected.retry_after);
     }
-    assert_eq!(open_for[0], open_for[1]);
-    assert_ne!(open_for[0], open_for[2]);
+    assert_eq!(open_durations[0], open_durations[1]);
+    assert_ne!(open_durations[0], open_durations[2]);
 }
 
 #[test]
-fn a_file_is_one_whatever_its_path_is_written_like() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let plain = folder.path().join("app.toml");
+fn equivalent_paths_identify_the_same_file() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let plain = dir.path().join("app.toml");
     std::fs::write(&plain, "[instances.billing]\ntimeout = \"2s\"\n").expect("it is written");
     let registry = Registry::new();
     assert!(!registry.load(&plain).expect("it is sound").is_empty());
-    let other = folder.path().join(".").join("app.toml");
+    let other = dir.path().join(".").join("app.toml");
     assert!(registry.load(&other).expect("it is the same").is_empty());
 }
 
 #[test]
-fn a_pipeline_can_have_a_policy_of_each_kind() {
+fn pipeline_can_have_every_policy_kind() {
     let all = "[instances.all]\ntimeout = \"9s\"\nattempt_timeout = \"1s\"\nidempotent = true\n\
                retry = {}\ncircuit_breaker = {}\nrate_limit = { permits = 9 }\n\
                bulkhead = { concurrent = 9 }\nload_shed = { in_flight = 9 }\nthrottle = {}\n\

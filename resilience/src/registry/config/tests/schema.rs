@@ -10,34 +10,35 @@ use crate::registry::config::schema;
 
 const EXAMPLE: &str = include_str!("../../../../schema/pipelines.example.toml");
 
-fn compiled() -> jsonschema::Validator {
+fn validator() -> jsonschema::Validator {
     let schema: Value = serde_json::from_str(&schema()).expect("it is JSON");
     jsonschema::validator_for(&schema).expect("it is a schema")
 }
 
 /// Writes it anew where the environment asks for that.
 #[test]
-fn the_schema_in_the_repository_is_what_the_code_makes() {
+fn committed_schema_matches_generated_schema() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("schema/pipelines.schema.json");
-    let made = schema();
+    let generated = schema();
     if std::env::var_os("WRITE_SCHEMA").is_some() {
-        std::fs::write(&path, &made).expect("it can be written");
+        std::fs::write(&path, &generated).expect("it can be written");
     }
-    let kept = std::fs::read_to_string(&path).unwrap_or_default();
+    let committed = std::fs::read_to_string(&path).unwrap_or_default();
     // By value: the order of keys is another where something else in the build asks for that.
-    let [kept, made] = [kept, made].map(|text| serde_json::from_str::<Value>(&text).ok());
+    let [committed, generated] =
+        [committed, generated].map(|text| serde_json::from_str::<Value>(&text).ok());
     assert!(
-        kept == made,
+        committed == generated,
         "run this test with WRITE_SCHEMA=1 and commit what it writes"
     );
 }
 
 #[test]
-fn the_example_in_the_repository_is_right_by_code_and_by_schema() {
+fn example_config_passes_loader_and_schema() {
     let changes = load(&Registry::new(), EXAMPLE);
-    assert!(changes.list().len() >= 2, "{changes}");
+    assert!(changes.as_slice().len() >= 2, "{changes}");
     let value: Value = ::toml::from_str(EXAMPLE).expect("it is TOML");
-    let errors: Vec<_> = compiled()
+    let errors: Vec<_> = validator()
         .iter_errors(&value)
         .map(|error| error.to_string())
         .collect();
@@ -45,9 +46,9 @@ fn the_example_in_the_repository_is_right_by_code_and_by_schema() {
 }
 
 #[test]
-fn the_schema_refuses_what_the_code_refuses_by_name_or_type() {
-    let schema = compiled();
-    for (shop, is_right) in [
+fn schema_and_loader_agree_on_key_names_and_types() {
+    let schema = validator();
+    for (shop, is_valid) in [
         (json!({}), true),
         (json!({ "timeout": "1h 30m" }), true),
         (json!({ "timeout": "1.5s" }), true),
@@ -74,8 +75,8 @@ fn the_schema_refuses_what_the_code_refuses_by_name_or_type() {
     ] {
         let file = json!({ "defaults": { "default": {} }, "instances": { "shop": shop } });
         let loaded = Registry::new().load_str("a.json", &file.to_string());
-        assert_eq!(loaded.is_ok(), is_right, "{file}: {loaded:?}");
-        assert_eq!(schema.is_valid(&file), is_right, "{file}");
+        assert_eq!(loaded.is_ok(), is_valid, "{file}: {loaded:?}");
+        assert_eq!(schema.is_valid(&file), is_valid, "{file}");
     }
     assert!(
         !schema.is_valid(&json!({ "defaults": {} })),

@@ -1,25 +1,25 @@
 //! What a file says is what code would say.
 
 use super::*;
-use crate::adaptive::AdaptiveLimit;
+use crate::adaptive::AdaptiveLimiterConfig;
 use crate::backoff::{Backoff, Jitter};
-use crate::breaker::{Breaker, HalfOpen, OnCancel, Window};
-use crate::bulkhead::Bulkhead;
-use crate::hedge::Hedge;
-use crate::rate_limit::RateLimit;
-use crate::registry::config::field::Kind;
+use crate::breaker::{CircuitBreakerConfig, HalfOpen, OnCancel, Window};
+use crate::bulkhead::BulkheadConfig;
+use crate::hedge::HedgeConfig;
+use crate::rate_limit::RateLimiterConfig;
+use crate::registry::config::field::ValueType;
 use crate::registry::config::fields;
 use crate::registry::config::settings;
-use crate::retry::{Budget, Retry};
-use crate::shed::{LoadShed, QueueTime};
-use crate::throttle::Throttle;
+use crate::retry::{RetryBudgetConfig, RetryConfig};
+use crate::shed::{CodelConfig, LoadShedderConfig};
+use crate::throttle::ThrottleConfig;
 
-fn code() -> PipelineBuilder {
+fn shop_builder() -> PipelineBuilder {
     Pipeline::builder("shop")
 }
 
 #[test]
-fn every_policy_can_be_said_in_full() {
+fn every_policy_option_is_configurable() {
     let text = r#"
         [instances.shop]
         idempotent = true
@@ -60,38 +60,47 @@ fn every_policy_can_be_said_in_full() {
     let backoff = Backoff::exponential(ms(20)..=secs(2))
         .factor(3.0)
         .jitter(Jitter::Equal);
-    let retry = Retry::backoff(backoff)
-        .attempts(4)
+    let retry = RetryConfig::backoff(backoff)
+        .max_attempts(4)
         .max_elapsed(ms(1_500))
-        .retry_after_max(secs(10))
-        .budget(Budget::share(0.1).at_least_per_second(5));
-    let breaker = Breaker::rate(0.4)
-        .or_consecutive(7)
-        .slow(secs(1), 0.8)
+        .max_retry_after(secs(10))
+        .budget(RetryBudgetConfig::ratio(0.1).min_per_second(5));
+    let breaker = CircuitBreakerConfig::failure_rate(0.4)
+        .or_consecutive_failures(7)
+        .slow_calls(secs(1), 0.8)
         .window(Window::calls(200))
         .min_calls(50)
-        .open_for(secs(9))
-        .retry_after_max(secs(60))
+        .open_duration(secs(9))
+        .max_retry_after(secs(60))
         .half_open(HalfOpen::Ramp(secs(3)))
-        .half_open_limit(secs(30))
+        .half_open_timeout(secs(30))
         .on_cancel(OnCancel::Failure);
-    let expected = code()
+    let expected = shop_builder()
         .timeout(secs(2))
         .retry(retry)
         .circuit_breaker(breaker)
-        .rate_limit(RateLimit::per(100, secs(60)).burst(20).max_wait(ms(50)))
-        .bulkhead(Bulkhead::concurrent(64).queue(128).max_wait(ms(50)).lifo())
+        .rate_limit(
+            RateLimiterConfig::per(100, secs(60))
+                .burst(20)
+                .max_wait(ms(50)),
+        )
+        .bulkhead(
+            BulkheadConfig::max_concurrent_calls(64)
+                .max_queued(128)
+                .max_wait(ms(50))
+                .lifo(),
+        )
         .attempt_timeout(ms(400))
         .idempotent();
     assert_eq!(
-        shop(text),
+        parse_shop(text),
         expected,
         "in this order, whatever that of the file"
     );
 }
 
 #[test]
-fn what_is_not_said_is_as_in_code() {
+fn omitted_settings_match_builder_defaults() {
     let text = r#"
         [instances.shop]
         retry = {}
@@ -101,19 +110,19 @@ fn what_is_not_said_is_as_in_code() {
         throttle = {}
         adaptive_concurrency = { algorithm = "vegas" }
     "#;
-    let expected = code()
-        .retry(Retry::exponential(ms(50)..=secs(1)))
-        .circuit_breaker(Breaker::rate(0.5))
-        .throttle(Throttle::default())
-        .rate_limit(RateLimit::per_second(5))
-        .bulkhead(Bulkhead::concurrent(5))
-        .adaptive_concurrency(AdaptiveLimit::vegas());
-    assert_eq!(shop(text), expected);
-    assert_eq!(shop("[instances.shop]"), code());
+    let expected = shop_builder()
+        .retry(RetryConfig::exponential(ms(50)..=secs(1)))
+        .circuit_breaker(CircuitBreakerConfig::failure_rate(0.5))
+        .throttle(ThrottleConfig::default())
+        .rate_limit(RateLimiterConfig::per_second(5))
+        .bulkhead(BulkheadConfig::max_concurrent_calls(5))
+        .adaptive_concurrency(AdaptiveLimiterConfig::vegas());
+    assert_eq!(parse_shop(text), expected);
+    assert_eq!(parse_shop("[instances.shop]"), shop_builder());
 }
 
 #[test]
-fn policies_against_overload_can_be_said_in_full() {
+fn every_overload_policy_option_is_configurable() {
     let text = r#"
         [instances.shop]
         idempotent = true
@@ -131,31 +140,35 @@ fn policies_against_overload_can_be_said_in_full() {
         failure_rate = 0.2
         slow = "80ms"
     "#;
-    let throttle = Throttle::default()
+    let throttle = ThrottleConfig::default()
         .factor(1.5)
         .window(secs(30))
         .min_calls(5)
-        .all_classes_together();
-    let limit = AdaptiveLimit::aimd()
-        .between(2..=50)
-        .initial(9)
+        .ignore_criticality();
+    let limit = AdaptiveLimiterConfig::aimd()
+        .limit_range(2..=50)
+        .initial_limit(9)
         .window(secs(1))
         .failure_rate(0.2)
-        .slow(ms(80));
-    let hedge = Hedge::quantile(0.9)
-        .min(ms(3))
-        .attempts(3)
-        .budget(Budget::share(0.1));
-    let expected = code()
+        .latency_threshold(ms(80));
+    let hedge = HedgeConfig::quantile(0.9)
+        .min_delay(ms(3))
+        .max_attempts(3)
+        .budget(RetryBudgetConfig::ratio(0.1));
+    let expected = shop_builder()
         .throttle(throttle)
-        .bulkhead(Bulkhead::concurrent(4).queue(9).max_wait(secs(1)))
-        .load_shed(LoadShed::QueueTime(
-            QueueTime::target(ms(5)).interval(ms(70)),
+        .bulkhead(
+            BulkheadConfig::max_concurrent_calls(4)
+                .max_queued(9)
+                .max_wait(secs(1)),
+        )
+        .load_shed(LoadShedderConfig::QueueDelay(
+            CodelConfig::target(ms(5)).interval(ms(70)),
         ))
         .adaptive_concurrency(limit)
         .hedge(hedge)
         .idempotent();
-    assert_eq!(shop(text), expected);
+    assert_eq!(parse_shop(text), expected);
     let text = r#"
         [instances.shop]
         idempotent = true
@@ -163,16 +176,16 @@ fn policies_against_overload_can_be_said_in_full() {
         adaptive_concurrency = { algorithm = "gradient2" }
         hedge = { after = "20ms", budget = false }
     "#;
-    let expected = code()
-        .load_shed(LoadShed::in_flight(7))
-        .adaptive_concurrency(AdaptiveLimit::gradient2())
-        .hedge(Hedge::after(ms(20)).no_budget())
+    let expected = shop_builder()
+        .load_shed(LoadShedderConfig::in_flight(7))
+        .adaptive_concurrency(AdaptiveLimiterConfig::gradient2())
+        .hedge(HedgeConfig::delay(ms(20)).no_budget())
         .idempotent();
-    assert_eq!(shop(text), expected);
+    assert_eq!(parse_shop(text), expected);
 }
 
 #[test]
-fn the_other_forms_of_a_setting_mean_what_they_say() {
+fn alternative_setting_forms_are_parsed() {
     let text = r#"
         [instances.shop]
         idempotent = false
@@ -180,15 +193,15 @@ fn the_other_forms_of_a_setting_mean_what_they_say() {
         circuit_breaker = { failure_rate = false, consecutive = 3, half_open = 4, window = "3s" }
         rate_limit = { permits = 5, kind = "sliding_window" }
     "#;
-    let breaker = Breaker::consecutive(3)
+    let breaker = CircuitBreakerConfig::consecutive_failures(3)
         .half_open(HalfOpen::Calls(4))
         .window(Window::time(secs(3)));
-    let expected = code()
-        .retry(Retry::constant(ms(20)).no_budget())
+    let expected = shop_builder()
+        .retry(RetryConfig::constant(ms(20)).no_budget())
         .circuit_breaker(breaker)
-        .rate_limit(RateLimit::per_second(5).sliding_window())
-        .only_refused();
-    assert_eq!(shop(text), expected);
+        .rate_limit(RateLimiterConfig::per_second(5).sliding_window())
+        .non_idempotent();
+    assert_eq!(parse_shop(text), expected);
     let text = r#"
         [instances.shop]
         retry.backoff = { schedule = "fibonacci", jitter = "none" }
@@ -196,73 +209,77 @@ fn the_other_forms_of_a_setting_mean_what_they_say() {
     "#;
     let backoff = Backoff::fibonacci(ms(50)..=secs(1)).jitter(Jitter::None);
     let open = Backoff::exponential(secs(5)..=secs(20)).jitter(Jitter::Equal);
-    let expected = code()
-        .retry(Retry::backoff(backoff))
-        .circuit_breaker(Breaker::rate(0.5).open_backoff(open));
-    assert_eq!(shop(text), expected);
+    let expected = shop_builder()
+        .retry(RetryConfig::backoff(backoff))
+        .circuit_breaker(CircuitBreakerConfig::failure_rate(0.5).open_backoff(open));
+    assert_eq!(parse_shop(text), expected);
 }
 
 /// A file that says of one policy what has to be said, and this.
-fn saying(policy: &str, said: &[(&str, &str)]) -> String {
-    let says = |key: &str| said.iter().any(|(other, _)| *other == key);
-    let needed: &[(&str, &str)] = match policy {
+fn config_with(policy: &str, overrides: &[(&str, &str)]) -> String {
+    let is_set = |key: &str| overrides.iter().any(|(other, _)| *other == key);
+    let required: &[(&str, &str)] = match policy {
         "rate_limit" => &[("permits", "5")],
         "bulkhead" => &[("concurrent", "5")],
-        "load_shed" if !says("target") => &[("in_flight", "5")],
+        "load_shed" if !is_set("target") => &[("in_flight", "5")],
         "adaptive_concurrency" => &[("algorithm", "\"vegas\"")],
-        "hedge" if !says("after") => &[("quantile", "0.9")],
+        "hedge" if !is_set("after") => &[("quantile", "0.9")],
         _ => &[],
     };
-    let unsaid = needed.iter().filter(|(key, _)| !says(key));
-    let lines = unsaid
-        .chain(said)
+    let missing = required.iter().filter(|(key, _)| !is_set(key));
+    let lines = missing
+        .chain(overrides)
         .map(|(key, value)| format!("{key} = {value}\n"));
-    let section = settings::join("instances.shop", policy);
-    let marked = match policy {
+    let section = settings::join_path("instances.shop", policy);
+    let prefix = match policy {
         "hedge" => "[instances.shop]\nidempotent = true\n",
         _ => "",
     };
     format!(
-        "{marked}[{}]\n{}",
+        "{prefix}[{}]\n{}",
         section.trim_end_matches('.'),
         lines.collect::<String>()
     )
 }
 
 #[test]
-fn each_default_of_the_table_is_what_holds_where_nothing_is_said() {
-    let mut tried = 0;
+fn documented_defaults_match_actual_defaults() {
+    let mut checked = 0;
     for field in fields::all() {
-        if let (Some(said), Some((policy, key))) = (field.default, field.path.split_once('.')) {
-            let unsaid = shop(&saying(policy, &[]));
+        if let (Some(value), Some((policy, key))) = (field.default, field.path.split_once('.')) {
+            let implicit = parse_shop(&config_with(policy, &[]));
             assert_eq!(
-                shop(&saying(policy, &[(key, said)])),
-                unsaid,
+                parse_shop(&config_with(policy, &[(key, value)])),
+                implicit,
                 "{}",
                 field.path
             );
-            tried += 1;
+            checked += 1;
         }
     }
-    assert!(tried > 20, "the table has defaults");
+    assert!(checked > 20, "the table has defaults");
 }
 
 #[test]
-fn each_setting_of_the_table_makes_a_difference() {
+fn every_setting_affects_the_pipeline() {
     for field in fields::all() {
-        let Some(kind) = field.kinds.iter().find(|kind| **kind != Kind::Off) else {
+        let Some(first_type) = field
+            .types
+            .iter()
+            .find(|value_type| **value_type != ValueType::Off)
+        else {
             panic!("{} can only be off", field.path);
         };
-        let said = match kind {
-            Kind::Flag => "false".to_owned(),
-            Kind::Count => "77".to_owned(),
-            Kind::Number => "0.7".to_owned(),
-            Kind::Time => "\"777ms\"".to_owned(),
-            Kind::Word(words) => format!("{:?}", words[words.len() - 1]),
-            Kind::Table | Kind::Off => continue,
+        let value = match first_type {
+            ValueType::Bool => "false".to_owned(),
+            ValueType::Count => "77".to_owned(),
+            ValueType::Number => "0.7".to_owned(),
+            ValueType::Duration => "\"777ms\"".to_owned(),
+            ValueType::Enum(variants) => format!("{:?}", variants[variants.len() - 1]),
+            ValueType::Table | ValueType::Off => continue,
         };
         // What makes no difference by itself.
-        let beside: &[(&str, &str)] = match field.path {
+        let prerequisites: &[(&str, &str)] = match field.path {
             "circuit_breaker.slow.rate" => &[("slow.longer_than", "\"7s\"")],
             "circuit_breaker.slow.longer_than" => &[("slow.rate", "0.8")],
             "load_shed.interval" => &[("target", "\"5ms\"")],
@@ -270,16 +287,21 @@ fn each_setting_of_the_table_makes_a_difference() {
             _ => &[],
         };
         let (policy, key) = field.path.split_once('.').unwrap_or(("", field.path));
-        let with = [beside, &[(key, said.as_str())]].concat();
-        let without = read_any(&saying(policy, &[]));
-        assert_ne!(read_any(&saying(policy, &with)), without, "{}", field.path);
+        let with = [prerequisites, &[(key, value.as_str())]].concat();
+        let without = parse_unchecked(&config_with(policy, &[]));
+        assert_ne!(
+            parse_unchecked(&config_with(policy, &with)),
+            without,
+            "{}",
+            field.path
+        );
     }
 }
 
 /// The builder of `shop`, right or wrong.
-fn read_any(text: &str) -> PipelineBuilder {
-    let mut notes = Collector::new(text);
-    let instances = document::read(&"test.toml".into(), text, None, &mut notes);
+fn parse_unchecked(text: &str) -> PipelineBuilder {
+    let mut diagnostics = DiagnosticCollector::new(text);
+    let instances = document::parse(&"test.toml".into(), text, None, &mut diagnostics);
     let mut instances = instances.expect("it is TOML");
     instances.remove("shop").expect("it is there").builder
 }

@@ -38,23 +38,27 @@ const JSON: &str = r#"{
 "#;
 
 fn builders(file: &str, text: &str) -> Vec<PipelineBuilder> {
-    let mut notes = Collector::new(text);
-    let read = document::read(&file.into(), text, None, &mut notes).expect("a known format");
-    assert!(notes.is_empty(), "{}", notes.finish(file.into()));
+    let mut diagnostics = DiagnosticCollector::new(text);
+    let read = document::parse(&file.into(), text, None, &mut diagnostics).expect("a known format");
+    assert!(
+        diagnostics.is_empty(),
+        "{}",
+        diagnostics.finish(file.into())
+    );
     read.into_values()
         .map(|instance| instance.builder)
         .collect()
 }
 
 #[test]
-fn json_says_what_toml_says() {
+fn json_and_toml_produce_the_same_pipelines() {
     let toml = builders("a.toml", TOML);
     assert_eq!(toml.len(), 2);
     assert_eq!(toml, builders("a.json", JSON));
 }
 
 #[test]
-fn mistakes_in_json_have_their_places_too() {
+fn json_diagnostics_have_line_and_column() {
     let text = r#"{
   "instances": {
     "shop": { "timeout": 5, "timeout": "1s", "retry": { "attempts": 0 }, "bulkhead": null },
@@ -63,7 +67,7 @@ fn mistakes_in_json_have_their_places_too() {
   }
 }"#;
     assert_eq!(
-        wrong_in("a.json", text),
+        diagnostics_for_file("a.json", text),
         [
             "a.json:3:26: instances.shop.timeout: expected a time such as \"250ms\" or false, \
              found 5",
@@ -78,14 +82,14 @@ fn mistakes_in_json_have_their_places_too() {
 }
 
 #[test]
-fn what_cannot_be_parsed_is_told_by_line() {
-    let found = wrong("[instances.a]\ntimeout = \n[instances.b\nretry = {\n");
+fn syntax_errors_are_reported_by_line() {
+    let found = diagnostics_for("[instances.a]\ntimeout = \n[instances.b\nretry = {\n");
     assert!(found.len() >= 2, "all of them: {found:?}");
     assert!(found[0].starts_with("test.toml:2:"), "{found:?}");
     assert!(found[1].starts_with("test.toml:3:"), "{found:?}");
-    let twice = wrong("[instances.a]\ntimeout = \"1s\"\ntimeout = \"2s\"\n");
-    assert_eq!(twice, ["test.toml:3:1: duplicate key"]);
-    let found = wrong_in("a.json", "{\n  \"instances\": {\n");
+    let duplicate = diagnostics_for("[instances.a]\ntimeout = \"1s\"\ntimeout = \"2s\"\n");
+    assert_eq!(duplicate, ["test.toml:3:1: duplicate key"]);
+    let found = diagnostics_for_file("a.json", "{\n  \"instances\": {\n");
     assert!(found[0].starts_with("a.json:"), "{found:?}");
     for text in [
         "{ // no comments\n \"instances\": {} }",
@@ -93,30 +97,30 @@ fn what_cannot_be_parsed_is_told_by_line() {
         "{\"a\":1,}",
         "{} {}",
     ] {
-        assert_eq!(wrong_in("a.json", text).len(), 1, "{text}");
+        assert_eq!(diagnostics_for_file("a.json", text).len(), 1, "{text}");
     }
 }
 
 #[test]
-fn what_is_nested_without_end_is_refused() {
-    let deep = 200_000;
-    let toml = format!("a = {}", "[".repeat(deep));
-    assert!(!wrong(&toml).is_empty());
-    let keys = format!("{}a = 1", "a.".repeat(deep));
-    assert!(!wrong(&keys).is_empty());
-    let json = "[".repeat(deep);
-    assert!(!wrong_in("a.json", &json).is_empty());
-    let json = "{\"a\":".repeat(deep);
-    assert!(!wrong_in("a.json", &json).is_empty());
+fn excessive_nesting_is_rejected() {
+    let depth = 200_000;
+    let toml = format!("a = {}", "[".repeat(depth));
+    assert!(!diagnostics_for(&toml).is_empty());
+    let keys = format!("{}a = 1", "a.".repeat(depth));
+    assert!(!diagnostics_for(&keys).is_empty());
+    let json = "[".repeat(depth);
+    assert!(!diagnostics_for_file("a.json", &json).is_empty());
+    let json = "{\"a\":".repeat(depth);
+    assert!(!diagnostics_for_file("a.json", &json).is_empty());
 }
 
 #[test]
-fn every_half_of_a_file_is_refused_or_says_less() {
+fn truncated_file_is_rejected_or_loads_a_subset() {
     for (file, text) in [("a.toml", TOML), ("a.json", JSON)] {
         for end in 0..text.len() {
             let registry = Registry::new();
             match registry.load_str(file, &text[..end]) {
-                Ok(changes) => assert!(changes.list().len() <= 2),
+                Ok(changes) => assert!(changes.as_slice().len() <= 2),
                 Err(_) => assert_eq!(registry.names().len(), 0),
             }
         }
@@ -125,7 +129,7 @@ fn every_half_of_a_file_is_refused_or_says_less() {
 
 proptest! {
     #[test]
-    fn nothing_that_is_written_breaks_it(text in "\\PC{0,200}", at in 0_usize..400) {
+    fn arbitrary_input_does_not_panic(text in "\\PC{0,200}", at in 0_usize..400) {
         for (file, good) in [("a.toml", TOML), ("a.json", JSON)] {
             let at = at.min(good.len());
             let mixed = format!("{}{text}{}", &good[..at], &good[at..]);

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::{self, Command};
 use std::time::Duration;
 
-use super::{CROWD, Capacity, Kind, System, WORKERS, two_workers};
-use crate::measurement::{Fault, Measurement, Outcome};
+use super::{Capacity, MEMORY_ACTORS, SystemKind, SystemUnderTest, WORKER_THREADS, block_on_tokio};
+use crate::measurement::{BoxError, Measurement, RoundResult};
 use crate::scenario::{Load, Scenario};
 
 /// What the virtual machine runs.
@@ -16,16 +16,16 @@ const SOURCE: &str = include_str!("greenroom_compare.erl");
 /// The script's module. OTP has modules of its own whose names it must not take.
 const MODULE: &str = "greenroom_compare";
 
-pub(crate) const SYSTEM: System = System {
+pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
     name: "erlang",
-    kind: Kind::Actors,
+    kind: SystemKind::Actors,
     capacity: || Capacity::Unbounded,
     setup: "plain processes, `!`; asks by a reference and `receive ... after 5000`; registered, \
             linked to a parent that traps exits, start awaited; two schedulers",
-    crowd: CROWD,
+    memory_actors: MEMORY_ACTORS,
     available,
-    host: two_workers,
-    cells: &[
+    block_on: block_on_tokio,
+    benchmarks: &[
         (Scenario::Tell1To1, |load| {
             Box::pin(run(Scenario::Tell1To1, load))
         }),
@@ -36,25 +36,25 @@ pub(crate) const SYSTEM: System = System {
         (Scenario::AskUntimed, |load| {
             Box::pin(run(Scenario::AskUntimed, load))
         }),
-        (Scenario::Pingpong, |load| {
-            Box::pin(run(Scenario::Pingpong, load))
+        (Scenario::PingPong, |load| {
+            Box::pin(run(Scenario::PingPong, load))
         }),
         (Scenario::Spawn, |load| Box::pin(run(Scenario::Spawn, load))),
         (Scenario::Memory, |load| {
             Box::pin(run(Scenario::Memory, load))
         }),
     ],
-    alone: &[],
+    single_task_only: &[],
     policies: &[],
 };
 
 /// Two virtual machines, as nodes that know each other.
 #[cfg(feature = "nodes")]
-pub(crate) const NODES: System = System {
+pub(crate) const REMOTE_SYSTEM: SystemUnderTest = SystemUnderTest {
     name: "erlang_nodes",
-    kind: Kind::Nodes,
+    kind: SystemKind::Remote,
     setup: "distribution over plain TCP; plain processes, `!`; two schedulers in each machine",
-    cells: &[
+    benchmarks: &[
         (Scenario::RemoteTell, |load| {
             Box::pin(run(Scenario::RemoteTell, load))
         }),
@@ -74,48 +74,47 @@ pub(crate) const NODES: System = System {
 fn available() -> Result<(), String> {
     let path = env::var_os("PATH").unwrap_or_default();
     for program in ["erl", "erlc"] {
-        if !env::split_paths(&path).any(|folder| folder.join(program).is_file()) {
+        if !env::split_paths(&path).any(|dir| dir.join(program).is_file()) {
             return Err(format!("`{program}` is not on the PATH"));
         }
     }
     Ok(())
 }
 
-async fn run(scenario: Scenario, load: Load) -> Outcome {
-    let folder = Scratch::new()?;
-    let source = folder.0.join(MODULE).with_extension("erl");
+async fn run(scenario: Scenario, load: Load) -> RoundResult {
+    let dir = ScratchDir::new()?;
+    let source = dir.0.join(MODULE).with_extension("erl");
     fs::write(&source, SOURCE)?;
-    output(Command::new("erlc").arg("-o").arg(&folder.0).arg(&source))?;
-    let schedulers = format!("{WORKERS}:{WORKERS}");
-    let mut machine = Command::new("erl");
-    machine
-        .env("ERL_CRASH_DUMP_SECONDS", "0")
+    run_command(Command::new("erlc").arg("-o").arg(&dir.0).arg(&source))?;
+    let schedulers = format!("{WORKER_THREADS}:{WORKER_THREADS}");
+    let mut vm = Command::new("erl");
+    vm.env("ERL_CRASH_DUMP_SECONDS", "0")
         .args(["+S", &schedulers, "-noshell", "-noinput"])
-        .args(node(scenario))
+        .args(node_args(scenario))
         .arg("-pa")
-        .arg(&folder.0)
+        .arg(&dir.0)
         .args(["-run", MODULE, "main"])
         .args([scenario.name(), &load.count().to_string()]);
-    let printed = output(&mut machine)?;
-    let fields: Vec<&str> = printed.split_whitespace().collect();
+    let stdout = run_command(&mut vm)?;
+    let fields: Vec<&str> = stdout.split_whitespace().collect();
     match fields[..] {
         ["time", nanoseconds, count] => Ok(Measurement::time(
             Duration::from_nanos(nanoseconds.parse()?),
             count.parse()?,
         )),
         #[cfg(feature = "nodes")]
-        ["time", nanoseconds, count, half, most, nearly_all] => {
+        ["time", nanoseconds, count, p50, p99, p999] => {
             let time = Duration::from_nanos(nanoseconds.parse()?);
-            let waits = [half.parse()?, most.parse()?, nearly_all.parse()?];
-            Ok(Measurement::time(time, count.parse()?).with_waits(waits))
+            let percentiles = [p50.parse()?, p99.parse()?, p999.parse()?];
+            Ok(Measurement::time(time, count.parse()?).with_percentiles(percentiles))
         }
         ["memory", bytes, count] => Ok(Measurement::memory(bytes.parse()?, count.parse()?)),
-        _ => Err(format!("Erlang printed: {printed}").into()),
+        _ => Err(format!("Erlang printed: {stdout}").into()),
     }
 }
 
 /// Makes the machine a node, where there is to be another one.
-fn node(scenario: Scenario) -> Vec<String> {
+fn node_args(scenario: Scenario) -> Vec<String> {
     let name = format!("compare-{}", process::id());
     match scenario.name().starts_with("remote") {
         true => ["-sname", &name, "-setcookie", &name]
@@ -126,37 +125,33 @@ fn node(scenario: Scenario) -> Vec<String> {
 }
 
 /// Runs a program to its end and returns what it printed.
-fn output(command: &mut Command) -> Result<String, Fault> {
+fn run_command(command: &mut Command) -> Result<String, BoxError> {
     let output = command.output()?;
-    let printed = String::from_utf8_lossy(&output.stdout).into_owned();
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     if output.status.success() {
-        Ok(printed)
+        Ok(stdout)
     } else {
-        let errors = String::from_utf8_lossy(&output.stderr);
-        Err(format!(
-            "{command:?} ended with {}: {printed}{errors}",
-            output.status
-        )
-        .into())
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        Err(format!("{command:?} ended with {}: {stdout}{stderr}", output.status).into())
     }
 }
 
 /// A folder for the compiled script, gone with the round.
-struct Scratch(PathBuf);
+struct ScratchDir(PathBuf);
 
-impl Scratch {
-    fn new() -> Result<Self, Fault> {
-        let folder = env::temp_dir().join(format!("compare-erlang-{}", process::id()));
-        fs::create_dir(&folder)?;
-        Ok(Self(folder))
+impl ScratchDir {
+    fn new() -> Result<Self, BoxError> {
+        let dir = env::temp_dir().join(format!("compare-erlang-{}", process::id()));
+        fs::create_dir(&dir)?;
+        Ok(Self(dir))
     }
 }
 
-impl Drop for Scratch {
+impl Drop for ScratchDir {
     fn drop(&mut self) {
-        let folder: &Path = &self.0;
-        if let Err(error) = fs::remove_dir_all(folder) {
-            eprintln!("{} is left behind: {error}", folder.display());
+        let dir: &Path = &self.0;
+        if let Err(error) = fs::remove_dir_all(dir) {
+            eprintln!("{} is left behind: {error}", dir.display());
         }
     }
 }

@@ -1,0 +1,51 @@
+//! The rate-limited log of dead letters: a burst must not become a second incident.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// Lines a second: enough to see what happens, few enough to survive it.
+const MAX_LINES_PER_WINDOW: u32 = 10;
+const WINDOW: Duration = Duration::from_secs(1);
+
+/// Counts lines in windows of a second.
+#[derive(Debug, Default)]
+pub(super) struct LogLimiter {
+    window_start: Option<Instant>,
+    lines: u32,
+    suppressed: u64,
+}
+
+impl LogLimiter {
+    /// Whether a line may be written at `now`, and how many were left out before it.
+    pub(super) fn try_acquire(&mut self, now: Instant) -> Option<u64> {
+        if self
+            .window_start
+            .is_none_or(|start| now.duration_since(start) >= WINDOW)
+        {
+            self.window_start = Some(now);
+            self.lines = 0;
+        }
+        if self.lines == MAX_LINES_PER_WINDOW {
+            self.suppressed += 1;
+            return None;
+        }
+        self.lines += 1;
+        Some(std::mem::take(&mut self.suppressed))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn burst_is_suppressed_and_counted_in_the_next_window() {
+        let mut limiter = LogLimiter::default();
+        let now = Instant::now();
+        let written = (0..100).filter_map(|_| limiter.try_acquire(now)).count();
+        assert_eq!(written, MAX_LINES_PER_WINDOW as usize);
+        assert_eq!(limiter.try_acquire(now + WINDOW), Some(90));
+        assert_eq!(limiter.try_acquire(now + WINDOW), Some(0));
+    }
+}

@@ -1,0 +1,279 @@
+//! Where dead letters arrive: counters, subscribers and the log.
+
+use std::any::{Any, type_name};
+use std::fmt;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::task::{Context, Poll};
+
+use futures::Stream;
+use tokio::sync::{Semaphore, mpsc};
+use tokio::time::Instant;
+
+use super::dead_letter::{DeadLetter, DeadLetterReason};
+use super::log_limiter::LogLimiter;
+use crate::failure::suppress_panic;
+use crate::id::ActorPath;
+use crate::sync::Mutex;
+
+/// The dead letters of one system.
+#[derive(Default)]
+pub(crate) struct DeadLetterSink {
+    counts: [AtomicU64; DeadLetterReason::COUNT],
+    subscribers: Mutex<Vec<Subscriber>>,
+    subscriber_count: AtomicUsize,
+    log_limiter: Mutex<LogLimiter>,
+}
+
+#[derive(Clone)]
+struct Subscriber {
+    sender: mpsc::Sender<DeadLetter>,
+    missed: Arc<AtomicU64>,
+}
+
+/// A type-erased message that is boxed only if a subscriber needs it.
+trait Payload {
+    fn discard(&mut self);
+
+    fn take_boxed(&mut self) -> Option<Box<dyn Any + Send>>;
+}
+
+impl<M: Send + 'static> Payload for Option<M> {
+    fn discard(&mut self) {
+        *self = None;
+    }
+
+    fn take_boxed(&mut self) -> Option<Box<dyn Any + Send>> {
+        Some(Box::new(self.take()?))
+    }
+}
+
+impl DeadLetterSink {
+    /// Counts a message that was not handled, and hands it on to the subscribers and the log.
+    ///
+    /// Drops it otherwise; a panic in its drop is caught. Must not be called under a lock.
+    pub(crate) fn record<M: Send + 'static>(
+        &self,
+        target: impl Fn() -> ActorPath,
+        variant: &'static str,
+        reason: DeadLetterReason,
+        mut message: Option<M>,
+    ) {
+        self.record_erased(&target, type_name::<M>(), variant, reason, &mut message);
+    }
+
+    /// Like [`bury`](Self::bury), for a message whose value is no longer available.
+    pub(crate) fn record_consumed(
+        &self,
+        target: &dyn Fn() -> ActorPath,
+        message_type: &'static str,
+        variant: &'static str,
+        reason: DeadLetterReason,
+    ) {
+        self.record_erased(target, message_type, variant, reason, &mut None::<()>);
+    }
+
+    fn record_erased(
+        &self,
+        target: &dyn Fn() -> ActorPath,
+        message_type: &'static str,
+        variant: &'static str,
+        reason: DeadLetterReason,
+        message: &mut dyn Payload,
+    ) {
+        self.counts[reason.index()].fetch_add(1, Ordering::Relaxed);
+        // The lock is free again before the log is written: a tracing subscriber is code of the
+        // user's, and may come back here.
+        let admitted = self.log_limiter.lock().try_acquire(Instant::now());
+        if let Some(suppressed) = admitted {
+            let target = target();
+            tracing::warn!(%target, message_type, variant, %reason, suppressed, "dead letter");
+        }
+        if self.subscriber_count.load(Ordering::Acquire) == 0 {
+            suppress_panic(|| message.discard());
+            return;
+        }
+        let dead_letter = DeadLetter {
+            target: target(),
+            message_type,
+            variant,
+            reason,
+            message: Arc::new(Mutex::new(message.take_boxed())),
+        };
+        self.publish(dead_letter);
+    }
+
+    /// Buries so many messages of which nothing is left. Past the first thousands they are counted
+    /// and no more: another node has a say in how many there are.
+    #[cfg(feature = "remote")]
+    pub(crate) fn record_many(
+        &self,
+        target: impl Fn() -> ActorPath,
+        reason: &DeadLetterReason,
+        count: u64,
+    ) {
+        const MAX_RECORDED_INDIVIDUALLY: u64 = 10_000;
+        for _ in 0..count.min(MAX_RECORDED_INDIVIDUALLY) {
+            self.record::<()>(&target, "", reason.clone(), None);
+        }
+        self.counts[reason.index()].fetch_add(
+            count.saturating_sub(MAX_RECORDED_INDIVIDUALLY),
+            Ordering::Relaxed,
+        );
+    }
+
+    pub(crate) fn counts(&self) -> DeadLetterCounts {
+        let count = |index: usize| self.counts[index].load(Ordering::Relaxed);
+        DeadLetterCounts {
+            stopped: count(0),
+            failed: count(1),
+            killed: count(2),
+            expired: count(3),
+            overflow: count(4),
+            displaced: count(5),
+            stale: count(6),
+            lost: count(7),
+            unsubscribed: count(8),
+            shed: count(9),
+            unreachable: count(10),
+            node_lost: count(11),
+        }
+    }
+
+    pub(crate) fn subscribe(&self, capacity: usize) -> DeadLetters {
+        let (sender, receiver) = mpsc::channel(capacity.clamp(1, Semaphore::MAX_PERMITS));
+        let missed = Arc::new(AtomicU64::new(0));
+        let mut subscribers = self.subscribers.lock();
+        subscribers.push(Subscriber {
+            sender,
+            missed: Arc::clone(&missed),
+        });
+        self.subscriber_count
+            .store(subscribers.len(), Ordering::Release);
+        DeadLetters { receiver, missed }
+    }
+
+    fn publish(&self, dead_letter: DeadLetter) {
+        // Sent after the lock: it wakes readers, and what is not sent may be dropped here.
+        let subscribers = self.subscribers.lock().clone();
+        let mut closed = false;
+        for subscriber in &subscribers {
+            match subscriber.sender.try_send(dead_letter.clone()) {
+                Ok(()) => {}
+                Err(mpsc::error::TrySendError::Full(_)) => {
+                    subscriber.missed.fetch_add(1, Ordering::Relaxed);
+                }
+                Err(mpsc::error::TrySendError::Closed(_)) => closed = true,
+            }
+        }
+        if closed {
+            let mut subscribers = self.subscribers.lock();
+            let disconnected: Vec<_> = subscribers
+                .extract_if(.., |subscriber| subscriber.sender.is_closed())
+                .collect();
+            self.subscriber_count
+                .store(subscribers.len(), Ordering::Release);
+            drop(subscribers);
+            // With letters that came in while its reader went.
+            suppress_panic(move || drop(disconnected));
+        }
+        suppress_panic(move || drop((dead_letter, subscribers)));
+    }
+}
+
+impl fmt::Debug for DeadLetterSink {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Hub")
+            .field("counts", &self.counts())
+            .finish_non_exhaustive()
+    }
+}
+
+/// How many messages were not handled since the system began, by reason.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+#[expect(
+    missing_docs,
+    reason = "each field is named after its DeadLetterReason"
+)]
+pub struct DeadLetterCounts {
+    pub stopped: u64,
+    pub failed: u64,
+    pub killed: u64,
+    pub expired: u64,
+    pub overflow: u64,
+    pub displaced: u64,
+    pub stale: u64,
+    pub lost: u64,
+    pub unsubscribed: u64,
+    /// Waited too long in a mailbox that sheds.
+    pub shed: u64,
+    pub unreachable: u64,
+    /// Their node was lost after they had left, so they may have been handled there.
+    pub node_lost: u64,
+}
+
+impl DeadLetterCounts {
+    /// All of them together.
+    #[must_use]
+    pub fn total(&self) -> u64 {
+        self.by_reason().into_iter().map(|(_, count)| count).sum()
+    }
+
+    /// Each reason by name, with its count.
+    #[must_use]
+    pub fn by_reason(&self) -> [(&'static str, u64); 12] {
+        [
+            ("stopped", self.stopped),
+            ("failed", self.failed),
+            ("killed", self.killed),
+            ("expired", self.expired),
+            ("overflow", self.overflow),
+            ("displaced", self.displaced),
+            ("stale", self.stale),
+            ("lost", self.lost),
+            ("unsubscribed", self.unsubscribed),
+            ("shed", self.shed),
+            ("unreachable", self.unreachable),
+            ("node_lost", self.node_lost),
+        ]
+    }
+}
+
+/// A subscription to dead letters, as a [`Stream`]; bounded, so it misses what it can't hold.
+#[derive(Debug)]
+pub struct DeadLetters {
+    receiver: mpsc::Receiver<DeadLetter>,
+    missed: Arc<AtomicU64>,
+}
+
+impl DeadLetters {
+    /// Waits for the next dead letter; `None` once the system is gone.
+    ///
+    /// # Cancel safety
+    ///
+    /// Nothing is lost when the future is dropped.
+    pub async fn recv(&mut self) -> Option<DeadLetter> {
+        self.receiver.recv().await
+    }
+
+    /// Takes the next dead letter if there is one.
+    pub fn try_recv(&mut self) -> Option<DeadLetter> {
+        self.receiver.try_recv().ok()
+    }
+
+    /// How many letters found this subscription full.
+    #[must_use]
+    pub fn missed(&self) -> u64 {
+        self.missed.load(Ordering::Relaxed)
+    }
+}
+
+impl Stream for DeadLetters {
+    type Item = DeadLetter;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<DeadLetter>> {
+        self.receiver.poll_recv(cx)
+    }
+}

@@ -1,0 +1,126 @@
+//! [`WorkerWaitQueue`]: where senders wait while a pool has no worker.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll, Waker};
+
+use super::handle::Shared;
+use crate::id::ActorId;
+use crate::mailbox::{Envelope, RefusalReason, Refused, Reservation};
+use crate::refs::{AnyActor, DeadRef, Deliver, Forwarder, Undelivered};
+use crate::sync::Mutex;
+
+/// Stands where a worker would, while a pool has none: until it has started again, or for good.
+pub(super) struct WorkerWaitQueue<M> {
+    dead_ref: Arc<DeadRef>,
+    pool: Weak<Shared<M>>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// No worker is to come, unless the pool is resized.
+    closed: bool,
+    last_waiter_id: u64,
+    wakers: BTreeMap<u64, Waker>,
+}
+
+impl<M> WorkerWaitQueue<M> {
+    pub(super) fn new(dead_ref: DeadRef, pool: Weak<Shared<M>>) -> Self {
+        Self {
+            dead_ref: Arc::new(dead_ref),
+            pool,
+            state: Mutex::default(),
+        }
+    }
+
+    /// Lets all look whether somebody is there now.
+    pub(super) fn notify_workers_changed(&self) {
+        self.set_closed_and_wake(false);
+    }
+
+    /// Nobody is to come: the pool has ended, or all its workers have.
+    pub(super) fn close(&self) {
+        self.set_closed_and_wake(true);
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.state.lock().closed
+    }
+
+    fn set_closed_and_wake(&self, closed: bool) {
+        let wakers = {
+            let mut state = self.state.lock();
+            state.closed = closed;
+            std::mem::take(&mut state.wakers)
+        };
+        wakers.into_values().for_each(Waker::wake);
+    }
+}
+
+impl<M: Send + 'static> Forwarder for WorkerWaitQueue<M> {
+    fn own_id(&self) -> ActorId {
+        self.dead_ref.id()
+    }
+
+    fn target(&self) -> &dyn AnyActor {
+        &*self.dead_ref
+    }
+
+    fn target_arc(&self) -> Arc<dyn AnyActor> {
+        Arc::clone(&self.dead_ref) as _
+    }
+}
+
+impl<M: Send + 'static> Deliver<M> for WorkerWaitQueue<M> {
+    fn push(&self, envelope: Envelope<M>) -> Result<(), Undelivered<M>> {
+        let reason = match self.state.lock().closed {
+            true => RefusalReason::Stopped,
+            false => RefusalReason::Full { may_wait: true },
+        };
+        Err(Refused { envelope, reason }.into())
+    }
+
+    /// Never gives a place: whoever is told `Stopped` has to choose anew.
+    fn poll_reserve(
+        &self,
+        reservation: &mut Reservation,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<(), RefusalReason>> {
+        let waker = cx.waker().clone();
+        let mut state = self.state.lock();
+        let pool = self.pool.upgrade();
+        if state.closed || pool.is_none_or(|pool| pool.has_workers()) {
+            drop(state);
+            self.release(reservation);
+            return Poll::Ready(Err(RefusalReason::Stopped));
+        }
+        let waiter_id = match reservation {
+            Reservation::Waiting(waiter_id) => *waiter_id,
+            _ => {
+                state.last_waiter_id += 1;
+                state.last_waiter_id
+            }
+        };
+        *reservation = Reservation::Waiting(waiter_id);
+        let old_waker = state.wakers.insert(waiter_id, waker);
+        // Wakers can be the user's code.
+        drop((state, old_waker));
+        Poll::Pending
+    }
+
+    fn push_reserved(
+        &self,
+        _reservation: &mut Reservation,
+        envelope: Envelope<M>,
+    ) -> Result<(), Undelivered<M>> {
+        self.push(envelope)
+    }
+
+    fn release(&self, reservation: &mut Reservation) {
+        if let Reservation::Waiting(waiter_id) = std::mem::take(reservation) {
+            let waker = self.state.lock().wakers.remove(&waiter_id);
+            drop(waker);
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! [`Held`]: a process that a test can pause and kill.
+
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use pin_project::pin_project;
+
+use crate::sync::Mutex;
+
+/// A process that can be paused, as by SIGSTOP, and killed, as by SIGKILL.
+#[derive(Debug, Default)]
+pub(crate) struct SimProcess(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    phase: Phase,
+    last_task_id: u64,
+    /// Who wakes each task, in the order in which they began.
+    wakers: BTreeMap<u64, Waker>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+enum Phase {
+    #[default]
+    Running,
+    Paused,
+    Killed,
+}
+
+impl SimProcess {
+    /// Lets no task go on. Time does, so that all is due when they are resumed.
+    pub(crate) fn pause(&self) {
+        self.set_phase(Phase::Paused);
+    }
+
+    pub(crate) fn resume(&self) {
+        self.set_phase(Phase::Running);
+    }
+
+    /// Ends all tasks where they are: nothing more of them runs but the drops of what they had.
+    pub(crate) fn kill(&self) {
+        self.set_phase(Phase::Killed);
+    }
+
+    fn set_phase(&self, phase: Phase) {
+        let wakers: Vec<_> = {
+            let mut state = self.0.lock();
+            if state.phase != Phase::Killed {
+                state.phase = phase;
+            }
+            state.wakers.values().cloned().collect()
+        };
+        wakers.into_iter().for_each(Waker::wake);
+    }
+
+    /// Something that ends with the process, and then has no result.
+    pub(crate) fn wrap<F: Future>(self: &Arc<Self>, task: F) -> SimTask<F> {
+        let task_id = {
+            let mut state = self.0.lock();
+            state.last_task_id += 1;
+            state.last_task_id
+        };
+        let registration = Registration(Arc::clone(self), task_id);
+        SimTask {
+            future: Some(task),
+            registration,
+        }
+    }
+
+    pub(super) fn wrap_task(
+        self: &Arc<Self>,
+        task: BoxFuture<'static, ()>,
+    ) -> impl Future<Output = ()> + use<> {
+        self.wrap(task).map(|_| ())
+    }
+}
+
+/// See [`Held::hold`].
+#[pin_project]
+pub(crate) struct SimTask<F> {
+    #[pin]
+    future: Option<F>,
+    registration: Registration,
+}
+
+struct Registration(Arc<SimProcess>, u64);
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        let waker = self.0.0.lock().wakers.remove(&self.1);
+        drop(waker);
+    }
+}
+
+impl<F: Future> Future for SimTask<F> {
+    type Output = Option<F::Output>;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let mut this = self.project();
+        let phase = {
+            let mut state = this.registration.0.0.lock();
+            state.wakers.insert(this.registration.1, cx.waker().clone());
+            state.phase
+        };
+        match phase {
+            Phase::Paused => Poll::Pending,
+            Phase::Killed => {
+                this.future.set(None);
+                Poll::Ready(None)
+            }
+            Phase::Running => match this.future.as_pin_mut() {
+                Some(future) => future.poll(cx).map(Some),
+                None => Poll::Ready(None),
+            },
+        }
+    }
+}

@@ -1,0 +1,242 @@
+//! [`Long`] and [`Reassembler`]: bodies that are too long for one frame go in parts, between which others
+//! go too.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::flow_control::{FlowControlError, MAX_MESSAGE_SIZE};
+use crate::remote::inbound::barrier::DropBarrier;
+use crate::remote::wire::{Destination, Header, MAX_ENTRY_HEADER_SIZE, Packet};
+
+/// The most bytes of a body in one frame: on a slow network of 10 Mbit/s it holds up others for
+/// 50 ms.
+pub(in crate::remote) const MAX_FRAGMENT_SIZE: usize = 64 << 10;
+
+/// How many long bodies are on their way at a time; the next wait. The other side keeps so many
+/// incomplete.
+const MAX_INTERLEAVED_BODIES: usize = 16;
+
+/// Parcels that wait until it is their turn to be written, by where they go.
+#[derive(Default)]
+pub(in crate::remote) struct Fragmenter {
+    /// Each begins with a long one. What goes to the same place after it stays behind it.
+    queues: BTreeMap<Destination, VecDeque<Packet>>,
+    /// What is done once the last of a queue is written.
+    barriers: BTreeMap<Destination, Vec<Arc<DropBarrier>>>,
+    /// Whose next part is written next; those behind the first few have not begun.
+    round_robin: VecDeque<Destination>,
+    queued_bytes: usize,
+}
+
+impl Fragmenter {
+    /// Keeps a parcel that has to wait; hands out one that can be written at once.
+    pub(in crate::remote) fn enqueue_or_pass(&mut self, packet: Packet) -> Option<Packet> {
+        let needs_fragmenting = packet.body.len() > MAX_FRAGMENT_SIZE;
+        if !needs_fragmenting && self.round_robin.is_empty() {
+            return Some(packet);
+        }
+        let Some(destination) = packet.destination() else {
+            return Some(packet);
+        };
+        if !needs_fragmenting && !self.queues.contains_key(&destination) {
+            return Some(packet);
+        }
+        self.queued_bytes += packet.body.len();
+        let queue = self.queues.entry(destination).or_default();
+        if queue.is_empty() {
+            self.round_robin.push_back(destination);
+        }
+        queue.push_back(packet);
+        None
+    }
+
+    /// The next to be written: a part, or a parcel of which no more is left than fits.
+    pub(in crate::remote) fn pop(&mut self) -> Option<Packet> {
+        let destination = self.round_robin.pop_front()?;
+        let queue = self.queues.get_mut(&destination)?;
+        let first = queue.front_mut()?;
+        let next = if first.body.len() > MAX_FRAGMENT_SIZE {
+            // What is written in part is written to its end, whatever becomes of the connection.
+            first.is_reliable = true;
+            Some(Packet::new(
+                Header::Fragment(destination),
+                first.body.split_to(MAX_FRAGMENT_SIZE),
+            ))
+        } else {
+            queue.pop_front()
+        };
+        match queue.is_empty() {
+            true => drop((
+                self.queues.remove(&destination),
+                self.barriers.remove(&destination),
+            )),
+            false => self.round_robin.insert(
+                self.round_robin.len().min(MAX_INTERLEAVED_BODIES - 1),
+                destination,
+            ),
+        }
+        self.queued_bytes -= next.as_ref().map_or(0, |next| next.body.len());
+        next
+    }
+
+    /// Holds something until all these are written.
+    pub(in crate::remote) fn hold_barrier(&mut self, barrier: &Arc<DropBarrier>) {
+        for destination in &self.round_robin {
+            self.barriers
+                .entry(*destination)
+                .or_default()
+                .push(Arc::clone(barrier));
+        }
+    }
+
+    pub(in crate::remote) fn is_empty(&self) -> bool {
+        self.round_robin.is_empty()
+    }
+
+    pub(in crate::remote) fn queued_bytes(&self) -> u64 {
+        self.queued_bytes as u64
+    }
+
+    /// Gives up all of them.
+    pub(in crate::remote) fn take_all(&mut self) -> impl Iterator<Item = Packet> + use<> {
+        let Self { queues, .. } = std::mem::take(self);
+        queues.into_values().flatten()
+    }
+}
+
+/// Bodies of which a part has come.
+#[derive(Default)]
+pub(in crate::remote) struct Reassembler(BTreeMap<Destination, Vec<u8>>);
+
+impl Reassembler {
+    pub(in crate::remote) fn add_fragment(
+        &mut self,
+        destination: Destination,
+        fragment: &[u8],
+    ) -> Result<(), FlowControlError> {
+        let is_new = !self.0.contains_key(&destination);
+        if is_new && self.0.len() >= MAX_INTERLEAVED_BODIES {
+            return Err(FlowControlError);
+        }
+        let body = self.0.entry(destination).or_default();
+        body.extend_from_slice(fragment);
+        match body.len() as u64 > MAX_MESSAGE_SIZE + MAX_ENTRY_HEADER_SIZE as u64 {
+            true => Err(FlowControlError),
+            false => Ok(()),
+        }
+    }
+
+    /// A parcel with all of its body, whose last part has come with it.
+    pub(in crate::remote) fn reassemble(
+        &mut self,
+        packet: Packet,
+    ) -> Result<Packet, FlowControlError> {
+        if self.0.is_empty() {
+            return Ok(packet);
+        }
+        let Some(destination) = packet
+            .destination()
+            .filter(|destination| self.0.contains_key(destination))
+        else {
+            return Ok(packet);
+        };
+        self.add_fragment(destination, &packet.body)?;
+        let body = self.0.remove(&destination).unwrap_or_default();
+        Ok(Packet::new(packet.header, Bytes::from(body)))
+    }
+
+    pub(in crate::remote) fn clear(&mut self) {
+        self.0.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn reply_packet(reply_id: u64, length: usize) -> Packet {
+        let mut body = vec![0; length];
+        // So that parts that change places are found out.
+        for (index, fragment) in body.chunks_mut(MAX_FRAGMENT_SIZE / 2).enumerate() {
+            fragment[0] = reply_id as u8;
+            fragment[fragment.len() / 2] = index as u8;
+        }
+        Packet::new(Header::Reply(reply_id % 40), body.into())
+    }
+
+    proptest! {
+        #[test]
+        fn fragmented_packets_are_reassembled_in_order(
+            lengths in prop::collection::vec((0..60_u64, 0..5 * MAX_FRAGMENT_SIZE), 1..40)
+        ) {
+            let (mut fragmenter, mut reassembler) = (Fragmenter::default(), Reassembler::default());
+            let mut arrived: BTreeMap<_, Vec<_>> = BTreeMap::new();
+            let mut sent = arrived.clone();
+            let mut arrive = |packet: Packet| {
+                assert!(packet.body.len() <= MAX_FRAGMENT_SIZE);
+                match packet.header {
+                    Header::Fragment(destination) => reassembler.add_fragment(destination, &packet.body).expect("it keeps to the rules"),
+                    _ => {
+                        let whole = reassembler.reassemble(packet).expect("it keeps to the rules");
+                        arrived.entry(whole.destination()).or_default().push(whole.body);
+                    }
+                }
+            };
+            for (reply_id, length) in lengths {
+                let packet = reply_packet(reply_id, length);
+                sent.entry(packet.destination()).or_default().push(packet.body.clone());
+                fragmenter.enqueue_or_pass(packet).into_iter().for_each(&mut arrive);
+                fragmenter.pop().into_iter().for_each(&mut arrive);
+            }
+            while let Some(next) = fragmenter.pop() {
+                arrive(next);
+            }
+            prop_assert_eq!(fragmenter.queued_bytes(), 0);
+            prop_assert_eq!(arrived, sent);
+        }
+    }
+
+    #[test]
+    fn small_packet_is_interleaved_with_fragments_of_a_large_one() {
+        let mut fragmenter = Fragmenter::default();
+        assert_eq!(
+            fragmenter.enqueue_or_pass(reply_packet(1, 3 * MAX_FRAGMENT_SIZE)),
+            None
+        );
+        assert!(
+            fragmenter
+                .pop()
+                .is_some_and(|fragment| fragment.body.len() == MAX_FRAGMENT_SIZE)
+        );
+        assert!(fragmenter.enqueue_or_pass(reply_packet(2, 10)).is_some());
+        assert_eq!(
+            fragmenter.enqueue_or_pass(reply_packet(1, 10)),
+            None,
+            "it waits for the one before it"
+        );
+    }
+
+    #[test]
+    fn reassembler_enforces_body_count_and_size_limits() {
+        let mut reassembler = Reassembler::default();
+        for reply_id in 0..MAX_INTERLEAVED_BODIES as u64 {
+            assert_eq!(
+                reassembler.add_fragment(Destination::Reply(reply_id), &[0]),
+                Ok(())
+            );
+        }
+        assert_eq!(
+            reassembler.add_fragment(Destination::Reply(99), &[0]),
+            Err(FlowControlError)
+        );
+        let mut reassembler = Reassembler::default();
+        let max_fragments = MAX_MESSAGE_SIZE as usize / MAX_FRAGMENT_SIZE;
+        let added = (0..=max_fragments)
+            .map(|_| reassembler.add_fragment(Destination::Reply(0), &[0; MAX_FRAGMENT_SIZE]));
+        assert_eq!(added.filter(Result::is_ok).count(), max_fragments);
+    }
+}

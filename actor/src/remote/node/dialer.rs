@@ -1,0 +1,344 @@
+//! Outbound connections: name resolution, and verifying which node answered.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use std::{fmt, io};
+
+use futures::future::BoxFuture;
+use futures::stream::{FuturesUnordered, Stream, StreamExt};
+use greenroom_machine::NodeName;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::{ConnectError, HANDSHAKE_TIMEOUT, Node, Peer, PeerState, Shared};
+use crate::remote::link::command::{Dialer, LinkCommand};
+use crate::remote::link::connection::{Channel, Connection};
+use crate::remote::transport::OpenedStream;
+
+/// The head start of each endpoint over the next, as recommended by RFC 8305.
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+
+/// A configured address and one endpoint that it resolved to.
+#[derive(Clone, PartialEq)]
+pub(super) struct DialTarget {
+    address: String,
+    endpoint: String,
+}
+
+/// A connection to an authenticated node.
+struct OutboundConnection {
+    connection: Connection,
+    name: NodeName,
+    target: DialTarget,
+}
+
+impl Node {
+    /// Connects to whichever node is at `address`, and reconnects if the connection is lost. An
+    /// existing connection to that node is reused.
+    ///
+    /// If `address` resolves to several IP addresses, they are tried until a node other than this
+    /// one answers.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ConnectError`] if no node answers within 5 s, or the handshake fails.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the connection may still be established.
+    pub async fn connect(&self, address: impl ToString) -> Result<Peer, ConnectError> {
+        let address = address.to_string();
+        let targets = self.shared.resolve(&address).await?;
+        self.shared.connect(targets, None).await
+    }
+
+    /// Returns the peer named `node`, dialing `address` unless it is already connected. Unlike
+    /// [`connect`](Self::connect), this never returns a different node.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`connect`](Self::connect), or with [`ConnectError::WrongNode`].
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the connection may still be established.
+    ///
+    /// ```
+    /// # async fn demo(node: greenroom::remote::Node) -> Result<(), Box<dyn std::error::Error>> {
+    /// let peer = node.connect_to("shop-2", "10.0.0.2:7401").await?;
+    /// assert_eq!(peer.name(), "shop-2");
+    /// # Ok(()) }
+    /// ```
+    pub async fn connect_to(&self, node: &str, address: &str) -> Result<Peer, ConnectError> {
+        // A node that has moved may connect to this one while its old address is timing out.
+        let connected = async {
+            loop {
+                match self.shared.peer(node) {
+                    Some(peer) if peer.state() == PeerState::Connected => return peer,
+                    _ => sleep(ATTEMPT_DELAY).await,
+                }
+            }
+        };
+        let dial = async {
+            let targets = self.shared.resolve(address).await?;
+            self.shared.connect(targets, Some(node)).await
+        };
+        tokio::select! {
+            biased;
+            peer = connected => Ok(peer),
+            result = dial => result,
+        }
+    }
+
+    /// Connects concurrently to every IP address that `address` resolves to, such as the pods of a
+    /// headless service. The stream yields one result per IP address, in order of completion.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ConnectError::Unreachable`] if the name does not resolve within 5 s. Items fail like
+    /// [`connect`](Self::connect), and so does the item for this node's own address.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, or if the stream is dropped, some connections may still be established.
+    ///
+    /// ```
+    /// # use futures::StreamExt;
+    /// # async fn demo(node: greenroom::remote::Node) -> Result<(), Box<dyn std::error::Error>> {
+    /// let results: Vec<_> = node.connect_all("shop.internal:7401").await?.collect().await;
+    /// # Ok(()) }
+    /// ```
+    pub async fn connect_all(
+        &self,
+        address: &str,
+    ) -> Result<impl Stream<Item = Result<Peer, ConnectError>> + Send + Unpin + use<>, ConnectError>
+    {
+        let attempts = FuturesUnordered::new();
+        for target in self.shared.resolve(address).await? {
+            let shared = Arc::clone(&self.shared);
+            attempts.push(async move { shared.connect(vec![target], None).await });
+        }
+        Ok(attempts)
+    }
+}
+
+impl Shared {
+    /// Resolves `address` to at least one target.
+    async fn resolve(&self, address: &str) -> Result<Vec<DialTarget>, ConnectError> {
+        let target = |endpoint| DialTarget {
+            address: address.to_owned(),
+            endpoint,
+        };
+        let error = match timeout(HANDSHAKE_TIMEOUT, self.transport.resolve(address)).await {
+            Ok(Ok(endpoints)) if endpoints.is_empty() => io::Error::other("no DNS records"),
+            Ok(Ok(endpoints)) => return Ok(endpoints.into_iter().map(target).collect()),
+            Ok(Err(error)) => error,
+            Err(_) => io::Error::other("name resolution timed out"),
+        };
+        self.warn(address, FailureCause::Unresolved, &error);
+        Err(ConnectError::Unreachable {
+            address: address.to_owned(),
+            error,
+        })
+    }
+
+    /// Dials the targets and waits until the session is established.
+    async fn connect(
+        self: &Arc<Self>,
+        targets: Vec<DialTarget>,
+        expected: Option<&str>,
+    ) -> Result<Peer, ConnectError> {
+        let OutboundConnection {
+            connection,
+            name,
+            target,
+        } = self.dial(targets, expected, Channel::Main).await?;
+        self.check_outbound(&name, &connection.peer_instance)
+            .await?;
+        let command = LinkCommand::Dialed(Box::new(connection));
+        let mut peer = self.add_connection(&name, Channel::Main, Some(&target), command)?;
+        let _ = timeout(
+            HANDSHAKE_TIMEOUT,
+            peer.main.state.wait_for(PeerState::is_handshake_done),
+        )
+        .await;
+        match peer.state() {
+            PeerState::Connected => return Ok(peer),
+            PeerState::Refused(reason) => {
+                let node = name.to_string();
+                return Err(ConnectError::Refused { node, reason });
+            }
+            PeerState::Connecting => peer.main.start_leave(),
+            PeerState::Disconnected | PeerState::Lost | PeerState::Left => {}
+        }
+        let error = target.unreachable(io::ErrorKind::TimedOut.into());
+        self.warn(name.as_str(), FailureCause::NoResponse, &error);
+        Err(error)
+    }
+
+    /// Returns the first successful handshake. Attempts overlap, so that an endpoint that drops
+    /// packets does not hide the others.
+    async fn dial(
+        &self,
+        targets: Vec<DialTarget>,
+        expected: Option<&str>,
+        channel: Channel,
+    ) -> Result<OutboundConnection, ConnectError> {
+        let deadline = Instant::now() + HANDSHAKE_TIMEOUT;
+        let delay = ATTEMPT_DELAY.min(HANDSHAKE_TIMEOUT.div_f64(2.0 * targets.len() as f64));
+        let label = targets[0].to_string();
+        let mut targets = targets.into_iter();
+        let (mut attempts, mut errors) = (FuturesUnordered::new(), Vec::new());
+        loop {
+            if let Some(target) = targets.next() {
+                attempts.push(async move {
+                    match timeout_at(deadline, self.handshake(&target, expected, channel)).await {
+                        Ok(result) => result,
+                        Err(_) => Err(target.unreachable(io::ErrorKind::TimedOut.into())),
+                    }
+                });
+            }
+            match timeout(delay, attempts.next()).await {
+                Ok(Some(Ok(outbound))) => return Ok(outbound),
+                Ok(Some(Err(error))) => errors.push(error),
+                Ok(None) => break,
+                Err(_) => {}
+            }
+        }
+        for error in &errors {
+            self.warn(&label, FailureCause::from_error(error), error);
+        }
+        let error = errors.into_iter().max_by_key(FailureCause::from_error);
+        Err(error.expect("there is at least one target"))
+    }
+
+    async fn handshake(
+        &self,
+        target: &DialTarget,
+        expected: Option<&str>,
+        channel: Channel,
+    ) -> Result<OutboundConnection, ConnectError> {
+        let opened = self.open(&target.endpoint, channel).await;
+        let (connection, name) = opened.map_err(|error| target.unreachable(error))?;
+        if let Some(expected) = expected
+            && expected != name.as_str()
+        {
+            return Err(ConnectError::WrongNode {
+                address: target.to_string(),
+                expected: expected.to_owned(),
+                found: name.to_string(),
+            });
+        }
+        if name == self.identity.name {
+            if connection.peer_instance.generation != self.identity.generation {
+                let result = self.handshake_with_duplicate(connection).await;
+                return Err(result.unwrap_or_else(|error| target.unreachable(error)));
+            }
+            let error =
+                io::Error::new(io::ErrorKind::AlreadyExists, "it has the name of this node");
+            return Err(target.unreachable(error));
+        }
+        Ok(OutboundConnection {
+            connection,
+            name,
+            target: target.clone(),
+        })
+    }
+
+    async fn open(&self, endpoint: &str, channel: Channel) -> io::Result<(Connection, NodeName)> {
+        let OpenedStream {
+            stream,
+            verify_name: vouches,
+        } = self.transport.dial(endpoint).await?;
+        let (connection, name, _) = Connection::open(
+            stream,
+            endpoint,
+            &self.identity.name,
+            &self.instance,
+            channel,
+        )
+        .await?;
+        vouches(&name)?;
+        Ok((connection, name))
+    }
+
+    /// Returns the function with which a link reconnects to the node `name`.
+    pub(super) fn dialer(
+        self: &Arc<Self>,
+        target: &DialTarget,
+        name: &NodeName,
+        channel: Channel,
+    ) -> Dialer {
+        let (node, target, name) = (Arc::downgrade(self), target.clone(), name.clone());
+        Box::new(move || {
+            let (node, target, name) = (Weak::clone(&node), target.clone(), name.clone());
+            Box::pin(async move {
+                let node = node.upgrade().ok_or(io::ErrorKind::NotConnected)?;
+                node.reconnect(target, &name, channel)
+                    .await
+                    .map_err(io::Error::other)
+            }) as BoxFuture<'static, _>
+        })
+    }
+
+    async fn reconnect(
+        &self,
+        known: DialTarget,
+        name: &NodeName,
+        channel: Channel,
+    ) -> Result<Connection, ConnectError> {
+        // The known endpoint stays valid for a running process, whatever happens to its DNS name.
+        let mut targets = self.resolve(&known.address).await.unwrap_or_default();
+        targets.retain(|target| *target != known);
+        targets.insert(0, known);
+        let outbound = self.dial(targets, Some(name.as_str()), channel).await?;
+        // The control link must lead to the same process as the main link.
+        if channel == Channel::Control {
+            self.check_outbound(name, &outbound.connection.peer_instance)
+                .await?;
+        }
+        Ok(outbound.connection)
+    }
+}
+
+/// Why a connection failed, from the least to the most informative.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum FailureCause {
+    OwnAddress,
+    Unresolved,
+    NoResponse,
+    WrongNode,
+    Handshake,
+    Refused,
+}
+
+impl FailureCause {
+    fn from_error(error: &ConnectError) -> Self {
+        match error {
+            ConnectError::Unreachable { error, .. } => match error.kind() {
+                io::ErrorKind::AlreadyExists => Self::OwnAddress,
+                io::ErrorKind::InvalidData | io::ErrorKind::Other => Self::Handshake,
+                _ => Self::NoResponse,
+            },
+            ConnectError::WrongNode { .. } => Self::WrongNode,
+            _ => Self::Refused,
+        }
+    }
+}
+
+impl DialTarget {
+    fn unreachable(&self, error: io::Error) -> ConnectError {
+        ConnectError::Unreachable {
+            address: self.to_string(),
+            error,
+        }
+    }
+}
+
+impl fmt::Display for DialTarget {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.address == self.endpoint {
+            true => f.write_str(&self.address),
+            false => write!(f, "{} ({})", self.address, self.endpoint),
+        }
+    }
+}

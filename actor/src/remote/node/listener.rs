@@ -1,0 +1,109 @@
+//! Who comes to a node.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use tokio::task::AbortHandle;
+use tokio::time::{sleep, timeout};
+
+use super::dialer::FailureCause;
+use super::{HANDSHAKE_TIMEOUT, Shared};
+use crate::remote::link::command::LinkCommand;
+use crate::remote::link::connection::{Channel, Connection};
+use crate::remote::session::{Frame, HandshakeRefusal};
+use crate::remote::transport::{Handshake, Listener, OpenedStream};
+
+/// How many connections may be without a name at a time. Of more the oldest is closed: a node says
+/// who it is within milliseconds, and whoever only occupies places keeps nobody out.
+const MAX_PENDING_HANDSHAKES: usize = 512;
+
+/// Takes the connections of other nodes until the node is gone.
+pub(super) async fn listen(node: Weak<Shared>, mut listener: Box<dyn Listener>) {
+    let mut handshakes: VecDeque<AbortHandle> = VecDeque::new();
+    loop {
+        let (handshake, host) = match listener.accept().await {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                // Such as too many open files, which may be over soon.
+                tracing::warn!(%error, "a connection can't be taken");
+                sleep(Duration::from_millis(100)).await;
+                continue;
+            }
+        };
+        let Some(node) = node.upgrade() else { return };
+        handshakes.retain(|task| !task.is_finished());
+        if handshakes.len() >= MAX_PENDING_HANDSHAKES {
+            handshakes.pop_front().inspect(AbortHandle::abort);
+        }
+        let system = node.system.clone();
+        let task = system.spawn_task(async move {
+            match timeout(HANDSHAKE_TIMEOUT, handle_inbound(&node, handshake, &host)).await {
+                Ok(Ok(())) => {}
+                Ok(Err(error)) if is_disconnect(&error) => {
+                    tracing::debug!(host, %error, "connection closed during the handshake")
+                }
+                Ok(Err(error)) => node.warn(&host, FailureCause::Handshake, &error),
+                Err(_) => node.warn(
+                    &host,
+                    FailureCause::NoResponse,
+                    &"the inbound handshake timed out",
+                ),
+            }
+        });
+        handshakes.push_back(task.abort_handle());
+    }
+}
+
+/// Health checks, and peers that are already connected, close the connection early.
+fn is_disconnect(error: &io::Error) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+    matches!(error.kind(), BrokenPipe | ConnectionReset | UnexpectedEof)
+}
+
+async fn handle_inbound(node: &Arc<Shared>, handshake: Handshake, host: &str) -> io::Result<()> {
+    let OpenedStream {
+        stream,
+        verify_name: vouches,
+    } = handshake.await?;
+    let opened = Connection::open(
+        stream,
+        host,
+        &node.identity.name,
+        &node.instance,
+        Channel::Main,
+    )
+    .await?;
+    let (mut connection, name, channel) = opened;
+    let refusal = match vouches(&name) {
+        Err(_) => Some(HandshakeRefusal::CertificateMismatch(name.clone())),
+        Ok(()) if name == node.identity.name => None,
+        Ok(()) => {
+            (!node.peers.lock().make_room_for(&name)).then_some(HandshakeRefusal::TooManyPeers)
+        }
+    };
+    if let Some(refusal) = refusal {
+        node.warn(name.as_str(), FailureCause::Refused, &refusal);
+        return connection.refuse(refusal).await;
+    }
+    // Who has opened it begins; where it does not, it has another connection to this node.
+    let Some(Frame::Hello(hello)) = connection.next_frame(false).await? else {
+        return Err(io::Error::other("it does not begin with a hello"));
+    };
+    if name == node.identity.name && !node.system.is_running() {
+        // The caller is the successor of this process.
+        return Ok(());
+    }
+    if let Some(refusal) = node
+        .check_inbound(&name, &connection.peer_instance, &hello)
+        .await
+    {
+        node.warn(name.as_str(), FailureCause::Refused, &refusal);
+        return connection.refuse(refusal).await;
+    }
+    let command = LinkCommand::Accepted(Box::new((connection, hello)));
+    node.add_connection(&name, channel, None, command)
+        .map_err(io::Error::other)?;
+    Ok(())
+}

@@ -1,0 +1,121 @@
+//! [`ActorSpec`]: values from which other nodes can have actors started here.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::directory::PublishedActor;
+use crate::behavior::Actor;
+use crate::codec;
+use crate::remote::link::connection::Channel;
+use crate::remote::messages::remote_message::{RemoteMessage, TypeName};
+use crate::remote::messages::scope;
+use crate::system::System;
+
+/// What an actor is made from, so that it can be started at another node: see
+/// [`Peer::spawn`](super::Peer::spawn). It is plain data: references are sent to the actor
+/// afterwards, in a message.
+///
+/// ```
+/// use greenroom::prelude::*;
+/// use greenroom::remote::ActorSpec;
+/// use serde::{Deserialize, Serialize};
+///
+/// struct Worker {
+///     step: u64,
+/// }
+///
+/// #[actor(remote = "shop/worker@1")]
+/// impl Worker {
+///     #[message]
+///     fn next(&mut self, after: u64) -> u64 {
+///         after + self.step
+///     }
+/// }
+///
+/// #[derive(Serialize, Deserialize)]
+/// struct WorkerSpec {
+///     step: u64,
+/// }
+///
+/// impl ActorSpec for WorkerSpec {
+///     const NAME: &'static str = "shop/worker-spec@1";
+///     type Actor = Worker;
+///
+///     fn create(&self) -> Worker {
+///         Worker { step: self.step }
+///     }
+/// }
+/// ```
+pub trait ActorSpec: Serialize + DeserializeOwned + Send + Sync + 'static {
+    /// What it is called everywhere, as [`RemoteMessage::NAME`].
+    const NAME: &'static str;
+
+    /// The actor that is made from it.
+    type Actor: Actor<Msg: RemoteMessage>;
+
+    /// Makes the actor: at its start and after each failure.
+    fn create(&self) -> Self::Actor;
+}
+
+/// Starts actors from values of one type.
+#[derive(Clone)]
+pub(super) struct Spawner {
+    pub(super) type_name: TypeName,
+    pub(super) spawn: Arc<SpawnFn>,
+}
+
+type SpawnFn = dyn Fn(System, String, Vec<u8>) -> BoxFuture<'static, Result<PublishedActor, SpawnFailure>>
+    + Send
+    + Sync;
+
+impl Spawner {
+    pub(super) fn new<S: ActorSpec>() -> Self {
+        Self {
+            type_name: TypeName::of_spec::<S>(),
+            spawn: Arc::new(|system, name, spec| {
+                Box::pin(spawn_from_spec::<S>(system, name, spec))
+            }),
+        }
+    }
+}
+
+async fn spawn_from_spec<S: ActorSpec>(
+    system: System,
+    name: String,
+    spec: Vec<u8>,
+) -> Result<PublishedActor, SpawnFailure> {
+    let spec: S = codec::decode(&spec, 1, |stored| stored.unsupported())
+        .map_err(|error| SpawnFailure::Failed(error.to_string()))?;
+    let spawned = system.spawn(name, move || spec.create()).await;
+    let actor = spawned.map_err(|error| SpawnFailure::Failed(error.to_string()))?;
+    Ok(PublishedActor::new(&actor, Channel::Main))
+}
+
+/// Why no actor was started.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::remote) enum SpawnFailure {
+    Untrusted,
+    Unregistered,
+    Failed(String),
+}
+
+/// Whether who asks may have actors started here. It is not written: who reads a question knows it.
+#[derive(Default)]
+pub(in crate::remote) struct Trusted(pub(super) bool);
+
+impl Serialize for Trusted {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_unit()
+    }
+}
+
+impl<'de> Deserialize<'de> for Trusted {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        <()>::deserialize(deserializer)?;
+        let is_trusted = scope::with_current(|scope| scope.association.config.is_trusted);
+        Ok(Self(is_trusted.unwrap_or_default()))
+    }
+}

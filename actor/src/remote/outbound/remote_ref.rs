@@ -1,0 +1,227 @@
+//! [`RemoteRef`]: the port behind a reference to an actor of another node.
+
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+
+use super::abroad::Import;
+use super::send_buffer::OutgoingMessage;
+use crate::codec::CodecError;
+use crate::environment::Environment;
+use crate::id::{ActorId, ActorPath};
+use crate::mailbox::{Attachment, Envelope, RefusalReason, Refused, Reservation};
+use crate::refs::{AnyActor, Deliver, Undelivered, Watcher, WatcherId};
+use crate::remote::association::Association;
+use crate::remote::link::command::LinkCommand;
+use crate::remote::messages::message::Message;
+use crate::remote::messages::scope::{CodecScope, EncodedBody};
+use crate::remote::wire::{BatchEntry, Descriptor, Header, MessageMetadata, Packet, StopMode};
+
+/// The way to an actor of another node.
+pub(in crate::remote) struct RemoteRef {
+    association: Arc<Association>,
+    import: Arc<Import>,
+    /// Whether messages outlast a connection.
+    is_reliable: bool,
+}
+
+impl RemoteRef {
+    pub(in crate::remote) fn new(association: &Arc<Association>, import: Arc<Import>) -> Self {
+        Self {
+            association: Arc::clone(association),
+            import,
+            is_reliable: false,
+        }
+    }
+
+    /// Writes a message for which a place is reserved.
+    fn encode_and_send<M: Message>(&self, envelope: Envelope<M>) -> Result<(), Undelivered<M>> {
+        let attachment = envelope.attachment.as_ref();
+        let (body, scope) = self.scope(attachment).encode(&envelope.message);
+        match self.send(body, &scope, attachment) {
+            Ok(()) => Ok(()),
+            Err(reason) => Err(Refused { envelope, reason }.into()),
+        }
+    }
+
+    /// Creates the scope in which a message is encoded.
+    fn scope(&self, attachment: Option<&Arc<dyn Attachment>>) -> Box<CodecScope> {
+        let mut scope = CodecScope::new(&self.association);
+        scope.attachment = attachment.cloned();
+        // One that came from another node was sent in a span of that.
+        let trace = attachment.and_then(|attachment| attachment.trace_parent());
+        let propagator = self.association.config.trace_propagator.as_ref();
+        let trace = trace.or_else(|| propagator?.current());
+        scope.descriptors.extend(trace.map(Descriptor::Trace));
+        scope
+    }
+
+    /// Sends an encoded message, or releases its reservation if encoding failed.
+    fn send(
+        &self,
+        body: Result<EncodedBody, CodecError>,
+        scope: &CodecScope,
+        attachment: Option<&Arc<dyn Attachment>>,
+    ) -> Result<(), RefusalReason> {
+        let body = match body {
+            Ok(body) => body,
+            Err(error) => {
+                tracing::error!(target = %self.path(), %error, "a message can't be written");
+                self.association
+                    .rollback_descriptors(&scope.descriptors, None);
+                self.import.release(&mut Reservation::Granted);
+                return Err(RefusalReason::ClosurePanicked);
+            }
+        };
+        self.association.mark_replies_sent(&scope.descriptors);
+        let metadata = attachment.map(|attachment| {
+            MessageMetadata::new(&**attachment, scope.ask_reply_id, self.environment())
+        });
+        let message = OutgoingMessage {
+            entry: BatchEntry {
+                metadata,
+                body: &body,
+            },
+            descriptors: &scope.descriptors,
+            is_reliable: self.is_reliable,
+        };
+        let notify_link = || {
+            self.association
+                .send_command(LinkCommand::BatchReady(Arc::clone(&self.import)))
+        };
+        if let Some(Err(unsent)) = self.import.enqueue(&message, notify_link) {
+            self.association.fail_unsent(unsent);
+        }
+        Ok(())
+    }
+
+    /// Asks its node to end it.
+    fn send_stop(&self, mode: StopMode) {
+        if self.import.is_terminated() {
+            return;
+        }
+        // What is written after this does not get there before it.
+        self.import.seal_batch();
+        let header = Header::Stop(self.import.export_id, mode);
+        self.association.send(Packet::new(header, Bytes::new()));
+    }
+}
+
+impl Drop for RemoteRef {
+    fn drop(&mut self) {
+        self.association.drop_import_ref(&self.import);
+    }
+}
+
+impl<M: Message> Deliver<M> for RemoteRef {
+    fn push(&self, envelope: Envelope<M>) -> Result<(), Undelivered<M>> {
+        match self.import.reserve() {
+            Ok(()) => self.encode_and_send(envelope),
+            Err(reason) => Err(Refused { envelope, reason }.into()),
+        }
+    }
+
+    fn poll_reserve(
+        &self,
+        reservation: &mut Reservation,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<(), RefusalReason>> {
+        self.import.poll_reserve(reservation, cx)
+    }
+
+    fn push_reserved(
+        &self,
+        reservation: &mut Reservation,
+        envelope: Envelope<M>,
+    ) -> Result<(), Undelivered<M>> {
+        if *reservation != Reservation::Granted {
+            return self.push(envelope);
+        }
+        *reservation = Reservation::Idle;
+        self.encode_and_send(envelope)
+    }
+
+    fn release(&self, reservation: &mut Reservation) {
+        self.import.release(reservation);
+    }
+
+    fn reliable(&self) -> Option<Arc<dyn Deliver<M>>> {
+        self.association.imports.lock().add_ref(&self.import);
+        let mut reliable = Self::new(&self.association, Arc::clone(&self.import));
+        reliable.is_reliable = true;
+        Some(Arc::new(reliable))
+    }
+
+    fn is_remote(&self) -> bool {
+        true
+    }
+}
+
+impl AnyActor for RemoteRef {
+    fn id(&self) -> ActorId {
+        self.import.id
+    }
+
+    fn owner_id(&self) -> ActorId {
+        self.import.id
+    }
+
+    fn into_owner(self: Arc<Self>) -> Arc<dyn AnyActor> {
+        self
+    }
+
+    fn path(&self) -> ActorPath {
+        self.import.path.clone()
+    }
+
+    fn environment(&self) -> &Arc<Environment> {
+        &self.association.environment
+    }
+
+    fn stop(self: Arc<Self>) {
+        self.send_stop(StopMode::Graceful);
+    }
+
+    fn kill(self: Arc<Self>) {
+        self.send_stop(StopMode::Kill);
+    }
+
+    fn is_stopped(&self) -> bool {
+        self.import.is_terminated()
+    }
+
+    fn progress(&self) -> (Option<u64>, usize) {
+        (None, 0)
+    }
+
+    /// Whether a message would have to wait: more is not known here.
+    fn utilization(&self) -> f64 {
+        let reserved = self.import.reserve();
+        if reserved.is_ok() {
+            self.import.release(&mut Reservation::Granted);
+        }
+        f64::from(u8::from(reserved.is_err()))
+    }
+
+    fn watch(&self, watcher: Watcher) {
+        self.import.watch(watcher);
+    }
+
+    fn unwatch(&self, watcher: WatcherId) {
+        self.import.unwatch(watcher);
+    }
+
+    fn watch_needs_strong_ref(&self) -> bool {
+        true
+    }
+
+    // Who waits for whom is not known beyond a node.
+    fn add_wait_target(&self, _other: Arc<dyn AnyActor>) {}
+
+    fn wait_targets(&self) -> Vec<Arc<dyn AnyActor>> {
+        Vec::new()
+    }
+
+    fn remove_wait_target(&self, _address: usize) {}
+}

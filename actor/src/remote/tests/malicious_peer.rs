@@ -1,0 +1,332 @@
+//! Nodes that do not keep to the rules: each is cut off, and nobody else notices.
+
+use bytes::{Bytes, BytesMut};
+use greenroom_machine::NodeGeneration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use super::*;
+use crate::remote::link::connection::ByteStream;
+use crate::remote::link::flow_control::{Credit, CreditGrant, CreditState, MAX_MESSAGE_SIZE};
+use crate::remote::messages::remote_message::fingerprint;
+use crate::remote::session::{Frame, Hello, NodeIdentity, ProtocolVersions};
+use crate::remote::transport::{OpenedStream, Transport};
+use crate::remote::wire::{BatchEntry, Destination, ExportId, Header, Packet, encode};
+
+/// Another program that talks to a node.
+pub(super) struct MaliciousPeer {
+    stream: Box<dyn ByteStream>,
+    /// What its node is, as the other one knows it.
+    peer: Peer,
+}
+
+async fn write_length_prefixed(stream: &mut dyn ByteStream, bytes: &[u8]) -> std::io::Result<()> {
+    let length = u32::try_from(bytes.len()).expect("it is short");
+    stream.write_all(&length.to_be_bytes()).await?;
+    stream.write_all(bytes).await
+}
+
+fn hello(name: &str) -> Frame<Packet> {
+    let versions = ProtocolVersions {
+        oldest: 2,
+        newest: 2,
+    };
+    Frame::Hello(Hello {
+        identity: NodeIdentity {
+            versions,
+            cluster: "shop".into(),
+            name: name.parse().expect("a name"),
+            generation: NodeGeneration::new(1, 0, 1),
+        },
+        association_id: 1,
+        resume: None,
+    })
+}
+
+impl MaliciousPeer {
+    pub(super) async fn new(network: &MemoryNetwork, remote: &TestNode, name: &str) -> Self {
+        let mut stream = dial_raw(network).await;
+        send_handshake(&mut *stream, name, name).await;
+        let peer = loop {
+            if let Some(peer) = remote.node.peers().into_iter().find(|it| it.name() == name) {
+                break peer;
+            }
+            tokio::time::sleep(ms(1)).await;
+        };
+        Self { stream, peer }
+    }
+
+    async fn send(&mut self, header: Header, body: &[u8]) -> std::io::Result<()> {
+        let packet = Packet::new(header, Bytes::copy_from_slice(body));
+        let mut bytes = BytesMut::new();
+        encode(&Frame::Packet(packet), &mut bytes);
+        write_length_prefixed(&mut *self.stream, &bytes).await
+    }
+
+    /// Sends more and more of something until it is cut off, and why.
+    async fn flood(mut self, header: impl Fn(u64) -> Header, body: &[u8]) -> (u64, String) {
+        for number in 0..1_000_000 {
+            if self.send(header(number), body).await.is_err() {
+                let reason = match self.peer.state() {
+                    PeerState::Refused(reason) => reason,
+                    other => panic!("{other:?} after {number}"),
+                };
+                return (number, reason);
+            }
+        }
+        panic!("nothing stops it");
+    }
+}
+
+/// Says who it is, and begins.
+pub(super) async fn send_handshake(stream: &mut dyn ByteStream, preamble_name: &str, name: &str) {
+    write_length_prefixed(stream, format!("{preamble_name} 1 1 x").as_bytes())
+        .await
+        .expect("it listens");
+    let mut bytes = BytesMut::new();
+    encode(&hello(name), &mut bytes);
+    write_length_prefixed(stream, &bytes)
+        .await
+        .expect("it listens");
+}
+
+pub(super) async fn dial_raw(network: &MemoryNetwork) -> Box<dyn ByteStream> {
+    let OpenedStream { stream, .. } = network.dial("there").await.expect("it is there");
+    stream
+}
+
+/// A node with an actor that two others use, one of which is rude.
+async fn setup() -> (MemoryNetwork, TestNode, TestNode, ActorRef<Msg>) {
+    let network = MemoryNetwork::default();
+    let mut config = SessionConfig::default();
+    (config.backpressure_threshold, config.max_unacked_bytes) = (1 << 18, 1 << 20);
+    let remote = start_node_with_config(&network, "there", "shop", config).await;
+    let local = start_node(&network, "here", "shop").await;
+    let counter = spawn_counter(&remote.system, "sum", 4).await;
+    remote.node.publish("it", &counter);
+    (network, remote, local, counter)
+}
+
+const UNKNOWN_EXPORT: ExportId = ExportId { number: 7, key: 7 };
+
+fn messages_header(to: ExportId) -> Header {
+    Header::Messages {
+        to,
+        credit_state: CreditState::Available,
+        queued_micros: u64::MAX,
+    }
+}
+
+/// A bundle of one tell.
+fn single_batch(body: &[u8]) -> Vec<u8> {
+    let mut batch = Vec::new();
+    BatchEntry {
+        metadata: None,
+        body,
+    }
+    .encode(&mut batch);
+    batch
+}
+
+#[tokio::test(start_paused = true)]
+async fn protocol_violation_disconnects_only_the_offender() {
+    let (network, remote, local, counter) = setup().await;
+    // What it does, how often at most, and why it is cut off.
+    type Violation<'a> = (Box<dyn Fn(u64) -> Header>, &'a [u8], u64, &'a str);
+    let violations: [Violation<'_>; 7] = [
+        (
+            Box::new(|_| messages_header(ExportId::DIRECTORY)),
+            &single_batch(b"no question"),
+            2_000,
+            "it sends more than it was granted",
+        ),
+        (
+            Box::new(|_| messages_header(ExportId::DIRECTORY)),
+            b"no bundle",
+            1_000,
+            "a bundle of messages that is none",
+        ),
+        (
+            Box::new(|number| Header::Fragment(Destination::Reply(number))),
+            b"part",
+            2_000,
+            "it sends more than it was granted",
+        ),
+        (
+            Box::new(|_| Header::Fragment(Destination::Reply(0))),
+            &[0; 60_000],
+            MAX_MESSAGE_SIZE / 60_000 + 10,
+            "it sends more than it was granted",
+        ),
+        // It reads none of the answers.
+        (
+            Box::new(|_| Header::Watch(UNKNOWN_EXPORT)),
+            b"",
+            20_000,
+            "it does not take what it asks for",
+        ),
+        (
+            Box::new(|_| messages_header(UNKNOWN_EXPORT)),
+            // Ten replies that somebody is said to wait for.
+            &single_batch(&[
+                10, 0, 1, 0, 2, 0, 3, 0, 4, 0, 5, 0, 6, 0, 7, 0, 8, 0, 9, 0, 10,
+            ]),
+            20_000,
+            "it does not take what it asks for",
+        ),
+        (
+            Box::new(Header::Reply),
+            // Ten references to its own actors.
+            &[3, 1, 1, 1, 1, 2, 2, 1, 3, 3],
+            20_000,
+            "it does not take what it asks for",
+        ),
+    ];
+    let peer = local.node.connect("there").await.expect("it is there");
+    for (header, body, max_packets, reason) in violations {
+        remote
+            .node
+            .peers()
+            .iter()
+            .for_each(|peer| assert_eq!(peer.name(), "here"));
+        let attacker = MaliciousPeer::new(&network, &remote, "rude").await;
+        let (sent, actual) = attacker.flood(header, body).await;
+        assert!(sent <= max_packets, "{reason}: after {sent}");
+        assert_eq!(actual, format!("it broke the protocol: {reason}"));
+        let counter: ActorRef<Msg> = peer.lookup("it").await.expect("it is there");
+        counter.tell(Msg::Add(1)).await.expect("there is room");
+        counter.ask(Msg::Get).await.expect("an answer");
+    }
+    assert_eq!(counter.ask(Msg::Get).await.expect("an answer"), 7);
+}
+
+#[tokio::test(start_paused = true)]
+async fn invalid_or_stalled_handshake_is_closed_in_time() {
+    let (network, remote, ..) = setup().await;
+    let started = tokio::time::Instant::now();
+    for (input, max_ms) in [
+        (&b""[..], 6_000),
+        (b"\0\0", 6_000),
+        (b"GET / HTTP/1.1\r\n\r\n", 0),
+        (b"\xff\xff\xff\xff", 0),
+        // The preamble of protocol version 1.
+        (b"\0\0\0\x04rude", 0),
+        // Longer than a name, and than a frame.
+        (b"\0\0\x10\0", 0),
+        (b"\0\0\0\x0arude 1 1 x\0\x02\0\0", 0),
+        (b"\0\0\0\x0arude 1 1 x\0\0\0\x03abc", 0),
+        (b"\0\0\0\x0arude 1 1 x\0\0\0\x01\x04", 0),
+    ] {
+        let mut stream = dial_raw(&network).await;
+        stream.write_all(input).await.expect("it listens");
+        let before = started.elapsed();
+        let mut response = Vec::new();
+        // The node sends only its preamble.
+        stream
+            .read_to_end(&mut response)
+            .await
+            .expect("it hangs up");
+        let generation = remote.node.generation();
+        let preamble = format!("there {} {} there", generation.number(), generation.nonce());
+        let length = [0, 0, 0, preamble.len() as u8];
+        assert_eq!(
+            response,
+            [&length[..], preamble.as_bytes()].concat(),
+            "{input:?}"
+        );
+        assert!(started.elapsed() - before <= ms(max_ms), "{input:?}");
+    }
+    assert!(remote.node.peers().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn unlimited_credit_from_non_reading_peer_still_backpressures() {
+    let (network, remote, ..) = setup().await;
+    let mut attacker = MaliciousPeer::new(&network, &remote, "rude").await;
+    // Its only actor has room for all, so it says, and it reads nothing.
+    let type_fingerprint = fingerprint::<Msg>();
+    let wire_ref = crate::remote::messages::references::WireRef::SenderHosted(
+        UNKNOWN_EXPORT,
+        "/user/greedy".to_owned(),
+        type_fingerprint,
+    );
+    let greedy: ActorRef<Msg> = attacker
+        .peer
+        .main
+        .association
+        .decode_ref(wire_ref)
+        .expect("it is its own");
+    let unlimited = CreditGrant {
+        limit: Credit {
+            messages: u64::MAX,
+            bytes: u64::MAX,
+        },
+        handled: 0,
+    };
+    attacker
+        .send(Header::Credit(UNKNOWN_EXPORT, unlimited), b"")
+        .await
+        .expect("it listens");
+    tokio::time::sleep(ms(10)).await;
+    let mut sent = 0;
+    while greedy
+        .tell(Msg::Text("x".repeat(1_000)))
+        .timeout(ms(100))
+        .await
+        .is_ok()
+    {
+        sent += 1;
+        // It is not silent.
+        attacker
+            .send(Header::Watch(UNKNOWN_EXPORT), b"")
+            .await
+            .expect("it listens");
+    }
+    assert!((200..500).contains(&sent), "{sent} were written");
+    assert_eq!(attacker.peer.state(), PeerState::Connected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn silent_peer_is_disconnected_and_then_lost() {
+    let (network, remote, ..) = setup().await;
+    let mut silent = MaliciousPeer::new(&network, &remote, "rude").await;
+    let started = tokio::time::Instant::now();
+    assert_eq!(silent.peer.changed().await, PeerState::Connected);
+    assert_eq!(silent.peer.changed().await, PeerState::Disconnected);
+    assert!((ms(7_000)..ms(9_000)).contains(&started.elapsed()));
+    assert_eq!(silent.peer.changed().await, PeerState::Lost);
+    assert!(started.elapsed() < ms(20_000));
+    let peers = remote.node.peers();
+    assert!(
+        peers.iter().all(|peer| peer.name() != "rude"),
+        "its place is free"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn control_connection_closes_with_the_main_connection() {
+    let (network, remote, ..) = setup().await;
+    let mut main = MaliciousPeer::new(&network, &remote, "rude").await;
+    let control = async || {
+        let mut stream = dial_raw(&network).await;
+        send_handshake(&mut *stream, "rude/control", "rude").await;
+        tokio::time::sleep(ms(10)).await;
+        let peer = remote.node.peers().remove(0);
+        MaliciousPeer { stream, peer }
+    };
+    let header = messages_header(UNKNOWN_EXPORT);
+    let mut first = control().await;
+    first
+        .send(header, &single_batch(&[0; 17 << 10]))
+        .await
+        .expect("it reads");
+    tokio::time::sleep(ms(10)).await;
+    assert!(
+        first.peer.control.association.is_closed(),
+        "too long for control"
+    );
+    let second = control().await;
+    assert!(!second.peer.control.association.is_closed());
+    main.send(header, b"no bundle").await.expect("it reads");
+    tokio::time::sleep(ms(10)).await;
+    assert!(second.peer.control.association.is_closed());
+}

@@ -1,0 +1,101 @@
+//! Messages that go over two connections, to a node that their sender does not know.
+
+use futures::future::join_all;
+use greenroom_resilience::Criticality;
+use greenroom_resilience::shed::CodelConfig;
+
+use super::*;
+
+/// The actor `far` of a third node, as one `there` knows it: by way of the node `here`.
+async fn relayed_ref(pair: &NodePair, target: &ActorRef<Msg>, third: &TestNode) -> ActorRef<Msg> {
+    third.node.publish("far", target);
+    let peer = pair.local.node.connect("third").await.expect("it is there");
+    let first_hop: ActorRef<Msg> = peer.lookup("far").await.expect("it is published");
+    pair.local.node.publish("far", &first_hop);
+    let reverse_peer = pair.reverse_peer();
+    reverse_peer.lookup("far").await.expect("it is published")
+}
+
+#[tokio::test(start_paused = true)]
+async fn remaining_deadline_propagates_across_hops() {
+    let pair = NodePair::new().await;
+    let third = start_node(&pair.network, "third", "shop").await;
+    let remote = spawn_counter(&pair.remote.system, "there", 4).await;
+    let target = spawn_counter(&third.system, "far", 4).await;
+    let relayed = relayed_ref(&pair, &target, &third).await;
+    let remaining = relayed.ask(Msg::TimeLeft).timeout(ms(1_000)).await;
+    let remaining = remaining.expect("an answer");
+    assert!((900..=1_000).contains(&remaining), "{remaining} ms");
+    let remaining = remote.ask(|reply| Msg::TimeLeftOf(relayed, 300, reply));
+    let remaining = remaining.timeout(ms(1_000)).await.expect("an answer");
+    assert!((600..=700).contains(&remaining), "{remaining} ms");
+}
+
+#[tokio::test(start_paused = true)]
+async fn criticality_propagates_across_two_hops() {
+    let pair = NodePair::new().await;
+    let third = start_node(&pair.network, "third", "shop").await;
+    let target = CodelConfig::target(ms(10)).interval(ms(50));
+    let busy = third.system.spawn("busy", Counter::default);
+    let busy = busy.mailbox(move |m| m.shed(target));
+    let relayed = relayed_ref(&pair, &busy.await.expect("it starts"), &third).await;
+    let ask = |criticality| {
+        let asked = relayed.clone();
+        tokio::spawn(async move {
+            let asked = asked.ask(|reply| Msg::Slow(5, reply));
+            asked.criticality(criticality).await
+        })
+    };
+    let (high, low) = (Criticality::CriticalPlus, Criticality::Sheddable);
+    // As many as are ahead of the others all the time: each waits for 25 ms.
+    let mut critical: Vec<_> = (0..5).map(|_| ask(high)).collect();
+    let mut sheddable = Vec::new();
+    for _ in 0..20 {
+        critical.extend([ask(high), ask(high)]);
+        sheddable.push(ask(low));
+        tokio::time::sleep(ms(10)).await;
+    }
+    for asked in critical {
+        let response = asked.await.expect("no panic");
+        response.expect("it may wait that long");
+    }
+    let shed = join_all(sheddable).await.into_iter().flatten();
+    let shed = shed.filter(|result| matches!(result, Err(AskError::Shed)));
+    assert!(shed.count() > 5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn trace_context_propagates_across_two_hops() {
+    const PARENT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
+    let network = MemoryNetwork::default();
+    let (sender, mut linked) = tokio::sync::mpsc::channel(10);
+    let traced = async |name: &str, traceparent: Option<&'static str>| {
+        let (system, sender) = (System::new(name), sender.clone());
+        let node = Node::builder(name, name)
+            .cluster_name("shop")
+            .with_network(&network);
+        let node = node.trace_propagation(
+            move |_| traceparent.map(str::to_owned),
+            move |_, parent| drop(sender.try_send(parent.to_owned())),
+        );
+        let node = node.start(&system).await.expect("it starts");
+        TestNode { system, node }
+    };
+    let remote = traced("there", Some(PARENT)).await;
+    let local = start_node(&network, "here", "shop").await;
+    let third = traced("third", None).await;
+    let peer = local.node.connect("there").await.expect("it is there");
+    let pair = NodePair {
+        network: network.clone(),
+        local,
+        remote,
+        peer,
+    };
+    let target = third.system.spawn("far", Counter::default).trace_messages();
+    let relayed = relayed_ref(&pair, &target.await.expect("it starts"), &third).await;
+    relayed.tell(Msg::Add(1)).await.expect("it is there");
+    relayed.ask(Msg::Get).await.expect("an answer");
+    assert_eq!(linked.try_recv().as_deref(), Ok(PARENT));
+    assert_eq!(linked.try_recv().as_deref(), Ok(PARENT));
+    linked.try_recv().expect_err("there were two messages");
+}

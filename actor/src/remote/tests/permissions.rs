@@ -1,0 +1,227 @@
+//! What nodes let each other do beside sending messages, and what goes over the control connection.
+
+use super::*;
+use crate::remote::{ActorSpec, PeerEvent, RemoteLookupError, RemoteSpawnError};
+use crate::{SlowSubscriber, StopReason};
+
+#[derive(Serialize, Deserialize)]
+struct CounterSpec {
+    initial: u64,
+    fails: bool,
+}
+
+impl ActorSpec for CounterSpec {
+    const NAME: &'static str = "test/sum-spec@1";
+    type Actor = Counter;
+
+    fn create(&self) -> Counter {
+        assert!(!self.fails, "no such sum");
+        Counter(self.initial, Vec::new())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn remote_spawn_requires_registration_and_trust() {
+    let pair = NodePair::new().await;
+    let spec = |fails| CounterSpec { initial: 5, fails };
+    let unregistered = pair.peer.spawn("sum", spec(false)).await;
+    assert!(
+        matches!(unregistered, Err(RemoteSpawnError::Unregistered { .. })),
+        "{unregistered:?}"
+    );
+    pair.remote.node.register_spawnable::<CounterSpec>();
+    let counter = pair
+        .peer
+        .spawn("sum", spec(false))
+        .await
+        .expect("it starts");
+    assert_eq!(counter.ask(Msg::Get).await.expect("an answer"), 5);
+    assert!(pair.remote.system.lookup::<Msg>("sum").is_ok());
+    let duplicate = pair.peer.spawn("sum", spec(false)).await;
+    let duplicate = duplicate.expect_err("there is one").to_string();
+    assert_eq!(duplicate, "the name `sum` is taken");
+    let failed = pair.peer.spawn("other", spec(true)).await;
+    let failed = failed.expect_err("it fails").to_string();
+    assert!(failed.contains("no such sum"), "{failed}");
+    pair.local.node.register_spawnable::<CounterSpec>();
+    let untrusted = pair.reverse_peer().spawn("sum", spec(false)).await;
+    assert!(
+        matches!(untrusted, Err(RemoteSpawnError::Untrusted { .. })),
+        "{untrusted:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn message_sent_after_stop_does_not_overtake_it() {
+    let pair = NodePair::new().await;
+    let remote = spawn_counter(&pair.remote.system, "there", 8).await;
+    let remote_ref = pair.remote_ref(&remote).await;
+    remote_ref.try_tell(Msg::Add(1)).expect("there is room");
+    remote_ref.stop();
+    let late = remote_ref.ask(Msg::Get).await;
+    assert!(matches!(late, Err(AskError::Stopped)), "{late:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_trusted_peer_can_stop_or_kill_actors() {
+    let pair = NodePair::new().await;
+    let remote = spawn_counter(&pair.remote.system, "there", 1).await;
+    let remote_ref = pair.remote_ref(&remote).await;
+    for number in 0..20 {
+        remote_ref
+            .tell(Msg::Record(number))
+            .await
+            .expect("it is there");
+    }
+    remote_ref.stop();
+    assert!(matches!(remote.terminated().await, StopReason::Stopped));
+    let dead_letters = pair.remote.system.dead_letter_counts();
+    assert_eq!(dead_letters.total(), 0, "it had what came before");
+    let remote = spawn_counter(&pair.remote.system, "again", 1).await;
+    pair.remote_ref(&remote).await.kill();
+    assert!(matches!(remote.terminated().await, StopReason::Killed));
+
+    // One that never ends by itself, with more waiting than there is room for.
+    let remote = spawn_counter(&pair.remote.system, "hung", 1).await;
+    let remote_ref = pair.remote_ref(&remote).await;
+    let busy = remote_ref.clone();
+    tokio::spawn(async move { busy.ask(|reply| Msg::Slow(u64::MAX / 2, reply)).await });
+    tokio::time::sleep(ms(10)).await;
+    while remote_ref.try_tell(Msg::Add(1)).is_ok() {}
+    remote_ref.kill();
+    let killed = tokio::time::timeout(ms(1_000), remote.terminated()).await;
+    assert!(matches!(killed, Ok(StopReason::Killed)), "{killed:?}");
+
+    // Nor by way of a node that is trusted.
+    let third = start_node(&pair.network, "third", "shop").await;
+    let third = third.node.connect("here").await.expect("it is there");
+    let remote = spawn_counter(&pair.remote.system, "last", 1).await;
+    pair.local
+        .node
+        .publish("relayed", &pair.remote_ref(&remote).await);
+    let relayed: ActorRef<Msg> = third.lookup("relayed").await.expect("it is published");
+    relayed.kill();
+    assert_eq!(relayed.ask(Msg::Get).await.expect("it is there"), 0);
+
+    let local = spawn_counter(&pair.local.system, "here", 1).await;
+    pair.local.node.publish("it", &local);
+    let remote_ref: ActorRef<Msg> = pair
+        .reverse_peer()
+        .lookup("it")
+        .await
+        .expect("it is published");
+    remote_ref.stop();
+    remote_ref.kill();
+    assert_eq!(remote_ref.ask(Msg::Get).await.expect("it is there"), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn peer_cannot_stop_the_directory() {
+    let pair = NodePair::new().await;
+    let directory: ActorRef<Msg> = pair.peer.main.association.directory();
+    directory.kill();
+    directory.stop();
+    pair.remote_ref(&spawn_counter(&pair.remote.system, "sum", 4).await)
+        .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn control_channel_has_its_own_connection_and_limits() {
+    let pair = NodePair::new().await;
+    let remote = spawn_counter(&pair.remote.system, "there", 1).await;
+    pair.remote.node.publish_control("sum", &remote);
+    let counter: ActorRef<Msg> = pair.peer.lookup("sum").await.expect("it is published");
+    assert_eq!(
+        pair.reverse_peer().control.association.export_count(),
+        2,
+        "with the directory"
+    );
+    assert_eq!(
+        pair.reverse_peer().main.association.export_count(),
+        1,
+        "the directory alone"
+    );
+    let text = |length| Msg::Text("x".repeat(length));
+    counter.tell(text(16_000)).await.expect("it fits");
+    let tell_result = counter.tell(text(16_400)).await;
+    assert!(
+        matches!(tell_result, Err(SendError::Unprocessable(_))),
+        "{tell_result:?}"
+    );
+    // Its places are as many as at the beginning, however quick it is.
+    for _ in 0..1_000 {
+        counter.tell(Msg::Add(1)).await.expect("there is room");
+    }
+    let busy = counter.clone();
+    let busy = tokio::spawn(async move { busy.ask(|reply| Msg::Slow(500, reply)).await });
+    tokio::time::sleep(ms(10)).await;
+    let mut sent = 0;
+    while counter.try_tell(Msg::Add(1)).is_ok() {
+        sent += 1;
+    }
+    assert!((30..=40).contains(&sent), "{sent}");
+    busy.await.expect("no panic").expect("an answer");
+    let missing = pair.peer.lookup::<Msg>("nobody").await;
+    assert!(matches!(missing, Err(RemoteLookupError::NotFound { .. })));
+    pair.remote.node.leave().await;
+    assert!(matches!(
+        counter.terminated().await,
+        StopReason::Stopped | StopReason::NodeLost
+    ));
+}
+
+#[tokio::test(start_paused = true)]
+async fn subscribers_receive_peer_state_changes_in_order() {
+    #[derive(Default)]
+    struct EventLog(Vec<String>);
+
+    enum EventLogMsg {
+        Event(PeerEvent),
+        Read(Reply<Vec<String>>),
+    }
+
+    impl Actor for EventLog {
+        type Msg = EventLogMsg;
+
+        async fn handle(&mut self, msg: EventLogMsg, _: &mut Context<Self>) -> ActorResult {
+            match msg {
+                EventLogMsg::Event(event) => {
+                    self.0.push(format!("{} {:?}", event.node, event.state))
+                }
+                EventLogMsg::Read(reply) => reply.send(self.0.clone()),
+            }
+            Ok(())
+        }
+    }
+
+    struct Subscriber(ActorRef<EventLogMsg>);
+
+    impl Actor for Subscriber {
+        type Msg = PeerEvent;
+
+        async fn handle(&mut self, event: PeerEvent, _: &mut Context<Self>) -> ActorResult {
+            Ok(self.0.tell(EventLogMsg::Event(event)).await?)
+        }
+    }
+
+    let network = MemoryNetwork::default();
+    let local = start_node(&network, "here", "shop").await;
+    let remote = start_node(&network, "there", "shop").await;
+    let event_log = local.system.spawn("diary", EventLog::default).await;
+    let event_log = event_log.expect("it starts");
+    let log_ref = event_log.clone();
+    let subscriber = local
+        .system
+        .spawn("reader", move || Subscriber(log_ref.clone()))
+        .await;
+    let events = local.node.events();
+    events.subscribe(&subscriber.expect("it starts"), SlowSubscriber::Wait);
+    local.node.connect("there").await.expect("it is there");
+    network.reset_connections();
+    tokio::time::sleep(ms(1_000)).await;
+    remote.node.leave().await;
+    tokio::time::sleep(ms(1_000)).await;
+    let logged = event_log.ask(EventLogMsg::Read).await.expect("an answer");
+    let states = ["Connected", "Disconnected", "Connected", "Left"];
+    assert_eq!(logged, states.map(|state| format!("there {state}")));
+}

@@ -1,0 +1,84 @@
+//! References that come home.
+
+use super::*;
+use crate::StopReason;
+
+/// Has an actor with a mailbox of one take nothing for a second.
+async fn block_mailbox(actor: &ActorRef<Msg>) {
+    for message in [Msg::Slow(1_000, Reply::detached()), Msg::Add(0)] {
+        actor.tell(message).await.expect("there is room");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn message_with_ref_to_stopped_actor_is_delivered() {
+    let pair = NodePair::new().await;
+    let worker = spawn_counter(&pair.remote.system, "worker", 1).await;
+    let manager = spawn_counter(&pair.remote.system, "manager", 1).await;
+    let watch = Msg::Watch(pair.remote_ref(&worker).await);
+    let remote_ref = pair.remote_ref(&manager).await;
+    block_mailbox(&remote_ref).await;
+    remote_ref.tell(watch).await.expect("there is room");
+    worker.stop();
+    tokio::time::sleep(ms(2_000)).await;
+    assert_eq!(manager.ask(Msg::GetRecords).await.expect("an answer"), [0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn returned_ref_resolves_after_its_sender_has_left() {
+    let pair = NodePair::new().await;
+    let worker = spawn_counter(&pair.remote.system, "worker", 1).await;
+    let manager = spawn_counter(&pair.remote.system, "manager", 1).await;
+    let forward = Msg::Forward(pair.remote_ref(&worker).await, 7);
+    let (remote_ref, reverse_peer) = (pair.remote_ref(&manager).await, pair.reverse_peer());
+    block_mailbox(&remote_ref).await;
+    remote_ref.tell(forward).await.expect("there is room");
+    pair.local.node.leave().await;
+    tokio::time::sleep(ms(2_000)).await;
+    assert_eq!(worker.ask(Msg::Get).await.expect("an answer"), 7);
+    assert_eq!(
+        reverse_peer.main.association.export_count(),
+        0,
+        "nothing is kept after that"
+    );
+}
+
+/// Takes the messages of a sum by an adapter: its own can't leave the node.
+#[derive(Default)]
+struct Tenfold(u64);
+
+enum TenfoldMsg {
+    Adapt(Reply<ActorRef<Msg>>),
+    Adapted(Msg),
+}
+
+impl Actor for Tenfold {
+    type Msg = TenfoldMsg;
+
+    async fn handle(&mut self, message: TenfoldMsg, ctx: &mut Context<Self>) -> ActorResult {
+        match message {
+            TenfoldMsg::Adapt(reply) => reply.send(ctx.adapt(TenfoldMsg::Adapted)?),
+            TenfoldMsg::Adapted(Msg::Add(number)) => self.0 += 10 * number,
+            TenfoldMsg::Adapted(Msg::Delegate(other, reply)) => {
+                assert!(!other.inner().is_remote(), "it has come home");
+                reply.send(self.0);
+            }
+            TenfoldMsg::Adapted(_) => {}
+        }
+        Ok(())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn adapted_ref_round_trips_and_terminates_with_its_actor() {
+    let pair = NodePair::new().await;
+    let tenfold = pair.remote.system.spawn("tenfold", Tenfold::default).await;
+    let tenfold = tenfold.expect("it starts");
+    let adapted = tenfold.ask(TenfoldMsg::Adapt).await.expect("an answer");
+    let remote_ref = pair.remote_ref(&adapted).await;
+    remote_ref.tell(Msg::Add(7)).await.expect("there is room");
+    let response = remote_ref.ask(|reply| Msg::Delegate(remote_ref.clone(), reply));
+    assert_eq!(response.await.expect("an answer"), 70);
+    tenfold.stop();
+    assert!(matches!(remote_ref.terminated().await, StopReason::Stopped));
+}

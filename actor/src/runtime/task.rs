@@ -1,0 +1,522 @@
+//! The task of one actor: one instance after another, until the end.
+
+use std::future::{Future, poll_fn};
+use std::ops::ControlFlow;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{self, Poll, ready};
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::channel::oneshot;
+use futures::future::BoxFuture;
+
+use super::erased::{ErasedActor, TypedState};
+use super::hand::CurrentMessage;
+use super::interrupt::{Interrupt, interruptible};
+use super::message_loop::Exit;
+use crate::behavior::{Actor, Context, SelfStop};
+use crate::failure::{Failure, catch_panic, suppress_panic};
+use crate::signal::StopReason;
+use crate::supervision::RestartType;
+use crate::time::instant_after;
+use crate::tree::termination::{self, StopStage, start_grace_period};
+use crate::tree::{
+    ActorCell, ActorState, AnyCell, ChildEventKind, Command, ControlEvent, Sampler, flag,
+    notify_parent, stop_children, wait_for_command,
+};
+
+/// In which state a failure left an instance.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum InstanceHealth {
+    /// It could go on as it is.
+    Resumable,
+    /// It could not, but its `stopped` can be called.
+    Stoppable,
+    /// No more code of it is to run.
+    Poisoned,
+}
+
+/// What follows an instance.
+enum AfterExit {
+    /// A new instance.
+    Start,
+    /// The same instance goes on.
+    Resume,
+    Terminate(StopReason),
+}
+
+/// Where the instance that is about to run comes from.
+enum InstanceOrigin {
+    /// The previous instance continues.
+    Resumed,
+    /// The factory made it; `is_woken` if the actor was passive until now.
+    Created { was_passivated: bool },
+}
+
+/// Reports the result of the first start to the spawner.
+pub(super) type ReadySender = oneshot::Sender<Result<(), Failure>>;
+
+/// The actor's task: everything that no other task touches.
+pub(super) struct ActorTask<A: Actor> {
+    pub(super) core: TaskCore,
+    pub(super) typed: TypedState<A>,
+}
+
+/// The state of an actor's task that does not depend on the actor's type.
+pub(super) struct TaskCore {
+    pub(super) cell: Arc<dyn AnyCell>,
+    pub(super) current: CurrentMessage,
+    pub(super) sampler: Sampler,
+    /// Who waits for the first start; nobody does of an actor that begins without an instance.
+    ready: Option<ReadySender>,
+}
+
+/// A type-erased view of a [`Life`], which implements everything but the message loop.
+///
+/// Its entry points return boxed futures. That keeps their state out of idle actors and their code
+/// out of downstream crates.
+pub(super) struct Lifecycle<'a> {
+    pub(super) core: &'a mut TaskCore,
+    pub(super) actor: &'a mut dyn ErasedActor,
+}
+
+impl<A: Actor> ActorTask<A> {
+    pub(super) fn new(cell: Arc<ActorCell<A::Msg>>, ready: Option<ReadySender>) -> Self {
+        Self {
+            core: TaskCore::new(cell.to_any_cell(), ready),
+            typed: TypedState {
+                ctx: Context::new(cell),
+                instance: None,
+            },
+        }
+    }
+
+    // Inlining would copy the vtable and its drop glue into the codegen unit of each caller.
+    #[inline(never)]
+    pub(super) fn lifecycle(&mut self) -> Lifecycle<'_> {
+        Lifecycle {
+            core: &mut self.core,
+            actor: &mut self.typed,
+        }
+    }
+
+    /// The task.
+    // Not an `async fn`: that would keep its `mut self` twice in the future.
+    pub(super) fn run<F>(self, mut factory: F) -> impl Future<Output = ()> + Send
+    where
+        F: FnMut() -> A + Send + 'static,
+    {
+        let mut actor_task = self;
+        async move {
+            loop {
+                // Nothing of the start is kept while the instance lives: an idle actor is small.
+                let exit = 'instance: {
+                    if let Err(exit) =
+                        poll_fn(|cx| actor_task.lifecycle().poll_activation(cx)).await
+                    {
+                        break 'instance exit;
+                    }
+                    if let Err(exit) = actor_task.start_instance(&mut factory).await {
+                        break 'instance exit;
+                    }
+                    match AssertUnwindSafe(actor_task.run_message_loop())
+                        .catch_unwind()
+                        .await
+                    {
+                        Ok(exit) => exit,
+                        Err(payload) => Exit::Failed(Failure::from_panic(payload)),
+                    }
+                };
+                if actor_task.lifecycle().handle_exit(exit).await.is_break() {
+                    return;
+                }
+            }
+        }
+    }
+
+    /// Makes an instance and starts it, unless the last one is to go on.
+    fn start_instance(
+        &mut self,
+        factory: &mut impl FnMut() -> A,
+    ) -> BoxFuture<'_, Result<(), Exit>> {
+        let origin = match &mut self.typed.instance {
+            Some(_) => Ok(InstanceOrigin::Resumed),
+            slot => self.core.create_instance(&mut || *slot = Some(factory())),
+        };
+        self.lifecycle().start(origin)
+    }
+}
+
+impl TaskCore {
+    fn new(cell: Arc<dyn AnyCell>, ready: Option<ReadySender>) -> Self {
+        let header = cell.header();
+        if ready.is_none() {
+            header.stats.set_state(ActorState::Passivated);
+        }
+        Self {
+            current: CurrentMessage::new(header.spec.traced),
+            cell,
+            sampler: Sampler::default(),
+            ready,
+        }
+    }
+
+    /// Marks the actor as starting and runs its factory.
+    fn create_instance(&self, factory: &mut dyn FnMut()) -> Result<InstanceOrigin, Failure> {
+        let header = self.cell.header();
+        let was_passivated = header.stats.state() == ActorState::Passivated;
+        if was_passivated {
+            // That was for the last one.
+            header.clear_flags(flag::PASSIVATE);
+        }
+        header.stats.set_state(ActorState::Starting);
+        catch_panic(factory).map(|()| InstanceOrigin::Created { was_passivated })
+    }
+}
+
+impl<'a> Lifecycle<'a> {
+    /// If the actor is passive, waits until it has something to do.
+    fn poll_activation(&mut self, cx: &task::Context<'_>) -> Poll<Result<(), Exit>> {
+        let header = self.core.cell.header();
+        if header.stats.state() != ActorState::Passivated {
+            return Poll::Ready(Ok(()));
+        }
+        // First, so that no order slips between.
+        self.core.cell.register_waker(cx);
+        self.core.sampler.end_slice(&header.stats);
+        if header.has_flag(flag::KILL) {
+            return Poll::Ready(Err(Exit::Killed));
+        }
+        if header.has_flag(flag::HALT) {
+            return Poll::Ready(Err(Exit::Halted { forced: false }));
+        }
+        let has_work = self.actor.batch_len() > 0 || ready!(self.actor.poll_has_work(cx));
+        Poll::Ready(has_work.then_some(()).ok_or(Exit::Stopped))
+    }
+
+    /// Starts the instance that the factory has just made, if any.
+    fn start(mut self, origin: Result<InstanceOrigin, Failure>) -> BoxFuture<'a, Result<(), Exit>> {
+        Box::pin(async move {
+            match origin.map_err(Exit::StartFailed)? {
+                InstanceOrigin::Resumed => Ok(()),
+                InstanceOrigin::Created {
+                    was_passivated: is_woken,
+                } => self.run_started(is_woken).await,
+            }
+        })
+    }
+
+    async fn run_started(&mut self, was_passivated: bool) -> Result<(), Exit> {
+        // One future, so that it is dropped where a panic is caught.
+        let started = async {
+            let hook = self.actor.started().ok_or(Interrupt::Killed)?;
+            interruptible(self.core, hook).await
+        };
+        match AssertUnwindSafe(started).catch_unwind().await {
+            Ok(Ok(Ok(()))) => {}
+            Ok(Ok(Err(failure))) => return Err(Exit::StartFailed(failure)),
+            Ok(Err(Interrupt::Killed)) => return Err(Exit::Killed),
+            Ok(Err(Interrupt::Halted)) => return Err(Exit::Halted { forced: true }),
+            Err(payload) => return Err(Exit::StartFailed(Failure::from_panic(payload))),
+        }
+        match self.core.ready.take() {
+            Some(ready) => drop(ready.send(Ok(()))),
+            None if was_passivated => {}
+            None => {
+                self.core
+                    .cell
+                    .header()
+                    .stats
+                    .restarts
+                    .fetch_add(1, Ordering::Relaxed);
+                notify_parent(self.core.cell.header(), ChildEventKind::Restarted);
+            }
+        }
+        self.core.cell.header().stats.set_state(ActorState::Running);
+        Ok(())
+    }
+
+    /// Handles the exit of an instance. Breaks once the actor has terminated.
+    fn handle_exit(mut self, exit: Exit) -> BoxFuture<'a, ControlFlow<()>> {
+        Box::pin(async move {
+            self.fail_current_message(&exit);
+            self.core
+                .cell
+                .header()
+                .stats
+                .set_state(ActorState::Restarting);
+            match self.resolve_exit(exit).await {
+                AfterExit::Start => self.prepare_next_instance(),
+                AfterExit::Resume => self.core.cell.header().stats.set_state(ActorState::Running),
+                AfterExit::Terminate(reason) => {
+                    self.finalize(&reason);
+                    return ControlFlow::Break(());
+                }
+            }
+            ControlFlow::Continue(())
+        })
+    }
+
+    /// What follows after an instance came to its end.
+    async fn resolve_exit(&mut self, exit: Exit) -> AfterExit {
+        if let Some(ready) = self.core.ready.take() {
+            return self.handle_failed_first_start(exit, ready).await;
+        }
+        match exit {
+            // Above the root there is nobody to decide: the system stops.
+            Exit::Failed(failure) | Exit::StartFailed(failure) | Exit::Escalated(failure)
+                if self.core.cell.header().parent.is_none() =>
+            {
+                self.terminate(StopReason::Failed(failure), true).await
+            }
+            Exit::Stopped => self.terminate(StopReason::Stopped, true).await,
+            Exit::Killed => self.terminate(StopReason::Killed, false).await,
+            Exit::Finished if self.core.cell.header().spec.restart != RestartType::Permanent => {
+                self.terminate(StopReason::Finished, true).await
+            }
+            Exit::Finished => {
+                let failure = Failure::message("a permanent child ended itself");
+                self.report_failure(failure, StopReason::Finished, InstanceHealth::Stoppable)
+                    .await
+            }
+            Exit::Failed(failure) => {
+                let health = if failure.is_panic() {
+                    InstanceHealth::Poisoned
+                } else {
+                    InstanceHealth::Resumable
+                };
+                self.record_and_report_failure(failure, health).await
+            }
+            Exit::StartFailed(failure) => {
+                self.record_and_report_failure(failure, InstanceHealth::Poisoned)
+                    .await
+            }
+            Exit::Escalated(failure) => {
+                self.record_and_report_failure(failure, InstanceHealth::Stoppable)
+                    .await
+            }
+            Exit::Passivated => self.passivate().await,
+            Exit::Halted { .. } if !self.actor.has_instance() => {
+                self.join_group_restart_passivated().await
+            }
+            Exit::Halted { forced: dropped } => {
+                let is_self_stopping = self.is_self_stopping();
+                self.stop_instance((!dropped).then_some(StopReason::Stopped))
+                    .await;
+                if is_self_stopping {
+                    return AfterExit::Terminate(StopReason::Finished);
+                }
+                self.wait_for_restart(RestartWait::Supervisor, StopReason::Stopped)
+                    .await
+            }
+        }
+    }
+
+    /// Ends the instance, and goes on without one.
+    async fn passivate(&mut self) -> AfterExit {
+        if self.stop_instance(Some(StopReason::Finished)).await {
+            return self.join_group_restart_passivated().await;
+        }
+        // A stop that came meanwhile has lost its grace.
+        if self.core.cell.header().has_flag(flag::STOP) {
+            start_grace_period(&self.core.cell, StopStage::Stopping, 0);
+        }
+        self.core
+            .cell
+            .header()
+            .stats
+            .set_state(ActorState::Passivated);
+        AfterExit::Start
+    }
+
+    /// Takes part in a restart of several without an instance to end or to start.
+    async fn join_group_restart_passivated(&mut self) -> AfterExit {
+        self.core
+            .cell
+            .header()
+            .clear_flags(flag::HALT | flag::FORCE_HALT);
+        let next = self
+            .wait_for_restart(RestartWait::Supervisor, StopReason::Stopped)
+            .await;
+        if let AfterExit::Start = next {
+            notify_parent(self.core.cell.header(), ChildEventKind::Restarted);
+            self.core
+                .cell
+                .header()
+                .stats
+                .set_state(ActorState::Passivated);
+        }
+        next
+    }
+
+    async fn handle_failed_first_start(&mut self, exit: Exit, ready: ReadySender) -> AfterExit {
+        let reason = match exit {
+            Exit::Failed(failure) | Exit::StartFailed(failure) => StopReason::Failed(failure),
+            _ => StopReason::Killed,
+        };
+        let next = self.terminate(reason.clone(), false).await;
+        self.finalize(&reason);
+        if let StopReason::Failed(failure) = reason {
+            drop(ready.send(Err(failure)));
+        }
+        next
+    }
+
+    async fn record_and_report_failure(
+        &mut self,
+        failure: Failure,
+        health: InstanceHealth,
+    ) -> AfterExit {
+        self.core
+            .cell
+            .header()
+            .stats
+            .failed
+            .fetch_add(1, Ordering::Relaxed);
+        let stop_reason = StopReason::Failed(failure.clone());
+        self.report_failure(failure, stop_reason, health).await
+    }
+
+    /// Reports a failure and does as the supervisor says.
+    async fn report_failure(
+        &mut self,
+        failure: Failure,
+        stop_reason: StopReason,
+        health: InstanceHealth,
+    ) -> AfterExit {
+        let resumable = health == InstanceHealth::Resumable;
+        let graceful = health != InstanceHealth::Poisoned;
+        let hook_reason = graceful.then(|| stop_reason.clone());
+        let header = self.core.cell.header();
+        let stopping = self.is_self_stopping() || header.has_flag(flag::STOP);
+        let event = ChildEventKind::Failed {
+            failure,
+            resumable,
+            stopping,
+        };
+        notify_parent(header, event);
+        // One that is to end waits all the same: it may go on to its end.
+        let stop_mask = if stopping { 0 } else { flag::STOP };
+        let wait = match wait_for_command(&*self.core.cell, stop_mask, None).await {
+            ControlEvent::Command(Command::Resume) if resumable => return AfterExit::Resume,
+            ControlEvent::Kill => return self.terminate(StopReason::Killed, false).await,
+            // Stopped also when its failure escalated: it ends for that, not for the stop.
+            ControlEvent::Command(Command::Terminate) | ControlEvent::Stop => {
+                return self.terminate(stop_reason, graceful).await;
+            }
+            _ if stopping => return self.terminate(stop_reason, graceful).await,
+            ControlEvent::Command(
+                Command::Restart { delay: after } | Command::Start { delay: after },
+            ) => RestartWait::Backoff(after),
+            ControlEvent::Command(Command::Resume) | ControlEvent::TimedOut => {
+                RestartWait::Backoff(Duration::ZERO)
+            }
+            ControlEvent::Halt => RestartWait::Supervisor,
+        };
+        self.stop_instance(hook_reason).await;
+        self.wait_for_restart(wait, stop_reason).await
+    }
+
+    /// Waits, without an instance, until the next one may be made. A stop is final and makes none:
+    /// the actor then ends for what ended its last instance.
+    async fn wait_for_restart(
+        &mut self,
+        mut wait: RestartWait,
+        stop_reason: StopReason,
+    ) -> AfterExit {
+        loop {
+            let deadline = match wait {
+                RestartWait::Backoff(Duration::ZERO)
+                    if !self.core.cell.header().has_flag(flag::STOP | flag::KILL) =>
+                {
+                    return AfterExit::Start;
+                }
+                RestartWait::Backoff(delay) => Some(instant_after(delay)),
+                RestartWait::Supervisor => {
+                    termination::cancel_grace_timer(&*self.core.cell);
+                    notify_parent(self.core.cell.header(), ChildEventKind::Halted);
+                    None
+                }
+            };
+            wait = match wait_for_command(&*self.core.cell, flag::STOP, deadline).await {
+                ControlEvent::TimedOut | ControlEvent::Command(Command::Resume) => {
+                    return AfterExit::Start;
+                }
+                ControlEvent::Command(
+                    Command::Restart { delay: after } | Command::Start { delay: after },
+                ) => RestartWait::Backoff(after),
+                ControlEvent::Halt => RestartWait::Supervisor,
+                ControlEvent::Command(Command::Terminate) | ControlEvent::Stop => {
+                    return AfterExit::Terminate(stop_reason);
+                }
+                ControlEvent::Kill => return AfterExit::Terminate(StopReason::Killed),
+            };
+        }
+    }
+
+    /// Ends the instance and the actor.
+    async fn terminate(&mut self, stop_reason: StopReason, graceful: bool) -> AfterExit {
+        self.core.cell.close_mailbox();
+        // Before the children are waited for.
+        self.dead_letter_remaining();
+        self.stop_instance(graceful.then(|| stop_reason.clone()))
+            .await;
+        AfterExit::Terminate(stop_reason)
+    }
+
+    /// Ends what belongs to the instance: its tasks and timers, its children in reverse order, and
+    /// at last itself; `stopped` is called where `reason` is given. Says whether its supervisor had
+    /// told it to end this instance.
+    async fn stop_instance(&mut self, reason: Option<StopReason>) -> bool {
+        termination::cancel_grace_timer(&*self.core.cell);
+        let instance_flags = flag::HALT | flag::FORCE_HALT | flag::PASSIVATE;
+        let is_halted = self.core.cell.header().clear_flags(instance_flags) & flag::HALT != 0;
+        self.actor.clear_instance_state();
+        self.actor.unstash_all();
+        stop_children(&*self.core.cell).await;
+        if let Some(reason) = reason
+            && self.actor.has_instance()
+        {
+            start_grace_period(&self.core.cell, StopStage::Halting, 0);
+            let stopped = async {
+                let hook = self.actor.stopped(reason).ok_or(Interrupt::Killed)?;
+                interruptible(self.core, hook.map(Ok)).await
+            };
+            if let Err(payload) = AssertUnwindSafe(stopped).catch_unwind().await {
+                let failure = Failure::from_panic(payload);
+                let actor = self.core.cell.path();
+                tracing::error!(%actor, %failure, "the stopped hook failed");
+            }
+            termination::cancel_grace_timer(&*self.core.cell);
+            self.core.cell.header().clear_flags(flag::FORCE_HALT);
+            self.actor.clear_instance_state();
+        }
+        suppress_panic(|| self.actor.drop_instance());
+        is_halted
+    }
+
+    /// Whether it has ended itself, for good, and handles the last messages.
+    fn is_self_stopping(&self) -> bool {
+        self.actor.self_stop() == Some(SelfStop::AfterDrain)
+    }
+
+    /// Makes ready for a new instance, which may have children again.
+    fn prepare_next_instance(&mut self) {
+        self.actor.next_instance();
+        let mut children = self.core.cell.header().children.lock();
+        self.core.cell.header().clear_flags(flag::CLOSING);
+        if let Some(children) = children.as_mut() {
+            children.reopen();
+        }
+    }
+}
+
+/// For what an actor without an instance waits.
+enum RestartWait {
+    /// The backoff.
+    Backoff(Duration),
+    /// Its supervisor, which is told that it has halted.
+    Supervisor,
+}

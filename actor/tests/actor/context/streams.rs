@@ -1,0 +1,367 @@
+//! Streams as a source of messages.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context as Task, Poll};
+use std::time::Duration;
+
+use futures::stream::{self, BoxStream, Stream, StreamExt};
+use greenroom::prelude::*;
+use greenroom::{MailboxConfig, StreamEvent, TooManyTasks};
+
+use crate::support::*;
+
+/// What the end of a stream is noted as.
+const ENDED: u32 = 1_000;
+const FAILED: u32 = 2_000;
+
+async fn setup(capacity: usize) -> (System, Harness, ActorRef<Command>) {
+    let (system, harness) = (System::new("streams"), Harness::default());
+    let a = system.spawn("a", harness.factory(&spec("a")));
+    let a = a.mailbox(move |m| m.capacity(capacity)).await;
+    let a = a.expect("it starts");
+    harness.take_log();
+    (system, harness, a)
+}
+
+fn log_event(event: StreamEvent<u32>) -> Command {
+    Command::Log(match event {
+        StreamEvent::Item(number) => number,
+        StreamEvent::Finished => ENDED,
+        StreamEvent::Failed(failure) => {
+            assert!(failure.is_panic());
+            FAILED
+        }
+        _ => unreachable!("there are no other events"),
+    })
+}
+
+/// Attaches a stream that is noted.
+fn attach(stream: impl Stream<Item = u32> + Send + 'static) -> Command {
+    exec(move |ctx| {
+        ctx.attach_stream(stream, log_event).expect("room");
+        Box::pin(async { Ok(()) })
+    })
+}
+
+fn log_lines(numbers: impl IntoIterator<Item = u32>) -> Vec<String> {
+    numbers.into_iter().map(|n| format!("a {n}")).collect()
+}
+
+/// One item each period, for ever.
+fn ticking(period: Duration) -> BoxStream<'static, u32> {
+    let tick = move |number| async move {
+        sleep(period).await;
+        Some((number, number + 1))
+    };
+    stream::unfold(0, tick).boxed()
+}
+
+/// Counts what is pulled out of it, and whether it lives.
+struct Counted<S> {
+    stream: S,
+    pulled: Arc<AtomicUsize>,
+}
+
+impl<S: Stream + Unpin> Stream for Counted<S> {
+    type Item = S::Item;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Task<'_>) -> Poll<Option<S::Item>> {
+        let polled = self.stream.poll_next_unpin(cx);
+        if let Poll::Ready(Some(_)) = polled {
+            self.pulled.fetch_add(1, Ordering::SeqCst);
+        }
+        polled
+    }
+}
+
+fn counted<S: Stream + Unpin>(stream: S) -> (Counted<S>, Arc<AtomicUsize>) {
+    let pulled = Arc::new(AtomicUsize::new(0));
+    let counted = Counted {
+        stream,
+        pulled: Arc::clone(&pulled),
+    };
+    (counted, pulled)
+}
+
+#[tokio::test(start_paused = true)]
+async fn items_arrive_in_order_followed_by_one_end_event() {
+    for capacity in [1, 3, 1_024] {
+        let (_system, harness, a) = setup(capacity).await;
+        a.tell(attach(stream::iter(0..100))).await.expect("room");
+        sleep(secs(1)).await;
+        assert_eq!(
+            harness.take_log(),
+            log_lines((0..100).chain([ENDED])),
+            "{capacity}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn stream_panic_yields_failed_event_and_no_more_items() {
+    let (_system, harness, a) = setup(8).await;
+    let stream = stream::iter(0..10).map(|number| {
+        assert!(number < 3, "a broken source");
+        number
+    });
+    a.tell(attach(stream)).await.expect("room");
+    sleep(secs(1)).await;
+    assert_eq!(harness.take_log(), log_lines([0, 1, 2, FAILED]));
+    let instance = a.ask(Command::GetInstance).await;
+    assert!(matches!(instance, Ok(1)), "the actor itself has not failed");
+}
+
+#[tokio::test(start_paused = true)]
+async fn map_panic_ends_the_stream_but_not_the_actor() {
+    let (system, harness, a) = setup(8).await;
+    let (stream, pulled) = counted(stream::iter(0..10_u32));
+    let weak = Arc::downgrade(&pulled);
+    let attach = exec(move |ctx| {
+        let map = |event| match event {
+            StreamEvent::Item(2) => panic!("no idea what that is"),
+            event => log_event(event),
+        };
+        ctx.attach_stream(stream, map).expect("room");
+        Box::pin(async { Ok(()) })
+    });
+    a.tell(attach).await.expect("room");
+    sleep(secs(1)).await;
+    assert_eq!(harness.take_log(), log_lines([0, 1]));
+    assert_eq!(pulled.load(Ordering::SeqCst), 3);
+    drop(pulled);
+    assert!(weak.upgrade().is_none(), "the stream is dropped");
+    assert!(matches!(a.ask(Command::GetInstance).await, Ok(1)));
+    assert_eq!(system.dead_letter_counts().total(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn stream_is_not_polled_while_mailbox_is_full() {
+    let (_system, harness, a) = setup(2).await;
+    let (stream, pulled) = counted(stream::iter(0..100_u32));
+    a.tell(attach(stream)).await.expect("room");
+    a.tell(Command::Work(secs(10))).await.expect("room");
+    sleep(secs(9)).await;
+    let prefetched = pulled.load(Ordering::SeqCst);
+    assert!(prefetched <= 2, "{prefetched} of them for two places");
+    sleep(secs(2)).await;
+    assert_eq!(pulled.load(Ordering::SeqCst), 100);
+    harness.take_matching(&["works", "worked"]);
+    let (_system, harness, a) = setup(2).await;
+    a.tell(attach(ticking(secs(1)))).await.expect("room");
+    a.tell(Command::Work(secs(60))).await.expect("room");
+    sleep(ms(60_500)).await;
+    // Those that found room, and the one that came next: the others were not due before.
+    let logged = harness.take_log();
+    assert_eq!(
+        logged,
+        [
+            vec!["a works".to_owned(), "a worked".to_owned()],
+            log_lines(0..2)
+        ]
+        .concat()
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn infinite_stream_does_not_starve_other_senders() {
+    let (_system, harness, a) = setup(1).await;
+    let endless = stream::iter(0..).then(|number| async move {
+        tokio::task::yield_now().await;
+        number % 10
+    });
+    a.tell(attach(endless)).await.expect("room");
+    for number in 100..200 {
+        a.tell(Command::Log(number)).await.expect("room in time");
+    }
+    let mut logged = harness.take_log();
+    a.kill();
+    a.terminated().await;
+    logged.retain(|line| line.len() == "a 100".len());
+    assert_eq!(logged[..99], log_lines(100..199));
+}
+
+#[tokio::test(start_paused = true)]
+async fn restart_drops_stream_without_notifying_next_instance() {
+    for failure in [Command::Fail, Command::Panic] {
+        let (_system, harness, a) = setup(64).await;
+        let (stream, pulled) = counted(ticking(secs(1)));
+        let weak = Arc::downgrade(&pulled);
+        a.tell(attach(stream)).await.expect("room");
+        sleep(ms(2_500)).await;
+        a.tell(failure).await.expect("room");
+        sleep(ms(100)).await;
+        assert_eq!(pulled.load(Ordering::SeqCst), 2);
+        drop(pulled);
+        assert!(weak.upgrade().is_none(), "the stream is dropped");
+        sleep(secs(60)).await;
+        assert_eq!(
+            harness.take_matching(&["0", "1", "2", "1000"]),
+            log_lines([0, 1])
+        );
+        assert!(matches!(a.ask(Command::GetInstance).await, Ok(2)));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn items_queued_for_previous_instance_become_stale_dead_letters() {
+    let (system, harness, a) = setup(64).await;
+    a.tell(attach(stream::iter(0..10))).await.expect("room");
+    a.tell(exec(|_| {
+        Box::pin(async {
+            sleep(secs(1)).await;
+            Err(Failure::message("told to"))
+        })
+    }))
+    .await
+    .expect("room");
+    a.tell(Command::Log(77)).await.expect("room");
+    sleep(secs(3)).await;
+    assert_eq!(
+        harness.take_matching(&["0", "1", "77", "1000"]),
+        log_lines([77])
+    );
+    // The end of the stream, too.
+    assert_eq!(system.dead_letter_counts().stale, 11);
+}
+
+#[tokio::test(start_paused = true)]
+async fn stream_is_dropped_on_stop_or_kill() {
+    for kill in [false, true] {
+        let (system, harness, a) = setup(4).await;
+        let (stream, pulled) = counted(ticking(ms(10)));
+        let weak = Arc::downgrade(&pulled);
+        a.tell(attach(stream)).await.expect("room");
+        sleep(ms(35)).await;
+        if kill {
+            a.kill()
+        } else {
+            a.stop()
+        }
+        a.terminated().await;
+        assert_eq!(pulled.load(Ordering::SeqCst), 3);
+        drop(pulled);
+        assert!(weak.upgrade().is_none(), "the stream is dropped");
+        assert_eq!(
+            harness.take_matching(&["0", "1", "2", "3"]),
+            log_lines(0..3)
+        );
+        assert_eq!(system.dead_letter_counts().total(), 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn infinite_stream_does_not_prevent_stop() {
+    let (system, harness, a) = setup(4).await;
+    a.tell(attach(stream::iter(0..))).await.expect("room");
+    // A clock that is paused stands still while there is always something to do.
+    for _ in 0..20 {
+        tokio::task::yield_now().await;
+    }
+    a.stop();
+    assert!(matches!(a.terminated().await, StopReason::Stopped));
+    let logged = harness.take_matching(&["0", "1", "2", "3", "4", "5", "6", "7", "8", "9"]);
+    let count = u32::try_from(logged.len()).expect("few enough");
+    assert!(count > 4, "it has gone on: {count}");
+    assert_eq!(logged, log_lines(0..count), "none is left out");
+    // One may have been pulled when the mailbox closed.
+    assert!(system.dead_letter_counts().total() <= 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn aborting_one_stream_leaves_others_running() {
+    let (_system, harness, a) = setup(4).await;
+    let attach = exec(|ctx| {
+        let first = ctx
+            .attach_stream(ticking(secs(1)), log_event)
+            .expect("room");
+        ctx.attach_stream(ticking(secs(2)).map(|n| n + 100), log_event)
+            .expect("room");
+        Box::pin(async move {
+            sleep(ms(1_500)).await;
+            first.abort();
+            Ok(())
+        })
+    });
+    a.tell(attach).await.expect("room");
+    sleep(ms(4_500)).await;
+    assert_eq!(harness.take_log(), log_lines([0, 100, 101]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn streams_count_toward_the_task_limit() {
+    let (_system, harness, a) = setup(4).await;
+    let harness_clone = harness.clone();
+    let attach = exec(move |ctx| {
+        for _ in 0..10_000 {
+            ctx.attach_stream(stream::pending(), log_event)
+                .expect("room");
+        }
+        let excess = ctx.attach_stream(stream::pending(), log_event);
+        harness_clone.log(format!("{}", matches!(excess, Err(TooManyTasks))));
+        Box::pin(async { Ok(()) })
+    });
+    a.tell(attach).await.expect("room");
+    sleep(ms(1)).await;
+    assert_eq!(harness.take_log(), ["true"]);
+}
+
+type Configure = fn(MailboxConfig<Command>) -> MailboxConfig<Command>;
+
+/// Far more than any mailbox here holds, and an end for a stream that nothing else ends.
+const ITEM_COUNT: u32 = 20_000;
+
+/// A player with this mailbox, attached to a stream that always has an item, busy for 10 s; and
+/// how many items were pulled.
+async fn spawn_with_stream(configure: Configure) -> (System, Harness, Arc<AtomicUsize>) {
+    let (system, harness) = (System::new("streams"), Harness::default());
+    let spawn = system.spawn("a", harness.factory(&spec("a")));
+    let a = spawn.mailbox(configure).await.expect("it starts");
+    let (items, pulled) = counted(stream::iter(0..ITEM_COUNT));
+    let command = exec(move |ctx| {
+        ctx.attach_stream(items, log_event).expect("room");
+        Box::pin(async {
+            sleep(secs(10)).await;
+            Ok(())
+        })
+    });
+    a.tell(command).await.expect("room");
+    harness.take_log();
+    (system, harness, pulled)
+}
+
+#[tokio::test(start_paused = true)]
+async fn stream_loses_no_items_under_any_overflow_policy() {
+    const POLICIES: [Configure; 4] = [
+        |m| m.capacity(4),
+        |m| m.capacity(4).overflow(Overflow::Reject),
+        |m| m.capacity(4).overflow(Overflow::DropNewest),
+        |m| m.capacity(4).overflow(Overflow::DropOldest),
+    ];
+    for configure in POLICIES {
+        let (system, harness, pulled) = spawn_with_stream(configure).await;
+        sleep(secs(5)).await;
+        assert_eq!(pulled.load(Ordering::SeqCst), 4);
+        sleep(secs(6)).await;
+        assert!(
+            harness
+                .take_log()
+                .into_iter()
+                .eq(log_lines((0..ITEM_COUNT).chain([ENDED])))
+        );
+        assert_eq!(system.dead_letter_counts().total(), 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn stream_into_unbounded_mailbox_yields_to_other_tasks() {
+    let (_system, _stage, pulled) = spawn_with_stream(|m| m.unbounded()).await;
+    let mut max_per_turn = 0;
+    while pulled.load(Ordering::SeqCst) < ITEM_COUNT as usize {
+        let before = pulled.load(Ordering::SeqCst);
+        tokio::task::yield_now().await;
+        max_per_turn = max_per_turn.max(pulled.load(Ordering::SeqCst) - before);
+    }
+    assert!(max_per_turn <= 256, "{max_per_turn} in one turn");
+}

@@ -1,0 +1,247 @@
+//! Tasks that an actor owns.
+
+use std::sync::Arc;
+
+use greenroom::prelude::*;
+
+use crate::support::*;
+
+async fn setup() -> (System, Harness) {
+    let (system, harness) = (System::new("tasks"), Harness::default());
+    harness.spawn(&system, &spec("a")).await;
+    harness.take_log();
+    (system, harness)
+}
+
+/// Sends `NAME N` after the time, `NAME 99` when it panicked.
+fn pipe(delay: std::time::Duration, number: u32) -> Command {
+    exec(move |ctx| {
+        let future = async move {
+            tokio::time::sleep(delay).await;
+            assert!(number != 13, "bad luck");
+            number
+        };
+        ctx.pipe_to_self(future, |result| Command::Log(result.unwrap_or(99)))
+            .expect("room");
+        Box::pin(async { Ok(()) })
+    })
+}
+
+#[tokio::test(start_paused = true)]
+async fn task_results_and_panics_arrive_as_messages() {
+    let (_system, harness) = setup().await;
+    harness.tell("a", pipe(secs(2), 2));
+    harness.tell("a", pipe(secs(3), 13));
+    harness.tell("a", pipe(secs(1), 1));
+    sleep(secs(4)).await;
+    assert_eq!(harness.take_log(), ["a 1", "a 2", "a 99"]);
+    assert_eq!(harness.instance("a").await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn tasks_are_aborted_with_their_instance() {
+    for command in [Command::Fail, Command::Panic, Command::Finish] {
+        let (_system, harness) = setup().await;
+        let alive = Arc::new(());
+        let held = Arc::clone(&alive);
+        let harness_clone = harness.clone();
+        harness.tell(
+            "a",
+            exec(move |ctx| {
+                let task = async move {
+                    let _held = held;
+                    tokio::time::sleep(secs(1)).await;
+                    harness_clone.log("it went on");
+                };
+                ctx.spawn_task(task).expect("room");
+                Box::pin(async { Ok(()) })
+            }),
+        );
+        harness.tell("a", pipe(secs(1), 1));
+        sleep(ms(1)).await;
+        assert_eq!(Arc::strong_count(&alive), 2);
+        harness.tell("a", command);
+        sleep(secs(5)).await;
+        assert_eq!(Arc::strong_count(&alive), 1);
+        assert_eq!(harness.take_matching(&["it went on", "a 1"]), [""; 0]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn result_queued_for_previous_instance_becomes_stale_dead_letter() {
+    let (system, harness) = setup().await;
+    harness.tell("a", pipe(secs(1), 1));
+    harness.tell("a", Command::Log(2));
+    harness.tell(
+        "a",
+        exec(|_| {
+            Box::pin(async {
+                tokio::time::sleep(secs(2)).await;
+                Err(Failure::message("told to"))
+            })
+        }),
+    );
+    sleep(secs(5)).await;
+    assert_eq!(harness.instance("a").await, 2);
+    assert_eq!(harness.take_matching(&["a 1", "a 2"]), ["a 2"]);
+    let counts = system.dead_letter_counts();
+    assert_eq!((counts.stale, counts.failed, counts.total()), (1, 1, 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn results_and_items_awaiting_capacity_become_stale_on_restart() {
+    let (system, harness) = (System::new("tasks"), Harness::default());
+    let a = system
+        .spawn("a", harness.factory(&spec("a")))
+        .mailbox(|m| m.capacity(1));
+    let a = a.await.expect("it starts");
+    let command = exec(|ctx| {
+        ctx.pipe_to_self(tokio::time::sleep(ms(9)), |_| Command::Log(1))
+            .expect("room");
+        // The place is free while the item is pulled, and taken when it is there.
+        let delayed = futures::stream::once(tokio::time::sleep(ms(9)));
+        ctx.attach_stream(Box::pin(delayed), |_| Command::Log(2))
+            .expect("room");
+        Box::pin(async {
+            tokio::time::sleep(secs(1)).await;
+            Err(Failure::message("told to"))
+        })
+    });
+    a.try_tell(command).expect("room");
+    sleep(ms(1)).await;
+    a.try_tell(Command::Log(3)).expect("room");
+    sleep(secs(2)).await;
+    assert_eq!(harness.take_matching(&["a 1", "a 2", "a 3"]), ["a 3"]);
+    let counts = system.dead_letter_counts();
+    assert_eq!((counts.stale, counts.failed, counts.total()), (2, 1, 3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn resumed_instance_keeps_its_tasks_and_results() {
+    let system = System::builder("tasks")
+        .supervision(one_for_one().on_failure(|_| greenroom::supervision::OnFailure::Resume))
+        .build();
+    let harness = Harness::default();
+    harness.spawn(&system, &spec("a")).await;
+    harness.tell("a", pipe(secs(1), 1));
+    harness.tell("a", Command::Fail);
+    sleep(secs(2)).await;
+    assert_eq!(harness.count("a 1"), 1);
+    assert_eq!(system.dead_letter_counts().stale, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn task_result_waits_for_mailbox_capacity() {
+    let (system, harness) = (System::new("tasks"), Harness::default());
+    let a = system
+        .spawn("a", harness.factory(&spec("a")))
+        .mailbox(|m| m.capacity(1));
+    let a = a.await.expect("it starts");
+    for number in 1..=5 {
+        a.tell(pipe(secs(1), number)).await.expect("room");
+        tokio::task::yield_now().await;
+    }
+    a.tell(Command::Work(secs(10))).await.expect("room");
+    sleep(ms(1)).await;
+    a.try_tell(Command::Log(6)).expect("room");
+    sleep(secs(9)).await;
+    assert_eq!(harness.take_matching(&["a 1"]), [""; 0]);
+    sleep(secs(2)).await;
+    let expected = ["a 6", "a 1", "a 2", "a 3", "a 4", "a 5"];
+    let notes: Vec<_> = harness
+        .take_log()
+        .into_iter()
+        .filter(|line| line.len() == 3)
+        .collect();
+    assert_eq!(notes, expected);
+    assert_eq!(system.dead_letter_counts().total(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn task_result_for_stopping_actor_becomes_dead_letter() {
+    let (system, harness) = setup().await;
+    harness.tell("a", pipe(secs(1), 1));
+    harness.tell("a", Command::Work(secs(3)));
+    sleep(ms(1)).await;
+    let a = harness.actor("a");
+    a.stop();
+    a.terminated().await;
+    assert_eq!(harness.take_matching(&["a 1", "worked"]), ["a worked"]);
+    let counts = system.dead_letter_counts();
+    assert_eq!((counts.stopped, counts.total()), (1, 1), "{counts:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn task_result_waits_for_capacity_under_any_overflow_policy() {
+    for overflow in [Overflow::Reject, Overflow::DropNewest, Overflow::DropOldest] {
+        let (system, harness) = (System::new("tasks"), Harness::default());
+        let a = system
+            .spawn("a", harness.factory(&spec("a")))
+            .mailbox(move |m| m.capacity(1).overflow(overflow));
+        let a = a.await.expect("it starts");
+        a.tell(pipe(secs(1), 1)).await.expect("room");
+        sleep(ms(1)).await;
+        a.tell(Command::Work(secs(3))).await.expect("room");
+        sleep(ms(1)).await;
+        a.tell(Command::Log(2)).await.expect("room");
+        sleep(secs(5)).await;
+        assert_eq!(harness.take_matching(&["a 1", "a 2"]), ["a 2", "a 1"]);
+        assert_eq!(system.dead_letter_counts().total(), 0, "{overflow:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn task_panic_does_not_fail_the_actor() {
+    let (_system, harness) = setup().await;
+    harness.tell(
+        "a",
+        exec(|ctx| {
+            ctx.spawn_task(async { panic!("alone") }).expect("room");
+            ctx.pipe_to_self(async {}, |_| panic!("in the map"))
+                .expect("room");
+            Box::pin(async { Ok(()) })
+        }),
+    );
+    sleep(secs(1)).await;
+    assert_eq!(harness.instance("a").await, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn aborting_one_task_leaves_others_running() {
+    let (_system, harness) = setup().await;
+    harness.tell(
+        "a",
+        exec(|ctx| {
+            let delayed = async { tokio::time::sleep(secs(1)).await };
+            let task = ctx
+                .pipe_to_self(delayed, |_| Command::Log(1))
+                .expect("room");
+            task.abort();
+            Box::pin(async { Ok(()) })
+        }),
+    );
+    harness.tell("a", pipe(secs(1), 2));
+    sleep(secs(2)).await;
+    assert_eq!(harness.take_log(), ["a 2"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn task_limit_rejects_spawns_until_tasks_finish() {
+    let (_system, harness) = setup().await;
+    harness.tell(
+        "a",
+        exec(|ctx| {
+            Box::pin(async move {
+                for _ in 0..10_000 {
+                    ctx.spawn_task(async { tokio::time::sleep(secs(1)).await })?;
+                }
+                assert!(ctx.spawn_task(async {}).is_err());
+                tokio::time::sleep(secs(2)).await;
+                ctx.spawn_task(async {})?;
+                Ok(())
+            })
+        }),
+    );
+    sleep(secs(3)).await;
+    assert_eq!(harness.instance("a").await, 1);
+}

@@ -1,0 +1,99 @@
+//! Closures of a mailbox's policy that panic: the message comes back, and the mailbox goes on.
+
+use greenroom::prelude::*;
+use greenroom::{MailboxConfig, Outcome};
+
+use crate::delivery::recorder::{HandlerAction, Harness, Msg, settle};
+use crate::delivery::scenario::spawn_ask;
+
+/// No closure can bear that number.
+const POISON: u32 = 13;
+
+fn panic_on_poison(msg: &Msg) -> usize {
+    assert!(msg.number() != POISON, "bad luck");
+    0
+}
+
+type Configure = fn(MailboxConfig<Msg>) -> MailboxConfig<Msg>;
+
+const POLICIES: [(&str, Configure); 3] = [
+    ("priority", |m| m.priority(2, panic_on_poison)),
+    ("bytes", |m| m.max_bytes(1_000, panic_on_poison)),
+    ("coalesce", |m| {
+        m.coalesce(|msg| (panic_on_poison(msg) > 0).then_some(1_u64))
+    }),
+];
+
+#[tokio::test(start_paused = true)]
+async fn policy_panic_returns_policy_error_for_tell_and_ask() {
+    for (name, configure) in POLICIES {
+        let (system, harness) = (System::new("policies"), Harness::new());
+        let actor = system.spawn("actor", harness.factory()).mailbox(configure);
+        let actor = actor.await.unwrap();
+        let sent = actor.tell(Msg::Record(POISON)).await;
+        assert!(
+            matches!(sent, Err(SendError::Unprocessable(Msg::Record(POISON)))),
+            "{name}"
+        );
+        let sent = actor.try_tell(Msg::Record(POISON));
+        assert!(
+            matches!(sent, Err(TrySendError::Unprocessable(Msg::Record(POISON)))),
+            "{name}"
+        );
+        let response = actor.ask(|reply| Msg::Get(POISON, reply)).await;
+        let Err(error @ AskError::Unprocessable) = response else {
+            panic!("{name}: {response:?}")
+        };
+        assert_eq!(error.outcome(), Outcome::Refused);
+        assert!(
+            matches!(actor.ask(|reply| Msg::Get(1, reply)).await, Ok(1)),
+            "{name}"
+        );
+        assert_eq!(harness.handled(), [1], "{name}");
+        assert_eq!(
+            system.dead_letter_counts().total(),
+            0,
+            "{name}: all came back"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn policy_panic_returns_waiting_message_and_frees_the_slot() {
+    for (name, configure) in POLICIES {
+        let (system, harness) = (System::new("policies"), Harness::new());
+        let actor = system.spawn("actor", harness.factory());
+        let actor = actor
+            .mailbox(move |m| configure(m.capacity(1)))
+            .await
+            .unwrap();
+        drop(spawn_ask(&actor, |reply| {
+            Msg::Block(0, HandlerAction::Reply, reply)
+        }));
+        settle().await;
+        actor.try_tell(Msg::Record(1)).unwrap();
+        let (bad, good) = (actor.clone(), actor.clone());
+        let bad = tokio::spawn(async move { bad.tell(Msg::Record(POISON)).await });
+        settle().await;
+        let good = tokio::spawn(async move { good.tell(Msg::Record(2)).await });
+        settle().await;
+        harness.release();
+        assert!(
+            matches!(bad.await.unwrap(), Err(SendError::Unprocessable(_))),
+            "{name}"
+        );
+        assert!(good.await.unwrap().is_ok(), "{name}");
+        settle().await;
+        assert_eq!(harness.handled(), [0, 1, 2], "{name}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn panic_in_mailbox_config_fails_the_spawn() {
+    let (system, harness) = (System::new("policies"), Harness::new());
+    let spawn = system.spawn("actor", harness.factory());
+    let refused = spawn.mailbox(|_| panic!("no idea")).await;
+    assert!(matches!(refused, Err(SpawnError::Failed(_))), "{refused:?}");
+    let spawned = system.spawn("actor", harness.factory()).await;
+    assert!(spawned.is_ok(), "the name is free");
+}

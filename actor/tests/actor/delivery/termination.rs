@@ -1,0 +1,286 @@
+//! `stop()`, `ctx.stop()` and `kill()`.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use greenroom::prelude::*;
+use greenroom::supervision::{OnFailure, Strategy};
+use greenroom::{DeadLetterReason, Outcome};
+use tokio::time::Instant;
+
+use crate::delivery::failure::{assert_asks_answered, assert_asks_stopped_immediately};
+use crate::delivery::recorder::{HandlerAction, Harness, Msg, settle};
+use crate::delivery::scenario::{Report, STOP_GRACE, Scenario, TELLS, run_scenario, spawn_ask};
+
+/// By `stop()`, and by `ctx.stop()`.
+async fn run_stop_scenarios() -> [Report; 2] {
+    let self_stop = Scenario::HandlerEnds(HandlerAction::Finish, OnFailure::Stop);
+    [
+        run_scenario(Scenario::Stop(Some(HandlerAction::Reply))).await,
+        run_scenario(self_stop).await,
+    ]
+}
+
+async fn run_kill_scenario() -> Report {
+    run_scenario(Scenario::Kill).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn stop_lets_current_message_finish() {
+    for report in run_stop_scenarios().await {
+        assert_eq!(report.handled.first(), Some(&0));
+        assert!(report.dead_letters.is_empty(), "{:?}", report.dead_letters);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn stop_lets_current_ask_be_answered() {
+    for report in run_stop_scenarios().await {
+        assert!(
+            matches!(report.current_ask, Ok(0)),
+            "{:?}",
+            report.current_ask
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn stop_handles_queued_tells() {
+    for report in run_stop_scenarios().await {
+        report.assert_handled(TELLS);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn stop_handles_queued_asks() {
+    run_stop_scenarios()
+        .await
+        .iter()
+        .for_each(assert_asks_answered);
+}
+
+#[tokio::test(start_paused = true)]
+async fn stop_refuses_later_sends() {
+    for report in run_stop_scenarios().await {
+        assert_eq!(report.late_tell, Err("stopped, and given back"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn stop_escalates_to_kill_after_grace_period() {
+    let report = run_scenario(Scenario::Stop(None)).await;
+    assert!(matches!(report.current_ask, Err(AskError::Killed)));
+    assert_eq!(report.stopped_dead_letters(), [1, 2, 3, 4]);
+    assert!(report.asks_elapsed >= STOP_GRACE && report.asks_elapsed < STOP_GRACE * 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn kill_drops_current_message() {
+    let report = run_kill_scenario().await;
+    assert!(matches!(
+        report.current_dead_letter(),
+        DeadLetterReason::Killed
+    ));
+    assert!(report.handled.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn kill_fails_current_ask() {
+    let Err(error @ AskError::Killed) = run_kill_scenario().await.current_ask else {
+        panic!("not killed")
+    };
+    assert_eq!(error.outcome(), Outcome::Unknown);
+}
+
+#[tokio::test(start_paused = true)]
+async fn kill_dead_letters_queued_tells() {
+    assert_eq!(
+        run_kill_scenario().await.stopped_dead_letters(),
+        [1, 2, 3, 4]
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn kill_fails_queued_asks() {
+    assert_asks_stopped_immediately(&run_kill_scenario().await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn kill_refuses_later_sends() {
+    assert_eq!(
+        run_kill_scenario().await.late_tell,
+        Err("stopped, and given back")
+    );
+}
+
+/// Has a child that takes its time to end, and does what its messages say itself.
+struct Parent {
+    harness: Harness,
+    child_stop_delay: Duration,
+}
+
+/// Takes its time in `stopped`.
+struct SlowStopper(Duration);
+
+impl Actor for SlowStopper {
+    type Msg = ();
+
+    async fn handle(&mut self, (): (), _ctx: &mut Context<Self>) -> ActorResult {
+        Ok(())
+    }
+
+    async fn stopped(&mut self, _reason: StopReason, _ctx: &mut Context<Self>) {
+        tokio::time::sleep(self.0).await;
+    }
+}
+
+impl Actor for Parent {
+    type Msg = Msg;
+
+    async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
+        let child_stop_delay = self.child_stop_delay;
+        let slow = ctx.spawn("slow", move || SlowStopper(child_stop_delay));
+        slow.stop_grace(child_stop_delay * 2).await?;
+        Ok(())
+    }
+
+    async fn handle(&mut self, msg: Msg, _ctx: &mut Context<Self>) -> ActorResult {
+        match msg {
+            Msg::Block(_, _, reply) => {
+                self.harness.wait_for_release().await;
+                reply.send(0);
+                Ok(())
+            }
+            Msg::Fail => Err(Failure::message("failed")),
+            _ => Ok(()),
+        }
+    }
+}
+
+async fn spawn_parent(system: &System, child_stop_delay: Duration) -> ActorRef<Msg> {
+    let harness = Harness::new();
+    let factory = move || Parent {
+        harness: harness.clone(),
+        child_stop_delay,
+    };
+    system.spawn("parent", factory).await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn killed_parent_fails_queued_asks_before_children_terminate() {
+    let system = System::new("kill");
+    let parent = spawn_parent(&system, Duration::from_secs(3)).await;
+    drop(spawn_ask(&parent, |reply| {
+        Msg::Block(0, HandlerAction::Reply, reply)
+    }));
+    settle().await;
+    let queued = spawn_ask(&parent, |reply| Msg::Get(1, reply));
+    settle().await;
+    let start = Instant::now();
+    parent.kill();
+    let (result, finished_at) = queued.await.unwrap();
+    assert!(matches!(result, Err(AskError::Stopped)), "{result:?}");
+    assert!(
+        finished_at - start < Duration::from_millis(5),
+        "{:?}",
+        finished_at - start
+    );
+    assert!(matches!(parent.terminated().await, StopReason::Killed));
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_parent_fails_queued_asks_before_children_terminate() {
+    let strategy = Strategy::one_for_one().on_failure(|_| OnFailure::Stop);
+    let system = System::builder("fail").supervision(strategy).build();
+    let parent = spawn_parent(&system, Duration::from_secs(3)).await;
+    parent.try_tell(Msg::Fail).unwrap();
+    let start = Instant::now();
+    let result = parent.ask(|reply| Msg::Get(1, reply)).await;
+    assert!(matches!(result, Err(AskError::Stopped)), "{result:?}");
+    assert!(start.elapsed() < Duration::from_millis(5));
+}
+
+#[tokio::test(start_paused = true)]
+async fn parent_killed_while_children_stop_is_not_abandoned() {
+    let system = System::new("impatient");
+    let parent = spawn_parent(&system, Duration::from_secs(20)).await;
+    parent.stop();
+    settle().await;
+    parent.kill();
+    let start = Instant::now();
+    let reason = parent.terminated().await;
+    assert!(matches!(reason, StopReason::Stopped), "{reason:?}");
+    assert!(
+        start.elapsed() < Duration::from_secs(1),
+        "its children are killed with it"
+    );
+    system.shutdown().await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn stopping_a_terminated_actor_does_not_abandon_it() {
+    let system = System::new("late");
+    let harness = Harness::new();
+    let actor = system.spawn("actor", harness.factory()).await.unwrap();
+    actor.kill();
+    actor.terminated().await;
+    let finished = system.spawn("finished", || SelfStopper).await.unwrap();
+    finished.try_tell(()).unwrap();
+    finished.terminated().await;
+    for _ in 0..2 {
+        actor.stop();
+        finished.stop();
+        finished.kill();
+        tokio::time::sleep(Duration::from_secs(60)).await;
+    }
+    system.shutdown().await.unwrap();
+}
+
+/// Ends itself at its first message.
+struct SelfStopper;
+
+impl Actor for SelfStopper {
+    type Msg = ();
+
+    async fn handle(&mut self, (): (), ctx: &mut Context<Self>) -> ActorResult {
+        ctx.stop();
+        Ok(())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn pending_ask_still_times_out_after_shutdown() {
+    let system = System::new("down");
+    let retained = ReplyCell::default();
+    let slot = Arc::clone(&retained);
+    let holder = system.spawn("keeper", move || ReplyHolder(Arc::clone(&slot)));
+    let holder = holder.await.unwrap();
+    let response = spawn_holder_ask(&holder);
+    settle().await;
+    system.shutdown().await.unwrap();
+    let completed = tokio::time::timeout(Duration::from_secs(100), response).await;
+    let result = completed.expect("no wait is for ever").unwrap();
+    assert!(matches!(result, Err(AskError::Timeout)), "{result:?}");
+    drop(retained);
+}
+
+type ReplyCell = Arc<Mutex<Option<Reply<u32>>>>;
+
+/// Puts its replies where they outlive it.
+struct ReplyHolder(ReplyCell);
+
+impl Actor for ReplyHolder {
+    type Msg = Reply<u32>;
+
+    async fn handle(&mut self, reply: Reply<u32>, _ctx: &mut Context<Self>) -> ActorResult {
+        *self.0.lock().unwrap() = Some(reply);
+        Ok(())
+    }
+}
+
+fn spawn_holder_ask(
+    holder: &ActorRef<Reply<u32>>,
+) -> tokio::task::JoinHandle<Result<u32, AskError>> {
+    let holder = holder.clone();
+    tokio::spawn(async move { holder.ask(|reply| reply).await })
+}

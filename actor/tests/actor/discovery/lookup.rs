@@ -1,0 +1,102 @@
+//! Look-up by path and message type.
+
+use greenroom::LookupError;
+use greenroom::prelude::*;
+
+use super::{RecorderMsg, spawn_recorder};
+
+#[tokio::test(start_paused = true)]
+async fn lookup_accepts_absolute_and_relative_paths() {
+    let system = System::new("lookup");
+    let recorder = spawn_recorder(&system, "known").await;
+    assert_eq!(
+        system.lookup::<RecorderMsg>("/user/known"),
+        Ok(recorder.clone())
+    );
+    assert_eq!(system.lookup::<RecorderMsg>("known"), Ok(recorder));
+}
+
+#[tokio::test(start_paused = true)]
+async fn lookup_distinguishes_not_found_from_type_mismatch() {
+    let system = System::new("lookup");
+    let recorder = spawn_recorder(&system, "known").await;
+    assert!(matches!(
+        system.lookup::<RecorderMsg>("known/below"),
+        Err(LookupError::NotFound(path)) if path == "known/below"
+    ));
+    assert!(matches!(
+        system.lookup::<u8>("known"),
+        Err(LookupError::TypeMismatch {
+            message_type: "u8",
+            ..
+        })
+    ));
+    recorder.stop();
+    recorder.terminated().await;
+    assert!(matches!(
+        system.lookup::<RecorderMsg>("known"),
+        Err(LookupError::NotFound(_))
+    ));
+}
+
+/// Has a keeper below it.
+struct Parent;
+
+impl Actor for Parent {
+    type Msg = Reply<ActorRef<RecorderMsg>>;
+
+    async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
+        ctx.spawn("keeper", || super::Recorder(Vec::new())).await?;
+        Ok(())
+    }
+
+    async fn handle(&mut self, reply: Self::Msg, ctx: &mut Context<Self>) -> ActorResult {
+        reply.send(ctx.system().lookup("shelf/keeper")?);
+        Ok(())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn lookup_finds_nested_actor_across_restart() {
+    let system = System::new("lookup");
+    let parent = system
+        .spawn("shelf", || Parent)
+        .await
+        .expect("the name is free");
+    let found = system
+        .lookup::<RecorderMsg>("/user/shelf/keeper")
+        .expect("it is there");
+    assert_eq!(parent.ask(|reply| reply).await.ok(), Some(found.clone()));
+    found.tell(RecorderMsg::Fail).await.expect("room");
+    assert_eq!(
+        system.lookup("shelf/keeper"),
+        Ok(found.clone()),
+        "as it waits for its restart"
+    );
+    assert_eq!(
+        found.ask(RecorderMsg::GetAll).await.expect("restarted"),
+        [0u32; 0]
+    );
+    assert_eq!(system.lookup("shelf/keeper"), Ok(found));
+}
+
+#[tokio::test(start_paused = true)]
+async fn invalid_paths_are_not_found() {
+    let system = System::new("lookup");
+    spawn_recorder(&system, "known").await;
+    for path in [
+        "",
+        "/",
+        "/user",
+        "/user/",
+        "//known",
+        "known/",
+        "/other/known",
+        "know",
+    ] {
+        let found = system.lookup::<RecorderMsg>(path);
+        assert_eq!(found, Err(LookupError::NotFound(path.to_owned())), "{path}");
+    }
+    system.shutdown().await.expect("nobody was abandoned");
+    assert!(system.lookup::<RecorderMsg>("known").is_err());
+}

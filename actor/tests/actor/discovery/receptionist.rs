@@ -1,0 +1,325 @@
+//! Publishing under a key, finding, and following who is there.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use greenroom::prelude::*;
+use greenroom::{Listing, ServiceKey};
+use tokio::sync::{Notify, mpsc};
+
+use super::{RecorderMsg, spawn_recorder};
+
+static RECORDERS: ServiceKey<RecorderMsg> = ServiceKey::new("keepers");
+
+/// Hands on how many are listed.
+struct Subscriber(mpsc::Sender<usize>);
+
+impl Actor for Subscriber {
+    type Msg = Listing<RecorderMsg>;
+
+    async fn handle(
+        &mut self,
+        listing: Listing<RecorderMsg>,
+        _ctx: &mut Context<Self>,
+    ) -> ActorResult {
+        self.0.try_send(listing.actors.len())?;
+        Ok(())
+    }
+}
+
+/// Follows by an adapter that panics over each listing.
+struct PanickingAdapter;
+
+enum AdapterRequest {
+    Adapt(Reply<ActorRef<Listing<RecorderMsg>>>),
+    /// An adapter that holds this.
+    AdaptHolding(Arc<()>, Reply<ActorRef<RecorderMsg>>),
+}
+
+impl Actor for PanickingAdapter {
+    type Msg = AdapterRequest;
+
+    async fn handle(&mut self, message: AdapterRequest, ctx: &mut Context<Self>) -> ActorResult {
+        match message {
+            AdapterRequest::Adapt(reply) => {
+                reply.send(ctx.adapt(|_: Listing<RecorderMsg>| panic!("clumsy"))?);
+            }
+            AdapterRequest::AdaptHolding(held, reply) => {
+                reply.send(ctx.adapt(move |_: RecorderMsg| {
+                    let _ = &held;
+                    panic!("clumsy")
+                })?)
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Handles a listing when the gate lets it.
+struct GatedSubscriber(mpsc::Sender<usize>, Arc<Notify>);
+
+impl Actor for GatedSubscriber {
+    type Msg = Listing<RecorderMsg>;
+
+    async fn handle(
+        &mut self,
+        listing: Listing<RecorderMsg>,
+        _ctx: &mut Context<Self>,
+    ) -> ActorResult {
+        self.0.try_send(listing.actors.len())?;
+        self.1.notified().await;
+        Ok(())
+    }
+}
+
+async fn spawn_subscriber(
+    system: &System,
+) -> (ActorRef<Listing<RecorderMsg>>, mpsc::Receiver<usize>) {
+    let (sender, counts) = mpsc::channel(64);
+    let subscriber = system.spawn("follower", move || Subscriber(sender.clone()));
+    (subscriber.await.expect("the name is free"), counts)
+}
+
+#[tokio::test(start_paused = true)]
+async fn registration_survives_restart_and_ends_on_termination() {
+    let system = System::new("names");
+    let receptionist = system.receptionist();
+    let (a, b) = (
+        spawn_recorder(&system, "a").await,
+        spawn_recorder(&system, "b").await,
+    );
+    assert!(receptionist.register(&RECORDERS, &a));
+    assert!(receptionist.register(&RECORDERS, &b));
+    assert!(receptionist.register(&RECORDERS, &a), "twice is once");
+    assert_eq!(receptionist.find(&RECORDERS), [a.clone(), b.clone()]);
+    a.tell(RecorderMsg::Number(1)).await.expect("room");
+    a.tell(RecorderMsg::Fail).await.expect("room");
+    assert_eq!(
+        a.ask(RecorderMsg::GetAll).await.expect("restarted"),
+        [0u32; 0]
+    );
+    assert_eq!(receptionist.find(&RECORDERS), [a.clone(), b.clone()]);
+    a.stop();
+    a.terminated().await;
+    assert_eq!(receptionist.find(&RECORDERS), std::slice::from_ref(&b));
+    receptionist.deregister(&RECORDERS, &b);
+    assert_eq!(receptionist.find(&RECORDERS), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn termination_in_another_system_does_not_deregister_local_actor() {
+    let (local, other) = (System::new("here"), System::new("there"));
+    let receptionist = local.receptionist();
+    let (ours, theirs) = (
+        spawn_recorder(&local, "k").await,
+        spawn_recorder(&other, "k").await,
+    );
+    assert_eq!(ours.id(), theirs.id(), "ids are of a system");
+    assert!(receptionist.register(&RECORDERS, &ours));
+    assert!(receptionist.register(&RECORDERS, &theirs));
+    theirs.stop();
+    theirs.terminated().await;
+    assert_eq!(receptionist.find(&RECORDERS), [ours]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn keys_with_same_name_and_different_types_are_distinct() {
+    static OTHER_TYPE_KEY: ServiceKey<u8> = ServiceKey::new("keepers");
+    let system = System::new("names");
+    let receptionist = system.receptionist();
+    assert!(receptionist.register(&RECORDERS, &spawn_recorder(&system, "a").await));
+    assert_eq!(receptionist.find(&OTHER_TYPE_KEY), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn subscriber_receives_current_listing_and_updates() {
+    let system = System::new("names");
+    let receptionist = system.receptionist();
+    let (subscriber, mut counts) = spawn_subscriber(&system).await;
+    assert!(receptionist.subscribe(&RECORDERS, &subscriber));
+    assert_eq!(
+        counts.recv().await,
+        Some(0),
+        "what is there now comes first"
+    );
+    let a = spawn_recorder(&system, "a").await;
+    assert!(receptionist.register(&RECORDERS, &a));
+    assert_eq!(counts.recv().await, Some(1));
+    a.kill();
+    let last = tokio::time::timeout(Duration::from_secs(1), counts.recv()).await;
+    assert_eq!(last, Ok(Some(0)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn terminated_actor_is_not_registered() {
+    let system = System::new("names");
+    let receptionist = system.receptionist();
+    let a = spawn_recorder(&system, "a").await;
+    a.stop();
+    a.terminated().await;
+    assert!(receptionist.register(&RECORDERS, &a));
+    assert_eq!(receptionist.find(&RECORDERS), []);
+}
+
+/// Hands on how many are listed; fails over a listing of two.
+struct FailingSubscriber(mpsc::Sender<usize>);
+
+impl Actor for FailingSubscriber {
+    type Msg = Listing<RecorderMsg>;
+
+    async fn handle(
+        &mut self,
+        listing: Listing<RecorderMsg>,
+        _ctx: &mut Context<Self>,
+    ) -> ActorResult {
+        self.0.try_send(listing.actors.len())?;
+        if listing.actors.len() == 2 {
+            return Err(Failure::message("too many"));
+        }
+        Ok(())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn restarted_subscriber_receives_later_listings() {
+    let system = System::new("names");
+    let receptionist = system.receptionist();
+    let (sender, mut counts) = mpsc::channel(16);
+    let subscriber = system.spawn("fickle", move || FailingSubscriber(sender.clone()));
+    let subscriber = subscriber.await.expect("the name is free");
+    assert!(receptionist.subscribe(&RECORDERS, &subscriber));
+    assert_eq!(counts.recv().await, Some(0));
+    for (name, count) in [("a", 1), ("b", 2), ("c", 3)] {
+        let recorder = spawn_recorder(&system, name).await;
+        assert!(receptionist.register(&RECORDERS, &recorder));
+        assert_eq!(counts.recv().await, Some(count));
+    }
+    assert_eq!(system.dead_letter_counts().failed, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn terminated_subscriber_is_removed_without_leaking_tasks() {
+    let system = System::new("names");
+    let receptionist = system.receptionist();
+    let (subscriber, mut counts) = spawn_subscriber(&system).await;
+    assert!(receptionist.subscribe(&RECORDERS, &subscriber));
+    assert_eq!(counts.recv().await, Some(0));
+    subscriber.kill();
+    subscriber.terminated().await;
+    let tasks = || {
+        tokio::runtime::Handle::current()
+            .metrics()
+            .num_alive_tasks()
+    };
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let before = tasks();
+    let a = spawn_recorder(&system, "a").await;
+    assert!(receptionist.register(&RECORDERS, &a));
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(counts.recv().await, None, "nobody holds its end any more");
+    assert_eq!(tasks(), before + 1, "of the keeper alone");
+    assert_eq!(system.dead_letter_counts().total(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn listing_lost_to_adapter_panic_is_not_resent() {
+    let system = System::new("names");
+    let receptionist = system.receptionist();
+    let actor = system.spawn("clumsy", || PanickingAdapter).await;
+    let actor = actor.expect("the name is free");
+    let adapter = actor.ask(AdapterRequest::Adapt).await.expect("it answers");
+    assert!(receptionist.subscribe(&RECORDERS, &adapter));
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(system.dead_letter_counts().lost, 1);
+    assert!(receptionist.register(&RECORDERS, &spawn_recorder(&system, "a").await));
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(system.dead_letter_counts().lost, 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_subscriber_gets_latest_listing_under_any_overflow_policy() {
+    for overflow in [
+        Overflow::Wait,
+        Overflow::Reject,
+        Overflow::DropNewest,
+        Overflow::DropOldest,
+    ] {
+        let system = System::new("names");
+        let receptionist = system.receptionist();
+        let (sender, mut counts) = mpsc::channel(64);
+        let gate = Arc::new(Notify::new());
+        let gate_clone = Arc::clone(&gate);
+        let slow = system
+            .spawn("slow", move || {
+                GatedSubscriber(sender.clone(), Arc::clone(&gate))
+            })
+            .mailbox(move |m| m.capacity(1).overflow(overflow));
+        let slow = slow.await.expect("the name is free");
+        assert!(receptionist.subscribe(&RECORDERS, &slow));
+        assert_eq!(counts.recv().await, Some(0));
+        for name in ["a", "b", "c", "d"] {
+            assert!(receptionist.register(&RECORDERS, &spawn_recorder(&system, name).await));
+            // Longer than any time-out, with one listing queued and another that waits.
+            tokio::time::sleep(Duration::from_secs(60)).await;
+        }
+        for expected in [1, 4] {
+            gate_clone.notify_one();
+            assert_eq!(counts.recv().await, Some(expected), "{overflow:?}");
+        }
+        assert_eq!(system.dead_letter_counts().total(), 0, "{overflow:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn resubscribe_replaces_and_unsubscribe_cancels_subscription() {
+    let system = System::new("names");
+    let receptionist = system.receptionist();
+    let (subscriber, mut counts) = spawn_subscriber(&system).await;
+    for _ in 0..3 {
+        assert!(receptionist.subscribe(&RECORDERS, &subscriber));
+        assert_eq!(counts.recv().await, Some(0), "each is told anew");
+    }
+    let a = spawn_recorder(&system, "a").await;
+    assert!(receptionist.register(&RECORDERS, &a));
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!((counts.try_recv(), counts.is_empty()), (Ok(1), true));
+    receptionist.unsubscribe(&RECORDERS, &subscriber);
+    receptionist.deregister(&RECORDERS, &a);
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert!(counts.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn reregistered_actor_is_deregistered_on_termination() {
+    let system = System::new("names");
+    let receptionist = system.receptionist();
+    let a = spawn_recorder(&system, "a").await;
+    for _ in 0..3 {
+        assert!(receptionist.register(&RECORDERS, &a));
+        assert!(receptionist.register(&RECORDERS, &a), "twice is once");
+        receptionist.deregister(&RECORDERS, &a);
+        assert_eq!(receptionist.find(&RECORDERS), []);
+    }
+    assert!(receptionist.register(&RECORDERS, &a));
+    a.stop();
+    a.terminated().await;
+    assert_eq!(receptionist.find(&RECORDERS), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn deregister_releases_the_reference() {
+    let system = System::new("names");
+    let receptionist = system.receptionist();
+    let actor = system.spawn("clumsy", || PanickingAdapter).await;
+    let actor = actor.expect("the name is free");
+    let held = Arc::new(());
+    for _ in 0..3 {
+        let adapter = actor.ask(|reply| AdapterRequest::AdaptHolding(Arc::clone(&held), reply));
+        let adapter = adapter.await.expect("it answers");
+        assert!(receptionist.register(&RECORDERS, &adapter));
+        assert!(receptionist.register(&RECORDERS, &adapter));
+        receptionist.deregister(&RECORDERS, &adapter);
+        drop(adapter);
+        assert_eq!(Arc::strong_count(&held), 1);
+    }
+}

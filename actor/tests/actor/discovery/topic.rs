@@ -1,0 +1,271 @@
+//! Topics: everybody who subscribed, each with its own answer to being too slow.
+
+use greenroom::prelude::*;
+use greenroom::{PublishReport, SlowSubscriber, TopicError};
+
+/// Is told numbers, and asked for them.
+struct Subscriber(Vec<u32>);
+
+#[derive(Clone)]
+enum Event {
+    Number(u32),
+    Wait(std::sync::Arc<tokio::sync::Notify>),
+}
+
+impl Actor for Subscriber {
+    type Msg = Event;
+
+    async fn handle(&mut self, event: Event, _ctx: &mut Context<Self>) -> ActorResult {
+        match event {
+            Event::Number(number) => self.0.push(number),
+            Event::Wait(gate) => gate.notified().await,
+        }
+        Ok(())
+    }
+}
+
+/// A subscriber with room for one, whose handler waits at the gate and whose mailbox is full.
+async fn spawn_blocked_subscriber(
+    system: &System,
+    gate: &std::sync::Arc<tokio::sync::Notify>,
+) -> ActorRef<Event> {
+    let spawn = system.spawn("slow", || Subscriber(Vec::new()));
+    let slow = spawn
+        .mailbox(|m| m.capacity(1))
+        .await
+        .expect("the name is free");
+    slow.tell(Event::Wait(gate.clone())).await.expect("room");
+    tokio::task::yield_now().await;
+    slow.tell(Event::Number(0)).await.expect("room for one");
+    slow
+}
+
+fn counts(report: PublishReport) -> (usize, usize, usize) {
+    (report.delivered, report.missed, report.removed)
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_subscriber_is_skipped_removed_or_awaited_per_policy() {
+    for (policy, expected) in [
+        (SlowSubscriber::Miss, (1, 1, 0)),
+        (SlowSubscriber::Remove, (1, 0, 1)),
+        (SlowSubscriber::Wait, (2, 0, 0)),
+    ] {
+        let system = System::new("topics");
+        let topic = system.topic::<Event>("news").expect("few names");
+        let gate = std::sync::Arc::default();
+        let slow = spawn_blocked_subscriber(&system, &gate).await;
+        let fast = system.spawn("quick", || Subscriber(Vec::new())).await;
+        topic.subscribe(&slow, policy);
+        topic.subscribe(&fast.expect("the name is free"), SlowSubscriber::Miss);
+        let publish = topic.publish(Event::Number(1));
+        let open = async {
+            tokio::task::yield_now().await;
+            gate.notify_one();
+        };
+        let (report, ()) = tokio::join!(publish, open);
+        assert_eq!(counts(report), expected, "{policy:?}");
+        let dead_letters = system.dead_letter_counts().unsubscribed;
+        assert_eq!(dead_letters, (expected.1 + expected.2) as u64, "{policy:?}");
+        let remaining = if policy == SlowSubscriber::Remove {
+            1
+        } else {
+            2
+        };
+        assert_eq!(topic.subscriber_count(), remaining, "{policy:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn topic_is_shared_by_name_and_drops_terminated_subscribers() {
+    let system = System::new("topics");
+    let topic = system.topic::<Event>("news").expect("few names");
+    let subscriber = system.spawn("one", || Subscriber(Vec::new())).await;
+    let subscriber = subscriber.expect("the name is free");
+    system
+        .topic("news")
+        .expect("few names")
+        .subscribe(&subscriber, SlowSubscriber::Wait);
+    assert_eq!(topic.subscriber_count(), 1);
+    subscriber.stop();
+    subscriber.terminated().await;
+    assert_eq!(topic.subscriber_count(), 0);
+    assert_eq!(counts(topic.publish(Event::Number(1)).await), (0, 0, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn stopping_subscriber_is_removed_on_publish() {
+    let system = System::new("topics");
+    let topic = system.topic::<Event>("news").expect("few names");
+    let gate = std::sync::Arc::default();
+    let slow = spawn_blocked_subscriber(&system, &gate).await;
+    topic.subscribe(&slow, SlowSubscriber::Wait);
+    slow.stop();
+    assert_eq!(counts(topic.publish(Event::Number(1)).await), (0, 0, 1));
+    assert_eq!(topic.subscriber_count(), 0);
+}
+
+/// Tells what it holds, in order, and fails where it is told to.
+struct Forwarder(tokio::sync::mpsc::Sender<u32>);
+
+#[derive(Clone)]
+enum ForwarderMsg {
+    Number(u32),
+    Fail,
+}
+
+impl Actor for Forwarder {
+    type Msg = ForwarderMsg;
+
+    async fn handle(&mut self, message: ForwarderMsg, _ctx: &mut Context<Self>) -> ActorResult {
+        match message {
+            ForwarderMsg::Number(number) => self.0.try_send(number)?,
+            ForwarderMsg::Fail => return Err(Failure::message("told to")),
+        }
+        Ok(())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn subscription_survives_restart_and_preserves_order() {
+    let system = System::new("topics");
+    let topic = system.topic::<ForwarderMsg>("pages").expect("few names");
+    let (sender, mut receiver) = tokio::sync::mpsc::channel(100);
+    let subscriber = system
+        .spawn("reader", move || Forwarder(sender.clone()))
+        .await;
+    let subscriber = subscriber.expect("the name is free");
+    topic.subscribe(&subscriber, SlowSubscriber::Miss);
+    for number in 0..100 {
+        if number % 30 == 10 {
+            assert_eq!(counts(topic.publish(ForwarderMsg::Fail).await), (1, 0, 0));
+        }
+        assert_eq!(
+            counts(topic.publish(ForwarderMsg::Number(number)).await),
+            (1, 0, 0)
+        );
+    }
+    for number in 0..100 {
+        assert_eq!(receiver.recv().await, Some(number));
+    }
+    assert_eq!(
+        system.dead_letter_counts().total(),
+        3,
+        "what it failed over"
+    );
+    assert_eq!(topic.subscriber_count(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn subscriber_killed_while_awaited_unblocks_the_publisher() {
+    let system = System::new("topics");
+    let topic = system.topic::<Event>("news").expect("few names");
+    let gate = std::sync::Arc::default();
+    let slow = spawn_blocked_subscriber(&system, &gate).await;
+    topic.subscribe(&slow, SlowSubscriber::Wait);
+    let start = tokio::time::Instant::now();
+    let publish = topic.publish(Event::Number(1));
+    let kill = async {
+        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        slow.kill();
+    };
+    let (report, ()) = tokio::join!(publish, kill);
+    assert_eq!(counts(report), (0, 0, 1));
+    assert_eq!(start.elapsed().as_secs(), 1, "as soon as it has ended");
+    assert_eq!(topic.subscriber_count(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn wait_for_full_subscriber_is_bounded_by_send_timeout() {
+    let system = System::new("topics");
+    let topic = system.topic::<Event>("news").expect("few names");
+    let gate = std::sync::Arc::default();
+    let slow = spawn_blocked_subscriber(&system, &gate).await;
+    topic.subscribe(&slow, SlowSubscriber::Wait);
+    let start = tokio::time::Instant::now();
+    assert_eq!(counts(topic.publish(Event::Number(1)).await), (0, 1, 0));
+    assert_eq!(start.elapsed().as_secs(), 5);
+    assert_eq!(system.dead_letter_counts().unsubscribed, 1);
+    assert_eq!(topic.subscriber_count(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn resubscribe_replaces_and_unsubscribe_cancels_subscription() {
+    let system = System::new("topics");
+    let topic = system.topic::<Event>("news").expect("few names");
+    let gate = std::sync::Arc::default();
+    let slow = spawn_blocked_subscriber(&system, &gate).await;
+    topic.subscribe(&slow, SlowSubscriber::Wait);
+    topic.subscribe(&slow, SlowSubscriber::Miss);
+    assert_eq!(topic.subscriber_count(), 1, "once is enough");
+    assert_eq!(counts(topic.publish(Event::Number(1)).await), (0, 1, 0));
+    topic.unsubscribe(&slow);
+    assert_eq!(counts(topic.publish(Event::Number(1)).await), (0, 0, 0));
+}
+
+#[test]
+fn topics_beyond_the_limit_are_refused() {
+    let system = System::new("topics");
+    for number in 0..65_536 {
+        let topic = system.topic::<u8>(&number.to_string());
+        assert!(topic.is_ok(), "{number} names are too many");
+    }
+    let excess = system.topic::<u8>("one more");
+    assert!(matches!(excess, Err(TopicError::TooManyNames)));
+    assert!(system.topic::<u8>("7").is_ok(), "it is known");
+}
+
+#[tokio::test]
+async fn publisher_yields_to_subscribers() {
+    let system = System::new("topics");
+    let topic = system.topic::<Event>("news").expect("the name is free");
+    let subscriber = system.spawn("reader", || Subscriber(Vec::new()));
+    topic.subscribe(&subscriber.await.expect("it starts"), SlowSubscriber::Miss);
+    let mut delivered = 0;
+    for number in 0..20_000 {
+        delivered += topic.publish(Event::Number(number)).await.delivered;
+    }
+    assert_eq!(delivered, 20_000, "on one thread, with room for 1,024");
+}
+
+/// Subscribes whenever it starts.
+#[derive(Default)]
+struct Trader(u32);
+
+enum TraderMsg {
+    Quote(u32),
+    GetTotal(Reply<u32>),
+    Fail,
+}
+
+impl Actor for Trader {
+    type Msg = TraderMsg;
+
+    async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
+        let quotes = ctx.system().topic::<u32>("quotes")?;
+        Ok(quotes.subscribe_as(ctx, SlowSubscriber::Miss, TraderMsg::Quote)?)
+    }
+
+    async fn handle(&mut self, message: TraderMsg, _ctx: &mut Context<Self>) -> ActorResult {
+        match message {
+            TraderMsg::Quote(quote) => self.0 += quote,
+            TraderMsg::GetTotal(reply) => reply.send(self.0),
+            TraderMsg::Fail => return Err(Failure::message("told to")),
+        }
+        Ok(())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn subscribing_on_every_start_delivers_each_message_once() {
+    let system = System::new("topics");
+    let trader = system.spawn("trader", Trader::default).await;
+    let trader = trader.expect("the name is free");
+    let quotes = system.topic::<u32>("quotes").expect("few names");
+    for _ in 0..1_100 {
+        trader.tell(TraderMsg::Fail).await.expect("it is there");
+        tokio::time::sleep(std::time::Duration::from_secs(60)).await;
+    }
+    assert_eq!(counts(quotes.publish(7).await), (1, 0, 0));
+    assert_eq!(trader.ask(TraderMsg::GetTotal).await.expect("an answer"), 7);
+}

@@ -1,0 +1,320 @@
+//! What the task of a stuck actor had taken or stashed: counted when the actor is given up, and
+//! dropped, not counted again, when the task goes on.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use greenroom::DeadLetterReason;
+use greenroom::prelude::*;
+
+use crate::lifecycle::abandoned::{
+    Fixture, block_actor, blocking_command, setup, spin_while, wait_until,
+};
+use crate::support::*;
+
+/// A message that is only there to be dropped, with whatever it holds.
+fn command_holding(held: impl Send + 'static) -> Command {
+    exec(move |_| {
+        drop(held);
+        Box::pin(async { Ok(()) })
+    })
+}
+
+/// Does something when dropped.
+struct OnDrop<F: Fn()>(F);
+
+impl<F: Fn()> Drop for OnDrop<F> {
+    fn drop(&mut self) {
+        (self.0)();
+    }
+}
+
+fn log_commands(count: u32) -> impl Iterator<Item = Command> {
+    (0..count).map(Command::Log)
+}
+
+/// Lets the actor take the first message, over which it gets stuck, together with the others.
+async fn block_with_batch(
+    actor: &ActorRef<Command>,
+    (first, entered): (Command, Arc<AtomicBool>),
+    others: impl IntoIterator<Item = Command>,
+) {
+    let busy = Arc::new(AtomicBool::new(true));
+    block_actor(actor, &busy).await;
+    for message in std::iter::once(first).chain(others) {
+        actor.try_tell(message).expect("room");
+    }
+    busy.store(false, Ordering::SeqCst);
+    wait_until(|| entered.load(Ordering::SeqCst)).await;
+}
+
+impl Fixture {
+    /// A message over which its actor gets stuck, and whether it is.
+    fn blocking_command(&self) -> (Command, Arc<AtomicBool>) {
+        blocking_command(&self.flag, |_| {}, |_| {})
+    }
+
+    /// Kills an actor that is stuck, and waits until it is given up.
+    async fn abandon(&self, actor: &ActorRef<Command>) {
+        actor.kill();
+        let reason = actor.terminated().await;
+        assert!(matches!(reason, StopReason::Abandoned), "{reason}");
+    }
+
+    /// Lets the actor's task go on to its end.
+    async fn unblock(&self, name: &str) {
+        self.flag.store(false, Ordering::SeqCst);
+        wait_until(|| self.harness.count(&format!("{name} dropped")) == 1).await;
+    }
+
+    fn stopped_count(&self) -> u64 {
+        let counts = self.system.dead_letter_counts();
+        assert_eq!(counts.stopped, counts.total(), "{counts:?}");
+        counts.stopped
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dequeued_messages_are_counted_on_abandon_and_dropped_later() {
+    let fixture = setup();
+    let a = fixture.harness.spawn(&fixture.system, &spec("a")).await;
+    let mut dead_letters = fixture.system.dead_letters(512);
+    let held = Arc::new(());
+    // More than one visit lets it have: some of them still count as queued.
+    let batch = log_commands(299).chain([command_holding(Arc::clone(&held))]);
+    block_with_batch(&a, fixture.blocking_command(), batch).await;
+    a.try_tell(Command::Log(0)).expect("room");
+
+    fixture.abandon(&a).await;
+    assert_eq!(fixture.stopped_count(), 301);
+    let queued = dead_letters
+        .try_recv()
+        .expect("what was queued comes first");
+    assert!(queued.take_message::<Command>().is_some());
+    let dead_letter = dead_letters.try_recv().expect("it was counted");
+    assert_eq!(dead_letter.variant, std::any::type_name::<Command>());
+    assert!(matches!(dead_letter.reason, DeadLetterReason::Stopped));
+    assert!(
+        dead_letter.take_message::<Command>().is_none(),
+        "out of reach"
+    );
+    assert_eq!(Arc::strong_count(&held), 2);
+
+    fixture.unblock("a").await;
+    assert_eq!(Arc::strong_count(&held), 1);
+    assert_eq!(fixture.stopped_count(), 301, "not counted again");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dequeued_asks_fail_when_the_thread_unblocks() {
+    let fixture = setup();
+    let a = fixture.harness.spawn(&fixture.system, &spec("a")).await;
+    let busy = Arc::new(AtomicBool::new(true));
+    block_actor(&a, &busy).await;
+    let (blocking, entered) = fixture.blocking_command();
+    a.try_tell(blocking).expect("room");
+    a.try_tell(command_holding(OnDrop(|| panic!("dropped"))))
+        .expect("room");
+    let mut ask = a.ask(Command::GetInstance).timeout(secs(60));
+    assert!(is_pending(&mut ask).await, "it is queued");
+    busy.store(false, Ordering::SeqCst);
+    wait_until(|| entered.load(Ordering::SeqCst)).await;
+
+    fixture.abandon(&a).await;
+    assert_eq!(fixture.stopped_count(), 2);
+    assert!(is_pending(&mut ask).await, "out of reach");
+    fixture.flag.store(false, Ordering::SeqCst);
+    let response = ask.await;
+    assert!(matches!(response, Err(AskError::Stopped)), "{response:?}");
+    fixture.unblock("a").await;
+    assert_eq!(fixture.stopped_count(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stashed_and_unstashed_messages_are_counted_on_abandon() {
+    for unstashed in [0, 3, 5] {
+        let fixture = setup();
+        let a = fixture.harness.spawn(&fixture.system, &spec("a")).await;
+        let stash = move |ctx: &mut Context<TestActor>| {
+            for (index, log_command) in log_commands(5).enumerate() {
+                if index == unstashed {
+                    ctx.unstash_all();
+                }
+                ctx.stash(log_command).expect("room");
+            }
+            if unstashed == 5 {
+                ctx.unstash_all();
+            }
+        };
+        let (blocking, entered) = blocking_command(&fixture.flag, stash, |_| {});
+        a.tell(blocking).await.expect("room");
+        wait_until(|| entered.load(Ordering::SeqCst)).await;
+        fixture.abandon(&a).await;
+        assert_eq!(fixture.stopped_count(), 5);
+        fixture.unblock("a").await;
+        assert_eq!(fixture.stopped_count(), 5, "not counted again");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn messages_unstashed_by_restart_are_counted_on_abandon() {
+    let fixture = setup();
+    let a = fixture.harness.spawn(&fixture.system, &spec("a")).await;
+    let (blocking, entered) = fixture.blocking_command();
+    let stash = exec(|ctx| {
+        for command in std::iter::once(blocking).chain(log_commands(2)) {
+            ctx.stash(command).expect("room");
+        }
+        Box::pin(async { Err(Failure::message("told to")) })
+    });
+    a.tell(stash).await.expect("room");
+    wait_until(|| entered.load(Ordering::SeqCst)).await;
+    fixture.abandon(&a).await;
+    let counts = fixture.system.dead_letter_counts();
+    assert_eq!((counts.stopped, counts.failed, counts.total()), (2, 1, 3));
+    fixture.flag.store(false, Ordering::SeqCst);
+    wait_until(|| fixture.harness.count("a dropped") == 2).await;
+    assert_eq!(fixture.system.dead_letter_counts(), counts);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn messages_stashed_after_abandon_are_counted_on_exit() {
+    let fixture = setup();
+    let a = fixture.harness.spawn(&fixture.system, &spec("a")).await;
+    let stash = |ctx: &mut Context<TestActor>| {
+        log_commands(2).for_each(|log_command| ctx.stash(log_command).expect("room"))
+    };
+    let (blocking, entered) = blocking_command(&fixture.flag, stash, stash);
+    a.tell(blocking).await.expect("room");
+    wait_until(|| entered.load(Ordering::SeqCst)).await;
+    fixture.abandon(&a).await;
+    assert_eq!(fixture.stopped_count(), 2);
+    fixture.unblock("a").await;
+    assert_eq!(fixture.stopped_count(), 4);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn remaining_messages_are_counted_when_a_drop_blocks() {
+    let fixture = setup();
+    let a = fixture.harness.spawn(&fixture.system, &spec("a")).await;
+    let busy = Arc::new(AtomicBool::new(true));
+    block_actor(&a, &busy).await;
+    a.try_tell(Command::Work(secs(3_600))).expect("room");
+    let flag = Arc::clone(&fixture.flag);
+    let blocks_on_drop = OnDrop(move || spin_while(&flag));
+    for command in std::iter::once(command_holding(blocks_on_drop)).chain(log_commands(3)) {
+        a.try_tell(command).expect("room");
+    }
+    busy.store(false, Ordering::SeqCst);
+    wait_until(|| fixture.harness.count("a works") == 1).await;
+    fixture.abandon(&a).await;
+    let counts = fixture.system.dead_letter_counts();
+    assert_eq!((counts.stopped, counts.killed, counts.total()), (4, 1, 5));
+    fixture.unblock("a").await;
+    assert_eq!(fixture.system.dead_letter_counts(), counts);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn blocked_timer_tick_does_not_change_dead_letter_counts() {
+    for block_in_closure in [true, false] {
+        let fixture = setup();
+        let a = fixture.harness.spawn(&fixture.system, &spec("a")).await;
+        let other = fixture.harness.spawn(&fixture.system, &spec("other")).await;
+        let (flag, entered) = (Arc::clone(&fixture.flag), Arc::new(AtomicBool::new(false)));
+        let entered_clone = Arc::clone(&entered);
+        let block = Arc::new(move || {
+            entered_clone.store(true, Ordering::SeqCst);
+            spin_while(&flag);
+        });
+        let make_tick = move || {
+            if block_in_closure {
+                block();
+                return Command::Log(7);
+            }
+            let block = Arc::clone(&block);
+            command_holding(OnDrop(move || block()))
+        };
+        let set = exec(move |ctx| {
+            let set = ctx.set_interval("tick", ms(1), make_tick);
+            Box::pin(async {
+                // So that its thread sees to the alarm before it is stuck.
+                tokio::task::yield_now().await;
+                Ok(set?)
+            })
+        });
+        let busy = Arc::new(AtomicBool::new(true));
+        let (blocker, is_busy) = blocking_command(&busy, |_| {}, |_| {});
+        block_with_batch(
+            &a,
+            (set, is_busy),
+            [blocker].into_iter().chain(log_commands(3)),
+        )
+        .await;
+        // Alarms ring one after the other: when this one has, the one before it has.
+        let later = exec(|ctx| {
+            let set = ctx.set_timer("later", ms(2), Command::Log(1));
+            Box::pin(async { Ok(set?) })
+        });
+        other.tell(later).await.expect("room");
+        wait_until(|| fixture.harness.count("other 1") == 1).await;
+        busy.store(false, Ordering::SeqCst);
+        wait_until(|| entered.load(Ordering::SeqCst)).await;
+
+        fixture.abandon(&a).await;
+        assert_eq!(fixture.stopped_count(), 3);
+        fixture.unblock("a").await;
+        assert_eq!(fixture.stopped_count(), 3);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn messages_are_counted_once_when_unblock_races_with_abandon() {
+    for before in [0, 1, 150, 299] {
+        let fixture = setup();
+        let a = fixture.harness.spawn(&fixture.system, &spec("a")).await;
+        let dropped = Arc::new(AtomicBool::new(false));
+        let dropped_clone = Arc::clone(&dropped);
+        let marker = OnDrop(move || dropped_clone.store(true, Ordering::SeqCst));
+        let batch = log_commands(before)
+            .chain([command_holding(marker)])
+            .chain(log_commands(299 - before));
+        block_with_batch(&a, fixture.blocking_command(), batch).await;
+        // What is queued is buried first, so its drop comes between the end and the count.
+        let flag = Arc::clone(&fixture.flag);
+        let release = OnDrop(move || {
+            flag.store(false, Ordering::SeqCst);
+            let mut spins = 0..1_000_000;
+            while !dropped.load(Ordering::SeqCst) && spins.next().is_some() {
+                std::thread::yield_now();
+            }
+        });
+        a.try_tell(command_holding(release)).expect("room");
+        fixture.abandon(&a).await;
+        fixture.unblock("a").await;
+        assert_eq!(fixture.stopped_count(), 301);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn actor_abandoned_in_group_restart_exits_when_unblocked() {
+    let fixture = setup();
+    let parent = spec("boss").strategy(one_for_all());
+    let parent = parent.child(spec("a")).child(spec("b"));
+    fixture.harness.spawn(&fixture.system, &parent).await;
+    let b = fixture.harness.actor("b");
+    let held = Arc::new(());
+    block_with_batch(
+        &b,
+        fixture.blocking_command(),
+        [command_holding(Arc::clone(&held))],
+    )
+    .await;
+    fixture.harness.tell("a", Command::Fail);
+    let reason = b.terminated().await;
+    assert!(matches!(reason, StopReason::Abandoned), "{reason}");
+    assert_eq!(fixture.system.dead_letter_counts().stopped, 1);
+    fixture.unblock("b").await;
+    wait_until(|| Arc::strong_count(&held) == 1).await;
+    assert_eq!(fixture.harness.count("b ended"), 0, "no hook of it runs");
+    assert_eq!(fixture.system.dead_letter_counts().stopped, 1);
+}

@@ -1,0 +1,164 @@
+//! What is to end is not started again, whatever happens before it has.
+
+use greenroom::prelude::*;
+use greenroom::supervision::{OnFailure, RestartType, Strategy};
+use tokio::time::Instant;
+
+use crate::support::*;
+
+/// `boss` with the child `a`, supervised so.
+async fn setup(strategy: Strategy, a: TestActorSpec) -> (System, Harness, ActorRef<Command>) {
+    let (system, harness) = (System::new("ending"), Harness::default());
+    let parent = spec("boss").strategy(strategy).child(a);
+    harness.spawn(&system, &parent).await;
+    let a = harness.actor("a");
+    (system, harness, a)
+}
+
+/// `ctx.stop()`, and then a failure in the same handler.
+fn finish_and_fail() -> Command {
+    exec(|ctx| {
+        ctx.stop();
+        Box::pin(async { Err(Failure::message("told to")) })
+    })
+}
+
+fn assert_failed(reason: &StopReason) {
+    let failure = reason.failure().map(ToString::to_string);
+    assert_eq!(failure.as_deref(), Some("told to"), "{reason}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn stop_during_backoff_dead_letters_queued_messages() {
+    let (system, harness, a) = setup(one_for_one(), spec("a")).await;
+    harness.tell("a", Command::Fail);
+    sleep(ms(5)).await;
+    harness.tell("a", Command::Log(1));
+    let mut response = Box::pin(a.ask(Command::GetInstance).into_future());
+    assert!(is_pending(&mut response).await);
+    let start = Instant::now();
+    a.stop();
+    assert_failed(&a.terminated().await);
+    assert!(matches!(response.await, Err(AskError::Stopped)));
+    assert!(start.elapsed() < ms(2), "the backoff is not waited for");
+    assert_eq!(harness.count("a starts"), 1);
+    assert_eq!(harness.count("a 1"), 0);
+    assert_eq!(system.dead_letter_counts().stopped, 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn failure_while_draining_dead_letters_remaining_messages() {
+    let escalate = one_for_one().on_failure(|_| OnFailure::Escalate);
+    for strategy in [one_for_one(), one_for_one().intensity(0, secs(1)), escalate] {
+        let (system, harness, a) = setup(strategy, spec("a")).await;
+        harness.tell("a", Command::Work(ms(5)));
+        harness.tell("a", Command::Fail);
+        harness.tell("a", Command::Log(1));
+        sleep(ms(1)).await;
+        a.stop();
+        assert_failed(&a.terminated().await);
+        assert_eq!(harness.instance("boss").await, 1, "nobody fails for it");
+        let lines = harness.take_matching(&["a starts", "a 1", "told to"]);
+        let expected = [
+            "a starts",
+            "a ends, failed: told to",
+            "boss hears a stopped: failed: told to",
+        ];
+        assert_eq!(lines, expected);
+        let counts = system.dead_letter_counts();
+        assert_eq!((counts.failed, counts.stopped), (1, 1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn resumed_failure_does_not_interrupt_draining() {
+    let resume = || one_for_one().on_failure(|_| OnFailure::Resume);
+    for stops in [true, false] {
+        let (system, harness, a) = setup(resume(), spec("a")).await;
+        if stops {
+            harness.tell("a", Command::Work(ms(5)));
+            harness.tell("a", Command::Fail);
+        } else {
+            harness.tell("a", finish_and_fail());
+        }
+        harness.tell("a", Command::Log(1));
+        if stops {
+            sleep(ms(1)).await;
+            a.stop();
+        }
+        let reason = a.terminated().await;
+        assert_eq!(matches!(reason, StopReason::Stopped), stops, "{reason}");
+        assert_eq!(matches!(reason, StopReason::Finished), !stops, "{reason}");
+        assert_eq!((harness.count("a starts"), harness.count("a 1")), (1, 1));
+        assert_eq!(system.dead_letter_counts().stopped, 0);
+        // The whole system stops as orderly.
+        harness.tell("boss", Command::Fail);
+        harness.tell("boss", Command::Log(2));
+        system.shutdown().await.expect("an orderly end");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn failure_after_self_stop_restarts_only_permanent_child() {
+    for kind in [RestartType::Transient, RestartType::Temporary] {
+        let (system, harness, a) = setup(one_for_one(), spec("a").restart(kind)).await;
+        harness.tell("a", finish_and_fail());
+        harness.tell("a", Command::Log(1));
+        assert_failed(&a.terminated().await);
+        assert_eq!(harness.count("a starts"), 1);
+        assert_eq!(system.dead_letter_counts().stopped, 1);
+    }
+    let (_system, harness, _) =
+        setup(one_for_one(), spec("a").restart(RestartType::Permanent)).await;
+    harness.tell("a", finish_and_fail());
+    harness.tell("a", Command::Log(1));
+    assert_eq!(harness.instance("a").await, 2);
+    assert_eq!(harness.count("a 1"), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn self_stopping_actor_is_not_restarted_with_its_sibling() {
+    let (system, harness) = (System::new("ending"), Harness::default());
+    let parent = spec("boss").strategy(one_for_all());
+    let parent = parent.child(spec("a")).child(spec("b"));
+    harness.spawn(&system, &parent).await;
+    let a = harness.actor("a");
+    harness.tell("a", Command::Finish);
+    harness.tell("a", Command::Work(ms(5)));
+    harness.tell("a", Command::Log(1));
+    sleep(ms(1)).await;
+    harness.tell("b", Command::Fail);
+    let reason = a.terminated().await;
+    assert!(matches!(reason, StopReason::Finished), "{reason}");
+    assert_eq!(harness.instance("b").await, 2);
+    assert_eq!(harness.count("a starts"), 1);
+    assert_eq!((harness.count("a worked"), harness.count("a 1")), (1, 0));
+    assert_eq!(system.dead_letter_counts().stopped, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn failure_while_stopping_does_not_wait_for_group_restart() {
+    let (system, harness) = (System::new("ending"), Harness::default());
+    let parent = spec("boss").strategy(rest_for_one());
+    let slow = spec("c").stop_delay(secs(3));
+    let parent = parent.child(spec("a")).child(spec("b")).child(slow);
+    harness.spawn(&system, &parent).await;
+    for is_first in [true, false] {
+        let name = if is_first { "a" } else { "b" };
+        let actor = harness.actor(name);
+        harness.tell(name, Command::Work(ms(50)));
+        harness.tell(name, Command::Fail);
+        actor.stop();
+        harness.tell(if is_first { "b" } else { "c" }, Command::Fail);
+        let start = Instant::now();
+        assert_failed(&actor.terminated().await);
+        assert!(start.elapsed() < ms(60), "{:?}", start.elapsed());
+        sleep(secs(10)).await;
+        assert_eq!(
+            harness.count(&format!("{name} is up")),
+            1 + usize::from(!is_first)
+        );
+        harness.instance("c").await;
+    }
+    system.shutdown().await.expect("an orderly end");
+}

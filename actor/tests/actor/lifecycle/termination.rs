@@ -1,0 +1,226 @@
+//! Stop, kill and `ctx.stop()`: what is still handled, and what is told.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use greenroom::prelude::*;
+use tokio::time::Instant;
+
+use crate::support::*;
+
+#[tokio::test(start_paused = true)]
+async fn stop_drains_queued_messages_and_refuses_new_ones() {
+    let (system, harness) = (System::new("ends"), Harness::default());
+    let a = harness.spawn(&system, &spec("a")).await;
+    harness.tell("a", Command::Work(ms(10)));
+    harness.tell("a", Command::Log(1));
+    a.stop();
+    assert!(matches!(
+        a.try_tell(Command::Log(2)),
+        Err(TrySendError::Stopped(Command::Log(2)))
+    ));
+    assert!(a.is_stopped());
+    assert!(matches!(a.terminated().await, StopReason::Stopped));
+    assert_eq!(
+        harness.take_matching(&["worked", "1", "2"]),
+        ["a worked", "a 1"]
+    );
+    assert_eq!(system.dead_letter_counts().total(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn self_stop_drains_queued_messages() {
+    let (system, harness) = (System::new("ends"), Harness::default());
+    let a = harness.spawn(&system, &spec("a")).await;
+    harness.tell("a", Command::Finish);
+    harness.tell("a", Command::Log(1));
+    assert!(matches!(a.terminated().await, StopReason::Finished));
+    assert_eq!(harness.count("a 1"), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_queued_message_is_handled_after_kill() {
+    let (system, harness) = (System::new("ends"), Harness::default());
+    let a = harness.spawn(&system, &spec("a")).await;
+    sleep(ms(1)).await;
+    // Asleep at the time, it is woken by the message first.
+    harness.tell("a", Command::Log(1));
+    a.kill();
+    assert!(matches!(a.terminated().await, StopReason::Killed));
+    assert_eq!(harness.count("a 1"), 0);
+    assert_eq!(system.dead_letter_counts().stopped, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn kill_drops_the_handler_at_its_await() {
+    let (system, harness) = (System::new("ends"), Harness::default());
+    let a = harness.spawn(&system, &spec("a")).await;
+    harness.tell("a", Command::Work(secs(60)));
+    harness.tell("a", Command::Log(1));
+    sleep(ms(1)).await;
+    let start = Instant::now();
+    a.kill();
+    assert!(matches!(a.terminated().await, StopReason::Killed));
+    assert!(start.elapsed() < ms(1));
+    assert_eq!(
+        harness.take_matching(&["works", "worked", "1"]),
+        ["a works"]
+    );
+    let counts = system.dead_letter_counts();
+    assert_eq!((counts.killed, counts.stopped, counts.total()), (1, 1, 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn kill_dead_letters_both_dequeued_and_queued_messages() {
+    let (system, harness) = (System::new("ends"), Harness::default());
+    let a = harness.spawn(&system, &spec("a")).await;
+    harness.tell("a", Command::Work(secs(60)));
+    (0..300).for_each(|number| harness.tell("a", Command::Log(number)));
+    sleep(ms(1)).await;
+    a.kill();
+    a.terminated().await;
+    assert_eq!(system.dead_letter_counts().stopped, 300);
+}
+
+#[tokio::test(start_paused = true)]
+async fn stop_escalates_to_kill_after_grace_period() {
+    let (system, harness) = (System::new("ends"), Harness::default());
+    let a = harness.spawn(&system, &spec("a").stop_grace(secs(2))).await;
+    harness.tell("a", Command::Work(secs(60)));
+    harness.tell("a", Command::Log(1));
+    sleep(ms(1)).await;
+    let start = Instant::now();
+    a.stop();
+    a.stop();
+    assert!(matches!(a.terminated().await, StopReason::Killed));
+    let elapsed = start.elapsed();
+    assert!(elapsed >= secs(2) && elapsed < ms(2_010), "{elapsed:?}");
+    assert_eq!(harness.count("a 1"), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unlimited_stop_grace_waits_for_the_handler() {
+    let (system, harness) = (System::new("ends"), Harness::default());
+    let a = harness
+        .spawn(&system, &spec("a").stop_grace(std::time::Duration::MAX))
+        .await;
+    harness.tell("a", Command::Work(secs(3_600)));
+    sleep(ms(1)).await;
+    a.stop();
+    assert!(matches!(a.terminated().await, StopReason::Stopped));
+    assert_eq!(harness.count("a worked"), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn terminated_actor_is_never_reported_as_abandoned() {
+    for terminate in [
+        |a: &ActorRef<Command>| a.stop(),
+        |a: &ActorRef<Command>| a.kill(),
+    ] {
+        let (system, harness) = (System::new("ends"), Harness::default());
+        let a = harness.spawn(&system, &spec("a")).await;
+        harness.tell("a", Command::Finish);
+        assert!(matches!(a.terminated().await, StopReason::Finished));
+        terminate(&a);
+        sleep(secs(60)).await;
+        assert!(
+            matches!(a.terminated().await, StopReason::Finished),
+            "still the same reason"
+        );
+        system.shutdown().await.expect("nobody was abandoned");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn kill_while_children_stop_kills_them_without_abandoning() {
+    let (system, harness) = (System::new("ends"), Harness::default());
+    let slow = spec("child").stop_grace(secs(60)).stop_delay(secs(30));
+    let parent = harness.spawn(&system, &spec("boss").child(slow)).await;
+    parent.stop();
+    sleep(secs(1)).await;
+    parent.kill();
+    let start = Instant::now();
+    parent.terminated().await;
+    assert!(start.elapsed() < secs(1), "{:?}", start.elapsed());
+    assert_eq!(harness.count("child ended"), 0, "it was killed too");
+    system.shutdown().await.expect("both yielded all the time");
+}
+
+#[tokio::test(start_paused = true)]
+async fn children_of_killed_actor_are_killed_concurrently() {
+    let (system, harness) = (System::new("ends"), Harness::default());
+    let names = ["a", "b", "c"];
+    let parent = names.map(|name| spec(name).stop_grace(secs(60)));
+    let parent = parent
+        .into_iter()
+        .fold(spec("boss"), |parent, child| parent.child(child));
+    let parent = harness.spawn(&system, &parent).await;
+    for name in names {
+        harness.tell(name, Command::Work(secs(3_600)));
+    }
+    sleep(ms(1)).await;
+    let start = Instant::now();
+    parent.kill();
+    assert!(matches!(parent.terminated().await, StopReason::Killed));
+    assert!(start.elapsed() < secs(1), "{:?}", start.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn all_termination_waiters_are_notified() {
+    let (system, harness) = (System::new("ends"), Harness::default());
+    let a = harness.spawn(&system, &spec("a")).await;
+    let waiters: Vec<_> = (0..100)
+        .map(|_| {
+            let a = a.clone();
+            tokio::spawn(async move { a.terminated().await })
+        })
+        .collect();
+    let cancelled = tokio::spawn({
+        let a = a.clone();
+        async move { a.terminated().await }
+    });
+    sleep(ms(1)).await;
+    cancelled.abort();
+    a.kill();
+    for waiter in waiters {
+        assert!(matches!(
+            waiter.await.expect("no panic"),
+            StopReason::Killed
+        ));
+    }
+}
+
+/// Counts what it handles.
+struct Counter(Arc<AtomicU32>);
+
+impl Actor for Counter {
+    type Msg = ();
+
+    async fn handle(&mut self, (): (), _ctx: &mut Context<Self>) -> ActorResult {
+        self.0.fetch_add(1, Ordering::SeqCst);
+        Ok(())
+    }
+}
+
+/// A kill that comes while an actor looks for its next message finds a mailbox that a stop would
+/// have left alike: in some of so many rounds it comes right there.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn kill_racing_with_mailbox_poll_reports_killed() {
+    const MESSAGES: u32 = 3;
+    let system = System::new("ends");
+    for round in 0..20_000_u32 {
+        let handled = Arc::new(AtomicU32::new(0));
+        let count = Arc::clone(&handled);
+        let actor = system.spawn(round.to_string(), move || Counter(Arc::clone(&count)));
+        let actor = actor.await.expect("it starts");
+        for _ in 0..MESSAGES {
+            actor.try_tell(()).expect("there is room");
+        }
+        while handled.load(Ordering::SeqCst) < MESSAGES {
+            tokio::task::yield_now().await;
+        }
+        actor.kill();
+        let reason = actor.terminated().await;
+        assert!(matches!(reason, StopReason::Killed), "{round}: {reason}");
+    }
+}

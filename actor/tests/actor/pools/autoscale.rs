@@ -1,0 +1,80 @@
+//! Pools that grow and shrink by how full their workers' mailboxes are.
+
+use std::time::Duration;
+
+use greenroom::prelude::*;
+use greenroom::{Autoscale, AutoscaleError, PoolError, Routing};
+
+use super::{Job, JobLog};
+
+fn seconds(seconds: u64) -> Duration {
+    Duration::from_secs(seconds)
+}
+
+async fn spawn_pool(
+    system: &System,
+    job_log: &JobLog,
+    workers: usize,
+) -> Result<Pool<Job>, PoolError> {
+    let autoscale = Autoscale::new(2, 8)
+        .watermarks(0.1, 0.5)
+        .scale_down_after(3);
+    system
+        .pool("pool", workers, job_log.factory())
+        .routing(Routing::least_loaded())
+        .mailbox(|mailbox| mailbox.capacity(10))
+        .autoscale(autoscale)
+        .await
+}
+
+#[tokio::test(start_paused = true)]
+async fn pool_grows_under_load_and_shrinks_when_idle() {
+    let (system, job_log) = (System::new("pools"), JobLog::default());
+    let pool = spawn_pool(&system, &job_log, 2).await.expect("it starts");
+    assert!(pool.mailbox_utilization() == 0.0);
+    // Each takes a second: 5 a second are more than two or three can do.
+    let (mut max_size, mut refused) = (0, 0);
+    for key in 0..200 {
+        refused += u32::from(pool.try_tell(Job::Work(key)).is_err());
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        max_size = max_size.max(pool.size());
+    }
+    assert!((5..=8).contains(&max_size), "{max_size}");
+    assert_eq!(refused, 0, "it grew before a mailbox was full");
+    tokio::time::sleep(seconds(60)).await;
+    assert_eq!(pool.size(), 2);
+    assert_eq!(
+        system.dead_letter_counts().total(),
+        0,
+        "those that went had time"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn autoscaling_continues_from_manual_resize() {
+    let (system, job_log) = (System::new("pools"), JobLog::default());
+    let pool = spawn_pool(&system, &job_log, 2).await.expect("it starts");
+    pool.resize(5).await.expect("it can be resized");
+    tokio::time::sleep(Duration::from_millis(3_500)).await;
+    assert_eq!(pool.size(), 4, "after three looks");
+    pool.resize(20).await.expect("it can be resized");
+    tokio::time::sleep(seconds(1)).await;
+    assert_eq!(pool.size(), 8, "its bounds hold at the next look");
+}
+
+#[tokio::test(start_paused = true)]
+async fn initial_size_outside_bounds_fails_the_spawn() {
+    let (system, job_log) = (System::new("pools"), JobLog::default());
+    let error = spawn_pool(&system, &job_log, 9)
+        .await
+        .expect_err("too many");
+    let PoolError::Autoscale(error) = error else {
+        panic!("{error:?}");
+    };
+    let (workers, min, max) = (9, 2, 8);
+    assert_eq!(
+        error,
+        AutoscaleError::InitialOutOfBounds { workers, min, max }
+    );
+    assert!(system.inspect().find("/user/pool").is_none());
+}

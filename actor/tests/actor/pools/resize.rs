@@ -1,0 +1,277 @@
+//! Resizing a pool, and stopping it.
+
+use std::sync::mpsc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use greenroom::prelude::*;
+use greenroom::supervision::Strategy;
+use greenroom::{PoolError, Routing};
+
+use super::{Job, JobLog, worker_name};
+
+#[tokio::test(start_paused = true)]
+async fn resize_under_load_loses_nothing() {
+    let (system, job_log) = (System::new("pools"), JobLog::default());
+    let pool = system.pool("pool", 4, job_log.factory());
+    let pool = pool.mailbox(|m| m.capacity(4)).await.expect("it starts");
+    let senders: Vec<_> = (0..8)
+        .map(|key| {
+            let pool = pool.clone();
+            tokio::spawn(async move {
+                for number in 0..200 {
+                    // Whose worker goes while it waits for room is sent to another one.
+                    let sent = pool.tell(Job::Record(key, number)).await;
+                    sent.expect("the pool lives on");
+                    if number % 10 == 0 {
+                        worker_name(&pool, key).await;
+                    }
+                }
+            })
+        })
+        .collect();
+    for workers in [1, 6, 2, 8, 3, 1, 5] {
+        tokio::time::sleep(Duration::from_millis(17)).await;
+        pool.resize(workers).await.expect("it can be resized");
+        assert_eq!(pool.size(), workers);
+        assert_eq!(pool.workers().len(), workers);
+    }
+    for sender in senders {
+        sender
+            .await
+            .expect("no message is refused for another reason");
+    }
+    pool.stop();
+    assert!(matches!(pool.terminated().await, StopReason::Stopped));
+    for (key, mut numbers) in job_log.by_key() {
+        numbers.sort_unstable();
+        assert_eq!(numbers, Vec::from_iter(0..200), "of {key}");
+    }
+    assert_eq!(job_log.count(), 8 * 200);
+    assert_eq!(system.dead_letter_counts().total(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn removed_worker_drains_its_mailbox() {
+    let (system, job_log) = (System::new("pools"), JobLog::default());
+    let pool = system
+        .pool("pool", 2, job_log.factory())
+        .await
+        .expect("it starts");
+    let removed = pool.workers()[1].clone();
+    for number in 0..10 {
+        removed.tell(Job::Record(0, number)).await.expect("room");
+    }
+    pool.resize(1).await.expect("it can be resized");
+    assert_eq!(pool.size(), 1, "nobody is sent there any more");
+    assert!(removed.try_tell(Job::Record(0, 99)).is_err());
+    removed.terminated().await;
+    assert_eq!(job_log.by_key()[&0], Vec::from_iter(0..10));
+}
+
+#[tokio::test(start_paused = true)]
+async fn resize_moves_only_keys_of_added_or_removed_workers() {
+    let (system, job_log) = (System::new("pools"), JobLog::default());
+    let pool = system.pool("pool", 4, job_log.factory());
+    let pool = pool
+        .routing(Routing::by_key(Job::key))
+        .await
+        .expect("it starts");
+    let mut before = Vec::new();
+    for key in 0..100 {
+        before.push(worker_name(&pool, key).await);
+    }
+    pool.resize(5).await.expect("it can be resized");
+    let mut moved = 0;
+    for (key, old) in (0..100).zip(&before) {
+        let new = worker_name(&pool, key).await;
+        assert!(
+            new == *old || new == "worker-4",
+            "{key} moved from {old} to {new}"
+        );
+        moved += usize::from(new != *old);
+    }
+    assert!(
+        (1..50).contains(&moved),
+        "the new one has its share: {moved}"
+    );
+    pool.resize(4).await.expect("it can be resized");
+    for (key, old) in (0..100).zip(&before) {
+        assert_eq!(worker_name(&pool, key).await, *old);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn invalid_spawn_or_resize_fails_and_changes_nothing() {
+    let (system, job_log) = (System::new("pools"), JobLog::default());
+    let none = system.pool("none", 0, job_log.factory()).await;
+    assert!(matches!(none, Err(PoolError::ZeroWorkers)), "{none:?}");
+    let pool = system
+        .pool("pool", 2, job_log.factory())
+        .await
+        .expect("it starts");
+    let duplicate = system.pool("pool", 2, job_log.factory()).await;
+    assert!(
+        matches!(duplicate, Err(PoolError::Spawn(SpawnError::NameTaken(_)))),
+        "{duplicate:?}"
+    );
+    assert!(matches!(pool.resize(0).await, Err(PoolError::ZeroWorkers)));
+    assert_eq!(pool.size(), 2);
+    pool.stop();
+    pool.terminated().await;
+    assert!(matches!(
+        pool.resize(3).await,
+        Err(PoolError::NoResponse(_))
+    ));
+}
+
+#[tokio::test(start_paused = true)]
+async fn worker_start_failure_during_resize_keeps_started_workers() {
+    let (system, job_log) = (System::new("pools"), JobLog::default());
+    let remaining = std::sync::atomic::AtomicUsize::new(3);
+    let worker = job_log.factory();
+    let factory = move || {
+        use std::sync::atomic::Ordering::Relaxed;
+        let decremented =
+            remaining.fetch_update(Relaxed, Relaxed, |remaining| remaining.checked_sub(1));
+        assert!(decremented.is_ok(), "no more of them");
+        worker()
+    };
+    let pool = system.pool("pool", 2, factory).await.expect("it starts");
+    let grown = pool.resize(5).await;
+    assert!(
+        matches!(grown, Err(PoolError::Spawn(SpawnError::Failed(_)))),
+        "{grown:?}"
+    );
+    assert_eq!(pool.size(), 3, "those that started stay");
+    assert!(worker_name(&pool, 0).await.starts_with("worker-"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn stopped_pool_drains_queued_messages_and_refuses_new_ones() {
+    let (system, job_log) = (System::new("pools"), JobLog::default());
+    let pool = system
+        .pool("pool", 3, job_log.factory())
+        .await
+        .expect("it starts");
+    for number in 0..30 {
+        pool.tell(Job::Record(u64::from(number % 3), number))
+            .await
+            .expect("room");
+    }
+    pool.stop();
+    assert!(matches!(pool.terminated().await, StopReason::Stopped));
+    assert_eq!(job_log.count(), 30);
+    assert!(matches!(
+        pool.tell(Job::Record(0, 0)).await,
+        Err(SendError::Stopped(_))
+    ));
+    assert!(matches!(
+        pool.try_tell(Job::Record(0, 0)),
+        Err(TrySendError::Stopped(_))
+    ));
+    let response = pool.ask(|reply| Job::GetName(0, reply)).await;
+    assert!(matches!(response, Err(AskError::Stopped)), "{response:?}");
+    let counts = system.dead_letter_counts();
+    assert_eq!(counts.total(), 0, "each came back: {counts:?}");
+}
+
+#[derive(Clone)]
+struct Ping;
+
+struct Counter(std::sync::Arc<std::sync::atomic::AtomicUsize>);
+
+impl Actor for Counter {
+    type Msg = Ping;
+
+    async fn handle(&mut self, _: Ping, _ctx: &mut Context<Self>) -> ActorResult {
+        self.0.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        Ok(())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn broadcast_reaches_each_worker_once_and_reports_refusals() {
+    let (system, received) = (System::new("pools"), std::sync::Arc::default());
+    let received_clone = std::sync::Arc::clone(&received);
+    let pool = system.pool("pool", 5, move || {
+        Counter(std::sync::Arc::clone(&received_clone))
+    });
+    let pool = pool.await.expect("it starts");
+    let report = pool.broadcast(Ping).await;
+    assert_eq!((report.delivered, report.refused), (5, 0));
+    tokio::time::sleep(Duration::from_millis(1)).await;
+    let killed = pool.workers()[2].clone();
+    killed.kill();
+    // Not yet heard of by the pool.
+    let report = pool.broadcast(Ping).await;
+    assert_eq!((report.delivered, report.refused), (4, 1));
+    pool.stop();
+    pool.terminated().await;
+    assert_eq!(received.load(std::sync::atomic::Ordering::Relaxed), 9);
+}
+
+/// Looks, when it is dropped, whether another thread can look into the pool.
+struct LockProbe(Pool<Job>, mpsc::Sender<bool>);
+
+impl Drop for LockProbe {
+    fn drop(&mut self) {
+        let (pool, (sender, receiver)) = (self.0.clone(), mpsc::channel());
+        std::thread::spawn(move || sender.send(pool.size()).is_ok());
+        // Only where it fails is this waited for.
+        let unlocked = receiver.recv_timeout(Duration::from_secs(5)).is_ok();
+        let _ = self.1.send(unlocked);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn removed_worker_is_dropped_outside_the_lock() {
+    let (system, job_log) = (System::new("pools"), JobLog::default());
+    let results = mpsc::channel();
+    let slot = std::sync::Arc::new(parking_lot::Mutex::new(None::<LockProbe>));
+    let slot_clone = std::sync::Arc::clone(&slot);
+    let pool = system.pool("pool", 1, job_log.factory());
+    let pool = pool.mailbox(move |m| {
+        let probe = slot_clone.lock().take();
+        m.priority(2, move |_: &Job| usize::from(probe.is_some()))
+    });
+    let pool = pool
+        .supervision(Strategy::one_for_one())
+        .await
+        .expect("it starts");
+    *slot.lock() = Some(LockProbe(pool.clone(), results.0));
+    pool.resize(2).await.expect("it can be resized");
+    pool.workers()[1].stop();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(pool.size(), 1);
+    assert_eq!(results.1.try_recv(), Ok(true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiting_tell_is_rerouted_when_its_worker_stops() {
+    for polls in [1, 5, 20] {
+        for stopped_index in [0, 1] {
+            let (system, job_log) = (System::new("pools"), JobLog::default());
+            let pool = system.pool("pool", 2, job_log.factory());
+            let pool = pool.mailbox(|m| m.capacity(1)).await.expect("it starts");
+            for _ in 0..2 {
+                pool.tell(Job::Work(0)).await.expect("one in each hand");
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+            for _ in 0..2 {
+                pool.tell(Job::Work(0)).await.expect("one in each mailbox");
+            }
+            let mut sent = Box::pin(pool.tell(Job::Work(0)));
+            for _ in 0..polls {
+                assert!((&mut sent).now_or_never().is_none(), "both are full");
+            }
+            pool.workers()[stopped_index].stop();
+            let response = pool.ask(|reply| Job::GetName(0, reply));
+            let (sent, response) = tokio::join!(sent, response);
+            assert!(
+                sent.is_ok() && response.is_ok(),
+                "{polls}, {stopped_index}: {sent:?}, {response:?}"
+            );
+        }
+    }
+}

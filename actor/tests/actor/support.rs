@@ -1,0 +1,328 @@
+//! A stage for tests: players that do what they are told, and a log of what happened to them.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use greenroom::prelude::*;
+use greenroom::supervision::{RestartType, Strategy};
+use greenroom_resilience::backoff::{Backoff, Jitter};
+use parking_lot::Mutex;
+
+/// How one start of a player goes; what is not scripted goes well.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum StartBehavior {
+    Succeeds,
+    Delayed(Duration),
+    Fails,
+    Panics,
+    FactoryPanics,
+}
+
+/// What a player is told to do.
+pub(crate) enum Command {
+    /// Logs `NAME N`.
+    Log(u32),
+    Fail,
+    Panic,
+    /// `ctx.stop()`.
+    Finish,
+    /// Logs `NAME works`, awaits, and logs `NAME worked`.
+    Work(Duration),
+    /// Answers with the number of its instance, from 1.
+    GetInstance(Reply<u32>),
+    /// Anything else.
+    Exec(Script),
+}
+
+type Script =
+    Box<dyn for<'a> FnOnce(&'a mut Context<TestActor>) -> BoxFuture<'a, ActorResult> + Send>;
+
+/// A message that runs `script` in the handler.
+pub(crate) fn exec<F>(script: F) -> Command
+where
+    F: for<'a> FnOnce(&'a mut Context<TestActor>) -> BoxFuture<'a, ActorResult> + Send + 'static,
+{
+    Command::Exec(Box::new(script))
+}
+
+/// A part: a name, how it is supervised, and its children.
+#[derive(Clone)]
+pub(crate) struct TestActorSpec {
+    pub(crate) name: &'static str,
+    restart: RestartType,
+    strategy: Strategy,
+    children: Vec<Self>,
+    start_behaviors: Arc<Mutex<VecDeque<StartBehavior>>>,
+    stop_grace: Option<Duration>,
+    stop_delay: Duration,
+}
+
+pub(crate) fn spec(name: &'static str) -> TestActorSpec {
+    TestActorSpec {
+        name,
+        restart: RestartType::default(),
+        strategy: one_for_one(),
+        children: Vec::new(),
+        start_behaviors: Arc::default(),
+        stop_grace: None,
+        stop_delay: Duration::ZERO,
+    }
+}
+
+impl TestActorSpec {
+    pub(crate) fn restart(mut self, restart: RestartType) -> Self {
+        self.restart = restart;
+        self
+    }
+
+    pub(crate) fn strategy(mut self, strategy: Strategy) -> Self {
+        self.strategy = strategy;
+        self
+    }
+
+    pub(crate) fn child(mut self, child: Self) -> Self {
+        self.children.push(child);
+        self
+    }
+
+    pub(crate) fn start_behaviors(self, behaviors: &[StartBehavior]) -> Self {
+        self.start_behaviors.lock().extend(behaviors);
+        self
+    }
+
+    pub(crate) fn stop_grace(mut self, grace: Duration) -> Self {
+        self.stop_grace = Some(grace);
+        self
+    }
+
+    /// How long its `stopped` hook takes.
+    pub(crate) fn stop_delay(mut self, duration: Duration) -> Self {
+        self.stop_delay = duration;
+        self
+    }
+}
+
+/// The log, and the references of all players by name.
+#[derive(Clone, Default)]
+pub(crate) struct Harness {
+    log: Arc<Mutex<Vec<String>>>,
+    actors: Arc<Mutex<BTreeMap<&'static str, ActorRef<Command>>>>,
+}
+
+impl Harness {
+    pub(crate) fn log(&self, line: impl Into<String>) {
+        self.log.lock().push(line.into());
+    }
+
+    /// All lines since the last call.
+    pub(crate) fn take_log(&self) -> Vec<String> {
+        std::mem::take(&mut *self.log.lock())
+    }
+
+    /// The lines that end with one of these words, since the last call.
+    pub(crate) fn take_matching(&self, suffixes: &[&str]) -> Vec<String> {
+        let mut lines = self.take_log();
+        lines.retain(|line| suffixes.iter().any(|suffix| line.ends_with(suffix)));
+        lines
+    }
+
+    pub(crate) fn count(&self, line: &str) -> usize {
+        self.log
+            .lock()
+            .iter()
+            .filter(|logged| *logged == line)
+            .count()
+    }
+
+    pub(crate) fn actor(&self, name: &str) -> ActorRef<Command> {
+        self.actors
+            .lock()
+            .get(name)
+            .expect("it was spawned")
+            .clone()
+    }
+
+    /// Sends one player one message; it must have room.
+    pub(crate) fn tell(&self, name: &str, command: Command) {
+        self.actor(name).try_tell(command).expect("it is there");
+    }
+
+    pub(crate) async fn instance(&self, name: &str) -> u32 {
+        self.actor(name)
+            .ask(Command::GetInstance)
+            .await
+            .expect("it answers")
+    }
+
+    pub(crate) fn factory(
+        &self,
+        spec: &TestActorSpec,
+    ) -> impl FnMut() -> TestActor + Send + 'static + use<> {
+        let (harness, spec, mut instance) = (self.clone(), spec.clone(), 0);
+        move || {
+            instance += 1;
+            let start = spec
+                .start_behaviors
+                .lock()
+                .pop_front()
+                .unwrap_or(StartBehavior::Succeeds);
+            assert!(
+                !matches!(start, StartBehavior::FactoryPanics),
+                "a broken factory"
+            );
+            TestActor {
+                spec: spec.clone(),
+                harness: harness.clone(),
+                start_behavior: start,
+                instance,
+            }
+        }
+    }
+
+    /// Spawns a player, and with it its children.
+    pub(crate) async fn spawn(&self, system: &System, spec: &TestActorSpec) -> ActorRef<Command> {
+        let spawn = system
+            .spawn(spec.name, self.factory(spec))
+            .restart(spec.restart);
+        let spawn = match spec.stop_grace {
+            Some(grace) => spawn.stop_grace(grace),
+            None => spawn,
+        };
+        let actor = spawn.await.expect("it starts");
+        self.actors.lock().insert(spec.name, actor.clone());
+        actor
+    }
+}
+
+pub(crate) struct TestActor {
+    spec: TestActorSpec,
+    harness: Harness,
+    start_behavior: StartBehavior,
+    instance: u32,
+}
+
+impl TestActor {
+    fn log(&self, event: impl std::fmt::Display) {
+        self.harness.log(format!("{} {event}", self.spec.name));
+    }
+}
+
+impl Drop for TestActor {
+    fn drop(&mut self) {
+        self.log("dropped");
+    }
+}
+
+impl Actor for TestActor {
+    type Msg = Command;
+
+    async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
+        self.log("starts");
+        match self.start_behavior {
+            StartBehavior::Succeeds | StartBehavior::FactoryPanics => {}
+            StartBehavior::Delayed(duration) => tokio::time::sleep(duration).await,
+            StartBehavior::Fails => return Err(Failure::message("a bad start")),
+            StartBehavior::Panics => panic!("a bad start"),
+        }
+        ctx.supervise(self.spec.strategy.clone());
+        for child in &self.spec.children {
+            let spawn = ctx
+                .spawn(child.name, self.harness.factory(child))
+                .restart(child.restart);
+            let spawn = match child.stop_grace {
+                Some(grace) => spawn.stop_grace(grace),
+                None => spawn,
+            };
+            let actor = spawn.await?;
+            self.harness.actors.lock().insert(child.name, actor);
+        }
+        self.log("is up");
+        Ok(())
+    }
+
+    async fn handle(&mut self, command: Command, ctx: &mut Context<Self>) -> ActorResult {
+        match command {
+            Command::Log(number) => self.log(number),
+            Command::Fail => return Err(Failure::message("told to")),
+            Command::Panic => panic!("told to"),
+            Command::Finish => ctx.stop(),
+            Command::Work(duration) => {
+                self.log("works");
+                tokio::time::sleep(duration).await;
+                self.log("worked");
+            }
+            Command::GetInstance(reply) => reply.send(self.instance),
+            Command::Exec(script) => return script(ctx).await,
+        }
+        Ok(())
+    }
+
+    async fn signal(&mut self, signal: Signal, _ctx: &mut Context<Self>) -> ActorResult {
+        match signal {
+            Signal::Terminated(terminated) => {
+                self.log(format!(
+                    "hears {} ended: {}",
+                    terminated.path.name(),
+                    terminated.reason
+                ));
+            }
+            Signal::ChildRestarted {
+                path, count: times, ..
+            } => {
+                self.log(format!("hears {} restarted: {times}", path.name()));
+            }
+            Signal::ChildStopped { path, reason } => {
+                self.log(format!("hears {} stopped: {reason}", path.name()));
+            }
+            other => self.log(format!("hears {other:?}")),
+        }
+        Ok(())
+    }
+
+    async fn stopped(&mut self, reason: StopReason, _ctx: &mut Context<Self>) {
+        self.log(format!("ends, {reason}"));
+        if !self.spec.stop_delay.is_zero() {
+            tokio::time::sleep(self.spec.stop_delay).await;
+        }
+        self.log("ended");
+    }
+}
+
+/// 10 ms before each restart, and no luck involved.
+pub(crate) fn short_backoff() -> Backoff {
+    Backoff::exponential(ms(10)..=ms(10)).jitter(Jitter::None)
+}
+
+pub(crate) fn one_for_one() -> Strategy {
+    Strategy::one_for_one().backoff(short_backoff())
+}
+
+pub(crate) fn one_for_all() -> Strategy {
+    Strategy::one_for_all().backoff(short_backoff())
+}
+
+pub(crate) fn rest_for_one() -> Strategy {
+    Strategy::rest_for_one().backoff(short_backoff())
+}
+
+pub(crate) fn ms(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
+
+pub(crate) fn secs(seconds: u64) -> Duration {
+    Duration::from_secs(seconds)
+}
+
+/// Lets everyone run until this much virtual time has passed.
+pub(crate) async fn sleep(duration: Duration) {
+    tokio::time::sleep(duration).await;
+}
+
+/// Polls once, and says whether it has to wait.
+pub(crate) async fn is_pending<F: Future + Unpin>(future: &mut F) -> bool {
+    std::future::poll_fn(|cx| Poll::Ready(Pin::new(&mut *future).poll(cx).is_pending())).await
+}

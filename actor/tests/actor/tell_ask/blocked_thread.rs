@@ -1,0 +1,98 @@
+//! Asks of an actor that holds the very thread on which its asker waits.
+
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::Duration;
+
+use greenroom::AskError;
+use greenroom::prelude::*;
+use tokio::runtime::{Builder, Runtime};
+use tokio::time::Instant;
+
+/// For what takes a moment at most.
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Holds its thread until it is let go. One that is woken by an asker runs on that one's thread, as
+/// what comes next there, and no other thread can take it over.
+struct Blocker(Receiver<()>);
+
+struct Block(Reply<()>);
+
+impl Actor for Blocker {
+    type Msg = Block;
+
+    async fn handle(&mut self, Block(reply): Block, _: &mut Context<Self>) -> ActorResult {
+        // An error is as good: nobody holds it any more.
+        let _ = self.0.recv();
+        reply.send(());
+        Ok(())
+    }
+}
+
+fn multi_thread_runtime() -> Runtime {
+    let runtime = Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_time()
+        .build();
+    runtime.unwrap()
+}
+
+/// The actor, and what lets it go, also when a test fails.
+fn spawn_blocker(runtime: &Runtime, system: &System) -> (ActorRef<Block>, Sender<()>) {
+    let (release, release_rx) = channel();
+    let mut release_rx = Some(release_rx);
+    let factory = move || Blocker(release_rx.take().unwrap());
+    let actor = runtime.block_on(async { system.spawn("stuck", factory).await });
+    (actor.unwrap(), release)
+}
+
+#[test]
+fn ask_times_out_while_its_handler_blocks_the_thread() {
+    let (runtime, system) = (multi_thread_runtime(), System::new("held"));
+    let (blocker, release) = spawn_blocker(&runtime, &system);
+    let (result_tx, result_rx) = channel();
+    runtime.spawn(async move {
+        let answer = blocker.ask(Block).timeout(Duration::from_millis(30)).await;
+        result_tx.send(answer).unwrap();
+    });
+    let answer = result_rx.recv_timeout(TEST_TIMEOUT);
+    assert!(matches!(answer, Ok(Err(AskError::Timeout))), "{answer:?}");
+    drop(release);
+}
+
+/// Asks `Stuck`, with the default time-out.
+struct Asker(ActorRef<Block>);
+
+struct Start;
+
+impl Actor for Asker {
+    type Msg = Start;
+
+    async fn handle(&mut self, Start: Start, _: &mut Context<Self>) -> ActorResult {
+        Ok(self.0.ask(Block).await?)
+    }
+}
+
+#[test]
+fn asker_is_polled_again_while_its_thread_is_blocked() {
+    let (runtime, system) = (multi_thread_runtime(), System::new("held"));
+    let (blocker, release) = spawn_blocker(&runtime, &system);
+    let factory = {
+        let blocker = blocker.clone();
+        move || Asker(blocker.clone())
+    };
+    runtime.block_on(async {
+        let asker = system.spawn("asker", factory).await.unwrap();
+        asker.tell(Start).await.unwrap();
+    });
+    // Only then its alarm is set, and it is shown for whom it waits.
+    let start = Instant::now();
+    let is_waiting = || {
+        let mut actors = system.inspect().actors.into_iter();
+        actors.any(|actor| actor.waits_for == Some(blocker.path()))
+    };
+    while !is_waiting() {
+        assert!(start.elapsed() < TEST_TIMEOUT, "{}", system.inspect());
+        std::thread::yield_now();
+    }
+    drop(release);
+}

@@ -1,0 +1,66 @@
+//! The verbs of code that is not async, from a thread of its own.
+
+use std::sync::mpsc;
+use std::thread;
+use std::time::Duration;
+
+use greenroom::prelude::*;
+use greenroom_resilience::deadline::Deadline;
+
+use crate::tell_ask::worker::{Harness, Msg, spawn};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn blocking_tell_and_ask_work_from_a_thread() {
+    let (system, harness) = (System::new("blocking"), Harness::default());
+    let actor = spawn(&system, "actor", &harness, 1).await;
+    let sender = actor.clone();
+    let thread = thread::spawn(move || {
+        let sent = (0..100).all(|number| sender.blocking_tell(Msg::Record(number)).is_ok());
+        (sent, sender.blocking_ask(|reply| Msg::Get(100, reply)))
+    });
+    let (sent, response) = tokio::task::spawn_blocking(|| thread.join().unwrap())
+        .await
+        .unwrap();
+    assert!(sent);
+    assert!(matches!(response, Ok(100)));
+    let numbers: Vec<u32> = harness.log().iter().map(|n| n.parse().unwrap()).collect();
+    assert!(numbers.into_iter().eq(0..=100u32));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn blocking_tell_and_ask_report_stopped_actor() {
+    let (system, harness) = (System::new("blocking"), Harness::default());
+    let actor = spawn(&system, "actor", &harness, 1).await;
+    actor.kill();
+    actor.terminated().await;
+    let results = tokio::task::spawn_blocking(move || {
+        let sent = actor.blocking_tell(Msg::Record(1));
+        (sent, actor.blocking_ask(|reply| Msg::Get(2, reply)))
+    });
+    let (sent, response) = results.await.unwrap();
+    assert!(matches!(sent, Err(SendError::Stopped(Msg::Record(1)))));
+    assert!(matches!(response, Err(AskError::Stopped)));
+}
+
+#[test]
+fn blocking_ask_times_out_when_runtime_is_not_driven() {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .build()
+        .unwrap();
+    let (system, harness) = (System::new("blocking"), Harness::default());
+    let actor = runtime.block_on(spawn(&system, "actor", &harness, 1));
+    let (result_tx, result_rx) = mpsc::channel();
+    thread::spawn(move || {
+        let deadline = Deadline::after(Duration::from_millis(20));
+        let response = deadline.sync_scope(|| actor.blocking_ask(|reply| Msg::Get(1, reply)));
+        result_tx.send(response).unwrap();
+    });
+    let response = result_rx.recv_timeout(Duration::from_secs(20));
+    assert!(
+        matches!(response, Ok(Err(AskError::Expired))),
+        "{response:?}"
+    );
+    runtime.block_on(tokio::task::yield_now());
+    assert_eq!(harness.log(), [""; 0]);
+}

@@ -1,0 +1,104 @@
+//! Two systems in one process have nothing in common, not even what their ids mean.
+
+use std::time::Duration;
+
+use greenroom::prelude::*;
+use tokio::task::JoinHandle;
+
+use crate::tell_ask::worker::{Harness, Msg, settle, spawn, spawn_full};
+
+#[tokio::test(start_paused = true)]
+async fn send_to_same_id_in_another_system_waits_for_capacity() {
+    let (local, other) = (System::new("here"), System::new("there"));
+    let (ours, theirs) = (Harness::default(), Harness::default());
+    let target = spawn_full(&other, &theirs, 1).await;
+    let sender = spawn(&local, "sender", &ours, 4).await;
+    assert_eq!(sender.id(), target.id(), "or this shows nothing");
+    assert_ne!(sender, target);
+    sender.try_tell(Msg::TellTo(target, 2)).unwrap();
+    settle().await;
+    theirs.release();
+    settle().await;
+    assert_eq!(ours.log(), ["sender: Ok(())"]);
+    assert_eq!(theirs.log(), ["1", "2"]);
+}
+
+/// Watches, and counts who has ended.
+struct Watcher(ActorRef<Msg>, Harness);
+
+impl Actor for Watcher {
+    type Msg = ();
+
+    async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
+        ctx.watch(&self.0);
+        Ok(())
+    }
+
+    async fn handle(&mut self, (): (), ctx: &mut Context<Self>) -> ActorResult {
+        ctx.unwatch(&self.0);
+        Ok(())
+    }
+
+    async fn signal(&mut self, signal: Signal, ctx: &mut Context<Self>) -> ActorResult {
+        if let Signal::Terminated(_) = signal {
+            self.1.record(ctx.system().name());
+        }
+        Ok(())
+    }
+}
+
+async fn spawn_watcher(system: &System, target: &ActorRef<Msg>, harness: &Harness) -> ActorRef<()> {
+    let (target, harness) = (target.clone(), harness.clone());
+    let factory = move || Watcher(target.clone(), harness.clone());
+    system.spawn("watches", factory).await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn watchers_with_same_id_in_different_systems_are_distinct() {
+    let (one, two, home) = (System::new("one"), System::new("two"), System::new("home"));
+    let harness = Harness::default();
+    let target = spawn(&home, "target", &harness, 4).await;
+    let first = spawn_watcher(&one, &target, &harness).await;
+    let second = spawn_watcher(&two, &target, &harness).await;
+    assert_eq!(first.id(), second.id(), "or this shows nothing");
+    target.kill();
+    target.terminated().await;
+    settle().await;
+    let mut lines = harness.log();
+    lines.sort();
+    assert_eq!(lines, ["one", "two"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unwatch_in_one_system_does_not_affect_the_other() {
+    let (one, two, home) = (System::new("one"), System::new("two"), System::new("home"));
+    let harness = Harness::default();
+    let target = spawn(&home, "target", &harness, 4).await;
+    let first = spawn_watcher(&one, &target, &harness).await;
+    spawn_watcher(&two, &target, &harness).await;
+    first.try_tell(()).unwrap();
+    settle().await;
+    target.kill();
+    target.terminated().await;
+    settle().await;
+    assert_eq!(harness.log(), ["two"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn shutdown_of_one_system_does_not_affect_the_other() {
+    let (one, two) = (System::new("one"), System::new("two"));
+    let harness = Harness::default();
+    let (first, second) = (
+        spawn(&one, "actor", &harness, 4).await,
+        spawn(&two, "actor", &harness, 4).await,
+    );
+    one.shutdown().await.unwrap();
+    assert!(first.is_stopped());
+    let response: JoinHandle<_> = tokio::spawn(async move {
+        let response = second
+            .ask(Msg::RetainReply)
+            .timeout(Duration::from_millis(20));
+        response.await
+    });
+    assert!(matches!(response.await.unwrap(), Err(AskError::Timeout)));
+}

@@ -1,0 +1,277 @@
+//! What is told to `tracing`: the span of a message where it was asked for, and failures.
+
+use std::fmt::{self, Write};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use greenroom::prelude::*;
+use greenroom::supervision::RestartType;
+use tracing::field::{Field, Visit};
+use tracing::span::{Attributes, Id, Record};
+use tracing::subscriber::set_default;
+use tracing::{Event, Metadata, Subscriber, info, info_span};
+use tracing_core::span::Current;
+
+/// A span that was opened.
+struct SpanRecord {
+    metadata: &'static Metadata<'static>,
+    fields: String,
+    is_root: bool,
+    follows: Vec<u64>,
+}
+
+#[derive(Default)]
+struct Recording {
+    spans: Vec<SpanRecord>,
+    entered: Vec<u64>,
+    /// Each with the span it happened in.
+    events: Vec<(Option<u64>, String)>,
+}
+
+/// Keeps all spans and events of this thread.
+#[derive(Clone, Default)]
+struct Recorder(Arc<Mutex<Recording>>);
+
+impl Recorder {
+    fn with<T>(&self, access: impl FnOnce(&mut Recording) -> T) -> T {
+        access(&mut self.0.lock().expect("nobody panics with it"))
+    }
+
+    /// Fields of the spans of messages, and whether they are well formed.
+    fn message_spans(&self) -> Vec<(u64, String)> {
+        self.with(|recording| {
+            let numbered = (1..).zip(&recording.spans);
+            let messages = numbered.filter(|(_, span)| span.metadata.name() == "message");
+            messages
+                .map(|(id, span)| {
+                    assert!(span.is_root, "it is linked, not nested");
+                    (id, span.fields.clone())
+                })
+                .collect()
+        })
+    }
+
+    fn follows(&self, id: u64) -> Vec<u64> {
+        self.with(|recording| recording.spans[id as usize - 1].follows.clone())
+    }
+
+    /// In which span this was noted.
+    fn span_of_event(&self, event: &str) -> Option<u64> {
+        self.with(|recording| {
+            let found = recording
+                .events
+                .iter()
+                .find(|(_, text)| text.contains(event));
+            found.unwrap_or_else(|| panic!("no `{event}`")).0
+        })
+    }
+}
+
+/// Writes ` name=value` for each field.
+struct Fields(String);
+
+impl Visit for Fields {
+    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+        write!(self.0, " {field}={value:?}").expect("a string takes all");
+    }
+}
+
+impl Subscriber for Recorder {
+    fn enabled(&self, _: &Metadata<'_>) -> bool {
+        true
+    }
+
+    fn new_span(&self, span: &Attributes<'_>) -> Id {
+        let mut fields = Fields(String::new());
+        span.record(&mut fields);
+        self.with(|recording| {
+            recording.spans.push(SpanRecord {
+                metadata: span.metadata(),
+                fields: fields.0,
+                is_root: span.is_root(),
+                follows: Vec::new(),
+            });
+            Id::from_u64(recording.spans.len() as u64)
+        })
+    }
+
+    fn record(&self, _: &Id, _: &Record<'_>) {}
+
+    fn record_follows_from(&self, span: &Id, follows: &Id) {
+        self.with(|recording| {
+            let index = span.into_u64() as usize - 1;
+            recording.spans[index].follows.push(follows.into_u64());
+        });
+    }
+
+    fn event(&self, event: &Event<'_>) {
+        let mut fields = Fields(String::new());
+        event.record(&mut fields);
+        self.with(|recording| {
+            let span_id = recording.entered.last().copied();
+            recording.events.push((span_id, fields.0));
+        });
+    }
+
+    fn enter(&self, span: &Id) {
+        self.with(|recording| recording.entered.push(span.into_u64()));
+    }
+
+    fn exit(&self, span: &Id) {
+        let exited = self.with(|recording| recording.entered.pop());
+        assert_eq!(exited, Some(span.into_u64()));
+    }
+
+    fn current_span(&self) -> Current {
+        self.with(|recording| match recording.entered.last() {
+            Some(&id) => {
+                let metadata = recording.spans[id as usize - 1].metadata;
+                Current::new(Id::from_u64(id), metadata)
+            }
+            None => Current::none(),
+        })
+    }
+}
+
+/// Notes what it does.
+struct Worker;
+
+enum Msg {
+    Log(&'static str),
+    Forward(ActorRef<Self>),
+    Get(Reply<u8>),
+    Fail,
+}
+
+impl Actor for Worker {
+    type Msg = Msg;
+
+    async fn handle(&mut self, message: Msg, _ctx: &mut Context<Self>) -> ActorResult {
+        match message {
+            Msg::Log(label) => {
+                info!("{label} begun");
+                tokio::time::sleep(Duration::from_millis(1)).await;
+                info!("{label} done");
+            }
+            Msg::Forward(other) => other.tell(Msg::Log("forwarded")).await?,
+            Msg::Get(reply) => reply.send(1),
+            Msg::Fail => return Err(Failure::message("told to")),
+        }
+        Ok(())
+    }
+
+    fn describe(message: &Msg) -> &'static str {
+        match message {
+            Msg::Log(_) => "Note",
+            Msg::Forward(_) => "Forward",
+            Msg::Get(_) => "Answer",
+            Msg::Fail => "Fail",
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn message_span_follows_from_the_sender_span() {
+    let recorder = Recorder::default();
+    let _recording = set_default(recorder.clone());
+    let system = System::new("traced");
+    let spawn = |name| system.spawn(name, || Worker);
+    let a = spawn("a").trace_messages().await.expect("it starts");
+    let b = spawn("b").trace_messages().await.expect("it starts");
+    let sender = info_span!("sender");
+    let forward = sender.in_scope(|| a.try_tell(Msg::Forward(b.clone())));
+    forward.expect("room");
+    a.try_tell(Msg::Log("alone")).expect("room");
+    assert_eq!(a.ask(Msg::Get).await.ok(), Some(1));
+    b.stop();
+    b.terminated().await;
+
+    let messages = recorder.message_spans();
+    let id_of = |variant: &str, actor: &str| {
+        let expected = format!(" actor={actor} variant=\"{variant}\"");
+        let found = messages.iter().find(|(_, fields)| *fields == expected);
+        found
+            .unwrap_or_else(|| panic!("no {expected}: {messages:?}"))
+            .0
+    };
+    let forward = id_of("Forward", "/user/a");
+    let sender = sender.id().map(|id| id.into_u64()).expect("it is enabled");
+    assert_eq!(recorder.follows(forward), [sender]);
+    let forwarded = id_of("Note", "/user/b");
+    assert_eq!(recorder.follows(forwarded), [forward]);
+    let unlinked = id_of("Note", "/user/a");
+    assert!(recorder.follows(unlinked).is_empty());
+    id_of("Answer", "/user/a");
+    assert_eq!(messages.len(), 4);
+    // Also after an await, and while the other handles its own.
+    for (event, span) in [
+        ("alone begun", unlinked),
+        ("alone done", unlinked),
+        ("forwarded begun", forwarded),
+        ("forwarded done", forwarded),
+    ] {
+        assert_eq!(recorder.span_of_event(event), Some(span), "{event}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn messages_have_no_span_unless_tracing_is_enabled() {
+    let recorder = Recorder::default();
+    let _recording = set_default(recorder.clone());
+    let system = System::new("untraced");
+    let a = system.spawn("a", || Worker).await.expect("it starts");
+    let sender = info_span!("sender");
+    sender
+        .in_scope(|| a.try_tell(Msg::Log("plain")))
+        .expect("room");
+    a.stop();
+    a.terminated().await;
+    assert_eq!(recorder.message_spans(), []);
+    assert_eq!(recorder.span_of_event("plain done"), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn child_failure_is_logged_for_every_restart_type() {
+    for kind in [
+        RestartType::Permanent,
+        RestartType::Transient,
+        RestartType::Temporary,
+    ] {
+        let recorder = Recorder::default();
+        let _recording = set_default(recorder.clone());
+        let system = System::new("logged");
+        let a = system.spawn("a", || Worker).restart(kind);
+        let a = a.await.expect("it starts");
+        a.tell(Msg::Fail).await.expect("room");
+        a.stop();
+        a.terminated().await;
+        recorder.span_of_event("child failed child=/user/a failure=told to");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn dead_letter_log_is_rate_limited_and_counts_suppressed_lines() {
+    let recorder = Recorder::default();
+    let _recording = set_default(recorder.clone());
+    let system = System::new("logged");
+    let kill_with_queued = async |name, count| {
+        let worker = system.spawn(name, || Worker).await.expect("it starts");
+        for _ in 0..count {
+            worker.try_tell(Msg::Log("late")).expect("room");
+        }
+        worker.kill();
+        worker.terminated().await;
+        recorder.with(|recording| {
+            let events = std::mem::take(&mut recording.events).into_iter();
+            let mut lines: Vec<_> = events.map(|(_, fields)| fields).collect();
+            lines.retain(|fields| fields.contains("dead letter"));
+            lines
+        })
+    };
+    assert_eq!(kill_with_queued("a", 100).await.len(), 10);
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let lines = kill_with_queued("b", 1).await;
+    assert_eq!(lines.len(), 1);
+    assert!(lines[0].contains("suppressed=90"), "{lines:?}");
+    assert_eq!(system.dead_letter_counts().total(), 101);
+}

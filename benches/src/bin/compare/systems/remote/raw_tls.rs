@@ -1,0 +1,189 @@
+//! The limit: loops that read and write frames of their own over tokio and rustls, without actors,
+//! serialization or flow control.
+
+use std::sync::Arc;
+
+use ::greenroom::testkit::IssuedCertificate;
+use tokio::io::{
+    AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader, BufWriter,
+};
+use tokio::net::{TcpListener, TcpStream};
+use tokio_rustls::client::TlsStream;
+use tokio_rustls::rustls::crypto::aws_lc_rs::default_provider;
+use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use tokio_rustls::rustls::server::WebPkiClientVerifier;
+use tokio_rustls::rustls::version::TLS13;
+use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+use super::{BODY_SIZE, CONCURRENT_ASKS, LatencyRecorder, ServerProcess, Total, timed};
+use greenroom_benches::clock;
+
+use crate::measurement::{BoxError, RoundResult};
+use crate::scenario::Load;
+use crate::scenario::Scenario;
+use crate::systems::{Capacity, SystemKind, SystemUnderTest, always_available, block_on_tokio};
+use crate::tally::Counter;
+
+pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
+    name: "raw_tls",
+    kind: SystemKind::Remote,
+    capacity: || Capacity::None,
+    setup: "frames of 24 bytes that are read and written in loops, mutual TLS, nothing else",
+    memory_actors: 0,
+    available: always_available,
+    block_on: block_on_tokio,
+    benchmarks: &[
+        (Scenario::RemoteTell, |load| Box::pin(tell(load, 0))),
+        (Scenario::RemoteTell1k, |load| {
+            Box::pin(tell(load, BODY_SIZE))
+        }),
+        (Scenario::RemoteAsk, |load| Box::pin(ask(load, 1))),
+        (Scenario::RemoteAsk64, |load| {
+            Box::pin(ask(load, CONCURRENT_ASKS))
+        }),
+    ],
+    single_task_only: &[],
+    policies: &[],
+};
+
+/// A value, how many bytes follow, and whether an answer is wanted.
+type Header = [u64; 3];
+
+const HEADER_SIZE: usize = size_of::<Header>();
+
+/// The bytes of a few whole TLS records.
+const BUFFER_SIZE: usize = 64 << 10;
+
+fn roots(issued: &IssuedCertificate) -> Result<RootCertStore, BoxError> {
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_slice(
+        issued.ca_certificate.as_bytes(),
+    )?)?;
+    Ok(roots)
+}
+
+fn cert_and_key(
+    issued: &IssuedCertificate,
+) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), BoxError> {
+    let certificate = CertificateDer::from_pem_slice(issued.certificate.as_bytes())?;
+    let key = PrivateKeyDer::from_pem_slice(issued.key.as_bytes())?;
+    Ok((vec![certificate], key))
+}
+
+pub(super) async fn serve(issued: &IssuedCertificate) -> Result<(), BoxError> {
+    let (roots, provider) = (Arc::new(roots(issued)?), Arc::new(default_provider()));
+    let verifier = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&provider));
+    let verifier = verifier.build()?;
+    let (chain, key) = cert_and_key(issued)?;
+    let config = ServerConfig::builder_with_provider(provider)
+        .with_protocol_versions(&[&TLS13])?
+        .with_client_cert_verifier(verifier)
+        .with_single_cert(chain, key)?;
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    println!("{}", listener.local_addr()?);
+    let (stream, _) = listener.accept().await?;
+    stream.set_nodelay(true)?;
+    let stream = TlsAcceptor::from(Arc::new(config)).accept(stream).await?;
+    let (reader, writer) = tokio::io::split(stream);
+    let (mut reader, mut writer) = (
+        BufReader::with_capacity(BUFFER_SIZE, reader),
+        BufWriter::with_capacity(BUFFER_SIZE, writer),
+    );
+    let (mut counter, mut body) = (Counter::default(), Vec::new());
+    loop {
+        // What was answered leaves before it waits.
+        if reader.buffer().len() < HEADER_SIZE {
+            writer.flush().await?;
+            if reader.fill_buf().await?.is_empty() {
+                return Ok(());
+            }
+        }
+        let value = reader.read_u64().await?;
+        body.resize(usize::try_from(reader.read_u64().await?)?, 0);
+        let wants_reply = reader.read_u64().await? == 1;
+        reader.read_exact(&mut body).await?;
+        if value != u64::MAX {
+            counter.add(value);
+        }
+        if wants_reply {
+            writer.write_u64(counter.messages).await?;
+            writer.write_u64(counter.sum).await?;
+        }
+    }
+}
+
+async fn connect(
+    server: &ServerProcess,
+) -> Result<BufWriter<BufReader<TlsStream<TcpStream>>>, BoxError> {
+    let (chain, key) = cert_and_key(&server.client_cert)?;
+    let config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+        .with_protocol_versions(&[&TLS13])?
+        .with_root_certificates(roots(&server.client_cert)?)
+        .with_client_auth_cert(chain, key)?;
+    let stream = TcpStream::connect(&server.address).await?;
+    stream.set_nodelay(true)?;
+    let connector = TlsConnector::from(Arc::new(config));
+    let stream = connector.connect(ServerName::try_from("there")?, stream);
+    Ok(BufWriter::with_capacity(
+        BUFFER_SIZE,
+        BufReader::with_capacity(BUFFER_SIZE, stream.await?),
+    ))
+}
+
+async fn write_header(
+    stream: &mut BufWriter<BufReader<TlsStream<TcpStream>>>,
+    header: Header,
+) -> Result<(), BoxError> {
+    for number in header {
+        stream.write_u64(number).await?;
+    }
+    Ok(())
+}
+
+async fn read_total(
+    stream: &mut BufWriter<BufReader<TlsStream<TcpStream>>>,
+) -> Result<Total, BoxError> {
+    Ok((stream.read_u64().await?, stream.read_u64().await?))
+}
+
+async fn tell(load: Load, bytes: usize) -> RoundResult {
+    let server = ServerProcess::spawn("raw_tls")?;
+    let mut stream = connect(&server).await?;
+    timed(load, async {
+        let body = vec![0; bytes];
+        for value in load.values() {
+            write_header(&mut stream, [value, bytes as u64, 0]).await?;
+            stream.write_all(&body).await?;
+        }
+        write_header(&mut stream, [u64::MAX, 0, 1]).await?;
+        stream.flush().await?;
+        read_total(&mut stream).await
+    })
+    .await
+}
+
+/// So many questions at once, and then their answers.
+async fn ask(load: Load, concurrency: u64) -> RoundResult {
+    let server = ServerProcess::spawn("raw_tls")?;
+    let mut stream = connect(&server).await?;
+    let latencies = LatencyRecorder::new()?;
+    let result = timed(load, async {
+        let mut last = (0, 0);
+        for first in load.values().step_by(usize::try_from(concurrency)?) {
+            let batch = first..load.count().min(first + concurrency);
+            let sent_at = clock::now();
+            for value in batch.clone() {
+                write_header(&mut stream, [value, 0, 1]).await?;
+            }
+            stream.flush().await?;
+            for _ in batch {
+                last = read_total(&mut stream).await?;
+                latencies.record(sent_at.elapsed())?;
+            }
+        }
+        Ok(last)
+    });
+    latencies.attach_percentiles(result.await)
+}

@@ -1,0 +1,85 @@
+//! greenroom: three replicas in one system.
+
+use ::greenroom::System as Greenroom;
+use futures::FutureExt;
+use futures::future::{select_all, try_join_all};
+use greenroom_protocols::journal::{JournalStore, MemoryStorage, RedbStorage, Storage};
+use greenroom_protocols::replicated_log::{
+    InProcessNetwork, MemberKind, ReplicatedLog, StateMachine,
+};
+use serde::{Deserialize, Serialize};
+
+use super::NODE_NAMES;
+use crate::harness;
+use crate::measurement::{BoxError, RoundResult};
+use crate::scenario::Load;
+
+/// How many commands were carried out.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct CommandCounter(u64);
+
+impl StateMachine for CommandCounter {
+    type Command = ();
+    type Response = u64;
+
+    fn apply(&mut self, (): ()) -> u64 {
+        self.0 += 1;
+        self.0
+    }
+}
+
+pub(in super::super) async fn commit(load: Load, clients: u64) -> RoundResult {
+    commit_to(load, clients, |_| Ok(MemoryStorage::default())).await
+}
+
+/// With a file for each node.
+pub(in super::super) async fn commit_to_files(load: Load, clients: u64) -> RoundResult {
+    let dir = tempfile::tempdir()?;
+    let storage = |name: &str| Ok(RedbStorage::open(dir.path().join(name))?);
+    commit_to(load, clients, storage).await
+}
+
+async fn commit_to<S: Storage>(
+    load: Load,
+    clients: u64,
+    storage: impl Fn(&str) -> Result<S, BoxError>,
+) -> RoundResult {
+    let system = Greenroom::new("bench");
+    let network = InProcessNetwork::default();
+    let mut starts = Vec::new();
+    for name in NODE_NAMES {
+        let store_name = format!("journals of {name}");
+        let store = JournalStore::open(&system, store_name, storage(name)?).await?;
+        let mut log = ReplicatedLog::<CommandCounter>::builder_in_process(
+            &network,
+            name.parse()?,
+            "commands",
+        );
+        for member in NODE_NAMES {
+            log = log.initial_member(member.parse()?, MemberKind::Voter, "");
+        }
+        starts.push(log.start(&system, store.journal(1)));
+    }
+    let logs = try_join_all(starts).await?;
+    let leader = logs[wait_for_leader(&logs).await].clone();
+    harness::commit(load, clients, leader, propose_all).await
+}
+
+/// Which of them leads, once one does.
+pub(super) async fn wait_for_leader(logs: &[ReplicatedLog<CommandCounter>]) -> usize {
+    let elections = logs.iter().map(|log| log.wait_for_leadership().boxed());
+    let (result, leader, _) = select_all(elections).await;
+    result.expect("all of them go on");
+    leader
+}
+
+pub(super) async fn propose_all(
+    log: ReplicatedLog<CommandCounter>,
+    commands: u64,
+) -> Result<u64, BoxError> {
+    let mut applied = 0;
+    for _ in 0..commands {
+        applied = log.propose(&()).await?;
+    }
+    Ok(applied)
+}

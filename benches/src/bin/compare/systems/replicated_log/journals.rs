@@ -1,0 +1,46 @@
+//! Three of greenroom's journals, to each of which a record is added and synced at a time: what a
+//! replicated log on them can't be faster than.
+
+use ::greenroom::System as Greenroom;
+use futures::future::try_join_all;
+use greenroom_benches::clock;
+use greenroom_protocols::journal::{Batch, JournalStore, RedbStorage};
+
+use super::NODE_NAMES;
+use crate::measurement::{Measurement, RoundResult};
+use crate::scenario::{Load, Scenario};
+use crate::systems::{Capacity, SystemKind, SystemUnderTest, always_available, block_on_tokio};
+
+pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
+    name: "journals",
+    kind: SystemKind::ReplicatedLog,
+    capacity: || Capacity::None,
+    setup: "three of greenroom's journals, a file each, to which 64 bytes are added and synced at \
+            the same time",
+    memory_actors: 0,
+    available: always_available,
+    block_on: block_on_tokio,
+    benchmarks: &[(Scenario::RaftFsync, |load| Box::pin(bench_fsync(load)))],
+    single_task_only: &[],
+    policies: &[],
+};
+
+async fn bench_fsync(load: Load) -> RoundResult {
+    let (dir, system) = (tempfile::tempdir()?, Greenroom::new("bench"));
+    let mut journals = Vec::new();
+    for name in NODE_NAMES {
+        let storage = RedbStorage::open(dir.path().join(name))?;
+        let store = JournalStore::open(&system, name, storage).await?;
+        journals.push(store.journal(1));
+    }
+    let started = clock::now();
+    for index in 0..load.count() {
+        let writes = journals.iter().map(|journal| {
+            let mut batch = Batch::default();
+            batch.put(0, index, vec![7; 64]);
+            journal.write(batch)
+        });
+        try_join_all(writes).await?;
+    }
+    Ok(Measurement::time(started.elapsed(), load.count()))
+}

@@ -1,0 +1,12 @@
+//! Replicated logs: three nodes, each of which carries out all commands.
+
+pub(super) mod disk;
+#[cfg(feature = "log-nodes")]
+pub(super) mod failover;
+pub(super) mod greenroom;
+pub(super) mod journals;
+#[cfg(feature = "log-nodes")]
+pub(super) mod multi_process;
+pub(super) mod openraft;
+
+const NODE_NAMES: [&str; 3] = ["ann", "bea", "cal"];

@@ -1,0 +1,153 @@
+//! Events, each of which is kept before its ask is answered.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use greenroom::prelude::*;
+use greenroom::{Entities, System};
+use greenroom_benches::cases::{Summary, measure};
+use greenroom_benches::{BoxError, check_eq};
+use greenroom_protocols::event_sourcing::{
+    EventSourced, EventStore, Journaled, LocalEventStore, PostgresEventStore, ReplicatedEventStore,
+};
+use greenroom_protocols::journal::{JournalStore, MemoryStorage, RedbStorage, Storage};
+use greenroom_protocols::postgres::Postgres;
+use greenroom_protocols::replicated_log::{InProcessNetwork, MemberKind, NodeName, ReplicatedLog};
+use greenroom_support::postgres::Server;
+use serde::{Deserialize, Serialize};
+
+#[derive(Default, Serialize, Deserialize)]
+struct Sum(u64);
+
+impl EventSourced for Sum {
+    type Event = u64;
+
+    fn apply(&mut self, event: &u64) {
+        self.0 += event;
+    }
+}
+
+struct Account(Journaled<Sum>);
+
+#[actor]
+impl Account {
+    #[started]
+    async fn load(&mut self) -> ActorResult {
+        Ok(self.0.recover().await?)
+    }
+
+    #[message]
+    async fn deposit(&mut self, amount: u64, reply: Reply<u64>) -> ActorResult {
+        reply.send(self.0.append(amount).await?.0);
+        Ok(())
+    }
+
+    #[message]
+    fn balance(&mut self, reply: Reply<u64>) -> ActorResult {
+        reply.send(self.0.state()?.0);
+        Ok(())
+    }
+}
+
+async fn spawn_accounts(
+    system: &System,
+    store: impl EventStore,
+) -> Result<Entities<u64, AccountMsg>, BoxError> {
+    let store = Arc::new(store);
+    let account = move |key: &u64| Account(Journaled::local(&store, key));
+    Ok(system.entities("accounts", account).await?)
+}
+
+/// Each task has something happen to an account of its own.
+async fn measure_deposits(
+    tasks: usize,
+    duration: Duration,
+    accounts: Entities<u64, AccountMsg>,
+) -> Result<Summary, BoxError> {
+    let deposit = async |accounts: Entities<u64, AccountMsg>, task: usize, iteration| {
+        let balance = accounts.get(&(task as u64))?.deposit(1).await?;
+        check_eq("a balance", balance, iteration + 1)
+    };
+    measure(tasks, duration, 1, accounts, deposit).await
+}
+
+async fn with_local_store(
+    tasks: usize,
+    duration: Duration,
+    storage: impl Storage,
+) -> Result<Summary, BoxError> {
+    let system = System::new("bench");
+    let journal_store = JournalStore::open(&system, "journals", storage).await?;
+    let accounts =
+        spawn_accounts(&system, LocalEventStore::new(&journal_store, "accounts")).await?;
+    measure_deposits(tasks, duration, accounts).await
+}
+
+pub async fn in_memory(tasks: usize, duration: Duration) -> Result<Summary, BoxError> {
+    with_local_store(tasks, duration, MemoryStorage::default()).await
+}
+
+pub async fn in_file(tasks: usize, duration: Duration) -> Result<Summary, BoxError> {
+    let dir = tempfile::tempdir()?;
+    let storage = RedbStorage::open(dir.path().join("events"))?;
+    with_local_store(tasks, duration, storage).await
+}
+
+/// Three replicas of one process, which share a disk.
+pub async fn in_replicated_log(tasks: usize, duration: Duration) -> Result<Summary, BoxError> {
+    let (system, dir) = (System::new("bench"), tempfile::tempdir()?);
+    let storage = RedbStorage::open(dir.path().join("events"))?;
+    let journal_store = JournalStore::open(&system, "journals", storage).await?;
+    let (names, network) = (["one", "two", "three"], InProcessNetwork::default());
+    let names: Vec<NodeName> = names
+        .iter()
+        .map(|name| name.parse())
+        .collect::<Result<_, _>>()?;
+    let replicas = names.iter().zip(1..).map(|(name, journal_id)| {
+        let log = ReplicatedLog::builder_in_process(&network, name.clone(), "events");
+        let members = names.iter().cloned();
+        let log = members.fold(log, |log, member| {
+            log.initial_member(member, MemberKind::Voter, "")
+        });
+        log.start(&system, journal_store.journal(journal_id))
+    });
+    let replicas = try_join_all(replicas).await?;
+    let store = ReplicatedEventStore::new(&replicas[0], "accounts");
+    measure_deposits(tasks, duration, spawn_accounts(&system, store).await?).await
+}
+
+pub async fn in_postgres(tasks: usize, duration: Duration) -> Result<Summary, BoxError> {
+    let server = Server::start().ok_or("this needs a PostgreSQL server")?;
+    let (system, address) = (System::new("bench"), server.connection_string());
+    let postgres = Postgres::new(&address)?;
+    let store = PostgresEventStore::open(&system, "accounts", &postgres);
+    let accounts = spawn_accounts(&system, store.await?).await?;
+    measure_deposits(tasks, duration, accounts).await
+}
+
+/// Accounts that read 99 events each time that they are asked.
+pub async fn recovery(tasks: usize, duration: Duration) -> Result<Summary, BoxError> {
+    let (system, dir) = (System::new("bench"), tempfile::tempdir()?);
+    let storage = RedbStorage::open(dir.path().join("events"))?;
+    let journal_store = JournalStore::open(&system, "journals", storage).await?;
+    let accounts =
+        spawn_accounts(&system, LocalEventStore::new(&journal_store, "accounts")).await?;
+    let fill = (0..tasks as u64).map(async |task| {
+        let account = accounts.get(&task)?;
+        for _ in 0..99 {
+            account.deposit(1).await?;
+        }
+        Ok::<_, BoxError>(())
+    });
+    try_join_all(fill).await?;
+    let recover = async |accounts: Entities<u64, AccountMsg>, task: usize, _| {
+        let account = accounts.get(&(task as u64))?;
+        // The next one has to read all of them.
+        account.kill();
+        account.terminated().await;
+        let account = accounts.get(&(task as u64))?;
+        check_eq("a balance", account.balance().await?, 99)
+    };
+    measure(tasks, duration, 1, accounts, recover).await
+}

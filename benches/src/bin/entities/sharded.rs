@@ -1,0 +1,57 @@
+//! Entities that are spread over two nodes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use greenroom::Entities;
+use greenroom_benches::{BoxError, check_eq, clock};
+
+use crate::cluster::{Cluster, CounterCalls, CounterMsg};
+use crate::single_node::measure_asks;
+use greenroom_benches::cases::{Summary, measure};
+
+/// Each task asks one that it has a reference to, from the first node, and that is at this one.
+pub async fn hot(owner_node: usize, tasks: usize, duration: Duration) -> Result<Summary, BoxError> {
+    let cluster = Cluster::start(256).await?;
+    let keys = cluster.keys_on(owner_node).take(tasks);
+    let refs: Result<Vec<_>, _> = keys.map(|key| cluster.counters[0].get(&key)).collect();
+    measure_asks(Arc::new(refs?), tasks, duration).await
+}
+
+/// Each ask is the first one of its counter.
+pub async fn cold(
+    owner_node: usize,
+    tasks: usize,
+    duration: Duration,
+) -> Result<Summary, BoxError> {
+    let cluster = Cluster::start(256).await?;
+    // More than there is time for.
+    let keys: Arc<Vec<_>> = Arc::new(cluster.keys_on(owner_node).take(1_000_000).collect());
+    let state = (cluster.counters[0].clone(), keys);
+    let add = async |(counters, keys): (Entities<u64, CounterMsg>, Arc<Vec<u64>>),
+                     task: usize,
+                     iteration: u64| {
+        let key = keys[(iteration as usize * 64 + task) % keys.len()];
+        check_eq("a count", counters.get(&key)?.add(1).await?, 1)
+    };
+    measure(tasks, duration, 1, state, add).await
+}
+
+/// One of the two nodes leaves, and the other one gets all of its shards.
+pub async fn handoff() -> Result<Summary, BoxError> {
+    let cluster = Cluster::start(2_000).await?;
+    let moved = cluster.owned_shards("two") as f64;
+    let started = clock::now();
+    cluster.sharding[1].leave().await;
+    let elapsed_secs = started.elapsed().as_secs_f64();
+    check_eq(
+        "shards that have not moved",
+        cluster.owned_shards("two") as u64,
+        0,
+    )?;
+    Ok(Summary {
+        ops_per_sec: moved / elapsed_secs,
+        p50_ms: elapsed_secs * 1e3,
+        p99_ms: elapsed_secs * 1e3,
+    })
+}

@@ -1,0 +1,154 @@
+//! [`Page`]: what goes on, live, in a browser, and buttons to break it.
+
+mod state;
+
+use std::convert::Infallible;
+use std::error::Error;
+use std::sync::Arc;
+
+use axum::extract::{Path, State};
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::sse::{Event, KeepAlive, Sse};
+use axum::response::{Html, IntoResponse};
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use futures::Stream;
+use futures::stream::unfold;
+use greenroom_support::http::Client;
+use serde::Deserialize;
+use serde_json::{Value, json};
+pub use state::{DashboardState, NodeView};
+use tokio::net::TcpListener;
+use tokio::sync::{mpsc, watch};
+
+use crate::fault::{Fault, FaultKind};
+
+/// Where people look, and what they want.
+pub struct Dashboard {
+    pub state: watch::Sender<DashboardState>,
+    fault_requests: mpsc::Receiver<(Fault, bool)>,
+}
+
+/// What somebody wants to happen.
+#[derive(Deserialize)]
+struct FaultRequest {
+    fault: FaultKind,
+    /// The number of the node, from 1.
+    node: Option<usize>,
+    /// Whether it begins, or ends.
+    active: bool,
+}
+
+#[derive(Clone)]
+struct AppState {
+    state: watch::Receiver<DashboardState>,
+    fault_requests: mpsc::Sender<(Fault, bool)>,
+    /// Who has it may break something.
+    token: Option<Arc<str>>,
+}
+
+impl Dashboard {
+    /// Serves it on this machine alone. Without a token it is to be looked at only.
+    pub async fn start(port: u16, token: Option<String>) -> Result<Self, Box<dyn Error>> {
+        let listener = TcpListener::bind(("127.0.0.1", port)).await;
+        let listener =
+            listener.map_err(|error| format!("port {port}, which --port sets: {error}"))?;
+        println!("the page is at http://{}", listener.local_addr()?);
+        if token.is_none() {
+            println!("with `--token WORD` it has buttons that break something");
+        }
+        let (state, state_rx) = watch::channel(DashboardState::default());
+        let (request_tx, fault_requests) = mpsc::channel(16);
+        let app = AppState {
+            state: state_rx,
+            fault_requests: request_tx,
+            token: token.map(Arc::from),
+        };
+        let script = (
+            [(header::CONTENT_TYPE, "text/javascript")],
+            include_str!("uplot.js"),
+        );
+        let style = (
+            [(header::CONTENT_TYPE, "text/css")],
+            include_str!("uplot.css"),
+        );
+        let routes = Router::new()
+            .route("/", get(async || Html(include_str!("index.html"))))
+            .route("/uplot.js", get(async move || script))
+            .route("/uplot.css", get(async move || style))
+            .route("/live", get(state_events))
+            .route("/actors/{node}", get(actors))
+            .route("/targets", get(targets))
+            .route("/troubles", post(set_fault))
+            .with_state(app);
+        tokio::spawn(async move { axum::serve(listener, routes).await });
+        Ok(Self {
+            state,
+            fault_requests,
+        })
+    }
+
+    /// What somebody wants to begin or to end.
+    pub fn try_recv_fault_request(&mut self) -> Option<(Fault, bool)> {
+        self.fault_requests.try_recv().ok()
+    }
+}
+
+/// Each change of what is known, as an event.
+async fn state_events(
+    State(app): State<AppState>,
+) -> Sse<impl Stream<Item = Result<Event, Infallible>>> {
+    let events = unfold(app.state, async |mut state| {
+        state.changed().await.ok()?;
+        let event = Event::default().json_data(&*state.borrow_and_update());
+        Some((Ok(event.unwrap_or_default()), state))
+    });
+    Sse::new(events).keep_alive(KeepAlive::default())
+}
+
+/// The actors of a node, as it shows them itself, but of many alike only some. Nothing, if it does
+/// not answer: it may just have been killed, and that is no error here.
+async fn actors(State(app): State<AppState>, Path(node): Path<usize>) -> Json<Option<Value>> {
+    let address = app
+        .state
+        .borrow()
+        .nodes
+        .get(node)
+        .and_then(|view| Some(view.status.as_ref()?.http_address.clone()));
+    let Some(address) = address.and_then(|text| text.parse().ok()) else {
+        return Json(None);
+    };
+    let result = Client::new(address).request("/actors?each=30", None).await;
+    Json(result.ok().map(|response| response.body))
+}
+
+/// Where the metrics of all nodes are, as `http_sd_configs` of Prometheus reads it.
+async fn targets(State(app): State<AppState>) -> Json<Value> {
+    let state = app.state.borrow();
+    let statuses = state.nodes.iter().filter_map(|view| view.status.as_ref());
+    let targets: Vec<_> = statuses.map(|status| &status.http_address).collect();
+    Json(json!([{ "targets": targets }]))
+}
+
+async fn set_fault(
+    State(app): State<AppState>,
+    headers: HeaderMap,
+    Json(request): Json<FaultRequest>,
+) -> impl IntoResponse {
+    let token = headers.get("x-token").and_then(|value| value.to_str().ok());
+    if app.token.is_none() || token != app.token.as_deref() {
+        let reason = "it was started without --token, or with another one";
+        return (StatusCode::FORBIDDEN, reason.to_owned());
+    }
+    let node_count = app.state.borrow().nodes.len();
+    match Fault::new(request.fault, request.node, node_count) {
+        Ok(fault) => match app.fault_requests.try_send((fault, request.active)) {
+            Ok(()) => (StatusCode::OK, fault.to_string()),
+            Err(_) => (
+                StatusCode::SERVICE_UNAVAILABLE,
+                "there is enough to do".to_owned(),
+            ),
+        },
+        Err(error) => (StatusCode::BAD_REQUEST, error),
+    }
+}

@@ -1,0 +1,200 @@
+//! [`Deployment`]: the nodes, and what is outside of them.
+
+use std::error::Error;
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use greenroom::remote::{Node, PeerRef};
+use greenroom::testkit::TestCa;
+use greenroom::{ActorRef, System};
+use greenroom_protocols::saga::IdempotencyTable;
+use greenroom_support::processes::{Net, ProcessCluster};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use crate::bank::{Bank, BankMode, BankMsg};
+use crate::fault::{Fault, FaultKind};
+use crate::gateway::{GATEWAY, GatewayCalls as _, GatewayMsg};
+use crate::node::{BANK, UPGRADED};
+use crate::status::NodeStatus;
+
+/// Longer than a start takes, or until all is well again, also on a machine that does something
+/// else.
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+
+pub struct Deployment {
+    pub nodes: ProcessCluster<NodeStatus>,
+    /// From outside, to each of them.
+    pub gateways: Vec<PeerRef<GatewayMsg>>,
+    /// A random number that identifies this run.
+    pub run_id: u64,
+    pub bank: ActorRef<BankMsg>,
+    bank_mode: watch::Sender<BankMode>,
+    /// What goes wrong now.
+    pub active_faults: Vec<Fault>,
+}
+
+impl Deployment {
+    /// Starts so many nodes, and waits until all of them know each other, and who has what.
+    pub async fn start(
+        count: usize,
+        net: Net,
+        data_dir: Option<PathBuf>,
+    ) -> Result<Self, Box<dyn Error>> {
+        let mut nodes: ProcessCluster<NodeStatus> = ProcessCluster::new(count, net, data_dir)?;
+        let count_file = nodes.data_dir.join("nodes");
+        let stored_count = fs::read_to_string(&count_file).ok();
+        if let Some(stored_count) = stored_count.filter(|stored| *stored != count.to_string()) {
+            return Err(format!(
+                "this folder is of {stored_count} nodes: say --nodes {stored_count}, or name another one"
+            )
+            .into());
+        }
+        fs::write(count_file, count.to_string())?;
+        let ca = TestCa::new()?;
+        let (bank_mode, bank_mode_rx) = watch::channel(BankMode::Healthy);
+        let (external_node, bank) =
+            start_external_node(&ca, nodes.external_address(), bank_mode_rx).await?;
+        fs::write(
+            nodes.data_dir.join(BANK),
+            external_node.address().to_string(),
+        )?;
+        for node in 0..count {
+            let name = &nodes.nodes()[node].name;
+            let issued = ca.issue(name)?;
+            let file = |extension| nodes.data_dir.join(format!("{name}.{extension}"));
+            fs::write(file("certificate"), issued.certificate)?;
+            write_secret(&file("key"), &issued.key)?;
+            fs::write(file("authority"), issued.ca_certificate)?;
+            nodes.start_node(node).await?;
+        }
+        nodes
+            .wait_until(WAIT_TIMEOUT, |cluster| all_converged(cluster).then_some(()))
+            .await?;
+        let gateway = |node: usize| {
+            PeerRef::new(&external_node, &nodes.nodes()[node].name, GATEWAY)
+                .address(&nodes.address(node))
+        };
+        Ok(Self {
+            gateways: (0..count).map(gateway).collect(),
+            run_id: external_node.generation().nonce(),
+            nodes,
+            bank,
+            bank_mode,
+            active_faults: Vec::new(),
+        })
+    }
+
+    /// What each node says of itself that runs.
+    pub fn statuses(&self) -> impl Iterator<Item = &NodeStatus> {
+        let nodes = self.nodes.nodes().iter();
+        nodes.filter_map(|process| process.status.as_ref())
+    }
+
+    /// Whether all nodes know each other, and who has what.
+    pub fn is_converged(&self) -> bool {
+        all_converged(&self.nodes)
+    }
+
+    /// Lets something go wrong, or takes it back.
+    pub async fn set_fault(&mut self, fault: Fault, active: bool) -> Result<(), Box<dyn Error>> {
+        self.active_faults.retain(|other| *other != fault);
+        if active {
+            self.active_faults.push(fault);
+        }
+        if let (FaultKind::Flood, Some(node)) = (fault.kind, fault.node) {
+            let flood = async {
+                let gateway = self.gateways[node]
+                    .resolve()
+                    .await
+                    .map_err(io::Error::other)?;
+                gateway.flood(active).await.map_err(io::Error::other)
+            };
+            // Who does not answer asks nobody either.
+            let _ = timeout(Duration::from_secs(1), flood).await;
+        }
+        self.apply_faults().await
+    }
+
+    /// Takes everything back.
+    pub async fn clear_faults(&mut self) -> Result<(), Box<dyn Error>> {
+        while let Some(fault) = self.active_faults.last().copied() {
+            self.set_fault(fault, false).await?;
+        }
+        Ok(())
+    }
+
+    /// Brings each node, and the bank, into the state that all troubles together ask for.
+    async fn apply_faults(&mut self) -> Result<(), Box<dyn Error>> {
+        let is_active = |kind, node| self.active_faults.contains(&Fault { kind, node });
+        let nodes = &mut self.nodes;
+        for node in 0..self.gateways.len() {
+            let has_fault = |kind| is_active(kind, Some(node));
+            if has_fault(FaultKind::Kill) || is_active(FaultKind::PowerLoss, None) {
+                nodes.kill(node).await?;
+            } else if has_fault(FaultKind::Upgrade) {
+                nodes.shutdown_nodes([node]).await?;
+                let file = format!("{}.{UPGRADED}", nodes.nodes()[node].name);
+                fs::write(nodes.data_dir.join(file), "")?;
+            } else {
+                nodes.start_node(node).await?;
+            }
+            nodes
+                .set_slow(
+                    node,
+                    has_fault(FaultKind::Slow) && !has_fault(FaultKind::Pause),
+                )
+                .await;
+            nodes.set_paused(node, has_fault(FaultKind::Pause))?;
+            nodes.set_isolated(node, has_fault(FaultKind::Isolate))?;
+            nodes.set_partitioned_from_next(node, has_fault(FaultKind::Partition))?;
+        }
+        self.bank_mode.send_replace(match () {
+            () if is_active(FaultKind::BankDown, None) => BankMode::Failing,
+            () if is_active(FaultKind::SlowBank, None) => BankMode::Slow,
+            () => BankMode::Healthy,
+        });
+        Ok(())
+    }
+}
+
+/// Writes a file that nobody else may read.
+fn write_secret(file: &Path, text: &str) -> io::Result<()> {
+    let mut options = OpenOptions::new();
+    let mut file = options
+        .mode(0o600)
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .open(file)?;
+    file.write_all(text.as_bytes())
+}
+
+fn all_converged(nodes: &ProcessCluster<NodeStatus>) -> bool {
+    let count = nodes.nodes().len();
+    let mut statuses = (0..count).map(|node| nodes.status(node));
+    statuses.all(|entry| entry.is_some_and(|status| status.is_converged(count)))
+}
+
+/// A node that is none of them, with the bank.
+async fn start_external_node(
+    ca: &TestCa,
+    address: String,
+    mode: watch::Receiver<BankMode>,
+) -> Result<(Node, ActorRef<BankMsg>), Box<dyn Error>> {
+    let system = System::new("outside");
+    let node = Node::builder("outside", address).down_after(Duration::from_secs(1));
+    let node = node.tls(ca.issue("outside")?.identity());
+    let node = node.start(&system).await?;
+    let bank = system.spawn("bank", move || Bank {
+        mode: mode.clone(),
+        idempotency: IdempotencyTable::default(),
+        paid_cents: 0,
+    });
+    let bank = bank.await?;
+    node.publish(BANK, &bank);
+    Ok((node, bank))
+}

@@ -1,0 +1,83 @@
+//! One of the nodes: prints what it knows, and tells the others what it reads.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::time::Duration;
+
+use greenroom::System;
+use greenroom_protocols::membership::{GossipConfig, MemberState, Membership, Metadata};
+use greenroom_support::processes::NodeSpec;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncBufReadExt, BufReader, stdin};
+use tokio::time::{MissedTickBehavior, interval};
+
+/// What a node knows of the others, by name.
+pub type Members = BTreeMap<String, MemberView>;
+
+/// What a node knows of another one.
+#[derive(Serialize, Deserialize)]
+pub struct MemberView {
+    pub is_suspect: bool,
+    /// Of its life.
+    pub generation: u64,
+    pub incarnation: u32,
+    pub phi: f64,
+    pub message: String,
+}
+
+/// Quick, for somebody who watches: with the defaults, all takes five times as long.
+fn gossip_config() -> GossipConfig {
+    GossipConfig {
+        probe_interval: Duration::from_millis(200),
+        probe_timeout: Duration::from_millis(100),
+        gossip_interval: Duration::from_millis(50),
+        reconnect_interval: Duration::from_secs(2),
+        ..GossipConfig::default()
+    }
+}
+
+pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
+    let system = System::new(node_args.name());
+    // Who is lost, the members find out together.
+    let node = node_args.node_builder().down_after(Duration::MAX);
+    let node = node.start(&system).await?;
+    let membership = Membership::builder(&node).advertise_address(node_args.name());
+    let membership = membership.seeds(node_args.node_names().next());
+    let membership = membership.config(gossip_config()).start(&system).await?;
+    println!("{}", node.address());
+
+    let mut lines = BufReader::new(stdin()).lines();
+    let mut ticks = interval(Duration::from_millis(100));
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            biased;
+            line = lines.next_line() => match line? {
+                Some(message) => {
+                    membership.set_metadata(Metadata::default().set("word", message)?).await?;
+                }
+                // Nobody is interested any more.
+                None => return Ok(system.shutdown().await?),
+            },
+            _ = ticks.tick() => println!("{}", serde_json::to_string(&member_views(&membership).await?)?),
+        }
+    }
+}
+
+async fn member_views(membership: &Membership) -> Result<Members, Box<dyn Error>> {
+    let query = membership.query(|gossip, now| {
+        let views = gossip.members().map(|member| {
+            let name = &member.id.name;
+            let view = MemberView {
+                is_suspect: gossip.state(name) == Some(MemberState::Suspect),
+                generation: member.id.generation.number(),
+                incarnation: gossip.incarnation(name).unwrap_or_default(),
+                phi: gossip.phi(now, name).unwrap_or_default(),
+                message: member.metadata.get("word").unwrap_or_default().to_owned(),
+            };
+            (name.to_string(), view)
+        });
+        views.collect()
+    });
+    Ok(query.await?)
+}

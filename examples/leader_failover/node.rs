@@ -1,0 +1,115 @@
+//! One of the nodes: counts, and prints how its log stands.
+
+use std::cell::Cell;
+use std::error::Error;
+use std::future::pending;
+use std::mem::take;
+use std::time::Duration;
+
+use greenroom_protocols::Fenced;
+use greenroom_protocols::replicated_log::{GroupId, ReplicatedLog, StateMachine};
+use greenroom_support::processes::{NodeSpec, pause_self, start_replica};
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncBufReadExt, BufReader, stdin};
+use tokio::time::{MissedTickBehavior, interval, sleep};
+
+/// What the log is kept for.
+#[derive(Default, Serialize, Deserialize)]
+struct Counter(u64);
+
+impl StateMachine for Counter {
+    type Command = ();
+    type Response = u64;
+
+    fn apply(&mut self, (): ()) -> u64 {
+        self.0 += 1;
+        self.0
+    }
+}
+
+/// How a node stands.
+#[derive(Serialize, Deserialize)]
+pub struct NodeStatus {
+    pub leader: Option<String>,
+    pub term: u64,
+    pub last_index: u64,
+    pub commit_index: u64,
+    /// The last count that it was told.
+    pub count: u64,
+    /// How much of that it has counted itself.
+    pub acknowledged: u64,
+    /// Whether it has stopped to count.
+    pub is_done: bool,
+    /// Something that only a leader may want done.
+    pub fencing_token: Option<Fenced<(), GroupId>>,
+}
+
+pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
+    let (_system, _node, log) = start_replica::<Counter>(node_args).await?;
+    let (count, acknowledged, is_done) = (Cell::new(0), Cell::new(0), Cell::new(false));
+    let should_stop = Cell::new(false);
+    let proposer = async {
+        while !should_stop.get() {
+            if let Ok(value) = log.propose(&()).await {
+                count.set(value);
+                acknowledged.set(acknowledged.get() + 1);
+            }
+            sleep(Duration::from_millis(5)).await;
+        }
+        is_done.set(true);
+        pending().await
+    };
+    let reporter = async {
+        let mut lines = BufReader::new(stdin()).lines();
+        let mut ticks = interval(Duration::from_millis(20));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut should_pause = false;
+        loop {
+            tokio::select! {
+                biased;
+                line = lines.next_line() => match line?.as_deref() {
+                    Some("stop counting") => should_stop.set(true),
+                    // As the screen says it, with a number.
+                    Some(_) => should_pause = true,
+                    None => return Ok(()),
+                },
+                _ = ticks.tick() => {
+                    let mut status = node_status(&log, count.get(), acknowledged.get()).await?;
+                    status.is_done = is_done.get();
+                    // It has looked whether it leads, and does not know that time goes on.
+                    if status.fencing_token.is_some() && take(&mut should_pause) {
+                        pause_self()?;
+                    }
+                    println!("{}", serde_json::to_string(&status)?);
+                }
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        result = reporter => result,
+        () = proposer => Ok(()),
+    }
+}
+
+async fn node_status(
+    log: &ReplicatedLog<Counter>,
+    count: u64,
+    acknowledged: u64,
+) -> Result<NodeStatus, Box<dyn Error>> {
+    let status = log
+        .raft_handle()
+        .ok_or("it is another engine")?
+        .status()
+        .await?;
+    Ok(NodeStatus {
+        leader: status.leader.map(|leader| leader.node.to_string()),
+        term: status.term,
+        last_index: status.last_index,
+        commit_index: status.commit_index,
+        count,
+        acknowledged,
+        is_done: false,
+        fencing_token: log.leadership().and_then(|leadership| leadership.fence(())),
+    })
+}

@@ -1,0 +1,100 @@
+//! The process that books a trip, and can be killed.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::path::PathBuf;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use greenroom::prelude::*;
+use greenroom::remote::Node;
+use greenroom_protocols::journal::JournalStore;
+use greenroom_protocols::saga::{
+    IdempotencyKey, Orchestrator, SagaDefinition, SagaOutcome, StepContext, StepError,
+};
+use greenroom_support::processes::{CrashingStorage, run_job};
+use serde::{Deserialize, Serialize};
+
+use crate::service::{ServiceCalls as _, ServiceMsg};
+
+/// A trip to be booked.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Job {
+    pub dir: PathBuf,
+    /// Where each service is reached.
+    pub services: BTreeMap<String, String>,
+    /// When the process is killed.
+    pub crash_point: Option<u64>,
+}
+
+impl Job {
+    /// Has another process do it, and says how the trip has ended; nothing, if it was killed.
+    pub async fn run(&self) -> Result<Option<String>, Box<dyn Error>> {
+        let output = run_job(self).await?;
+        Ok(output
+            .stdout_lines
+            .into_iter()
+            .next()
+            .filter(|_| !output.was_killed))
+    }
+}
+
+type ServiceRef = ActorRef<ServiceMsg>;
+type StepFuture<R> = BoxFuture<'static, Result<R, StepError>>;
+
+/// Asks a service for something, by the key of the step.
+fn step<A, R, F>(
+    service: &ServiceRef,
+    ask: A,
+) -> impl Fn(StepContext<()>) -> StepFuture<R> + use<A, R, F>
+where
+    A: Fn(ServiceRef, IdempotencyKey) -> F,
+    F: Future<Output = Result<R, StepError>> + Send + 'static,
+{
+    let service = service.clone();
+    move |ctx| ask(service.clone(), ctx.idempotency_key().clone()).boxed()
+}
+
+pub async fn run(job: &Job) -> Result<(), Box<dyn Error>> {
+    let system = System::new("trips");
+    let node = Node::builder("trips", "127.0.0.1:0").start(&system).await?;
+    let lookup = async |name: &str| -> Result<ServiceRef, Box<dyn Error>> {
+        Ok(node
+            .connect(&job.services[name])
+            .await?
+            .lookup("service")
+            .await?)
+    };
+    let (hotel, flight) = (lookup("hotel").await?, lookup("flight").await?);
+    let (car, payment) = (lookup("car").await?, lookup("payment").await?);
+    let reserve =
+        |service: &ServiceRef| step(service, async |actor, key| Ok(actor.reserve(key).await??));
+    let cancel =
+        |service: &ServiceRef| step(service, async |actor, key| Ok(actor.cancel(key).await??));
+    let resolve =
+        |service: &ServiceRef| step(service, async |actor, key| Ok(actor.resolve(key).await??));
+    let trip = SagaDefinition::builder("trip")
+        .compensatable("hotel", [], reserve(&hotel), cancel(&hotel))
+        .compensatable("flight", ["hotel"], reserve(&flight), cancel(&flight))
+        .compensatable("car", ["hotel"], reserve(&car), cancel(&car))
+        .pivot(
+            "payment",
+            ["flight", "car"],
+            reserve(&payment),
+            resolve(&payment),
+        )
+        .build()?;
+    let storage = CrashingStorage::open(&job.dir.join("trips"), job.crash_point)?;
+    let journal_store = JournalStore::open(&system, "journals", storage).await?;
+    let orchestrator = Orchestrator::open(&system, trip, journal_store.journal("trips")).await?;
+    let outcome = orchestrator.run("ann's trip", ()).await?;
+    println!(
+        "{}",
+        match outcome {
+            SagaOutcome::Completed => "completed",
+            SagaOutcome::Compensated => "compensated",
+        }
+    );
+    system.shutdown().await?;
+    Ok(())
+}

@@ -1,0 +1,223 @@
+//! How two nodes find what one of them has missed.
+//!
+//! They compare sums of all that they know, then of parts where these differ, then what is in the
+//! small parts: range-based set reconciliation, by Meyer (2023). Whether the sums of all are equal,
+//! each node hears with the answer to its probe. One difference among ten thousand members costs
+//! four small ones.
+
+use std::ops::Range as PositionRange;
+use std::time::Duration;
+
+use greenroom_machine::NodeName;
+
+use super::machine::{Gossip, Timer};
+use super::member::MemberState;
+use super::message::{Body, RangeSummary, SyncRange, Update};
+use super::table::MemberTable;
+
+/// In how many parts a range is divided, and what is small enough not to be.
+const BRANCHING_FACTOR: usize = 16;
+
+/// About how many bytes a range takes beside its name.
+const RANGE_OVERHEAD: usize = 12;
+
+impl<A: Clone + Eq> Gossip<A> {
+    /// Looks for those who are lost: if the cluster was parted, or two of them have begun, they
+    /// find together.
+    pub(super) fn reconnect(&mut self, now: Duration) {
+        self.timers.set(
+            Timer::Reconnect,
+            now.saturating_add(self.config.reconnect_interval),
+        );
+        for address in self.reconnect_candidates() {
+            self.start_sync(address);
+        }
+    }
+
+    /// Where parts of the cluster may be that this node does not know: all such places, if they are
+    /// few, so that chance leaves none of them out for long.
+    pub(super) fn reconnect_candidates(&mut self) -> Vec<A> {
+        let fanout = self.config.fanout;
+        let down = self.random_members(fanout, |state| state == MemberState::Down);
+        let down = down.into_iter().map(|index| self.table.get(index));
+        let down = down.map(|entry| entry.member.address.clone());
+        let is_unreached = |(seed, index): &&(A, u32)| {
+            let entry = self.table.get(*index);
+            !entry.state().is_active() || entry.member.address != *seed
+        };
+        let unreached_seeds = self.seeds.iter().filter(is_unreached);
+        let unreached_seeds = unreached_seeds.map(|(seed, _)| seed.clone());
+        let mut addresses: Vec<A> = unreached_seeds.chain(down).collect();
+        while addresses.len() > fanout {
+            addresses.swap_remove(self.random_below(addresses.len()));
+        }
+        addresses
+    }
+
+    pub(super) fn start_sync(&mut self, to: A) {
+        let updates = SyncRange {
+            end: None,
+            summary: RangeSummary::Digest(self.table.digest()),
+        };
+        self.send(to, Body::Sync(vec![updates]));
+    }
+
+    /// Another node compares these ranges: learns what it knows better, and answers with the rest.
+    pub(super) fn handle_sync(&mut self, now: Duration, from: A, ranges: Vec<SyncRange<A>>) {
+        for range in &ranges {
+            if let RangeSummary::Full(members) = &range.summary {
+                for update in members {
+                    self.apply_update(now, update.clone());
+                }
+            }
+        }
+        let mut reply = SyncReplyBuilder {
+            table: &self.table,
+            cursor: 0,
+            remaining_bytes: self.config.max_piggyback_bytes,
+            ranges: Vec::new(),
+            updates: Vec::new(),
+        };
+        for range in ranges {
+            if reply.remaining_bytes > 0 {
+                reply.add_range(range);
+            }
+        }
+        reply.finish();
+        let SyncReplyBuilder {
+            ranges, updates, ..
+        } = reply;
+        match ranges
+            .iter()
+            .all(|range| range.summary == RangeSummary::InSync)
+        {
+            true if updates.is_empty() => {}
+            true => self.send_with_updates(from, Body::Gossip, updates),
+            false => self.send_with_updates(from, Body::Sync(ranges), updates),
+        }
+    }
+}
+
+/// An answer to one who compares.
+struct SyncReplyBuilder<'a, A> {
+    table: &'a MemberTable<A>,
+    /// How far the ranges went that it has.
+    cursor: usize,
+    /// About how many bytes it can have still. All that finds no room is compared again next time,
+    /// as one range.
+    remaining_bytes: usize,
+    ranges: Vec<SyncRange<A>>,
+    updates: Vec<Update<A>>,
+}
+
+impl<A: Clone + Eq> SyncReplyBuilder<'_, A> {
+    fn add_range(&mut self, range: SyncRange<A>) {
+        let end_name = range.end;
+        let end = self.table.position(end_name.as_ref()).max(self.cursor);
+        let span = self.cursor..end;
+        self.cursor = end;
+        match range.summary {
+            RangeSummary::InSync => self.push(end_name, RangeSummary::InSync),
+            RangeSummary::Full(remote) => self.push_missing_updates(span, end_name, &remote),
+            RangeSummary::Digest(remote) => {
+                let digest = self.table.range_digest(span.clone());
+                match digest == remote {
+                    true => self.push(end_name, RangeSummary::InSync),
+                    false => match self.full_summary(span.clone()) {
+                        Some(updates) => self.push(end_name, RangeSummary::Full(updates)),
+                        None => self.split(&span, end_name),
+                    },
+                }
+            }
+        }
+    }
+
+    /// Sums up what it has not come to.
+    fn finish(&mut self) {
+        if self.ranges.last().is_none_or(|last| last.end.is_some()) {
+            let rest = self.cursor..self.table.known_count();
+            self.push(None, RangeSummary::Digest(self.table.range_digest(rest)));
+        }
+    }
+
+    /// What is known of all in a part, if there are few and it has room.
+    fn full_summary(&self, span: PositionRange<usize>) -> Option<Vec<Update<A>>> {
+        if span.len() > BRANCHING_FACTOR {
+            return None;
+        }
+        let is_single = span.len() <= 1;
+        let updates: Vec<_> = self
+            .table
+            .slice(span)
+            .map(|entry| entry.to_update())
+            .collect();
+        let size: usize = updates.iter().map(Update::size).sum();
+        (is_single || size <= self.remaining_bytes).then_some(updates)
+    }
+
+    fn push(&mut self, end_name: Option<NodeName>, summary: RangeSummary<A>) {
+        let size = match &summary {
+            RangeSummary::InSync => 0,
+            RangeSummary::Digest(_) => {
+                RANGE_OVERHEAD + end_name.as_ref().map_or(0, |name| name.as_str().len())
+            }
+            RangeSummary::Full(updates) => {
+                RANGE_OVERHEAD + updates.iter().map(Update::size).sum::<usize>()
+            }
+        };
+        self.remaining_bytes = self.remaining_bytes.saturating_sub(size);
+        match self.ranges.last_mut() {
+            Some(last)
+                if last.summary == RangeSummary::InSync && summary == RangeSummary::InSync =>
+            {
+                last.end = end_name
+            }
+            _ => self.ranges.push(SyncRange {
+                end: end_name,
+                summary,
+            }),
+        }
+    }
+
+    fn name_at(&self, position: usize) -> Option<NodeName> {
+        let mut entries = self.table.slice(position..self.table.known_count());
+        entries.next().map(|entry| entry.member.id.name.clone())
+    }
+
+    fn split(&mut self, span: &PositionRange<usize>, mut end_name: Option<NodeName>) {
+        let size = span.len().div_ceil(BRANCHING_FACTOR);
+        for start in span.clone().step_by(size) {
+            let end = (start + size).min(span.end);
+            let digest = RangeSummary::Digest(self.table.range_digest(start..end));
+            let end_name = match end == span.end {
+                true => end_name.take(),
+                false => self.name_at(end),
+            };
+            self.push(end_name, digest);
+        }
+    }
+
+    /// Tells what the other one does not know in a part, of which it has told all that it does.
+    fn push_missing_updates(
+        &mut self,
+        span: PositionRange<usize>,
+        end_name: Option<NodeName>,
+        remote: &[Update<A>],
+    ) {
+        for (position, entry) in span.clone().zip(self.table.slice(span.clone())) {
+            if self.remaining_bytes == 0 {
+                self.cursor = position;
+                return self.push(self.name_at(position), RangeSummary::InSync);
+            }
+            let name = Some(&entry.member.id.name);
+            let mut remote = remote.iter();
+            let remote = remote.find(|update| update.subject().map(|id| &id.name) == name);
+            let (update, is_active) = (entry.to_update(), entry.state().is_active());
+            if remote.map_or(is_active, |remote| *remote != update) {
+                self.remaining_bytes = self.remaining_bytes.saturating_sub(update.size());
+                self.updates.push(update);
+            }
+        }
+        self.push(end_name, RangeSummary::InSync);
+    }
+}

@@ -1,0 +1,204 @@
+//! [`BroadcastQueue`]: what is told on, and how often.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::machine::{Event, Gossip, Phase, Timer};
+use super::member::MemberState;
+use super::message::{Body, Broadcast, Update};
+use super::notice::BroadcastPayload;
+use super::table::LOCAL_INDEX;
+
+/// The most broadcasts that wait to be told on. With more, those go that were told most often.
+const MAX_QUEUED_BROADCASTS: usize = 256;
+
+/// What is told on: whatever was told least often comes first, and of that the newest.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub(super) struct BroadcastQueue {
+    queue: BTreeMap<Priority, QueuedUpdate>,
+    members: BTreeMap<u32, Priority>,
+    broadcast_count: usize,
+    /// Counts all that were ever told.
+    last_seq: u64,
+}
+
+/// How often it was told, and its number.
+type Priority = (u32, Reverse<u64>);
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+enum QueuedUpdate {
+    /// Whatever is known of the member in this place of the table by then.
+    Member(u32),
+    Broadcast(Broadcast),
+}
+
+impl BroadcastQueue {
+    pub(super) fn is_empty(&self) -> bool {
+        self.queue.is_empty()
+    }
+
+    /// Whether there is something of any member.
+    pub(super) fn has_member_updates(&self) -> bool {
+        !self.members.is_empty()
+    }
+
+    /// Whether there is something of this member.
+    pub(super) fn contains_member(&self, member: u32) -> bool {
+        self.members.contains_key(&member)
+    }
+
+    /// Something is new of this member.
+    pub(super) fn push_member(&mut self, member: u32) {
+        self.remove_member(member);
+        let priority = self.next_priority();
+        self.members.insert(member, priority);
+        self.queue.insert(priority, QueuedUpdate::Member(member));
+    }
+
+    pub(super) fn remove_member(&mut self, member: u32) {
+        if let Some(priority) = self.members.remove(&member) {
+            self.queue.remove(&priority);
+        }
+    }
+
+    /// Tells this on. False if another one had to go for it.
+    pub(super) fn push_broadcast(&mut self, broadcast: Broadcast) -> bool {
+        let priority = self.next_priority();
+        self.queue
+            .insert(priority, QueuedUpdate::Broadcast(broadcast));
+        self.broadcast_count += 1;
+        if self.broadcast_count <= MAX_QUEUED_BROADCASTS {
+            return true;
+        }
+        let is_broadcast =
+            |(_, queued): &(_, &QueuedUpdate)| matches!(queued, QueuedUpdate::Broadcast(_));
+        let last = self.queue.iter().rev().find(is_broadcast);
+        if let Some(priority) = last.map(|(priority, _)| *priority) {
+            self.queue.remove(&priority);
+            self.broadcast_count -= 1;
+        }
+        false
+    }
+
+    fn next_priority(&mut self) -> Priority {
+        self.last_seq += 1;
+        (0, Reverse(self.last_seq))
+    }
+
+    /// About so many bytes to go along with a message, and one thing at least. What was told
+    /// `sends` times is known by now. `of` says what is known of a member.
+    pub(super) fn take<A>(
+        &mut self,
+        max_bytes: usize,
+        retransmit_limit: u32,
+        member_update: impl Fn(u32) -> Update<A>,
+    ) -> Vec<Update<A>> {
+        let (mut updates, mut size, mut taken) = (Vec::new(), 0, Vec::new());
+        while size < max_bytes
+            && let Some((priority, queued)) = self.queue.pop_first()
+        {
+            let next = match &queued {
+                QueuedUpdate::Member(member) => member_update(*member),
+                QueuedUpdate::Broadcast(broadcast) => Update::Broadcast(broadcast.clone()),
+            };
+            size += next.size();
+            updates.push(next);
+            taken.push((priority, queued));
+        }
+        for ((transmits, seq), queued) in taken {
+            let priority = (transmits + 1, seq);
+            let is_exhausted = priority.0 >= retransmit_limit;
+            match &queued {
+                QueuedUpdate::Member(member) if is_exhausted => drop(self.members.remove(member)),
+                QueuedUpdate::Member(member) => drop(self.members.insert(*member, priority)),
+                QueuedUpdate::Broadcast(_) => self.broadcast_count -= usize::from(is_exhausted),
+            }
+            if !is_exhausted {
+                self.queue.insert(priority, queued);
+            }
+        }
+        updates
+    }
+}
+
+impl<A: Clone + Eq> Gossip<A> {
+    /// Tells some others what is new, and goes on until they know it.
+    pub(super) fn gossip(&mut self, now: Duration) {
+        let is_drained = match self.phase {
+            Phase::Leaving => !self.broadcast_queue.contains_member(LOCAL_INDEX),
+            Phase::Active | Phase::Stopped => self.broadcast_queue.is_empty(),
+        };
+        if is_drained || self.peer_count() == 0 {
+            if self.phase == Phase::Leaving {
+                self.stop(Event::LeaveCompleted);
+            }
+            return;
+        }
+        for index in self.random_members(self.config.fanout, MemberState::is_active) {
+            if !self.broadcast_queue.is_empty() {
+                let to = self.table.get(index).member.address.clone();
+                self.send(to, Body::Gossip);
+            }
+        }
+        self.timers
+            .set(Timer::Gossip, now + self.config.gossip_interval);
+    }
+
+    pub(super) fn broadcast(&mut self, now: Duration, payload: BroadcastPayload) {
+        self.broadcast_seq += 1;
+        let from = self.local_member().id.clone();
+        self.queue_broadcast(
+            now,
+            Broadcast {
+                from,
+                seq: self.broadcast_seq,
+                payload,
+            },
+        );
+    }
+
+    fn queue_broadcast(&mut self, now: Duration, broadcast: Broadcast) {
+        self.stats.broadcast_overflows +=
+            u64::from(!self.broadcast_queue.push_broadcast(broadcast));
+        self.schedule_gossip(now);
+    }
+
+    pub(super) fn handle_broadcast(&mut self, now: Duration, update: &Update<A>) {
+        let Update::Broadcast(broadcast) = update else {
+            return;
+        };
+        let Some(index) = self.table.find(&broadcast.from.name) else {
+            return;
+        };
+        let entry = self.table.get_mut(index);
+        if entry.member.id == broadcast.from
+            && entry.dedup.get_or_insert_default().insert(broadcast.seq)
+            && index != LOCAL_INDEX
+        {
+            self.emit(Event::BroadcastReceived(
+                broadcast.from.clone(),
+                broadcast.payload.clone(),
+            ));
+            self.queue_broadcast(now, broadcast.clone());
+        }
+    }
+}
+
+#[cfg(test)]
+impl BroadcastQueue {
+    /// Counts all anew.
+    pub(super) fn check_invariants(&self) {
+        let is_broadcast = |queued: &&QueuedUpdate| matches!(queued, QueuedUpdate::Broadcast(_));
+        let broadcasts = self.queue.values().filter(is_broadcast).count();
+        assert_eq!(self.broadcast_count, broadcasts);
+        assert_eq!(self.queue.len(), self.members.len() + broadcasts);
+        assert!(broadcasts <= MAX_QUEUED_BROADCASTS);
+        for (member, priority) in &self.members {
+            assert_eq!(
+                self.queue.get(priority),
+                Some(&QueuedUpdate::Member(*member))
+            );
+        }
+    }
+}

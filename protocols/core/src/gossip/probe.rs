@@ -1,0 +1,283 @@
+//! [`Prober`]: who is asked whether it is there.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use greenroom_machine::NodeGeneration;
+use rand_chacha::ChaCha8Rng;
+use rand_core::Rng;
+
+use super::machine::{Gossip, Timer};
+use super::member::{MemberId, MemberState};
+use super::message::Body;
+use super::table::{LOCAL_INDEX, MemberTable};
+
+/// The questions that are under way, and whose turn comes next.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) struct Prober<A> {
+    /// Of the last question.
+    last_seq: u32,
+    probe: Option<Probe>,
+    /// Questions that were asked for others, by number.
+    relays: BTreeMap<u32, Relay<A>>,
+    /// Who is still to be asked before all are asked again, the next one last.
+    round: Vec<u32>,
+}
+
+/// A member that is asked whether it is there.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+struct Probe {
+    seq: u32,
+    target: MemberId,
+    is_acked: bool,
+    /// How many were asked for help, and have not said that they tried.
+    missing_nacks: usize,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) struct Relay<A> {
+    pub(super) requester: A,
+    /// Of the question that the asker has.
+    pub(super) seq: u32,
+}
+
+/// The most questions that are under way for others: far more than come in a period.
+const MAX_RELAYS: usize = 1_000;
+
+impl<A> Prober<A> {
+    /// Numbers its questions from here.
+    pub(super) const fn new(seq: u32) -> Self {
+        Self {
+            last_seq: seq,
+            probe: None,
+            relays: BTreeMap::new(),
+            round: Vec::new(),
+        }
+    }
+
+    /// Lets a new member have its turn, at any time in this round.
+    pub(super) fn add(&mut self, index: u32, rng: &mut ChaCha8Rng) {
+        self.round.push(index);
+        let (last, other) = (self.round.len() - 1, random_below(rng, self.round.len()));
+        self.round.swap(last, other);
+    }
+
+    const fn next_seq(&mut self) -> u32 {
+        self.last_seq = self.last_seq.wrapping_add(1);
+        self.last_seq
+    }
+
+    /// One who was asked for help has tried.
+    pub(super) fn handle_nack(&mut self, seq: u32) {
+        if let Some(probe) = self.probe.as_mut().filter(|pending| pending.seq == seq) {
+            probe.missing_nacks = probe.missing_nacks.saturating_sub(1);
+        }
+    }
+
+    /// All in turn, each time in another order: so two probes of a member are never more than two
+    /// rounds apart.
+    fn next_target(
+        &mut self,
+        table: &MemberTable<impl Sized>,
+        rng: &mut ChaCha8Rng,
+    ) -> Option<u32> {
+        let is_eligible =
+            |index: &u32| *index != LOCAL_INDEX && table.get(*index).state().is_active();
+        for _ in 0..2 {
+            while let Some(index) = self.round.pop() {
+                if is_eligible(&index) {
+                    return Some(index);
+                }
+            }
+            for index in (0..table.slot_count()).filter(is_eligible) {
+                self.add(index, rng);
+            }
+        }
+        None
+    }
+}
+
+fn random_below(rng: &mut ChaCha8Rng, limit: usize) -> usize {
+    // The bias is far below what any cluster could show.
+    (rng.next_u64() % limit.max(1) as u64) as usize
+}
+
+impl<A: Clone + Eq> Gossip<A> {
+    pub(super) fn random_below(&mut self, limit: usize) -> usize {
+        random_below(&mut self.rng.0, limit)
+    }
+
+    /// Some other members by chance, of one state.
+    pub(super) fn random_members(
+        &mut self,
+        count: usize,
+        predicate: impl Fn(MemberState) -> bool,
+    ) -> Vec<u32> {
+        let slot_count = self.table.slot_count();
+        let count = count.min(slot_count as usize);
+        let is_eligible = |gossip: &Self, index| {
+            index != LOCAL_INDEX && predicate(gossip.table.get(index).state())
+        };
+        let mut chosen = Vec::with_capacity(count);
+        // Most are there, so a few draws find them: to look at all takes long among thousands.
+        for _ in 0..count * 4 {
+            let index = self.random_below(slot_count as usize) as u32;
+            if chosen.len() < count && is_eligible(self, index) && !chosen.contains(&index) {
+                chosen.push(index);
+            }
+        }
+        if chosen.len() < count {
+            chosen = (0..slot_count)
+                .filter(|index| is_eligible(self, *index))
+                .collect();
+            for position in 0..count.min(chosen.len()) {
+                let other = position + self.random_below(chosen.len() - position);
+                chosen.swap(position, other);
+            }
+            chosen.truncate(count);
+        }
+        chosen
+    }
+
+    /// Judges the last probe, and begins the next.
+    pub(super) fn start_probe(&mut self, now: Duration) {
+        if let Some(probe) = self.prober.probe.take() {
+            self.finish_probe(now, &probe);
+        }
+        let multiplier = self.health.multiplier();
+        self.timers.set(
+            Timer::ProbeInterval,
+            now + self.config.probe_interval * multiplier,
+        );
+        let Some(index) = self.prober.next_target(&self.table, &mut self.rng.0) else {
+            return self.contact_seeds();
+        };
+        let seq = self.prober.next_seq();
+        let target = self.table.get(index);
+        let (id, to) = (target.member.id.clone(), target.member.address.clone());
+        let generation = id.generation;
+        let ping = Body::Ping { seq, generation };
+        match target.state() {
+            // It hears first that it is suspected, so that it can contradict.
+            MemberState::Suspect => {
+                let updates = vec![target.to_update()];
+                self.send_with_updates(to, ping, updates);
+            }
+            _ => self.send(to, ping),
+        }
+        self.stats.probes += 1;
+        self.prober.probe = Some(Probe {
+            seq,
+            target: id,
+            is_acked: false,
+            missing_nacks: 0,
+        });
+        let deadline = now + self.config.probe_timeout * multiplier;
+        self.timers.set(Timer::ProbeTimeout, deadline);
+    }
+
+    /// Asks where a cluster may be, as long as this node is alone.
+    fn contact_seeds(&mut self) {
+        let candidates = self.reconnect_candidates();
+        let seeds = self.seeds.iter().map(|(seed, _)| seed);
+        let addresses = seeds.chain(&self.rejoin_addresses).chain(&candidates);
+        for address in addresses.cloned().collect::<Vec<_>>() {
+            self.start_sync(address);
+        }
+    }
+
+    fn finish_probe(&mut self, now: Duration, probe: &Probe) {
+        self.timers.cancel(&Timer::ProbeTimeout);
+        if probe.is_acked {
+            if let Some((_, acked_probes)) = &mut self.declared_down_by {
+                *acked_probes += 1;
+            }
+            return self.health.improve();
+        }
+        self.stats.failed_probes += 1;
+        // Those that were to help and said nothing tell more of this node than of the other.
+        // Without any, nothing tells which of the two it is.
+        self.health.degrade(probe.missing_nacks);
+        let Some(index) = self.table.find(&probe.target.name) else {
+            return;
+        };
+        let entry = self.table.get(index);
+        if entry.member.id == probe.target && entry.state().is_active() {
+            let (incarnation, accuser) = (entry.incarnation, self.local_member().id.name.clone());
+            self.mark_suspect(now, index, incarnation, |suspicion, config| {
+                suspicion.confirm(&[accuser], config)
+            });
+        }
+    }
+
+    /// The member did not answer in time: it may be the way to it that is broken.
+    pub(super) fn send_ping_reqs(&mut self) {
+        let probe = self.prober.probe.as_ref();
+        let Some(probe) = probe.filter(|probe| !probe.is_acked) else {
+            return;
+        };
+        let (seq, generation) = (probe.seq, probe.target.generation);
+        let Some(target) = self.table.find(&probe.target.name) else {
+            return;
+        };
+        let mut helpers =
+            self.random_members(self.config.indirect_checks + 1, MemberState::is_active);
+        helpers.retain(|helper| *helper != target);
+        helpers.truncate(self.config.indirect_checks);
+        for helper in &helpers {
+            let address = self.table.get(target).member.address.clone();
+            let to = self.table.get(*helper).member.address.clone();
+            let ping = Body::PingReq {
+                seq,
+                address,
+                generation,
+            };
+            self.send(to, ping);
+        }
+        if let Some(probe) = &mut self.prober.probe {
+            probe.missing_nacks = helpers.len();
+        }
+    }
+
+    pub(super) fn send_ack(&mut self, to: A, seq: u32) {
+        let digest = self.table.digest();
+        self.send(to, Body::Ack { seq, digest });
+    }
+
+    /// True if that was the answer to this node's own question.
+    pub(super) fn handle_ack(&mut self, seq: u32) -> bool {
+        if let Some(relay) = self.prober.relays.remove(&seq) {
+            self.timers.cancel(&Timer::Relay(seq));
+            self.send_ack(relay.requester, relay.seq);
+            return false;
+        }
+        let probe = self.prober.probe.as_mut();
+        let probe = probe.filter(|pending| pending.seq == seq);
+        probe.is_some_and(|probe| !std::mem::replace(&mut probe.is_acked, true))
+    }
+
+    /// Asks whoever is at this address, for somebody who gets no answer from there.
+    pub(super) fn handle_ping_req(
+        &mut self,
+        now: Duration,
+        relay: Relay<A>,
+        to: A,
+        generation: NodeGeneration,
+    ) {
+        if self.prober.relays.len() >= MAX_RELAYS {
+            return;
+        }
+        let seq = self.prober.next_seq();
+        self.prober.relays.insert(seq, relay);
+        // In time for the asker to hear that this node has tried.
+        let deadline = now + self.config.probe_timeout * 4 / 5;
+        self.timers.set(Timer::Relay(seq), deadline);
+        self.send(to, Body::Ping { seq, generation });
+    }
+
+    pub(super) fn handle_relay_timeout(&mut self, seq: u32) {
+        if let Some(relay) = self.prober.relays.remove(&seq) {
+            self.send(relay.requester, Body::Nack(relay.seq));
+        }
+    }
+}

@@ -1,0 +1,226 @@
+//! How a [`Raft`] changes who keeps the log, and hands over.
+
+use std::time::Duration;
+
+use super::entry::Payload;
+use super::error::RequestError;
+use super::id::ReplicaId;
+use super::leader::LeaderTransfer;
+use super::machine::{Raft, Timer};
+use super::membership::{Configuration, MemberKind};
+use super::message::ImmediateMessage;
+use super::output::Event;
+use super::progress::Progress;
+use super::role::Role;
+
+impl<C> Raft<C> {
+    /// Others are to keep the log. Until that is committed, both those before and those after have
+    /// to agree to everything (thesis, 4.3).
+    pub(super) fn change_membership(&mut self, id: u64, next: Configuration) {
+        if let Err(reason) = self.validate_membership_change(&next) {
+            return self.outputs.refuse(id, reason);
+        }
+        self.enter_joint(next);
+        if let Role::Leader(leader) = &mut self.role {
+            leader.pending_change = Some(id);
+        }
+    }
+
+    fn enter_joint(&mut self, next: Configuration) {
+        let joint = self.log.configuration().enter_joint(next);
+        self.append_entry(0, Payload::Configuration(joint));
+        self.sync_progress();
+    }
+
+    /// Makes a voter of a newcomer that has caught up (thesis, 4.2.1). The others wait for the next
+    /// time.
+    pub(super) fn maybe_promote_staging(&mut self) {
+        let current = self.log.configuration();
+        let staging = current
+            .members()
+            .filter(|(_, kind)| *kind == MemberKind::Staging);
+        let next = staging
+            .map(|(replica, _)| current.with_promoted(replica.clone()))
+            .find(|next| self.validate_membership_change(next).is_ok());
+        if let Some(next) = next {
+            self.enter_joint(next);
+        }
+    }
+
+    /// Whether the members may change now: one change after the other (thesis, 4.3), and not before
+    /// the leader has committed an entry of its own (Ongaro, *bug in single-server membership
+    /// changes*, raft-dev, 2015).
+    fn validate_membership_change(&self, next: &Configuration) -> Result<(), RequestError> {
+        let Role::Leader(leader) = &self.role else {
+            return Err(RequestError::NotLeader(self.leader.clone()));
+        };
+        let current = self.log.configuration();
+        // One that was left by a leader before may still be undone, until this one has committed
+        // an entry of its own.
+        if current.is_joint()
+            || self.commit_index < self.log.configuration_index().max(leader.term_start_index)
+        {
+            return Err(RequestError::MembershipChangeInProgress);
+        }
+        // Who knows what the log has come to goes on to do so, and who does not can't begin.
+        let is_witness = |kind| kind == MemberKind::Witness;
+        let changes_witness_kind = |(replica, kind): &(&ReplicaId, MemberKind)| {
+            let old_kind = current.kind_of(replica);
+            old_kind.is_some_and(|old_kind| is_witness(old_kind) != is_witness(*kind))
+        };
+        if let Some((replica, _)) = next.members().find(changes_witness_kind) {
+            return Err(RequestError::WitnessKindChange(replica.clone()));
+        }
+        let mut voters = next
+            .members()
+            .filter(|(_, kind)| *kind == MemberKind::Voter);
+        // So much can be on its way to somebody who has all but that.
+        let max_lag_bytes = self
+            .config
+            .max_size_per_msg
+            .saturating_mul(self.config.max_inflight_msgs);
+        let has_caught_up = |replica: &ReplicaId| {
+            let match_index = leader
+                .peers
+                .get(replica)
+                .map_or(0, |progress| progress.match_index);
+            // Who was never heard is close to nothing.
+            current.is_voting(replica)
+                || match_index >= leader.term_start_index
+                    && self.log.is_lag_within(match_index, max_lag_bytes)
+        };
+        match voters.find(|(replica, _)| !has_caught_up(replica)) {
+            Some((replica, _)) => Err(RequestError::LearnerNotCaughtUp(replica.clone())),
+            None => Ok(()),
+        }
+    }
+
+    /// Goes on with what a change needs: the last step once the first is committed, by whichever
+    /// leader.
+    pub(super) fn maybe_leave_joint(&mut self) {
+        let configuration = self.log.configuration();
+        if !configuration.is_joint() || self.commit_index < self.log.configuration_index() {
+            return;
+        }
+        let final_configuration = configuration.leave_joint();
+        let index = self.append_entry(0, Payload::Configuration(final_configuration));
+        self.sync_progress();
+        if let Role::Leader(leader) = &mut self.role
+            && let Some(id) = leader.pending_change.take()
+        {
+            leader.proposals.push(index, id, 0);
+        }
+    }
+
+    /// Who is no voter any more hands over once that is committed (thesis, 4.2.2). A witness does
+    /// so at once: there may be somebody whom it can't help.
+    pub(super) fn maybe_transfer_leader(&mut self, now: Duration) {
+        let configuration = self.log.configuration();
+        let is_committed =
+            !configuration.is_joint() && self.commit_index >= self.log.configuration_index();
+        let is_voter = configuration.kind_of(&self.local_id) == Some(MemberKind::Voter);
+        if (self.is_witness() || is_committed && !is_voter)
+            && let Some(transferee) = self.best_transferee()
+        {
+            self.transfer_leader(now, transferee);
+        }
+    }
+
+    /// Who is the best to take over: who has the most, of those that hear this replica and have
+    /// what it began with. That can be one that goes: if this is a witness, nobody else can help
+    /// those that stay.
+    fn best_transferee(&self) -> Option<ReplicaId> {
+        let Role::Leader(leader) = &self.role else {
+            return None;
+        };
+        let configuration = self.log.configuration();
+        let voters = leader.peers.iter().filter(|(peer, progress)| {
+            configuration.can_lead(peer) && progress.match_index >= leader.term_start_index
+        });
+        let is_responsive = |progress: &Progress| progress.acked_round >= leader.confirmed_round;
+        let best =
+            voters.max_by_key(|(_, progress)| (is_responsive(progress), progress.match_index));
+        best.filter(|_| leader.transfer.is_none())
+            .map(|(peer, _)| peer.clone())
+    }
+
+    /// Somebody else is to lead. First it is to have all there is; meanwhile nothing new is taken
+    /// (thesis, 3.10).
+    pub(super) fn transfer_leader(&mut self, now: Duration, to: ReplicaId) {
+        let can_lead = self.log.configuration().can_lead(&to);
+        match &mut self.role {
+            Role::Leader(leader)
+                if leader.transfer.is_none() && to != self.local_id && can_lead =>
+            {
+                let timeout_now_sent = false;
+                leader.transfer = Some(LeaderTransfer {
+                    to,
+                    timeout_now_sent,
+                });
+                let deadline = now.saturating_add(self.config.election_timeout_max);
+                self.timers.set(Timer::Transfer, deadline);
+            }
+            _ => self.outputs.emit(Event::TransferFailed(to)),
+        }
+    }
+
+    /// Tells who is to take over that it can, once it has all there is. From then on this replica
+    /// can't rely on its lease any more.
+    pub(super) fn send_timeout_now(&mut self, now: Duration) {
+        let Role::Leader(leader) = &mut self.role else {
+            return;
+        };
+        let Some(transfer) = leader.transfer.as_mut().filter(|it| !it.timeout_now_sent) else {
+            return;
+        };
+        let progress = leader.peers.get(&transfer.to);
+        if progress.is_none_or(|progress| progress.match_index < self.log.last_entry_id().index) {
+            return;
+        }
+        transfer.timeout_now_sent = true;
+        leader.transfer_seq += 1;
+        if self.timers.cancel(&Timer::LeaseExpiry) {
+            self.outputs.emit(Event::LeaseExtended(now));
+        }
+        let message = ImmediateMessage::TimeoutNow(leader.transfer_seq);
+        self.outputs
+            .send(self.hard_state.term, &transfer.to, message);
+    }
+
+    /// Nobody has taken over in time. Before this replica can rely on a lease again, a majority has
+    /// to know that the transfer is off: the word to take over may still be under way.
+    pub(super) fn abort_transfer(&mut self) {
+        if let Role::Leader(leader) = &mut self.role
+            && let Some(transfer) = leader.transfer.take()
+        {
+            self.revoked_transfer = Some(leader.transfer_seq);
+            leader.first_lease_round = leader.heartbeat_round + 1;
+            self.outputs.emit(Event::TransferFailed(transfer.to));
+        }
+    }
+
+    /// The leader wants this replica to take over.
+    pub(super) fn handle_timeout_now(
+        &mut self,
+        now: Duration,
+        from: &ReplicaId,
+        transfer_seq: u64,
+    ) {
+        let is_valid =
+            self.leader.as_ref() == Some(from) && self.is_transfer_valid(now, transfer_seq);
+        if is_valid && self.log.configuration().is_voting(&self.local_id) {
+            self.campaign(now, Some(transfer_seq));
+        }
+    }
+
+    /// Whether a transfer of this number can still take place, as far as this replica knows. Before
+    /// a heartbeat has told it, it can't know, and soon after its start that heartbeat can be from
+    /// before.
+    pub(super) fn is_transfer_valid(&self, now: Duration, transfer_seq: u64) -> bool {
+        let startup_deadline = self.timers.get(&Timer::StartupGrace);
+        startup_deadline.is_none_or(|deadline| deadline <= now)
+            && self
+                .revoked_transfer
+                .is_some_and(|revoked| transfer_seq > revoked)
+    }
+}

@@ -1,0 +1,127 @@
+//! How a [`Raft`] follows a leader.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::entry::{Entry, EntryId};
+use super::id::ReplicaId;
+use super::machine::Raft;
+use super::message::{Heartbeat, ImmediateMessage, PersistedMessage};
+use super::output::{Event, FatalError};
+use super::role::Role;
+
+impl<C> Raft<C> {
+    /// The leader of this term was heard. False if there are two, which can't be.
+    pub(super) fn accept_leader(&mut self, now: Duration, from: &ReplicaId) -> bool {
+        match &self.leader {
+            Some(leader) if leader == from => {}
+            Some(_) => {
+                self.halt(FatalError::SafetyViolation(from.clone()));
+                return false;
+            }
+            None => {
+                self.role = Role::Follower;
+                self.leader = Some(from.clone());
+                self.outputs.emit(Event::LeaderChanged(from.clone()));
+            }
+        }
+        self.reset_leader_lease(now);
+        true
+    }
+
+    /// The leader has entries for this replica (thesis, 3.5).
+    pub(super) fn handle_append_entries(
+        &mut self,
+        now: Duration,
+        from: ReplicaId,
+        prev: EntryId,
+        entries: Vec<Arc<Entry<C>>>,
+        leader_commit: u64,
+    ) {
+        if !is_contiguous(prev, &entries) || !self.accept_leader(now, &from) {
+            return;
+        }
+        let compacted_index = self.log.compacted().index;
+        // What is before the base is committed, so the leader has the same there.
+        if prev.index >= compacted_index && self.log.term(prev.index) != Some(prev.term) {
+            let hint = self.log.find_conflict(prev);
+            self.send(&from, ImmediateMessage::AppendRejected { prev, hint });
+            return;
+        }
+        let last_index = prev.index + entries.len() as u64;
+        for entry in entries {
+            let EntryId { term, index } = entry.id;
+            if index < compacted_index || self.log.term(index) == Some(term) {
+                continue;
+            }
+            if index <= self.commit_index.max(compacted_index) {
+                return self.halt(FatalError::SafetyViolation(from));
+            }
+            self.log.truncate(index);
+            self.outputs.write_entry(Arc::clone(&entry));
+            self.log.push(entry);
+        }
+        self.received_index = self.received_index.max(last_index);
+        self.commit_index = self.commit_index.max(leader_commit.min(last_index));
+        let response = PersistedMessage::AppendAccepted(last_index);
+        self.outputs
+            .send_after_persist(self.hard_state.term, &from, response);
+    }
+
+    /// Returns whether the log lacks the last entry that this replica acknowledged to the leader. An
+    /// old copy of the log can be long enough and yet hold uncommitted entries of an earlier term.
+    fn has_lost_entries(&self, heartbeat: &Heartbeat) -> bool {
+        let terms = self
+            .log
+            .term(heartbeat.match_index)
+            .zip(heartbeat.match_term);
+        heartbeat.match_index > self.log.last_entry_id().index
+            || terms.is_some_and(|(local_term, leader_term)| local_term != leader_term)
+    }
+
+    /// The leader leads still.
+    pub(super) fn handle_heartbeat(
+        &mut self,
+        now: Duration,
+        from: &ReplicaId,
+        heartbeat: &Heartbeat,
+    ) {
+        if !self.accept_leader(now, from) {
+            return;
+        }
+        if self.has_lost_entries(heartbeat) {
+            return self.halt(FatalError::JournalRolledBack(heartbeat.match_index));
+        }
+        // Entries acknowledged before a restart count only if their term could be verified.
+        if heartbeat.match_term.is_some() {
+            self.received_index = self.received_index.max(heartbeat.match_index);
+        }
+        let (round, received_index) = (heartbeat.round, self.received_index);
+        self.revoked_transfer = self.revoked_transfer.max(Some(heartbeat.revoked_transfer));
+        self.commit_index = self
+            .commit_index
+            .max(heartbeat.leader_commit.min(received_index));
+        self.send(
+            from,
+            ImmediateMessage::HeartbeatResponse {
+                round,
+                received_index,
+            },
+        );
+        if received_index > heartbeat.match_index {
+            let response = PersistedMessage::AppendAccepted(received_index);
+            self.outputs
+                .send_after_persist(self.hard_state.term, from, response);
+        }
+    }
+}
+
+/// Whether these entries can come after that position.
+fn is_contiguous<C>(prev: EntryId, entries: &[Arc<Entry<C>>]) -> bool {
+    let mut last = prev;
+    entries.iter().all(|entry| {
+        let follows = entry.id.index == last.index + 1 && entry.id.term >= last.term;
+        last = entry.id;
+        follows
+    })
+}

@@ -1,0 +1,53 @@
+//! [`Streams`]: connections to the other replicas, as a host keeps them.
+
+use std::collections::BTreeMap;
+
+use greenroom_sim::Effect;
+
+use super::disk::Record;
+use super::peer::{Command, PeerEvent};
+use super::*;
+
+type PeerEffect = Effect<Message<Command>, PeerEvent, Record>;
+
+/// Connections to the other replicas. What is sent while there is none waits for it, and what was
+/// on its way when one is cut is lost.
+#[derive(Default)]
+pub(super) struct Connections(BTreeMap<NodeId, ConnectionState>);
+
+enum ConnectionState {
+    Connecting(Vec<Message<Command>>),
+    Connected,
+}
+
+impl Connections {
+    pub(super) fn send(&mut self, to: NodeId, message: Message<Command>) -> Option<PeerEffect> {
+        match self.0.get_mut(&to) {
+            Some(ConnectionState::Connected) => Some(Effect::Send { to, message }),
+            Some(ConnectionState::Connecting(queued)) => {
+                queued.push(message);
+                // Nobody tells it when the other side had begun one, and that came to nothing.
+                queued.len().is_multiple_of(20).then_some(Effect::Open(to))
+            }
+            None => {
+                self.0
+                    .insert(to, ConnectionState::Connecting(vec![message]));
+                Some(Effect::Open(to))
+            }
+        }
+    }
+
+    /// There is one to this node: hands out what has waited for it.
+    pub(super) fn handle_opened(&mut self, to: NodeId) -> Vec<PeerEffect> {
+        let queued = match self.0.insert(to, ConnectionState::Connected) {
+            Some(ConnectionState::Connecting(queued)) => queued,
+            _ => Vec::new(),
+        };
+        let send = |message| Effect::Send { to, message };
+        queued.into_iter().map(send).collect()
+    }
+
+    pub(super) fn handle_reset(&mut self, from: NodeId) {
+        self.0.remove(&from);
+    }
+}

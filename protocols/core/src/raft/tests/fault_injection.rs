@@ -1,0 +1,180 @@
+//! Everything that can go wrong, and what is to come of it all the same.
+
+use std::collections::BTreeSet;
+
+use super::*;
+
+impl Cluster {
+    /// Starts again who has stopped, as an operator would once the disk works.
+    fn restart_halted(&mut self) {
+        for node in self.nodes.clone() {
+            if self.raft(node).is_some_and(Raft::is_halted) {
+                self.world.inject(Fault::Crash(node));
+                self.world.clear(&Fault::Crash(node));
+            }
+        }
+    }
+
+    /// Who has answered may be about to go. Somebody who stays has to lead soon after that.
+    fn expect_voter_leader(&mut self) {
+        let is_voter =
+            |raft: &Raft<_>| raft.configuration().kind_of(raft.id()) == Some(MemberKind::Voter);
+        let start = self.world.now();
+        while !self
+            .leader()
+            .and_then(|node| self.raft(node))
+            .is_some_and(is_voter)
+        {
+            let elapsed = self.world.now() - start;
+            assert!(elapsed < ms(5_000), "no voter has led for {elapsed:?}");
+            self.run(ms(100));
+        }
+    }
+
+    /// Asks here and there until something comes of it, which has to be soon.
+    pub(super) fn expect_progress(&mut self) {
+        self.restart_halted();
+        let (start, before) = (self.world.now(), self.completed);
+        while self.completed < before + 3 {
+            let elapsed = self.world.now() - start;
+            assert!(elapsed < ms(5_000), "nothing was answered for {elapsed:?}");
+            for node in self.nodes.clone() {
+                self.generate_load(node, 1);
+            }
+            self.run(ms(100));
+        }
+        self.expect_voter_leader();
+        // All have the same in the end.
+        self.run(ms(3_000));
+        let commits = self.nodes.iter().filter_map(|node| self.raft(*node));
+        let leader = self.leader().and_then(|node| self.raft(node));
+        let members = leader.expect("somebody leads").configuration();
+        let commits = commits.filter(|raft| members.kind_of(raft.id()).is_some());
+        let commits: BTreeSet<_> = commits.map(|raft| raft.commit_index).collect();
+        assert_eq!(commits.len(), 1, "{commits:?}");
+    }
+}
+
+/// A cluster that is used while it goes through these faults, and something is done in each tenth
+/// of a second.
+pub(super) fn run_with_faults(
+    seed: u64,
+    faults: &Schedule,
+    mut cluster: Cluster,
+    mut on_round: impl FnMut(&mut Cluster, u64),
+) -> Coverage {
+    cluster.world.apply_schedule(faults);
+    for round in 0..200 {
+        on_round(&mut cluster, round);
+        let node = cluster.nodes[(seed + round) as usize % cluster.nodes.len()];
+        let is_active = |name| cluster.world.active_custom(name).next().is_some();
+        let calls = match (is_active("idle"), is_active("burst")) {
+            (true, _) => 0,
+            (_, true) => 12,
+            _ => round % 5,
+        };
+        cluster.generate_load(node, calls);
+        cluster.run(ms(100));
+    }
+    cluster.world.heal();
+    cluster.expect_progress();
+    cluster.check_linearizable();
+    let mut coverage = cluster.world.coverage();
+    coverage += cluster.coverage;
+    coverage.add("answered", cluster.completed);
+    coverage
+}
+
+#[test]
+fn committed_entries_are_never_lost_under_random_faults() {
+    for (voters, seeds) in [(3, 60), (5, 30), (4, 20)] {
+        let mix = FaultMix::all(voters, ms(20_000))
+            .with(4, |sampler| {
+                Fault::ConnectionReset(sampler.node(), sampler.node())
+            })
+            .with(2, |sampler| Fault::Custom("idle", sampler.node()))
+            .with(2, |sampler| Fault::Custom("burst", sampler.node()));
+        let coverage = for_schedules(0..seeds, &mix, |seed, faults| {
+            let config = RaftConfig {
+                // Snapshots come in many parts, and entries one by one, with every other seed.
+                max_size_per_msg: if seed % 2 == 0 { 50 } else { 1 << 18 },
+                max_inflight_writes: if seed % 8 < 4 { 1 } else { 2 },
+                ..RaftConfig::default()
+            };
+            // With every other pair of seeds messages go over connections, in order.
+            let mut cluster = match seed % 4 / 2 {
+                0 => Cluster::new(seed, voters, &config),
+                _ => Cluster::with_connections(seed, voters, &config),
+            };
+            // A clock that jumps is none.
+            cluster.leases = None;
+            run_with_faults(seed, faults, cluster, |_, _| {})
+        });
+        let runs = coverage["run"];
+        coverage.require([
+            ("answered", 50 * runs),
+            ("unknown", runs),
+            ("snapshot", runs / 4),
+            ("idle", runs / 2),
+            ("burst", runs / 2),
+            ("cut", runs / 4),
+        ]);
+    }
+}
+
+#[test]
+fn simulation_is_deterministic_for_a_seed() {
+    let trace_hash = |seed| {
+        let faults = FaultMix::all(3, ms(5_000)).sample(seed);
+        let mut cluster = Cluster::new(seed, 3, &RaftConfig::default());
+        cluster.world.apply_schedule(&faults);
+        for round in 0..50 {
+            cluster.generate_load(cluster.nodes[round % 3], 3);
+            cluster.run(ms(100));
+        }
+        cluster.world.trace_hash()
+    };
+    assert_eq!(trace_hash(5), trace_hash(5));
+    assert_ne!(trace_hash(5), trace_hash(6));
+}
+
+#[test]
+fn lease_reads_are_linearizable_and_leases_never_overlap() {
+    let mix = FaultMix::new(3, ms(20_000))
+        .with(3, |sampler| Fault::Crash(sampler.node()))
+        .with(6, |sampler| Fault::Pause(sampler.node()))
+        .with(4, |sampler| Fault::Partition(sampler.partition_side()))
+        .with(3, |sampler| Fault::OneWay(sampler.partition_side()))
+        // Who does not hear the leader asks those who do.
+        .with(9, |sampler| Fault::Clog(sampler.node(), sampler.node()))
+        .with(3, |sampler| {
+            Fault::ClockDrift(sampler.node(), sampler.integer(-500..500))
+        });
+    let config = RaftConfig {
+        lease_reads: true,
+        ..RaftConfig::default()
+    };
+    let coverage = for_schedules(0..60, &mix, |seed, faults| {
+        let cluster = Cluster::new(seed, 3, &config);
+        run_with_faults(seed, faults, cluster, |_, _| {})
+    });
+    coverage.require([("answered", 3_000), ("election", 120)]);
+}
+
+#[test]
+fn restarted_follower_learns_commit_index_in_idle_cluster() {
+    for_seeds(0..20, |seed| {
+        let mut cluster = Cluster::new(seed, 3, &RaftConfig::default());
+        cluster.run(ms(5_000));
+        let leader = cluster.leader().expect("all is well");
+        cluster.generate_load(leader, 3);
+        cluster.run(ms(1_000));
+        let follower = NodeId((leader.0 + 1) % 3);
+        cluster.world.inject(Fault::Crash(follower));
+        cluster.run(ms(10));
+        cluster.world.clear(&Fault::Crash(follower));
+        cluster.run(ms(1_000));
+        let committed = [leader, follower].map(|node| cluster.raft(node).map(Raft::commit_index));
+        assert_eq!(committed[0], committed[1]);
+    });
+}

@@ -1,0 +1,294 @@
+//! What nobody should ask for or send, and what comes of it.
+
+use std::sync::Arc;
+
+use super::cluster::GROUP;
+use super::test_node::{TestNode, entries, entry_id, voters};
+use super::*;
+
+#[test]
+fn invalid_config_errors_report_the_conflicting_values() {
+    let validate = |mutate: fn(&mut RaftConfig)| {
+        let mut config = RaftConfig::default();
+        mutate(&mut config);
+        config.validate().map_err(|error| error.to_string())
+    };
+    assert_eq!(validate(|_| {}), Ok(()));
+    type Mutation = fn(&mut RaftConfig);
+    let cases: [(Mutation, [&str; 2]); 6] = [
+        (
+            |config| config.election_timeout_max = Duration::MAX,
+            ["election_max", "day"],
+        ),
+        (
+            |config| config.heartbeat_interval = ms(200),
+            ["200ms", "500ms"],
+        ),
+        (
+            |config| config.election_timeout_max = ms(600),
+            ["500ms", "600ms"],
+        ),
+        (|config| config.lease_margin = ms(460), ["500ms", "460.5ms"]),
+        (
+            |config| config.max_uncommitted_size = 1_000,
+            ["1048576", "1000"],
+        ),
+        (|config| config.max_size_per_msg = 0, ["`batch`", "zero"]),
+    ];
+    for (mutate, expected) in cases {
+        let error = validate(mutate).unwrap_err();
+        assert!(
+            expected.iter().all(|fragment| error.contains(fragment)),
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn open_rejects_journal_of_another_group() {
+    let state: PersistentState<char> =
+        PersistentState::bootstrap(GroupId(0xbad), replica(0, 1), voters(3));
+    let rng = TestNode::follower(1).raft.rng.0;
+    let error = Raft::open(ms(0), GROUP, state, RaftConfig::default(), rng).unwrap_err();
+    let expected = "this is a journal of log bad, not of log 7";
+    assert_eq!(error.to_string(), expected);
+}
+
+#[test]
+fn log_gap_error_reports_the_indexes() {
+    let mut state = PersistentState::bootstrap(GROUP, replica(0, 1), voters(3));
+    let write = |seq, index| StorageWrite {
+        seq,
+        hard_state: None,
+        chunks: Vec::new(),
+        compaction: None,
+        entries: entries(1, index, "ab"),
+    };
+    state.apply(write(1, 1)).unwrap();
+    let error = state.apply(write(3, 5)).unwrap_err().to_string();
+    let expected = "the journal has nothing between 2 and 5";
+    assert_eq!(error, expected);
+
+    // One that a disk has lost.
+    state.entries.extend(entries(1, 5, "c"));
+    let rng = TestNode::follower(1).raft.rng.0;
+    let error = Raft::open(ms(0), GROUP, state, RaftConfig::default(), rng).unwrap_err();
+    assert_eq!(error.to_string(), expected);
+}
+
+#[test]
+fn refused_proposal_reports_the_reason() {
+    let propose = |size| Input::Propose {
+        id: 1,
+        size,
+        command: 'a',
+    };
+    let mut node = TestNode::follower(3);
+    assert_eq!(
+        node.expect_refused(propose(1)),
+        RequestError::NotLeader(None)
+    );
+    node.receive_append(2, 1, entry_id(0, 0), "");
+    let leader = Some(replica(2, 1));
+    assert_eq!(
+        node.expect_refused(propose(1)),
+        RequestError::NotLeader(leader)
+    );
+
+    let mut leader = TestNode::leader(3);
+    let (size, limit) = (2 << 20, 1 << 20);
+    let too_large = RequestError::TooLarge { size, limit };
+    assert_eq!(leader.expect_refused(propose(size)), too_large);
+    // Nobody answers, so all of it waits.
+    (0..63).for_each(|_| leader.input(propose(limit)));
+    assert!(matches!(
+        leader.expect_refused(propose(limit)),
+        RequestError::UncommittedLimit { .. }
+    ));
+}
+
+#[test]
+fn invalid_and_concurrent_membership_changes_are_refused() {
+    let duplicates = [
+        (replica(1, 1), MemberKind::Voter),
+        (replica(1, 2), MemberKind::Learner),
+    ];
+    let error = Configuration::new(duplicates).unwrap_err().to_string();
+    assert_eq!(error, "n1/1 and n1/2 are the same node");
+    let error = Configuration::new([(replica(1, 1), MemberKind::Witness)]);
+    assert_eq!(error, Err(ConfigurationError::NoVoter));
+
+    let change = |count| Input::ChangeMembership {
+        id: 1,
+        members: voters(count),
+    };
+    let mut leader = TestNode::leader(3);
+    assert_eq!(
+        leader.expect_refused(change(2)),
+        RequestError::MembershipChangeInProgress
+    );
+    leader.receive_persisted(1, 1, PersistedMessage::AppendAccepted(1));
+    // Nobody has heard of the fourth one, though there is next to nothing that it could lack.
+    assert_eq!(
+        leader.expect_refused(change(4)),
+        RequestError::LearnerNotCaughtUp(replica(3, 1))
+    );
+    leader.input(change(2));
+    assert_eq!(
+        leader.expect_refused(change(3)),
+        RequestError::MembershipChangeInProgress
+    );
+}
+
+#[test]
+fn leader_refuses_proposals_until_transfer_times_out() {
+    let mut leader = TestNode::leader(3);
+    let transfer_failed = |node| Output::Event(Event::TransferFailed(replica(node, 1)));
+    leader.take_outputs();
+    leader.input(Input::TransferLeader(replica(7, 1)));
+    assert_eq!(
+        leader.take_outputs(),
+        [transfer_failed(7)],
+        "nobody knows it"
+    );
+    leader.input(Input::TransferLeader(replica(1, 1)));
+    let propose = |id| Input::Propose {
+        id,
+        size: 1,
+        command: 'a',
+    };
+    let in_progress = RequestError::TransferInProgress(replica(1, 1));
+    assert_eq!(leader.expect_refused(propose(1)), in_progress);
+    // The others hear it all the while.
+    let deadline = leader.now + RaftConfig::default().election_timeout_max;
+    for round in 1.. {
+        (1..3).for_each(|from| {
+            leader.receive_immediate(
+                from,
+                1,
+                ImmediateMessage::HeartbeatResponse {
+                    round,
+                    received_index: 0,
+                },
+            )
+        });
+        if leader.now >= deadline {
+            break;
+        }
+        leader.fire_timeout();
+    }
+    assert!(leader.take_outputs().contains(&transfer_failed(1)));
+    leader.input(propose(2));
+    assert_eq!(leader.raft.last_entry_id().index, 2, "it goes on");
+}
+
+#[test]
+fn member_cannot_change_to_or_from_witness() {
+    let configuration_with = |kind| {
+        let second = (replica(1, 1), kind);
+        let others = [0, 2].map(|node| (replica(node, 1), MemberKind::Voter));
+        Configuration::new(others.into_iter().chain([second])).expect("there are some")
+    };
+    let mut leader = TestNode::leader(3);
+    leader.receive_persisted(1, 1, PersistedMessage::AppendAccepted(1));
+    let (id, members) = (1, configuration_with(MemberKind::Witness));
+    let error = leader.expect_refused(Input::ChangeMembership { id, members });
+    assert_eq!(error, RequestError::WitnessKindChange(replica(1, 1)));
+
+    // One that a leader makes a voter all the same has nothing to go on from.
+    let members = [
+        (0, MemberKind::Witness),
+        (1, MemberKind::Voter),
+        (2, MemberKind::Voter),
+    ];
+    let members = members.map(|(node, kind)| (replica(node, 1), kind));
+    let members = Configuration::new(members).expect("there are some");
+    let mut witness =
+        TestNode::from_state(PersistentState::bootstrap(GROUP, replica(0, 1), members));
+    let entry = Entry {
+        id: entry_id(1, 1),
+        command_size: 0,
+        payload: Payload::Configuration(voters(3)),
+    };
+    let (prev, entries) = (entry_id(0, 0), vec![Arc::new(entry)]);
+    let leader_commit = 1;
+    witness.receive_immediate(
+        1,
+        1,
+        ImmediateMessage::AppendEntries {
+            prev,
+            entries,
+            leader_commit,
+        },
+    );
+    let halted = Output::Event(Event::Halted(FatalError::WitnessPromoted));
+    assert!(witness.take_outputs().contains(&halted));
+}
+
+#[test]
+fn message_for_another_group_or_replica_is_ignored() {
+    let mut node = TestNode::follower(3);
+    for (group, to) in [(GroupId(1), replica(0, 1)), (GROUP, replica(0, 2))] {
+        let body = Body::Immediate(ImmediateMessage::StaleTerm);
+        node.input(Input::Received(Message {
+            group,
+            from: replica(1, 1),
+            to,
+            term: 9,
+            body,
+        }));
+    }
+    assert_eq!(node.raft.term(), 0);
+}
+
+#[test]
+fn failed_write_halts_replica_and_drops_pending_messages() {
+    let mut node = TestNode::follower(3);
+    node.auto_persist = false;
+    node.receive_append(1, 1, entry_id(0, 0), "ab");
+    assert!(node.take_sent().is_empty(), "nothing is durable");
+    node.input(Input::PersistFailed(1));
+    let halted = Output::Event(Event::Halted(FatalError::PersistFailed(1)));
+    assert_eq!(node.take_outputs(), [halted]);
+    node.input(Input::Persisted(1));
+    node.receive_append(1, 1, entry_id(0, 0), "ab");
+    assert!(node.take_outputs().is_empty() && node.raft.poll_timeout().is_none());
+}
+
+#[test]
+fn entries_conflicting_with_snapshot_halt_the_replica() {
+    let mut state = PersistentState::bootstrap(GROUP, replica(0, 1), voters(3));
+    state.compacted = entry_id(5, 3);
+    let mut node = TestNode::from_state(state);
+    node.receive_immediate(
+        1,
+        5,
+        ImmediateMessage::AppendEntries {
+            prev: entry_id(1, 1),
+            entries: entries(1, 2, "abc"),
+            leader_commit: 0,
+        },
+    );
+    assert!(node.raft.is_halted());
+}
+
+#[test]
+fn entries_out_of_order_are_dropped() {
+    let mut node = TestNode::follower(3);
+    let mut shuffled = entries(1, 1, "abc");
+    shuffled.swap(0, 2);
+    let (prev, leader_commit) = (entry_id(0, 0), 3);
+    node.receive_immediate(
+        1,
+        1,
+        ImmediateMessage::AppendEntries {
+            prev,
+            entries: shuffled,
+            leader_commit,
+        },
+    );
+    assert_eq!(
+        (node.raft.last_entry_id(), node.raft.commit_index),
+        (entry_id(0, 0), 0)
+    );
+}

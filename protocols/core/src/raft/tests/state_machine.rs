@@ -1,0 +1,55 @@
+//! [`KvStateMachine`]: the registers that a replica keeps by its log.
+
+use greenroom_sim::check::{KeyValue, Model, RegisterOp, RegisterRet};
+
+use super::peer::{Command, KEYS, key};
+
+/// Registers, with the index of the last entry that was applied to them.
+#[derive(Default)]
+pub(super) struct KvStateMachine {
+    registers: KeyValue<u8, u64>,
+    pub(super) applied_index: u64,
+}
+
+impl KvStateMachine {
+    pub(super) fn apply(&mut self, command: &Command) -> RegisterRet<u64> {
+        self.registers.apply(command)
+    }
+
+    /// All that it has come to, and more, so that it has some length.
+    pub(super) fn snapshot(&mut self) -> Vec<u8> {
+        let registers = (0..KEYS).map(|id| self.apply(&(key(id), RegisterOp::Read)));
+        let values: Vec<_> = registers
+            .map(|value| match value {
+                RegisterRet::Value(value) => value,
+                RegisterRet::Written => None,
+            })
+            .collect();
+        let padding = vec![self.applied_index; 200];
+        postcard::to_allocvec(&(self.applied_index, values, padding)).expect("it can be written")
+    }
+
+    /// That of a witness, which knows nothing but how far it is.
+    pub(super) fn for_witness(applied_index: u64) -> Self {
+        Self {
+            applied_index,
+            ..Self::default()
+        }
+    }
+
+    /// What was written down.
+    pub(super) fn from_snapshot(snapshot: &[u8]) -> Self {
+        let (applied_index, values, _): (u64, Vec<Option<u64>>, Vec<u64>) =
+            postcard::from_bytes(snapshot).expect("it was written by an application");
+        let mut state_machine = Self {
+            applied_index,
+            ..Self::default()
+        };
+        for (id, value) in values.into_iter().enumerate() {
+            if let Some(value) = value {
+                state_machine.apply(&(key(id as u64), RegisterOp::Write(value)));
+            }
+        }
+        state_machine
+    }
+}

@@ -1,0 +1,86 @@
+//! What receivers remember, and forget.
+
+use std::future::ready;
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
+
+use super::*;
+
+/// What comes of something that never waits.
+fn block_on<T>(future: impl Future<Output = T>) -> T {
+    match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(output) => output,
+        Poll::Pending => panic!("it waits"),
+    }
+}
+
+fn key(saga: u64, epoch: u64, watermark: u64, open: &[u64]) -> IdempotencyKey {
+    IdempotencyKey {
+        executor: "trips".to_owned(),
+        saga,
+        step: "hotel".to_owned(),
+        epoch,
+        watermark,
+        open_below_watermark: open.to_vec(),
+    }
+}
+
+#[test]
+fn finished_sagas_are_pruned_and_rejected_as_stale() {
+    let mut table = IdempotencyTable::default();
+    let execute = |table: &mut IdempotencyTable<u8>, key: &IdempotencyKey, room| {
+        block_on(table.execute_once(key, ready(Ok(room))))
+    };
+    for saga in 0..100 {
+        let key = key(saga, 1, saga + 1, &[3, saga]);
+        assert_eq!(execute(&mut table, &key, 7), Ok(7));
+    }
+    // The one that is open still has what it was given, and is not given anything else.
+    let open = key(3, 1, 50, &[3]);
+    assert_eq!(execute(&mut table, &open, 8), Ok(7));
+    let finished = key(4, 1, 5, &[3, 4]);
+    assert_eq!(execute(&mut table, &finished, 8), Err(ReceiverError::Stale));
+    let encoded = postcard::to_allocvec(&table).expect("it has a form");
+    assert!(encoded.len() < 50, "{} bytes are kept", encoded.len());
+}
+
+#[test]
+fn executor_with_stale_epoch_is_rejected() {
+    let mut table = IdempotencyTable::<u8>::default();
+    let (old, new) = (key(1, 1, 2, &[1]), key(1, 2, 2, &[1]));
+    assert_eq!(block_on(table.execute_once(&new, ready(Ok(7)))), Ok(7));
+    let release = |room| {
+        ready(if room == 7 {
+            Ok(())
+        } else {
+            Err(String::new())
+        })
+    };
+    assert_eq!(
+        block_on(table.compensate(&old, release)),
+        Err(ReceiverError::Stale)
+    );
+    let failed = block_on(table.compensate(&new, |_| ready(Err("not now".to_owned()))));
+    assert_eq!(
+        failed,
+        Err(ReceiverError::CompensationFailed("not now".to_owned()))
+    );
+    assert_eq!(block_on(table.compensate(&new, release)), Ok(()));
+    let refused = ReceiverError::Refused("it was undone".to_owned());
+    assert_eq!(table.resolve_or_reject(&new), Err(refused));
+}
+
+#[test]
+fn semantic_lock_excludes_other_sagas() {
+    let mut locks = SemanticLocks::default();
+    let (first, second) = (key(1, 1, 2, &[1]), key(2, 1, 3, &[1, 2]));
+    assert_eq!(locks.try_lock("room 7", &first), Ok(()));
+    assert_eq!(locks.try_lock("room 7", &first), Ok(()));
+    let error = locks.try_lock("room 7", &second).expect_err("it is taken");
+    let expected = "the saga 1 of trips has it, and has not ended";
+    assert_eq!(error.to_string(), expected);
+    locks.unlock(&"room 7", &second);
+    assert!(locks.is_locked(&"room 7"));
+    locks.unlock(&"room 7", &first);
+    assert_eq!(locks.try_lock("room 7", &second), Ok(()));
+}

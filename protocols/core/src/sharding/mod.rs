@@ -1,0 +1,22 @@
+//! Which node has which part of what is spread over a cluster.
+//!
+#![doc = include_str!("../../docs/placement.md")]
+
+mod config;
+mod coordinator;
+mod hashing;
+mod message;
+mod rebalance;
+mod region;
+mod shard_map;
+
+pub use config::ShardingConfig;
+pub use coordinator::{Input, Output, ShardCoordinator};
+pub use hashing::{Hashing, rendezvous_assignment, shard_of, stable_hash};
+pub use message::{Handoff, HandoffPhase, HandoffStep, LeaseGrant, LeaseRenewal};
+pub use rebalance::{Assignment, WeightedNode, rebalance};
+pub use region::{RegionInput, RegionOutput, ShardRegion};
+pub use shard_map::{Owner, ShardMap, ShardMapCommand, ShardMapError};
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,98 @@
+//! What plans have in common, whatever comes and goes.
+
+use proptest::prelude::*;
+
+use super::*;
+
+fn members(weights: &BTreeMap<u8, u32>) -> Vec<WeightedNode<u8>> {
+    let members = weights.iter();
+    members
+        .map(|(node, weight)| WeightedNode {
+            node: *node,
+            weight: *weight,
+        })
+        .collect()
+}
+
+fn shard_counts(assignment: &[u8]) -> BTreeMap<u8, u32> {
+    assignment.iter().fold(BTreeMap::new(), |mut counts, node| {
+        *counts.entry(*node).or_default() += 1;
+        counts
+    })
+}
+
+fn any_hashing() -> impl Strategy<Value = Hashing> {
+    prop_oneof![Just(Hashing::Rendezvous), Just(Hashing::Ring(20))]
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(24))]
+
+    #[test]
+    fn rebalance_is_proportional_to_weight_and_moves_few_shards(
+        hashing in any_hashing(),
+        weights in proptest::collection::vec(1..4_u32, 1..9),
+        changes in proptest::collection::vec((0..9_u8, 0..4_u32), 1..8),
+    ) {
+        const SHARDS: u32 = 256;
+        let mut weights: BTreeMap<u8, u32> = (0..).zip(weights).collect();
+        let mut old = rebalance(&members(&weights), SHARDS, &[], hashing);
+        for (node, weight) in changes {
+            let before = weights.clone();
+            match weight {
+                0 => drop(weights.remove(&node)),
+                weight => drop(weights.insert(node, weight)),
+            }
+            let new = rebalance(&members(&weights), SHARDS, &old, hashing);
+            if weights.is_empty() {
+                prop_assert!(new.is_empty());
+                old = new;
+                continue;
+            }
+            prop_assert_eq!(new.len(), SHARDS as usize);
+            let (total_weight, counts): (u32, _) = (weights.values().sum(), shard_counts(&new));
+            for (node, weight) in &weights {
+                let fair_share = f64::from(SHARDS) * f64::from(*weight) / f64::from(total_weight);
+                let owned = f64::from(counts.get(node).copied().unwrap_or_default());
+                prop_assert!((owned - fair_share).abs() <= fair_share * 0.1 + 1.0, "{} of {}", owned, fair_share);
+            }
+            // Who has changed gives, or gets, no more than it has to.
+            let is_change = !old.is_empty() && before != weights;
+            let weight_fraction = |of: &BTreeMap<u8, u32>| {
+                let total_weight: u32 = of.values().sum();
+                f64::from(of.get(&node).copied().unwrap_or_default()) / f64::from(total_weight.max(1))
+            };
+            let max_moved_fraction = (weight_fraction(&weights) - weight_fraction(&before)).abs() * 1.1 + 0.1 + 0.04;
+            let moved = old.iter().zip(&new).filter(|(old, new)| old != new).count();
+            let moved_fraction = moved as f64 / f64::from(SHARDS);
+            prop_assert!(!is_change || moved_fraction <= max_moved_fraction, "{} moved, and {} may", moved_fraction, max_moved_fraction);
+            prop_assert_eq!(rebalance(&members(&weights), SHARDS, &new, hashing), new.clone());
+            old = new;
+        }
+    }
+}
+
+#[test]
+fn only_shards_of_the_leaving_node_move() {
+    let five: BTreeMap<u8, u32> = (0..5).map(|node| (node, 1)).collect();
+    let old = rebalance(&members(&five), 1_000, &[], Hashing::default());
+    let mut leaving = members(&five);
+    leaving[2].weight = 0;
+    let new = rebalance(&leaving, 1_000, &old, Hashing::default());
+    for (old, new) in old.iter().zip(&new) {
+        assert!(old == new || *old == 2, "{old} has lost one to {new}");
+        assert_ne!(*new, 2);
+    }
+}
+
+#[test]
+fn keys_are_spread_evenly() {
+    let mut counts = [0_u32; 10];
+    for key in 0..10_000 {
+        counts[shard_of(&format!("account-{key}"), 10) as usize] += 1;
+    }
+    assert!(
+        counts.iter().all(|count| (900..1_100).contains(count)),
+        "{counts:?}"
+    );
+}

@@ -1,0 +1,152 @@
+//! [`Cluster`]: nodes with shards in the simulator, and the log that they have in common.
+
+use std::collections::BTreeSet;
+
+use greenroom_sim::{Link, NodeId, World};
+
+use super::peer::{Event, LEADER_CANDIDATES, MemberId, Peer, PeerInput};
+use super::*;
+
+pub(super) const SHARDS: u32 = 12;
+
+pub(super) fn test_config() -> ShardingConfig {
+    ShardingConfig {
+        shard_count: SHARDS,
+        ..ShardingConfig::default()
+    }
+}
+
+/// What a node takes for its own, and until when at the latest.
+type Claim = (BTreeSet<(u32, u64)>, Duration);
+
+pub(super) struct Cluster {
+    pub(super) world: World<Peer>,
+    /// The state of the log.
+    pub(super) shard_map: ShardMap<MemberId>,
+    /// Who leads, as which number, and until when nobody else can.
+    leader: (NodeId, u64, Duration),
+    claims: BTreeMap<NodeId, Claim>,
+    /// What leaders have proposed, until it is in the log.
+    proposed: Vec<(Duration, NodeId, ShardMapCommand<MemberId>)>,
+    proposal_count: usize,
+    pub(super) assignment_count: u64,
+}
+
+impl Cluster {
+    pub(super) fn new(seed: u64, nodes: u32, loss: f64) -> Self {
+        let link = Link::datagram(ms(1)..ms(20)).loss(loss).duplicates(loss);
+        let mut world = World::new(seed, link);
+        for _ in 0..nodes {
+            world.add(|boot| Peer::open(&boot, test_config()));
+        }
+        Self {
+            world,
+            shard_map: ShardMap::default(),
+            leader: (NodeId(0), 0, Duration::ZERO),
+            claims: BTreeMap::new(),
+            proposed: Vec::new(),
+            proposal_count: 0,
+            assignment_count: 0,
+        }
+    }
+
+    /// Lets time go on. The log elects somebody whenever nobody leads, and each leader leads for
+    /// this time.
+    pub(super) fn run(&mut self, duration: Duration, term_length: Duration) {
+        let end = self.world.now() + duration;
+        while self.world.now() < end {
+            if self.world.now() >= self.leader.2 {
+                self.elect(term_length);
+            }
+            let claims = &mut self.claims;
+            self.world.run_with_check(ms(10), |world, node| {
+                let peer = world.node(node);
+                let remaining = peer.region.lease_expiry().saturating_sub(peer.now);
+                // By the slowest clock.
+                let expiry = world.now() + remaining.mul_f64(1.001);
+                claims.insert(node, (peer.owned_shards(SHARDS), expiry));
+            });
+            self.commit();
+        }
+    }
+
+    fn elect(&mut self, term_length: Duration) {
+        let now = self.world.now();
+        let node = NodeId((self.leader.0.0 + 1) % LEADER_CANDIDATES);
+        let epoch = self
+            .shard_map
+            .apply(ShardMapCommand::ClaimCoordinator)
+            .expect("anybody can begin");
+        // Its clock may be behind by then.
+        self.leader = (node, epoch, now + term_length + ms(50));
+        let lead = PeerInput::BecomeLeader(now + term_length, epoch, self.shard_map.clone());
+        self.world.input(node, lead);
+    }
+
+    /// Writes down what leaders want, which takes some time, if it is the latest one.
+    fn commit(&mut self) {
+        let now = self.world.now();
+        for (at, node, Event::Assign(command)) in self.world.take_events() {
+            let commit_delay = ms([5, 50, 1_000, 5_000][self.proposal_count % 4]);
+            self.proposal_count += 1;
+            self.proposed.push((at + commit_delay, node, command));
+        }
+        let due = self.proposed.extract_if(.., |(at, ..)| *at <= now);
+        for (_, node, command) in due.collect::<Vec<_>>() {
+            let ShardMapCommand::Assign(epoch, targets) = &command else {
+                panic!("it leads already")
+            };
+            let (epoch, shards) = (*epoch, targets.clone());
+            if self.shard_map.apply(command).is_err() {
+                continue;
+            }
+            self.assignment_count += 1;
+            self.check_no_double_owner(&shards);
+            self.world.input(node, PeerInput::Assigned(epoch));
+        }
+    }
+
+    /// Nobody takes for its own what has just got another owner.
+    fn check_no_double_owner(&self, assigned: &BTreeMap<u32, MemberId>) {
+        let now = self.world.now();
+        for (node, (owned, expiry)) in &self.claims {
+            let is_up = self.world.is_up(*node);
+            for (shard, epoch) in owned.iter().filter(|_| is_up && now < *expiry) {
+                assert!(
+                    !assigned.contains_key(shard),
+                    "{node} has {shard} still, in epoch {epoch}, at {now:?}"
+                );
+            }
+        }
+    }
+
+    /// Nothing goes wrong any more.
+    pub(super) fn heal(&mut self) {
+        self.world.heal();
+        let nodes: Vec<_> = self.world.nodes().map(|(node, _)| node).collect();
+        for (from, other) in nodes
+            .iter()
+            .flat_map(|from| nodes.iter().map(move |to| (*from, *to)))
+        {
+            self.world
+                .set_link(from, other, Link::datagram(ms(1)..ms(20)));
+            self.world.input(from, PeerInput::SetWeight(1));
+        }
+    }
+
+    /// Checks that each shard is where the table says, and that all have their share.
+    pub(super) fn expect_balanced(&self) {
+        let mut owned_shards = BTreeSet::new();
+        for (node, peer) in self.world.nodes() {
+            let owned = peer.owned_shards(SHARDS);
+            let fair_share = f64::from(SHARDS) / self.world.nodes().count() as f64;
+            let owned_count = owned.len() as f64;
+            assert!(
+                (owned_count - fair_share).abs() <= fair_share * 0.1 + 1.0,
+                "{node} has {owned_count}"
+            );
+            owned_shards.extend(owned.into_iter().map(|(shard, _)| shard));
+        }
+        assert_eq!(owned_shards.len(), SHARDS as usize, "each has an owner");
+    }
+}

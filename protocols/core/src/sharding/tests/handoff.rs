@@ -1,0 +1,128 @@
+//! Shards while nodes and leaders come and go.
+
+use greenroom_sim::{Coverage, Fault, FaultMix, NodeId, Schedule, for_schedules, for_seeds};
+
+use super::cluster::{Cluster, SHARDS};
+use super::peer::PeerInput;
+use super::*;
+
+/// Leaders that lead for so long, by the seed.
+fn term_length(seed: u64) -> Duration {
+    ms([4_000, 8_000, 10_000][seed as usize % 3])
+}
+
+fn run_with_faults(seed: u64, faults: &Schedule) -> Coverage {
+    let mut cluster = Cluster::new(seed, 5, 0.05);
+    cluster.world.apply_schedule(faults);
+    for round in 0..40 {
+        if round % 8 == 3 {
+            let node = NodeId((seed + round) as u32 % 5);
+            let weight = (round / 8 % 3) as u32;
+            cluster.world.input(node, PeerInput::SetWeight(weight));
+        }
+        cluster.run(ms(500), term_length(seed));
+    }
+    cluster.heal();
+    cluster.run(ms(25_000), ms(60_000));
+    cluster.expect_balanced();
+    let mut coverage = cluster.world.coverage();
+    coverage.add("assigned", cluster.assignment_count);
+    coverage
+}
+
+#[test]
+fn no_shard_has_two_owners_under_random_faults() {
+    let mix = FaultMix::new(5, ms(20_000))
+        .with(5, |sampler| Fault::Crash(sampler.node()))
+        .with(5, |sampler| Fault::Pause(sampler.node()))
+        .with(3, |sampler| Fault::Partition(sampler.partition_side()))
+        .with(3, |sampler| Fault::OneWay(sampler.partition_side()))
+        .with(3, |sampler| {
+            Fault::ClockDrift(sampler.node(), sampler.integer(-500..500))
+        });
+    let coverage = for_schedules(0..60, &mix, run_with_faults);
+    coverage.require([("assigned", 240), ("crash", 60), ("pause", 60)]);
+}
+
+#[test]
+fn shards_are_balanced_and_zero_weight_node_is_drained() {
+    for_seeds(0..10, |seed| {
+        let mut cluster = Cluster::new(seed, 4, 0.0);
+        cluster.run(ms(10_000), ms(60_000));
+        cluster.expect_balanced();
+        cluster.world.input(NodeId(3), PeerInput::SetWeight(0));
+        cluster.run(ms(2_000), ms(60_000));
+        assert!(
+            cluster
+                .world
+                .node(NodeId(3))
+                .owned_shards(SHARDS)
+                .is_empty()
+        );
+    });
+}
+
+#[test]
+fn region_with_expired_lease_evicts_before_accepting_a_grant() {
+    let mut region = ShardRegion::new(ms(0), 1, 1, cluster::test_config());
+    let grant = LeaseGrant {
+        version: 1,
+        owners: vec![(1, vec![(0, 1)])],
+        handoff: None,
+        has_eligible_owner: true,
+    };
+    // Nine tenths of three seconds count from when it has asked.
+    region.handle(ms(200), RegionInput::Granted(1, grant.clone()));
+    assert_eq!(region.owned_epoch(ms(2_699), 0), Some(1));
+    assert_eq!(region.owned_epoch(ms(2_700), 0), None);
+    while region.poll_output().is_some() {}
+
+    // It has stood still, and its answer was there all the time.
+    region.handle(ms(5_000), RegionInput::Granted(2, grant.clone()));
+    assert_eq!(region.owned_epoch(ms(5_000), 0), None);
+    assert_eq!(region.poll_output(), Some(RegionOutput::Evict));
+    assert_eq!(
+        region.poll_output(),
+        Some(RegionOutput::RenewLease(3, renewal(1)))
+    );
+    region.handle(ms(5_001), RegionInput::Granted(3, grant));
+    assert_eq!(region.owned_epoch(ms(5_001), 0), Some(1));
+}
+
+#[test]
+fn shards_of_lost_node_are_reassigned_despite_pending_handoff() {
+    let mut shard_map = ShardMap::default();
+    shard_map
+        .apply(ShardMapCommand::ClaimCoordinator)
+        .expect("anybody can begin");
+    let owners = (0..SHARDS).map(|shard| (shard, shard % 2)).collect();
+    shard_map
+        .apply(ShardMapCommand::Assign(1, owners))
+        .expect("it leads");
+    let mut coordinator = ShardCoordinator::new(ms(0), 1, shard_map, cluster::test_config());
+    // The third one comes when the second one was heard for the last time, and does no part.
+    for tick in 0..70 {
+        let nodes = 0..3;
+        for node in nodes.filter(|node| *node != 1 || tick < 35) {
+            coordinator.handle(ms(tick * 100), Input::RenewLease(node, renewal(1)));
+        }
+    }
+    let mut outputs = std::iter::from_fn(|| coordinator.poll_output());
+    let assigned = outputs.find_map(|output| match output {
+        Output::Assign(ShardMapCommand::Assign(_, targets)) => Some(targets),
+        _ => None,
+    });
+    let assigned = assigned.expect("the others get what it had");
+    assert_eq!(assigned.len(), SHARDS as usize / 2);
+}
+
+#[test]
+fn shards_of_crashed_node_move_shortly_after_lease_expiry() {
+    for_seeds(0..10, |seed| {
+        let mut cluster = Cluster::new(seed, 4, 0.0);
+        cluster.run(ms(10_000), ms(60_000));
+        cluster.world.inject(Fault::Crash(NodeId(3)));
+        cluster.run(ms(3_500), ms(60_000));
+        cluster.expect_balanced();
+    });
+}

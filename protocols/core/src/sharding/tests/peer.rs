@@ -1,0 +1,218 @@
+//! [`Peer`]: a node that has shards, and may lead, as a node of the simulator.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use greenroom_sim::{Boot, Effect, Node, NodeId, Received};
+
+use super::*;
+
+/// A node in one of its lives.
+pub(super) type MemberId = (NodeId, u32);
+
+/// How many nodes can lead: the first ones.
+pub(super) const LEADER_CANDIDATES: u32 = 3;
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) enum PeerMessage {
+    Renew(MemberId, u64, LeaseRenewal),
+    Grant(MemberId, u64, LeaseGrant<MemberId>),
+    NotLeader(MemberId, u64),
+}
+
+pub(super) enum PeerInput {
+    /// The log lets it lead until this time, as the leader of this number.
+    BecomeLeader(Duration, u64, ShardMap<MemberId>),
+    /// What the leader of this number wanted is in the log.
+    Assigned(u64),
+    SetWeight(u32),
+    Sim(Received<PeerMessage>),
+}
+
+/// What it tells the scenario.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) enum Event {
+    /// It wants this in the log.
+    Assign(ShardMapCommand<MemberId>),
+}
+
+pub(super) struct Peer {
+    pub(super) id: MemberId,
+    pub(super) region: ShardRegion<MemberId>,
+    leadership: Option<(Duration, u64, ShardCoordinator<MemberId>)>,
+    /// The numbers under which others wait for an answer.
+    pending_renewals: BTreeMap<MemberId, u64>,
+    /// Who leads, as it believes.
+    leader: NodeId,
+    pub(super) now: Duration,
+    /// The parts of moves that it is at, and until when.
+    pending_steps: VecDeque<(Duration, HandoffStep)>,
+    effects: VecDeque<Effect<PeerMessage, Event>>,
+}
+
+impl Peer {
+    pub(super) fn open(boot: &Boot<()>, config: ShardingConfig) -> Self {
+        let id = (boot.node, boot.boot_count);
+        let mut peer = Self {
+            id,
+            region: ShardRegion::new(boot.now, id, 1, config),
+            leadership: None,
+            pending_renewals: BTreeMap::new(),
+            leader: NodeId(0),
+            now: boot.now,
+            pending_steps: VecDeque::new(),
+            effects: VecDeque::new(),
+        };
+        peer.drain_outputs();
+        peer
+    }
+
+    /// The shards that it takes for its own.
+    pub(super) fn owned_shards(&self, shard_count: u32) -> BTreeSet<(u32, u64)> {
+        let epoch = |shard| Some((shard, self.region.owned_epoch(self.now, shard)?));
+        (0..shard_count).filter_map(epoch).collect()
+    }
+
+    fn send(&mut self, to: NodeId, message: PeerMessage) {
+        self.effects.push_back(Effect::Send { to, message });
+    }
+
+    fn drain_outputs(&mut self) {
+        while let Some(output) = self.region.poll_output() {
+            match output {
+                RegionOutput::RenewLease(seq, renewal) => {
+                    let renew = PeerMessage::Renew(self.id, seq, renewal);
+                    self.send(self.leader, renew);
+                    // In case that nobody answers.
+                    self.leader = NodeId((self.leader.0 + 1) % LEADER_CANDIDATES);
+                }
+                RegionOutput::Handoff(handoff) => {
+                    // Some take long for it.
+                    let delay = ms(u64::from(self.id.0.0) * 40);
+                    self.pending_steps
+                        .push_back((self.now + delay, handoff.step));
+                }
+                RegionOutput::Evict | RegionOutput::RefreshRoutes => {}
+            }
+        }
+        let Some((term_end, _, coordinator)) = &mut self.leadership else {
+            return;
+        };
+        if self.now >= *term_end {
+            self.leadership = None;
+            return;
+        }
+        let mut grants = Vec::new();
+        while let Some(output) = coordinator.poll_output() {
+            match output {
+                Output::Grant(to, grant) => grants.push((to, grant)),
+                Output::Assign(command) => {
+                    self.effects
+                        .push_back(Effect::Event(Event::Assign(command)));
+                }
+            }
+        }
+        for (to, grant) in grants {
+            let seq = self.pending_renewals.remove(&to).expect("it has asked");
+            self.send(to.0, PeerMessage::Grant(to, seq, grant));
+        }
+    }
+
+    fn handle_message(&mut self, from: NodeId, message: PeerMessage) {
+        match message {
+            PeerMessage::Renew(node, seq, renewal) => match &mut self.leadership {
+                Some((term_end, _, coordinator)) if self.now < *term_end => {
+                    self.pending_renewals.insert(node, seq);
+                    coordinator.handle(self.now, Input::RenewLease(node, renewal));
+                }
+                _ => self.send(from, PeerMessage::NotLeader(node, seq)),
+            },
+            PeerMessage::Grant(to, seq, grant) if to == self.id => {
+                self.leader = from;
+                self.region
+                    .handle(self.now, RegionInput::Granted(seq, grant));
+            }
+            PeerMessage::NotLeader(to, seq) if to == self.id => {
+                self.region.handle(self.now, RegionInput::NotLeader(seq));
+            }
+            // For an earlier life.
+            PeerMessage::Grant(..) | PeerMessage::NotLeader(..) => {}
+        }
+    }
+}
+
+impl Machine for Peer {
+    type Input = PeerInput;
+    type Output = Effect<PeerMessage, Event>;
+
+    fn handle(&mut self, now: Duration, input: PeerInput) {
+        self.now = now;
+        match input {
+            PeerInput::BecomeLeader(term_end, epoch, shard_map) => {
+                let config = cluster::test_config();
+                let coordinator = ShardCoordinator::new(now, epoch, shard_map, config);
+                self.pending_renewals.clear();
+                self.leadership = Some((term_end, epoch, coordinator));
+            }
+            PeerInput::Assigned(epoch) => match &mut self.leadership {
+                Some((_, current_epoch, coordinator)) if *current_epoch == epoch => {
+                    coordinator.handle(now, Input::Assigned);
+                }
+                _ => {}
+            },
+            PeerInput::SetWeight(weight) => self.region.handle(now, RegionInput::SetWeight(weight)),
+            PeerInput::Sim(Received::Message { from, message }) => {
+                self.handle_message(from, message)
+            }
+            PeerInput::Sim(_) => {}
+        }
+        self.drain_outputs();
+    }
+
+    fn handle_timeout(&mut self, now: Duration) {
+        self.now = now;
+        while let Some((_, step)) = self
+            .pending_steps
+            .pop_front_if(|(deadline, _)| *deadline <= now)
+        {
+            self.region.handle(now, RegionInput::HandoffStepDone(step));
+        }
+        self.region.handle_timeout(now);
+        if let Some((_, _, coordinator)) = &mut self.leadership {
+            coordinator.handle_timeout(now);
+        }
+        self.drain_outputs();
+    }
+
+    fn poll_output(&mut self) -> Option<Self::Output> {
+        self.effects.pop_front()
+    }
+
+    fn poll_timeout(&self) -> Option<Duration> {
+        let leadership = self.leadership.as_ref();
+        let coordinator_deadline =
+            leadership.and_then(|(_, _, coordinator)| coordinator.poll_timeout());
+        let step_deadline = self.pending_steps.front().map(|(deadline, _)| *deadline);
+        [
+            self.region.poll_timeout(),
+            coordinator_deadline,
+            step_deadline,
+        ]
+        .into_iter()
+        .flatten()
+        .min()
+    }
+}
+
+impl Node for Peer {
+    type Message = PeerMessage;
+    type Event = Event;
+    type Record = ();
+
+    fn received(received: Received<PeerMessage>) -> PeerInput {
+        PeerInput::Sim(received)
+    }
+
+    fn effect(effect: Self::Output) -> Self::Output {
+        effect
+    }
+}

@@ -1,0 +1,444 @@
+//! [`JournalStore`] and [`Journal`].
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::future::Future;
+use std::ops::{Bound, RangeBounds, RangeInclusive};
+use std::pin::Pin;
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use greenroom::supervision::RestartType;
+use greenroom::{Actor, ActorRef, SpawnError, System};
+use parking_lot::Mutex;
+use thiserror::Error;
+use tokio::sync::oneshot;
+
+use super::record::{CorruptRecord, append_trailer, verify_and_strip_trailer};
+use super::storage::{RecordKey, Storage, StorageError, WriteOp};
+use super::writer::{GroupCommitWriter, WriteCompleted, WriteWaiter, WriterMsg};
+
+/// How long a caller waits for the storage. It exceeds the time that PostgreSQL gets to come back.
+const STORAGE_TIMEOUT: Duration = Duration::from_secs(11 * 60);
+
+/// The shelf that records the name and the owner of a journal.
+pub(super) const OWNER_KEYSPACE: u8 = u8::MAX;
+
+/// What is read at a time, unless one record is longer.
+const READ_PAGE_BYTES: usize = 1 << 20;
+
+/// All journals in one storage, written by one actor. Cheap to clone.
+///
+/// What several of them write at the same time goes to the disk together.
+#[derive(Clone)]
+pub struct JournalStore {
+    writer: ActorRef<WriterMsg>,
+    claims: Claims,
+}
+
+/// The owners of the journals that are claimed in this process.
+type Claims = Arc<Mutex<BTreeMap<u64, Weak<str>>>>;
+
+/// One journal: records on shelves, each by its number. Cheap to clone.
+#[derive(Clone)]
+pub struct Journal {
+    writer: ActorRef<WriterMsg>,
+    claims: Claims,
+    name: Arc<str>,
+    id: u64,
+    /// Keeps the claim alive.
+    owner: Option<Arc<str>>,
+}
+
+/// Changes to a journal that are carried out together or not at all, in their order.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Batch(Vec<BatchOp>);
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum BatchOp {
+    Put(u8, u64, Vec<u8>),
+    DeleteRange(u8, RangeInclusive<u64>),
+}
+
+/// Why a journal can't be written or read.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum JournalError {
+    /// The storage does not work. A write may have been carried out or not, and nothing more is
+    /// written: open the storage again, and see what it holds.
+    #[error("the journal's storage does not work: {0}")]
+    Storage(#[from] StorageError),
+    /// A record is not what was written there.
+    #[error(transparent)]
+    Corrupt(#[from] CorruptRecord),
+    /// The journal belongs to another component, or is already open. Nothing was written.
+    #[error(
+        "{claimant} cannot use journal {journal:?}, which is claimed by {owner}; give each \
+         component its own journal name"
+    )]
+    Claimed {
+        /// The name of the journal.
+        journal: String,
+        /// The component that has it.
+        owner: String,
+        /// The component that was refused.
+        claimant: String,
+    },
+    /// The actor that writes has ended. A write may have been carried out or not.
+    #[error("the journal is closed")]
+    Closed,
+}
+
+impl JournalStore {
+    /// Begins to write to a storage, which nobody else may do meanwhile.
+    ///
+    /// # Errors
+    ///
+    /// [`SpawnError`] if `name` is taken, or the storage is unreadable or has an older format.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropped, the storage is closed.
+    #[expect(
+        clippy::missing_panics_doc,
+        reason = "a temporary actor is started once"
+    )]
+    pub async fn open<S: Storage>(
+        system: &System,
+        name: impl Into<String>,
+        storage: S,
+    ) -> Result<Self, SpawnError> {
+        // It is not started again: what the storage holds then is for its users to find out.
+        let mut storage = Some(storage);
+        let factory = move || GroupCommitWriter::new(storage.take().expect("it is started once"));
+        let spawn = match S::BLOCKING {
+            true => system.spawn_blocking_actor(name, factory),
+            false => system.spawn(name, factory),
+        };
+        let writer = spawn.restart(RestartType::Temporary).await?;
+        system.watch_critical(&writer);
+        Ok(Self {
+            writer,
+            claims: Claims::default(),
+        })
+    }
+
+    /// Returns the journal named `name`, which is empty until it is written. Names that start with
+    /// `greenroom/` are reserved.
+    #[must_use]
+    pub fn journal(&self, name: impl fmt::Display) -> Journal {
+        let name: Arc<str> = name.to_string().into();
+        Journal {
+            writer: self.writer.clone(),
+            claims: Arc::clone(&self.claims),
+            id: RecordKey::new(&name, 0, 0).journal,
+            name,
+            owner: None,
+        }
+    }
+
+    /// Writes to several journals atomically, unless there is a record in one of the `vacant` ranges.
+    /// Returns whether it did.
+    pub(crate) async fn write_if_vacant(
+        &self,
+        vacant: Vec<RangeInclusive<RecordKey>>,
+        batches: Vec<(Journal, Batch)>,
+    ) -> Result<bool, JournalError> {
+        let batches = batches.into_iter();
+        let ops =
+            batches.flat_map(|(journal, batch)| journal.to_write_ops(batch).collect::<Vec<_>>());
+        let (tx, rx) = oneshot::channel();
+        let ops = ops.collect();
+        let request = self
+            .writer
+            .ask(|reply| WriterMsg::WriteIfVacant(vacant, ops, WriteWaiter::Task(tx), reply));
+        let is_vacant = request
+            .timeout(STORAGE_TIMEOUT)
+            .await
+            .map_err(|_| JournalError::Closed)??;
+        if is_vacant {
+            PendingWrite(rx).await?;
+        }
+        Ok(is_vacant)
+    }
+}
+
+impl Batch {
+    /// Puts a record onto a shelf, in place of the one that has this number. Shelf 255 is
+    /// reserved for the [owner](Journal::claim).
+    pub fn put(&mut self, keyspace: u8, index: u64, record: Vec<u8>) {
+        self.0.push(BatchOp::Put(keyspace, index, record));
+    }
+
+    /// Adds all changes of another one.
+    pub(crate) fn extend(&mut self, other: Self) {
+        self.0.extend(other.0);
+    }
+
+    /// Takes records off a shelf.
+    pub fn delete_range(&mut self, keyspace: u8, indices: impl RangeBounds<u64>) {
+        let indices = to_inclusive(&indices);
+        if !indices.is_empty() {
+            self.0.push(BatchOp::DeleteRange(keyspace, indices));
+        }
+    }
+}
+
+fn to_inclusive(indices: &impl RangeBounds<u64>) -> RangeInclusive<u64> {
+    let first = match indices.start_bound() {
+        Bound::Included(first) => *first,
+        Bound::Excluded(before) => before.saturating_add(1),
+        Bound::Unbounded => 0,
+    };
+    let last = match indices.end_bound() {
+        Bound::Included(last) => *last,
+        // There is no index before the first one.
+        Bound::Excluded(0) => return RangeInclusive::new(1, 0),
+        Bound::Excluded(after) => after - 1,
+        Bound::Unbounded => u64::MAX,
+    };
+    first..=last
+}
+
+impl Journal {
+    /// Claims the journal for `owner`, a description such as `table "north"`. Logs, sagas, tables and
+    /// coordinators call this when they open.
+    ///
+    /// The owner is recorded on shelf 255, so no other can claim the journal, even after a restart.
+    /// The same owner can claim it again once the returned handle and its clones are dropped.
+    ///
+    /// # Errors
+    ///
+    /// [`JournalError::Claimed`], or an error of the storage.
+    ///
+    /// # Cancel safety
+    ///
+    /// If cancelled, the claim is released, but the owner may have been recorded.
+    pub async fn claim(&self, owner: &str) -> Result<Self, JournalError> {
+        self.claim_with_former_owners(owner, &[]).await
+    }
+
+    /// Like [`claim`](Self::claim), for an owner that had one of the `former` names.
+    pub(crate) async fn claim_with_former_owners(
+        &self,
+        owner: &str,
+        former: &[String],
+    ) -> Result<Self, JournalError> {
+        let claimed_error = |current: &str| JournalError::Claimed {
+            journal: self.name.to_string(),
+            owner: current.to_owned(),
+            claimant: owner.to_owned(),
+        };
+        let claim: Arc<str> = owner.into();
+        {
+            let mut claims = self.claims.lock();
+            claims.retain(|_, claim| claim.strong_count() > 0);
+            if let Some(current) = claims.get(&self.id).and_then(Weak::upgrade) {
+                return Err(claimed_error(&current));
+            }
+            claims.insert(self.id, Arc::downgrade(&claim));
+        }
+        if let [(_, name), (_, current)] = &self.read(OWNER_KEYSPACE, ..2).await?[..] {
+            let current = String::from_utf8_lossy(current).into_owned();
+            // The names differ only if their hashes collide.
+            if name != self.name.as_bytes() || current != owner && !former.contains(&current) {
+                return Err(claimed_error(&current));
+            }
+        }
+        // Written even if unchanged: on a shared storage, this fences the previous process.
+        let mut batch = Batch::default();
+        batch.put(OWNER_KEYSPACE, 0, self.name.as_bytes().to_vec());
+        batch.put(OWNER_KEYSPACE, 1, owner.as_bytes().to_vec());
+        self.write(batch).await?;
+        Ok(Self {
+            owner: Some(claim),
+            ..self.clone()
+        })
+    }
+
+    /// Writes these changes, and waits until they are durable.
+    ///
+    /// # Errors
+    ///
+    /// [`JournalError`]: they may have been carried out or not.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropped, they may be carried out or not.
+    pub async fn write(&self, batch: Batch) -> Result<(), JournalError> {
+        self.submit(batch).await?.await
+    }
+
+    /// Begins to write these changes: after all that were begun before, and before all that are
+    /// begun later. It waits only while too much is waiting already.
+    ///
+    /// # Errors
+    ///
+    /// [`JournalError::Closed`], and nothing of it is written.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropped, nothing of it is written.
+    pub async fn submit(&self, batch: Batch) -> Result<PendingWrite, JournalError> {
+        let (tx, rx) = oneshot::channel();
+        self.enqueue(WriteWaiter::Task(tx), batch).await?;
+        Ok(PendingWrite(rx))
+    }
+
+    /// As [`begin`](Self::begin), for an actor that [watches](Self::watch) the journal and is told
+    /// when the write of this number is durable: that needs no task for each.
+    pub(crate) async fn submit_from_actor(
+        &self,
+        notify: ActorRef<WriteCompleted>,
+        seq: u64,
+        batch: Batch,
+    ) -> Result<(), JournalError> {
+        self.enqueue(WriteWaiter::Actor(notify, seq), batch).await
+    }
+
+    async fn enqueue(&self, waiter: WriteWaiter, batch: Batch) -> Result<(), JournalError> {
+        let write = WriterMsg::Write(self.to_write_ops(batch).collect(), waiter);
+        self.writer
+            .tell(write)
+            .timeout(STORAGE_TIMEOUT)
+            .await
+            .map_err(|_| JournalError::Closed)
+    }
+
+    fn to_write_ops(&self, batch: Batch) -> impl Iterator<Item = WriteOp> {
+        batch.0.into_iter().map(|op| self.to_write_op(op))
+    }
+
+    /// Has an actor told this once nothing more is written.
+    pub(crate) fn watch<A: Actor>(&self, ctx: &mut greenroom::Context<A>, on_closed: A::Msg) {
+        ctx.watch_with(&self.writer, on_closed);
+    }
+
+    fn to_write_op(&self, op: BatchOp) -> WriteOp {
+        match op {
+            BatchOp::Put(keyspace, index, record) => {
+                let key = self.key(keyspace, index);
+                WriteOp::Put(key, append_trailer(key, record))
+            }
+            BatchOp::DeleteRange(keyspace, indices) => {
+                WriteOp::DeleteRange(self.key_range(keyspace, &indices))
+            }
+        }
+    }
+
+    const fn key(&self, keyspace: u8, index: u64) -> RecordKey {
+        RecordKey {
+            journal: self.id,
+            keyspace,
+            index,
+        }
+    }
+
+    const fn key_range(
+        &self,
+        keyspace: u8,
+        indices: &RangeInclusive<u64>,
+    ) -> RangeInclusive<RecordKey> {
+        self.key(keyspace, *indices.start())..=self.key(keyspace, *indices.end())
+    }
+
+    /// Reads records of a shelf, by rising numbers: some of them, from the first on, and all if
+    /// there are none after the last one read.
+    ///
+    /// # Errors
+    ///
+    /// [`JournalError`], which names a damaged record.
+    ///
+    /// # Cancel safety
+    ///
+    /// Reading changes nothing.
+    pub async fn read(
+        &self,
+        keyspace: u8,
+        indices: impl RangeBounds<u64>,
+    ) -> Result<Vec<(u64, Vec<u8>)>, JournalError> {
+        let keys = self.key_range(keyspace, &to_inclusive(&indices));
+        if keys.is_empty() {
+            return Ok(Vec::new());
+        }
+        let read = self.writer.ask(|reply| WriterMsg::Read {
+            keys,
+            max_bytes: READ_PAGE_BYTES,
+            reply,
+        });
+        let records = read.timeout(STORAGE_TIMEOUT).await;
+        let records = records.map_err(|_| JournalError::Closed)??;
+        let records = records.into_iter();
+        records
+            .map(|(key, record)| {
+                Ok((
+                    key.index,
+                    verify_and_strip_trailer(&self.name, key, record)?,
+                ))
+            })
+            .collect()
+    }
+
+    /// Reads all records of a shelf.
+    ///
+    /// # Errors
+    ///
+    /// As [`read`](Self::read).
+    ///
+    /// # Cancel safety
+    ///
+    /// Reading changes nothing.
+    pub async fn read_all(&self, keyspace: u8) -> Result<Vec<(u64, Vec<u8>)>, JournalError> {
+        let mut records = self.read(keyspace, ..).await?;
+        while let Some((last, _)) = records.last() {
+            let more = self
+                .read(keyspace, (Bound::Excluded(*last), Bound::Unbounded))
+                .await?;
+            if more.is_empty() {
+                break;
+            }
+            records.extend(more);
+        }
+        Ok(records)
+    }
+}
+
+/// Changes on their way to the disk; see [`Journal::begin`].
+///
+/// # Cancel safety
+///
+/// Dropped, they are carried out all the same.
+#[derive(Debug)]
+#[must_use = "they are durable once this is ready"]
+pub struct PendingWrite(oneshot::Receiver<Result<(), StorageError>>);
+
+impl Future for PendingWrite {
+    type Output = Result<(), JournalError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        Pin::new(&mut self.0)
+            .poll(cx)
+            .map(|received| match received {
+                Ok(result) => Ok(result?),
+                Err(_) => Err(JournalError::Closed),
+            })
+    }
+}
+
+impl fmt::Debug for JournalStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Journals")
+            .field(&self.writer.path())
+            .finish()
+    }
+}
+
+impl fmt::Debug for Journal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Journal")
+            .field("name", &self.name)
+            .field("owner", &self.owner)
+            .finish_non_exhaustive()
+    }
+}

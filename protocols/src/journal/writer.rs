@@ -1,0 +1,186 @@
+//! [`Keeper`]: the actor that writes to a storage.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use futures::FutureExt;
+use greenroom::{Actor, ActorRef, ActorResult, Context, Reply, TrySendError};
+use tokio::sync::oneshot;
+
+use super::record::check_format;
+use super::storage::{RecordKey, Storage, StorageError, WriteOp};
+use super::store::JournalError;
+
+/// With so many bytes waiting, they are written without looking for more.
+const MAX_BATCH_BYTES: usize = 8 << 20;
+
+pub(super) type Records = Vec<(RecordKey, Vec<u8>)>;
+
+/// Who is told what has become of a write.
+#[derive(Debug)]
+pub(super) enum WriteWaiter {
+    Task(oneshot::Sender<Result<(), StorageError>>),
+    /// It knows the write by this number.
+    Actor(ActorRef<WriteCompleted>, u64),
+}
+
+/// What has become of the write of this number.
+#[derive(Debug)]
+pub(crate) struct WriteCompleted {
+    pub(crate) seq: u64,
+    pub(crate) result: Result<(), StorageError>,
+}
+
+/// What a [`Keeper`] is told.
+#[derive(Debug)]
+pub(super) enum WriterMsg {
+    Write(Vec<WriteOp>, WriteWaiter),
+    /// Writes only if no record is in any of the ranges, and replies whether it does.
+    WriteIfVacant(
+        Vec<RangeInclusive<RecordKey>>,
+        Vec<WriteOp>,
+        WriteWaiter,
+        Reply<Result<bool, StorageError>>,
+    ),
+    /// All that was told before is to be written.
+    Flush,
+    Read {
+        keys: RangeInclusive<RecordKey>,
+        max_bytes: usize,
+        reply: Reply<Result<Records, StorageError>>,
+    },
+}
+
+/// Writes what has come together by one call, since most of what that takes is the wait for the
+/// disk.
+pub(super) struct GroupCommitWriter<S> {
+    storage: S,
+    pending_ops: Vec<WriteOp>,
+    pending_bytes: usize,
+    waiters: Vec<WriteWaiter>,
+    /// Whether a [`Task::Sync`] is on its way.
+    flush_pending: bool,
+    /// Why nothing more is written: what a storage holds after a failure is not known.
+    failure: Option<StorageError>,
+}
+
+impl<S: Storage> GroupCommitWriter<S> {
+    pub(super) const fn new(storage: S) -> Self {
+        Self {
+            storage,
+            pending_ops: Vec::new(),
+            pending_bytes: 0,
+            waiters: Vec::new(),
+            flush_pending: false,
+            failure: None,
+        }
+    }
+
+    fn write(
+        &mut self,
+        ops: Vec<WriteOp>,
+        waiter: WriteWaiter,
+        ctx: &mut Context<Self>,
+    ) -> ActorResult {
+        self.pending_bytes += ops.iter().map(WriteOp::size).sum::<usize>();
+        self.pending_ops.extend(ops);
+        self.waiters.push(waiter);
+        if !self.flush_pending {
+            // Behind what others have told by now. Without room there is enough to write.
+            self.flush_pending = ctx.myself().try_tell(WriterMsg::Flush).is_ok();
+        }
+        if !self.flush_pending || self.pending_bytes > MAX_BATCH_BYTES {
+            self.flush(ctx)?;
+        }
+        Ok(())
+    }
+
+    fn read(
+        &mut self,
+        keys: RangeInclusive<RecordKey>,
+        max_bytes: usize,
+        ctx: &Context<Self>,
+    ) -> Result<Records, StorageError> {
+        self.storage
+            .read(keys, max_bytes)
+            .inspect_err(|error| ctx.system().fail(JournalError::from(error.clone())))
+    }
+
+    fn flush(&mut self, ctx: &mut Context<Self>) -> ActorResult {
+        let (ops, waiters) = (
+            std::mem::take(&mut self.pending_ops),
+            std::mem::take(&mut self.waiters),
+        );
+        self.pending_bytes = 0;
+        if self.failure.is_none() && !ops.is_empty() {
+            self.failure = self.storage.write(ops).err();
+            if let Some(error) = &self.failure {
+                ctx.system().fail(JournalError::from(error.clone()));
+            }
+        }
+        let result = self.failure.clone().map_or(Ok(()), Err);
+        for waiter in waiters {
+            let result = result.clone();
+            match waiter {
+                // It may not want to know any more.
+                WriteWaiter::Task(waiter) => drop(waiter.send(result)),
+                WriteWaiter::Actor(waiter, seq) => {
+                    let sent = waiter.try_tell(WriteCompleted { seq, result });
+                    if let Some(completed) = sent.err().and_then(TrySendError::into_message) {
+                        let sent =
+                            async move { waiter.tell(completed).timeout(Duration::MAX).await };
+                        ctx.spawn_task(sent.map(drop))?;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl<S: Storage> Actor for GroupCommitWriter<S> {
+    type Msg = WriterMsg;
+
+    async fn started(&mut self, _: &mut Context<Self>) -> ActorResult {
+        Ok(check_format(&self.storage.read(RecordKey::ALL, 0)?)?)
+    }
+
+    async fn handle(&mut self, message: WriterMsg, ctx: &mut Context<Self>) -> ActorResult {
+        match message {
+            WriterMsg::Write(ops, waiter) => self.write(ops, waiter, ctx)?,
+            WriterMsg::WriteIfVacant(ranges, ops, waiter, reply) => {
+                // Syncing for every check would defeat group commit.
+                let is_checked =
+                    |journal| ranges.iter().any(|range| range.start().journal == journal);
+                if self
+                    .pending_ops
+                    .iter()
+                    .map(WriteOp::journal)
+                    .any(is_checked)
+                {
+                    self.flush(ctx)?;
+                }
+                let is_vacant = ranges.into_iter().try_fold(true, |is_vacant, range| {
+                    Ok(is_vacant && self.read(range, 0, ctx)?.is_empty())
+                });
+                if is_vacant == Ok(true) {
+                    self.write(ops, waiter, ctx)?;
+                }
+                reply.send(is_vacant);
+            }
+            WriterMsg::Flush => {
+                self.flush_pending = false;
+                self.flush(ctx)?;
+            }
+            WriterMsg::Read {
+                keys: places,
+                max_bytes: bytes,
+                reply,
+            } => {
+                self.flush(ctx)?;
+                reply.send(self.read(places, bytes, ctx));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,102 @@
+//! [`Courier`]: brings gossip to one address.
+
+use std::time::Duration;
+
+use futures::StreamExt;
+use greenroom::prelude::*;
+use greenroom::remote::{Node, Peer, PeerState, RemoteLookupError, RemoteMessage};
+use serde::{Deserialize, Serialize};
+
+/// The name under which nodes find each other's membership.
+pub(super) const PUBLISHED_NAME: &str = "greenroom/membership";
+
+/// The additional name that only the member advertising `address` publishes.
+pub(super) fn published_name_at(address: &str) -> String {
+    format!("{PUBLISHED_NAME}/{address}")
+}
+
+/// A courier with nothing to bring for so long is not needed.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// What gossip travels in.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct GossipPacket {
+    /// Where an answer reaches the sender.
+    pub(super) from: String,
+    /// An encoded message.
+    #[serde(with = "serde_bytes")]
+    pub(super) message: Vec<u8>,
+}
+
+impl RemoteMessage for GossipPacket {
+    const NAME: &'static str = "greenroom/gossip@1";
+}
+
+/// Brings gossip to one address, as soon as there is a way there. What can't be brought is dropped:
+/// gossip counts on no message, and its silence tells.
+pub(super) struct PeerSender {
+    node: Node,
+    address: String,
+    /// The member that advertises the address. No other node is cached: a seed name or a stale DNS
+    /// record may lead elsewhere next time.
+    cached_peer: Option<(Peer, ActorRef<GossipPacket>)>,
+}
+
+impl PeerSender {
+    pub(super) fn new(node: &Node, address: &str) -> Self {
+        Self {
+            node: node.clone(),
+            address: address.to_owned(),
+            cached_peer: None,
+        }
+    }
+
+    /// Sends `letter` to each node at the address, until one of them advertises that address.
+    async fn discover(&self, packet: GossipPacket) -> Option<(Peer, ActorRef<GossipPacket>)> {
+        let address = &self.address;
+        let mut peers = self.node.connect_all(address).await.ok()?;
+        while let Some(peer) = peers.next().await {
+            let Ok(peer) = peer else { continue };
+            let (lookup, is_owner) = match peer
+                .lookup::<GossipPacket>(&published_name_at(address))
+                .await
+            {
+                Err(RemoteLookupError::NotFound { .. }) => {
+                    (peer.lookup(PUBLISHED_NAME).await, false)
+                }
+                lookup => (lookup, true),
+            };
+            match lookup {
+                Ok(inbox) => {
+                    let _ = inbox.try_tell(packet.clone());
+                    if is_owner {
+                        return Some((peer, inbox));
+                    }
+                }
+                Err(error) => tracing::debug!(%address, %error, "gossip lookup failed"),
+            }
+        }
+        None
+    }
+}
+
+#[actor(pub(super))]
+impl PeerSender {
+    #[message]
+    async fn send(&mut self, packet: GossipPacket, ctx: &mut Context<Self>) -> ActorResult {
+        ctx.set_timer("idle", IDLE_TIMEOUT, PeerSenderMsg::IdleTimeout)?;
+        match &self.cached_peer {
+            Some((peer, inbox)) if peer.state() == PeerState::Connected && !inbox.is_stopped() => {
+                // Gossip tolerates lost messages.
+                let _ = inbox.try_tell(packet);
+            }
+            _ => self.cached_peer = self.discover(packet).await,
+        }
+        Ok(())
+    }
+
+    #[message]
+    fn idle_timeout(&mut self, ctx: &mut Context<Self>) {
+        ctx.stop();
+    }
+}

@@ -1,0 +1,36 @@
+//! [`Sealed`]: the compact encoding of internal protocol messages.
+
+use std::fmt;
+use std::marker::PhantomData;
+
+use serde::de::{DeserializeOwned, Error, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+/// Something that travels as a row of bytes, and within a node as it is.
+#[derive(Debug, Clone)]
+pub(crate) struct Opaque<T>(pub(crate) T);
+
+impl<T: Serialize> Serialize for Opaque<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let bytes = postcard::to_allocvec(&self.0).map_err(serde::ser::Error::custom)?;
+        serializer.serialize_bytes(&bytes)
+    }
+}
+
+impl<'de, T: DeserializeOwned> Deserialize<'de> for Opaque<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct OpaqueVisitor<T>(PhantomData<T>);
+        impl<T: DeserializeOwned> Visitor<'_> for OpaqueVisitor<T> {
+            type Value = Opaque<T>;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("bytes")
+            }
+
+            fn visit_bytes<E: Error>(self, bytes: &[u8]) -> Result<Self::Value, E> {
+                postcard::from_bytes(bytes).map(Opaque).map_err(E::custom)
+            }
+        }
+        deserializer.deserialize_bytes(OpaqueVisitor(PhantomData))
+    }
+}

@@ -1,0 +1,123 @@
+//! How a log begins: its members have to know each other by their journals, and each of those is
+//! made by its own node.
+//!
+//! The first of them, by name, begins the log once all others have said that their journals are
+//! empty; the others begin with what it tells. So who has lost its journal never begins a second
+//! log: somebody tells it that there is one.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use greenroom::prelude::*;
+use greenroom_machine::NodeName;
+use greenroom_protocols_core::raft::{
+    Configuration, GroupId, MemberKind, PersistentState, ReplicaId,
+};
+use tokio::time::{Instant, sleep};
+
+use super::error::StartError;
+use super::peers::Resolver;
+use super::rpc::{BootstrapState, ReplicaRpc};
+use crate::opaque::Opaque;
+
+/// Between two rounds of questions.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Members that are started together find each other within this time.
+const FIRST_WARNING_DELAY: Duration = Duration::from_secs(5);
+
+/// The time between further warnings about missing members.
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
+
+/// A replica that has nothing yet, and says so.
+pub(super) struct BootstrapResponder(pub(super) ReplicaId);
+
+impl Actor for BootstrapResponder {
+    type Msg = ReplicaRpc;
+
+    async fn handle(&mut self, rpc: ReplicaRpc, _: &mut Context<Self>) -> ActorResult {
+        // Whoever says anything else says it again.
+        if let ReplicaRpc::Identify(reply) = rpc {
+            reply.send(BootstrapState::Uninitialized(Opaque(self.0.clone())));
+        }
+        Ok(())
+    }
+}
+
+async fn query_bootstrap_state(
+    resolver: &Resolver,
+    name: NodeName,
+) -> Result<BootstrapState, Failure> {
+    let channels = resolver(name).await?;
+    Ok(channels.data.ask(ReplicaRpc::Identify).await?)
+}
+
+/// What the journal of this replica begins with, as soon as that can be known; an error for who
+/// would begin a log with an even number of voters.
+pub(super) async fn bootstrap(
+    log: &str,
+    local: ReplicaId,
+    members: &BTreeMap<NodeName, MemberKind>,
+    resolver: &Resolver,
+) -> Result<PersistentState<Bytes>, StartError> {
+    let others: Vec<_> = members
+        .keys()
+        .filter(|name| **name != local.node)
+        .cloned()
+        .collect();
+    let mut next_warning = Instant::now() + FIRST_WARNING_DELAY;
+    loop {
+        let states = others
+            .iter()
+            .map(|name| query_bootstrap_state(resolver, name.clone()));
+        let states = join_all(states).await;
+        let mut missing = Vec::new();
+        let mut uninitialized = BTreeMap::from([(local.clone(), members[&local.node])]);
+        for (name, state) in others.iter().zip(states) {
+            match state {
+                Err(error) => missing.push(format!("{name} ({error})")),
+                Ok(BootstrapState::Uninitialized(replica)) => {
+                    drop(uninitialized.insert(replica.0, members[name]))
+                }
+                Ok(BootstrapState::Initialized(info)) => {
+                    let (group, initial_members, _) = info.0;
+                    return Ok(match initial_members.kind_of(&local) {
+                        Some(_) => PersistentState::bootstrap(group, local, initial_members),
+                        None => PersistentState::join(group, local),
+                    });
+                }
+            }
+        }
+        let is_first = members.keys().next() == Some(&local.node);
+        if is_first && uninitialized.len() == members.len() {
+            let voters = members.values().filter(|kind| kind.is_voting()).count();
+            if voters.is_multiple_of(2) {
+                return Err(StartError::EvenVoterCount(voters));
+            }
+            let members =
+                Configuration::new(uninitialized).expect("each name is there once, and it votes");
+            return Ok(PersistentState::bootstrap(
+                GroupId(local.journal_id),
+                local,
+                members,
+            ));
+        }
+        if Instant::now() >= next_warning {
+            next_warning = Instant::now() + WARNING_INTERVAL;
+            if missing.is_empty() {
+                missing.extend(
+                    others
+                        .first()
+                        .map(|first| format!("{first} (it creates the log; see its warnings)")),
+                );
+            }
+            tracing::warn!(
+                log, node = %local.node, waiting_for = missing.join(", "),
+                "log is waiting for members: all of them must be running for its first start"
+            );
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}

@@ -1,0 +1,398 @@
+//! [`ReplicaJournal`]: how a replica's part of a log is kept in a [`Journal`].
+
+use std::collections::VecDeque;
+use std::future::Future;
+use std::mem::take;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use crc32c::crc32c;
+use greenroom::{Actor, ActorRef, Context};
+use greenroom_machine::NodeName;
+use greenroom_protocols_core::raft::{
+    Configuration, Entry, FatalError, PersistentState, ReplicaId, SnapshotChunkRequest,
+    SnapshotDigest, StorageWrite,
+};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::error::StartError;
+use super::state_machine::{StateMachine, decode_state};
+use crate::journal::{Batch, Journal, JournalError, WriteCompleted};
+
+/// On this shelf are what is known besides the entries; which log it is and with whom it began;
+/// whose journal it is, before there is a log; and how it ends.
+const META_KEYSPACE: u8 = 0;
+/// What was written together is one record, under the index of its first entry.
+const ENTRIES_KEYSPACE: u8 = 1;
+/// Parts of snapshots: those of the last one, of the one before, which may be on its way to
+/// somebody, and of one that comes.
+const SNAPSHOTS_KEYSPACE: u8 = 2;
+
+/// The record of [`HEAD`] that marks a journal as rolled back. It holds the index of a lost entry.
+const ROLLED_BACK: u64 = 4;
+
+/// How many bytes of a snapshot are in a record. All replicas of a log have the same, so that each
+/// part that one sends is a record for the other.
+const CHUNK_SIZE: usize = 64 << 10;
+
+/// About how many bytes an entry has, with a short command.
+const ENTRY_SIZE_HINT: usize = 32;
+
+/// The number of a part, after the index of the snapshot: for 2^44 entries, and 64 GiB.
+const CHUNK_INDEX_BITS: u32 = 20;
+
+/// How a journal ends, written with each change: the last index, and the checksum of what is known
+/// besides the entries. A record that is gone has no checksum that fails.
+type EndMarker = (u64, u32);
+
+/// What a replica has written to its journal, and how it writes more.
+pub(super) struct ReplicaJournal {
+    journal: Journal,
+    /// What the journal holds once all is written that was begun.
+    state: PersistentState<Bytes>,
+    /// The checksum of what is known besides the entries.
+    header_checksum: u32,
+    /// The index of the first entry of each record.
+    first_indices: VecDeque<u64>,
+    initial_members: Configuration,
+}
+
+fn decode<T: DeserializeOwned>(record: &[u8]) -> Result<T, StartError> {
+    postcard::from_bytes(record).map_err(|error| StartError::JournalMismatch(error.to_string()))
+}
+
+fn encode<T: Serialize + ?Sized>(record: &T) -> Vec<u8> {
+    postcard::to_allocvec(record).expect("memory takes all, and everything here has a form")
+}
+
+fn check_owner(replica: &ReplicaId, node: &NodeName) -> Result<(), StartError> {
+    match replica.node == *node {
+        true => Ok(()),
+        false => Err(StartError::JournalMismatch(format!(
+            "it is that of {replica}"
+        ))),
+    }
+}
+
+const fn chunk_index(snapshot: u64, offset: u64) -> u64 {
+    (snapshot << CHUNK_INDEX_BITS) + offset / CHUNK_SIZE as u64
+}
+
+impl ReplicaJournal {
+    /// What the journal of this node's replica of this log holds; `None` if it has not begun.
+    pub(super) async fn open(
+        journal: Journal,
+        name: &str,
+        node: &NodeName,
+    ) -> Result<Option<Self>, StartError> {
+        let header = journal.read(META_KEYSPACE, ..).await?;
+        let (header, bootstrap_record, end) = match &header[..] {
+            [] | [(2, _)] => return Ok(None),
+            [.., (ROLLED_BACK, index)] => {
+                let failure = FatalError::JournalRolledBack(decode(index)?);
+                return Err(StartError::JournalIncomplete(format!(
+                    "log {name:?}: {failure}"
+                )));
+            }
+            [(0, header), (1, bootstrap_record), .., (3, end)] => (header, bootstrap_record, end),
+            _ => {
+                return Err(StartError::JournalIncomplete(
+                    "its head lacks a record".to_owned(),
+                ));
+            }
+        };
+        let (stored_name, initial_members): (String, Configuration) = decode(bootstrap_record)?;
+        if stored_name != name {
+            return Err(StartError::JournalMismatch(format!(
+                "it is of the log {stored_name:?}"
+            )));
+        }
+        let mut state: PersistentState<Bytes> = decode(header)?;
+        check_owner(&state.replica, node)?;
+        let records = journal.read_all(ENTRIES_KEYSPACE).await?;
+        let first_indices = records.iter().map(|(first, _)| *first).collect();
+        let entries = records.iter().map(|(_, entries)| decode(entries));
+        let entries: Vec<Vec<Arc<Entry<_>>>> = entries.collect::<Result<_, _>>()?;
+        let is_retained = |entry: &Arc<Entry<_>>| entry.id.index > state.compacted.index;
+        state.entries = entries.into_iter().flatten().filter(is_retained).collect();
+        let last = state
+            .entries
+            .last()
+            .map_or(state.compacted.index, |entry| entry.id.index);
+        let (end, checksum): (EndMarker, _) = (decode(end)?, crc32c(header));
+        if end != (last, checksum) {
+            let reason = format!(
+                "its newest records are gone: it ends at {last}, not at {}",
+                end.0
+            );
+            return Err(StartError::JournalIncomplete(reason));
+        }
+        Ok(Some(Self {
+            journal,
+            state,
+            header_checksum: checksum,
+            first_indices,
+            initial_members,
+        }))
+    }
+
+    /// Whom an empty journal makes a node: the same one each time, whoever was told meanwhile.
+    pub(super) async fn load_or_create_id(
+        journal: &Journal,
+        node: NodeName,
+        journal_id: u64,
+    ) -> Result<ReplicaId, StartError> {
+        if let [(_, stored)] = &journal.read(META_KEYSPACE, 2..=2).await?[..] {
+            let stored = decode(stored)?;
+            check_owner(&stored, &node)?;
+            return Ok(stored);
+        }
+        let id = ReplicaId { node, journal_id };
+        let mut batch = Batch::default();
+        batch.put(META_KEYSPACE, 2, encode(&id));
+        journal.write(batch).await?;
+        Ok(id)
+    }
+
+    /// Begins an empty journal with this, for the log of this name.
+    pub(super) async fn create(
+        journal: Journal,
+        name: &str,
+        state: PersistentState<Bytes>,
+    ) -> Result<Self, JournalError> {
+        let mut this = Self {
+            journal,
+            initial_members: state.configuration.clone(),
+            state,
+            header_checksum: 0,
+            first_indices: VecDeque::new(),
+        };
+        let mut batch = Batch::default();
+        this.put_header(&mut batch);
+        batch.put(META_KEYSPACE, 1, encode(&(name, &this.initial_members)));
+        this.put_end_marker(&mut batch);
+        this.journal.write(batch).await?;
+        Ok(this)
+    }
+
+    /// Makes [`open`](Self::open) refuse this journal, so that a restart cannot let it vote.
+    pub(super) async fn mark_rolled_back(&self, index: u64) -> Result<(), JournalError> {
+        let mut batch = Batch::default();
+        batch.put(META_KEYSPACE, ROLLED_BACK, encode(&index));
+        self.journal.write(batch).await
+    }
+
+    pub(super) const fn state(&self) -> &PersistentState<Bytes> {
+        &self.state
+    }
+
+    /// The members with which the log began.
+    pub(super) const fn initial_members(&self) -> &Configuration {
+        &self.initial_members
+    }
+
+    /// Puts down all that is known besides the entries.
+    fn put_header(&mut self, batch: &mut Batch) {
+        let entries = take(&mut self.state.entries);
+        let header = encode(&self.state);
+        self.header_checksum = crc32c(&header);
+        batch.put(META_KEYSPACE, 0, header);
+        self.state.entries = entries;
+    }
+
+    fn last_index(&self) -> u64 {
+        self.state.compacted.index + self.state.entries.len() as u64
+    }
+
+    fn put_end_marker(&self, batch: &mut Batch) {
+        let end: EndMarker = (self.last_index(), self.header_checksum);
+        batch.put(META_KEYSPACE, 3, encode(&end));
+    }
+
+    /// Has an actor told this once the journal is closed.
+    pub(super) fn watch<A: Actor>(&self, ctx: &mut Context<A>, on_closed: A::Msg) {
+        self.journal.watch(ctx, on_closed);
+    }
+
+    /// Begins to write what a replica wants written, which is told when it is durable.
+    pub(super) async fn write(
+        &mut self,
+        write: StorageWrite<Bytes>,
+        notify: ActorRef<WriteCompleted>,
+    ) -> Result<(), JournalError> {
+        let mut batch = Batch::default();
+        let seq = write.seq;
+        let last = self.last_index();
+        let first = write.entries.first().map(|entry| entry.id.index);
+        let compacted = write
+            .compaction
+            .as_ref()
+            .map(|compaction| compaction.compacted.index);
+        let header_changed =
+            write.hard_state.is_some() || compacted.is_some() || !write.chunks.is_empty();
+        for chunk in &write.chunks {
+            let index = chunk.snapshot.last_included.index;
+            if chunk.offset == 0 {
+                // Another leader may have sent a longer one.
+                batch.delete_range(
+                    SNAPSHOTS_KEYSPACE,
+                    chunk_index(index, 0)..chunk_index(index + 1, 0),
+                );
+            }
+            let first = chunk_index(index, chunk.offset);
+            for (data, record_index) in chunk.bytes.chunks(CHUNK_SIZE).zip(first..) {
+                batch.put(SNAPSHOTS_KEYSPACE, record_index, data.to_vec());
+            }
+        }
+        self.state
+            .apply(write)
+            .expect("a replica writes without gaps");
+        if header_changed {
+            self.put_header(&mut batch);
+        }
+        if let Some(compacted) = compacted {
+            batch.delete_range(SNAPSHOTS_KEYSPACE, ..chunk_index(compacted, 0));
+            self.compact(&mut batch);
+        }
+        if let Some(first) = first {
+            self.put_entries(first, first <= last, &mut batch);
+        }
+        self.put_end_marker(&mut batch);
+        self.journal.submit_from_actor(notify, seq, batch).await
+    }
+
+    /// Takes out records that have nothing more than the log was cut by.
+    fn compact(&mut self, batch: &mut Batch) {
+        let compacted = self.state.compacted.index;
+        if self.state.entries.is_empty() {
+            self.first_indices.clear();
+            return batch.delete_range(ENTRIES_KEYSPACE, ..);
+        }
+        while self
+            .first_indices
+            .get(1)
+            .is_some_and(|next| *next <= compacted + 1)
+        {
+            self.first_indices.pop_front();
+        }
+        if let Some(first) = self.first_indices.front() {
+            batch.delete_range(ENTRIES_KEYSPACE, ..*first);
+        }
+    }
+
+    /// Puts down all entries from this index on. Where they replace others, what was written
+    /// together with some of those is written anew.
+    fn put_entries(&mut self, mut first: u64, replace: bool, batch: &mut Batch) {
+        if replace {
+            batch.delete_range(ENTRIES_KEYSPACE, first..);
+            while self.first_indices.back().is_some_and(|last| *last >= first) {
+                self.first_indices.pop_back();
+            }
+            first = self.first_indices.pop_back().unwrap_or(first);
+        }
+        self.first_indices.push_back(first);
+        let offset = first.saturating_sub(self.state.compacted.index + 1);
+        let entries = &self.state.entries[offset as usize..];
+        let record = Vec::with_capacity(entries.len() * ENTRY_SIZE_HINT);
+        let record = postcard::to_extend(entries, record).expect("an entry has a form");
+        batch.put(ENTRIES_KEYSPACE, first, record);
+    }
+
+    /// Writes down what the application has come to with the entry of this index; the last time it
+    /// was that of the other one.
+    pub(super) fn save_snapshot(
+        &self,
+        index: u64,
+        previous_index: u64,
+        state: Vec<u8>,
+    ) -> (
+        SnapshotDigest,
+        impl Future<Output = Result<(), JournalError>> + Send + use<>,
+    ) {
+        /// So many parts at a time, so that what the replica writes meanwhile does not wait long.
+        const CHUNKS_PER_WRITE: usize = 128;
+        let digest = SnapshotDigest {
+            length: state.len() as u64,
+            checksum: crc32c(&state),
+        };
+        let mut batch = Batch::default();
+        // The replica had no use for these.
+        let last = self
+            .state
+            .snapshot
+            .as_ref()
+            .map_or(0, |snapshot| snapshot.last_included.index);
+        batch.delete_range(
+            SNAPSHOTS_KEYSPACE,
+            chunk_index(last + 1, 0)..chunk_index(previous_index, 0),
+        );
+        let journal = self.journal.clone();
+        let write = async move {
+            for (chunks, batch_index) in state.chunks(CHUNKS_PER_WRITE * CHUNK_SIZE).zip(0..) {
+                let first = chunk_index(index, 0) + batch_index * CHUNKS_PER_WRITE as u64;
+                for (chunk, record_index) in chunks.chunks(CHUNK_SIZE).zip(first..) {
+                    batch.put(SNAPSHOTS_KEYSPACE, record_index, chunk.to_vec());
+                }
+                journal.write(take(&mut batch)).await?;
+            }
+            Ok(())
+        };
+        (digest, write)
+    }
+
+    /// Reads the part of a snapshot that another replica needs; `None` if it is not there any more.
+    pub(super) fn read_snapshot_chunk(
+        &self,
+        request: &SnapshotChunkRequest,
+    ) -> impl Future<Output = Result<Option<Arc<[u8]>>, JournalError>> + Send + 'static {
+        let first = chunk_index(request.snapshot.last_included.index, request.offset);
+        let extra_chunks = (request.length / CHUNK_SIZE).saturating_sub(1) as u64;
+        let journal = self.journal.clone();
+        async move {
+            let chunks = journal
+                .read(SNAPSHOTS_KEYSPACE, first..=first + extra_chunks)
+                .await?;
+            let exists = chunks
+                .first()
+                .is_some_and(|(record_index, _)| *record_index == first);
+            let chunks: Vec<_> = chunks.into_iter().flat_map(|(_, chunk)| chunk).collect();
+            Ok(exists.then(|| chunks.into()))
+        }
+    }
+
+    /// Decodes the latest snapshot. Returns the default state for an empty log and for a witness.
+    pub(super) async fn load_state_machine<A: StateMachine>(&self) -> Result<A, StartError> {
+        let snapshot = self.state.snapshot.as_ref();
+        let Some((index, expected)) =
+            snapshot.and_then(|snapshot| Some((snapshot.last_included.index, snapshot.digest?)))
+        else {
+            return Ok(A::default());
+        };
+        let (mut state, mut next) = (
+            Vec::with_capacity(expected.length as usize),
+            chunk_index(index, 0),
+        );
+        while (state.len() as u64) < expected.length {
+            let chunks = self
+                .journal
+                .read(SNAPSHOTS_KEYSPACE, next..chunk_index(index + 1, 0))
+                .await?;
+            let Some((last, _)) = chunks.last() else {
+                break;
+            };
+            next = last + 1;
+            chunks.iter().for_each(|(_, chunk)| state.extend(chunk));
+        }
+        let actual = SnapshotDigest {
+            length: state.len() as u64,
+            checksum: crc32c(&state),
+        };
+        if actual != expected {
+            let reason =
+                format!("of the snapshot with entry {index} is {actual:?} there, not {expected:?}");
+            return Err(StartError::JournalIncomplete(reason));
+        }
+        Ok(decode_state(&state, index)?)
+    }
+}

@@ -1,0 +1,46 @@
+//! Logs that several nodes keep alike, and what stands on them.
+//!
+#![doc = include_str!("../../docs/log.md")]
+
+mod backend;
+mod bootstrap;
+mod builder;
+mod error;
+mod handle;
+mod host;
+mod joining;
+mod journal;
+mod keeping;
+mod kv;
+mod leadership;
+mod leading;
+#[cfg(feature = "openraft")]
+pub mod openraft;
+mod peers;
+mod pending;
+mod proposing;
+mod raft_handle;
+mod reading;
+mod replacement;
+mod rpc;
+mod sessions;
+mod state_machine;
+mod transport;
+
+pub use backend::{ConsensusBackend, LeaderInfo, ReadFn};
+pub use builder::ReplicatedLogBuilder;
+pub use error::{ProposeError, StartError};
+#[doc(inline)]
+pub use greenroom_machine::NodeName;
+#[doc(inline)]
+pub use greenroom_protocols_core::raft::{
+    Configuration, ConfigurationError, Event, GroupId, MemberKind, RaftConfig, ReplicaId,
+};
+pub use handle::ReplicatedLog;
+pub use kv::{KeyValue, KvCommand, VersionConflict, Versioned};
+pub use leadership::{LeaderLease, Leadership};
+pub(crate) use leading::KillOnDrop;
+pub use raft_handle::{RaftHandle, Status};
+pub use sessions::{Session, SessionRequest, SessionResponse, Sessions};
+pub use state_machine::StateMachine;
+pub use transport::InProcessNetwork;

@@ -1,0 +1,288 @@
+//! [`Openraft`]: a log that openraft keeps.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::{BoxFuture, Either, ready, select};
+use greenroom::ActorRef;
+use greenroom_machine::NodeName;
+use openraft::error::{ClientWriteError, RaftError};
+use openraft::{ChangeMembers, LogIdOptionExt, Raft, RaftTypeConfig, ServerState};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, timeout};
+
+use super::lease::track_lease;
+use super::state_machine::{StateMachineAdapter, StateMachineFn, with_state_machine};
+use super::type_config::TypeConfig;
+use crate::replicated_log::proposing::validate_command;
+use crate::replicated_log::state_machine::decode_response;
+use crate::replicated_log::{
+    ConsensusBackend, GroupId, LeaderInfo, LeaderLease, MemberKind, ProposeError, ReadFn,
+    StateMachine,
+};
+
+/// For so long an answer is waited for: openraft's leader waits for a majority without an end.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A log that openraft keeps, at one node, for [`Log::on`](crate::log::Log::on). Cheap to clone.
+pub struct Openraft<A: StateMachine, C: TypeConfig> {
+    raft: Arc<Raft<C>>,
+    /// Not the state machine, whose claim on the journal must end when openraft does.
+    state_machine: ActorRef<StateMachineFn<A>>,
+    forward: Arc<ForwardFn<C>>,
+    lease: Arc<LeaderLease>,
+}
+
+type ForwardFn<C> =
+    dyn Fn(<C as RaftTypeConfig>::NodeId, ForwardedRequest) -> ForwardFuture + Send + Sync;
+
+type ForwardFuture = BoxFuture<'static, Result<Bytes, ProposeError>>;
+
+/// What a node asks of the one that leads.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub enum ForwardedRequest {
+    /// To have a command carried out.
+    Propose(Bytes),
+    /// To say up to which entry a reader has to see all.
+    ReadIndex,
+}
+
+impl<A: StateMachine, C: TypeConfig> Openraft<A, C> {
+    /// The log of this `Raft`, which was made with this machine. Its [epochs](crate::Epoch) have
+    /// this scope, at all nodes.
+    ///
+    /// What `forward` is handed goes to the node of that number, which leads, and to
+    /// [`serve`](Self::serve) there. If it can't be reached, that is [`ProposeError::NoLeader`]; if
+    /// it does not answer, [`ProposeError::Unknown`].
+    ///
+    /// A [fatal error](greenroom::System::fail) of the state machine's system shuts `raft` down.
+    ///
+    /// # Panics
+    ///
+    /// Outside of a tokio runtime.
+    pub fn new<F>(
+        raft: Raft<C>,
+        adapter: StateMachineAdapter<A, C>,
+        group: GroupId,
+        forward: impl Fn(C::NodeId, ForwardedRequest) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Result<Bytes, ProposeError>> + Send + 'static,
+    {
+        let lease = LeaderLease::new(Instant::now());
+        let following = tokio::spawn(track_lease(&raft, group, Arc::clone(&lease)));
+        let (raft, failed) = (Arc::new(raft), adapter.system.failed());
+        // Weak, so that openraft still ends when its last handle is dropped.
+        let weak = Arc::downgrade(&raft);
+        tokio::spawn(async move {
+            if let Either::Right(_) = select(following, pin!(failed)).await
+                && let Some(raft) = weak.upgrade()
+            {
+                // An error means that it has ended already.
+                let _ = raft.shutdown().await;
+            }
+        });
+        Self {
+            raft,
+            state_machine: adapter.actor,
+            forward: Arc::new(move |leader, request| forward(leader, request).boxed()),
+            lease,
+        }
+    }
+
+    /// Does what another node asks of this one, which leads.
+    ///
+    /// # Errors
+    ///
+    /// [`ProposeError`], which the other one is to be told.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropped, a command may be carried out or not.
+    #[expect(clippy::missing_panics_doc, reason = "a number has a form")]
+    pub async fn serve(&self, request: ForwardedRequest) -> Result<Bytes, ProposeError> {
+        match request {
+            ForwardedRequest::Propose(command) => {
+                validate_command::<A>(&command)?;
+                let was_leader = self.is_leader();
+                match self.raft.client_write(command).await {
+                    Ok(response) => {
+                        postcard::from_bytes(&response.data).unwrap_or(Err(ProposeError::Unknown))
+                    }
+                    // It may be in the log of somebody who leads later.
+                    Err(RaftError::APIError(_)) if was_leader => Err(ProposeError::Unknown),
+                    Err(error) => Err(map_raft_error(&error)),
+                }
+            }
+            ForwardedRequest::ReadIndex => {
+                let read = self.raft.get_read_log_id().await;
+                let (last, _) = read.map_err(|error| map_raft_error(&error))?;
+                let index = postcard::to_allocvec(&last.index());
+                Ok(index.expect("memory takes it").into())
+            }
+        }
+    }
+
+    fn is_leader(&self) -> bool {
+        self.raft.metrics().borrow().state == ServerState::Leader
+    }
+
+    /// Has the leader do something, wherever that is.
+    async fn send_to_leader(&self, request: ForwardedRequest) -> Result<Bytes, ProposeError> {
+        let (local_id, leader) = {
+            let metrics = self.raft.metrics();
+            let current = metrics.borrow();
+            (current.id.clone(), current.current_leader.clone())
+        };
+        let response = match leader {
+            None => return Err(ProposeError::NoLeader),
+            Some(leader) if leader == local_id => self.serve(request).boxed(),
+            Some(leader) => (self.forward)(leader, request),
+        };
+        let response = timeout(REQUEST_TIMEOUT, response).await;
+        response.unwrap_or(Err(ProposeError::Unknown))
+    }
+
+    /// Looks at the application of this node once it has all that the leader has committed.
+    async fn linearizable_read(&self, read: ReadFn<A>) -> Result<(), ProposeError> {
+        let index = self.send_to_leader(ForwardedRequest::ReadIndex).await?;
+        let index = postcard::from_bytes(&index).map_err(|_| ProposeError::NoLeader)?;
+        let applied = self.raft.wait(Some(REQUEST_TIMEOUT));
+        let applied =
+            applied.applied_index_at_least(index, "all is there that a reader has to see");
+        applied.await.map_err(|_| ProposeError::NoLeader)?;
+        let result =
+            with_state_machine(&self.state_machine, |state_machine| read(state_machine)).await;
+        result.map_err(|_| ProposeError::Stopped)
+    }
+
+    /// Lets these members keep the log, as far as they take part.
+    async fn set_members(
+        &self,
+        members: BTreeMap<NodeName, MemberKind>,
+    ) -> Result<(), ProposeError> {
+        let current = Arc::clone(&self.raft.metrics().borrow().membership_config);
+        let is_known = |name: &NodeName| {
+            current
+                .nodes()
+                .any(|(id, _)| id.to_string() == name.as_str())
+        };
+        if let Some(name) = members.keys().find(|name| !is_known(name)) {
+            return Err(ProposeError::MembershipChange(format!(
+                "{name} does not take part"
+            )));
+        }
+        if members.values().any(|kind| *kind == MemberKind::Witness) {
+            let reason = "openraft has no witnesses: make it a learner, or a voter";
+            return Err(ProposeError::MembershipChange(reason.to_owned()));
+        }
+        let (mut voters, mut leaving) = (BTreeSet::new(), BTreeSet::new());
+        for (id, _) in current.nodes() {
+            let name = id.to_string();
+            match members.iter().find(|(member, _)| member.as_str() == name) {
+                Some((_, MemberKind::Learner)) => {}
+                Some(_) => drop(voters.insert(id.clone())),
+                None => drop(leaving.insert(id.clone())),
+            }
+        }
+        let was_leader = self.is_leader();
+        let changed = self.raft.change_membership(voters, true).await;
+        changed.map_err(|error| match error {
+            RaftError::APIError(ClientWriteError::ChangeMembershipError(reason)) => {
+                ProposeError::MembershipChange(reason.to_string())
+            }
+            // Its first step may be in the log.
+            RaftError::APIError(_) if was_leader => ProposeError::Unknown,
+            error => map_raft_error(&error),
+        })?;
+        if !leaving.is_empty() {
+            let remove = ChangeMembers::RemoveNodes(leaving);
+            let removed = self.raft.change_membership(remove, true).await;
+            // Their voices are gone already.
+            removed.map_err(|_| ProposeError::Unknown)?;
+        }
+        Ok(())
+    }
+}
+
+fn map_raft_error<N: openraft::NodeId, E>(error: &RaftError<N, E>) -> ProposeError {
+    match error {
+        RaftError::Fatal(_) => ProposeError::Stopped,
+        RaftError::APIError(_) => ProposeError::NoLeader,
+    }
+}
+
+impl<A: StateMachine, C: TypeConfig> ConsensusBackend<A> for Openraft<A, C> {
+    fn propose(&self, command: Bytes) -> BoxFuture<'_, Result<A::Response, ProposeError>> {
+        async {
+            // Here too: the way to the leader may not take so much.
+            validate_command::<A>(&command)?;
+            let response = self
+                .send_to_leader(ForwardedRequest::Propose(command))
+                .await?;
+            decode_response::<A>(&response)
+        }
+        .boxed()
+    }
+
+    fn read(&self, read: ReadFn<A>) -> BoxFuture<'_, Result<(), ProposeError>> {
+        self.linearizable_read(read).boxed()
+    }
+
+    fn leader(&self) -> BoxFuture<'_, Result<Option<LeaderInfo>, ProposeError>> {
+        let metrics = self.raft.metrics();
+        let current = metrics.borrow();
+        let leader = current.current_leader.as_ref().map(|leader| LeaderInfo {
+            node: leader.to_string(),
+            term: current.current_term,
+        });
+        let is_running = current
+            .running_state
+            .as_ref()
+            .map_err(|_| ProposeError::Stopped);
+        ready(is_running.map(|()| leader)).boxed()
+    }
+
+    fn lease(&self) -> &Arc<LeaderLease> {
+        &self.lease
+    }
+
+    fn change_membership(
+        &self,
+        members: BTreeMap<NodeName, MemberKind>,
+    ) -> BoxFuture<'_, Result<(), ProposeError>> {
+        // Dropped half-way, it would leave two groups that both have to agree.
+        let backend = self.clone();
+        let change = async move { backend.set_members(members).await };
+        async {
+            let changed = timeout(REQUEST_TIMEOUT, tokio::spawn(change)).await;
+            changed.map_or(Err(ProposeError::Unknown), |joined| {
+                joined.unwrap_or(Err(ProposeError::Stopped))
+            })
+        }
+        .boxed()
+    }
+}
+
+impl<A: StateMachine, C: TypeConfig> Clone for Openraft<A, C> {
+    fn clone(&self) -> Self {
+        Self {
+            raft: Arc::clone(&self.raft),
+            state_machine: self.state_machine.clone(),
+            forward: Arc::clone(&self.forward),
+            lease: Arc::clone(&self.lease),
+        }
+    }
+}
+
+impl<A: StateMachine, C: TypeConfig> fmt::Debug for Openraft<A, C> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let id = self.raft.metrics().borrow().id.clone();
+        f.debug_tuple("Openraft").field(&id).finish()
+    }
+}

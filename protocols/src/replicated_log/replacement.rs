@@ -1,0 +1,48 @@
+//! [`Replacement`]: detects a journal whose place in the log belongs to another journal.
+
+use std::mem::take;
+
+use bytes::Bytes;
+use greenroom::{ActorResult, Failure};
+use greenroom_protocols_core::raft::{Body, ImmediateMessage, Message, Raft};
+
+/// The number of consecutive checks, one per second, that a delayed heartbeat cannot explain.
+const CHECKS: u32 = 3;
+
+/// Detects a leader that addresses another journal of this node instead of this one.
+///
+/// That happens when a node has rejoined with an empty journal and is then started on its previous
+/// one. The replica would ignore the leader forever, while the log counts on the node.
+#[derive(Debug, Default)]
+pub(super) struct Replacement {
+    is_other_addressed: bool,
+    checks: u32,
+}
+
+impl Replacement {
+    /// Records a message of this log.
+    pub(super) fn observe(&mut self, message: &Message<Bytes>, raft: &Raft<Bytes>) {
+        let is_heartbeat = matches!(
+            message.body,
+            Body::Immediate(ImmediateMessage::Heartbeat(_))
+        );
+        self.is_other_addressed |= is_heartbeat && message.to != *raft.id();
+    }
+
+    /// Fails once the replica has been passed over in several consecutive checks.
+    pub(super) fn check(&mut self, raft: &Raft<Bytes>) -> ActorResult {
+        // A new replica receives its predecessor's heartbeats until the change is committed.
+        let is_replaced = take(&mut self.is_other_addressed)
+            && raft.leader().is_none()
+            && !raft.is_awaiting_join();
+        self.checks = if is_replaced { self.checks + 1 } else { 0 };
+        if self.checks < CHECKS {
+            return Ok(());
+        }
+        Err(Failure::message(format!(
+            "the leader expects a different journal on node {}: this one is an old copy, or was \
+             replaced by an empty one; start this node with an empty journal to rejoin the log",
+            raft.id().node
+        )))
+    }
+}

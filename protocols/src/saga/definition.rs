@@ -1,0 +1,362 @@
+//! [`Plan`]: which steps a saga has, and what each of them does.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::future::ready;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use greenroom::codec::{self, CodecError, Stored};
+use greenroom_protocols_core::saga::{
+    IdempotencyKey, InvalidDefinition, SagaConfig, StepGraph, StepGraphBuilder, StepKind,
+};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::context::{StepContext, StepError};
+use super::input::{MigrateFn, SagaInput};
+
+pub(super) type StepFn<I, R> =
+    Box<dyn Fn(StepContext<I>) -> BoxFuture<'static, Result<R, StepError>> + Send + Sync>;
+
+/// What is done about one step.
+pub(super) struct StepHandlers<I> {
+    pub(super) execute: StepFn<I, Bytes>,
+    /// Says what became of it, and refuses it for ever if nothing did.
+    pub(super) resolve: StepFn<I, Bytes>,
+    pub(super) compensate: StepFn<I, ()>,
+}
+
+/// Which steps a saga has, and what each of them does, for an input of this type.
+pub struct SagaDefinition<I> {
+    pub(super) graph: Arc<StepGraph>,
+    pub(super) config: SagaConfig,
+    pub(super) version: u32,
+    migrate: MigrateFn<I>,
+    pub(super) steps: Vec<StepHandlers<I>>,
+    /// Those with which older sagas were begun.
+    pub(super) previous_versions: Vec<Self>,
+}
+
+/// A plan being written; see [`Plan::named`].
+#[must_use = "it is checked by `build`"]
+pub struct SagaDefinitionBuilder<I> {
+    graph: StepGraphBuilder,
+    config: SagaConfig,
+    version: u32,
+    migrate: MigrateFn<I>,
+    steps: Vec<StepHandlers<I>>,
+    /// The steps of each part.
+    subsagas: BTreeMap<String, Vec<String>>,
+}
+
+fn step_fn<I, R, S, F>(
+    handler: impl Fn(StepContext<I>) -> F + Send + Sync + 'static,
+    encode: fn(&R, u32, &IdempotencyKey) -> S,
+) -> StepFn<I, S>
+where
+    I: Send + Sync + 'static,
+    R: Send + 'static,
+    S: Send + 'static,
+    F: Future<Output = Result<R, StepError>> + Send + 'static,
+{
+    let handler = Arc::new(handler);
+    Box::new(move |context| {
+        let handler = Arc::clone(&handler);
+        // All of it within the task: it may panic.
+        async move {
+            let (version, key) = (context.version, Arc::clone(&context.key));
+            Ok(encode(&handler(context).await?, version, &key))
+        }
+        .boxed()
+    })
+}
+
+/// Encodes the result of a step. The step has taken effect even if that fails, so it is then recorded
+/// as completed with an empty result, which [`Call::result`] reports as an error.
+fn encode_output<R: Serialize + DeserializeOwned>(
+    output: &R,
+    version: u32,
+    key: &IdempotencyKey,
+) -> Bytes {
+    let record = codec::encode(version, output).inspect_err(|error| {
+        tracing::error!(%key, %error, "cannot store the result of a completed saga step");
+    });
+    record.unwrap_or_default().into()
+}
+
+impl<I: Serialize + DeserializeOwned> SagaDefinition<I> {
+    pub(super) fn decode_input(
+        &self,
+        saga: &str,
+        record: &[u8],
+    ) -> Result<SagaInput<I>, CodecError> {
+        SagaInput::decode(saga, record, self.version, self.migrate)
+    }
+}
+
+impl<I: Send + Sync + 'static> SagaDefinition<I> {
+    /// Begins a plan. Another name, and another order of its steps, is another plan.
+    pub fn builder(name: impl Into<String>) -> SagaDefinitionBuilder<I> {
+        SagaDefinitionBuilder {
+            graph: StepGraph::builder(name),
+            config: SagaConfig::default(),
+            version: 1,
+            migrate: |stored| stored.unsupported(),
+            steps: Vec::new(),
+            subsagas: BTreeMap::new(),
+        }
+    }
+
+    /// Lets sagas that were begun with an earlier plan go on with it. New ones begin with this one.
+    #[must_use]
+    pub fn with_previous_version(mut self, previous: Self) -> Self {
+        self.previous_versions.push(previous);
+        self
+    }
+
+    /// This plan, and the earlier ones.
+    pub(super) fn into_all_versions(self) -> Vec<Arc<Self>> {
+        let mut definitions = vec![self];
+        let mut next = 0;
+        while let Some(definition) = definitions.get_mut(next) {
+            let previous = std::mem::take(&mut definition.previous_versions);
+            definitions.extend(previous);
+            next += 1;
+        }
+        definitions.into_iter().map(Arc::new).collect()
+    }
+}
+
+impl<I: Send + Sync + 'static> SagaDefinitionBuilder<I> {
+    /// Sets the schema version of the input and of step results, and the hook that converts inputs of
+    /// other versions. Raise it for an [incompatible change](codec). Steps convert results with
+    /// [`Call::output_of_with`]. A plan that is used as a [`part`](Self::part) has the version of the
+    /// enclosing plan. Default: 1, with no migration.
+    pub fn version(
+        mut self,
+        version: u32,
+        migrate: fn(Stored<'_>) -> Result<I, CodecError>,
+    ) -> Self {
+        (self.version, self.migrate) = (version, migrate);
+        self
+    }
+
+    /// Sets how often something is tried, and for how long.
+    pub fn config(mut self, config: SagaConfig) -> Self {
+        self.config = config;
+        self
+    }
+
+    /// Adds a step that can be undone, done once all of those named are. `undo` is also asked to
+    /// undo what was never done, and says then that it has.
+    pub fn compensatable<'a, R, F, U>(
+        self,
+        name: &str,
+        dependencies: impl IntoIterator<Item = &'a str>,
+        execute: impl Fn(StepContext<I>) -> F + Send + Sync + 'static,
+        compensate: impl Fn(StepContext<I>) -> U + Send + Sync + 'static,
+    ) -> Self
+    where
+        R: Serialize + DeserializeOwned + Send + 'static,
+        F: Future<Output = Result<R, StepError>> + Send + 'static,
+        U: Future<Output = Result<(), StepError>> + Send + 'static,
+    {
+        let compensate = step_fn(compensate, |(), _, _| ());
+        self.add_step(
+            name,
+            StepKind::Compensatable,
+            dependencies,
+            execute,
+            unsupported_step_fn(),
+            compensate,
+        )
+    }
+
+    /// Adds the step that decides: what comes before it is undone if it is refused, and nothing is
+    /// once it is done. `settle` is asked when nobody knows that: it says what became of the step,
+    /// and if nothing did, it is refused for ever.
+    pub fn pivot<'a, R, F, G>(
+        self,
+        name: &str,
+        dependencies: impl IntoIterator<Item = &'a str>,
+        execute: impl Fn(StepContext<I>) -> F + Send + Sync + 'static,
+        resolve: impl Fn(StepContext<I>) -> G + Send + Sync + 'static,
+    ) -> Self
+    where
+        R: Serialize + DeserializeOwned + Send + 'static,
+        F: Future<Output = Result<R, StepError>> + Send + 'static,
+        G: Future<Output = Result<R, StepError>> + Send + 'static,
+    {
+        let resolve = step_fn(resolve, encode_output);
+        self.add_step(
+            name,
+            StepKind::Pivot,
+            dependencies,
+            execute,
+            resolve,
+            unsupported_step_fn(),
+        )
+    }
+
+    /// Adds a step that succeeds in the end, and so comes after all that can be undone.
+    pub fn retriable<'a, R, F>(
+        self,
+        name: &str,
+        dependencies: impl IntoIterator<Item = &'a str>,
+        execute: impl Fn(StepContext<I>) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        R: Serialize + DeserializeOwned + Send + 'static,
+        F: Future<Output = Result<R, StepError>> + Send + 'static,
+    {
+        self.add_step(
+            name,
+            StepKind::Retriable,
+            dependencies,
+            execute,
+            unsupported_step_fn(),
+            unsupported_step_fn(),
+        )
+    }
+
+    /// Adds all steps of another plan, done once all of those named are. They are steps of this
+    /// saga like the others: undone with it, in their order. What comes after them names this part.
+    ///
+    /// ```
+    /// use greenroom_protocols::saga::{SagaDefinition, StepError};
+    ///
+    /// # async fn book<T>(_: T) -> Result<(), StepError> { Ok(()) }
+    /// let travel = SagaDefinition::<u32>::builder("travel")
+    ///     .compensatable("flight", [], book, book)
+    ///     .compensatable("car", ["flight"], book, book)
+    ///     .build()?;
+    /// let trip = SagaDefinition::<String>::builder("trip")
+    ///     .subsaga("travel", [], travel, |name| name.len() as u32)
+    ///     .compensatable("hotel", ["travel"], book, book)
+    ///     .build()?;
+    /// # let _ = trip;
+    /// # Ok::<(), greenroom_protocols::saga::InvalidDefinition>(())
+    /// ```
+    pub fn subsaga<'a, J: Send + Sync + 'static>(
+        mut self,
+        name: &str,
+        dependencies: impl IntoIterator<Item = &'a str>,
+        definition: SagaDefinition<J>,
+        input: impl Fn(&I) -> J + Send + Sync + 'static,
+    ) -> Self {
+        let (subsaga_dependencies, input) = (self.expand_names(dependencies), Arc::new(input));
+        let steps: Vec<_> = definition.graph.describe().collect();
+        let qualify = |step: &str| format!("{name}/{step}");
+        for (step, kind, dependencies) in &steps {
+            // All wait for what the whole part waits for.
+            let dependencies = dependencies
+                .iter()
+                .map(|it| qualify(it))
+                .chain(subsaga_dependencies.iter().cloned());
+            let dependencies: Vec<_> = dependencies.collect();
+            let dependencies = dependencies.iter().map(String::as_str);
+            self.graph = self.graph.step(qualify(step), *kind, dependencies);
+        }
+        let step_names = steps.iter().map(|(step, ..)| qualify(step)).collect();
+        self.subsagas.insert(name.to_owned(), step_names);
+        let subsaga: Arc<str> = name.into();
+        let steps = definition.steps.into_iter();
+        self.steps.extend(steps.map(|handlers| StepHandlers {
+            execute: subsaga_step_fn(&subsaga, &input, handlers.execute),
+            resolve: subsaga_step_fn(&subsaga, &input, handlers.resolve),
+            compensate: subsaga_step_fn(&subsaga, &input, handlers.compensate),
+        }));
+        self
+    }
+
+    /// The steps of these names, or of the parts that have them.
+    fn expand_names<'a>(&self, names: impl IntoIterator<Item = &'a str>) -> Vec<String> {
+        let steps = names.into_iter().map(|name| match self.subsagas.get(name) {
+            Some(steps) => steps.clone(),
+            None => vec![name.to_owned()],
+        });
+        steps.flatten().collect()
+    }
+
+    fn add_step<'a, R, F>(
+        mut self,
+        name: &str,
+        kind: StepKind,
+        dependencies: impl IntoIterator<Item = &'a str>,
+        execute: impl Fn(StepContext<I>) -> F + Send + Sync + 'static,
+        resolve: StepFn<I, Bytes>,
+        compensate: StepFn<I, ()>,
+    ) -> Self
+    where
+        R: Serialize + DeserializeOwned + Send + 'static,
+        F: Future<Output = Result<R, StepError>> + Send + 'static,
+    {
+        let dependencies = self.expand_names(dependencies);
+        let dependencies = dependencies.iter().map(String::as_str);
+        self.graph = self.graph.step(name, kind, dependencies);
+        self.steps.push(StepHandlers {
+            execute: step_fn(execute, encode_output),
+            resolve,
+            compensate,
+        });
+        self
+    }
+
+    /// Checks it.
+    ///
+    /// # Errors
+    ///
+    /// [`InvalidDefinition`], which names the steps.
+    pub fn build(self) -> Result<SagaDefinition<I>, InvalidDefinition> {
+        Ok(SagaDefinition {
+            graph: Arc::new(self.graph.build()?),
+            config: self.config,
+            version: self.version,
+            migrate: self.migrate,
+            steps: self.steps,
+            previous_versions: Vec::new(),
+        })
+    }
+}
+
+/// What is done for a step of a part, whose input comes from that of the saga.
+fn subsaga_step_fn<I: Send + Sync + 'static, J: Send + Sync + 'static, R: 'static>(
+    subsaga: &Arc<str>,
+    input: &Arc<impl Fn(&I) -> J + Send + Sync + 'static>,
+    handler: StepFn<J, R>,
+) -> StepFn<I, R> {
+    let (subsaga, input, handler) = (Arc::clone(subsaga), Arc::clone(input), Arc::new(handler));
+    Box::new(move |context: StepContext<I>| {
+        let (subsaga, input, handler) = (
+            Arc::clone(&subsaga),
+            Arc::clone(&input),
+            Arc::clone(&handler),
+        );
+        async move {
+            let subsaga_input = input(context.input());
+            handler(context.for_subsaga(&subsaga, subsaga_input)).await
+        }
+        .boxed()
+    })
+}
+
+/// Nobody asks a step of this kind for that.
+fn unsupported_step_fn<I, R: Send + 'static>() -> StepFn<I, R> {
+    let error = StepError::Unknown(String::new());
+    Box::new(move |_| ready(Err(error.clone())).boxed())
+}
+
+impl<I> fmt::Debug for SagaDefinition<I> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Plan").field(&self.graph.name()).finish()
+    }
+}
+
+impl<I> fmt::Debug for SagaDefinitionBuilder<I> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("PlanBuilder").field(&self.graph).finish()
+    }
+}

@@ -1,0 +1,259 @@
+//! What each participant has to do.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use greenroom_machine::Machine as _;
+use greenroom_protocols_core::two_phase::{
+    BranchOutcome, Decision, Message, Participant as Machine, ParticipantInput, ParticipantOutput,
+    PrepareInfo, Presumption, TwoPhaseConfig,
+};
+
+use super::discovery::{EncodedOperations, PartyName};
+use super::resource::ResourceManager;
+use super::{NoVoteReason, ParticipantLog, ParticipantRecord, TransactionId, Vote};
+
+/// The name under which participants are tested.
+const NAME: &str = "tested";
+
+/// Tests a participant: for who writes one. `open` makes it, each time with what was kept before;
+/// at first it is empty. `add` is the work of adding so much to the number of a key, which is zero
+/// at first and is not to fall below it; `value` looks at that.
+///
+/// # Panics
+///
+/// When the participant does not keep to what [`Participant`] says.
+///
+/// # Cancel safety
+///
+/// Dropped, it leaves what it has done by then.
+pub async fn run_conformance_suite<P: ResourceManager>(
+    open: impl AsyncFn() -> P,
+    add: impl Fn(&str, i64) -> P::Operation,
+    value: impl AsyncFn(&P, &str) -> i64,
+) {
+    let suite = Suite { open, add, value };
+    suite.prepared_writes_are_visible_only_after_commit().await;
+    suite.abort_leaves_no_changes().await;
+    suite
+        .failed_operation_votes_no_and_read_votes_read_only()
+        .await;
+    suite.locks_are_held_until_decision().await;
+    suite.sole_participant_commits_in_one_phase().await;
+}
+
+struct Suite<O, A, V> {
+    open: O,
+    add: A,
+    value: V,
+}
+
+fn id(number: u64) -> TransactionId {
+    TransactionId {
+        coordinator: "bank".into(),
+        epoch: 1,
+        number,
+    }
+}
+
+fn prepare_info() -> PrepareInfo<PartyName> {
+    PrepareInfo {
+        low_watermark: 0,
+        conflict_retries: 0,
+        presumption: Presumption::Abort,
+        other_participants: ["another".into()].into(),
+    }
+}
+
+fn prepared(number: u64) -> ParticipantRecord {
+    ParticipantRecord::Prepared(id(number), prepare_info())
+}
+
+fn finished(number: u64, decision: Decision) -> ParticipantRecord {
+    ParticipantRecord::Finished(id(number), BranchOutcome::Decided(decision))
+}
+
+fn machine(log: ParticipantLog) -> Machine<PartyName, EncodedOperations> {
+    Machine::open(Duration::ZERO, log, TwoPhaseConfig::default())
+}
+
+/// Which transactions are in doubt for who has written down this.
+fn in_doubt(log: ParticipantLog) -> BTreeSet<u64> {
+    let machine = machine(log);
+    machine
+        .in_doubt()
+        .map(|transaction| transaction.id.number)
+        .collect()
+}
+
+/// Whether who has written down this would do something for a transaction.
+fn would_prepare(log: ParticipantLog, number: u64) -> bool {
+    let mut machine = machine(log);
+    let prepare = Message::Prepare(id(number), prepare_info(), Vec::new());
+    machine.handle(
+        Duration::ZERO,
+        ParticipantInput::Received("bank".into(), prepare),
+    );
+    matches!(machine.poll_output(), Some(ParticipantOutput::Prepare(..)))
+}
+
+impl<P, O, A, V> Suite<O, A, V>
+where
+    P: ResourceManager,
+    O: AsyncFn() -> P,
+    A: Fn(&str, i64) -> P::Operation,
+    V: AsyncFn(&P, &str) -> i64,
+{
+    async fn open(&self) -> (Arc<P>, ParticipantLog) {
+        let resource = (self.open)().await;
+        let log = resource.recover(NAME).await;
+        let log = log.unwrap_or_else(|error| panic!("it can't be opened: {error}"));
+        (Arc::new(resource), log)
+    }
+
+    async fn prepare(
+        &self,
+        resource: &Arc<P>,
+        record: ParticipantRecord,
+        operations: &[(&str, i64)],
+    ) -> Vote {
+        let operations = operations
+            .iter()
+            .map(|(key, amount)| (self.add)(key, *amount))
+            .collect();
+        let vote = Arc::clone(resource).prepare(record, operations).await;
+        vote.unwrap_or_else(|error| panic!("it can't prepare: {error}"))
+    }
+
+    async fn finish(&self, resource: &Arc<P>, number: u64, decision: Decision) {
+        let result = Arc::clone(resource)
+            .finish(finished(number, decision), true)
+            .await;
+        result.unwrap_or_else(|error| panic!("it can't {decision:?}: {error}"));
+    }
+
+    async fn values(&self, resource: &P, keys: [&str; 2]) -> [i64; 2] {
+        let [a, b] = keys;
+        [
+            (self.value)(resource, a).await,
+            (self.value)(resource, b).await,
+        ]
+    }
+
+    async fn prepared_writes_are_visible_only_after_commit(&self) {
+        let (resource, log) = self.open().await;
+        assert_eq!(in_doubt(log), [].into(), "it is not empty at first");
+        let operations = [("a", 5), ("b", 1), ("a", 2)];
+        let vote = self.prepare(&resource, prepared(1), &operations).await;
+        assert_eq!(vote, Vote::Yes);
+        assert_eq!(self.values(&resource, ["a", "b"]).await, [0, 0]);
+        assert!(
+            !resource.locks(&id(1)).await.is_empty(),
+            "nothing is locked"
+        );
+        drop(resource);
+
+        let (resource, log) = self.open().await;
+        assert_eq!(
+            in_doubt(log),
+            [1].into(),
+            "it has forgotten what is prepared"
+        );
+        assert!(
+            !resource.locks(&id(1)).await.is_empty(),
+            "nothing is locked"
+        );
+        self.finish(&resource, 1, Decision::Commit).await;
+        assert_eq!(self.values(&resource, ["a", "b"]).await, [7, 1]);
+        drop(resource);
+
+        let (resource, log) = self.open().await;
+        assert_eq!(self.values(&resource, ["a", "b"]).await, [7, 1]);
+        assert_eq!(in_doubt(log.clone()), [].into());
+        assert!(
+            !would_prepare(log, 1),
+            "it would do again what it has committed"
+        );
+    }
+
+    async fn abort_leaves_no_changes(&self) {
+        let (resource, _) = self.open().await;
+        let vote = self.prepare(&resource, prepared(2), &[("a", 5)]).await;
+        assert_eq!(vote, Vote::Yes);
+        self.finish(&resource, 2, Decision::Abort).await;
+        // One that it has not heard of.
+        self.finish(&resource, 3, Decision::Abort).await;
+        assert_eq!(self.values(&resource, ["a", "b"]).await, [7, 1]);
+        drop(resource);
+
+        let (resource, log) = self.open().await;
+        assert_eq!(self.values(&resource, ["a", "b"]).await, [7, 1]);
+        assert_eq!(in_doubt(log.clone()), [].into());
+        for number in [2, 3] {
+            assert!(
+                !would_prepare(log.clone(), number),
+                "it would begin what was aborted"
+            );
+        }
+        assert!(
+            would_prepare(log, 4),
+            "it refuses what it has never heard of"
+        );
+    }
+
+    async fn failed_operation_votes_no_and_read_votes_read_only(&self) {
+        let (resource, _) = self.open().await;
+        let vote = self
+            .prepare(&resource, prepared(4), &[("b", 3), ("a", -8)])
+            .await;
+        assert!(
+            matches!(vote, Vote::No(NoVoteReason::Declined(_))),
+            "{vote:?}"
+        );
+        assert_eq!(self.values(&resource, ["a", "b"]).await, [7, 1]);
+        assert!(
+            resource.locks(&id(4)).await.is_empty(),
+            "something is locked"
+        );
+        // To add nothing is to read.
+        let vote = self.prepare(&resource, prepared(5), &[("a", 0)]).await;
+        assert_eq!(vote, Vote::ReadOnly);
+        assert!(
+            resource.locks(&id(5)).await.is_empty(),
+            "something is locked"
+        );
+    }
+
+    async fn locks_are_held_until_decision(&self) {
+        let (resource, _) = self.open().await;
+        let vote = self.prepare(&resource, prepared(6), &[("a", 1)]).await;
+        assert_eq!(vote, Vote::Yes);
+        let vote = self.prepare(&resource, prepared(7), &[("a", 1)]).await;
+        assert_eq!(vote, Vote::No(NoVoteReason::LockConflict));
+        let vote = self.prepare(&resource, prepared(8), &[("b", 1)]).await;
+        assert_eq!(vote, Vote::Yes, "it needs something else");
+        self.finish(&resource, 6, Decision::Commit).await;
+        self.finish(&resource, 8, Decision::Commit).await;
+        let vote = self.prepare(&resource, prepared(9), &[("a", 1)]).await;
+        assert_eq!(vote, Vote::Yes, "it is not locked any more");
+        self.finish(&resource, 9, Decision::Commit).await;
+        assert_eq!(self.values(&resource, ["a", "b"]).await, [9, 2]);
+    }
+
+    async fn sole_participant_commits_in_one_phase(&self) {
+        let (resource, _) = self.open().await;
+        let one_phase = finished(10, Decision::Commit);
+        assert_eq!(
+            self.prepare(&resource, one_phase, &[("a", 1)]).await,
+            Vote::Yes
+        );
+        drop(resource);
+        let (resource, log) = self.open().await;
+        assert_eq!(self.values(&resource, ["a", "b"]).await, [10, 2]);
+        assert!(
+            !would_prepare(log, 10),
+            "it would do again what it has committed"
+        );
+    }
+}

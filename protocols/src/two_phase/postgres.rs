@@ -1,0 +1,461 @@
+//! [`Database`]: a PostgreSQL database that transactions change.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::marker::PhantomData;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use futures::FutureExt;
+use greenroom::{ActorResult, Failure};
+use greenroom_protocols_core::two_phase::{BranchOutcome, Decision};
+use parking_lot::Mutex;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use thiserror::Error;
+use tokio::sync::OnceCell;
+use tokio::time::sleep;
+use tokio_postgres::Client;
+use tokio_postgres::error::SqlState;
+use tokio_postgres::types::Type;
+
+use super::resource::ResourceManager;
+use super::sql::{
+    CLAIM_PARTICIPANT, MARK_RUNNING, MIN_RETAINED_OUTCOMES, PRUNE_OUTCOMES, RECORD_OUTCOME,
+    SCHEMA_SQL, SELECT_LOCKS, SELECT_OUTCOMES, SELECT_PREPARED, SELECT_RUNNING, apply_outcome_row,
+    no_vote_reason,
+};
+use super::{ParticipantLog, ParticipantRecord, TransactionId, Vote, gid};
+use crate::journal::StorageError;
+use crate::postgres::{Pool, Postgres, PostgresError, Transaction};
+
+/// Connections for phase two. They are separate because phase one may wait for the locks they release.
+const PHASE_TWO_CONNECTIONS: usize = 4;
+
+/// For a lock that somebody else has.
+const LOCK_TIMEOUT: &str = "1s";
+
+/// After so many transactions those are forgotten that nobody asks for any more, and all but the
+/// last of each coordinator.
+const PRUNE_INTERVAL: u64 = 1_000;
+
+/// Something that can be done to a database.
+pub trait SqlOperation: Serialize + DeserializeOwned + Send + Sync + 'static {
+    /// Does it within a transaction that has begun, which it neither ends nor leaves: no `COMMIT`,
+    /// nothing that lasts longer than a transaction.
+    ///
+    /// # Errors
+    ///
+    /// If it can't be done. Whoever wants the transaction is told why.
+    fn execute(&self, client: &Client) -> impl Future<Output = ActorResult> + Send;
+}
+
+/// A PostgreSQL database that transactions change, by `PREPARE TRANSACTION`. What has become of
+/// them is in its table `greenroom_transactions`, which is made if it is not there.
+pub struct PostgresResource<W> {
+    postgres: Postgres,
+    /// Assigned once, so that a fenced process cannot take the participant back.
+    epoch: OnceCell<i64>,
+    session: Mutex<Option<Arc<Session>>>,
+    operation: PhantomData<fn(W)>,
+}
+
+/// The state of a participant from one recovery to the next.
+struct Session {
+    participant: String,
+    /// The fencing token that each transaction checks.
+    sequence: i64,
+    phase_one: Pool,
+    phase_two: Pool,
+    /// The global identifiers of prepared transactions.
+    prepared: Mutex<BTreeMap<TransactionId, String>>,
+    transactions: AtomicU64,
+}
+
+/// Why a database cannot take part in transactions.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum DatabaseError {
+    /// The server does not allow prepared transactions.
+    #[error(
+        "prepared transactions are disabled: set `max_prepared_transactions` and restart PostgreSQL"
+    )]
+    PreparedTransactionsDisabled,
+    /// A setting makes `COMMIT PREPARED` unsafe, and a connection pooler prevents overriding it.
+    #[error(
+        "two-phase commit needs `{0}`, which cannot be set through this connection; run `ALTER \
+         ROLE .. SET {0}`, or connect without a pooler"
+    )]
+    UnsafeSetting(&'static str),
+    /// Another process has opened this participant. This one must not continue.
+    #[error("this process is fenced: another one has taken over participant {0:?}")]
+    Fenced(String),
+    /// [`SqlOperation::perform`] ran `COMMIT` or `ROLLBACK`. What it committed cannot be undone.
+    #[error("the operation ended the transaction itself; remove its COMMIT or ROLLBACK")]
+    TransactionEnded,
+}
+
+impl<W: SqlOperation> PostgresResource<W> {
+    /// Creates a participant, which connects when it is [opened](super::Party::open). See
+    /// [`postgres`](crate::postgres) for outages, fencing and connection poolers.
+    ///
+    /// ```
+    /// # use greenroom_protocols::postgres::{Postgres, PostgresError};
+    /// # use greenroom_protocols::two_phase::{PostgresResource, SqlOperation};
+    /// # fn demo<Transfer: SqlOperation>() -> Result<(), PostgresError> {
+    /// let north = PostgresResource::<Transfer>::new(&Postgres::new("postgres://shop@db/north")?);
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn new(postgres: &Postgres) -> Self {
+        Self {
+            postgres: postgres.clone(),
+            epoch: OnceCell::new(),
+            session: Mutex::default(),
+            operation: PhantomData,
+        }
+    }
+
+    fn session(&self) -> Result<Arc<Session>, Failure> {
+        self.session
+            .lock()
+            .clone()
+            .ok_or_else(|| Failure::message("the participant is not open"))
+    }
+}
+
+/// Opens connections on which `COMMIT PREPARED` waits for synchronous standbys.
+async fn open_phase_two(postgres: &Postgres) -> Result<Pool, Failure> {
+    let plain = Pool::open(postgres, PHASE_TWO_CONNECTIONS, "10s").await?;
+    let current = plain.setting("synchronous_commit").await?;
+    let commit = if current == "off" { "on" } else { &current };
+    // Set even if the current values are safe: a configuration reload cannot override these.
+    let pinned = postgres
+        .clone()
+        .with_setting("statement_timeout=0")
+        .with_setting(&format!("synchronous_commit={commit}"));
+    // A pooler either rejects or ignores the parameters.
+    let mut pool = Pool::open(&pinned, PHASE_TWO_CONNECTIONS, "10s")
+        .await
+        .unwrap_or(plain);
+    if let Some(setting) = missing_setting(&pool).await? {
+        return Err(DatabaseError::UnsafeSetting(setting).into());
+    }
+    pool.on_begin("SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
+    Ok(pool)
+}
+
+async fn missing_setting(pool: &Pool) -> Result<Option<&'static str>, PostgresError> {
+    if pool.setting("statement_timeout").await? != "0" {
+        return Ok(Some("statement_timeout=0"));
+    }
+    // `COMMIT PREPARED` always flushes locally, so this matters only with standbys.
+    let skips_standby = pool.setting("synchronous_commit").await? == "off"
+        && !pool.setting("synchronous_standby_names").await?.is_empty();
+    Ok(skips_standby.then_some("synchronous_commit=on"))
+}
+
+/// Waits for the transactions that may have passed the fence before it was raised. Until they end,
+/// one of them can still become prepared, and recovery would miss it.
+async fn wait_for_running(client: &Client, participant: &str) -> Result<(), tokio_postgres::Error> {
+    let mut pending = running_transactions(client).await?;
+    for polls in 1_u64.. {
+        if pending.is_empty() {
+            break;
+        }
+        if polls.is_multiple_of(250) {
+            tracing::warn!(
+                participant,
+                ?pending,
+                "recovery waits for transactions; see pg_locks"
+            );
+        }
+        sleep(Duration::from_millis(20)).await;
+        pending = &pending & &running_transactions(client).await?;
+    }
+    Ok(())
+}
+
+async fn running_transactions(client: &Client) -> Result<BTreeSet<String>, tokio_postgres::Error> {
+    let rows = client.query_typed(SELECT_RUNNING, &[]).await?;
+    rows.iter().map(|row| row.try_get(0)).collect()
+}
+
+impl Session {
+    async fn open(
+        postgres: &Postgres,
+        epoch: &OnceCell<i64>,
+        participant: &str,
+    ) -> Result<Self, Failure> {
+        let mut phase_one = Pool::open(postgres, postgres.max_connections, LOCK_TIMEOUT).await?;
+        if phase_one.setting("max_prepared_transactions").await? == "0" {
+            return Err(DatabaseError::PreparedTransactionsDisabled.into());
+        }
+        let mut phase_two = open_phase_two(postgres).await?;
+        phase_two
+            .create_table("greenroom_transactions", SCHEMA_SQL)
+            .await?;
+        let epoch = epoch.get_or_try_init(|| phase_two.new_epoch()).await?;
+        let transaction = phase_two.begin().await?;
+        let claimed = transaction
+            .query_typed_opt(
+                CLAIM_PARTICIPANT,
+                &[(&participant, Type::TEXT), (epoch, Type::INT8)],
+            )
+            .await?;
+        let claimed = claimed.ok_or_else(|| DatabaseError::Fenced(participant.to_owned()))?;
+        transaction.finish("COMMIT").await?;
+        phase_one.on_begin(MARK_RUNNING);
+        phase_two.on_begin(MARK_RUNNING);
+        Ok(Self {
+            participant: participant.to_owned(),
+            sequence: claimed.try_get(0)?,
+            phase_one,
+            phase_two,
+            prepared: Mutex::default(),
+            transactions: AtomicU64::new(0),
+        })
+    }
+
+    async fn recover(&self) -> Result<ParticipantLog, PostgresError> {
+        wait_for_running(&*self.phase_two.get().await?, &self.participant).await?;
+        // Not the default isolation level: after a crash, a prepared serializable transaction makes
+        // serializable reads of its tables fail until it is resolved.
+        let client = self.phase_two.begin().await?;
+        // In this order, a transaction that the previous owner commits meanwhile is seen at least once.
+        let prepared = client
+            .query_typed(
+                SELECT_PREPARED,
+                &[(&gid::gid_prefix(&self.participant), Type::TEXT)],
+            )
+            .await?;
+        let mut log = ParticipantLog::default();
+        for row in client
+            .query_typed(SELECT_OUTCOMES, &[(&self.participant, Type::TEXT)])
+            .await?
+        {
+            apply_outcome_row(&row, &mut log)?;
+        }
+        client.finish("ROLLBACK").await?;
+        for row in prepared {
+            let gid: String = row.try_get(0)?;
+            if let Some(record) = gid::decode_gid(&self.participant, &gid) {
+                log.apply(&record);
+                self.prepared.lock().insert(record.id().clone(), gid);
+            }
+        }
+        Ok(log)
+    }
+
+    /// Checks the fence and records the outcome. Returns `false` for a read-only transaction.
+    ///
+    /// This also fails in an aborted transaction, where `PREPARE TRANSACTION` would report success.
+    async fn record_outcome(
+        &self,
+        client: &Client,
+        id: &TransactionId,
+        low_watermark: u64,
+        branch_outcome: BranchOutcome,
+        is_forced: bool,
+    ) -> Result<bool, Failure> {
+        let outcome = match branch_outcome {
+            BranchOutcome::Decided(Decision::Commit) => "committed",
+            BranchOutcome::Decided(Decision::Abort) => "aborted",
+            BranchOutcome::ReadOnly => "read",
+        };
+        let row = client
+            .query_typed_one(
+                RECORD_OUTCOME,
+                &[
+                    (&self.participant, Type::TEXT),
+                    (&&*id.coordinator, Type::TEXT),
+                    (&id.epoch.cast_signed(), Type::INT8),
+                    (&id.number.cast_signed(), Type::INT8),
+                    (&low_watermark.cast_signed(), Type::INT8),
+                    (&outcome, Type::TEXT),
+                    (&is_forced, Type::BOOL),
+                    (&self.sequence, Type::INT8),
+                ],
+            )
+            .await?;
+        match (row.try_get(0)?, row.try_get(1)?) {
+            (_, false) => Err(DatabaseError::Fenced(self.participant.clone()).into()),
+            (false, _) => Err(DatabaseError::TransactionEnded.into()),
+            _ => Ok(row.try_get(2)?),
+        }
+    }
+
+    /// Runs the operations, and prepares or commits them.
+    async fn execute_and_prepare(
+        &self,
+        transaction: Transaction,
+        record: &ParticipantRecord,
+        operations: &[impl SqlOperation],
+    ) -> Result<Vote, Failure> {
+        let (id, branch_outcome) = (record.id(), BranchOutcome::Decided(Decision::Commit));
+        let (low_watermark, gid) = match record {
+            ParticipantRecord::Prepared(_, info) => (
+                info.low_watermark,
+                Some(gid::encode_gid(&self.participant, id, info)),
+            ),
+            ParticipantRecord::Finished(..) => (0, None),
+        };
+        let has_written = async {
+            for operation in operations {
+                let result = AssertUnwindSafe(operation.execute(&transaction)).catch_unwind();
+                result
+                    .await
+                    .unwrap_or_else(|_| Err(Failure::message("the operation panicked")))?;
+            }
+            // The outcome becomes visible together with the changes.
+            self.record_outcome(&transaction, id, low_watermark, branch_outcome, false)
+                .await
+        };
+        let has_written = has_written.await;
+        match (has_written, gid) {
+            (Ok(true), Some(gid)) => {
+                transaction
+                    .finish(&format!("PREPARE TRANSACTION '{gid}'"))
+                    .await?;
+                self.prepared.lock().insert(id.clone(), gid);
+            }
+            (Ok(true), None) => transaction.finish("COMMIT").await?,
+            // Dropping the transaction closes its connection, so the next one can find a new primary.
+            (Err(failure), _) if is_read_only(&failure) => return Err(failure),
+            (result, _) => {
+                transaction.finish("ROLLBACK").await?;
+                return result.map(|_| Vote::ReadOnly);
+            }
+        }
+        Ok(Vote::Yes)
+    }
+
+    /// Any error leads to a recovery, which finds out whether the transaction is still prepared.
+    async fn finish(
+        &self,
+        id: &TransactionId,
+        branch_outcome: BranchOutcome,
+        is_forced: bool,
+    ) -> ActorResult {
+        let prepared = self.prepared.lock().get(id).cloned();
+        let is_committed = branch_outcome == BranchOutcome::Decided(Decision::Commit);
+        if let Some(gid) = &prepared {
+            // Needs no fence: every owner applies the same decision.
+            let verb = if is_committed { "COMMIT" } else { "ROLLBACK" };
+            self.phase_two
+                .get()
+                .await?
+                .batch_execute(&format!("{verb} PREPARED '{gid}'"))
+                .await?;
+            self.prepared.lock().remove(id);
+        }
+        // A committed transaction contains its own record.
+        if is_forced && !(is_committed && prepared.is_some()) {
+            let transaction = self.phase_two.begin().await?;
+            self.record_outcome(&transaction, id, 0, branch_outcome, true)
+                .await?;
+            transaction.finish("COMMIT").await?;
+        }
+        Ok(self.prune().await?)
+    }
+
+    /// Deletes old outcomes once in [`PRUNE_INTERVAL`] calls.
+    async fn prune(&self) -> Result<(), PostgresError> {
+        if self.transactions.fetch_add(1, Ordering::Relaxed) % PRUNE_INTERVAL == PRUNE_INTERVAL - 1
+        {
+            let transaction = self.phase_two.begin().await?;
+            transaction
+                .execute_typed(
+                    PRUNE_OUTCOMES,
+                    &[
+                        (&self.participant, Type::TEXT),
+                        (&MIN_RETAINED_OUTCOMES.cast_signed(), Type::INT8),
+                    ],
+                )
+                .await?;
+            transaction.finish("COMMIT").await?;
+        }
+        Ok(())
+    }
+}
+
+fn is_read_only(failure: &Failure) -> bool {
+    let error = failure.downcast_ref::<tokio_postgres::Error>();
+    error.and_then(|error| error.code()) == Some(&SqlState::READ_ONLY_SQL_TRANSACTION)
+}
+
+/// Adds the server's message, which the `Display` of a tokio-postgres error omits.
+fn with_cause(failure: Failure) -> Failure {
+    match failure.downcast_ref::<tokio_postgres::Error>() {
+        Some(error) => StorageError::from_error(error).into(),
+        None => failure,
+    }
+}
+
+impl<W: SqlOperation> ResourceManager for PostgresResource<W> {
+    type Operation = W;
+
+    async fn recover(&self, name: &str) -> Result<ParticipantLog, Failure> {
+        *self.session.lock() = None;
+        let session = Session::open(&self.postgres, &self.epoch, name)
+            .await
+            .map_err(with_cause)?;
+        let log = session.recover().await?;
+        *self.session.lock() = Some(Arc::new(session));
+        Ok(log)
+    }
+
+    async fn prepare(
+        self: Arc<Self>,
+        record: ParticipantRecord,
+        operations: Vec<W>,
+    ) -> Result<Vote, Failure> {
+        let session = self.session()?;
+        let transaction = session.phase_one.begin().await?;
+        let vote = match session
+            .execute_and_prepare(transaction, &record, &operations)
+            .await
+        {
+            Ok(vote) => vote,
+            Err(failure) => Vote::No(no_vote_reason(&failure).ok_or_else(|| with_cause(failure))?),
+        };
+        session.prune().await?;
+        Ok(vote)
+    }
+
+    async fn finish(
+        self: Arc<Self>,
+        record: ParticipantRecord,
+        is_forced: bool,
+    ) -> Result<(), Failure> {
+        let ParticipantRecord::Finished(id, branch_outcome) = record else {
+            return Ok(());
+        };
+        self.session()?
+            .finish(&id, branch_outcome, is_forced)
+            .await
+            .map_err(with_cause)
+    }
+
+    async fn locks(&self, id: &TransactionId) -> Vec<String> {
+        let rows = async {
+            let session = self.session().ok()?;
+            let gid = session.prepared.lock().get(id).cloned()?;
+            let client = session.phase_two.get().await.ok()?;
+            client
+                .query_typed(SELECT_LOCKS, &[(&gid, Type::TEXT)])
+                .await
+                .ok()
+        };
+        let rows = rows.await.unwrap_or_default();
+        rows.iter().filter_map(|row| row.try_get(0).ok()).collect()
+    }
+}
+
+impl<W> fmt::Debug for PostgresResource<W> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Database").field(&self.postgres).finish()
+    }
+}

@@ -1,0 +1,86 @@
+//! Writes of many journals go to the disk together.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use futures::future::join_all;
+use greenroom::testkit;
+use greenroom_protocols::journal::{
+    Batch, JournalStore, MemoryStorage, RecordKey, Storage, StorageError, WriteOp,
+};
+
+/// Counts writes.
+#[derive(Default)]
+struct CountingStorage(MemoryStorage, Arc<AtomicU64>);
+
+impl Storage for CountingStorage {
+    const BLOCKING: bool = false;
+
+    fn write(&mut self, ops: Vec<WriteOp>) -> Result<(), StorageError> {
+        self.1.fetch_add(1, Ordering::Relaxed);
+        self.0.write(ops)
+    }
+
+    fn read(
+        &mut self,
+        keys: RangeInclusive<RecordKey>,
+        max_bytes: usize,
+    ) -> Result<Vec<(RecordKey, Vec<u8>)>, StorageError> {
+        self.0.read(keys, max_bytes)
+    }
+}
+
+fn single_record_batch(index: u64) -> Batch {
+    let mut batch = Batch::default();
+    batch.put(0, index, vec![1; 100]);
+    batch
+}
+
+#[test]
+fn concurrent_writes_are_group_committed() {
+    testkit::run(1, async |system| {
+        let storage = CountingStorage::default();
+        let writes = Arc::clone(&storage.1);
+        let store = JournalStore::open(&system, "journals", storage)
+            .await
+            .expect("it opens");
+        for round in 1..=10 {
+            let journals: Vec<_> = (0..200).map(|id| store.journal(id)).collect();
+            let pending = journals
+                .iter()
+                .map(|journal| journal.write(single_record_batch(round)));
+            for result in join_all(pending).await {
+                result.expect("it is written");
+            }
+        }
+        let writes = writes.load(Ordering::Relaxed);
+        assert!(
+            (10..=30).contains(&writes),
+            "{writes} writes for 2000 records"
+        );
+    });
+}
+
+#[test]
+fn writes_to_one_journal_apply_in_submission_order() {
+    testkit::run(1, async |system| {
+        let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
+        let journal = store.expect("it opens").journal(1);
+        let mut pending = Vec::new();
+        for index in 0..100 {
+            let mut batch = Batch::default();
+            batch.delete_range(0, ..);
+            batch.put(0, index, vec![0]);
+            pending.push(journal.submit(batch).await.expect("it begins"));
+        }
+        // The last one is durable, so all are.
+        pending
+            .pop()
+            .expect("there are some")
+            .await
+            .expect("it is written");
+        let remaining = journal.read_all(0).await.expect("it can be read");
+        assert_eq!(remaining, [(99, vec![0])]);
+    });
+}

@@ -1,0 +1,109 @@
+//! Which nodes have to stop when their cluster falls apart.
+
+use std::time::Duration;
+
+use futures::future::{join, join_all};
+use greenroom::testkit::{TestCluster, for_seeds, run_cluster};
+use greenroom_protocols::membership::SplitBrainStrategy;
+use tokio::time::{sleep, timeout};
+
+use super::support::{NODES, TestMembers};
+
+const fn secs(secs: u64) -> Duration {
+    Duration::from_secs(secs)
+}
+
+/// Who of these has to stop, once all was still for so long, if something happens after a minute.
+async fn split_brain_losers(
+    members: &TestMembers,
+    names: &[&'static str],
+    stable_after: Duration,
+    fault: impl Future<Output = ()>,
+) -> Vec<&'static str> {
+    let strategy = SplitBrainStrategy::keep_majority();
+    let decisions = join_all(names.iter().map(|name| {
+        let membership = members.get(name).membership;
+        let strategy = &strategy;
+        async move {
+            let lost = timeout(
+                secs(240),
+                membership.lost_split_brain(strategy, stable_after),
+            )
+            .await;
+            matches!(lost, Ok(Ok(()))).then_some(*name)
+        }
+    }));
+    let fault = async {
+        sleep(secs(60)).await;
+        fault.await;
+    };
+    let (losers, ()) = join(decisions, fault).await;
+    losers.into_iter().flatten().collect()
+}
+
+fn partition(cluster: &TestCluster, minority: &[&str], majority: &[&str]) {
+    for a in minority {
+        majority.iter().for_each(|b| cluster.partition(a, b));
+    }
+}
+
+#[test]
+fn minority_loses_split_brain_and_majority_survives() {
+    for_seeds(0..3, |seed| {
+        run_cluster(seed, async |cluster| {
+            let members = TestMembers::start(cluster).await;
+            let (minority, majority) = NODES.split_at(2);
+            // Whoever is suspected may still be there, which takes longer to find out.
+            let split = async { partition(cluster, minority, majority) };
+            assert_eq!(
+                split_brain_losers(&members, &NODES, secs(3), split).await,
+                minority
+            );
+        });
+    });
+}
+
+#[test]
+fn successive_failures_within_stable_after_count_together() {
+    run_cluster(1, async |cluster| {
+        let members = TestMembers::start(cluster).await;
+        let (minority, majority) = NODES.split_at(2);
+        let kill_majority = async {
+            // One by one, those who are left are always a majority of those before.
+            for name in majority {
+                cluster.kill(name);
+                sleep(secs(15)).await;
+            }
+        };
+        assert_eq!(
+            split_brain_losers(&members, minority, secs(30), kill_majority).await,
+            minority
+        );
+    });
+}
+
+#[test]
+fn members_that_left_gracefully_do_not_count_as_lost() {
+    run_cluster(2, async |cluster| {
+        let members = TestMembers::start(cluster).await;
+        let (minority, majority) = NODES.split_at(2);
+        let leave = async {
+            for name in majority {
+                let leaver = members.get(name);
+                leaver.membership.leave().await.expect("it is a member");
+                sleep(secs(5)).await;
+                leaver.node.leave().await;
+            }
+        };
+        assert_eq!(
+            split_brain_losers(&members, minority, secs(30), leave).await,
+            [""; 0]
+        );
+        // Of two, the first stays.
+        let split = async { partition(cluster, &["ann"], &["bea"]) };
+        assert_eq!(
+            split_brain_losers(&members, minority, secs(30), split).await,
+            ["bea"]
+        );
+    });
+}

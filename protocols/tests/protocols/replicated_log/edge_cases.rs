@@ -1,0 +1,408 @@
+//! What clients and operators do that a log has to stand up to.
+
+use std::cell::{Cell, RefCell};
+use std::time::Duration;
+
+use futures::future::{join, join_all};
+use greenroom::System;
+use greenroom::remote::Node;
+use greenroom::testkit::{self, MemoryNetwork, run_cluster};
+use greenroom_machine::NodeName;
+use greenroom_protocols::journal::{
+    JournalError, JournalStore, MemoryDisk, MemoryStorage, RecordKey,
+};
+use greenroom_protocols::replicated_log::{
+    InProcessNetwork, KeyValue, KvCommand, MemberKind, ProposeError, RaftConfig, ReplicatedLog,
+    StartError,
+};
+use tokio::time::{sleep, timeout};
+
+use super::support::{Command, NODES, Registers, TestReplicas};
+
+const fn ms(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
+
+#[test]
+fn leadership_transfer_never_yields_two_leaders() {
+    run_cluster(1, async |cluster| {
+        let replicas: TestReplicas<Registers> = TestReplicas::start(cluster).await;
+        let leader = replicas.wait_for_leader().await;
+        let other = NODES.into_iter().find(|name| *name != leader);
+        let other = other.expect("there are three");
+        let log = replicas.log(leader);
+        let result = log.propose(&Command::Add(1, 1)).await;
+        result.expect("it leads");
+        sleep(ms(100)).await; // All have it by then.
+        let raft = log.raft_handle().expect("nothing else was asked for");
+        let status = raft.status().await.expect("it leads");
+        let target = status
+            .members
+            .members()
+            .find(|(replica, _)| replica.node.as_str() == other);
+        let target = target.expect("a member").0.clone();
+        // It hears of nobody who leads after it.
+        let others = NODES.into_iter().filter(|name| *name != leader);
+        others.for_each(|name| cluster.block(name, leader));
+        raft.transfer_leader(target).await.expect("it leads");
+        for _ in 0..200 {
+            let is_leader = |name: &&str| replicas.log(name).leadership().is_some();
+            let leaders: Vec<_> = NODES.iter().filter(|name| is_leader(name)).collect();
+            assert!(leaders.len() <= 1, "{leaders:?} lead at the same time");
+            sleep(ms(5)).await;
+        }
+        assert!(replicas.log(other).leadership().is_some());
+    });
+}
+
+#[test]
+fn briefly_paused_leader_resumes_its_leader_task() {
+    run_cluster(2, async |cluster| {
+        let replicas: TestReplicas<Registers> = TestReplicas::start(cluster).await;
+        let leader = replicas.wait_for_leader().await;
+        let (log, iterations) = (replicas.log(leader), Cell::new(0));
+        let work = log.while_leading(async |_| {
+            loop {
+                iterations.set(iterations.get() + 1);
+                sleep(ms(10)).await;
+            }
+        });
+        let pause_leader = async {
+            sleep(ms(1_000)).await;
+            // Longer than its lease, and not long enough for somebody else.
+            cluster.pause(leader);
+            sleep(ms(495)).await;
+            cluster.resume(leader);
+            sleep(ms(2_000)).await;
+            let before = iterations.get();
+            sleep(ms(1_000)).await;
+            let is_leader = log.leadership().is_some();
+            assert_eq!(
+                iterations.get() > before,
+                is_leader,
+                "{before} turns, and no more"
+            );
+        };
+        let _ = timeout(ms(6_000), join(work, pause_leader)).await;
+        assert!(iterations.get() > 0);
+    });
+}
+
+#[test]
+fn replica_survives_panicking_read_and_read_flood() {
+    run_cluster(3, async |cluster| {
+        let replicas: TestReplicas<Registers> = TestReplicas::start(cluster).await;
+        replicas.wait_for_leader().await;
+        for name in NODES {
+            let log = replicas.log(name);
+            let panicked = log.read(|state| 1 / state.value(1)).await;
+            assert_eq!(panicked, Err(ProposeError::Unknown));
+            let results = join_all((0..20_000).map(|_| log.read(|state| state.value(1)))).await;
+            assert!(results.iter().any(Result::is_ok));
+            assert_eq!(log.read(|state| state.value(1)).await, Ok(0), "{name}");
+        }
+    });
+}
+
+#[test]
+fn witness_restarts_after_a_snapshot() {
+    run_cluster(5, async |cluster| {
+        let kinds = [MemberKind::Voter, MemberKind::Voter, MemberKind::Witness];
+        let replicas: TestReplicas<Registers> =
+            TestReplicas::start_with_kinds(cluster, kinds).await;
+        for _ in 0..50 {
+            let result = replicas.log("ann").propose(&Command::Add(1, 1)).await;
+            result.expect("it is led");
+        }
+        cluster.restart("cal").await;
+        let result = replicas.log("cal").read(|state| state.value(1)).await;
+        assert_eq!(result, Err(ProposeError::Witness));
+        // The two others need it.
+        cluster.kill("bea");
+        sleep(ms(3_000)).await;
+        assert_eq!(
+            replicas.log("ann").propose(&Command::Add(1, 1)).await,
+            Ok(51)
+        );
+    });
+}
+
+/// Begins a log of one node on this disk, and carries out some commands.
+fn run_single_node(disk: &MemoryDisk, commands: u64) -> Result<(), StartError> {
+    testkit::run(7, async |system| {
+        let store = JournalStore::open(&system, "journals", MemoryStorage::with_disk(disk)).await;
+        let journal = store.expect("it opens").journal(1);
+        let name: NodeName = "ann".parse().expect("a name");
+        let log = ReplicatedLog::<Registers>::builder_in_process(
+            &InProcessNetwork::default(),
+            name.clone(),
+            "registers",
+        );
+        let log = log.initial_member(name, MemberKind::Voter, "");
+        let log = log.snapshot_every(30).start(&system, journal).await?;
+        for _ in 0..commands {
+            let result = log.propose(&Command::Add(1, 1)).await;
+            result.expect("it leads itself");
+        }
+        Ok(())
+    })
+}
+
+#[test]
+fn corrupt_or_incomplete_journal_fails_to_open() {
+    let entry_key = |index| RecordKey::new("1", 1, index);
+    let to_unused_keyspace = |key| RecordKey { keyspace: 9, ..key };
+    let disk = MemoryDisk::default();
+    run_single_node(&disk, 5).expect("it is empty");
+    run_single_node(&disk, 5).expect("all is well");
+    assert!(disk.misdirect(entry_key(3), to_unused_keyspace(entry_key(3))));
+    let error = run_single_node(&disk, 5).expect_err("an entry is gone");
+    let error = error.to_string();
+    assert!(error.contains("nothing between 2 and 4"), "{error}");
+    assert!(disk.misdirect(to_unused_keyspace(entry_key(3)), entry_key(3)));
+    run_single_node(&disk, 5).expect("it is whole again");
+    // Its newest entry: nothing comes after it that would show a gap.
+    let mut entries = (1..100).rev().map(entry_key);
+    assert!(entries.any(|key| disk.misdirect(key, to_unused_keyspace(key))));
+    let error = run_single_node(&disk, 5).expect_err("an entry is gone");
+    let error = error.to_string();
+    assert!(error.contains("its newest records are gone"), "{error}");
+
+    // What it knows besides the entries, an entry, and what the application had come to.
+    for (keyspace, index, expected) in [
+        (0, 0, "record 0 of shelf 0"),
+        (1, 1, "shelf 1"),
+        (2, 0, "shelf 2"),
+    ] {
+        let disk = MemoryDisk::default();
+        run_single_node(&disk, 40).expect("it is empty");
+        assert!(disk.flip_bit(RecordKey::new("1", keyspace, index)));
+        let error = run_single_node(&disk, 40)
+            .expect_err("a record is damaged")
+            .to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn truncated_snapshot_is_detected() {
+    let disk = MemoryDisk::default();
+    run_single_node(&disk, 40).expect("it is empty");
+    // Whichever entry the last one was written with: its only part is gone.
+    let chunk_key = |index: u64| RecordKey::new("1", 2, index << 20);
+    let to_unused_keyspace = |key| RecordKey { keyspace: 9, ..key };
+    let removed = (1..100)
+        .rev()
+        .map(chunk_key)
+        .find(|key| disk.misdirect(*key, to_unused_keyspace(*key)));
+    let removed = removed.expect("there is one");
+    let error = run_single_node(&disk, 40)
+        .expect_err("it lacks a part")
+        .to_string();
+    assert!(error.contains("of the snapshot with entry"), "{error}");
+    assert!(disk.misdirect(to_unused_keyspace(removed), removed));
+    run_single_node(&disk, 40).expect("it is whole again");
+}
+
+#[test]
+fn oversized_command_is_rejected_on_every_replica() {
+    run_cluster(5, async |cluster| {
+        let replicas: TestReplicas<KeyValue> = TestReplicas::start(cluster).await;
+        replicas.wait_for_leader().await;
+        for (name, size) in NODES
+            .into_iter()
+            .flat_map(|name| [(name, 2 << 20), (name, 5 << 20)])
+        {
+            let large = KvCommand::Put("film".to_owned(), vec![0; size]);
+            let result = replicas.log(name).propose(&large).await;
+            assert!(
+                matches!(result, Err(ProposeError::TooLarge { .. })),
+                "{result:?}"
+            );
+        }
+    });
+}
+
+#[test]
+fn journal_belongs_to_one_replica_of_one_log() {
+    testkit::run(6, async |system| {
+        let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
+        let store = store.expect("it opens");
+        let name = |name: &str| name.parse::<NodeName>().expect("a name");
+        let start = |node: &str, log: &str| {
+            let log = ReplicatedLog::<KeyValue>::builder_in_process(
+                &InProcessNetwork::default(),
+                name(node),
+                log,
+            );
+            let log = log.initial_member(name(node), MemberKind::Voter, "");
+            log.start(&system, store.journal(1))
+        };
+        start("ann", "prices").await.expect("the journal is empty");
+        for (node, log) in [("ann", "stock"), ("bea", "prices")] {
+            let error = start(node, log).await.expect_err("it is another one's");
+            assert!(
+                matches!(error, StartError::Journal(JournalError::Claimed { .. })),
+                "{error}"
+            );
+        }
+    });
+}
+
+#[test]
+fn journal_from_another_cluster_halts_only_its_replica() {
+    let disks: RefCell<Vec<MemoryDisk>> = RefCell::default();
+    for (seed, extra_nodes) in [(7, &["dan", "eve"][..]), (8, &[])] {
+        run_cluster(seed, async |cluster| {
+            let replicas: TestReplicas<Registers> = TestReplicas::default();
+            let names = NODES.iter().chain(extra_nodes);
+            let kinds: Vec<_> = names
+                .clone()
+                .map(|name| (*name, MemberKind::Voter))
+                .collect();
+            join_all(names.map(|name| replicas.add(cluster, name, kinds.clone()))).await;
+            assert_eq!(
+                replicas.log("ann").propose(&Command::Add(2, 1)).await,
+                Ok(1)
+            );
+            disks.replace([disks.take(), NODES.map(|name| replicas.disk(name)).into()].concat());
+        });
+    }
+    // Somebody has given ann the disk of the first cluster, and the others those of the second.
+    let disks = disks.take();
+    run_cluster(9, async |cluster| {
+        let replicas: TestReplicas<Registers> = TestReplicas::default();
+        let kinds: Vec<_> = NODES.map(|name| (name, MemberKind::Voter)).into();
+        for (name, disk) in NODES.into_iter().zip([0, 4, 5]) {
+            let disk = disks[disk].clone();
+            replicas
+                .add_with_disk(cluster, name, kinds.clone(), disk, RaftConfig::default())
+                .await;
+        }
+        assert_ne!(replicas.wait_for_leader().await, "ann");
+        sleep(ms(1_000)).await;
+        let add = async |name| replicas.log(name).propose(&Command::Add(1, 1)).await;
+        assert_eq!(add("ann").await, Err(ProposeError::Stopped));
+        assert_eq!(add("bea").await, Ok(1));
+        // Its system has failed, and cannot shut down cleanly.
+        cluster.kill("ann");
+    });
+}
+
+/// Else it would vote as one that has all that it has promised before.
+#[test]
+fn empty_journal_gets_new_replica_id_despite_same_seed() {
+    testkit::run(7, async |_| {
+        let network = MemoryNetwork::default();
+        let start_empty = async || {
+            let system = System::builder("ann").seed([7; 32]).build();
+            let node = Node::builder("ann", "ann")
+                .with_network(&network)
+                .start(&system)
+                .await;
+            let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
+            let log = ReplicatedLog::<KeyValue>::builder(&node.expect("it starts"), "prices");
+            let log = log.initial_member("ann".parse().expect("a name"), MemberKind::Voter, "");
+            let log = log.start(&system, store.expect("it opens").journal(1));
+            let log = log.await.expect("it begins");
+            let raft = log.raft_handle().expect("nothing else was asked for");
+            raft.status().await.expect("it is there").members
+        };
+        assert_ne!(start_empty().await, start_empty().await);
+    });
+}
+
+#[test]
+fn duplicate_initial_member_is_rejected() {
+    testkit::run(8, async |system| {
+        let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
+        let store = store.expect("it opens");
+        let ann: NodeName = "ann".parse().expect("a name");
+        let log = ReplicatedLog::<KeyValue>::builder_in_process(
+            &InProcessNetwork::default(),
+            ann.clone(),
+            "prices",
+        );
+        let log = log.initial_member(ann.clone(), MemberKind::Voter, "");
+        let log = log.initial_member(ann, MemberKind::Learner, "");
+        let error = log.start(&system, store.journal(1)).await;
+        let error = error.expect_err("it would be heard twice");
+        assert!(matches!(error, StartError::InvalidMembership(_)), "{error}");
+    });
+}
+
+#[test]
+fn bootstrap_rejects_even_voter_count() {
+    testkit::run(8, async |system| {
+        let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
+        let (store, network) = (store.expect("it opens"), InProcessNetwork::default());
+        let names = ["ann", "bea"].map(|name| name.parse::<NodeName>().expect("a name"));
+        let start = |index: usize| {
+            let mut log = ReplicatedLog::<KeyValue>::builder_in_process(
+                &network,
+                names[index].clone(),
+                "prices",
+            );
+            for name in &names {
+                log = log.initial_member(name.clone(), MemberKind::Voter, "");
+            }
+            timeout(ms(5_000), log.start(&system, store.journal(index as u64)))
+        };
+        // The first one by name begins the log, and the others wait for it.
+        let (first, _) = join(start(0), start(1)).await;
+        let error = first.expect("both are there");
+        let error = error.expect_err("one would do as well");
+        assert!(matches!(error, StartError::EvenVoterCount(2)), "{error}");
+    });
+}
+
+#[test]
+fn invalid_config_is_rejected_without_waiting_for_peers() {
+    testkit::run(9, async |system| {
+        let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
+        let store = store.expect("it opens");
+        let [ann, bea] = ["ann", "bea"].map(|name| name.parse::<NodeName>().expect("a name"));
+        let log = ReplicatedLog::<KeyValue>::builder_in_process(
+            &InProcessNetwork::default(),
+            ann.clone(),
+            "prices",
+        );
+        let log = log
+            .initial_member(ann, MemberKind::Voter, "")
+            .initial_member(bea, MemberKind::Voter, "");
+        let log = log.config(RaftConfig {
+            election_timeout_min: ms(500),
+            election_timeout_max: ms(400),
+            ..RaftConfig::default()
+        });
+        let started = timeout(ms(100), log.start(&system, store.journal(1))).await;
+        let error = started.expect("at once").expect_err("it can't work");
+        assert!(matches!(error, StartError::Replica(_)), "{error}");
+    });
+}
+
+#[test]
+fn replica_with_mismatched_election_timeout_is_excluded() {
+    run_cluster(1, async |cluster| {
+        let replicas: TestReplicas<Registers> = TestReplicas::default();
+        let kinds: Vec<_> = NODES
+            .into_iter()
+            .map(|name| (name, MemberKind::Voter))
+            .collect();
+        let start = NODES.map(|name| {
+            let config = RaftConfig {
+                // Such a voter helps another one to lead while the first still has its lease.
+                election_timeout_min: ms(if name == "cal" { 200 } else { 500 }),
+                ..RaftConfig::default()
+            };
+            replicas.add_with_disk(cluster, name, kinds.clone(), MemoryDisk::default(), config)
+        });
+        join_all(start).await;
+        let (ann, cal) = (replicas.log("ann"), replicas.log("cal"));
+        assert_eq!(ann.propose(&Command::Add(1, 1)).await, Ok(1));
+        let read = timeout(ms(20_000), cal.read(|state| state.value(1))).await;
+        assert!(!matches!(read, Ok(Ok(_))), "{read:?}");
+        assert!(cal.leadership().is_none());
+        assert_eq!(ann.propose(&Command::Add(1, 1)).await, Ok(2));
+    });
+}

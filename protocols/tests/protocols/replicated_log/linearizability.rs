@@ -1,0 +1,138 @@
+//! Whatever happens to the nodes, their stores are one store, and nothing that was acknowledged is
+//! lost.
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use futures::future::{join, join_all};
+use greenroom::testkit::{for_seeds, run_cluster};
+use greenroom::{ActorRef, SpawnError};
+use greenroom_protocols::replicated_log::{
+    self, KeyValue, ProposeError, SessionRequest, SessionResponse, Sessions,
+};
+use greenroom_protocols::store::{KvActor, KvActorCalls as _, KvActorMsg};
+use greenroom_sim::check::{self, History, RegisterOp, RegisterRet, linearizable};
+use tokio::time::{Instant, sleep};
+
+use super::support::{NODES, TestReplicas};
+
+type KvHistory = History<check::KeyValue<u8, u64>>;
+
+const RUN_DURATION: Duration = Duration::from_secs(60);
+
+/// The store of a node, in its life of now.
+async fn spawn_kv_actor(
+    replicas: &TestReplicas<Sessions<KeyValue>>,
+    name: &str,
+) -> Result<ActorRef<KvActorMsg>, SpawnError> {
+    let (log, system) = (replicas.log(name), replicas.system(name));
+    system
+        .spawn("store", move || KvActor::new(log.clone()))
+        .await
+}
+
+/// Uses the store of one node until it is time to end.
+async fn run_client(
+    replicas: &TestReplicas<Sessions<KeyValue>>,
+    name: &str,
+    history: &RefCell<KvHistory>,
+    start_time: Instant,
+) {
+    let (mut kv, mut client) = (None, None);
+    for seq in 1_u64.. {
+        // What is not known to be done may be done at any time: with many such calls there is no
+        // end to looking whether it was.
+        sleep(Duration::from_secs(1)).await;
+        if start_time.elapsed() > RUN_DURATION {
+            return;
+        }
+        if kv.as_ref().is_none_or(ActorRef::is_stopped) {
+            kv = spawn_kv_actor(replicas, name).await.ok();
+        }
+        let Some(kv) = &kv else { continue };
+        let Some(client) = client else {
+            if let Ok(Ok(SessionResponse::Registered(client_id))) =
+                kv.propose(SessionRequest::RegisterClient).await
+            {
+                client = Some(client_id);
+            }
+            continue;
+        };
+        let op = match seq % 3 {
+            0 => RegisterOp::Read,
+            _ => RegisterOp::Write(seq * 100 + client % 100),
+        };
+        let id = history
+            .borrow_mut()
+            .invoke(start_time.elapsed(), (1, op.clone()));
+        let response = match op {
+            RegisterOp::Write(value) => {
+                let command =
+                    replicated_log::KvCommand::Put("1".to_owned(), value.to_be_bytes().into());
+                let request = SessionRequest::Command {
+                    client,
+                    seq,
+                    command,
+                };
+                let result = kv.propose(request).await;
+                result.map(|result| {
+                    result.map(|reply| {
+                        matches!(reply, SessionResponse::Applied(Ok(_)))
+                            .then_some(RegisterRet::Written)
+                    })
+                })
+            }
+            _ => kv
+                .get("1".to_owned())
+                .await
+                .map(|result| result.map(|entry| Some(to_register_ret(entry)))),
+        };
+        match response {
+            Ok(Ok(Some(response))) => history.borrow_mut().ok(start_time.elapsed(), id, response),
+            Ok(Err(ProposeError::NoLeader | ProposeError::Overloaded)) => {
+                history.borrow_mut().fail(id)
+            }
+            // It may have been done.
+            _ => {}
+        }
+    }
+}
+
+fn to_register_ret(stored: Option<replicated_log::Versioned>) -> RegisterRet<u64> {
+    RegisterRet::Value(stored.map(|entry| {
+        let value = entry.value.try_into().expect("it was written so");
+        u64::from_be_bytes(value)
+    }))
+}
+
+#[test]
+fn kv_store_is_linearizable_under_random_faults() {
+    for_seeds(0..8, |seed| {
+        run_cluster(seed, async |cluster| {
+            let replicas = TestReplicas::start(cluster).await;
+            let (history, start_time) = (RefCell::new(History::new()), Instant::now());
+            let clients = NODES.map(|name| run_client(&replicas, name, &history, start_time));
+            join(
+                cluster.inject_random_faults(RUN_DURATION, &NODES),
+                join_all(clients),
+            )
+            .await;
+            // All is well again: it goes on soon.
+            sleep(Duration::from_secs(15)).await;
+            for name in NODES {
+                let op = (1, RegisterOp::Read);
+                let id = history.borrow_mut().invoke(start_time.elapsed(), op);
+                let get =
+                    |sessions: &Sessions<KeyValue>| sessions.state_machine().get("1").cloned();
+                let stored = replicas.log(name).read(get).await;
+                let stored = to_register_ret(stored.expect("it goes on"));
+                history.borrow_mut().ok(start_time.elapsed(), id, stored);
+            }
+            let completed = history.borrow().ok_count();
+            assert!(completed >= 10, "{completed} calls were answered");
+            if let Err(violation) = linearizable(&history.borrow()) {
+                panic!("{violation}");
+            }
+        });
+    });
+}

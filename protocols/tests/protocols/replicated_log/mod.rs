@@ -1,0 +1,13 @@
+//! Logs of real nodes in one thread, with faults.
+
+mod conformance;
+mod corruption;
+mod durable_storage;
+mod edge_cases;
+mod failover;
+mod linearizability;
+#[cfg(feature = "openraft")]
+mod openraft;
+mod power_loss;
+mod sessions_and_locks;
+pub(crate) mod support;

@@ -1,0 +1,82 @@
+//! Nodes that lose their power: what was not synced is lost there, in part or torn.
+
+use std::ops::RangeInclusive;
+
+use greenroom::testkit::{for_seeds, run_cluster};
+use greenroom_protocols::journal::{RecordKey, RedbStorage, Storage, StorageError, WriteOp};
+use redb::Database;
+
+use super::support::{Command, NODES, Registers, TestDisk, TestReplicas};
+use crate::disk::FaultyDisk;
+
+/// A file on such a disk. It is in memory, so that nobody has to wait for it in real time.
+pub(crate) struct NonBlockingRedb(RedbStorage);
+
+impl Storage for NonBlockingRedb {
+    const BLOCKING: bool = false;
+
+    fn write(&mut self, ops: Vec<WriteOp>) -> Result<(), StorageError> {
+        self.0.write(ops)
+    }
+
+    fn read(
+        &mut self,
+        keys: RangeInclusive<RecordKey>,
+        max_bytes: usize,
+    ) -> Result<Vec<(RecordKey, Vec<u8>)>, StorageError> {
+        self.0.read(keys, max_bytes)
+    }
+}
+
+impl Default for FaultyDisk {
+    fn default() -> Self {
+        Self::new(1)
+    }
+}
+
+impl TestDisk for FaultyDisk {
+    type Storage = NonBlockingRedb;
+
+    fn storage(&self) -> NonBlockingRedb {
+        let database = Database::builder().create_with_backend(self.clone());
+        let storage = RedbStorage::from_database(database.expect("it opens"));
+        NonBlockingRedb(storage.expect("nothing is damaged"))
+    }
+}
+
+#[test]
+fn acknowledged_writes_survive_power_loss() {
+    for_seeds(0..4, |seed| {
+        run_cluster(seed, async |cluster| {
+            let replicas: TestReplicas<Registers, FaultyDisk> = TestReplicas::start(cluster).await;
+            let (mut acknowledged, mut unknown) = (0, 0);
+            for round in 0..12 {
+                let name = NODES[(seed + round) as usize % 3];
+                replicas.disk(name).schedule_power_loss();
+                for i in 0..40 {
+                    let log = replicas.log(NODES[i % 3]);
+                    match log.propose(&Command::Add(1, 1)).await {
+                        Ok(sum) => {
+                            assert!((acknowledged + 1..=acknowledged + unknown + 1).contains(&sum));
+                            acknowledged += 1;
+                        }
+                        Err(_) => unknown += 1,
+                    }
+                }
+                cluster.kill(name);
+                replicas.disk(name).power_on();
+                cluster.restart(name).await;
+            }
+            let value = replicas.log("ann").read(|state| state.value(1)).await;
+            let value = value.expect("it goes on");
+            assert!(
+                (acknowledged..=acknowledged + unknown).contains(&value),
+                "{value} of {acknowledged}"
+            );
+            assert!(
+                acknowledged > 200 && unknown > 0,
+                "{acknowledged} and {unknown}"
+            );
+        });
+    });
+}

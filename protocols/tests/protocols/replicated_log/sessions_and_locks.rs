@@ -1,0 +1,148 @@
+//! What stands on a log: sessions, tasks of the leader, locks.
+
+use std::cell::{Cell, RefCell};
+use std::time::Duration;
+
+use futures::future::{join, join_all};
+use greenroom::testkit::{for_seeds, run_cluster};
+use greenroom_protocols::lock::{self, Locks};
+use greenroom_protocols::replicated_log::{
+    KeyValue, KvCommand, ProposeError, Sessions, VersionConflict,
+};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::support::{Command, NODES, Registers, TestReplicas};
+
+const fn secs(secs: u64) -> Duration {
+    Duration::from_secs(secs)
+}
+
+#[test]
+fn session_applies_each_command_once_under_random_faults() {
+    for_seeds(0..6, |seed| {
+        run_cluster(seed, async |cluster| {
+            let replicas: TestReplicas<Sessions<Registers>> = TestReplicas::start(cluster).await;
+            let (start_time, acknowledged, unknown) = (Instant::now(), Cell::new(0), Cell::new(0));
+            let client = async |name: &str| {
+                while start_time.elapsed() < secs(60) {
+                    sleep(Duration::from_millis(100)).await;
+                    let Ok(mut session) = replicas.log(name).session().await else {
+                        continue;
+                    };
+                    loop {
+                        match session.propose(Command::Add(1, 1)).await {
+                            Ok(_) => acknowledged.set(acknowledged.get() + 1),
+                            Err(ProposeError::NoLeader | ProposeError::Overloaded) => {}
+                            // Its node was killed, most likely.
+                            Err(_) => break unknown.set(unknown.get() + 1),
+                        }
+                        if start_time.elapsed() > secs(60) {
+                            return;
+                        }
+                        sleep(Duration::from_millis(100)).await;
+                    }
+                }
+            };
+            let clients = join_all(NODES.map(client));
+            join(cluster.inject_random_faults(secs(60), &NODES[..2]), clients).await;
+            let sum = replicas
+                .log("cal")
+                .read(|sessions| sessions.state_machine().value(1))
+                .await;
+            let sum = sum.expect("all is well again");
+            let (done, unknown) = (acknowledged.get(), unknown.get());
+            assert!(
+                (done..=done + unknown).contains(&sum),
+                "{done} to {unknown} more, not {sum}"
+            );
+            assert!(
+                done > 300 && unknown < 60,
+                "{done} were done, {unknown} perhaps"
+            );
+        });
+    });
+}
+
+#[test]
+fn compare_and_swap_rejects_stale_version() {
+    run_cluster(1, async |cluster| {
+        let replicas: TestReplicas<Sessions<KeyValue>> = TestReplicas::start(cluster).await;
+        let mut ann = replicas.log("ann").session().await.expect("it begins");
+        let key = || "price".to_owned();
+        let version = ann
+            .propose(KvCommand::Put(key(), vec![3]))
+            .await
+            .expect("it is done");
+        let version = version.expect("nothing is expected");
+        let mut bea = replicas.log("bea").session().await.expect("it begins");
+        let swapped = bea
+            .propose(KvCommand::CompareAndSwap(key(), version, Some(vec![4])))
+            .await;
+        let new_version = swapped.expect("it is done").expect("it knows the version");
+        let stale = ann
+            .propose(KvCommand::CompareAndSwap(key(), version, None))
+            .await;
+        assert_eq!(stale, Ok(Err(VersionConflict(new_version))));
+        let entry = replicas
+            .log("cal")
+            .read(|sessions| sessions.state_machine().get("price").cloned())
+            .await;
+        assert_eq!(entry.expect("it is led").map(|it| it.value), Some(vec![4]));
+    });
+}
+
+#[test]
+fn lock_is_renewed_while_its_holder_is_alive() {
+    run_cluster(1, async |cluster| {
+        let replicas: TestReplicas<Sessions<Locks>> = TestReplicas::start(cluster).await;
+        let done = Cell::new(false);
+        let (ann, bea) = (replicas.log("ann"), replicas.log("bea"));
+        let first = lock::with_lock(&ann, "report", secs(2), async |lease| {
+            for _ in 0..200 {
+                sleep(Duration::from_millis(100)).await;
+                lease.fence(()).expect("nobody else has it");
+            }
+            done.set(true);
+        });
+        let second = async {
+            sleep(secs(1)).await;
+            lock::with_lock(&bea, "report", secs(2), async |_| done.get()).await
+        };
+        assert_eq!(join(first, second).await, (Ok(()), Ok(true)));
+    });
+}
+
+#[test]
+fn lock_is_exclusive_and_recovers_from_dead_holders() {
+    for_seeds(0..3, |seed| {
+        run_cluster(seed, async |cluster| {
+            let replicas: TestReplicas<Sessions<Locks>> = TestReplicas::start(cluster).await;
+            let (start_time, epoch_log) = (Instant::now(), RefCell::new(Vec::new()));
+            let client = async |name: &str| {
+                while start_time.elapsed() < secs(90) {
+                    let log = replicas.log(name);
+                    // It is dropped now and then where it is, as if its process had died.
+                    let locked = lock::with_lock(&log, "report", secs(4), async |lease| {
+                        for _ in 0..10 {
+                            let Some(fenced) = lease.fence(()) else {
+                                return;
+                            };
+                            epoch_log.borrow_mut().push(fenced.epoch().number());
+                            sleep(Duration::from_millis(100)).await;
+                        }
+                    });
+                    let _ = timeout(secs(7), locked).await;
+                    sleep(Duration::from_millis(100)).await;
+                }
+            };
+            let clients = join_all(NODES.map(client));
+            join(cluster.inject_random_faults(secs(60), &NODES[..1]), clients).await;
+            let epoch_log = epoch_log.into_inner();
+            assert!(
+                epoch_log.is_sorted(),
+                "two held it at a time: {epoch_log:?}"
+            );
+            assert!(epoch_log.len() > 200, "{}", epoch_log.len());
+        });
+    });
+}

@@ -1,0 +1,118 @@
+//! Entities that can't be what they should.
+
+use std::fmt;
+use std::num::ParseIntError;
+use std::str::FromStr;
+
+use greenroom::prelude::*;
+use greenroom::testkit::run_cluster;
+
+use super::bank::{NODES, Nodes};
+
+struct FailsIfOdd(u32);
+
+#[actor(remote = "test/cursed@1")]
+impl FailsIfOdd {
+    #[started]
+    fn on_start(&mut self) -> ActorResult {
+        match self.0 % 2 {
+            0 => Ok(()),
+            _ => Err(Failure::message("it never starts")),
+        }
+    }
+
+    #[message]
+    fn greet(&mut self) -> u32 {
+        self.0
+    }
+}
+
+#[test]
+fn entity_that_fails_to_start_does_not_block_others() {
+    run_cluster(1, async |cluster| {
+        let nodes = Nodes::start(cluster).await;
+        let per_node = nodes.shard_entities("cursed", |id| FailsIfOdd(*id)).await;
+        let dead_letters = || {
+            let counts = NODES.map(|name| nodes.node(name).system.dead_letter_counts().total());
+            counts.iter().sum::<u64>()
+        };
+        let before = dead_letters();
+        for id in 0..20 {
+            for entities in &per_node {
+                let result = entities.get(&id).expect("a short key").greet().await;
+                match id % 2 {
+                    0 => assert_eq!(result.expect("it starts"), id),
+                    _ => assert!(matches!(result, Err(AskError::NoReply)), "{result:?}"),
+                }
+            }
+        }
+        assert_eq!(dead_letters() - before, 30, "each greeting is counted");
+    });
+}
+
+struct ByteCounter;
+
+#[actor(remote = "test/scale@1")]
+impl ByteCounter {
+    #[message]
+    fn put(&mut self, _payload: Vec<u8>) {}
+
+    #[message]
+    fn measure(&mut self, payload: Vec<u8>) -> u64 {
+        payload.len() as u64
+    }
+}
+
+#[test]
+fn oversized_message_does_not_block_later_messages() {
+    run_cluster(1, async |cluster| {
+        let nodes = Nodes::start(cluster).await;
+        let per_node = nodes.shard_entities("scales", |_| ByteCounter).await;
+        // Some of them are at other nodes.
+        for id in 0..10 {
+            let entity = per_node[0].get(&id).expect("a short key");
+            entity
+                .put(vec![0; (4 << 20) + 1])
+                .await
+                .expect("there is room");
+            assert_eq!(entity.measure(vec![0; 7]).await.expect("it answers"), 7);
+        }
+        let dead_letters = nodes.node(NODES[0]).system.dead_letter_counts();
+        assert!((1..10).contains(&dead_letters.failed), "{dead_letters:?}");
+    });
+}
+
+/// Writes itself as it can't be read.
+#[derive(Clone)]
+struct UnparsableKey(u32);
+
+impl fmt::Display for UnparsableKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "number {}", self.0)
+    }
+}
+
+impl FromStr for UnparsableKey {
+    type Err = ParseIntError;
+
+    fn from_str(text: &str) -> Result<Self, ParseIntError> {
+        text.parse().map(Self)
+    }
+}
+
+#[test]
+fn unparsable_entity_key_is_reported_as_an_error() {
+    run_cluster(1, async |cluster| {
+        let nodes = Nodes::start(cluster).await;
+        let sharding = nodes.node("ann").sharding;
+        let entities = sharding.entities("cursed", |id: &UnparsableKey, _| FailsIfOdd(id.0));
+        let entities = entities.await.expect("the name is free");
+        let result = entities
+            .get(&UnparsableKey(2))
+            .expect("a short key")
+            .greet()
+            .await;
+        let error = result.expect_err("nobody can be greeted").to_string();
+        assert!(error.contains(r#""number 2" is for nobody"#), "{error}");
+    });
+}

@@ -1,0 +1,289 @@
+//! Entities that move while they are used.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use greenroom::prelude::*;
+use greenroom::remote::NodeBuilder;
+use greenroom::testkit::{for_seeds, run_cluster};
+use greenroom_protocols::sharding::{MemberId, Sharding, ShardingConfig};
+use greenroom_protocols_core::sharding::shard_of;
+use greenroom_sim::Link;
+use tokio::time::{Instant, sleep};
+
+use super::bank::{AccountCalls as _, NODES, Nodes};
+
+#[test]
+fn every_node_reaches_the_same_entity() {
+    run_cluster(1, async |cluster| {
+        let nodes = Nodes::start(cluster).await;
+        for id in 0..50 {
+            for (before, name) in (0..).zip(NODES) {
+                let balance = nodes.account(name, id).deposit(1).await;
+                assert_eq!(balance.expect("it answers"), before + 1, "{id}");
+            }
+        }
+    });
+}
+
+#[test]
+fn messages_arrive_once_and_in_order_during_handoff() {
+    for_seeds(0..5, |seed| {
+        run_cluster(seed, async |cluster| {
+            let nodes = Nodes::start(cluster).await;
+            // What one of them sends is under way for longer than all that the others agree on.
+            let slow = Link::stream(Duration::from_millis(200)..Duration::from_millis(400));
+            let (from, to) = [("ann", "cal"), ("bea", "cal"), ("cal", "ann")][seed as usize % 3];
+            cluster.set_link(from, to, slow);
+            let client = async |client: u32, name: &str| {
+                for seq in 0..1_500 {
+                    for account in 0..10 {
+                        let account = nodes.account(name, account);
+                        account
+                            .deposit_in_order(client, seq)
+                            .await
+                            .expect("there is room");
+                    }
+                    // More than a slow way has places for.
+                    if seq % 5 == 4 {
+                        sleep(Duration::from_millis(30)).await;
+                    }
+                }
+            };
+            let clients = futures::future::join_all(
+                (0..)
+                    .zip(NODES)
+                    .map(|(client_id, name)| client(client_id, name)),
+            );
+            let join_and_leave = async {
+                sleep(Duration::from_secs(3)).await;
+                nodes.add(cluster, "dan").await;
+                sleep(Duration::from_secs(3)).await;
+                nodes.node("cal").sharding.leave().await;
+                let owners = nodes.node("cal").sharding.owners();
+                let names: BTreeSet<_> = owners.iter().flatten().map(MemberId::name).collect();
+                assert_eq!(names, BTreeSet::from(["ann", "bea", "dan"]));
+            };
+            futures::future::join(clients, join_and_leave).await;
+            sleep(Duration::from_secs(5)).await;
+            for account in 0..10 {
+                assert_eq!(nodes.bank.balance(account), 4_500, "{account}");
+            }
+        });
+    });
+}
+
+#[test]
+fn shards_of_a_killed_node_recover_soon_after_lease_expiry() {
+    for_seeds(0..5, |seed| {
+        run_cluster(seed, async |cluster| {
+            let nodes = Nodes::start(cluster).await;
+            for id in 0..30 {
+                nodes.deposit("ann", id).await;
+            }
+            cluster.kill("cal");
+            let start_time = Instant::now();
+            for id in 0..30 {
+                // Nobody waits for this, so it could wait for the dead one for long.
+                let sent = nodes.account("ann", id).deposit_in_order(7, 0).await;
+                sent.expect("there is room");
+            }
+            for id in 0..30 {
+                nodes.deposit("ann", id).await;
+            }
+            let elapsed = start_time.elapsed();
+            // A lease, and if it has led the log an election.
+            assert!(elapsed < Duration::from_secs(6), "{elapsed:?}");
+            let balances = (0..30).map(|id| nodes.bank.balance(id));
+            assert!(balances.min() >= Some(2));
+        });
+    });
+}
+
+#[test]
+fn graceful_leave_takes_less_than_a_second() {
+    for_seeds(0..9, |seed| {
+        run_cluster(seed, async |cluster| {
+            let nodes = Nodes::start(cluster).await;
+            let name = NODES[seed as usize % 3];
+            nodes.deposit(name, 7).await;
+            let start_time = Instant::now();
+            nodes.node(name).sharding.leave().await;
+            let owners = nodes.node(name).sharding.owners();
+            assert!(owners.iter().flatten().all(|owner| owner.name() != name));
+            let elapsed = start_time.elapsed();
+            assert!(elapsed < Duration::from_secs(1), "{name}: {elapsed:?}");
+        });
+    });
+}
+
+#[test]
+fn node_can_leave_while_another_joins() {
+    for_seeds(0..9, |seed| {
+        run_cluster(seed, async |cluster| {
+            let nodes = Nodes::start(cluster).await;
+            let leave = async {
+                // While the other one is told, or gets its share, or has just got it.
+                sleep(Duration::from_millis(60 * seed)).await;
+                nodes.node("cal").sharding.leave().await;
+            };
+            futures::future::join(nodes.add(cluster, "dan"), leave).await;
+            for id in 0..30 {
+                assert_eq!(nodes.deposit("cal", id).await, 0, "{id}");
+            }
+            sleep(Duration::from_secs(1)).await;
+            let owners = nodes.node("cal").sharding.owners();
+            let names: BTreeSet<_> = owners.iter().flatten().map(MemberId::name).collect();
+            assert_eq!(names, BTreeSet::from(["ann", "bea", "dan"]));
+        });
+    });
+}
+
+/// One of them leads.
+#[test]
+fn surviving_nodes_keep_their_shards_when_any_node_is_killed() {
+    for_seeds(0..9, |seed| {
+        run_cluster(seed, async |cluster| {
+            let nodes = Nodes::start(cluster).await;
+            let victim = NODES[seed as usize % 3];
+            let survivor = NODES[(seed as usize + 1) % 3];
+            for id in 0..30 {
+                nodes.deposit(survivor, id).await;
+            }
+            let owners = nodes.node(survivor).sharding.owners();
+            let owner_of = |id: &u32| owners[shard_of(&id.to_string(), 256) as usize].clone();
+            let is_on_victim = |id: &u32| owner_of(id).is_some_and(|owner| owner.name() == victim);
+            let victim_accounts = (0..30).filter(is_on_victim).count() as u32;
+            let loads_before = *nodes.bank.load_count.lock();
+            cluster.kill(victim);
+            for id in 0..30 {
+                nodes.deposit(survivor, id).await;
+            }
+            assert_eq!(
+                *nodes.bank.load_count.lock(),
+                loads_before + victim_accounts,
+                "{victim}"
+            );
+        });
+    });
+}
+
+#[test]
+fn node_with_mismatched_shard_count_gets_no_shards() {
+    run_cluster(1, async |cluster| {
+        let nodes = Nodes::start(cluster).await;
+        let start = async |system: System, node: NodeBuilder| {
+            let node = node.start(&system).await.expect("a node starts");
+            node.connect("ann").await.expect("it is there");
+            let config = ShardingConfig {
+                shard_count: 100,
+                ..ShardingConfig::default()
+            };
+            let sharding = Sharding::builder(&node, "shards").config(config);
+            let sharding = sharding.start(&system).await.expect("it begins");
+            sleep(Duration::from_secs(10)).await;
+            assert!(sharding.owners().iter().all(Option::is_none));
+        };
+        cluster.start("dan", start).await;
+        let owners = nodes.node("ann").sharding.owners();
+        assert!(owners.iter().flatten().all(|owner| owner.name() != "dan"));
+    });
+}
+
+#[test]
+fn sharding_recovers_from_a_full_cluster_restart() {
+    run_cluster(1, async |cluster| {
+        let nodes = Nodes::start(cluster).await;
+        nodes.deposit("ann", 7).await;
+        NODES.into_iter().for_each(|name| cluster.kill(name));
+        futures::future::join_all(NODES.map(|name| cluster.restart(name))).await;
+        let start_time = Instant::now();
+        assert!(
+            nodes
+                .account("bea", 7)
+                .deposit(1)
+                .timeout(Duration::from_secs(10))
+                .await
+                .is_ok()
+        );
+        assert!(
+            start_time.elapsed() < Duration::from_secs(6),
+            "{:?}",
+            start_time.elapsed()
+        );
+        assert_eq!(nodes.bank.balance(7), 2);
+    });
+}
+
+struct Greeter;
+
+#[actor(remote = "test/clerk@1")]
+impl Greeter {
+    #[message]
+    fn greet(&mut self) -> u32 {
+        1
+    }
+}
+
+struct Sink;
+
+#[actor(remote = "test/porter@1")]
+impl Sink {
+    #[message]
+    fn consume(&mut self) {}
+}
+
+#[test]
+fn message_type_mismatch_between_nodes_is_reported() {
+    run_cluster(1, async |cluster| {
+        let nodes = Nodes::start(cluster).await;
+        let sharding_of = |name| nodes.node(name).sharding;
+        let greeters = sharding_of("ann")
+            .entities("staff", |_: &u32, _| Greeter)
+            .await;
+        let greeters = greeters.expect("the name is free");
+        for name in ["bea", "cal"] {
+            let sinks = sharding_of(name).entities("staff", |_: &u32, _| Sink).await;
+            sinks.expect("the name is free there");
+        }
+        let duplicate = sharding_of("ann")
+            .entities("staff", |_: &u32, _| Greeter)
+            .await;
+        assert!(matches!(duplicate, Err(SpawnError::NameTaken(_))));
+        let mut errors = Vec::new();
+        for id in 0..20 {
+            let result = greeters.get(&id).expect("a short key").greet().await;
+            errors.extend(result.err().map(|error| error.to_string()));
+        }
+        assert!((5..20).contains(&errors.len()), "a third is here");
+        assert!(
+            errors.iter().all(|error| error.contains("test/porter@1")),
+            "{errors:?}"
+        );
+    });
+}
+
+/// One that begins anew waits for a whole lease before it gives away what a dead node had.
+#[test]
+fn coordinator_survives_a_brief_leader_lease_lapse() {
+    run_cluster(1, async |cluster| {
+        let nodes = Nodes::start(cluster).await;
+        nodes.deposit("ann", 7).await;
+        let coordinator_on = |name| {
+            let mut actors = nodes.node(name).system.inspect().actors.into_iter();
+            let coordinator = actors.find(|actor| actor.path.name().contains("-desk-"))?;
+            Some((name, coordinator.path))
+        };
+        let before = NODES
+            .into_iter()
+            .find_map(coordinator_on)
+            .expect("somebody leads");
+        let others = NODES.into_iter().filter(|name| *name != before.0);
+        others.for_each(|name| cluster.block(name, before.0));
+        // Longer than its lease, and not so long that it steps down.
+        sleep(Duration::from_millis(600)).await;
+        cluster.heal_all();
+        sleep(Duration::from_secs(2)).await;
+        assert_eq!(coordinator_on(before.0), Some(before));
+    });
+}

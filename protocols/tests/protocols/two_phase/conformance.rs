@@ -1,0 +1,49 @@
+//! Each participant does what participants have to do.
+
+use greenroom::testkit;
+use greenroom_protocols::journal::{JournalStore, MemoryStorage};
+use greenroom_protocols::two_phase::{TransactionalTable, run_conformance_suite};
+
+use super::bank::Adjust;
+
+async fn balance(table: &TransactionalTable<Adjust>, account: &str) -> i64 {
+    let rows = table.rows().await;
+    rows.get(account).copied().unwrap_or_default()
+}
+
+fn add(account: &str, cents: i64) -> Adjust {
+    Adjust(account.to_owned(), cents)
+}
+
+#[test]
+fn in_memory_table_passes_conformance_suite() {
+    testkit::run(1, async |system| {
+        let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
+        let journal = store.expect("it opens").journal(1);
+        run_conformance_suite(
+            async || TransactionalTable::new(journal.clone()),
+            add,
+            balance,
+        )
+        .await;
+    });
+}
+
+#[cfg(feature = "redb")]
+#[tokio::test]
+async fn redb_table_passes_conformance_suite() {
+    use greenroom::System;
+    use greenroom_protocols::journal::RedbStorage;
+
+    let dir = tempfile::tempdir().expect("a folder");
+    let storage = RedbStorage::open(dir.path().join("journals.redb")).expect("it opens");
+    let system = System::new("bank");
+    let store = JournalStore::open(&system, "journals", storage).await;
+    let journal = store.expect("it opens").journal(1);
+    run_conformance_suite(
+        async || TransactionalTable::new(journal.clone()),
+        add,
+        balance,
+    )
+    .await;
+}

@@ -1,0 +1,165 @@
+//! Decisions in a log: another node finishes what one has begun that is gone.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use greenroom::System;
+use greenroom::remote::NodeBuilder;
+use greenroom::testkit::{TestCluster, for_seeds, run_cluster};
+use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage};
+use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog};
+use greenroom_protocols::two_phase::{
+    Coordinator, DecisionLog, TransactionError, TwoPhaseConfig, enable_discovery,
+    run_coordinator_failover,
+};
+use tokio::time::{sleep, timeout};
+
+use super::bank::{Accounts, Adjust, NORTH, SOUTH, open_accounts, wait_until};
+
+const NODES: [&str; 3] = ["ann", "bea", "cal"];
+
+/// What each node has in its last life. Ann and bea decide; bea and cal have accounts.
+#[derive(Clone, Default)]
+struct Nodes {
+    accounts: Rc<RefCell<BTreeMap<&'static str, Accounts>>>,
+    coordinators: Rc<RefCell<BTreeMap<&'static str, Coordinator>>>,
+}
+
+impl Nodes {
+    async fn start(cluster: &TestCluster) -> Self {
+        let nodes = Self::default();
+        let start = NODES.map(|name| {
+            let (nodes, disk) = (nodes.clone(), MemoryDisk::default());
+            let start = async move |system: System, node: NodeBuilder| {
+                nodes.start_node(name, &disk, system, node).await;
+            };
+            cluster.start(name, start)
+        });
+        futures::future::join_all(start).await;
+        nodes
+    }
+
+    async fn start_node(
+        &self,
+        name: &'static str,
+        disk: &MemoryDisk,
+        system: System,
+        node: NodeBuilder,
+    ) {
+        let node = node.start(&system).await.expect("a node starts");
+        enable_discovery(&node).await.expect("there is room");
+        let store = JournalStore::open(&system, "journals", MemoryStorage::with_disk(disk)).await;
+        let store = store.expect("it opens");
+        let log = NODES
+            .iter()
+            .fold(ReplicatedLog::builder(&node, "decisions"), |log, name| {
+                log.initial_member(name.parse().expect("a name"), MemberKind::Voter, *name)
+            });
+        let log: ReplicatedLog<DecisionLog> = log
+            .start(&system, store.journal(1))
+            .await
+            .expect("it begins");
+        if name != "cal" {
+            let config = TwoPhaseConfig::default();
+            let coordinator_name = format!("bank-{name}");
+            let coordinator =
+                Coordinator::open_replicated(&system, &coordinator_name, &log, config);
+            let coordinator = coordinator.await.expect("it opens");
+            self.coordinators.borrow_mut().insert(name, coordinator);
+        }
+        if name != "ann" {
+            let key = if name == "bea" { NORTH } else { SOUTH };
+            let accounts = open_accounts(&system, &key, store.journal(2)).await;
+            self.accounts
+                .borrow_mut()
+                .insert(name, accounts.expect("they open"));
+        }
+        tokio::spawn(async move {
+            run_coordinator_failover(&system, &log, TwoPhaseConfig::default()).await
+        });
+    }
+
+    async fn transfer(&self, node_name: &str) -> Result<(), TransactionError> {
+        let coordinator = self.coordinators.borrow()[node_name].clone();
+        let operation = Adjust("ann".to_owned(), 7);
+        let transfer = coordinator.begin().enlist(&NORTH, &operation);
+        transfer.enlist(&SOUTH, &operation).commit().await
+    }
+
+    async fn is_in_doubt(&self) -> bool {
+        let accounts: Vec<_> = self.accounts.borrow().values().cloned().collect();
+        for (_, participant) in accounts {
+            if !participant
+                .in_doubt()
+                .await
+                .is_ok_and(|in_doubt| in_doubt.is_empty())
+            {
+                return true;
+            }
+        }
+        false
+    }
+
+    async fn balances(&self) -> Vec<i64> {
+        let accounts: Vec<_> = self.accounts.borrow().values().cloned().collect();
+        let mut balances = Vec::new();
+        for (table, _) in accounts {
+            balances.push(table.rows().await.get("ann").copied().unwrap_or_default());
+        }
+        balances
+    }
+}
+
+#[test]
+fn failover_finishes_transactions_of_a_lost_coordinator() {
+    let in_doubt_runs = Cell::new(0);
+    for_seeds(0..10, |seed| {
+        run_cluster(seed, async |cluster| {
+            let nodes = Nodes::start(cluster).await;
+            wait_until(async || nodes.transfer("ann").await.is_ok()).await;
+            let before = nodes.balances().await[0];
+            let kill_after = Duration::from_millis(2 + seed);
+            let result = timeout(kill_after, nodes.transfer("ann")).await;
+            cluster.kill("ann");
+            sleep(Duration::from_millis(100)).await;
+            in_doubt_runs.set(in_doubt_runs.get() + u32::from(nodes.is_in_doubt().await));
+            // It never comes back.
+            sleep(Duration::from_secs(40)).await;
+            assert!(!nodes.is_in_doubt().await, "somebody is still in doubt");
+            let [north, south] = nodes.balances().await[..] else {
+                panic!("there are two")
+            };
+            assert_eq!(north, south);
+            let min_balance = before + if result.is_ok() { 7 } else { 0 };
+            assert!(
+                (min_balance..=before + 7).contains(&north),
+                "{north} after {before}"
+            );
+            assert_eq!(nodes.transfer("bea").await, Ok(()));
+        });
+    });
+    assert!(
+        in_doubt_runs.get() > 2,
+        "{} times somebody was in doubt",
+        in_doubt_runs.get()
+    );
+}
+
+#[test]
+fn restarted_coordinator_commits_again_after_failover() {
+    run_cluster(1, async |cluster| {
+        let nodes = Nodes::start(cluster).await;
+        wait_until(async || nodes.transfer("ann").await.is_ok()).await;
+        for _ in 0..3 {
+            cluster.kill("ann");
+            sleep(Duration::from_secs(30)).await;
+            cluster.restart("ann").await;
+            wait_until(async || nodes.transfer("ann").await.is_ok()).await;
+            sleep(Duration::from_secs(10)).await;
+            // Nobody else has its name any more.
+            assert_eq!(nodes.transfer("ann").await, Ok(()));
+        }
+    });
+}

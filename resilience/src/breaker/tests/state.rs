@@ -1,0 +1,362 @@
+//! One rule each.
+
+use super::*;
+use crate::backoff::{Backoff, BackoffError, Jitter};
+use crate::breaker::{
+    BreakerState, CircuitBreakerConfigError, Counts, ManualControl, OnCancel, StateTransition,
+    Window,
+};
+
+#[test]
+fn count_window_trips_after_long_success_history() {
+    let config = CircuitBreakerConfig::failure_rate(0.5)
+        .window(Window::calls(100))
+        .min_calls(100);
+    let mut harness = Harness::new(config);
+    harness.succeed(1_000_000);
+    harness.fail(49);
+    assert_eq!(harness.core.state(), BreakerState::Closed);
+    harness.fail(1);
+    assert_eq!(harness.core.state(), BreakerState::Open);
+}
+
+#[test]
+fn trips_at_min_calls_before_window_is_full() {
+    let config = CircuitBreakerConfig::failure_rate(0.5)
+        .window(Window::calls(100))
+        .min_calls(5);
+    let mut harness = Harness::new(config);
+    harness.fail(4);
+    assert_eq!(harness.core.state(), BreakerState::Closed);
+    harness.fail(1);
+    assert_eq!(harness.core.state(), BreakerState::Open);
+}
+
+#[test]
+fn call_admitted_while_closed_does_not_affect_half_open() {
+    for classification in [Classification::Success, Classification::Unknown] {
+        let mut harness = Harness::new(two_failure_config());
+        let slow = [harness.acquire(), harness.acquire()];
+        harness.fail(2);
+        harness.now += ms(1_000);
+        let trial = harness.acquire().expect("it tries");
+        for permit in slow {
+            harness.record(permit.expect("it was closed"), classification);
+        }
+        assert_eq!(harness.core.state(), BreakerState::HalfOpen);
+        harness.record(trial, Classification::Success);
+        harness.succeed(1);
+        assert_eq!(harness.core.state(), BreakerState::Closed);
+    }
+}
+
+#[test]
+fn half_open_admits_at_most_configured_calls() {
+    let mut harness = Harness::new(two_failure_config());
+    harness.fail(2);
+    harness.now += ms(1_000);
+    let admitted: Vec<_> = (0..100_000)
+        .filter_map(|_| harness.acquire().ok())
+        .collect();
+    assert_eq!(admitted.len(), 2);
+}
+
+#[test]
+fn half_open_timeout_reopens_breaker() {
+    let mut harness = Harness::new(two_failure_config().half_open_timeout(ms(300)));
+    harness.fail(2);
+    harness.now += ms(1_000);
+    let hanging = [harness.acquire(), harness.acquire()];
+    assert!(hanging.iter().all(Result::is_ok));
+    harness.now += ms(299);
+    assert_eq!(
+        harness.acquire().map_err(|r| r.state),
+        Err(BreakerState::HalfOpen)
+    );
+    harness.now += ms(1);
+    let rejection = harness.acquire().expect_err("it opened again");
+    assert_eq!(rejection.state, BreakerState::Open);
+    assert_eq!(rejection.retry_after, Some(ms(1_000)));
+}
+
+#[test]
+fn half_open_does_not_time_out_under_low_traffic() {
+    let mut harness = Harness::new(two_failure_config());
+    harness.fail(2);
+    harness.now += ms(1_000);
+    harness.succeed(1);
+    harness.now += ms(61_000);
+    let last = harness.acquire().expect("the last place of the trial");
+    harness.now += ms(1);
+    let rejection = harness.acquire().expect_err("the trial is full");
+    assert_eq!(rejection.state, BreakerState::HalfOpen);
+    harness.record(last, Classification::Success);
+    assert_eq!(harness.core.state(), BreakerState::Closed);
+}
+
+#[test]
+fn half_open_tolerates_failures_below_threshold() {
+    let config = CircuitBreakerConfig::failure_rate(0.5)
+        .min_calls(1)
+        .open_duration(ms(1_000))
+        .half_open(HalfOpen::Calls(4));
+    let mut harness = Harness::new(config);
+    harness.fail(1);
+    harness.now += ms(1_000);
+    harness.fail(1);
+    harness.succeed(3);
+    assert_eq!(harness.core.state(), BreakerState::Closed);
+}
+
+#[test]
+fn slow_successful_calls_trip_breaker() {
+    let config = CircuitBreakerConfig::failure_rate(1.0)
+        .slow_calls(ms(100), 0.5)
+        .min_calls(4);
+    let mut harness = Harness::new(config);
+    for elapsed in [100, 101, 0, 5_000] {
+        assert_eq!(harness.core.state(), BreakerState::Closed);
+        let permit = harness.acquire().expect("it is closed");
+        let result = CallResult {
+            classification: Classification::Success,
+            elapsed: ms(elapsed),
+            retry_after: None,
+        };
+        harness
+            .core
+            .record(permit, result, harness.now, &mut harness.rng);
+    }
+    assert_eq!(harness.core.state(), BreakerState::Open);
+}
+
+#[test]
+fn ignored_calls_are_not_counted_and_release_permit() {
+    let mut harness = Harness::new(two_failure_config());
+    harness.record_calls([
+        Classification::Unknown,
+        Classification::Ignored,
+        Classification::Unknown,
+    ]);
+    assert_eq!(harness.core.state(), BreakerState::Open);
+    harness.now += ms(1_000);
+    harness.record_calls([Classification::Ignored; 10]);
+    harness.succeed(2);
+    assert_eq!(harness.core.state(), BreakerState::Closed);
+}
+
+#[test]
+fn cancelled_call_counts_according_to_on_cancel() {
+    let states = [OnCancel::Ignore, OnCancel::Success, OnCancel::Failure].map(|on_cancel| {
+        let mut harness = Harness::new(two_failure_config().on_cancel(on_cancel));
+        for _ in 0..2 {
+            let permit = harness.acquire().expect("it is closed");
+            harness
+                .core
+                .cancel(permit, ms(0), harness.now, &mut harness.rng);
+        }
+        harness.fail(usize::from(harness.core.state() == BreakerState::Closed));
+        harness.core.state()
+    });
+    let (closed, open) = (BreakerState::Closed, BreakerState::Open);
+    assert_eq!(states, [closed, closed, open]);
+}
+
+#[test]
+fn cancelled_half_open_call_releases_permit() {
+    let mut harness = Harness::new(two_failure_config());
+    harness.fail(2);
+    harness.now += ms(1_000);
+    for _ in 0..10 {
+        let permit = harness.acquire().expect("there is a place");
+        harness
+            .core
+            .cancel(permit, ms(0), harness.now, &mut harness.rng);
+    }
+}
+
+#[test]
+fn open_duration_backs_off_and_resets_after_close() {
+    let backoff = Backoff::exponential(ms(100)..=ms(400)).jitter(Jitter::None);
+    let config = two_failure_config()
+        .open_backoff(backoff)
+        .half_open(HalfOpen::Calls(1));
+    let mut harness = Harness::new(config);
+    harness.fail(2);
+    let wait_until_half_open = |harness: &mut Harness| {
+        let retry_after = harness.acquire().expect_err("it is open").retry_after;
+        harness.now += retry_after.expect("it is known");
+        retry_after.expect("it is known").as_millis()
+    };
+    let mut durations = vec![wait_until_half_open(&mut harness)];
+    for _ in 0..3 {
+        harness.fail(1);
+        durations.push(wait_until_half_open(&mut harness));
+    }
+    harness.succeed(1);
+    harness.fail(2);
+    durations.push(wait_until_half_open(&mut harness));
+    assert_eq!(durations, [100, 200, 400, 400, 100]);
+}
+
+#[test]
+fn retry_after_extends_open_duration_up_to_max() {
+    let open_duration = |requested: Duration| {
+        let mut harness = Harness::new(two_failure_config().max_retry_after(ms(5_000)));
+        for _ in 0..2 {
+            let permit = harness.acquire().expect("it is closed");
+            let result = CallResult {
+                classification: Classification::Refused,
+                elapsed: ms(0),
+                retry_after: Some(requested),
+            };
+            harness
+                .core
+                .record(permit, result, harness.now, &mut harness.rng);
+        }
+        harness.acquire().expect_err("it is open").retry_after
+    };
+    assert_eq!(open_duration(ms(10)), Some(ms(1_000)));
+    assert_eq!(open_duration(ms(3_000)), Some(ms(3_000)));
+    assert_eq!(open_duration(Duration::MAX), Some(ms(5_000)));
+}
+
+#[test]
+fn manual_control_overrides_call_results() {
+    let mut harness = Harness::new(two_failure_config());
+    harness.core.set_control(ManualControl::ForceOpen);
+    harness.now += ms(1_000_000);
+    let rejection = harness.acquire().expect_err("it is forced open");
+    assert_eq!(rejection.state, BreakerState::ForcedOpen);
+    assert_eq!(rejection.retry_after, None);
+    harness.core.set_control(ManualControl::Disable);
+    harness.fail(100);
+    assert_eq!(harness.core.counts(harness.now), Counts::default());
+    harness.core.set_control(ManualControl::MetricsOnly);
+    harness.fail(100);
+    let (calls, failed, slow) = (100, 100, 0);
+    let expected = Counts {
+        calls,
+        failed,
+        slow,
+    };
+    assert_eq!(harness.core.counts(harness.now), expected);
+    assert_eq!(harness.core.state(), BreakerState::MetricsOnly);
+    harness.core.set_control(ManualControl::Automatic);
+    assert_eq!(
+        harness.core.counts(harness.now),
+        Counts::default(),
+        "it begins anew"
+    );
+    assert_eq!(harness.core.state(), BreakerState::Closed);
+}
+
+#[test]
+fn transition_is_reported_once_with_open_duration() {
+    let mut harness = Harness::new(two_failure_config());
+    harness.fail(2);
+    let opened = StateTransition {
+        from: BreakerState::Closed,
+        to: BreakerState::Open,
+        open_duration: Some(ms(1_000)),
+    };
+    assert_eq!(harness.core.take_transition(), Some(opened));
+    assert_eq!(harness.core.take_transition(), None);
+}
+
+#[test]
+fn saturated_counts_recover_as_buckets_expire() {
+    let hour = Duration::from_secs(3_600);
+    let mut harness =
+        Harness::new(CircuitBreakerConfig::failure_rate(0.5).window(Window::time(hour)));
+    for _ in 0..2 {
+        harness.succeed(1);
+        harness.core.add_successes(u32::MAX - 10);
+        harness.now += hour / 5;
+    }
+    assert_eq!(harness.core.counts(harness.now).calls, u32::MAX);
+    harness.now += hour * 7 / 10;
+    assert_eq!(harness.core.counts(harness.now).calls, u32::MAX - 9);
+    harness.now += hour;
+    assert_eq!(harness.core.counts(harness.now).calls, 0);
+}
+
+#[test]
+fn tolerates_backward_and_jumping_clock() {
+    let mut harness = Harness::new(two_failure_config());
+    harness.now = ms(10_000);
+    harness.fail(2);
+    harness.now = ms(0);
+    assert_eq!(
+        harness.acquire().expect_err("open").retry_after,
+        Some(ms(1_000))
+    );
+    harness.now = Duration::MAX;
+    harness.fail(2);
+    assert!(harness.acquire().is_ok(), "its end is the end of time");
+}
+
+#[test]
+fn invalid_config_is_rejected() {
+    let error = |config: CircuitBreakerConfig| config.validate().expect_err("it can't work");
+    for rate in [0.0, -0.1, 1.1, f64::INFINITY] {
+        let name = "failure rate";
+        assert_eq!(
+            error(CircuitBreakerConfig::failure_rate(rate)),
+            CircuitBreakerConfigError::InvalidRate { name, rate }
+        );
+    }
+    assert!(
+        CircuitBreakerConfig::failure_rate(f64::NAN)
+            .validate()
+            .is_err()
+    );
+    let base = || CircuitBreakerConfig::failure_rate(0.5);
+    assert_eq!(
+        error(CircuitBreakerConfig::consecutive_failures(0)),
+        CircuitBreakerConfigError::ZeroConsecutiveFailures
+    );
+    assert_eq!(
+        error(base().slow_calls(ms(0), 0.5)),
+        CircuitBreakerConfigError::ZeroSlowCallThreshold
+    );
+    assert!(matches!(
+        error(base().slow_calls(ms(1), 2.0)),
+        CircuitBreakerConfigError::InvalidRate { .. }
+    ));
+    assert_eq!(
+        error(base().min_calls(0)),
+        CircuitBreakerConfigError::ZeroMinCalls
+    );
+    assert_eq!(
+        error(base().open_duration(ms(0))),
+        CircuitBreakerConfigError::ZeroOpenDuration
+    );
+    let inverted = Backoff::exponential(ms(2)..=ms(1));
+    let (min, max) = (ms(2), ms(1));
+    let expected = CircuitBreakerConfigError::OpenBackoff(BackoffError::InvertedRange { min, max });
+    assert_eq!(error(base().open_backoff(inverted)), expected);
+    assert_eq!(
+        error(base().half_open(HalfOpen::Calls(0))),
+        CircuitBreakerConfigError::ZeroHalfOpenCalls
+    );
+    assert_eq!(
+        error(base().half_open(HalfOpen::Ramp(ms(0)))),
+        CircuitBreakerConfigError::ZeroHalfOpenCalls
+    );
+    assert_eq!(
+        error(base().half_open_timeout(ms(0))),
+        CircuitBreakerConfigError::ZeroHalfOpenTimeout
+    );
+    for window in [Window::calls(0), Window::time(ms(0))] {
+        assert_eq!(
+            error(base().window(window)),
+            CircuitBreakerConfigError::EmptyWindow
+        );
+    }
+    let calls = u32::MAX;
+    let expected = CircuitBreakerConfigError::WindowTooLarge { calls };
+    assert_eq!(error(base().window(Window::calls(calls))), expected);
+    let (min_calls, window) = (20, 10);
+    let expected = CircuitBreakerConfigError::MinCallsExceedWindow { min_calls, window };
+    assert_eq!(error(base().window(Window::calls(window))), expected);
+}

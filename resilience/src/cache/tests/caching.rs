@@ -1,0 +1,196 @@
+//! What is kept, how long, and how much of it.
+
+use std::sync::{Arc, Weak};
+
+use futures::poll;
+use parking_lot::Mutex;
+use tokio::time::timeout;
+
+use super::*;
+
+#[tokio::test(start_paused = true)]
+async fn entry_expires_after_ttl() {
+    let cache = cache(short_ttl());
+    assert_eq!(fetch(&cache, Ok(1)).await, Ok(1));
+    advance(ms(99)).await;
+    assert_eq!(
+        fetch(&cache, Ok(2)).await,
+        Ok(1),
+        "a hit makes it no younger"
+    );
+    advance(ms(1)).await;
+    assert_eq!(cache.get("a"), None);
+    assert_eq!(fetch(&cache, Ok(3)).await, Ok(3));
+    assert_eq!(cache.get("a"), Some(Ok(3)));
+    let stats = cache.stats();
+    assert_eq!((stats.hits, stats.misses, stats.stale), (1, 2, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn ttl_starts_when_call_completes() {
+    let cache = cache(short_ttl());
+    let slow = cache.get_or_call("a", || async {
+        sleep(ms(500)).await;
+        Ok(1)
+    });
+    assert_eq!(slow.await, Ok(1));
+    advance(ms(99)).await;
+    assert_eq!(cache.get("a"), Some(Ok(1)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_misses_share_one_call() {
+    let (cache, call_count) = (cache(short_ttl()), Cell::new(0));
+    let call = || {
+        cache.get_or_call("a", || async {
+            call_count.set(call_count.get() + 1);
+            sleep(ms(10)).await;
+            Ok(call_count.get())
+        })
+    };
+    let results = tokio::join!(call(), call(), call());
+    assert_eq!((results, call_count.get()), ((Ok(1), Ok(1), Ok(1)), 1));
+    assert_eq!(cache.stats().misses, 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn next_waiter_calls_when_leader_is_dropped() {
+    let cache = cache(short_ttl());
+    let never_completes = || std::future::pending::<TestResult>();
+    let mut first = Box::pin(cache.get_or_call("a", never_completes));
+    let mut second = Box::pin(fetch(&cache, Ok(2)));
+    assert!(poll!(&mut first).is_pending());
+    assert!(poll!(&mut second).is_pending());
+    drop(first);
+    assert_eq!(second.await, Ok(2));
+    assert_eq!(cache.get("a"), Some(Ok(2)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_cacheable_errors_are_cached() {
+    let cache = cache(short_ttl()).cache_errors(ms(50), |error| *error == "not found");
+    assert_eq!(fetch(&cache, Err("down")).await, Err("down"));
+    assert_eq!(cache.get("a"), None);
+    assert_eq!(fetch(&cache, Err("not found")).await, Err("not found"));
+    advance(ms(49)).await;
+    assert_eq!(fetch(&cache, Ok(1)).await, Err("not found"));
+    advance(ms(1)).await;
+    assert_eq!(fetch(&cache, Ok(1)).await, Ok(1));
+    advance(ms(99)).await;
+    assert_eq!(fetch(&cache, Ok(2)).await, Ok(1), "it has the longer time");
+}
+
+#[tokio::test(start_paused = true)]
+async fn unshared_error_goes_only_to_leader() {
+    let cache = cache(short_ttl()).share_if(Result::is_ok);
+    let call = |result: TestResult| {
+        cache.get_or_call("a", move || async move {
+            sleep(ms(10)).await;
+            result
+        })
+    };
+    let results = tokio::join!(call(Err("down")), call(Ok(2)), call(Ok(3)));
+    assert_eq!(results, (Err("down"), Ok(2), Ok(2)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn result_of_call_started_before_invalidation_is_not_cached() {
+    let cache = cache(short_ttl());
+    assert_eq!(fetch(&cache, Ok(1)).await, Ok(1));
+    cache.invalidate("a");
+    assert_eq!(cache.get("a"), None);
+
+    let slow = || {
+        cache.get_or_call("a", || async {
+            sleep(ms(10)).await;
+            Ok(2)
+        })
+    };
+    let (mut first, mut second) = (Box::pin(slow()), Box::pin(slow()));
+    assert!(poll!(&mut first).is_pending() && poll!(&mut second).is_pending());
+    cache.invalidate("a");
+    let third = timeout(ms(1), fetch(&cache, Ok(3)));
+    assert_eq!(third.await, Ok(Ok(3)), "it does not wait for those");
+    assert_eq!(
+        tokio::join!(first, second),
+        (Ok(2), Ok(2)),
+        "they had asked before"
+    );
+    assert_eq!(cache.get("a"), Some(Ok(3)), "and nobody else gets that");
+}
+
+/// Invalidates "a" when it is first copied, into its cache, as another thread may.
+struct InvalidateOnClone(Arc<Mutex<Option<Weak<InvalidatingCache>>>>);
+
+type InvalidatingCache = Cache<String, InvalidateOnClone, ()>;
+
+impl Clone for InvalidateOnClone {
+    fn clone(&self) -> Self {
+        let cache = self.0.lock().take();
+        if let Some(cache) = cache.and_then(|cache| cache.upgrade()) {
+            cache.invalidate("a");
+        }
+        Self(Arc::clone(&self.0))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn entry_invalidated_during_insert_is_not_served() {
+    let cache = Arc::new(InvalidatingCache::new(&short_ttl()).expect("sound settings"));
+    let cache_ref = Arc::new(Mutex::new(Some(Arc::downgrade(&cache))));
+    let result = cache.get_or_call("a", || async { Ok(InvalidateOnClone(cache_ref)) });
+    assert!(result.await.is_ok());
+    assert!(cache.get("a").is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn next_waiter_finds_cached_unshared_error() {
+    let cache = cache(short_ttl()).share_if(Result::is_ok);
+    let cache = cache.cache_errors(ms(50), |error| *error == "not found");
+    let call_count = Cell::new(0);
+    let call = || {
+        cache.get_or_call("a", || async {
+            call_count.set(call_count.get() + 1);
+            sleep(ms(10)).await;
+            Err("not found")
+        })
+    };
+    let results = tokio::join!(call(), call());
+    assert_eq!(results, (Err("not found"), Err("not found")));
+    assert_eq!(call_count.get(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn older_call_does_not_overwrite_newer_entry() {
+    let cache = cache(short_ttl().max_join_age(ms(20)));
+    let slow = || {
+        cache.get_or_call("a", || async {
+            sleep(ms(50)).await;
+            Ok(1)
+        })
+    };
+    let mut first = Box::pin(slow());
+    assert!(poll!(&mut first).is_pending());
+    advance(ms(20)).await;
+    assert_eq!(fetch(&cache, Ok(2)).await, Ok(2));
+    assert_eq!(first.await, Ok(1));
+    assert_eq!(cache.get("a"), Some(Ok(2)), "not the older one");
+}
+
+#[tokio::test(start_paused = true)]
+async fn entry_count_is_bounded_by_capacity() {
+    let cache = Cache::<u32, u32, ()>::new(&short_ttl()).expect("sound settings");
+    for key in 0..100_000 {
+        let result = cache.get_or_call(&key, || async move { Ok(key) });
+        assert_eq!(result.await, Ok(key));
+    }
+    cache.run_pending_tasks();
+    assert!(cache.len() <= 100, "{} answers", cache.len());
+    assert_eq!(cache.stats().misses, 100_000);
+}
+
+#[test]
+fn invalid_config_is_rejected() {
+    let error = Cache::<String, u32, ()>::new(&CacheConfig::new(10)).unwrap_err();
+    assert_eq!(error, CacheConfigError::MissingTtl);
+}

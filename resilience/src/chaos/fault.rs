@@ -1,0 +1,55 @@
+//! [`InjectedFault`]: what is done to one call, drawn from a generator.
+
+use std::time::Duration;
+
+use rand_core::Rng;
+
+use super::config::ChaosConfig;
+use crate::backoff::random_fraction;
+use crate::outcome::Outcome;
+
+/// What is done to one call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct InjectedFault {
+    /// By how much it is late.
+    pub latency: Duration,
+    /// How it fails after that, in place of being made: [`Refused`](Outcome::Refused) or
+    /// [`Unknown`](Outcome::Unknown).
+    pub failure: Option<Outcome>,
+}
+
+impl ChaosConfig {
+    /// Draws what is done to the next call. It takes three numbers of the generator, whatever they
+    /// are, so that one share does not change what is drawn for another.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use greenroom_resilience::{ChaosConfig, Outcome};
+    /// use rand_chacha::ChaCha8Rng;
+    /// use rand_core::SeedableRng;
+    ///
+    /// let mut rng = ChaCha8Rng::seed_from_u64(7);
+    /// let always = ChaosConfig::new().refused_rate(1.0);
+    /// assert_eq!(always.sample(&mut rng).failure, Some(Outcome::Refused));
+    /// ```
+    pub fn sample(&self, rng: &mut (impl Rng + ?Sized)) -> InjectedFault {
+        let [failure_roll, latency_roll, fraction] = std::array::from_fn(|_| random_fraction(rng));
+        let (min, max) = (*self.latency.start(), *self.latency.end());
+        let spread = max.saturating_sub(min);
+        InjectedFault {
+            latency: if latency_roll < self.latency_rate {
+                min.saturating_add(spread.mul_f64(fraction))
+            } else {
+                Duration::ZERO
+            },
+            failure: if failure_roll < self.refused_rate {
+                Some(Outcome::Refused)
+            } else if failure_roll < self.refused_rate + self.unknown_rate {
+                Some(Outcome::Unknown)
+            } else {
+                None
+            },
+        }
+    }
+}

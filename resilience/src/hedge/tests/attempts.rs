@@ -1,0 +1,380 @@
+//! Calls with more than one attempt at once.
+
+use std::cell::{Cell, RefCell};
+use std::future::{Pending, pending};
+use std::pin::Pin;
+use std::rc::Rc;
+
+use futures::poll;
+use proptest::prelude::*;
+use tokio::time::{Instant, advance, sleep};
+
+use super::*;
+use crate::backoff::Jitter;
+use crate::breaker::CircuitBreakerConfig;
+use crate::bulkhead::BulkheadConfig;
+use crate::classification::Classification;
+use crate::hedge::HedgeConfig;
+use crate::outcome::Outcome;
+use crate::pipeline::{
+    Call, CallBuilder, CallError, CallOptions, MakeAttempt, Pipeline, PipelineBuilder,
+    RejectReason, Unclassified,
+};
+use crate::retry::{RetryBudgetConfig, RetryConfig};
+
+type TestResult = Result<u32, &'static str>;
+
+fn build(builder: PipelineBuilder) -> Pipeline {
+    builder.build().expect("sound policies")
+}
+
+fn builder() -> PipelineBuilder {
+    Pipeline::builder("twice").idempotent()
+}
+
+/// A second attempt after 20 ms, a third after 40 ms.
+fn hedge() -> HedgeConfig {
+    HedgeConfig::delay(ms(20)).max_attempts(3).no_budget()
+}
+
+fn classify(result: &TestResult) -> Classification {
+    match result {
+        Ok(503) | Err("busy") => Classification::Refused,
+        Err("not found") => Classification::Ignored,
+        Ok(_) => Classification::Success,
+        Err(_) => Classification::Unknown,
+    }
+}
+
+/// One call whose attempts take so long and end so, one after the other, and then hang; what came
+/// back, how many were begun, and how long it took.
+async fn call(
+    pipeline: &Pipeline,
+    attempts: &[(u64, TestResult)],
+) -> (Result<u32, CallError<&'static str>>, usize, Duration) {
+    let (started, started_at) = (Cell::new(0), Instant::now());
+    let call = pipeline.call_builder().classify(classify).call(|| {
+        let attempt = attempts.get(started.get()).copied();
+        started.set(started.get() + 1);
+        async move {
+            let Some((elapsed, result)) = attempt else {
+                return pending().await;
+            };
+            sleep(ms(elapsed)).await;
+            result
+        }
+    });
+    let result = call.await;
+    (result, started.get(), started_at.elapsed())
+}
+
+#[tokio::test(start_paused = true)]
+async fn first_success_wins() {
+    let pipeline = build(builder().hedge(hedge()));
+    let cases = [
+        (&[(19, Ok(1)), (1, Ok(2))][..], Ok(1), 1, 19),
+        (&[(90, Ok(1)), (10, Ok(2))][..], Ok(2), 2, 30),
+        (&[(90, Ok(1)), (90, Ok(2)), (5, Ok(3))][..], Ok(3), 3, 45),
+        (&[(50, Ok(1)), (90, Ok(2)), (90, Ok(3))][..], Ok(1), 3, 50),
+    ];
+    for (attempts, result, started, elapsed) in cases {
+        assert_eq!(
+            call(&pipeline, attempts).await,
+            (result, started, ms(elapsed))
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn failure_ends_call_only_if_no_other_attempt_is_running() {
+    let pipeline = build(builder().hedge(hedge()));
+    let busy = || Err(CallError::Inner("busy", Outcome::Refused));
+    let lost = || Err(CallError::Inner("busy", Outcome::Unknown));
+    let not_found = Err(CallError::Inner("not found", Outcome::Done));
+    let cases = [
+        (&[(5, Err("busy"))][..], busy(), 1, 5),
+        (&[(30, Err("lost")), (25, Ok(2))][..], Ok(2), 3, 45),
+        (&[(25, Err("busy")), (1, Err("busy"))][..], busy(), 2, 25),
+        (&[(25, Err("lost")), (7, Err("busy"))][..], lost(), 2, 27),
+        (&[(25, Ok(503)), (7, Ok(503))][..], Ok(503), 2, 27),
+        (&[(90, Ok(1)), (5, Err("not found"))][..], not_found, 2, 25),
+    ];
+    for (attempts, result, started, elapsed) in cases {
+        assert_eq!(
+            call(&pipeline, attempts).await,
+            (result, started, ms(elapsed))
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_idempotent_calls_are_hedged() {
+    let idempotent = build(builder().hedge(hedge()));
+    let non_idempotent = build(builder().non_idempotent().hedge(hedge()));
+    let count_attempts = async |call_builder: CallBuilder<'_, _>| {
+        let started = Cell::new(0);
+        let call = call_builder.call(|| {
+            started.set(started.get() + 1);
+            async {
+                sleep(ms(30)).await;
+                TestResult::Ok(7)
+            }
+        });
+        assert_eq!(call.await, Ok(7));
+        started.get()
+    };
+    assert_eq!(count_attempts(idempotent.call_builder()).await, 2);
+    assert_eq!(
+        count_attempts(idempotent.call_builder().non_idempotent()).await,
+        1
+    );
+    assert_eq!(count_attempts(non_idempotent.call_builder()).await, 1);
+    assert_eq!(
+        count_attempts(non_idempotent.call_builder().idempotent()).await,
+        2
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn losing_attempts_are_dropped_on_completion() {
+    let pipeline = build(builder().hedge(hedge()));
+    let alive = Rc::new(());
+    let numbers = RefCell::new(Vec::new());
+    let work = |number| {
+        let alive = Rc::clone(&alive);
+        async move {
+            let _alive = alive;
+            match number {
+                3 => TestResult::Ok(number),
+                _ => pending().await,
+            }
+        }
+    };
+    let mut call = Box::pin(pipeline.call_builder().call_with(|attempt| {
+        numbers
+            .borrow_mut()
+            .push((attempt.number(), attempt.last_error().cloned()));
+        work(attempt.number())
+    }));
+    assert!(poll!(&mut call).is_pending());
+    advance(ms(20)).await;
+    assert!(poll!(&mut call).is_pending());
+    assert_eq!(Rc::strong_count(&alive), 3);
+    assert_eq!((&mut call).await, Ok(3));
+    assert_eq!(Rc::strong_count(&alive), 1);
+    drop(call);
+    let mut dropped = Box::pin(pipeline.call(|| work(0)));
+    assert!(poll!(&mut dropped).is_pending());
+    advance(ms(20)).await;
+    assert!(poll!(&mut dropped).is_pending());
+    assert_eq!(Rc::strong_count(&alive), 3);
+    drop(dropped);
+    assert_eq!(Rc::strong_count(&alive), 1);
+    assert_eq!(*numbers.borrow(), [(1, None), (2, None), (3, None)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn outer_policies_see_hedged_attempts_as_one() {
+    let breaker = CircuitBreakerConfig::consecutive_failures(2).open_duration(ms(1_000));
+    let pipeline = build(
+        builder()
+            .circuit_breaker(breaker)
+            .bulkhead(BulkheadConfig::max_concurrent_calls(1))
+            .attempt_timeout(ms(50))
+            .hedge(hedge()),
+    );
+    let both = [(25, Err("lost")), (7, Err("lost"))];
+    let (result, started, _) = call(&pipeline, &both).await;
+    assert!(result.is_err());
+    assert_eq!(started, 2, "the one place is good for both");
+    // One failure in the eyes of the breaker; the time-out counts from the first attempt.
+    let (result, started, elapsed) = call(&pipeline, &[]).await;
+    let Err(CallError::Rejected(rejected)) = result else {
+        panic!("it hangs");
+    };
+    assert_eq!(rejected.reason, RejectReason::AttemptTimeout(ms(50)));
+    assert_eq!(
+        (rejected.attempts, rejected.outcome()),
+        (3, Outcome::Unknown)
+    );
+    assert_eq!((started, elapsed), (3, ms(50)));
+    let (result, started, _) = call(&pipeline, &[]).await;
+    assert!(result.is_err());
+    assert_eq!(started, 0, "two failures in a row");
+}
+
+#[tokio::test(start_paused = true)]
+async fn retry_runs_after_all_hedged_attempts_fail() {
+    let retry = RetryConfig::constant(ms(10))
+        .jitter(Jitter::None)
+        .no_budget();
+    let hedge = HedgeConfig::delay(ms(20));
+    let pipeline = build(builder().retry(retry).hedge(hedge));
+    let attempts = [(25, Err("busy")), (7, Err("busy")), (30, Ok(3)), (5, Ok(4))];
+    let expected = (Ok(4), 4, ms(27) + ms(10) + ms(25));
+    assert_eq!(call(&pipeline, &attempts).await, expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn hedges_and_retries_share_one_budget() {
+    let budget = RetryBudgetConfig::ratio(0.0).min_per_second(2);
+    let retry = RetryConfig::constant(ms(1))
+        .jitter(Jitter::None)
+        .budget(budget);
+    let shared = build(builder().retry(retry).hedge(HedgeConfig::delay(ms(20))));
+    let hedge_only = build(builder().hedge(HedgeConfig::delay(ms(20)).budget(budget)));
+    let retried = [(0, Err("busy")), (0, Ok(2))];
+    let hedged = [(30, Ok(1)), (5, Ok(2))];
+    assert_eq!(call(&shared, &retried).await, (Ok(2), 2, ms(1)));
+    assert_eq!(call(&shared, &hedged).await, (Ok(2), 2, ms(25)));
+    assert_eq!(call(&shared, &hedged).await, (Ok(1), 1, ms(30)));
+    let (result, started, _) = call(&shared, &retried).await;
+    assert_eq!((result.is_err(), started), (true, 1));
+    for expected in [(Ok(2), 2, ms(25)), (Ok(2), 2, ms(25)), (Ok(1), 1, ms(30))] {
+        assert_eq!(call(&hedge_only, &hedged).await, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn quantile_delay_is_learned_from_successes_and_slow_calls() {
+    let hedge = HedgeConfig::quantile(0.9).min_delay(ms(5)).no_budget();
+    let pipeline = build(builder().hedge(hedge));
+    for elapsed in 1..=20 {
+        let result = call(&pipeline, &[(elapsed, Ok(1))]).await;
+        assert_eq!(result, (Ok(1), 1, ms(elapsed)), "nothing is known yet");
+    }
+    // 18 of 20 took up to 18 ms. What fails before says nothing.
+    for _ in 0..20 {
+        assert_eq!(call(&pipeline, &[(1, Err("busy"))]).await.1, 1);
+    }
+    assert_eq!(call(&pipeline, &[(18, Ok(1))]).await.1, 1);
+    let slow = [(90, Ok(1)), (2, Ok(2))];
+    // 19 of 21 took up to 18 ms now, and 20 of 22 will have taken up to 19.
+    assert_eq!(call(&pipeline, &slow).await, (Ok(2), 2, ms(20)));
+    assert_eq!(call(&pipeline, &slow).await, (Ok(2), 2, ms(21)));
+    for _ in 0..600 {
+        call(&pipeline, &[(1, Ok(1))]).await.0.expect("it answers");
+    }
+    assert_eq!(call(&pipeline, &slow).await, (Ok(2), 2, ms(7)), "at least");
+}
+
+/// So many attempts, and no more.
+struct LimitedAttempts {
+    remaining: u32,
+    more_flags: Vec<bool>,
+}
+
+impl MakeAttempt<u32, &'static str> for &mut LimitedAttempts {
+    type Future = Pending<TestResult>;
+
+    fn make_attempt(&mut self, _: u32, more: impl FnOnce() -> bool) -> Self::Future {
+        self.remaining -= 1;
+        self.more_flags.push(more());
+        pending()
+    }
+
+    fn reclaim(&mut self, _: Pin<&mut Self::Future>) -> bool {
+        self.remaining += 1;
+        false
+    }
+
+    fn can_retry(&self) -> bool {
+        self.remaining > 0
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn hedging_stops_when_no_more_attempts_can_be_created() {
+    let pipeline = build(builder().timeout(ms(100)).hedge(hedge()));
+    for (remaining, expected) in [(2, &[true, true][..]), (9, &[true, true, false])] {
+        let more_flags = Vec::new();
+        let mut attempts = LimitedAttempts {
+            remaining,
+            more_flags,
+        };
+        let call = Call::new(&pipeline, CallOptions::new(), Unclassified, &mut attempts);
+        let Err(CallError::Rejected(rejected)) = call.await else {
+            panic!("it hangs");
+        };
+        assert_eq!(
+            (&attempts.more_flags[..], attempts.remaining),
+            (expected, remaining),
+            "all are back"
+        );
+        assert_eq!(rejected.outcome(), Outcome::Refused, "none was begun");
+    }
+}
+
+/// Attempts that fail as they are made, the second first, and never come as far as the service.
+struct UnsentAttempts;
+
+impl MakeAttempt<u32, &'static str> for UnsentAttempts {
+    type Future = Pin<Box<dyn Future<Output = TestResult>>>;
+
+    fn make_attempt(&mut self, number: u32, _: impl FnOnce() -> bool) -> Self::Future {
+        Box::pin(async move {
+            sleep(ms(if number == 1 { 50 } else { 10 })).await;
+            Err("no connection")
+        })
+    }
+
+    fn reclaim(&mut self, _: Pin<&mut Self::Future>) -> bool {
+        false
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn unsent_attempts_have_refused_outcome() {
+    let pipeline = build(builder().hedge(HedgeConfig::delay(ms(20))));
+    let call = Call::new(&pipeline, CallOptions::new(), Unclassified, UnsentAttempts);
+    let error = CallError::Inner("no connection", Outcome::Refused);
+    assert_eq!(call.await, Err(error));
+}
+
+proptest! {
+    /// Beside a list of all events in the order of their times.
+    #[test]
+    fn call_ends_with_first_non_failure_or_last_failure(
+        attempts in prop::collection::vec((1_u64..100, 0_usize..3), 3),
+        delay in 1_u64..50,
+    ) {
+        let results = [Ok(7), Err("busy"), Err("not found")];
+        let attempts: Vec<_> = attempts.iter().map(|(elapsed, end)| (*elapsed, results[*end])).collect();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_time()
+            .start_paused(true)
+            .build()
+            .expect("a runtime of its own");
+        let hedge = HedgeConfig::delay(ms(delay)).max_attempts(3).no_budget();
+        let pipeline = build(builder().hedge(hedge));
+        let (result, started, elapsed) = runtime.block_on(call(&pipeline, &attempts));
+        let (expected, expected_started, at) = simulate(&attempts, delay);
+        let result = result.map_err(|error| match error {
+            CallError::Inner(error, _) => error,
+            CallError::Rejected(rejected) => panic!("{rejected}"),
+        });
+        prop_assert_eq!((result, started, elapsed), (expected, expected_started, ms(at)));
+    }
+}
+
+/// Millisecond by millisecond.
+fn simulate(attempts: &[(u64, TestResult)], delay: u64) -> (TestResult, usize, u64) {
+    let mut running = vec![(0, attempts[0])];
+    let mut started = 1;
+    for now in 0.. {
+        while let Some(at) = running
+            .iter()
+            .position(|(started_at, (elapsed, _))| started_at + elapsed == now)
+        {
+            let (_, (_, result)) = running.remove(at);
+            if result != Err("busy") || running.is_empty() {
+                return (result, started, now);
+            }
+        }
+        if started < attempts.len() && now == started as u64 * delay {
+            running.push((now, attempts[started]));
+            started += 1;
+        }
+    }
+    unreachable!("each attempt ends")
+}

@@ -1,0 +1,398 @@
+//! [`Execution`]: a call on its way in through the policies, and out again.
+
+use std::fmt;
+use std::future::Future;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use pin_project::pin_project;
+use tokio::time::{Instant, Sleep, sleep_until};
+
+use super::attempt::MakeAttempt;
+use super::call_state::{AttemptSummary, CallState, NextStep, Stage, TimerAction};
+use super::classify::Classify;
+use super::error::CallError;
+use super::hedged_attempts::HedgedAttempts;
+use super::options::CallOptions;
+use super::pipeline::Shared;
+use super::rejection::PolicyRejection;
+use crate::classification::Classification;
+
+/// A call on its way; told at each step through which policies.
+#[pin_project(project = ExecutionProjection)]
+pub(super) struct Execution<K, M, Fut> {
+    classifier: K,
+    attempt_factory: M,
+    state: CallState,
+    #[pin]
+    attempts: HedgedAttempts<Fut>,
+    #[pin]
+    timer: Option<Sleep>,
+}
+
+/// What an attempt has ended with.
+struct AttemptResult<T, E> {
+    result: Result<T, E>,
+    classification: Classification,
+    /// When the service asked to be called again.
+    retry_after: Option<Duration>,
+    /// Whether it came as far as the service; otherwise it had no effect.
+    reached_service: bool,
+}
+
+/// What a call has ended with that took the long way.
+struct SlowPathResult<T, E> {
+    result: Result<T, CallError<E>>,
+    /// Makes this larger than the result, so that no compiler has it written where the caller wants
+    /// that. What succeeds at once would be written there too, and read again at a high price: a
+    /// fifth of the call.
+    _padding: u64,
+}
+
+impl<T, E> SlowPathResult<T, E> {
+    const fn new(result: Result<T, CallError<E>>) -> Self {
+        Self {
+            result,
+            _padding: 0,
+        }
+    }
+}
+
+impl<K, M, Fut> Execution<K, M, Fut> {
+    #[inline]
+    pub(super) fn new(options: CallOptions, classifier: K, attempt_factory: M) -> Self {
+        Self {
+            classifier,
+            attempt_factory,
+            state: CallState::new(options),
+            attempts: HedgedAttempts::new(),
+            timer: None,
+        }
+    }
+
+    pub(super) fn attempt_factory(self: Pin<&mut Self>) -> &mut M {
+        self.project().attempt_factory
+    }
+
+    pub(super) fn replace_priority(self: Pin<&mut Self>, priority: u8) -> u8 {
+        self.project().state.replace_priority(priority)
+    }
+
+    /// Whether it has nothing to give back.
+    #[inline]
+    pub(super) fn is_finished(&self) -> bool {
+        self.state.stage == Stage::Finished
+    }
+
+    /// Gives back everything that a dropped call still has.
+    #[cold]
+    pub(super) fn cancel(self: Pin<&mut Self>, shared: &Shared) {
+        /// Also when the drop of the work panics.
+        struct ReleaseOnDrop<'a>(&'a mut CallState, &'a Shared);
+
+        impl Drop for ReleaseOnDrop<'_> {
+            fn drop(&mut self) {
+                self.0.cancel(self.1);
+            }
+        }
+
+        let this = self.project();
+        // The work ends before its places are free.
+        let _release = ReleaseOnDrop(this.state, shared);
+        this.attempts.cancel_all(|_| true);
+    }
+
+    /// Goes as far as it comes; as far as it comes without a wait, unless it `may_wait`.
+    #[inline]
+    pub(super) fn poll<T, E>(
+        mut self: Pin<&mut Self>,
+        shared: &Shared,
+        cx: &mut Context<'_>,
+        may_wait: bool,
+    ) -> Poll<Result<T, CallError<E>>>
+    where
+        M: MakeAttempt<T, E, Future = Fut>,
+        Fut: Future<Output = Result<T, E>>,
+        K: Classify<T, E>,
+    {
+        let mut polled = None;
+        if self.state.stage == Stage::Admitting {
+            // Projected anew wherever a function of its own needs it, so that it is written to
+            // memory only there.
+            let admitted = self.as_mut().project().state.admit(shared);
+            // By reference: a rejection is not moved on its way.
+            if let Err(rejection) = &admitted {
+                if let Some(error) = self.as_mut().project().handle_rejection(shared, rejection) {
+                    return Poll::Ready(Err(error));
+                }
+            } else if self.state.stage == Stage::Running {
+                let mut this = self.as_mut().project();
+                match this.start_attempt(shared, cx) {
+                    Poll::Ready(AttemptResult {
+                        result: Ok(value),
+                        classification: Classification::Success,
+                        retry_after,
+                        ..
+                    }) => {
+                        this.state.on_success(shared, retry_after);
+                        return Poll::Ready(Ok(value));
+                    }
+                    other => polled = Some(other),
+                }
+            }
+        }
+        let finished = ready!(self.project().poll_slow(shared, cx, may_wait, polled));
+        Poll::Ready(finished.result)
+    }
+}
+
+impl<K, M, Fut, T, E> ExecutionProjection<'_, K, M, Fut>
+where
+    M: MakeAttempt<T, E, Future = Fut>,
+    Fut: Future<Output = Result<T, E>>,
+    K: Classify<T, E>,
+{
+    /// Goes on from wherever it is; `polled` is what the attempt has just said.
+    #[inline(never)]
+    fn poll_slow(
+        &mut self,
+        shared: &Shared,
+        cx: &mut Context<'_>,
+        may_wait: bool,
+        mut polled: Option<Poll<AttemptResult<T, E>>>,
+    ) -> Poll<SlowPathResult<T, E>> {
+        loop {
+            let polled = match (polled.take(), self.state.stage) {
+                (Some(polled), _) => polled,
+                (None, Stage::Running) => self.poll_and_classify(cx),
+                (None, _) => match ready!(self.poll_admission(shared, cx, may_wait)) {
+                    Ok(()) => self.start_attempt(shared, cx),
+                    Err(rejection) => match self.handle_rejection(shared, &rejection) {
+                        Some(error) => return Poll::Ready(SlowPathResult::new(Err(error))),
+                        None => continue,
+                    },
+                },
+            };
+            if polled.is_pending() && !may_wait {
+                return Poll::Pending;
+            }
+            if let Some(result) = ready!(self.poll_completion(shared, polled, cx)) {
+                return Poll::Ready(SlowPathResult::new(result));
+            }
+        }
+    }
+
+    /// Goes in as far as to where the attempt begins.
+    fn poll_admission(
+        &mut self,
+        shared: &Shared,
+        cx: &mut Context<'_>,
+        may_wait: bool,
+    ) -> Poll<Result<(), PolicyRejection>> {
+        loop {
+            match self.state.stage {
+                Stage::Admitting => self.state.resume_admission(shared)?,
+                Stage::Waiting(_) if !may_wait => return Poll::Pending,
+                Stage::Waiting(wake_at) => ready!(self.poll_wait(shared, wake_at, cx))?,
+                Stage::Running => return Poll::Ready(Ok(())),
+                Stage::Finished => panic!("polled again after it was ready"),
+            }
+        }
+    }
+
+    /// Makes the attempt, and polls it.
+    #[inline]
+    fn start_attempt(
+        &mut self,
+        shared: &Shared,
+        cx: &mut Context<'_>,
+    ) -> Poll<AttemptResult<T, E>> {
+        let deadline = self.state.enter_deadline();
+        let attempt = self.make_attempt(shared);
+        self.attempts.as_mut().start(attempt);
+        let polled = self.poll_attempts(cx);
+        drop(deadline);
+        self.classify_result(polled)
+    }
+
+    #[inline]
+    fn make_attempt(&mut self, shared: &Shared) -> Fut {
+        let state = &*self.state;
+        let may_retry = || state.may_retry(shared);
+        self.attempt_factory.make_attempt(state.attempts, may_retry)
+    }
+
+    /// Polls on until one of the attempts has an answer or all have failed, or the time is up.
+    fn poll_completion(
+        &mut self,
+        shared: &Shared,
+        mut polled: Poll<AttemptResult<T, E>>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<T, CallError<E>>>> {
+        loop {
+            if let Poll::Ready(attempt_result) = polled {
+                if !(attempt_result.classification.is_failure() && self.attempts.is_running()) {
+                    return Poll::Ready(self.handle_result(shared, attempt_result));
+                }
+                self.state.on_hedged_attempt_failed(
+                    attempt_result.classification,
+                    attempt_result.reached_service,
+                );
+            } else {
+                let Some(fires_at) = self.state.next_timer() else {
+                    return Poll::Pending;
+                };
+                ready!(poll_timer(self.timer.as_mut(), fires_at, cx));
+                match self
+                    .state
+                    .on_timer(shared, fires_at, self.attempt_factory.can_retry())
+                {
+                    TimerAction::TimeOut => {
+                        let rejection = self.state.timeout_rejection(shared);
+                        return Poll::Ready(self.handle_rejection(shared, &rejection).map(Err));
+                    }
+                    TimerAction::StartHedge => {
+                        let deadline = self.state.enter_deadline();
+                        let attempt = self.make_attempt(shared);
+                        drop(deadline);
+                        self.attempts.as_mut().push_hedge(attempt);
+                    }
+                    TimerAction::KeepWaiting => {}
+                }
+            }
+            polled = self.poll_and_classify(cx);
+        }
+    }
+
+    /// Polls the attempt, and those beside it.
+    fn poll_and_classify(&mut self, cx: &mut Context<'_>) -> Poll<AttemptResult<T, E>> {
+        let deadline = self.state.enter_deadline();
+        let polled = self.poll_attempts(cx);
+        drop(deadline);
+        self.classify_result(polled)
+    }
+
+    #[inline]
+    fn poll_attempts(&mut self, cx: &mut Context<'_>) -> Poll<(Result<T, E>, bool)> {
+        let attempt_factory = &mut *self.attempt_factory;
+        let reclaim = |attempt: Pin<&mut Fut>| attempt_factory.reclaim(attempt);
+        self.attempts.as_mut().poll(cx, reclaim)
+    }
+
+    #[inline]
+    fn classify_result(&self, polled: Poll<(Result<T, E>, bool)>) -> Poll<AttemptResult<T, E>> {
+        let (result, reached_service) = ready!(polled);
+        Poll::Ready(AttemptResult {
+            classification: self.classifier.classify(&result),
+            retry_after: self.classifier.retry_after(&result),
+            result,
+            reached_service,
+        })
+    }
+
+    /// Waits on the way in: for a turn, or the end of a wait, or that of a time-out.
+    fn poll_wait(
+        &mut self,
+        shared: &Shared,
+        wake_at: Instant,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<(), PolicyRejection>> {
+        if let Poll::Ready(acquired) = self.state.poll_queue(cx) {
+            return Poll::Ready(acquired);
+        }
+        let deadline = self.state.wait_deadline(wake_at);
+        ready!(poll_timer(self.timer.as_mut(), deadline, cx));
+        Poll::Ready(self.state.finish_wait(shared, wake_at))
+    }
+
+    /// Takes the answer out through the policies, unless one of them tries again.
+    fn handle_result(
+        &mut self,
+        shared: &Shared,
+        attempt_result: AttemptResult<T, E>,
+    ) -> Option<Result<T, CallError<E>>> {
+        let reached_service = attempt_result.reached_service | self.cancel_attempts();
+        let classification = attempt_result.classification.for_attempt(reached_service);
+        let can_retry = self.attempt_factory.can_retry();
+        let summary = AttemptSummary {
+            reached_service,
+            can_retry,
+        };
+        let next = self.state.on_attempt_result(
+            shared,
+            classification,
+            attempt_result.retry_after,
+            summary,
+        );
+        let result = match attempt_result.result {
+            Ok(value) => Ok(value),
+            Err(error) => {
+                let outcome = self.state.combined_outcome(classification.outcome());
+                Err(CallError::Inner(error, outcome))
+            }
+        };
+        match next {
+            NextStep::Finish => Some(result),
+            NextStep::Retry => {
+                self.attempt_factory.on_retry(result.err());
+                None
+            }
+        }
+    }
+
+    /// Goes out without an answer, unless a policy tries again.
+    #[inline(never)]
+    fn handle_rejection(
+        &mut self,
+        shared: &Shared,
+        rejection: &PolicyRejection,
+    ) -> Option<CallError<E>> {
+        let summary = AttemptSummary {
+            reached_service: self.cancel_attempts(),
+            can_retry: self.attempt_factory.can_retry(),
+        };
+        let next = self.state.on_rejection(shared, rejection, summary);
+        let error = CallError::Rejected(self.state.build_rejected(shared, rejection));
+        match next {
+            NextStep::Finish => Some(error),
+            NextStep::Retry => {
+                self.attempt_factory.on_retry(Some(error));
+                None
+            }
+        }
+    }
+
+    /// Ends the attempts that still run, and says whether one came as far as the service.
+    #[inline]
+    fn cancel_attempts(&mut self) -> bool {
+        let attempt_factory = &mut *self.attempt_factory;
+        self.attempts.is_running()
+            && self
+                .attempts
+                .as_mut()
+                .cancel_all(|attempt| attempt_factory.reclaim(attempt))
+    }
+}
+
+/// Waits until then. The timer is made when a call is seen to wait: one that is ready at once needs
+/// none.
+fn poll_timer(
+    mut timer: Pin<&mut Option<Sleep>>,
+    wake_at: Instant,
+    cx: &mut Context<'_>,
+) -> Poll<()> {
+    match timer.as_mut().as_pin_mut() {
+        None => timer.set(Some(sleep_until(wake_at))),
+        Some(timer) if timer.deadline() != wake_at => timer.reset(wake_at),
+        Some(_) => {}
+    }
+    let timer = timer.as_pin_mut().expect("it was made just now, or before");
+    timer.poll(cx)
+}
+
+impl<K, M, Fut> fmt::Debug for Execution<K, M, Fut> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.state.fmt(f)
+    }
+}

@@ -1,0 +1,94 @@
+//! [`Refusal`]: why a policy did not let a call in, or ended it.
+
+use std::time::Duration;
+
+use super::error::RejectReason;
+use crate::adaptive::LimitExceeded;
+use crate::breaker::CallNotPermitted;
+use crate::bulkhead;
+use crate::classification::Classification;
+#[cfg(feature = "chaos")]
+use crate::outcome::Outcome;
+use crate::rate_limit::RateLimited;
+use crate::shed::ShedReason;
+use crate::throttle::Throttled;
+
+/// Why a policy did not let a call in, or ended it.
+#[derive(Debug)]
+pub(super) struct PolicyRejection {
+    pub(super) reason: RejectReason,
+    pub(super) retry_after: Option<Duration>,
+}
+
+impl PolicyRejection {
+    /// How the policies around count it, where it stands for the service or ended its work.
+    pub(super) fn classification(&self) -> Classification {
+        match self.reason {
+            #[cfg(feature = "chaos")]
+            RejectReason::Chaos(Outcome::Unknown) => Classification::Unknown,
+            #[cfg(feature = "chaos")]
+            RejectReason::Chaos(_) => Classification::Refused,
+            RejectReason::Timeout(_)
+            | RejectReason::AttemptTimeout(_)
+            | RejectReason::DeadlineExceeded => Classification::Unknown,
+            _ => Classification::Ignored,
+        }
+    }
+}
+
+/// For policies that don't know when they will look at calls differently.
+impl From<RejectReason> for PolicyRejection {
+    fn from(reason: RejectReason) -> Self {
+        Self {
+            reason,
+            retry_after: None,
+        }
+    }
+}
+
+impl From<bulkhead::AcquireError> for PolicyRejection {
+    fn from(rejected: bulkhead::AcquireError) -> Self {
+        RejectReason::Bulkhead(rejected).into()
+    }
+}
+
+impl From<ShedReason> for PolicyRejection {
+    fn from(reason: ShedReason) -> Self {
+        RejectReason::LoadShed(reason).into()
+    }
+}
+
+impl From<Throttled> for PolicyRejection {
+    fn from(throttled: Throttled) -> Self {
+        RejectReason::Throttle(throttled).into()
+    }
+}
+
+impl From<LimitExceeded> for PolicyRejection {
+    fn from(exceeded: LimitExceeded) -> Self {
+        RejectReason::Adaptive(exceeded).into()
+    }
+}
+
+impl From<CallNotPermitted> for PolicyRejection {
+    fn from(rejection: CallNotPermitted) -> Self {
+        Self {
+            reason: RejectReason::Breaker(rejection.state),
+            retry_after: rejection.retry_after,
+        }
+    }
+}
+
+impl From<RateLimited> for PolicyRejection {
+    fn from(rejected: RateLimited) -> Self {
+        match rejected {
+            RateLimited::Exhausted { retry_after } => Self {
+                reason: RejectReason::RateLimit,
+                retry_after: Some(retry_after),
+            },
+            RateLimited::InsufficientCapacity { cost, limit: most } => {
+                RejectReason::InsufficientCapacity { cost, limit: most }.into()
+            }
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Pipelines that are refused.
+
+use super::*;
+use crate::breaker::CircuitBreakerConfigError;
+use crate::hedge::{HedgeConfig, HedgeConfigError};
+use crate::retry::{RetryBudgetConfig, RetryConfig, RetryConfigError};
+
+fn build_error(builder: PipelineBuilder) -> PipelineError {
+    builder.build().expect_err("it can't work")
+}
+
+fn retry() -> RetryConfig {
+    RetryConfig::constant(ms(10))
+}
+
+fn builder() -> PipelineBuilder {
+    Pipeline::builder("refused")
+}
+
+#[test]
+fn incompatible_policies_fail_validation() {
+    let (attempt_timeout, timeout) = (ms(100), ms(100));
+    assert_eq!(
+        build_error(builder().timeout(timeout).attempt_timeout(attempt_timeout)),
+        PipelineError::AttemptTimeoutTooLong {
+            attempt_timeout,
+            timeout
+        }
+    );
+    let outer = "circuit_breaker";
+    assert_eq!(
+        build_error(
+            builder()
+                .circuit_breaker(sensitive_breaker())
+                .timeout(timeout)
+        ),
+        PipelineError::TimeoutNotOutermost { outer }
+    );
+    let inner = "circuit_breaker";
+    assert_eq!(
+        build_error(
+            builder()
+                .attempt_timeout(attempt_timeout)
+                .circuit_breaker(sensitive_breaker())
+        ),
+        PipelineError::AttemptTimeoutNotInnermost { inner }
+    );
+    let misordered = builder()
+        .circuit_breaker(sensitive_breaker())
+        .retry(retry());
+    let policy = "circuit_breaker";
+    assert_eq!(
+        build_error(misordered),
+        PipelineError::PolicyOutsideRetry { policy }
+    );
+    let unspecified = || builder().retry(retry()).attempt_timeout(attempt_timeout);
+    assert_eq!(
+        build_error(unspecified()),
+        PipelineError::IdempotencyUnspecified(attempt_timeout)
+    );
+    assert!(unspecified().idempotent().build().is_ok());
+    assert!(unspecified().non_idempotent().build().is_ok());
+    let policy = "circuit_breaker";
+    let duplicate = builder().circuit_breaker(sensitive_breaker());
+    assert_eq!(
+        build_error(duplicate.circuit_breaker(sensitive_breaker())),
+        PipelineError::DuplicatePolicy { policy }
+    );
+}
+
+#[test]
+fn hedge_must_be_innermost_and_requires_declared_idempotency() {
+    let hedge = || HedgeConfig::delay(ms(20));
+    let inner = "attempt_timeout";
+    assert_eq!(
+        build_error(
+            builder()
+                .hedge(hedge())
+                .attempt_timeout(ms(100))
+                .idempotent()
+        ),
+        PipelineError::HedgeNotInnermost { inner }
+    );
+    assert_eq!(
+        build_error(builder().hedge(hedge())),
+        PipelineError::HedgeRequiresIdempotent
+    );
+    assert!(builder().hedge(hedge()).non_idempotent().build().is_ok());
+    let with_attempt_timeout = || builder().attempt_timeout(ms(100)).idempotent();
+    assert!(with_attempt_timeout().hedge(hedge()).build().is_ok());
+    let (attempt_timeout, timeout) = (ms(100), ms(100));
+    assert_eq!(
+        build_error(
+            builder()
+                .timeout(timeout)
+                .attempt_timeout(attempt_timeout)
+                .idempotent()
+                .hedge(hedge())
+        ),
+        PipelineError::AttemptTimeoutTooLong {
+            attempt_timeout,
+            timeout
+        }
+    );
+    for budget in [
+        hedge().budget(RetryBudgetConfig::default()),
+        hedge().no_budget(),
+    ] {
+        let both = builder().retry(retry()).idempotent().hedge(budget);
+        assert_eq!(build_error(both), PipelineError::HedgeBudgetWithRetry);
+        assert!(builder().idempotent().hedge(budget).build().is_ok());
+    }
+    let invalid = builder().idempotent().hedge(hedge().max_attempts(1));
+    let attempts = HedgeConfigError::InvalidAttempts { attempts: 1 };
+    assert_eq!(build_error(invalid), PipelineError::Hedge(attempts));
+}
+
+#[test]
+fn invalid_policy_config_fails_validation() {
+    let policy = "timeout";
+    assert_eq!(
+        build_error(builder().timeout(ms(0))),
+        PipelineError::ZeroTimeout { policy }
+    );
+    let policy = "attempt_timeout";
+    let zero = builder().attempt_timeout(ms(0));
+    assert_eq!(build_error(zero), PipelineError::ZeroTimeout { policy });
+    let invalid = builder().retry(retry().max_attempts(0));
+    let expected = PipelineError::Retry(RetryConfigError::ZeroAttempts);
+    assert_eq!(build_error(invalid), expected);
+    let invalid = builder().circuit_breaker(CircuitBreakerConfig::consecutive_failures(0));
+    assert_eq!(
+        build_error(invalid),
+        PipelineError::Breaker(CircuitBreakerConfigError::ZeroConsecutiveFailures)
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn maximum_timeout_does_not_overflow() {
+    let pipeline = builder().timeout(Duration::MAX).build();
+    let pipeline = pipeline.expect("it is long, and nothing else");
+    let result = pipeline.call(|| async {
+        sleep(ms(1)).await;
+        ServiceResult::Ok(7)
+    });
+    assert_eq!(result.await, Ok(7));
+}

@@ -1,0 +1,42 @@
+//! A limiter that callers share: turns that are waited for, and given back when nobody does.
+
+use tokio::time::{Instant, timeout};
+
+use super::ms;
+use crate::rate_limit::{RateLimited, RateLimiter, RateLimiterConfig};
+
+fn ten_per_second() -> RateLimiter {
+    let config = RateLimiterConfig::per_second(10).burst(1).max_wait(ms(250));
+    RateLimiter::new(&config).expect("a limit that makes sense")
+}
+
+#[tokio::test(start_paused = true)]
+async fn acquire_waits_for_reservation_delay() {
+    let (limiter, started_at) = (ten_per_second(), Instant::now());
+    for call in 0..3 {
+        assert_eq!(limiter.acquire(1).await, Ok(()));
+        assert_eq!(started_at.elapsed(), ms(100 * call));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn cancelled_acquire_refunds_reservation() {
+    let limiter = ten_per_second();
+    limiter.acquire(1).await.expect("the first");
+    let timed_out = timeout(ms(50), limiter.acquire(1)).await;
+    assert!(timed_out.is_err(), "its turn came after 100 ms");
+    let reservation = limiter.try_acquire(1).expect("the place is free again");
+    assert_eq!(reservation.delay(), ms(50));
+}
+
+#[tokio::test(start_paused = true)]
+async fn acquire_fails_immediately_beyond_max_wait() {
+    let (limiter, started_at) = (ten_per_second(), Instant::now());
+    for _ in 0..3 {
+        let _reserved = limiter.try_acquire(1).expect("a turn within 250 ms");
+    }
+    let retry_after = ms(300);
+    let rejected = Err(RateLimited::Exhausted { retry_after });
+    assert_eq!(limiter.acquire(1).await, rejected);
+    assert_eq!((limiter.available(), started_at.elapsed()), (0, ms(0)));
+}
