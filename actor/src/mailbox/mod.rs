@@ -8,7 +8,7 @@
 mod admission;
 mod batch;
 mod config;
-mod custody;
+mod dequeued;
 mod envelope;
 mod error;
 mod lanes;
@@ -19,7 +19,6 @@ mod signals;
 mod state;
 #[cfg(feature = "remote")]
 mod trace;
-mod turn;
 mod waiters;
 
 #[cfg(all(test, greenroom_loom))]
@@ -30,15 +29,16 @@ mod tests;
 pub(crate) use batch::Batch;
 pub(crate) use config::MailboxPolicy;
 pub use config::{MailboxConfig, Overflow};
-pub(crate) use custody::DequeuedCount;
+pub(crate) use dequeued::DequeuedCount;
 pub(crate) use envelope::{Attachment, Envelope, HandlerStatus, StartDecision};
 pub use error::MailboxConfigError;
 pub(crate) use receiver::Received;
-pub(crate) use sender::{Evicted, EvictionReason, RefusalReason, Refused, Reservation};
+pub(crate) use sender::{
+    Evicted, EvictionReason, RefusalReason, Refused, Reservation, must_yield, poll_yield,
+};
 pub(crate) use signals::{QueuedSignal, SignalPayload, SupersededFlag};
 pub(crate) use state::Mailbox;
 #[cfg(feature = "remote")]
 pub(crate) use trace::TraceParent;
-pub(crate) use turn::{must_yield, poll_yield};
 #[cfg(feature = "remote")]
 pub(crate) use waiters::Waiters;

@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 use std::task::{Context, Poll, Waker};
 
 use super::batch::Batch;
-use super::custody::DequeuedCount;
+use super::dequeued::DequeuedCount;
 use super::envelope::Envelope;
 use super::queue::Queue;
 use super::signals::{OrderedSignals, QueuedSignal};

@@ -1,17 +1,18 @@
 //! The senders' side: pushing, reserving a place first, and waiting for one.
 
 use std::collections::VecDeque;
+use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 
 use greenroom_resilience::Criticality;
+use tokio::task::coop;
 
 use super::config::{MessageAttrs, Overflow};
 pub(crate) use super::envelope::RefusalReason;
 use super::envelope::{Attachment, Envelope};
 use super::queue::{FifoSlot, Queue};
 use super::state::{Mailbox, State};
-use super::turn::must_yield;
 
 /// One in so many messages takes from the budget of its sender's task: tokio gives that for steps
 /// that take longer than to queue a message.
@@ -334,4 +335,19 @@ impl<M> State<M> {
         );
         enqueued && self.admission.take_consumer_parked()
     }
+}
+
+/// Whether the task that is being polled has used up its budget; takes one from it if not.
+///
+/// It wakes nobody: who is told so has to yield by itself.
+pub(crate) fn must_yield() -> bool {
+    let mut context = Context::from_waker(Waker::noop());
+    coop::poll_proceed(&mut context)
+        .map(|budget| budget.made_progress())
+        .is_pending()
+}
+
+/// Schedules the current task behind the others, and returns `Pending`.
+pub(crate) fn poll_yield(cx: &mut Context<'_>) -> Poll<()> {
+    pin!(tokio::task::yield_now()).poll(cx)
 }

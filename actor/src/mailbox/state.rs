@@ -5,7 +5,7 @@ use std::task::Waker;
 
 use super::admission::{Admission, Wakers};
 use super::config::{Classifier, MailboxConfig, MailboxPolicy, Overflow};
-use super::custody::DequeuedCount;
+use super::dequeued::DequeuedCount;
 use super::queue::Queue;
 use super::signals::OrderedSignals;
 use crate::sync::Mutex;

@@ -13,12 +13,11 @@ use tokio::task::coop;
 use tokio::time::Instant;
 
 use super::DEFAULT_TIMEOUT;
-use super::ask_deadline::AskDeadline;
 use super::current::{self, WaitGuard};
 use super::deliver::{AnyActor, Route, Router, Undelivered};
 use super::error::AskError;
 use super::reply::Reply;
-use super::reply_slot::ReplySlot;
+use super::reply_slot::{AskDeadline, ReplySlot};
 use crate::environment::Environment;
 use crate::mailbox::{Attachment, Envelope, RefusalReason, Refused, Reservation};
 use crate::time::{TimerCallback, TimerId, instant_after};

@@ -3,7 +3,6 @@
 mod actor_ref;
 mod adapter;
 mod ask;
-mod ask_deadline;
 mod blocking;
 pub(crate) mod current;
 mod deliver;

@@ -6,16 +6,20 @@ use std::task::{Context, Poll, ready};
 
 use futures::future::BoxFuture;
 use tokio::task::coop;
+use tracing::Span;
 
 use super::interrupt::{Interrupt, interruptible};
 use super::task::{ActorTask, Lifecycle, TaskCore};
-use super::visit::TimeSlice;
-use crate::behavior::{Actor, SelfStop};
+use crate::behavior::{self, Actor, SelfStop};
 use crate::dead_letters::DeadLetterReason;
+use crate::environment::Environment;
 use crate::failure::{ActorResult, Failure};
-use crate::mailbox::{Envelope, Received, RefusalReason, SignalPayload, StartDecision, poll_yield};
+use crate::mailbox::{
+    Attachment, Envelope, HandlerStatus, Received, RefusalReason, SignalPayload, StartDecision,
+    poll_yield,
+};
 use crate::signal::Signal;
-use crate::tree::{AnyCell, CellHeader, flag, handle_child_events};
+use crate::tree::{ActorCell, AnyCell, CellHeader, flag, handle_child_events, spans};
 
 /// What makes the loop look up from its messages.
 const CONTROL_FLAGS: u16 =
@@ -458,5 +462,201 @@ fn next_signal(cell: &dyn AnyCell) -> Result<Option<Signal>, Exit> {
     match children.escalated.take() {
         Some(failure) => Err(Exit::Escalated(failure)),
         None => Ok(children.signals.pop_front()),
+    }
+}
+
+/// The message that is being handled, for the case that it ends badly.
+#[derive(Default)]
+pub(super) struct CurrentMessage {
+    pub(super) variant: Option<&'static str>,
+    pub(super) attachment: Option<Arc<dyn Attachment>>,
+    /// Its span, where the actor traces its messages.
+    pub(super) span: Option<Box<Span>>,
+    /// The visit in which it is handled.
+    time_slice: TimeSlice,
+    /// Whether whatever comes into the mailbox wakes the actor's task, since this poll of it.
+    pub(super) wakeup_armed: bool,
+    /// Whether the handler has had to wait.
+    pub(super) has_suspended: bool,
+    /// Whether each message gets a span: a copy, since the original lies where senders write.
+    traced: bool,
+}
+
+impl CurrentMessage {
+    pub(super) fn new(traced: bool) -> Self {
+        Self {
+            traced,
+            ..Self::default()
+        }
+    }
+
+    /// Asks what travels beside a message whether its handler may begin, and keeps it if so.
+    #[inline]
+    fn admit<A: Actor>(
+        &mut self,
+        attachment: Option<Arc<dyn Attachment>>,
+        ctx: &mut behavior::Context<A>,
+    ) -> Result<StartDecision, ExpiredMessage> {
+        let Some(attachment) = attachment else {
+            return Ok(StartDecision::Proceed);
+        };
+        match attachment.on_start(ctx.instance) {
+            decision @ (StartDecision::Expired | StartDecision::Stale) => Err(ExpiredMessage {
+                decision,
+                attachment,
+            }),
+            decision @ (StartDecision::Proceed | StartDecision::InjectFault) => {
+                ctx.on_message_start();
+                self.attachment = Some(attachment);
+                Ok(decision)
+            }
+        }
+    }
+
+    /// Names the message in hand. The user's code may panic, which is a failure over this message,
+    /// so it has a name before.
+    #[inline]
+    fn set_variant<A: Actor>(&mut self, message: &A::Msg) {
+        self.variant = Some(std::any::type_name::<A::Msg>());
+        self.variant = Some(A::describe(message));
+    }
+
+    /// Opens the span of the message.
+    #[cold]
+    fn open_span(&mut self, header: &CellHeader) {
+        let variant = self.variant.unwrap_or_default();
+        let span = spans::message_span(&header.path(), variant, self.attachment.as_ref());
+        self.span = Some(Box::new(span));
+    }
+
+    /// The handler has ended well.
+    #[inline]
+    fn complete<A: Actor>(&mut self, ctx: &mut behavior::Context<A>) {
+        self.variant = None;
+        if self.span.is_some() {
+            self.close_span();
+        }
+        if let Some(attachment) = self.report_status(&HandlerStatus::Handled) {
+            ctx.on_message_end(attachment);
+        }
+    }
+
+    #[cold]
+    fn close_span(&mut self) {
+        self.span = None;
+    }
+
+    /// Tells the asker how the handler has ended, and returns the message's attachment.
+    #[inline]
+    pub(super) fn report_status(&mut self, status: &HandlerStatus) -> Option<Arc<dyn Attachment>> {
+        let attachment = self.attachment.take()?;
+        attachment.on_poll_end(status);
+        Some(attachment)
+    }
+}
+
+/// A message that came too late for its handler.
+struct ExpiredMessage {
+    decision: StartDecision,
+    attachment: Arc<dyn Attachment>,
+}
+
+impl ExpiredMessage {
+    /// Counts the message, and tells its asker.
+    #[cold]
+    fn dead_letter<M: Send + 'static>(self, cell: &ActorCell<M>, message: M) {
+        let Self {
+            decision,
+            attachment,
+        } = self;
+        let (refusal, reason) = match decision {
+            StartDecision::Stale => (RefusalReason::Stopped, DeadLetterReason::Stale),
+            StartDecision::Proceed | StartDecision::Expired | StartDecision::InjectFault => {
+                (RefusalReason::Expired, DeadLetterReason::Expired)
+            }
+        };
+        let attachment = Some(attachment);
+        cell.dead_letter(
+            Envelope {
+                message,
+                attachment,
+            },
+            refusal,
+            reason,
+        );
+    }
+}
+
+/// A visit ends after this time, so that others get their turn: long enough for thousands of small
+/// messages, short enough that nobody notices the wait.
+const MAX_SLICE_MICROS: u32 = 100;
+/// Or after so many messages, whatever the clock says: it may be paused.
+const MAX_SLICE_MESSAGES: u16 = 4_096;
+/// The clock is read after the 2nd, 4th, 8th .. message of a visit, and from here on after so many
+/// more each time, since to read it costs more than a message.
+const MAX_MESSAGES_PER_CLOCK_READ: u16 = 64;
+
+/// After a visit with this many messages the actor yields once before it sleeps: its senders are
+/// at work, and to be woken by the next message costs more than to look again. An actor that is
+/// asked one thing at a time sleeps at once.
+const BUSY_SLICE_MESSAGES: u16 = 16;
+
+/// One turn of the actor on its thread.
+struct TimeSlice {
+    /// In microseconds, wrapped around: no visit lasts an hour.
+    started_micros: u32,
+    messages: u16,
+    /// After which message the clock is read next.
+    next_clock_read: u16,
+    /// Whether it began with another look after a busy one.
+    is_recheck: bool,
+}
+
+impl Default for TimeSlice {
+    #[inline]
+    fn default() -> Self {
+        Self {
+            started_micros: 0,
+            messages: 0,
+            next_clock_read: 2,
+            is_recheck: false,
+        }
+    }
+}
+
+impl TimeSlice {
+    fn recheck() -> Self {
+        Self {
+            is_recheck: true,
+            ..Self::default()
+        }
+    }
+
+    /// Counts a message; true when the turn is over.
+    #[inline]
+    fn record_message(&mut self, environment: &Environment) -> bool {
+        self.messages += 1;
+        self.messages >= self.next_clock_read && self.is_exhausted(environment)
+    }
+
+    fn is_exhausted(&mut self, environment: &Environment) -> bool {
+        let now = environment.uptime().as_micros() as u32;
+        if self.messages == 2 {
+            self.started_micros = now;
+        }
+        self.next_clock_read += self.messages.min(MAX_MESSAGES_PER_CLOCK_READ);
+        self.messages >= MAX_SLICE_MESSAGES
+            || now.wrapping_sub(self.started_micros) >= MAX_SLICE_MICROS
+    }
+
+    /// Whether anything was handled in it yet.
+    fn is_new(&self) -> bool {
+        self.messages == 0
+    }
+
+    /// Whether its senders are at work, so that more can be expected; if a second look has found
+    /// anything, they are.
+    fn is_busy(&self) -> bool {
+        self.messages >= BUSY_SLICE_MESSAGES || (self.is_recheck && self.messages > 0)
     }
 }

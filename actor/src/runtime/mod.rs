@@ -4,16 +4,13 @@
 //! actor after another and feeds it from its cell.
 
 mod erased;
-mod hand;
 mod interrupt;
-mod last;
 mod message_loop;
 #[cfg(test)]
 mod size_tests;
 mod spawn;
 mod task;
 mod thread;
-mod visit;
 
 pub(crate) use spawn::{CELL_REFS_HELD_BY_TASK, create_root, spawn_child};
 pub use spawn::{Spawn, SpawnError};

@@ -13,17 +13,18 @@ use futures::channel::oneshot;
 use futures::future::BoxFuture;
 
 use super::erased::{ErasedActor, TypedState};
-use super::hand::CurrentMessage;
 use super::interrupt::{Interrupt, interruptible};
-use super::message_loop::Exit;
+use super::message_loop::{CurrentMessage, Exit};
 use crate::behavior::{Actor, Context, SelfStop};
+use crate::dead_letters::DeadLetterReason;
 use crate::failure::{Failure, catch_panic, suppress_panic};
+use crate::mailbox::HandlerStatus;
 use crate::signal::StopReason;
 use crate::supervision::RestartType;
 use crate::time::instant_after;
 use crate::tree::termination::{self, StopStage, start_grace_period};
 use crate::tree::{
-    ActorCell, ActorState, AnyCell, ChildEventKind, Command, ControlEvent, Sampler, flag,
+    ActorCell, ActorState, AnyCell, ChildEventKind, Command, ControlEvent, Sampler, finalize, flag,
     notify_parent, stop_children, wait_for_command,
 };
 
@@ -53,6 +54,14 @@ enum InstanceOrigin {
     Resumed,
     /// The factory made it; `is_woken` if the actor was passive until now.
     Created { was_passivated: bool },
+}
+
+/// For what an actor without an instance waits.
+enum RestartWait {
+    /// The backoff.
+    Backoff(Duration),
+    /// Its supervisor, which is told that it has halted.
+    Supervisor,
 }
 
 /// Reports the result of the first start to the spawner.
@@ -511,12 +520,65 @@ impl<'a> Lifecycle<'a> {
             children.reopen();
         }
     }
+
+    /// Tells the asker of the message in hand how it ended, and counts the message.
+    fn fail_current_message(&mut self, exit: &Exit) {
+        let (status, reason) = match exit {
+            Exit::Failed(failure) | Exit::StartFailed(failure) | Exit::Escalated(failure) => (
+                HandlerStatus::Failed(failure.clone()),
+                DeadLetterReason::Failed(failure.clone()),
+            ),
+            Exit::Stopped
+            | Exit::Finished
+            | Exit::Passivated
+            | Exit::Killed
+            | Exit::Halted { .. } => (HandlerStatus::Killed, DeadLetterReason::Killed),
+        };
+        self.core.current.span = None;
+        let Some(variant) = self.core.current.variant.take() else {
+            return;
+        };
+        if let Some(attachment) = self.core.current.report_status(&status) {
+            self.actor.on_message_end(attachment);
+        }
+        let header = self.core.cell.header();
+        let (sink, message_type) = (&header.environment.dead_letters, self.actor.message_type());
+        sink.record_consumed(&|| header.path(), message_type, variant, reason);
+    }
+
+    /// The end.
+    fn finalize(&mut self, reason: &StopReason) {
+        self.actor.unwatch_all();
+        self.core.sampler.end_slice(&self.core.cell.header().stats);
+        self.dead_letter_remaining();
+        if !finalize(&*self.core.cell, reason) {
+            // It may have been given up, and has come to its end nevertheless.
+            let header = self.core.cell.header();
+            let mut abandoned = header.environment.abandoned.lock();
+            abandoned.retain(|(id, _)| *id != header.id);
+        }
+    }
+
+    /// Buries what was taken and not handled, what is stashed, and what is queued.
+    fn dead_letter_remaining(&mut self) {
+        self.core.cell.close_mailbox();
+        self.actor.dead_letter_dequeued();
+        self.core.cell.drain_mailbox();
+    }
+
+    /// Terminates the actor without running any hook, unless it has terminated already.
+    fn abort(&mut self) {
+        suppress_panic(|| self.actor.drop_instance());
+        self.fail_current_message(&Exit::Killed);
+        // The alarm of its timers holds the cell, which holds the alarms.
+        self.actor.clear_instance_state();
+        self.finalize(&StopReason::Killed);
+    }
 }
 
-/// For what an actor without an instance waits.
-enum RestartWait {
-    /// The backoff.
-    Backoff(Duration),
-    /// Its supervisor, which is told that it has halted.
-    Supervisor,
+/// A task that is dropped with its runtime ends its actor like a kill.
+impl<A: Actor> Drop for ActorTask<A> {
+    fn drop(&mut self) {
+        self.lifecycle().abort();
+    }
 }

@@ -14,7 +14,6 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use super::deferred_wakeups::{DeferredWakeups, RegisterOutcome};
-use super::far::instant_after;
 use super::wheel::{Wheel, WheelKey};
 use crate::failure::suppress_panic;
 use crate::sync::Mutex;
@@ -223,6 +222,21 @@ impl fmt::Debug for TimerDriver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Alarms").finish_non_exhaustive()
     }
+}
+
+/// As good as never, and far from where adding to an instant overflows.
+const FAR_FUTURE: Duration = Duration::from_secs(60 * 60 * 24 * 365);
+
+/// This long from now; a time that no instant can express is a year.
+pub(crate) fn instant_after(delay: Duration) -> Instant {
+    saturating_instant_add(Instant::now(), delay)
+}
+
+/// This long from `start`, and a year where no instant can express that.
+pub(crate) fn saturating_instant_add(start: Instant, delay: Duration) -> Instant {
+    start
+        .checked_add(delay)
+        .unwrap_or_else(|| start + FAR_FUTURE)
 }
 
 #[cfg(test)]

@@ -2,8 +2,8 @@
 
 mod deferred_wakeups;
 mod driver;
-mod far;
 mod wheel;
 
-pub(crate) use driver::{TimerCallback, TimerDriver, TimerId, park_until};
-pub(crate) use far::{instant_after, saturating_instant_add};
+pub(crate) use driver::{
+    TimerCallback, TimerDriver, TimerId, instant_after, park_until, saturating_instant_add,
+};

@@ -9,7 +9,7 @@ use super::cell::AnyCell;
 use super::children::Children;
 use super::command::{ChildEvent, Command};
 use super::stats::ActorStats;
-use super::waits::WaitTargets;
+use super::wait_targets::WaitTargets;
 use crate::environment::Environment;
 use crate::id::{ActorId, ActorPath};
 use crate::refs::WatcherId;

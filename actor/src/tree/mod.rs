@@ -4,7 +4,6 @@
 mod cell;
 mod children;
 mod command;
-mod finish;
 mod group_restart;
 mod header;
 pub(crate) mod spans;
@@ -12,14 +11,14 @@ mod stats;
 mod supervise;
 pub(crate) mod termination;
 mod wait_graph;
-mod waits;
+mod wait_targets;
 
 pub(crate) use cell::{ActorCell, AnyCell};
 pub(crate) use children::Children;
 pub(crate) use command::{ChildEventKind, Command, ControlEvent, wait_for_command};
-pub(crate) use finish::{finalize, notify_parent};
 pub(crate) use header::{CellHeader, ChildSpec, flag};
 pub use stats::ActorState;
 pub(crate) use stats::Sampler;
 pub(crate) use supervise::{handle_child_events, stop_children};
+pub(crate) use termination::{finalize, notify_parent};
 pub(crate) use wait_graph::is_deadlocked;
