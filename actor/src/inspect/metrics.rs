@@ -15,11 +15,12 @@ impl System {
     /// Reports metrics of this system at each interval, to whatever recorder the program has
     /// installed, until the system has stopped. Call it in a task of its own.
     ///
-    /// Counters: `greenroom_messages_handled`, `greenroom_failures`, `greenroom_restarts`,
-    /// `greenroom_actors_spawned`, `greenroom_dead_letters` (label `reason`). Gauges:
-    /// `greenroom_actors` (alive, of those spawned), `greenroom_actors_abandoned` (given up on, as
-    /// their handlers do not yield, and still running), `greenroom_mailbox_depth` (of all mailboxes
-    /// together), `greenroom_mailbox_fill_max` (of the fullest, from 0 to 1). All have the label
+    /// Counters: `greenroom_messages_handled_total`, `greenroom_actor_failures_total`,
+    /// `greenroom_actor_restarts_total`, `greenroom_actors_spawned_total`,
+    /// `greenroom_dead_letters_total` (label `reason`). Gauges: `greenroom_actors` (alive, of those
+    /// spawned), `greenroom_actors_abandoned` (given up on, as their handlers do not yield, and
+    /// still running), `greenroom_mailbox_depth` (of all mailboxes together),
+    /// `greenroom_mailbox_max_utilization_ratio` (of the fullest, from 0 to 1). All have the label
     /// `system`. Actors are not told apart: their number is not bounded, that of time series has to
     /// be.
     ///
@@ -105,11 +106,11 @@ async fn report(system: &System) {
     let live = LiveTotals::collect(system).await;
     let abandoned = environment.abandoned.lock().len();
     let counters = [
-        ("greenroom_messages_handled", handled + live.handled),
-        ("greenroom_failures", failed + live.failed),
-        ("greenroom_restarts", restarts + live.restarts),
+        ("greenroom_messages_handled_total", handled + live.handled),
+        ("greenroom_actor_failures_total", failed + live.failed),
+        ("greenroom_actor_restarts_total", restarts + live.restarts),
         (
-            "greenroom_actors_spawned",
+            "greenroom_actors_spawned_total",
             totals.spawned.load(Ordering::Relaxed),
         ),
     ];
@@ -117,7 +118,7 @@ async fn report(system: &System) {
         counter!(name, "system" => system_name.clone()).absolute(count);
     }
     for (reason, count) in environment.dead_letters.counts().by_reason() {
-        counter!("greenroom_dead_letters", "system" => system_name.clone(), "reason" => reason)
+        counter!("greenroom_dead_letters_total", "system" => system_name.clone(), "reason" => reason)
             .absolute(count);
     }
     let gauges = [
@@ -125,7 +126,10 @@ async fn report(system: &System) {
         ("greenroom_actors", live.actors.saturating_sub(1) as f64),
         ("greenroom_actors_abandoned", abandoned as f64),
         ("greenroom_mailbox_depth", live.queued as f64),
-        ("greenroom_mailbox_fill_max", live.max_utilization),
+        (
+            "greenroom_mailbox_max_utilization_ratio",
+            live.max_utilization,
+        ),
     ];
     for (name, value) in gauges {
         gauge!(name, "system" => system_name.clone()).set(value);

@@ -120,7 +120,12 @@ async fn each_documented_metric_is_reported_by_name_and_labels() {
     let reporter = system.clone();
     let reporter = tokio::spawn(async move { reporter.report_metrics(REPORT_INTERVAL).await });
     tokio::time::sleep(Duration::from_secs(1)).await;
-    for name in ["messages_handled", "failures", "restarts", "actors_spawned"] {
+    for name in [
+        "messages_handled_total",
+        "actor_failures_total",
+        "actor_restarts_total",
+        "actors_spawned_total",
+    ] {
         assert_eq!(
             recorder.value(&format!("counter greenroom_{name}{{system=shop}}")),
             0.0,
@@ -131,7 +136,7 @@ async fn each_documented_metric_is_reported_by_name_and_labels() {
         "actors",
         "actors_abandoned",
         "mailbox_depth",
-        "mailbox_fill_max",
+        "mailbox_max_utilization_ratio",
     ] {
         assert_eq!(
             recorder.value(&format!("gauge greenroom_{name}{{system=shop}}")),
@@ -154,7 +159,7 @@ async fn each_documented_metric_is_reported_by_name_and_labels() {
         "node_lost",
     ];
     for reason in reasons {
-        let name = format!("counter greenroom_dead_letters{{system=shop,reason={reason}}}");
+        let name = format!("counter greenroom_dead_letters_total{{system=shop,reason={reason}}}");
         assert_eq!(recorder.value(&name), 0.0, "{reason}");
     }
     let count = recorder.0.lock().expect("nobody panics with it").len();
@@ -174,7 +179,7 @@ async fn metrics_are_accurate_and_include_terminated_actors() {
     let gauge = |name: &str| recorder.value(&format!("gauge greenroom_{name}{{system=shop}}"));
     let dead_letters = |reason: &str| {
         recorder.value(&format!(
-            "counter greenroom_dead_letters{{system=shop,reason={reason}}}"
+            "counter greenroom_dead_letters_total{{system=shop,reason={reason}}}"
         ))
     };
     let a = system
@@ -196,20 +201,29 @@ async fn metrics_are_accurate_and_include_terminated_actors() {
     }
     a.terminated().await;
     wait_for_report().await;
-    assert_eq!(counter("actors_spawned"), 2.0);
+    assert_eq!(counter("actors_spawned_total"), 2.0);
     assert_eq!(gauge("actors"), 1.0);
     assert_eq!(
-        counter("messages_handled"),
+        counter("messages_handled_total"),
         4.0,
         "of the one that has ended"
     );
-    assert_eq!((counter("failures"), counter("restarts")), (1.0, 1.0));
+    assert_eq!(
+        (
+            counter("actor_failures_total"),
+            counter("actor_restarts_total")
+        ),
+        (1.0, 1.0)
+    );
     assert_eq!(
         (dead_letters("failed"), dead_letters("stopped")),
         (1.0, 0.0)
     );
     assert_eq!(
-        (gauge("mailbox_depth"), gauge("mailbox_fill_max")),
+        (
+            gauge("mailbox_depth"),
+            gauge("mailbox_max_utilization_ratio")
+        ),
         (6.0, 0.75)
     );
     b.kill();
@@ -217,7 +231,10 @@ async fn metrics_are_accurate_and_include_terminated_actors() {
     wait_for_report().await;
     assert_eq!(gauge("actors"), 0.0);
     assert_eq!(
-        (gauge("mailbox_depth"), gauge("mailbox_fill_max")),
+        (
+            gauge("mailbox_depth"),
+            gauge("mailbox_max_utilization_ratio")
+        ),
         (0.0, 0.0)
     );
     assert_eq!(
@@ -232,8 +249,8 @@ async fn metrics_are_accurate_and_include_terminated_actors() {
     c.tell(Job::Noop).await.expect("room");
     system.shutdown().await.expect("nobody was abandoned");
     reporter.await.expect("it ends with the system");
-    assert_eq!(counter("messages_handled"), 5.0);
-    assert_eq!(counter("actors_spawned"), 3.0);
+    assert_eq!(counter("messages_handled_total"), 5.0);
+    assert_eq!(counter("actors_spawned_total"), 3.0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -285,7 +302,7 @@ async fn actors_terminating_during_a_report_are_not_counted_twice() {
     };
     system.report_metrics(Duration::from_millis(1)).await;
     work.await.expect("no panic").expect("nobody was abandoned");
-    let handled = recorder.value("counter greenroom_messages_handled{system=busy}");
+    let handled = recorder.value("counter greenroom_messages_handled_total{system=busy}");
     assert_eq!(
         handled,
         f64::from(rounds * 100),

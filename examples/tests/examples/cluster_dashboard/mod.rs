@@ -199,6 +199,6 @@ async fn dashboard_shows_killed_member_without_mouse_or_colours() -> Result<(), 
     let targets: Value = serde_json::from_str(&targets)?;
     let node = targets[0]["targets"][4].as_str().ok_or("there are five")?;
     browser.goto(format!("http://{node}/metrics")).await?;
-    wait_for_text(&browser, "pre", "greenroom_mailbox_fill_max").await?;
+    wait_for_text(&browser, "pre", "greenroom_mailbox_max_utilization_ratio").await?;
     Ok(browser.quit().await?)
 }
