@@ -17,7 +17,7 @@ pub mod guarded {}
 #[doc = include_str!("../docs/guide/supervision.md")]
 pub mod supervision {}
 
-#[doc = include_str!("../docs/guide/around.md")]
+#[doc = include_str!("../docs/guide/context.md")]
 pub mod context {}
 
 #[doc = include_str!("../docs/guide/groups.md")]

@@ -80,4 +80,4 @@ pub mod prelude {
 /// The README's example is compiled and run; what is packaged has neither README nor doc tests.
 #[cfg(doctest)]
 #[doc = include_str!("../../README.md")]
-struct Readme;
+struct ReadmeDoctests;

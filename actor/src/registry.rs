@@ -40,7 +40,7 @@ impl ServiceRegistry {
 
 impl fmt::Debug for ServiceRegistry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Store")
+        f.debug_struct("ServiceRegistry")
             .field("names", &self.0.len())
             .finish()
     }

@@ -96,7 +96,7 @@ pub(crate) struct ShutdownState {
 
 impl fmt::Debug for ShutdownState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Shutdown")
+        f.debug_struct("ShutdownState")
             .field("hooks", &self.hooks.len())
             .finish_non_exhaustive()
     }

@@ -5,6 +5,17 @@
 
 #[test]
 fn compile_errors_point_at_user_code() {
+    // trybuild passes if its pattern matches no file.
+    let has_cases = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/fail"))
+        .unwrap()
+        .any(|entry| {
+            entry
+                .unwrap()
+                .path()
+                .extension()
+                .is_some_and(|extension| extension == "rs")
+        });
+    assert!(has_cases, "`fail/*.rs` matches no file");
     trybuild::TestCases::new().compile_fail("fail/*.rs");
 }
 

@@ -73,7 +73,7 @@ impl<A: Actor> Context<A> {
     /// The stash belongs to the actor: at a restart it returns to the front of the mailbox, at the
     /// end its messages become dead letters. The asker of a stashed message waits on, within its
     /// time-out; at the actor's end it is told [`NoReply`](crate::AskError::NoReply). The
-    /// [guide](crate::guide::around#stash) has an example.
+    /// [guide](crate::guide::context#stash) has an example.
     ///
     /// The first message that a handler stashes counts as the one it was given. So its deadline
     /// holds on, the result of a task is for this instance alone, and when it is handled at last

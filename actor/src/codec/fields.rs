@@ -98,13 +98,16 @@ impl<'a> Comparison<'a> {
     fn check_any(self, input: &[u8], candidates: &[&[u8]]) -> Result {
         let mut result = None;
         if candidates.len() <= MAX_CANDIDATES {
-            let name =
-                variant(input).filter(|name| candidates.iter().any(|it| variant(it) == Some(name)));
-            let is_similar = |it: &[u8]| match name {
-                Some(_) => variant(it) == name,
-                None => it[0] >> 5 == input[0] >> 5,
+            let name = variant(input).filter(|name| {
+                candidates
+                    .iter()
+                    .any(|candidate| variant(candidate) == Some(name))
+            });
+            let is_similar = |candidate: &[u8]| match name {
+                Some(_) => variant(candidate) == name,
+                None => candidate[0] >> 5 == input[0] >> 5,
             };
-            for candidate in candidates.iter().filter(|it| is_similar(it)) {
+            for candidate in candidates.iter().filter(|candidate| is_similar(candidate)) {
                 if result.insert(self.check(input, candidate)).is_ok() {
                     break;
                 }

@@ -184,7 +184,7 @@ impl DeadLetterSink {
 
 impl fmt::Debug for DeadLetterSink {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Hub")
+        f.debug_struct("DeadLetterSink")
             .field("counts", &self.counts())
             .finish_non_exhaustive()
     }

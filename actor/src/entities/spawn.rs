@@ -185,8 +185,8 @@ impl<K, A: Actor> fmt::Debug for SpawnEntities<'_, K, A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("SpawnEntities")
             .field("name", &self.name)
-            .field("idle", &self.passivate_after)
-            .field("active_max", &self.max_active)
+            .field("passivate_after", &self.passivate_after)
+            .field("max_active", &self.max_active)
             .finish_non_exhaustive()
     }
 }

@@ -177,13 +177,13 @@ impl EntitySupervisor {
     fn poll_drains(&mut self, ctx: &mut Context<Self>) -> ActorResult {
         for PendingDrain {
             entities,
-            started_at: since,
+            started_at,
             ..
         } in &mut self.drains
         {
             entities.retain(|entity| {
                 let header = entity.header();
-                if since.elapsed() >= header.spec.stop_grace {
+                if started_at.elapsed() >= header.spec.stop_grace {
                     Arc::clone(entity).kill();
                 } else if header.stats.state() == ActorState::Passivated
                     && entity.len_and_capacity().0 == 0
@@ -196,12 +196,15 @@ impl EntitySupervisor {
                 header.stop_reason().is_none()
             });
         }
-        for left in self.drains.extract_if(.., |it| it.entities.is_empty()) {
-            left.reply.send(());
+        for drain in self
+            .drains
+            .extract_if(.., |drain| drain.entities.is_empty())
+        {
+            drain.reply.send(());
         }
         if !self.drains.is_empty() {
             ctx.set_timer(
-                "pursue",
+                "poll_drains",
                 Duration::from_millis(1),
                 EntitySupervisorMsg::PollDrains,
             )?;
@@ -216,7 +219,7 @@ impl Actor for EntitySupervisor {
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
         ctx.supervise(self.strategy.clone());
         let interval = (self.limits.passivate_after / 4).max(Duration::from_millis(1));
-        Ok(ctx.set_interval("look", interval, || EntitySupervisorMsg::Sweep)?)
+        Ok(ctx.set_interval("sweep", interval, || EntitySupervisorMsg::Sweep)?)
     }
 
     async fn handle(

@@ -74,8 +74,8 @@ impl System {
     /// those alone reach it who may know what your actors are called.
     ///
     /// `GET /actors` has the first thousand actors, parents before their children. With
-    /// `GET /actors?level=2` those are left out that stand further below the root, and with
-    /// `GET /actors?each=30` all but the first thirty children of each: entities are many.
+    /// `GET /actors?max_depth=2` those are left out that stand further below the root, and with
+    /// `GET /actors?max_children=30` all but the first thirty children of each: entities are many.
     ///
     /// ```
     /// # use greenroom::System;

@@ -245,7 +245,7 @@ fn default_weights(lanes: usize) -> Vec<u32> {
 
 impl<M> fmt::Debug for MailboxConfig<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("MailboxSettings")
+        f.debug_struct("MailboxConfig")
             .field("capacity", &self.capacity)
             .field("overflow", &self.overflow)
             .field("lanes", &self.lanes)

@@ -219,7 +219,7 @@ fn loom_control_wakeup_is_not_lost() {
             // As the actor does: registered first, looked at second.
             assert!(
                 mailbox
-                    .poll_take(&mut batch, &DequeuedCount::default(), cx)
+                    .poll_recv(&mut batch, &DequeuedCount::default(), cx)
                     .is_pending()
             );
             if flag.load(loom::sync::atomic::Ordering::Acquire) {

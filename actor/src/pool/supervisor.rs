@@ -141,7 +141,7 @@ impl<A: Actor> Actor for PoolSupervisor<A> {
         let workers = self.spec.workers.load(Ordering::Relaxed);
         self.grow(workers, ctx).await?;
         if let Some(autoscale) = &self.spec.autoscale {
-            ctx.set_interval("look", autoscale.sample_interval(), || {
+            ctx.set_interval("autoscale", autoscale.sample_interval(), || {
                 PoolSupervisorMsg::Autoscale
             })?;
         }

@@ -205,7 +205,7 @@ impl fmt::Debug for Strategy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Strategy")
             .field("scope", &self.scope)
-            .field("restarts_max", &self.max_restarts)
+            .field("max_restarts", &self.max_restarts)
             .field("window", &self.window)
             .field("backoff", &self.backoff)
             .field("independent", &self.independent)

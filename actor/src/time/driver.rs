@@ -159,7 +159,7 @@ impl TimerDriver {
                 park_until(next);
             }
         };
-        let thread = thread::Builder::new().name("greenroom-alarms".to_owned());
+        let thread = thread::Builder::new().name("greenroom-timer".to_owned());
         let thread = thread.spawn(run)?.thread().clone();
         self.thread.get_or_init(|| thread);
         Ok(())
@@ -220,7 +220,7 @@ impl Drop for TimerDriver {
 
 impl fmt::Debug for TimerDriver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Alarms").finish_non_exhaustive()
+        f.debug_struct("TimerDriver").finish_non_exhaustive()
     }
 }
 

@@ -43,7 +43,10 @@ async fn actor_tree_is_served_as_json() {
     assert_eq!(status, StatusCode::OK);
     for fragment in [
         r#""system":"shown","count":3"#,
-        r#""path":"/user/echo","level":1,"state":"running","queued":0,"capacity":1024,"handled":1"#,
+        concat!(
+            r#""path":"/user/echo","tree_depth":1,"state":"running","#,
+            r#""queued":0,"capacity":1024,"handled":1"#,
+        ),
         r#""path":"/user/echo/child""#,
         r#""dead_letters":[]"#,
     ] {
@@ -52,18 +55,18 @@ async fn actor_tree_is_served_as_json() {
             "{fragment} is not in {full_tree}"
         );
     }
-    let (_, shallow) = get(&system, "/actors?level=1").await;
+    let (_, shallow) = get(&system, "/actors?max_depth=1").await;
     assert!(
         shallow.contains(r#""count":3"#) && !shallow.contains("child"),
         "{shallow}"
     );
-    let (_, root_only) = get(&system, "/actors?each=0").await;
+    let (_, root_only) = get(&system, "/actors?max_children=0").await;
     assert!(
         root_only.contains(r#""path":"/user""#) && !root_only.contains("echo"),
         "{root_only}"
     );
     assert_eq!(
-        get(&system, "/actors?level=x").await.0,
+        get(&system, "/actors?max_depth=x").await.0,
         StatusCode::BAD_REQUEST
     );
 }

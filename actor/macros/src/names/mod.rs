@@ -10,11 +10,11 @@ mod tests;
 ///
 /// An inherent method wins over one of a trait, so that a message of the same name could never be
 /// called; and a method of another trait in scope is ambiguous with it. A test compares this list
-/// with the sources of `ActorRef`, `Guarded` and `Target`.
+/// with the sources of `ActorRef`, `GuardedRef` and `Target`.
 pub(crate) const RESERVED: &[&str] = &[
-    // `ActorRef` and `Guarded` themselves
+    // `ActorRef` and `GuardedRef` themselves
     "ask",
-    "ask_each",
+    "ask_retryable",
     "blocking_ask",
     "blocking_tell",
     "for_version",
@@ -22,7 +22,7 @@ pub(crate) const RESERVED: &[&str] = &[
     "id",
     "is_stopped",
     "kill",
-    "mailbox_fill",
+    "mailbox_utilization",
     "path",
     "reliable",
     "service",

@@ -40,7 +40,7 @@ fn reference_method_names(file: &syn::File) -> Vec<String> {
         match item {
             Item::Impl(block)
                 if block.trait_.is_none()
-                    && ["ActorRef", "Guarded"]
+                    && ["ActorRef", "GuardedRef"]
                         .iter()
                         .any(|name| is_named(&block.self_ty, name)) =>
             {
@@ -76,7 +76,7 @@ fn every_method_of_a_reference_is_reserved() {
         let parsed = syn::parse_file(&text).unwrap_or_else(|e| panic!("{}: {e}", file.display()));
         names.extend(reference_method_names(&parsed));
     }
-    for expected in ["tell", "blocking_ask", "sink", "ask_each", "call_ask"] {
+    for expected in ["tell", "blocking_ask", "sink", "ask_retryable", "call_ask"] {
         assert!(
             names.iter().any(|name| name == expected),
             "`{expected}` was not found in the sources"

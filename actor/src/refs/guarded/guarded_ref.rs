@@ -229,6 +229,6 @@ impl<M> fmt::Debug for GuardedRef<M> {
             GuardedTarget::Actor(actor) => actor.path(),
             GuardedTarget::Pool(router) => router.fallback().path(),
         };
-        write!(f, "Guarded({path} by {:?})", self.pipeline.name())
+        write!(f, "GuardedRef({path} by {:?})", self.pipeline.name())
     }
 }

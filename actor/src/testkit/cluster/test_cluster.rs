@@ -396,7 +396,7 @@ impl TestCluster {
 
 impl fmt::Debug for TestCluster {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Cluster")
+        f.debug_struct("TestCluster")
             .field("nodes", &self.names())
             .finish_non_exhaustive()
     }
