@@ -18,6 +18,7 @@ use crate::watch;
 /// When in a shutdown a hook runs. The phases follow each other; hooks of one run side by side.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
+#[doc(alias = "CoordinatedShutdown")]
 pub enum ShutdownPhase {
     /// First: tell others that this service goes, so that they send nothing more.
     Announce,

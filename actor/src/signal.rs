@@ -62,6 +62,7 @@ impl fmt::Display for StopReason {
 /// watcher's mailbox.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
+#[doc(alias = "DOWN")]
 pub struct Terminated {
     /// The identity of the actor that ended.
     pub id: ActorId,

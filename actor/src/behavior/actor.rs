@@ -45,6 +45,12 @@ use crate::supervision::Strategy;
             methods",
     note = "`spawn` takes a factory, `|| MyActor::new()`, so that it can start the actor again"
 )]
+#[doc(
+    alias = "gen_server",
+    alias = "GenServer",
+    alias = "Behavior",
+    alias = "Grain"
+)]
 pub trait Actor: Sized + Send + 'static {
     /// What it can be sent; usually an enum, stored unboxed in the mailbox.
     type Msg: Send + 'static;

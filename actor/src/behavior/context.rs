@@ -41,6 +41,7 @@ pub(crate) enum SelfStop {
 ///   [`pipe_to_self`](Self::pipe_to_self), [`attach`](Self::attach).
 /// - Messages that came too early: [`stash`](Self::stash), [`unstash_all`](Self::unstash_all),
 ///   [`stashed`](Self::stashed), [`set_stash_capacity`](Self::set_stash_capacity).
+#[doc(alias = "ActorContext")]
 pub struct Context<A: Actor> {
     pub(crate) cell: Arc<ActorCell<A::Msg>>,
     /// What was taken from the mailbox and not handled yet; it survives a restart.
@@ -206,6 +207,7 @@ impl<A: Actor> Context<A> {
     /// assert_eq!(session.hit().await?, 1); // By a new instance.
     /// # Ok(()) }
     /// ```
+    #[doc(alias = "DeactivateOnIdle")]
     pub fn passivate(&mut self) {
         self.self_stop.get_or_insert(SelfStop::Passivate);
     }
@@ -218,6 +220,7 @@ impl<A: Actor> Context<A> {
     /// anew. A parent is told of its children's ends without it
     /// ([`Signal::ChildStopped`](crate::Signal::ChildStopped)), though not in order with their
     /// messages.
+    #[doc(alias = "monitor", alias = "DeathWatch")]
     pub fn watch<M: Send + 'static>(&mut self, other: &ActorRef<M>) {
         self.register_watch(
             &other.to_any_actor().into_owner(),
@@ -235,6 +238,7 @@ impl<A: Actor> Context<A> {
 
     /// Takes a watch back; nothing happens when there was none. A notice that is on its way already
     /// still comes.
+    #[doc(alias = "demonitor")]
     pub fn unwatch<M: Send + 'static>(&mut self, other: &ActorRef<M>) {
         let target = other.to_any_actor().into_owner();
         target.unwatch(self.watcher_id());

@@ -84,6 +84,7 @@ impl<A: Actor> Context<A> {
     ///
     /// [`StashFull`] gives the message back when 1,024 (or
     /// [`set_stash_capacity`](Self::set_stash_capacity)) are stashed already.
+    #[doc(alias = "postpone", alias = "StashBuffer")]
     pub fn stash(&mut self, message: A::Msg) -> Result<(), StashFull<A::Msg>> {
         let stash = &mut self.extras_mut().stash;
         if stash.messages.len() >= stash.capacity {

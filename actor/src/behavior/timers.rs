@@ -192,6 +192,7 @@ impl<A: Actor> Context<A> {
     ///     }
     /// }
     /// ```
+    #[doc(alias = "send_after", alias = "startSingleTimer")]
     pub fn set_timer(
         &mut self,
         key: impl Into<Key>,
@@ -209,6 +210,7 @@ impl<A: Actor> Context<A> {
     /// # Errors
     ///
     /// [`TimerError::ZeroPeriod`], or [`TimerError::TooMany`] with 1,024 timers set.
+    #[doc(alias = "send_interval", alias = "RegisterGrainTimer")]
     pub fn set_interval(
         &mut self,
         key: impl Into<Key>,

@@ -108,6 +108,7 @@ struct ServiceState {
 /// # Ok(()) }
 /// ```
 #[derive(Clone)]
+#[doc(alias = "Registry", alias = "pg")]
 pub struct Receptionist {
     environment: Arc<Environment>,
 }

@@ -69,6 +69,7 @@ struct Shared<M> {
 /// A topic of a system; see [`System::topic`]. Cheap to clone.
 ///
 /// Messages of one publisher reach each subscriber in order.
+#[doc(alias = "PubSub", alias = "EventStream")]
 pub struct Topic<M>(Arc<Shared<M>>);
 
 impl<M: Clone + Send + 'static> Topic<M> {

@@ -76,6 +76,7 @@ pub(super) type SpawnEntityFn<K, M> = dyn Fn(&Arc<ActorCell<EntitySupervisorMsg>
 /// ```
 ///
 /// [strategy]: crate::SpawnEntities::supervision
+#[doc(alias = "Grain", alias = "VirtualActor")]
 pub struct Entities<K, M> {
     pub(super) supervisor: Arc<ActorCell<EntitySupervisorMsg>>,
     pub(super) spawn_entity: Arc<SpawnEntityFn<K, M>>,

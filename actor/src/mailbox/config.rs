@@ -23,6 +23,7 @@ use crate::key::Key;
 /// told `Displaced`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
+#[doc(alias = "OverflowStrategy")]
 pub enum Overflow {
     /// Senders wait for room, in order, at most their time-out. The default: nothing is lost, and a
     /// slow actor slows its senders down.
@@ -57,6 +58,7 @@ type KeyFn<M> = Box<dyn Fn(&M) -> Option<Key> + Send + Sync>;
 ///     .await?;
 /// # Ok(()) }
 /// ```
+#[doc(alias = "MailboxSelector", alias = "BoundedMailbox")]
 pub struct MailboxConfig<M> {
     /// `None` without a bound.
     capacity: Option<usize>,

@@ -26,6 +26,7 @@ use thiserror::Error;
 /// # let _ = pool; Ok(()) }
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq)]
+#[doc(alias = "Resizer")]
 pub struct Autoscale {
     min: usize,
     max: usize,

@@ -23,6 +23,7 @@ use crate::sync::Mutex;
 /// stops nobody. While a worker is restarted its messages wait for it; who waits for room with one
 /// that goes is sent to another one, and while the whole pool is restarted all wait. The calls that
 /// `#[actor]` writes work on a pool as on a reference.
+#[doc(alias = "Router", alias = "PoolRouter", alias = "StatelessWorker")]
 pub struct Pool<M> {
     pub(super) shared: Arc<Shared<M>>,
     pub(super) supervisor: ActorRef<PoolSupervisorMsg>,

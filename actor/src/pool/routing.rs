@@ -13,6 +13,7 @@ type KeyFn<M> = Arc<dyn Fn(&M) -> Key + Send + Sync>;
 ///
 /// A message waits for the worker that was chosen, also when another has room: the order of
 /// messages to one worker is kept.
+#[doc(alias = "RoutingLogic")]
 pub struct Routing<M>(pub(super) RoutingKind<M>);
 
 pub(super) enum RoutingKind<M> {

@@ -27,6 +27,7 @@ use crate::signal::StopReason;
 /// mailbox has lanes), if each send is awaited before the next: several that wait at the same time
 /// for room in a full mailbox can overtake each other. The [guide](crate::guide::messages) has
 /// tables of all verbs, errors and fates.
+#[doc(alias = "Pid", alias = "GrainReference", alias = "Addr")]
 pub struct ActorRef<M> {
     inner: Arc<dyn Deliver<M>>,
 }
@@ -71,6 +72,7 @@ impl<M: Send + 'static> ActorRef<M> {
     /// # }
     /// ```
     #[inline]
+    #[doc(alias = "cast", alias = "send")]
     pub fn tell(&self, message: M) -> Tell<'_, M> {
         Tell::new(Route::Borrowed(&self.inner), message)
     }
@@ -118,6 +120,7 @@ impl<M: Send + 'static> ActorRef<M> {
     ///     .await?;
     /// # let _ = is_taken; Ok(()) }
     /// ```
+    #[doc(alias = "call")]
     pub fn ask<R, F>(&self, make_message: F) -> Ask<'_, M, R>
     where
         R: Send + 'static,

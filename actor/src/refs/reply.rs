@@ -27,6 +27,7 @@ use super::reply_slot::{ReplySink, ReplySlot};
 /// # }
 /// ```
 #[must_use = "an ask whose reply is dropped ends with AskError::NoReply"]
+#[doc(alias = "ReplyTo")]
 pub struct Reply<R>(Option<Arc<ReplySlot<R>>>);
 
 impl<R> Reply<R> {

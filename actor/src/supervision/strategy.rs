@@ -24,6 +24,7 @@ pub enum Scope {
 ///
 /// `stop()` and `kill()`, through a reference or by the parent, are final for every kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[doc(alias = "ChildSpec")]
 pub enum RestartType {
     /// Started again whenever it fails or ends itself.
     Permanent,
@@ -70,6 +71,7 @@ type Decider = Arc<dyn Fn(&Failure) -> OnFailure + Send + Sync>;
 /// # let _ = strategy;
 /// ```
 #[derive(Clone)]
+#[doc(alias = "SupervisorStrategy", alias = "Supervisor")]
 pub struct Strategy {
     pub(super) scope: Scope,
     pub(super) max_restarts: u32,

@@ -41,6 +41,7 @@ use crate::tree::AnyCell;
 /// # Ok(()) }
 /// ```
 #[derive(Clone)]
+#[doc(alias = "ActorSystem", alias = "Silo")]
 pub struct System {
     root: Arc<dyn AnyCell>,
 }

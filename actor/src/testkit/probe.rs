@@ -66,6 +66,7 @@ impl<M: Send + 'static> ProbeActor<M> {
 /// says what it expects to arrive.
 ///
 /// Every `expect` panics when it is not met, and says what came instead. That is their purpose.
+#[doc(alias = "TestProbe")]
 pub struct Probe<M> {
     actor: ActorRef<M>,
     events: Mutex<mpsc::Receiver<ProbeEvent<M>>>,
