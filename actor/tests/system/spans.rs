@@ -162,9 +162,9 @@ impl Actor for Worker {
 
     fn describe(message: &Msg) -> &'static str {
         match message {
-            Msg::Log(_) => "Note",
+            Msg::Log(_) => "Log",
             Msg::Forward(_) => "Forward",
-            Msg::Get(_) => "Answer",
+            Msg::Get(_) => "Get",
             Msg::Fail => "Fail",
         }
     }
@@ -197,11 +197,11 @@ async fn message_span_follows_from_the_sender_span() {
     let forward = id_of("Forward", "/user/a");
     let sender = sender.id().map(|id| id.into_u64()).expect("it is enabled");
     assert_eq!(recorder.follows(forward), [sender]);
-    let forwarded = id_of("Note", "/user/b");
+    let forwarded = id_of("Log", "/user/b");
     assert_eq!(recorder.follows(forwarded), [forward]);
-    let unlinked = id_of("Note", "/user/a");
+    let unlinked = id_of("Log", "/user/a");
     assert!(recorder.follows(unlinked).is_empty());
-    id_of("Answer", "/user/a");
+    id_of("Get", "/user/a");
     assert_eq!(messages.len(), 4);
     // Also after an await, and while the other handles its own.
     for (event, span) in [

@@ -118,7 +118,9 @@ async fn actors(State(app): State<AppState>, Path(node): Path<usize>) -> Json<Op
     let Some(address) = address.and_then(|text| text.parse().ok()) else {
         return Json(None);
     };
-    let result = Client::new(address).request("/actors?max_children=30", None).await;
+    let result = Client::new(address)
+        .request("/actors?max_children=30", None)
+        .await;
     Json(result.ok().map(|response| response.body))
 }
 

@@ -119,9 +119,9 @@ impl Actor for Recorder {
 
     fn describe(message: &Msg) -> &'static str {
         match message {
-            Msg::Record(_) => "Note",
+            Msg::Record(_) => "Record",
             Msg::Get(..) => "Get",
-            Msg::Block(..) => "Hold",
+            Msg::Block(..) => "Block",
             Msg::Fail => "Fail",
         }
     }

@@ -52,7 +52,7 @@ impl Report {
         let mut matching = self
             .dead_letters
             .iter()
-            .filter(|dead_letter| dead_letter.variant == "Hold");
+            .filter(|dead_letter| dead_letter.variant == "Block");
         let dead_letter = matching
             .next()
             .expect("the message in hand is a dead letter");

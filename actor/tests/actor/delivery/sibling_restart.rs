@@ -24,7 +24,7 @@ async fn sibling_restart_lets_current_message_finish() {
         report
             .dead_letters
             .iter()
-            .all(|dead_letter| dead_letter.variant != "Hold")
+            .all(|dead_letter| dead_letter.variant != "Block")
     );
 }
 

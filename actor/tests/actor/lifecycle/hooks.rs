@@ -130,7 +130,7 @@ impl Actor for Panicker {
     fn describe(message: &PanickerMsg) -> &'static str {
         match message {
             PanickerMsg::Panic => panic!("a broken describe"),
-            _ => "Break",
+            _ => "PanickerMsg",
         }
     }
 }
