@@ -118,8 +118,8 @@ async fn report(system: &System) {
         counter!(name, "system" => system_name.clone()).absolute(count);
     }
     for (reason, count) in environment.dead_letters.counts().by_reason() {
-        counter!("greenroom_dead_letters_total", "system" => system_name.clone(), "reason" => reason)
-            .absolute(count);
+        let name = "greenroom_dead_letters_total";
+        counter!(name, "system" => system_name.clone(), "reason" => reason).absolute(count);
     }
     let gauges = [
         // The root is the system itself.
