@@ -4,9 +4,9 @@
 //!   [`VectorClock`] exactly, [`HybridClock`] by a number that is also a time of day.
 //! - A [`Quorum`] says when enough of the members have agreed that no other group can.
 //! - [`gossip`] tells who is there: a protocol as a machine.
-//! - [`partition`] decides which part of a cluster goes on when it falls apart.
+//! - [`split_brain`] decides which part of a cluster goes on when it falls apart.
 //! - [`paxos`] lets several nodes agree on one value, once.
-//! - [`placement`] gives each part of what is spread over a cluster a node.
+//! - [`sharding`] gives each part of what is spread over a cluster a node.
 //! - [`raft`] keeps a log alike at several nodes, with a leader.
 //! - [`saga`] does several steps, or undoes them.
 //! - [`two_phase`] has several nodes commit a transaction, or none.

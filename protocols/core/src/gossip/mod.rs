@@ -12,6 +12,7 @@
 mod anti_entropy;
 mod broadcast;
 mod config;
+mod dedup;
 mod down_events;
 mod health;
 mod hearing;
@@ -23,7 +24,6 @@ mod notice;
 mod phi_accrual;
 mod probe;
 mod refute;
-mod seen;
 mod stats;
 mod suspicion;
 mod table;

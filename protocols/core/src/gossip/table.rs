@@ -8,10 +8,10 @@ use std::time::Duration;
 use greenroom_machine::NodeName;
 use siphasher::sip::SipHasher13;
 
+use super::dedup::DedupWindow;
 use super::member::{Member, MemberState};
 use super::message::Update;
 use super::phi_accrual::PhiAccrual;
-use super::seen::DedupWindow;
 use super::suspicion::Suspicion;
 
 /// All members that a node knows, each in a place that stays the same; itself in the first.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::entry::Payload;
 use super::error::RequestError;
 use super::id::ReplicaId;
-use super::leader::LeaderTransfer;
+use super::leader_state::LeaderTransfer;
 use super::machine::{Raft, Timer};
 use super::membership::{Configuration, MemberKind};
 use super::message::ImmediateMessage;

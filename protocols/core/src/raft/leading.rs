@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::entry::{Entry, EntryId, Payload};
 use super::error::RequestError;
 use super::id::ReplicaId;
-use super::leader::LeaderState;
+use super::leader_state::LeaderState;
 use super::machine::{Raft, Timer};
 use super::message::{Heartbeat, ImmediateMessage};
 use super::output::Event;

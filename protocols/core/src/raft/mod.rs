@@ -2,6 +2,7 @@
 //!
 #![doc = include_str!("../../docs/raft.md")]
 
+mod compaction;
 mod conf_change;
 mod config;
 mod election;
@@ -10,7 +11,7 @@ mod error;
 mod follower;
 mod id;
 mod input;
-mod leader;
+mod leader_state;
 mod leading;
 mod log;
 mod machine;
@@ -21,7 +22,6 @@ mod output;
 mod progress;
 mod role;
 mod snapshot;
-mod snapshots;
 mod storage;
 
 pub use config::{RaftConfig, RaftConfigError};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::id::ReplicaId;
-use super::leader::LeaderState;
+use super::leader_state::LeaderState;
 
 /// What a replica does at the moment (thesis, 3.3).
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

@@ -1,6 +1,6 @@
 //! Which node has which part of what is spread over a cluster.
 //!
-#![doc = include_str!("../../docs/placement.md")]
+#![doc = include_str!("../../docs/sharding.md")]
 
 mod config;
 mod coordinator;
