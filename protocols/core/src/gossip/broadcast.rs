@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use super::machine::{Event, Gossip, Phase, Timer};
 use super::member::MemberState;
-use super::message::{Body, Broadcast, Update};
-use super::notice::BroadcastPayload;
+use super::message::{Body, Broadcast, BroadcastPayload, Update};
 use super::table::LOCAL_INDEX;
 
 /// The most broadcasts that wait to be told on. With more, those go that were told most often.

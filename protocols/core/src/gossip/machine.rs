@@ -13,9 +13,10 @@ use super::config::{GossipConfig, GossipConfigError};
 use super::down_events::DownEventBatch;
 use super::health::LocalHealth;
 use super::member::{Member, MemberId, MemberState};
-use super::message::{Body, DecodeError, Message, PROTOCOL_VERSION, RejectReason, Update};
+use super::message::{
+    Body, BroadcastPayload, DecodeError, Message, PROTOCOL_VERSION, RejectReason, Update,
+};
 use super::metadata::Metadata;
-use super::notice::BroadcastPayload;
 use super::phi_accrual::PhiAccrual;
 use super::probe::Prober;
 use super::stats::Stats;

@@ -15,12 +15,10 @@ mod config;
 mod dedup;
 mod down_events;
 mod health;
-mod hearing;
 mod machine;
 mod member;
 mod message;
 mod metadata;
-mod notice;
 mod phi_accrual;
 mod probe;
 mod refute;
@@ -33,10 +31,10 @@ pub use config::{GossipConfig, GossipConfigError};
 pub use machine::{Event, Gossip, Input, Output};
 pub use member::{Member, MemberId, MemberState};
 pub use message::{
-    Body, Broadcast, DecodeError, Message, RangeSummary, RejectReason, SyncRange, Update,
+    Body, Broadcast, BroadcastPayload, BroadcastTooLarge, DecodeError, Message, RangeSummary,
+    RejectReason, SyncRange, Update,
 };
 pub use metadata::{Metadata, MetadataTooLarge};
-pub use notice::{BroadcastPayload, BroadcastTooLarge};
 pub use stats::Stats;
 
 #[cfg(test)]

@@ -6,11 +6,48 @@ use std::time::Duration;
 use greenroom_machine::{Machine, Timers};
 
 use super::config::TwoPhaseConfig;
-use super::input::{CoordinatorInput, CoordinatorOutput};
 use super::log::{CoordinatorLog, CoordinatorRecord};
 use super::message::{Message, PrepareInfo};
-use super::stage::{Phase, Transaction};
 use super::transaction::{CommitError, Decision, NoVoteReason, Presumption, TransactionId, Vote};
+
+/// What happens to a [`Coordinator`].
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum CoordinatorInput<N: Ord, W> {
+    /// Somebody wants each of these to do its part, or none. The answer is [`Output::Decided`],
+    /// with this id.
+    Begin {
+        /// For the answer.
+        id: u64,
+        /// See [`Terms::age`](super::Terms::age).
+        conflict_retries: u32,
+        /// What each participant is to do.
+        operations: BTreeMap<N, W>,
+    },
+    /// A participant has sent a message.
+    Received(N, Message<N, W>),
+    /// The record of this number is durable.
+    Persisted(u64),
+}
+
+/// What a [`Coordinator`] wants done or known.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum CoordinatorOutput<N: Ord, W> {
+    /// To send this.
+    Send(N, Message<N, W>),
+    /// To write this down after those before it. What is *forced* has to be durable before anything
+    /// else comes of it: then [`Input::Persisted`] says so. The others may wait for the next one.
+    Persist {
+        /// Counts the records, from 1.
+        seq: u64,
+        /// The record.
+        record: CoordinatorRecord<N>,
+        /// Whether something waits for it.
+        is_forced: bool,
+    },
+    /// What was [begun](Input::Begin) with this id is committed, or aborted for this reason. Under
+    /// presumed abort all have committed it by then, but who is silent for long.
+    Decided(u64, Result<(), CommitError<N>>),
+}
 
 /// Asks participants for their votes, decides, and sees to it that all know it.
 ///
@@ -29,6 +66,35 @@ pub struct Coordinator<N: Ord + Clone, W> {
     last_write_seq: u64,
     timers: Timers<TransactionId<N>>,
     outputs: VecDeque<CoordinatorOutput<N, W>>,
+}
+
+/// A transaction that has no end yet, or not for all.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+struct Transaction<N: Ord, W> {
+    /// Who wants to know its end. Nobody, after a restart.
+    client: Option<u64>,
+    conflict_retries: u32,
+    participants: BTreeSet<N>,
+    /// Those who have not voted, and what each is to do.
+    missing_votes: BTreeMap<N, W>,
+    /// Who has voted yes, and later who has to be told.
+    to_notify: BTreeSet<N>,
+    phase: Phase,
+    /// How often somebody was asked or told in this stage.
+    attempts: u32,
+}
+
+/// How far a transaction is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum Phase {
+    /// That it has begun is written down.
+    Initiating,
+    /// Who has not voted by then does not have to.
+    Voting(Duration),
+    /// That it is committed is written down.
+    Committing,
+    /// All who have voted yes are told, until they say that they have done so.
+    Notifying(Decision),
 }
 
 impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {

@@ -6,23 +6,18 @@
 
 mod config;
 mod coordinator;
-mod input;
-mod known;
 mod log;
 mod message;
 mod participant;
-mod stage;
-mod task;
 mod transaction;
 
 pub use config::TwoPhaseConfig;
-pub use coordinator::Coordinator;
-pub use input::{CoordinatorInput, CoordinatorOutput};
-pub use known::{CoordinatorHistory, ParticipantLog, ParticipantRecord};
-pub use log::{CoordinatorLog, CoordinatorRecord};
+pub use coordinator::{Coordinator, CoordinatorInput, CoordinatorOutput};
+pub use log::{
+    CoordinatorHistory, CoordinatorLog, CoordinatorRecord, ParticipantLog, ParticipantRecord,
+};
 pub use message::{Message, PrepareInfo};
-pub use participant::{InDoubt, Participant};
-pub use task::{ParticipantInput, ParticipantOutput};
+pub use participant::{InDoubt, Participant, ParticipantInput, ParticipantOutput};
 pub use transaction::{
     BranchOutcome, CommitError, Decision, NoVoteReason, Presumption, TransactionId, Vote,
 };
