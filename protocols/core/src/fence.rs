@@ -36,6 +36,7 @@ pub struct Fenced<T, S> {
 /// let mut guard = FenceGuard::new("stock", guard.highest_epoch());
 /// assert!(guard.admit(Fenced::new(first, "take 9")).is_err());
 /// ```
+#[doc(alias = "fencing token")]
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct FenceGuard<S> {
     scope: S,

@@ -167,7 +167,7 @@ mod tests {
 
     fn quorums(count: u8) -> Vec<Quorum<u8>> {
         let fixed = (0..=count + 1).filter_map(|size| Quorum::fixed(0..count, size.into()).ok());
-        let witness = (0..count).filter_map(|it| Quorum::with_witness(0..count, it).ok());
+        let witness = (0..count).filter_map(|node| Quorum::with_witness(0..count, node).ok());
         fixed
             .chain(witness)
             .chain(Quorum::majority(0..count))

@@ -26,6 +26,7 @@ use std::collections::BTreeSet;
 use crate::quorum::{InvalidQuorum, Quorum};
 
 /// How a part of a cluster finds out whether it goes on. All nodes have to have the same.
+#[doc(alias = "SplitBrainResolver", alias = "DowningProvider", alias = "SBR")]
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct SplitBrainStrategy<N>(StrategyKind<N>);
 

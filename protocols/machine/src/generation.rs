@@ -22,6 +22,7 @@ use std::fmt;
 /// let copied = NodeGeneration::new(1_000, 0, 9);
 /// assert!(copied != first && !(copied > first) && !(copied < first));
 /// ```
+#[doc(alias = "creation", alias = "uid")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct NodeGeneration {

@@ -67,6 +67,7 @@ use std::time::Duration;
 /// assert_eq!(staircase.poll_output(), Some(Lamp::Off));
 /// assert_eq!(staircase.poll_timeout(), None);
 /// ```
+#[doc(alias = "sans-io")]
 pub trait Machine {
     /// What can happen to it: a message came, a record is durable or could not be written, somebody
     /// wants something.

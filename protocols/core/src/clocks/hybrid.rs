@@ -49,6 +49,7 @@ pub struct ClockSkewError {
 /// assert!(other.observe(100, second).is_err()); // 900 ms ahead.
 /// # Ok::<(), greenroom_protocols_core::ClockSkewError>(())
 /// ```
+#[doc(alias = "HLC")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct HybridClock {
     last: HybridTime,

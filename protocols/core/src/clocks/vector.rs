@@ -34,6 +34,7 @@ pub enum Causality {
 /// left.merge(&right); // What `a` has heard from `b`.
 /// assert_eq!(left.compare(&right), Causality::After);
 /// ```
+#[doc(alias = "VersionVector")]
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct VectorClock<N> {
     /// No number is zero, so that equal clocks are equal values.

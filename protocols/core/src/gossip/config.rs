@@ -110,15 +110,18 @@ impl GossipConfig {
     /// [`InvalidSettings`], which names the setting, or both that don't fit each other.
     pub fn validate(&self) -> Result<(), GossipConfigError> {
         let zero_checks = [
-            ("timeout", self.probe_timeout.is_zero()),
-            ("suspicion", self.suspicion_mult == 0),
-            ("doubt", self.suspicion_max_timeout_mult == 0),
-            ("spread", self.gossip_interval.is_zero()),
+            ("probe_timeout", self.probe_timeout.is_zero()),
+            ("suspicion_mult", self.suspicion_mult == 0),
+            (
+                "suspicion_max_timeout_mult",
+                self.suspicion_max_timeout_mult == 0,
+            ),
+            ("gossip_interval", self.gossip_interval.is_zero()),
             ("fanout", self.fanout == 0),
-            ("repeats", self.retransmit_mult == 0),
-            ("news", self.max_piggyback_bytes == 0),
-            ("search", self.reconnect_interval.is_zero()),
-            ("members", self.max_members == 0),
+            ("retransmit_mult", self.retransmit_mult == 0),
+            ("max_piggyback_bytes", self.max_piggyback_bytes == 0),
+            ("reconnect_interval", self.reconnect_interval.is_zero()),
+            ("max_members", self.max_members == 0),
         ];
         if let Some((name, _)) = zero_checks.iter().find(|(_, is_zero)| *is_zero) {
             return Err(GossipConfigError::Zero(name));
@@ -126,8 +129,8 @@ impl GossipConfig {
         /// More than anybody waits for.
         const MAX_INTERVAL: Duration = Duration::from_hours(24);
         let intervals = [
-            ("period", self.probe_interval),
-            ("spread", self.gossip_interval),
+            ("probe_interval", self.probe_interval),
+            ("gossip_interval", self.gossip_interval),
         ];
         if let Some((name, _)) = intervals
             .iter()

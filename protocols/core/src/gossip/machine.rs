@@ -141,6 +141,12 @@ pub(super) enum Phase {
 /// }
 /// assert_eq!(nodes[1].members().count(), 2);
 /// ```
+#[doc(
+    alias = "SWIM",
+    alias = "Lifeguard",
+    alias = "memberlist",
+    alias = "failure detector"
+)]
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Gossip<A> {
     pub(super) config: GossipConfig,

@@ -19,6 +19,7 @@ pub struct Member<A> {
 }
 
 /// One life of a node.
+#[doc(alias = "UniqueAddress", alias = "SiloAddress")]
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct MemberId {
     /// The name of the node.
@@ -37,6 +38,7 @@ impl MemberId {
 }
 
 /// What is thought of a member.
+#[doc(alias = "MemberStatus", alias = "SiloStatus")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum MemberState {
     /// It is there.

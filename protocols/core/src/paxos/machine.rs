@@ -123,7 +123,7 @@ impl<N: Ord + Clone, V: Clone + Eq> Paxos<N, V> {
             return;
         };
         let members = self.quorum.members();
-        for member in members.filter(|it| !proposer.responders.contains(it)) {
+        for member in members.filter(|member| !proposer.responders.contains(member)) {
             let (to, ballot) = (member.clone(), proposer.ballot.clone());
             if proposer.in_accept_phase {
                 let value = proposer.value.clone();

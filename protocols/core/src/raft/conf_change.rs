@@ -170,7 +170,11 @@ impl<C> Raft<C> {
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
-        let Some(transfer) = leader.transfer.as_mut().filter(|it| !it.timeout_now_sent) else {
+        let Some(transfer) = leader
+            .transfer
+            .as_mut()
+            .filter(|transfer| !transfer.timeout_now_sent)
+        else {
             return;
         };
         let progress = leader.peers.get(&transfer.to);

@@ -95,7 +95,7 @@ pub enum RaftConfigError {
     #[error("`{0}` can't be zero")]
     Zero(&'static str),
     /// Nobody would lead for longer than anybody waits.
-    #[error("`election_max` can't be longer than a day")]
+    #[error("`election_timeout_max` can't be longer than a day")]
     ElectionTimeoutTooLong,
 }
 
@@ -125,11 +125,11 @@ impl RaftConfig {
     /// [`InvalidSettings`], which names the setting, or those that don't fit each other.
     pub fn validate(&self) -> Result<(), RaftConfigError> {
         let zero_checks = [
-            ("heartbeat", self.heartbeat_interval.is_zero()),
-            ("command", self.max_command_size == 0),
-            ("batch", self.max_size_per_msg == 0),
-            ("pipeline", self.max_inflight_msgs == 0),
-            ("writes", self.max_inflight_writes == 0),
+            ("heartbeat_interval", self.heartbeat_interval.is_zero()),
+            ("max_command_size", self.max_command_size == 0),
+            ("max_size_per_msg", self.max_size_per_msg == 0),
+            ("max_inflight_msgs", self.max_inflight_msgs == 0),
+            ("max_inflight_writes", self.max_inflight_writes == 0),
         ];
         if let Some((name, _)) = zero_checks.iter().find(|(_, is_zero)| *is_zero) {
             return Err(RaftConfigError::Zero(name));

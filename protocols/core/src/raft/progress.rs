@@ -182,25 +182,27 @@ impl Progress {
         has_gap: bool,
     ) {
         let transfer = self.snapshot_transfer.as_mut();
-        let Some(sending) = transfer.filter(|it| it.snapshot.last_included == last_included) else {
+        let Some(transfer) =
+            transfer.filter(|transfer| transfer.snapshot.last_included == last_included)
+        else {
             return;
         };
-        if length >= sending.snapshot.length() {
+        if length >= transfer.snapshot.length() {
             return;
         }
         // All parts that were on their way behind the one that it has missed say so.
         let has_missed_chunk =
-            has_gap && length == sending.acked_bytes && length >= sending.recovery_offset;
-        let has_lost_all = length == 0 && (sending.acked_bytes > 0 || !has_gap);
-        if length > sending.acked_bytes {
+            has_gap && length == transfer.acked_bytes && length >= transfer.recovery_offset;
+        let has_lost_all = length == 0 && (transfer.acked_bytes > 0 || !has_gap);
+        if length > transfer.acked_bytes {
             self.stalled_ticks = 0;
         }
-        if length > sending.acked_bytes || has_lost_all {
-            sending.acked_bytes = length;
+        if length > transfer.acked_bytes || has_lost_all {
+            transfer.acked_bytes = length;
         }
         // Another leader may have sent it more.
-        if has_missed_chunk || has_lost_all || length > sending.sent_bytes {
-            sending.rewind();
+        if has_missed_chunk || has_lost_all || length > transfer.sent_bytes {
+            transfer.rewind();
         }
     }
 
@@ -220,16 +222,16 @@ impl Progress {
     /// The time between two heartbeats is over. What has not arrived for long was lost, and is sent
     /// again.
     pub(super) fn tick(&mut self) {
-        let sending = self
+        let transfer = self
             .snapshot_transfer
             .as_mut()
-            .filter(|it| it.is_inflight());
-        if self.inflight.is_empty() && sending.is_none() {
+            .filter(|transfer| transfer.is_inflight());
+        if self.inflight.is_empty() && transfer.is_none() {
             return;
         }
         self.stalled_ticks = self.stalled_ticks.saturating_add(1);
         if self.stalled_ticks.is_multiple_of(RETRANSMIT_TICKS) {
-            if let Some(transfer) = sending {
+            if let Some(transfer) = transfer {
                 // It says what it has.
                 transfer.acked_bytes = 0;
                 transfer.rewind();

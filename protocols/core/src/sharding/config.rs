@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::Hashing;
 
 /// How shards are spread. All nodes have to have the same.
+#[doc(alias = "ClusterShardingSettings")]
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ShardingConfig {
     /// How many shards there are: 256 unless set, enough that each of a dozen nodes has its share

@@ -17,6 +17,7 @@ use super::{WeightedNode, rebalance};
 /// It begins with a [`Table`] in which it is the [latest leader](Change::Lead), and whoever drives
 /// it hands out its grants only while the node leads the log. It remembers nothing: the next leader
 /// waits as long as those before it may have promised anything.
+#[doc(alias = "ClusterSharding", alias = "placement")]
 #[derive(Debug, Clone)]
 pub struct ShardCoordinator<N> {
     config: ShardingConfig,
@@ -122,7 +123,7 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
             .and_then(|state| state.last_renewal.as_ref());
         // One that had another leader before may have waited for long.
         let reply_deadline = previous.map_or(now, |_| now + self.config.long_poll_timeout());
-        if previous.map(|it| it.weight) != Some(renewal.weight) {
+        if previous.map(|previous| previous.weight) != Some(renewal.weight) {
             let rebalance_at = now + self.config.rebalance_delay();
             self.rebalance_at.get_or_insert(rebalance_at);
         }

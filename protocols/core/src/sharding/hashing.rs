@@ -8,6 +8,7 @@ use super::rebalance::{Assignment, WeightedNode};
 
 /// How shards choose among nodes. With either, most of them choose alike after a node has come or
 /// gone.
+#[doc(alias = "ShardAllocationStrategy", alias = "PlacementStrategy")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Hashing {
     /// A shard likes the node best that draws the highest number for it (Thaler and Ravishankar,
@@ -21,6 +22,7 @@ pub enum Hashing {
 }
 
 /// The shard of a key, among so many. All nodes have to have as many.
+#[doc(alias = "extractShardId")]
 pub fn shard_of(key: &(impl Hash + ?Sized), shard_count: u32) -> u32 {
     // Not the remainder, which would need a number of shards without small factors.
     ((u128::from(hash(&key)) * u128::from(shard_count)) >> 64) as u32

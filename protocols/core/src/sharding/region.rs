@@ -99,7 +99,7 @@ impl<N: Clone + Ord> ShardRegion<N> {
     pub fn owned_epoch(&self, now: Duration, shard: u32) -> Option<u64> {
         let owner = self
             .last_owner(shard)
-            .filter(|it| it.node == self.local_id)?;
+            .filter(|owner| owner.node == self.local_id)?;
         let has_released = self
             .handoff_of(shard)
             .is_some_and(|handoff| self.has_released(handoff.step));

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 /// Which node has which shard, and who may change that: the state of a replicated log.
+#[doc(alias = "GrainDirectory")]
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ShardMap<N> {
     /// The number of who leads.

@@ -53,6 +53,7 @@ pub enum CoordinatorOutput<N: Ord, W> {
 ///
 /// Each start of a coordinator has a higher epoch than all before. The [module](super) says what it
 /// does when.
+#[doc(alias = "2PC", alias = "TransactionManager")]
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Coordinator<N: Ord + Clone, W> {
     local_id: N,

@@ -47,6 +47,7 @@ pub enum ParticipantOutput<N: Ord, W> {
 /// Does its part of transactions.
 ///
 /// The [module](super) says what it does when.
+#[doc(alias = "ResourceManager")]
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Participant<N: Ord + Clone, W> {
     config: TwoPhaseConfig,

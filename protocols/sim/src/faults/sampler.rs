@@ -126,9 +126,9 @@ impl FaultMix {
 
 impl fmt::Debug for FaultMix {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut mix = f.debug_struct("Mix");
-        mix.field("nodes", &self.node_count)
-            .field("time", &self.duration);
+        let mut mix = f.debug_struct("FaultMix");
+        mix.field("node_count", &self.node_count)
+            .field("duration", &self.duration);
         mix.finish_non_exhaustive()
     }
 }

@@ -94,7 +94,7 @@ fn invalid_config_is_rejected() {
     };
     assert_eq!(validate(|_| {}), Ok(()));
     let error = validate(|invalid| invalid.max_piggyback_bytes = 0).unwrap_err();
-    assert_eq!(error, "`news` can't be zero");
+    assert_eq!(error, "`max_piggyback_bytes` can't be zero");
     let error = validate(|invalid| invalid.probe_interval = invalid.probe_timeout).unwrap_err();
     assert!(error.contains("500ms"), "{error}");
     let error = validate(|invalid| invalid.tombstone_timeout = secs(100)).unwrap_err();

@@ -18,7 +18,7 @@ fn invalid_config_errors_report_the_conflicting_values() {
     let cases: [(Mutation, [&str; 2]); 6] = [
         (
             |config| config.election_timeout_max = Duration::MAX,
-            ["election_max", "day"],
+            ["election_timeout_max", "day"],
         ),
         (
             |config| config.heartbeat_interval = ms(200),
@@ -33,7 +33,10 @@ fn invalid_config_errors_report_the_conflicting_values() {
             |config| config.max_uncommitted_size = 1_000,
             ["1048576", "1000"],
         ),
-        (|config| config.max_size_per_msg = 0, ["`batch`", "zero"]),
+        (
+            |config| config.max_size_per_msg = 0,
+            ["`max_size_per_msg`", "zero"],
+        ),
     ];
     for (mutate, expected) in cases {
         let error = validate(mutate).unwrap_err();

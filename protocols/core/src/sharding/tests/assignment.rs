@@ -58,9 +58,9 @@ proptest! {
             }
             // Who has changed gives, or gets, no more than it has to.
             let is_change = !old.is_empty() && before != weights;
-            let weight_fraction = |of: &BTreeMap<u8, u32>| {
-                let total_weight: u32 = of.values().sum();
-                f64::from(of.get(&node).copied().unwrap_or_default()) / f64::from(total_weight.max(1))
+            let weight_fraction = |weights: &BTreeMap<u8, u32>| {
+                let total_weight: u32 = weights.values().sum();
+                f64::from(weights.get(&node).copied().unwrap_or_default()) / f64::from(total_weight.max(1))
             };
             let max_moved_fraction = (weight_fraction(&weights) - weight_fraction(&before)).abs() * 1.1 + 0.1 + 0.04;
             let moved = old.iter().zip(&new).filter(|(old, new)| old != new).count();

@@ -124,12 +124,11 @@ impl Cluster {
     pub(super) fn heal(&mut self) {
         self.world.heal();
         let nodes: Vec<_> = self.world.nodes().map(|(node, _)| node).collect();
-        for (from, other) in nodes
+        for (from, to) in nodes
             .iter()
             .flat_map(|from| nodes.iter().map(move |to| (*from, *to)))
         {
-            self.world
-                .set_link(from, other, Link::datagram(ms(1)..ms(20)));
+            self.world.set_link(from, to, Link::datagram(ms(1)..ms(20)));
             self.world.input(from, PeerInput::SetWeight(1));
         }
     }

@@ -64,8 +64,7 @@ fn shard_is_not_granted_before_assignment_commits() {
 
     coordinator.0.handle(coordinator.1, Input::Assigned);
     let outputs = coordinator.renew_for(ms(100), &renewals);
-    let grants_shards =
-        |output: &Output<u32>| matches!(output, Output::Grant(_, it) if !it.owners.is_empty());
+    let grants_shards = |output: &Output<u32>| matches!(output, Output::Grant(_, grant) if !grant.owners.is_empty());
     assert_eq!(
         outputs
             .iter()

@@ -34,7 +34,7 @@ fn deliver(
             ParticipantOutput::Send(to, Message::Vote(_, vote)) => {
                 actions.push(format!("{vote:?} to {to}"))
             }
-            ParticipantOutput::Send(to, Message::Ack(_)) => actions.push(format!("Done to {to}")),
+            ParticipantOutput::Send(to, Message::Ack(_)) => actions.push(format!("Ack to {to}")),
             ParticipantOutput::Send(..) => {}
             ParticipantOutput::Prepare(record, operation) => {
                 actions.push(operation.to_owned());
@@ -44,7 +44,7 @@ fn deliver(
                 );
             }
             ParticipantOutput::Finish { record: entry, .. } => {
-                actions.push("end".to_owned());
+                actions.push("finish".to_owned());
                 participant.handle(ms(0), ParticipantInput::Finished(entry.id().clone()));
             }
             ParticipantOutput::PreparedStateLost(_) => actions.push("lost".to_owned()),
@@ -63,10 +63,10 @@ fn new_participant(config: TwoPhaseConfig) -> TestParticipant {
 fn prepare_arriving_after_abort_is_refused() {
     let mut participant = new_participant(TwoPhaseConfig::default());
     let abort = Message::Decision(id(1, 7), Decision::Abort);
-    assert_eq!(deliver(&mut participant, abort), ["end", "Done to bank"]);
+    assert_eq!(deliver(&mut participant, abort), ["finish", "Ack to bank"]);
     assert_eq!(
         deliver(&mut participant, prepare(1, 7)),
-        ["No(Over) to bank"]
+        ["No(AlreadyFinished) to bank"]
     );
     assert_eq!(
         deliver(&mut participant, prepare(1, 8)),
@@ -84,11 +84,11 @@ fn prepare_from_stale_coordinator_epoch_is_refused() {
     );
     assert_eq!(
         deliver(&mut participant, prepare(1, 9)),
-        ["No(Over) to bank"]
+        ["No(AlreadyFinished) to bank"]
     );
     // One that has voted before it was replaced still hears of its end.
     let commit = Message::Decision(id(2, 0), Decision::Commit);
-    assert_eq!(deliver(&mut participant, commit), ["end", "Done to bank"]);
+    assert_eq!(deliver(&mut participant, commit), ["finish", "Ack to bank"]);
 }
 
 /// Its disk was replaced, or an old copy of it brought back.
@@ -104,7 +104,7 @@ fn commit_of_unprepared_transaction_reports_lost_state() {
         ParticipantInput::HeuristicDecision(id(1, 7), Decision::Commit),
     );
     let commit = Message::Decision(id(1, 7), Decision::Commit);
-    assert_eq!(deliver(&mut participant, commit), ["end", "Done to bank"]);
+    assert_eq!(deliver(&mut participant, commit), ["finish", "Ack to bank"]);
 }
 
 #[test]
@@ -119,7 +119,7 @@ fn participant_refuses_transactions_beyond_max_in_flight() {
     }
     assert_eq!(
         deliver(&mut participant, prepare(1, 2)),
-        ["No(Busy) to bank"]
+        ["No(Overloaded) to bank"]
     );
     deliver(
         &mut participant,
