@@ -17,6 +17,7 @@
 
 #![forbid(unsafe_code)]
 
+mod backoff;
 mod clocks;
 mod epoch;
 mod fence;
@@ -30,6 +31,7 @@ pub mod sharding;
 pub mod split_brain;
 pub mod two_phase;
 
+pub use backoff::exponential_backoff;
 pub use clocks::{Causality, ClockSkewError, HybridClock, HybridTime, LamportClock, VectorClock};
 pub use epoch::Epoch;
 pub use fence::{FenceError, FenceGuard, Fenced};

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::exponential_backoff;
+
 /// How often a saga tries something, and for how long.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct SagaConfig {
@@ -35,6 +37,6 @@ impl SagaConfig {
     /// How long is waited after so many attempts.
     pub(super) fn backoff(&self, attempts: u32) -> Duration {
         let exponent = attempts.saturating_sub(1).min(10);
-        self.initial_backoff.saturating_mul(1 << exponent)
+        exponential_backoff(self.initial_backoff, exponent)
     }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::transaction::Presumption;
+use crate::exponential_backoff;
 
 /// How long coordinators and participants wait for what.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -39,6 +40,6 @@ impl Default for TwoPhaseConfig {
 impl TwoPhaseConfig {
     /// How long is waited after so many attempts.
     pub(super) fn backoff(&self, attempts: u32) -> Duration {
-        self.resend_interval.saturating_mul(1 << attempts.min(4))
+        exponential_backoff(self.resend_interval, attempts.min(4))
     }
 }
