@@ -123,12 +123,14 @@ fn catch_panic<T>(run: impl FnOnce() -> T) -> Result<T, Box<dyn Any + Send>> {
     catch_unwind(AssertUnwindSafe(run))
 }
 
-/// What repeats a run: a test is known by the name of its thread, and its crate by cargo.
+/// What repeats a run: a test is known by the name of its thread.
+///
+/// Omits `-p`, which can disable features that the test requires, so that no test would run.
 fn repro_command(seed: u64) -> String {
     let thread = thread::current();
-    match (thread.name(), env::var("CARGO_PKG_NAME")) {
-        (Some(test), Ok(package)) if test != "main" => {
-            format!("{SEED_VAR}={seed} cargo test -p {package} {test} -- --exact")
+    match thread.name() {
+        Some(test) if test != "main" => {
+            format!("{SEED_VAR}={seed} cargo test {test} -- --exact")
         }
         _ => format!("{SEED_VAR}={seed}, and the same command"),
     }

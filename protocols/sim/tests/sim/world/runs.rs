@@ -78,8 +78,7 @@ fn failure_is_shrunk_to_the_faults_that_matter() {
     // Two lives end by two faults, whatever else there was.
     assert!(schedule.contains("does with 2 of its "), "{stderr}");
     assert_eq!(schedule.matches(": node 1 is down").count(), 2, "{stderr}");
-    let command =
-        "cargo test -p greenroom-sim world::runs::failure_is_shrunk_to_the_faults_that_matter";
+    let command = "cargo test world::runs::failure_is_shrunk_to_the_faults_that_matter";
     assert!(rest.contains(command), "{stderr}");
     // The first run, and the smallest one; those between them are nobody's business.
     assert_eq!(stderr.matches("it has lived twice").count(), 2, "{stderr}");
