@@ -6,7 +6,8 @@ use super::id::ReplicaId;
 use super::membership::Configuration;
 use super::message::Message;
 #[cfg(doc)]
-use super::output::{Output, SnapshotChunkRequest};
+use super::output::Output;
+use super::output::SnapshotChunkRequest;
 use super::snapshot::SnapshotDigest;
 
 /// What happens to a [`Raft`](super::Raft).
