@@ -25,7 +25,6 @@ pub mod gossip;
 pub mod paxos;
 mod quorum;
 pub mod raft;
-mod rng;
 pub mod saga;
 pub mod sharding;
 pub mod split_brain;

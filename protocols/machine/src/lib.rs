@@ -10,9 +10,13 @@
 mod generation;
 mod machine;
 mod name;
+#[cfg(feature = "rng")]
+mod rng;
 mod timers;
 
 pub use generation::NodeGeneration;
 pub use machine::Machine;
 pub use name::{InvalidNodeName, NodeName};
+#[cfg(feature = "rng")]
+pub use rng::SeededRng;
 pub use timers::Timers;

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
+use greenroom_machine::SeededRng;
+
 use crate::faults::Fault;
 use crate::node::{DiskRecord, Node, NodeId, Received};
-use crate::rng::SeededRng;
 use crate::world::{SimEvent, World};
 
 /// How long it takes until a record is durable: as on an SSD, whose sync is slow now and then.

@@ -73,7 +73,6 @@ mod network;
 mod node;
 mod process;
 mod queue;
-mod rng;
 mod seeds;
 mod stream;
 mod trace;

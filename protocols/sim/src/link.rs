@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::rng::SeededRng;
+use greenroom_machine::SeededRng;
 
 /// How messages get from one node to another.
 #[derive(Debug, Clone, PartialEq)]

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use greenroom_machine::SeededRng;
+
 use crate::link::{Link, LinkKind};
-use crate::rng::SeededRng;
 
 /// One direction of a stream outside of a [`World`](crate::World): bytes, say, between actors that
 /// run in virtual time. It says when they arrive, and the caller sees to it that they do.

@@ -16,7 +16,7 @@ impl<N: Node> World<N> {
             node,
             boot_count: 1,
             now: self.now,
-            seed: self.rng.next_seed(),
+            seed: self.rng.next_u64(),
             disk: Vec::new(),
         });
         self.slots.push(NodeSlot {
@@ -74,7 +74,7 @@ impl<N: Node> World<N> {
             node,
             boot_count: slot.boot_count,
             now,
-            seed: self.rng.next_seed(),
+            seed: self.rng.next_u64(),
             disk: slot.disk.as_ref().map_or_else(Vec::new, |disk| disk.read()),
         });
         self.drain_outputs(node);

@@ -5,6 +5,8 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
+use greenroom_machine::SeededRng;
+
 use crate::clock::Clock;
 use crate::coverage::Coverage;
 use crate::disk::Disk;
@@ -13,7 +15,6 @@ use crate::link::Link;
 use crate::network::Blocked;
 use crate::node::{Boot, Effect, Node, NodeId, Received};
 use crate::queue::{EventQueue, Next};
-use crate::rng::SeededRng;
 use crate::stream::{StreamId, Streams};
 use crate::trace::TraceHasher;
 

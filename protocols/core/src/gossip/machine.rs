@@ -4,9 +4,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom_machine::{Machine, NodeGeneration, NodeName, Timers};
+use greenroom_machine::{Machine, NodeGeneration, NodeName, SeededRng, Timers};
 use rand_chacha::ChaCha8Rng;
-use rand_core::Rng;
 
 use super::broadcast::BroadcastQueue;
 use super::config::{GossipConfig, GossipConfigError};
@@ -21,7 +20,6 @@ use super::phi_accrual::PhiAccrual;
 use super::probe::Prober;
 use super::stats::Stats;
 use super::table::{LOCAL_INDEX, MemberTable};
-use crate::rng::SeededRng;
 
 /// What happens to a [`Gossip`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -180,15 +178,16 @@ impl<A: Clone + Eq> Gossip<A> {
     pub fn new(
         local_member: Member<A>,
         config: GossipConfig,
-        mut rng: ChaCha8Rng,
+        rng: ChaCha8Rng,
     ) -> Result<Self, GossipConfigError> {
         config.validate()?;
+        let mut rng = SeededRng::from(rng);
         Ok(Self {
             cluster_name: config.cluster_name.as_str().into(),
             config,
             // An answer to an earlier life is none to this one.
             prober: Prober::new(rng.next_u32()),
-            rng: SeededRng(rng),
+            rng,
             table: MemberTable::new(local_member),
             broadcast_queue: BroadcastQueue::default(),
             pending_down: DownEventBatch::default(),
@@ -274,7 +273,7 @@ impl<A: Clone + Eq> Gossip<A> {
     ) -> u32 {
         let phi_accrual = self.new_phi_accrual(now);
         let index = self.table.add(member, incarnation, phi_accrual);
-        self.prober.add(index, &mut self.rng.0);
+        self.prober.add(index, &mut self.rng);
         self.match_seed(index);
         index
     }

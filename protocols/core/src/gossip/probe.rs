@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use greenroom_machine::NodeGeneration;
-use rand_chacha::ChaCha8Rng;
-use rand_core::Rng;
+use greenroom_machine::{NodeGeneration, SeededRng};
 
 use super::machine::{Gossip, Timer};
 use super::member::{MemberId, MemberState};
@@ -56,7 +54,7 @@ impl<A> Prober<A> {
     }
 
     /// Lets a new member have its turn, at any time in this round.
-    pub(super) fn add(&mut self, index: u32, rng: &mut ChaCha8Rng) {
+    pub(super) fn add(&mut self, index: u32, rng: &mut SeededRng) {
         self.round.push(index);
         let (last, other) = (self.round.len() - 1, random_below(rng, self.round.len()));
         self.round.swap(last, other);
@@ -76,11 +74,7 @@ impl<A> Prober<A> {
 
     /// All in turn, each time in another order: so two probes of a member are never more than two
     /// rounds apart.
-    fn next_target(
-        &mut self,
-        table: &MemberTable<impl Sized>,
-        rng: &mut ChaCha8Rng,
-    ) -> Option<u32> {
+    fn next_target(&mut self, table: &MemberTable<impl Sized>, rng: &mut SeededRng) -> Option<u32> {
         let is_eligible =
             |index: &u32| *index != LOCAL_INDEX && table.get(*index).state().is_active();
         for _ in 0..2 {
@@ -97,14 +91,14 @@ impl<A> Prober<A> {
     }
 }
 
-fn random_below(rng: &mut ChaCha8Rng, limit: usize) -> usize {
+fn random_below(rng: &mut SeededRng, limit: usize) -> usize {
     // The bias is far below what any cluster could show.
     (rng.next_u64() % limit.max(1) as u64) as usize
 }
 
 impl<A: Clone + Eq> Gossip<A> {
     pub(super) fn random_below(&mut self, limit: usize) -> usize {
-        random_below(&mut self.rng.0, limit)
+        random_below(&mut self.rng, limit)
     }
 
     /// Some other members by chance, of one state.
@@ -149,7 +143,7 @@ impl<A: Clone + Eq> Gossip<A> {
             Timer::ProbeInterval,
             now + self.config.probe_interval * multiplier,
         );
-        let Some(index) = self.prober.next_target(&self.table, &mut self.rng.0) else {
+        let Some(index) = self.prober.next_target(&self.table, &mut self.rng) else {
             return self.contact_seeds();
         };
         let seq = self.prober.next_seq();

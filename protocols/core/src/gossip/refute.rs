@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use greenroom_machine::{NodeGeneration, Timers};
-use rand_core::Rng;
 
 use super::broadcast::BroadcastQueue;
 use super::machine::{Event, Gossip, Phase, Timer};
@@ -166,7 +165,7 @@ impl<A: Clone + Eq> Gossip<A> {
         let members: Vec<_> = self.members().cloned().collect();
         let mut local = self.local_member().clone();
         let highest = previous.number().max(local.id.generation.number());
-        local.id.generation = NodeGeneration::new(0, highest, self.rng.0.next_u64());
+        local.id.generation = NodeGeneration::new(0, highest, self.rng.next_u64());
         let peers = members
             .into_iter()
             .filter(|member| member.id.name != local.id.name);
@@ -178,7 +177,7 @@ impl<A: Clone + Eq> Gossip<A> {
             .iter_mut()
             .for_each(|(_, index)| *index = LOCAL_INDEX);
         self.broadcast_queue = BroadcastQueue::default();
-        self.prober = Prober::new(self.rng.0.next_u32());
+        self.prober = Prober::new(self.rng.next_u32());
         self.timers = Timers::new();
         self.broadcast_seq = 0;
         self.declared_down_by = None;

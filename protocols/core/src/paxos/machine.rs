@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use greenroom_machine::{Machine, Timers};
+use greenroom_machine::{Machine, SeededRng, Timers};
 use rand_chacha::ChaCha8Rng;
 
 use super::message::{Ballot, ImmediateMessage, Message, PersistedMessage, Proposal};
@@ -11,7 +11,6 @@ use super::output::OutputQueue;
 use super::proposer::ProposerState;
 use super::storage::AcceptorState;
 use crate::quorum::Quorum;
-use crate::rng::SeededRng;
 
 /// How long a node waits for answers at first: far longer than they take within a data centre.
 const INITIAL_RETRY_TIMEOUT: Duration = Duration::from_millis(100);
@@ -80,7 +79,7 @@ impl<N: Ord + Clone, V: Clone + Eq> Paxos<N, V> {
             acceptor,
             proposer: None,
             chosen: None,
-            rng: SeededRng(rng),
+            rng: rng.into(),
             timers: Timers::new(),
         }
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom_machine::{Machine, Timers};
+use greenroom_machine::{Machine, SeededRng, Timers};
 use rand_chacha::ChaCha8Rng;
 use thiserror::Error;
 
@@ -18,7 +18,6 @@ use super::output::{CommittedEntries, Event, FatalError, Output, OutputQueue, St
 use super::role::Role;
 use super::snapshot::{PartialSnapshot, SnapshotMeta};
 use super::storage::{HardState, LogGapError, PersistentState};
-use crate::rng::SeededRng;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Timer {
@@ -123,7 +122,7 @@ impl<C> Raft<C> {
             local_id: state.replica,
             group,
             config,
-            rng: SeededRng(rng),
+            rng: rng.into(),
             hard_state: state.hard_state,
             commit_index: applied_index,
             applied_index,

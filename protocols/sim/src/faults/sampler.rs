@@ -5,9 +5,10 @@ use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
+use greenroom_machine::SeededRng;
+
 use super::{Fault, Schedule, ScheduledFault};
 use crate::node::NodeId;
-use crate::rng::SeededRng;
 
 /// How a fault is drawn.
 type FaultGenerator = Box<dyn Fn(&mut FaultSampler) -> Fault>;

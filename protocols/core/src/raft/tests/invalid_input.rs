@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use rand_chacha::ChaCha8Rng;
+use rand_core::SeedableRng;
+
 use super::cluster::GROUP;
 use super::test_node::{TestNode, entries, entry_id, voters};
 use super::*;
@@ -51,7 +54,7 @@ fn invalid_config_errors_report_the_conflicting_values() {
 fn open_rejects_journal_of_another_group() {
     let state: PersistentState<char> =
         PersistentState::bootstrap(GroupId(0xbad), replica(0, 1), voters(3));
-    let rng = TestNode::follower(1).raft.rng.0;
+    let rng = ChaCha8Rng::seed_from_u64(0);
     let error = Raft::open(ms(0), GROUP, state, RaftConfig::default(), rng).unwrap_err();
     let expected = "this is a journal of log bad, not of log 7";
     assert_eq!(error.to_string(), expected);
@@ -74,7 +77,7 @@ fn log_gap_error_reports_the_indexes() {
 
     // One that a disk has lost.
     state.entries.extend(entries(1, 5, "c"));
-    let rng = TestNode::follower(1).raft.rng.0;
+    let rng = ChaCha8Rng::seed_from_u64(0);
     let error = Raft::open(ms(0), GROUP, state, RaftConfig::default(), rng).unwrap_err();
     assert_eq!(error.to_string(), expected);
 }
