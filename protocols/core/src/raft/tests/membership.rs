@@ -46,7 +46,7 @@ impl Cluster {
             (None, _) => drop(members.insert(replica, MemberKind::Learner)),
             (Some(MemberKind::Learner), _) => drop(members.insert(replica, MemberKind::Voter)),
             (Some(MemberKind::Voter), 2) if voters > 1 => {
-                drop(members.insert(replica, MemberKind::Learner))
+                members.insert(replica, MemberKind::Learner);
             }
             (Some(_), 3 | 4) if voters > 1 => drop(members.remove(&replica)),
             // All others give up their votes at once.
