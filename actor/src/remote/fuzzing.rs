@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio_util::codec::{Decoder, LengthDelimitedCodec};
 
+use super::association::scope::CodecScope;
 use super::association::{Association, AssociationConfig};
-use super::link::connection::Channel;
+use super::connection::Channel;
 use super::messages::remote_message::RemoteMessage;
-use super::messages::scope::CodecScope;
 use super::session::{
     Frame, Input, NodeIdentity, Output, ProtocolVersions, Session, SessionConfig,
 };

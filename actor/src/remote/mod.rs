@@ -3,6 +3,8 @@
 #![doc = include_str!("../../docs/remote.md")]
 
 mod association;
+mod connection;
+mod flow_control;
 #[cfg(any(fuzzing, all(test, not(greenroom_loom))))]
 #[doc(hidden)]
 #[allow(missing_docs, reason = "for the fuzz targets alone")]
@@ -16,11 +18,13 @@ mod session;
 mod transport;
 mod wire;
 
+pub use link::state::PeerState;
+pub use messages::lookup::RemoteLookupError;
 pub use messages::remote_message::RemoteMessage;
 pub use messages::versions::Versions;
 pub use node::{
-    ActorSpec, ConnectError, Node, NodeBuilder, NodeError, Peer, PeerEvent, PeerRef, PeerState,
-    RemoteLookupError, RemoteSpawnError, ResolveError, ShareError,
+    ActorSpec, ConnectError, Node, NodeBuilder, NodeError, Peer, PeerEvent, PeerRef,
+    RemoteSpawnError, ResolveError, ShareError,
 };
 pub use transport::{IdentityError, TlsIdentity};
 

@@ -6,13 +6,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::flow_control::{FlowControlError, MAX_MESSAGE_SIZE};
-use crate::remote::inbound::barrier::DropBarrier;
+use crate::remote::association::barrier::DropBarrier;
+use crate::remote::flow_control::{FlowControlError, MAX_FRAGMENT_SIZE, MAX_MESSAGE_SIZE};
 use crate::remote::wire::{Destination, Header, MAX_ENTRY_HEADER_SIZE, Packet};
-
-/// The most bytes of a body in one frame: on a slow network of 10 Mbit/s it holds up others for
-/// 50 ms.
-pub(in crate::remote) const MAX_FRAGMENT_SIZE: usize = 64 << 10;
 
 /// How many long bodies are on their way at a time; the next wait. The other side keeps so many
 /// incomplete.

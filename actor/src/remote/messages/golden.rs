@@ -10,10 +10,10 @@ use bytes::Bytes;
 use tokio::sync::mpsc::unbounded_channel;
 
 use super::remote_message::{RemoteMessage, TypeName};
-use super::scope::CodecScope;
 use crate::refs::Reply;
+use crate::remote::association::scope::CodecScope;
 use crate::remote::association::{Association, AssociationConfig};
-use crate::remote::link::connection::Channel;
+use crate::remote::connection::Channel;
 use crate::system::System;
 
 /// Set to `write`, it has the files written.

@@ -1,27 +1,28 @@
-//! References and replies in the messages of a [`Line`]: written, read, and given back.
+//! Serialization of the actor references and replies in a message.
 
+use std::iter::successors;
+use std::ptr::from_ref;
 use std::sync::{Arc, Weak};
 
-use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::remote_message::{RemoteMessage, fingerprint};
-use super::reply::WireReply;
-use crate::id::ActorPath;
-use crate::refs::{ActorRef, AskError, Watcher, WatcherId};
+use crate::refs::{ActorRef, Reply, Watcher, WatcherId};
+use crate::remote::association::imports::Import;
+use crate::remote::association::inbound_asks::RemoteReply;
+use crate::remote::association::references::{TypedActorId, WireRef};
+use crate::remote::association::reply::PendingReply;
+use crate::remote::association::scope::{self, Message};
 use crate::remote::association::{Association, unknown_path};
-use crate::remote::inbound::queue::InboundQueue;
-use crate::remote::outbound::abroad::Import;
-use crate::remote::outbound::remote_ref::RemoteRef;
-use crate::remote::wire::{Descriptor, ExportId, Header, Packet};
+use crate::remote::inbound::InboundQueue;
+use crate::remote::outbound::RemoteRef;
+use crate::remote::wire::{Descriptor, ExportId};
 use crate::signal::{StopReason, Terminated};
 
 /// How many actors of one node another one may write to at a time: each can cost both 1 MiB, where
 /// it is slow.
 const MAX_ACTORS_PER_ASSOCIATION: usize = 100_000;
-
-/// So much of what was not read fits into one frame.
-const MAX_DESCRIPTORS_PER_PACKET: usize = 1_000;
 
 /// The most bytes of where an actor stands: some ten names.
 const MAX_PATH_LEN: usize = 4_096;
@@ -31,28 +32,94 @@ const TOO_MANY_ACTORS: &str =
     "100,000 actors are known already that may be written to over this connection";
 const PATH_TOO_LONG: &str = "a reference to an actor whose path is longer than 4 KiB";
 
-/// A reference as it is written.
-#[derive(Debug, Serialize, Deserialize)]
-pub(in crate::remote) enum WireRef {
-    /// To an actor of who writes it, where it stands there, and the fingerprint of its messages.
-    SenderHosted(ExportId, String, u64),
-    /// To an actor of who reads it.
-    ReceiverHosted(ExportId),
-}
-
-impl From<&WireRef> for Descriptor {
-    fn from(wire_ref: &WireRef) -> Self {
-        match wire_ref {
-            WireRef::SenderHosted(export_id, ..) => Self::SenderHosted(*export_id),
-            WireRef::ReceiverHosted(export_id) => Self::ReceiverHosted(*export_id),
-        }
+impl<M: RemoteMessage> ActorRef<M> {
+    /// A reference to the same actor whose messages outlast a lost connection to its node: what was
+    /// under way is written again, and handled once and in order, unless the node itself is
+    /// [lost](crate::remote::PeerState::Lost). What waits for that is bounded by the places that
+    /// the actor has for this node. Of an actor of this node it is the same reference.
+    ///
+    /// It costs memory: each message is kept until the other node has taken it.
+    #[must_use]
+    pub fn reliable(&self) -> Self {
+        self.inner()
+            .reliable()
+            .map_or_else(|| self.clone(), Self::new)
     }
 }
 
-/// An actor, by which it is here, and what its messages are made of: one that takes several
-/// versions is written to as several.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::remote) struct TypedActorId(pub(in crate::remote) WatcherId, u64);
+impl<M: RemoteMessage> Serialize for ActorRef<M> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        scope::serialize_ref(serializer, |association| association.encode_ref(self))
+    }
+}
+
+impl<'de, M: RemoteMessage> Deserialize<'de> for ActorRef<M> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let wire_ref = Deserialize::deserialize(deserializer)?;
+        let actor = scope::try_with_current(|scope| {
+            let descriptor = Descriptor::from(&wire_ref);
+            if !scope.claim_descriptor(descriptor) {
+                return Err(scope::UNLISTED_DESCRIPTOR);
+            }
+            let actor = scope.association.decode_ref(wire_ref);
+            if actor.is_err() {
+                scope.skipped.push(descriptor);
+            }
+            actor
+        });
+        actor.map_err(D::Error::custom)
+    }
+}
+
+impl<R: Message> Serialize for Reply<R> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        scope::with_side_effects(serializer, || {
+            export_reply(self.slot().map(|slot| Arc::clone(slot) as _))
+        })
+    }
+}
+
+impl<'de, R: Message> Deserialize<'de> for Reply<R> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let Some(reply_id) = Option::<u64>::deserialize(deserializer)? else {
+            return Ok(Self::detached());
+        };
+        let reply = scope::try_with_current(|scope| {
+            let descriptor = Descriptor::Reply(reply_id);
+            if !scope.claim_descriptor(descriptor) {
+                return Err(scope::UNLISTED_DESCRIPTOR);
+            }
+            let remote_reply = RemoteReply::new(&scope.association, reply_id, scope.loss_count);
+            let remote_reply = remote_reply.inspect_err(|_| scope.skipped.push(descriptor))?;
+            let (reply, slot) = Self::with_sink(remote_reply);
+            if scope.ask_reply_id == Some(reply_id) {
+                scope.attachment = Some(slot);
+            }
+            Ok(reply)
+        });
+        reply.map_err(D::Error::custom)
+    }
+}
+
+/// Registers a reply of the message being written, and returns the number that identifies it.
+fn export_reply(slot: Option<Arc<dyn PendingReply>>) -> Result<Option<u64>, &'static str> {
+    scope::try_with_current(|scope| {
+        let Some(slot) = slot else {
+            // Nobody waits.
+            return Ok(None);
+        };
+        let address = Arc::as_ptr(&slot).addr();
+        let reply_id = scope.association.outbound_asks.register(slot);
+        scope.descriptors.push_back(Descriptor::Reply(reply_id));
+        let attachment = scope.attachment.as_deref();
+        // Others may be put around it.
+        let mut attachments = successors(attachment, |attachment| attachment.inner());
+        if attachments.any(|attachment| from_ref(attachment).addr() == address) {
+            scope.ask_reply_id = Some(reply_id);
+        }
+        Ok(Some(reply_id))
+    })
+}
 
 impl Association {
     /// What a reference is to the other node, which may write to its actor from now on.
@@ -137,129 +204,6 @@ impl Association {
             Arc::new(actor)
         });
         ActorRef::new(Arc::new(RemoteRef::new(self, Arc::clone(actor))))
-    }
-
-    pub(in crate::remote) fn import(
-        self: &Arc<Self>,
-        export_id: ExportId,
-        path: &str,
-        fingerprint: u64,
-    ) -> Arc<Import> {
-        let actor = {
-            let mut imports = self.imports.lock();
-            if let Some(existing) = imports.record_ref_received(&export_id) {
-                return existing;
-            }
-            let id = self.environment.next_id();
-            let path = ActorPath::root(path.trim_start_matches('/'));
-            let actor = Arc::new(Import::new(id, export_id, path));
-            imports.insert(TypedActorId(self.watcher_id(id), fingerprint), &actor);
-            actor
-        };
-        // It may have ended since it was written.
-        self.send(Packet::new(Header::Watch(export_id), Bytes::new()));
-        actor
-    }
-
-    /// A reference to an actor of the other node was dropped.
-    pub(in crate::remote) fn drop_import_ref(self: &Arc<Self>, actor: &Arc<Import>) {
-        self.imports.lock().drop_ref(actor);
-        self.release_import(actor.export_id);
-    }
-
-    /// Gives an actor back to which there is no reference any more.
-    fn release_import(self: &Arc<Self>, export_id: ExportId) {
-        let released = self.imports.lock().take_release_counts(&export_id);
-        if let Some(counts) = released {
-            self.send(Packet::new(
-                Header::Release(export_id, counts),
-                Bytes::new(),
-            ));
-        }
-    }
-
-    /// The other side may have no reference to an actor any more, and none on its way. Then it can
-    /// forget it, once all that it has sent there is handled: until then it counts that as lost if
-    /// this node is, and the places there are taken.
-    pub(in crate::remote) fn release_export(self: &Arc<Self>, export_id: ExportId) {
-        if self.exports.lock().is_unreferenced(&export_id) && !self.try_remove_export(export_id) {
-            self.exports.lock().released_mut().insert(export_id);
-        }
-    }
-
-    /// Looks again at who had messages that were not handled.
-    pub(in crate::remote) fn sweep_released_exports(self: &Arc<Self>) {
-        let mut released = std::mem::take(self.exports.lock().released_mut());
-        released.retain(|export_id| !self.try_remove_export(*export_id));
-        self.exports.lock().released_mut().append(&mut released);
-    }
-
-    /// Ends a loan of which no reference is left; false if some messages are not handled.
-    fn try_remove_export(self: &Arc<Self>, export_id: ExportId) -> bool {
-        let queue = self.exports.lock().queue(&export_id);
-        if queue.is_some_and(|queue| !queue.report_progress()) {
-            return false;
-        }
-        let removed = self.exports.lock().remove_if_unreferenced(&export_id);
-        if let Some(export) = removed {
-            export.unwatch();
-            export.remove_queue_when_drained(export_id, self);
-            self.send_terminated(export_id, StopReason::Finished);
-        }
-        true
-    }
-
-    /// A message leaves with what is in it.
-    pub(in crate::remote) fn mark_replies_sent<'a>(
-        &self,
-        descriptors: impl IntoIterator<Item = &'a Descriptor>,
-    ) {
-        for descriptor in descriptors {
-            if let Descriptor::Reply(reply_id) = descriptor {
-                self.outbound_asks.mark_sent(*reply_id);
-            }
-        }
-    }
-
-    /// What was written into a message that nobody reads there: it stays here, or it was lost on
-    /// its way, which is then the `error` of who waits for an answer.
-    pub(in crate::remote) fn rollback_descriptors<'a>(
-        self: &Arc<Self>,
-        descriptors: impl IntoIterator<Item = &'a Descriptor>,
-        error: Option<&AskError>,
-    ) {
-        for descriptor in descriptors {
-            match descriptor {
-                Descriptor::Reply(reply_id) => {
-                    let slot = self.outbound_asks.remove(*reply_id);
-                    slot.zip(error)
-                        .inspect(|(slot, error)| slot.fail((*error).clone()));
-                }
-                Descriptor::SenderHosted(export_id) => {
-                    self.exports.lock().rollback_sent_ref(export_id);
-                    self.release_export(*export_id);
-                }
-                Descriptor::ReceiverHosted(export_id) => {
-                    self.imports.lock().rollback_sent_ref(export_id);
-                    self.release_import(*export_id);
-                }
-                Descriptor::Trace(_) => {}
-            }
-        }
-    }
-
-    /// Has the other side undo what it has written into a message that was not read to its end. Who
-    /// waits there for an answer is told the error.
-    pub(in crate::remote) fn reject_descriptors(
-        self: &Arc<Self>,
-        descriptors: &[Descriptor],
-        error: &AskError,
-    ) {
-        let error = WireReply::<()>::from(Err(error.clone()));
-        for chunk in descriptors.chunks(MAX_DESCRIPTORS_PER_PACKET) {
-            let body = postcard::to_stdvec(&(&error, chunk)).unwrap_or_default();
-            self.send(Packet::new(Header::DecodeFailed, body.into()));
-        }
     }
 }
 

@@ -6,7 +6,6 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::versions::Versions;
-use crate::remote::node::ActorSpec;
 
 /// The messages of an actor that other nodes can write to.
 ///
@@ -73,13 +72,6 @@ impl TypeName {
     pub(in crate::remote) fn of<M: RemoteMessage>() -> Self {
         Self {
             name: M::NAME.to_owned(),
-        }
-    }
-
-    /// The same for what actors are made from.
-    pub(in crate::remote) fn of_spec<S: ActorSpec>() -> Self {
-        Self {
-            name: S::NAME.to_owned(),
         }
     }
 }

@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 
+use super::directory::PublishedActor;
+use super::lookup::{LookupTarget, RemoteLookupError, lookup};
 use super::remote_message::{RemoteMessage, TypeName};
 use crate::failure::Failure;
 use crate::refs::{ActorRef, Adapter};
-use crate::remote::link::connection::Channel;
-use crate::remote::node::directory::PublishedActor;
-use crate::remote::node::{Peer, RemoteLookupError};
+use crate::remote::connection::Channel;
 
 /// Other versions of the messages of an actor that a program knows, so that the nodes of a cluster
 /// are upgraded one at a time: see [`RemoteMessage::versions`].
@@ -82,13 +82,16 @@ pub(in crate::remote) struct Downgrade<M> {
     pub(in crate::remote) lookup: LookupFn<M>,
 }
 
-type LookupFn<M> = fn(Peer, String) -> BoxFuture<'static, Result<ActorRef<M>, RemoteLookupError>>;
+type LookupFn<M> = for<'a> fn(
+    &'a dyn LookupTarget,
+    &'a str,
+) -> BoxFuture<'a, Result<ActorRef<M>, RemoteLookupError>>;
 
 impl<M> fmt::Debug for Versions<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Versions")
             .field("accepted", &self.accepted.len())
-            .field("spoken", &self.downgrades.len())
+            .field("downgrades", &self.downgrades.len())
             .finish()
     }
 }
@@ -127,7 +130,7 @@ impl<M: RemoteMessage> Versions<M> {
             type_name: TypeName::of::<Other>(),
             lookup: |peer, name| {
                 Box::pin(async move {
-                    let other: ActorRef<Other> = peer.lookup(&name).await?;
+                    let other: ActorRef<Other> = lookup(peer, name).await?;
                     Ok(other.for_version())
                 })
             },

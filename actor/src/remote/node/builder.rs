@@ -17,8 +17,8 @@ use super::error::NodeError;
 use super::listener::listen;
 use super::{Node, PeerEvent, PeerTable, Shared, TrustFn};
 use crate::discovery::Topic;
-use crate::remote::link::instance::Instance;
-use crate::remote::messages::trace::TracePropagator;
+use crate::remote::association::trace::TracePropagator;
+use crate::remote::connection::instance::Instance;
 use crate::remote::session::{NodeIdentity, ProtocolVersions, SessionConfig};
 #[cfg(any(test, feature = "testkit"))]
 use crate::remote::transport::memory::MemoryNetwork;

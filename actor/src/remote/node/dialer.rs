@@ -9,9 +9,10 @@ use futures::stream::{FuturesUnordered, Stream, StreamExt};
 use greenroom_machine::NodeName;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::{ConnectError, HANDSHAKE_TIMEOUT, Node, Peer, PeerState, Shared};
-use crate::remote::link::command::{Dialer, LinkCommand};
-use crate::remote::link::connection::{Channel, Connection};
+use super::{ConnectError, HANDSHAKE_TIMEOUT, Node, Peer, Shared};
+use crate::remote::association::command::{Dialer, LinkCommand};
+use crate::remote::connection::{Channel, Connection};
+use crate::remote::link::state::PeerState;
 use crate::remote::transport::OpenedStream;
 
 /// The head start of each endpoint over the next, as recommended by RFC 8305.
@@ -45,6 +46,7 @@ impl Node {
     /// # Cancel safety
     ///
     /// If cancelled, the connection may still be established.
+    #[doc(alias = "connect_node")]
     pub async fn connect(&self, address: impl ToString) -> Result<Peer, ConnectError> {
         let address = address.to_string();
         let targets = self.shared.resolve(&address).await?;

@@ -3,92 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serde::de::Error as _;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
-use super::spawn::{SpawnFailure, Spawner, Trusted};
+use super::spawn::Spawner;
 use crate::behavior::{Actor, Context};
 use crate::failure::{ActorResult, catch_panic};
-use crate::refs::{ActorRef, Reply};
-use crate::remote::association::Association;
-use crate::remote::link::connection::Channel;
-use crate::remote::messages::message::Message;
-use crate::remote::messages::references::WireRef;
-use crate::remote::messages::remote_message::{RemoteMessage, TypeName};
-use crate::remote::messages::scope;
-use crate::remote::messages::versions::Versions;
+use crate::remote::connection::Channel;
+use crate::remote::messages::directory::{
+    DirectoryMsg, LookupFailure, PublishedActor, SpawnFailure,
+};
+use crate::remote::messages::remote_message::TypeName;
 use crate::sync::Mutex;
-
-/// What is asked of a directory. `R` is a reference, as who asks or who answers knows it: both
-/// write the same.
-#[derive(Serialize, Deserialize)]
-#[serde(bound = "R: Message")]
-pub(in crate::remote) enum DirectoryMsg<R> {
-    Lookup {
-        name: String,
-        type_name: TypeName,
-        /// Over which connection it is asked.
-        channel: Channel,
-        reply: Reply<Result<R, LookupFailure>>,
-    },
-    Spawn {
-        name: String,
-        type_name: TypeName,
-        spec: Vec<u8>,
-        trusted: Trusted,
-        reply: Reply<Result<R, SpawnFailure>>,
-    },
-    /// Answered with `false` if the node is shutting down.
-    IsRunning(Reply<bool>),
-}
-
-/// Why an actor was not found.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::remote) enum LookupFailure {
-    NotPublished,
-    /// It takes other messages: those that it is made for, and then those that it takes too.
-    TypeMismatch(Vec<TypeName>),
-    /// It is published for the other connection.
-    ControlChannelOnly,
-}
-
-/// An actor under a name, whatever its messages are.
-#[derive(Clone)]
-pub(in crate::remote) struct PublishedActor {
-    type_name: TypeName,
-    channel: Channel,
-    export: Arc<ExportFn>,
-    /// The same actor for messages of other versions.
-    other_versions: Arc<[Self]>,
-}
-
-/// Makes the actor known to the node at the other end of a line.
-type ExportFn = dyn Fn(&Arc<Association>) -> Result<WireRef, &'static str> + Send + Sync;
-
-impl PublishedActor {
-    pub(in crate::remote) fn new<M: RemoteMessage>(actor: &ActorRef<M>, channel: Channel) -> Self {
-        let other_versions = Versions::<M>::declared().accepted.into_iter();
-        let actor = actor.clone();
-        Self {
-            other_versions: other_versions.map(|other| other(&actor, channel)).collect(),
-            type_name: TypeName::of::<M>(),
-            channel,
-            export: Arc::new(move |association| association.encode_ref(&actor)),
-        }
-    }
-}
-
-impl Serialize for PublishedActor {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        scope::serialize_ref(serializer, |association| (self.export)(association))
-    }
-}
-
-impl<'de> Deserialize<'de> for PublishedActor {
-    fn deserialize<D: Deserializer<'de>>(_: D) -> Result<Self, D::Error> {
-        Err(D::Error::custom("a directory is asked, and asks nobody"))
-    }
-}
 
 /// Finds an actor by the rest of its name.
 pub(super) type PrefixResolver = Arc<dyn Fn(&str) -> Option<PublishedActor> + Send + Sync>;
@@ -113,19 +36,19 @@ impl Actor for Directory {
             DirectoryMsg::IsRunning(reply) => reply.send(ctx.system().is_running()),
             DirectoryMsg::Lookup {
                 name,
-                type_name: kind,
-                channel: track,
+                type_name,
+                channel,
                 reply,
-            } => reply.send(self.lookup(&name, &kind, track)),
+            } => reply.send(self.lookup(&name, &type_name, channel)),
             DirectoryMsg::Spawn {
                 name,
-                type_name: kind,
+                type_name,
                 spec,
                 trusted,
                 reply,
             } => {
-                let spawner = self.0.lock().spawners.get(&*kind.name).cloned();
-                match spawner.filter(|spawner| spawner.type_name == kind) {
+                let spawner = self.0.lock().spawners.get(&*type_name.name).cloned();
+                match spawner.filter(|spawner| spawner.type_name == type_name) {
                     _ if !trusted.0 => reply.send(Err(SpawnFailure::Untrusted)),
                     None => reply.send(Err(SpawnFailure::Unregistered)),
                     Some(spawner) => {

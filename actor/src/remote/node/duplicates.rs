@@ -10,10 +10,11 @@ use greenroom_machine::NodeName;
 use tokio::task::AbortHandle;
 
 use super::dialer::FailureCause;
-use super::directory::{DirectoryMsg, PublishedActor};
-use super::{ConnectError, PeerState, Shared};
-use crate::remote::link::connection::Connection;
-use crate::remote::link::instance::Instance;
+use super::{ConnectError, Shared};
+use crate::remote::connection::Connection;
+use crate::remote::connection::instance::Instance;
+use crate::remote::link::state::PeerState;
+use crate::remote::messages::directory::{DirectoryMsg, PublishedActor};
 use crate::remote::session::{DuplicateName, Frame, HandshakeRefusal, Hello};
 use crate::system::System;
 

@@ -133,35 +133,3 @@ pub enum RemoteSpawnError {
     #[error("the other node did not answer: {0}")]
     NoResponse(#[from] AskError),
 }
-
-/// Why an actor of another node was not found.
-#[derive(Debug, Error)]
-#[non_exhaustive]
-pub enum RemoteLookupError {
-    /// Nothing is published there under that name.
-    #[error("the node {node} has published nothing as {name:?}")]
-    NotFound {
-        /// The node.
-        node: String,
-        /// The name.
-        name: String,
-    },
-    /// It takes other messages, or another version of the same.
-    #[error(
-        "the node {node} has published {name:?} for messages {published}, and this node means \
-         {wanted}; declare one as a version of the other with `accepts` or `speaks`"
-    )]
-    TypeMismatch {
-        /// The node.
-        node: String,
-        /// The name.
-        name: String,
-        /// What the messages are called there.
-        published: String,
-        /// What was looked for.
-        wanted: String,
-    },
-    /// The node did not answer.
-    #[error("the other node did not answer: {0}")]
-    NoResponse(#[from] AskError),
-}

@@ -10,8 +10,8 @@ use tokio::time::{sleep, timeout};
 
 use super::dialer::FailureCause;
 use super::{HANDSHAKE_TIMEOUT, Shared};
-use crate::remote::link::command::LinkCommand;
-use crate::remote::link::connection::{Channel, Connection};
+use crate::remote::association::command::LinkCommand;
+use crate::remote::connection::{Channel, Connection};
 use crate::remote::session::{Frame, HandshakeRefusal};
 use crate::remote::transport::{Handshake, Listener, OpenedStream};
 

@@ -2,7 +2,7 @@
 
 mod builder;
 mod dialer;
-pub(super) mod directory;
+mod directory;
 mod duplicates;
 mod error;
 mod listener;
@@ -10,7 +10,7 @@ mod peer;
 mod peer_ref;
 mod peers;
 mod sharing;
-pub(super) mod spawn;
+mod spawn;
 mod warnings;
 
 use std::collections::btree_map::Entry;
@@ -25,24 +25,15 @@ use greenroom_machine::{NodeGeneration, NodeName};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::task::AbortHandle;
 
-pub use builder::NodeBuilder;
-pub use error::{ConnectError, NodeError, RemoteLookupError, RemoteSpawnError};
-pub(super) use peer::StateReporter;
-pub use peer::{Peer, PeerEvent, PeerState};
-pub use peer_ref::{PeerRef, ResolveError};
-pub use sharing::ShareError;
-#[cfg(test)]
-pub(super) use sharing::{SenderName, SharingMsg};
-pub use spawn::ActorSpec;
-
+use super::association::command::LinkCommand;
+use super::association::draining::DrainingQueues;
+use super::association::trace::TracePropagator;
 use super::association::{Association, AssociationConfig};
-use super::inbound::draining::DrainingQueues;
-use super::link::command::LinkCommand;
-use super::link::connection::Channel;
+use super::connection::Channel;
+use super::connection::instance::Instance;
 use super::link::driver::Link;
-use super::link::instance::Instance;
+use super::messages::directory::{DirectoryMsg, PublishedActor};
 use super::messages::remote_message::RemoteMessage;
-use super::messages::trace::TracePropagator;
 use super::session::{NodeIdentity, SessionConfig};
 use super::transport::Transport;
 use crate::discovery::Topic;
@@ -50,11 +41,20 @@ use crate::refs::ActorRef;
 use crate::sync::Mutex;
 use crate::system::System;
 use dialer::DialTarget;
-use directory::{DirectoryMsg, DirectoryRegistry, PrefixResolver, PublishedActor};
+use directory::{DirectoryRegistry, PrefixResolver};
 use peer::LinkHandle;
 use peers::PeerTable;
 use spawn::Spawner;
 use warnings::WarningLimiter;
+
+pub use builder::NodeBuilder;
+pub use error::{ConnectError, NodeError, RemoteSpawnError};
+pub use peer::{Peer, PeerEvent};
+pub use peer_ref::{PeerRef, ResolveError};
+pub use sharing::ShareError;
+#[cfg(test)]
+pub(super) use sharing::{SenderName, SharingMsg};
+pub use spawn::ActorSpec;
 
 /// How long the other side may take to say who it is: more than any round trip and handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -64,6 +64,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Cheap to clone, and dropping it ends nothing: it belongs to its system, and leaves when that
 /// shuts down, after the actors have ended.
 #[derive(Clone)]
+#[doc(alias("remoting", "Artery", "silo"))]
 pub struct Node {
     shared: Arc<Shared>,
     address: SocketAddr,
@@ -176,6 +177,7 @@ impl Node {
     /// Tells whoever subscribes what becomes of other nodes: each change of a [`PeerState`], in
     /// order.
     #[must_use]
+    #[doc(alias = "monitor_nodes")]
     pub fn events(&self) -> Topic<PeerEvent> {
         self.shared.events.clone()
     }
@@ -197,10 +199,11 @@ impl Node {
     /// its time is over: for who knows better than a connection tells, such as a membership. All
     /// references to its actors are dead, unless it has come back in a later life than this one. A
     /// node that is not known is none to lose.
+    #[doc(alias = "quarantine")]
     pub fn mark_down(&self, node: &str, generation: NodeGeneration) {
         let mut peers = self.shared.peers.lock();
-        let known = peers.active().values().find(|peer| peer.name() == node);
-        for link_handle in known
+        let peer = peers.active().values().find(|peer| peer.name() == node);
+        for link_handle in peer
             .into_iter()
             .flat_map(|peer| [&peer.control, &peer.main])
         {
@@ -233,7 +236,7 @@ impl Shared {
         self: &Arc<Self>,
         name: &NodeName,
         channel: Channel,
-        address: Option<&DialTarget>,
+        target: Option<&DialTarget>,
         connection: LinkCommand,
     ) -> Result<Peer, ConnectError> {
         // The user's code, which may ask for the peers.
@@ -245,19 +248,18 @@ impl Shared {
         let has_capacity = peers.make_room_for(name);
         let peer = match peers.active().entry(name.clone()) {
             Entry::Occupied(entry) => {
-                let make_dialer =
-                    |channel| address.map(|target| self.dialer(target, name, channel));
+                let make_dialer = |channel| target.map(|target| self.dialer(target, name, channel));
                 entry.get().set_dialer(make_dialer);
                 entry.into_mut()
             }
             Entry::Vacant(_) if !has_capacity => {
                 return Err(ConnectError::TooManyPeers(Node::MAX_PEERS));
             }
-            Entry::Vacant(entry) => entry.insert(self.start_peer(name, is_trusted, address)),
+            Entry::Vacant(entry) => entry.insert(self.start_peer(name, is_trusted, target)),
         };
         // Else it ends in this moment, and who calls comes again.
         if channel == Channel::Control && peer.control.association.is_closed() {
-            let (control, link) = self.create_link(name, channel, is_trusted, address);
+            let (control, link) = self.create_link(name, channel, is_trusted, target);
             let [main, association] =
                 [&peer.main, &control].map(|link_handle| Arc::clone(&link_handle.association));
             let node = Arc::downgrade(self);
@@ -339,7 +341,7 @@ impl Shared {
             session_config,
             identity,
             dialer,
-            reporter,
+            Box::new(reporter),
         );
         (link_handle, link.run(self.directory.clone()))
     }

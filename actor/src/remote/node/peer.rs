@@ -3,62 +3,31 @@
 use std::fmt;
 use std::sync::{Arc, Weak};
 
+use futures::future::BoxFuture;
 use greenroom_machine::NodeName;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::timeout;
 
 use super::dialer::FailureCause;
-use super::directory::{DirectoryMsg, LookupFailure};
-use super::error::{RemoteLookupError, RemoteSpawnError};
-use super::spawn::{ActorSpec, SpawnFailure, Trusted};
+use super::error::RemoteSpawnError;
+use super::spawn::ActorSpec;
 use super::{HANDSHAKE_TIMEOUT, Shared};
 use crate::behavior::Actor;
-use crate::codec;
-use crate::refs::{ActorRef, AskError};
+use crate::refs::ActorRef;
+use crate::remote::association::command::{Dialer, LinkCommand};
 use crate::remote::association::{Association, AssociationConfig};
-use crate::remote::link::command::{Dialer, LinkCommand};
-use crate::remote::link::connection::Channel;
+use crate::remote::connection::Channel;
+use crate::remote::link::state::{LinkObserver, PeerState};
+use crate::remote::messages::directory::{DirectoryMsg, SpawnFailure, Trusted};
+use crate::remote::messages::lookup::{self, LookupTarget, RemoteLookupError};
 use crate::remote::messages::remote_message::{RemoteMessage, TypeName};
-use crate::remote::messages::versions::Versions;
 use crate::remote::session::HandshakeRefusal;
-use crate::watch;
-
-/// What is known of another node.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum PeerState {
-    /// It has not said yet whether it wants to talk to this one.
-    Connecting,
-    /// It is there. Where only [others can say](super::Node::mark_down) that it is not, there
-    /// may be no connection for as long as there is nothing to send.
-    Connected,
-    /// The connection is lost, and not the node: what is sent to it waits.
-    Disconnected,
-    /// It could not be reached for [so long](super::NodeBuilder::lost_after). All references to its
-    /// actors are dead: when it comes back they have to be looked up again, and the peer too where
-    /// it was the other node that had connected.
-    Lost,
-    /// One of the two does not want to talk to the other, for this reason.
-    Refused(String),
-    /// One of the two has left.
-    Left,
-}
-
-impl PeerState {
-    /// Whether nothing is left between the two nodes.
-    pub(super) fn is_terminal(&self) -> bool {
-        matches!(self, Self::Lost | Self::Refused(_) | Self::Left)
-    }
-
-    /// Whether an attempt to connect has come to its end.
-    pub(super) fn is_handshake_done(&self) -> bool {
-        matches!(self, Self::Connected | Self::Refused(_) | Self::Left)
-    }
-}
+use crate::{codec, watch};
 
 /// Something else is known of another node: see [`Node::events`](super::Node::events).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias("nodeup", "nodedown"))]
 pub struct PeerEvent {
     /// Its name.
     pub node: String,
@@ -67,16 +36,16 @@ pub struct PeerEvent {
 }
 
 /// Tells what is known of another node.
-pub(in crate::remote) struct StateReporter {
+pub(super) struct StateReporter {
     shared: Weak<Shared>,
     node: NodeName,
     state: watch::Sender<PeerState>,
     events: Option<UnboundedSender<PeerEvent>>,
 }
 
-impl StateReporter {
+impl LinkObserver for StateReporter {
     /// Handles the peer's verdict that this process is a duplicate.
-    pub(in crate::remote) fn handle_refusal(&self, refusal: &HandshakeRefusal, channel: Channel) {
+    fn handle_refusal(&self, refusal: &HandshakeRefusal, channel: Channel) {
         if let HandshakeRefusal::DuplicateName(duplicate) = refusal
             && let Some(shared) = self.shared.upgrade()
         {
@@ -90,7 +59,7 @@ impl StateReporter {
         }
     }
 
-    pub(in crate::remote) fn set_state(&self, state: PeerState) {
+    fn set_state(&self, state: PeerState) {
         if self.state.get() == state {
             return;
         }
@@ -169,6 +138,7 @@ impl LinkHandle {
 
 /// Another node, over any number of connections. Cheap to clone; dropping it closes nothing.
 #[derive(Clone)]
+#[doc(alias = "association")]
 pub struct Peer {
     pub(super) name: NodeName,
     pub(in crate::remote) main: LinkHandle,
@@ -178,13 +148,10 @@ pub struct Peer {
 impl Peer {
     /// Lets this node open connections, where it could not.
     pub(super) fn set_dialer(&self, make_dialer: impl Fn(Channel) -> Option<Dialer>) {
-        for LinkHandle {
-            association: line, ..
-        } in [&self.main, &self.control]
-        {
-            if let Some(dialer) = make_dialer(line.config.channel) {
+        for LinkHandle { association, .. } in [&self.main, &self.control] {
+            if let Some(dialer) = make_dialer(association.config.channel) {
                 // An ended link has nothing to open.
-                let _ = line.send_command(LinkCommand::SetDialer(dialer));
+                let _ = association.send_command(LinkCommand::SetDialer(dialer));
             }
         }
     }
@@ -226,55 +193,12 @@ impl Peer {
     ///
     /// [`RemoteLookupError`]: there is none, it takes other messages, or the node does not answer within
     /// 5 s.
+    #[doc(alias("resolveOne", "whereis"))]
     pub async fn lookup<M: RemoteMessage>(
         &self,
         name: &str,
     ) -> Result<ActorRef<M>, RemoteLookupError> {
-        let mut found = self.lookup_on(name, &self.main).await?;
-        if matches!(found, Err(LookupFailure::ControlChannelOnly)) {
-            self.control.wait_established().await;
-            found = self.lookup_on(name, &self.control).await?;
-        }
-        if let Err(LookupFailure::TypeMismatch(type_names)) = &found {
-            let mut downgrades = Versions::<M>::declared().downgrades.into_iter();
-            if let Some(downgrade) =
-                downgrades.find(|downgrade| type_names.contains(&downgrade.type_name))
-            {
-                return (downgrade.lookup)(self.clone(), name.to_owned()).await;
-            }
-        }
-        let (node, name) = (self.name().to_owned(), name.to_owned());
-        found.map_err(|failure| match failure {
-            LookupFailure::NotPublished | LookupFailure::ControlChannelOnly => {
-                RemoteLookupError::NotFound { node, name }
-            }
-            LookupFailure::TypeMismatch(type_names) => RemoteLookupError::TypeMismatch {
-                node,
-                name,
-                published: type_names
-                    .first()
-                    .map(TypeName::to_string)
-                    .unwrap_or_default(),
-                wanted: TypeName::of::<M>().to_string(),
-            },
-        })
-    }
-
-    async fn lookup_on<M: RemoteMessage>(
-        &self,
-        name: &str,
-        link_handle: &LinkHandle,
-    ) -> Result<Result<ActorRef<M>, LookupFailure>, AskError> {
-        let directory: ActorRef<DirectoryMsg<ActorRef<M>>> = link_handle.association.directory();
-        let (type_name, name) = (TypeName::of::<M>(), name.to_owned());
-        let channel = link_handle.association.config.channel;
-        let request = |reply| DirectoryMsg::Lookup {
-            name,
-            type_name,
-            channel,
-            reply,
-        };
-        directory.ask(request).await
+        lookup::lookup(self, name).await
     }
 
     /// Starts an actor at this node, below its root, as [`System::spawn`](crate::System::spawn)
@@ -309,6 +233,23 @@ impl Peer {
                 spec: S::NAME,
             },
             SpawnFailure::Failed(reason) => RemoteSpawnError::Failed(reason),
+        })
+    }
+}
+
+impl LookupTarget for Peer {
+    fn node_name(&self) -> &str {
+        self.name()
+    }
+
+    fn main_association(&self) -> &Arc<Association> {
+        &self.main.association
+    }
+
+    fn control_association(&self) -> BoxFuture<'_, &Arc<Association>> {
+        Box::pin(async {
+            self.control.wait_established().await;
+            &self.control.association
         })
     }
 }

@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
-use super::{ConnectError, Node, Peer, PeerState, RemoteLookupError};
+use super::{ConnectError, Node, Peer};
 use crate::refs::ActorRef;
+use crate::remote::link::state::PeerState;
+use crate::remote::messages::lookup::RemoteLookupError;
 use crate::remote::messages::remote_message::RemoteMessage;
 use crate::sync::Mutex;
 
@@ -28,6 +30,7 @@ use crate::sync::Mutex;
 /// counter.resolve().await?.add(3).await?;
 /// # Ok(()) }
 /// ```
+#[doc(alias = "ActorSelection")]
 pub struct PeerRef<M: RemoteMessage> {
     node: Node,
     peer: Arc<str>,

@@ -6,10 +6,11 @@ use std::mem;
 use greenroom_machine::NodeName;
 use tokio::task::AbortHandle;
 
-use super::{Node, Peer, PeerState};
+use super::{Node, Peer};
 use crate::remote::association::Association;
-use crate::remote::inbound::draining::DrainingQueues;
-use crate::remote::link::connection::Channel;
+use crate::remote::association::draining::DrainingQueues;
+use crate::remote::connection::Channel;
+use crate::remote::link::state::PeerState;
 
 /// The other nodes that one knows, by name.
 #[derive(Default)]

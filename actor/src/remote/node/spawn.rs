@@ -3,15 +3,14 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::directory::PublishedActor;
 use crate::behavior::Actor;
 use crate::codec;
-use crate::remote::link::connection::Channel;
+use crate::remote::connection::Channel;
+use crate::remote::messages::directory::{PublishedActor, SpawnFailure};
 use crate::remote::messages::remote_message::{RemoteMessage, TypeName};
-use crate::remote::messages::scope;
 use crate::system::System;
 
 /// What an actor is made from, so that it can be started at another node: see
@@ -49,6 +48,7 @@ use crate::system::System;
 ///     }
 /// }
 /// ```
+#[doc(alias("Props", "remote deployment"))]
 pub trait ActorSpec: Serialize + DeserializeOwned + Send + Sync + 'static {
     /// What it is called everywhere, as [`RemoteMessage::NAME`].
     const NAME: &'static str;
@@ -67,9 +67,8 @@ pub(super) struct Spawner {
     pub(super) spawn: Arc<SpawnFn>,
 }
 
-type SpawnFn = dyn Fn(System, String, Vec<u8>) -> BoxFuture<'static, Result<PublishedActor, SpawnFailure>>
-    + Send
-    + Sync;
+type SpawnFn = dyn Fn(System, String, Vec<u8>) -> SpawnFuture + Send + Sync;
+type SpawnFuture = BoxFuture<'static, Result<PublishedActor, SpawnFailure>>;
 
 impl Spawner {
     pub(super) fn new<S: ActorSpec>() -> Self {
@@ -94,28 +93,11 @@ async fn spawn_from_spec<S: ActorSpec>(
     Ok(PublishedActor::new(&actor, Channel::Main))
 }
 
-/// Why no actor was started.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::remote) enum SpawnFailure {
-    Untrusted,
-    Unregistered,
-    Failed(String),
-}
-
-/// Whether who asks may have actors started here. It is not written: who reads a question knows it.
-#[derive(Default)]
-pub(in crate::remote) struct Trusted(pub(super) bool);
-
-impl Serialize for Trusted {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_unit()
-    }
-}
-
-impl<'de> Deserialize<'de> for Trusted {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        <()>::deserialize(deserializer)?;
-        let is_trusted = scope::with_current(|scope| scope.association.config.is_trusted);
-        Ok(Self(is_trusted.unwrap_or_default()))
+impl TypeName {
+    /// The same for what actors are made from.
+    pub(super) fn of_spec<S: ActorSpec>() -> Self {
+        Self {
+            name: S::NAME.to_owned(),
+        }
     }
 }

@@ -8,8 +8,8 @@ use super::malicious_peer::{MaliciousPeer, dial_raw, send_handshake};
 use super::*;
 use crate::refs::Adapter;
 use crate::remote::ConnectError;
-use crate::remote::messages::inbound_asks::RemoteReply;
-use crate::remote::messages::references::WireRef;
+use crate::remote::association::inbound_asks::RemoteReply;
+use crate::remote::association::references::WireRef;
 use crate::remote::messages::remote_message::fingerprint;
 use crate::remote::wire::ExportId;
 

@@ -5,11 +5,10 @@ use greenroom_machine::NodeGeneration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;
-use crate::remote::link::connection::ByteStream;
-use crate::remote::link::flow_control::{Credit, CreditGrant, CreditState, MAX_MESSAGE_SIZE};
+use crate::remote::flow_control::{Credit, CreditGrant, CreditState, MAX_MESSAGE_SIZE};
 use crate::remote::messages::remote_message::fingerprint;
 use crate::remote::session::{Frame, Hello, NodeIdentity, ProtocolVersions};
-use crate::remote::transport::{OpenedStream, Transport};
+use crate::remote::transport::{ByteStream, OpenedStream, Transport};
 use crate::remote::wire::{BatchEntry, Destination, ExportId, Header, Packet, encode};
 
 /// Another program that talks to a node.
@@ -47,7 +46,12 @@ impl MaliciousPeer {
         let mut stream = dial_raw(network).await;
         send_handshake(&mut *stream, name, name).await;
         let peer = loop {
-            if let Some(peer) = remote.node.peers().into_iter().find(|it| it.name() == name) {
+            if let Some(peer) = remote
+                .node
+                .peers()
+                .into_iter()
+                .find(|peer| peer.name() == name)
+            {
                 break peer;
             }
             tokio::time::sleep(ms(1)).await;
@@ -244,7 +248,7 @@ async fn unlimited_credit_from_non_reading_peer_still_backpressures() {
     let mut attacker = MaliciousPeer::new(&network, &remote, "rude").await;
     // Its only actor has room for all, so it says, and it reads nothing.
     let type_fingerprint = fingerprint::<Msg>();
-    let wire_ref = crate::remote::messages::references::WireRef::SenderHosted(
+    let wire_ref = crate::remote::association::references::WireRef::SenderHosted(
         UNKNOWN_EXPORT,
         "/user/greedy".to_owned(),
         type_fingerprint,

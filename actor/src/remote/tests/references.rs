@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::StopReason;
-use crate::remote::messages::scope::CodecScope;
+use crate::remote::association::scope::CodecScope;
 
 #[tokio::test(start_paused = true)]
 async fn ref_sent_back_to_its_node_becomes_local() {
@@ -76,12 +76,12 @@ async fn forged_export_id_resolves_to_a_dead_ref() {
         .association
         .encode_ref(&remote_ref)
         .expect("it can be written");
-    let crate::remote::messages::references::WireRef::ReceiverHosted(mut export_id) = wire_ref
+    let crate::remote::association::references::WireRef::ReceiverHosted(mut export_id) = wire_ref
     else {
         panic!("it is an actor of the other side: {wire_ref:?}");
     };
     export_id.key ^= 1;
-    let guessed = crate::remote::messages::references::WireRef::ReceiverHosted(export_id);
+    let guessed = crate::remote::association::references::WireRef::ReceiverHosted(export_id);
     let guessed = pair
         .reverse_peer()
         .main

@@ -5,9 +5,8 @@ use std::sync::Arc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, split};
 
 use super::*;
-use crate::remote::link::connection::ByteStream;
 use crate::remote::transport::tcp::{TcpAcceptor, TcpTransport};
-use crate::remote::transport::{Listener, OpenedStream, TestCa, Transport};
+use crate::remote::transport::{ByteStream, Listener, OpenedStream, TestCa, Transport};
 
 /// Both ends of a stream.
 async fn open(

@@ -1,17 +1,15 @@
 //! Streams within one process, which a test can cut.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::io;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use futures::future::{BoxFuture, ready};
 use tokio::io::{DuplexStream, copy_bidirectional, duplex};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinSet;
 
-use super::{Handshake, Listener, OpenedStream, Transport};
-use crate::remote::link::connection::ByteStream;
+use super::{ByteStream, Handshake, Listener, OpenedStream, Transport};
 use crate::sync::Mutex;
 
 /// A network within one process, for tests of several nodes: it needs no ports, works in virtual
@@ -261,6 +259,8 @@ impl Listener for MemoryListener {
 impl fmt::Debug for MemoryNetwork {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let nodes = self.state.lock().listeners.len();
-        f.debug_struct("Network").field("nodes", &nodes).finish()
+        f.debug_struct("MemoryNetwork")
+            .field("nodes", &nodes)
+            .finish()
     }
 }

@@ -11,12 +11,11 @@ use std::io;
 
 use futures::future::BoxFuture;
 use greenroom_machine::NodeName;
+use tokio::io::{AsyncRead, AsyncWrite};
 
 #[cfg(any(test, feature = "testkit-tls"))]
 pub use test_ca::{IssuedCertificate, TestCa};
 pub use tls::{IdentityError, TlsIdentity};
-
-use super::link::connection::ByteStream;
 
 /// Opens streams of bytes to other nodes.
 pub(super) trait Transport: Send + Sync {
@@ -44,3 +43,8 @@ pub(super) struct OpenedStream {
 
 /// Says whether the other side is the node of that name.
 pub(super) type NameVerifier = Box<dyn FnOnce(&NodeName) -> io::Result<()> + Send>;
+
+/// A stream of bytes to another node, which keeps order.
+pub(super) trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}

@@ -90,14 +90,14 @@ impl IssuedCertificate {
 
 impl fmt::Debug for TestCa {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Authority").finish_non_exhaustive()
+        f.debug_struct("TestCa").finish_non_exhaustive()
     }
 }
 
 /// Without the key.
 impl fmt::Debug for IssuedCertificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Issued")
+        f.debug_struct("IssuedCertificate")
             .field("certificate", &self.certificate)
             .finish_non_exhaustive()
     }

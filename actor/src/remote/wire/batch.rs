@@ -1,7 +1,7 @@
 //! Bundles: messages to one actor that travel in one parcel.
 
 use super::MessageMetadata;
-use crate::remote::link::flow_control::{Credit, MAX_WINDOW};
+use crate::remote::flow_control::{Credit, MAX_WINDOW};
 
 /// The most bytes that stand before a message: three numbers of 64 bits, and a few cases.
 pub(in crate::remote) const MAX_ENTRY_HEADER_SIZE: usize = 40;

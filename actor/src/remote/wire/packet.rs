@@ -8,7 +8,7 @@ use greenroom_resilience::Criticality;
 use serde::{Deserialize, Serialize};
 
 use crate::mailbox::TraceParent;
-use crate::remote::link::flow_control::{CreditGrant, CreditState};
+use crate::remote::flow_control::{CreditGrant, CreditState};
 use crate::remote::session;
 
 /// What a session carries: a head that says what is to be done, and a body that only the actors at

@@ -7,7 +7,7 @@ use greenroom_machine::NodeGeneration;
 use proptest::prelude::*;
 
 use super::*;
-use crate::remote::link::flow_control::{Credit, CreditGrant, CreditState, MAX_WINDOW};
+use crate::remote::flow_control::{Credit, CreditGrant, CreditState, MAX_WINDOW};
 use crate::remote::session::{
     Frame, HandshakeRefusal, Hello, NodeIdentity, ProtocolVersions, Resume,
 };

@@ -7,6 +7,7 @@ mod topics;
 use std::future::Future;
 use std::sync::Arc;
 
+use peer_set::{PeerSet, PeerWatcher};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::Node;
@@ -14,12 +15,10 @@ use crate::behavior::{Actor, Context};
 use crate::discovery::{SlowSubscriber, TopicError};
 use crate::failure::ActorResult;
 use crate::refs::ActorRef;
-use crate::remote::messages::message::Message;
+use crate::remote::association::scope::{self, Message};
 use crate::remote::messages::remote_message::RemoteMessage;
-use crate::remote::messages::scope;
 use crate::runtime::SpawnError;
 use crate::sync::Mutex;
-use peer_set::{PeerSet, PeerWatcher};
 
 /// What nodes have in common.
 trait SharedResource: Sized + Send + Sync + 'static {

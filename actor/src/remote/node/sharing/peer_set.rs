@@ -8,7 +8,9 @@ use crate::behavior::{Actor, Context};
 use crate::discovery::{SlowSubscriber, Topic};
 use crate::failure::ActorResult;
 use crate::refs::ActorRef;
-use crate::remote::node::{Node, Peer, PeerEvent, PeerState, RemoteLookupError};
+use crate::remote::link::state::PeerState;
+use crate::remote::messages::lookup::RemoteLookupError;
+use crate::remote::node::{Node, Peer, PeerEvent};
 use crate::sync::Mutex;
 
 /// The nodes that have something in common with this one.

@@ -8,7 +8,7 @@ use crate::behavior::Context;
 use crate::discovery::{SlowSubscriber, Topic};
 use crate::failure::ActorResult;
 use crate::refs::{ActorRef, WatcherId};
-use crate::remote::messages::message::Message;
+use crate::remote::association::scope::Message;
 use crate::remote::node::Node;
 use crate::sync::Mutex;
 

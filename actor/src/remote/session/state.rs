@@ -8,14 +8,9 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::Rng;
 
 use super::{
-    AckTracker, DeliveryOutcome, Event, Frame, Input, NodeIdentity, Output, PeerInfo,
-    SessionConfig, SessionPacket,
+    AckTracker, DeliveryOutcome, Event, Frame, HandshakeRefusal, Hello, Input, NodeIdentity,
+    Output, PeerInfo, Resume, SessionConfig, SessionPacket,
 };
-
-mod greeting;
-mod resting;
-
-use resting::IdleState;
 
 /// The link of one node to another.
 ///
@@ -417,5 +412,174 @@ impl<P: SessionPacket> Machine for Session<P> {
 
     fn poll_timeout(&self) -> Option<Duration> {
         self.timers.next_deadline()
+    }
+}
+
+impl<P: SessionPacket> Session<P> {
+    /// It ends if the other side does not call within the time for a greeting.
+    fn expect_connection(&mut self, now: Duration) {
+        let deadline = now + self.config.handshake_timeout;
+        self.timers.set(Timer::HandshakeTimeout, deadline);
+    }
+
+    /// There is a connection: says who is here.
+    fn send_hello(&mut self, now: Duration) {
+        self.phase = Phase::Handshaking;
+        self.timers.cancel(&Timer::Dial);
+        let deadline = now + self.config.handshake_timeout;
+        self.timers.set(Timer::HandshakeTimeout, deadline);
+        let ack_seq = self.acks.take_ack();
+        let hello = Hello {
+            identity: self.identity.clone(),
+            association_id: self.association_id,
+            resume: self.peer.as_ref().map(|peer| Resume {
+                association_id: peer.association_id,
+                ack_seq,
+            }),
+        };
+        self.write_frame(now, Frame::Hello(hello));
+    }
+
+    /// The other side has said who it is: goes on where both were, or begins anew.
+    fn handle_hello(&mut self, now: Duration, hello: Hello) {
+        if let Some(refusal) = self.identity.incompatibility_with(&hello.identity) {
+            return self.refuse(now, refusal);
+        }
+        let NodeIdentity {
+            name, generation, ..
+        } = hello.identity;
+        let peer = PeerInfo {
+            name,
+            generation,
+            association_id: hello.association_id,
+        };
+        let is_known = self.peer.as_ref() == Some(&peer);
+        let resume = hello.resume;
+        let resume =
+            resume.filter(|resume| is_known && resume.association_id == self.association_id);
+        let unacked = resume.map(|resume| self.acks.resume(resume.ack_seq));
+        let Ok(unacked) = unacked.transpose() else {
+            return self.close_on_violation("it took parcels that were never written");
+        };
+        if unacked.is_none() && self.peer.is_some() {
+            self.fail_all_packets(DeliveryOutcome::Unknown);
+            self.emit(Event::PeerLost);
+        }
+        self.establish(now);
+        self.peer = Some(peer.clone());
+        let resumed = unacked.is_some();
+        self.emit(Event::Established { peer, resumed });
+        self.unacked_bytes = self.pending.iter().map(SessionPacket::buffered_size).sum();
+        for packet in unacked.into_iter().flatten() {
+            if packet.is_reliable() {
+                self.unacked_bytes += packet.buffered_size();
+                self.transmit(now, packet);
+            } else {
+                self.fail_packet(packet, DeliveryOutcome::Unreachable);
+            }
+        }
+        self.flush_pending(now);
+    }
+
+    fn establish(&mut self, now: Duration) {
+        self.phase = Phase::Established;
+        self.dial_failures = 0;
+        self.idle = IdleState::active_at(now);
+        self.timers.cancel(&Timer::HandshakeTimeout);
+        self.timers.cancel(&Timer::PeerLost);
+        self.timers
+            .set(Timer::Heartbeat, now + self.config.heartbeat_interval);
+        self.timers
+            .set(Timer::HeartbeatTimeout, now + self.config.heartbeat_timeout);
+    }
+
+    fn refuse(&mut self, now: Duration, refusal: HandshakeRefusal) {
+        self.write_frame(now, Frame::Refused(refusal.clone()));
+        self.fail_all_packets(DeliveryOutcome::Unknown);
+        self.emit(Event::Refused(refusal));
+        self.start_closing(now);
+    }
+}
+
+/// Whether a connection is needed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct IdleState {
+    /// When the last parcel was written or came in.
+    last_packet_at: Duration,
+    /// The other side may close the connection, and no parcel has come since that was said.
+    is_close_agreed: bool,
+    /// There is no connection, as agreed.
+    is_closed: bool,
+}
+
+impl IdleState {
+    fn active_at(now: Duration) -> Self {
+        Self {
+            last_packet_at: now,
+            ..Self::default()
+        }
+    }
+}
+
+impl<P: SessionPacket> Session<P> {
+    /// Whether nothing was said for this part of the time after which the connection is closed. Who
+    /// can't open another one never agrees, or what it has to say would wait for ever.
+    fn is_idle(&self, now: Duration, fraction: f64) -> bool {
+        let has_elapsed = |idle_timeout: Duration| {
+            self.idle.last_packet_at + idle_timeout.mul_f64(fraction) <= now
+        };
+        self.can_dial
+            && !self.is_leaving
+            && self.acks.is_all_acked()
+            && self.config.idle_timeout.is_some_and(has_elapsed)
+    }
+
+    /// Of two nodes one closes, so that it knows by the answer that the other one has agreed.
+    fn initiates_idle_close(&self) -> bool {
+        let peer = self.peer.as_ref();
+        peer.is_some_and(|peer| self.identity.name < peer.name)
+    }
+
+    /// Offers to close the connection, if it is time for that.
+    fn maybe_offer_idle_close(&mut self, now: Duration) {
+        if self.initiates_idle_close() && self.is_idle(now, 1.0) {
+            self.write_frame(now, Frame::IdleClose);
+        }
+    }
+
+    /// The other side offers to, or agrees. Both have heard the last parcel at nearly the same
+    /// time, so half of it is enough.
+    fn handle_idle_close(&mut self, now: Duration) {
+        if !self.is_idle(now, 0.5) {
+            return;
+        }
+        if self.initiates_idle_close() {
+            self.outputs.push_back(Output::Close);
+            self.enter_idle(now);
+        } else {
+            self.idle.is_close_agreed = true;
+            self.write_frame(now, Frame::IdleClose);
+        }
+    }
+
+    /// There is no connection any more, as agreed; unless there is something to say already.
+    fn enter_idle(&mut self, now: Duration) {
+        self.phase = Phase::Disconnected;
+        self.timers = Timers::new();
+        self.idle.is_closed = true;
+        if self.is_leaving {
+            self.leave(now);
+        } else if !self.pending.is_empty() {
+            self.wake_from_idle(now);
+        }
+    }
+
+    /// There is something to say. True if there was no need for a connection until now.
+    fn wake_from_idle(&mut self, now: Duration) -> bool {
+        let was_idle = std::mem::take(&mut self.idle.is_closed);
+        if was_idle {
+            self.timers.set(Timer::Dial, now);
+        }
+        was_idle
     }
 }

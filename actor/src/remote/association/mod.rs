@@ -1,36 +1,45 @@
 //! [`Line`]: what references, replies and messages share that go to one other node.
 
+pub(super) mod barrier;
+pub(super) mod command;
+pub(super) mod draining;
+pub(super) mod exports;
+pub(super) mod imports;
+pub(super) mod inbound_asks;
+mod metadata;
+pub(super) mod outbound_asks;
+pub(super) mod references;
+pub(super) mod reply;
+pub(super) mod scope;
+pub(super) mod send_buffer;
+pub(super) mod trace;
+
 use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use greenroom_machine::NodeName;
 use tokio::sync::mpsc::UnboundedSender;
 
-use super::inbound::barrier::DropBarrier;
-use super::inbound::exports::{Export, ExportTable};
-use super::inbound::queue::{AnyInboundQueue, InboundQueue};
-use super::link::command::LinkCommand;
-use super::link::connection::Channel;
-use super::link::flow_control;
-use super::link::instance::Instance;
-use super::messages::inbound_asks::InboundAsks;
-use super::messages::message::Message;
-use super::messages::outbound_asks::OutboundAsks;
-use super::messages::reply::{WireReply, WireStopReason};
-use super::messages::scope::{self, CodecScope};
-use super::messages::trace::TracePropagator;
-use super::node::directory::{DirectoryMsg, PublishedActor};
-use super::outbound::abroad::Import;
-use super::outbound::imports::ImportTable;
-use super::outbound::remote_ref::RemoteRef;
+use super::connection::Channel;
+use super::connection::instance::Instance;
+use super::flow_control;
 use super::session::DeliveryOutcome;
 use super::wire::{Descriptor, ExportId, Header, Packet, StopMode, decode_batch};
 use crate::dead_letters::DeadLetterReason;
 use crate::environment::Environment;
 use crate::id::{ActorId, ActorPath};
-use crate::refs::{ActorRef, AskError, WatcherId};
+use crate::refs::{AskError, WatcherId};
 use crate::signal::StopReason;
 use crate::sync::Mutex;
+use barrier::DropBarrier;
+use command::LinkCommand;
+use exports::{AnyInboundQueue, Export, ExportTable};
+use imports::{Import, ImportTable};
+use inbound_asks::InboundAsks;
+use outbound_asks::OutboundAsks;
+use reply::{WireReply, WireStopReason};
+use scope::{CodecScope, Message};
+use trace::TracePropagator;
 
 /// What a line is for, and what the other node may do over it.
 #[derive(Clone)]
@@ -137,22 +146,6 @@ impl Association {
     /// Waits until nobody does.
     pub(super) async fn closed(&self) {
         self.commands.closed().await;
-    }
-
-    /// Lets the other node ask who is published here.
-    pub(super) fn export_directory(
-        self: &Arc<Self>,
-        directory: &ActorRef<DirectoryMsg<PublishedActor>>,
-    ) {
-        let queue = InboundQueue::new(self, ExportId::DIRECTORY, directory);
-        let id = self.watcher_id(directory.id());
-        self.exports.lock().insert_directory(id, queue);
-    }
-
-    /// The directory of the other node.
-    pub(super) fn directory<M: Message>(self: &Arc<Self>) -> ActorRef<M> {
-        let actor = self.import(ExportId::DIRECTORY, "directory", 0);
-        ActorRef::new(Arc::new(RemoteRef::new(self, actor)))
     }
 
     /// Hands out what the other node had sent before it left.
@@ -299,14 +292,14 @@ impl Association {
             DeliveryOutcome::Unknown => AskError::NodeLost,
         };
         self.rollback_descriptors(&packet.descriptors, Some(&error));
-        let to = match packet.header {
+        let export_id = match packet.header {
             Header::Messages { to, .. } => to,
             Header::Watch(export_id) => {
                 return self.handle_terminated(export_id, &StopReason::NodeLost);
             }
             _ => return,
         };
-        let actor = self.imports.lock().get(&to);
+        let actor = self.imports.lock().get(&export_id);
         // Else it has ended, and so have the places there.
         let actor = actor.filter(|actor| actor.id.as_u64() == packet.actor_id);
         if let Some(actor) = &actor {

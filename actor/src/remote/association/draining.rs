@@ -2,8 +2,8 @@
 
 use std::sync::Weak;
 
-use super::queue::AnyInboundQueue;
-use crate::remote::association::Association;
+use super::Association;
+use super::exports::AnyInboundQueue;
 
 /// What a node has sent before it left, and actors have not taken yet. It waits on by itself; this
 /// is for who has to end that.

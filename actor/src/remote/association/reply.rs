@@ -4,12 +4,11 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::message::Message;
-use super::scope::CodecScope;
+use super::Association;
+use super::scope::{CodecScope, Message};
 use crate::failure::Failure;
 use crate::refs::AskError;
 use crate::refs::reply_slot::ReplySlot;
-use crate::remote::association::Association;
 use crate::signal::StopReason;
 
 /// How an ask ended. New cases come at the end.

@@ -15,12 +15,12 @@ use serde::de::DeserializeOwned;
 use serde::ser::Error as _;
 use serde::{Serialize, Serializer};
 
+use super::Association;
 use super::references::WireRef;
 use crate::codec::{self, CodecError};
 use crate::failure::catch_panic;
 use crate::mailbox::{Attachment, TraceParent};
 use crate::refs::AskError;
-use crate::remote::association::Association;
 use crate::remote::wire::Descriptor;
 
 thread_local! {
@@ -34,6 +34,15 @@ const MAX_REUSED_BUFFER_SIZE: usize = 4_096;
 
 /// Bounds the search for references that are read out of order.
 const MAX_REORDERED: usize = 256;
+
+/// What can go to another node: anything that serde can write and read, references and replies
+/// among it.
+pub(in crate::remote) trait Message:
+    Serialize + DeserializeOwned + Send + 'static
+{
+}
+
+impl<T: Serialize + DeserializeOwned + Send + 'static> Message for T {}
 
 /// The bytes of a message or an answer, as the thread has written them.
 pub(in crate::remote) struct EncodedBody(Vec<u8>);

@@ -2,9 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::remote::link::flow_control::{
-    CreditState, MAX_SMALL_PAYLOAD_SIZE, MAX_WINDOW, SendWindow,
-};
+use crate::remote::flow_control::{CreditState, MAX_SMALL_PAYLOAD_SIZE, MAX_WINDOW, SendWindow};
 use crate::remote::wire::{BatchEntry, Descriptor};
 
 /// What is written to one actor until the link takes it. All that is written meanwhile leaves in
@@ -30,10 +28,10 @@ pub(super) struct Batch {
 }
 
 /// A message that is to leave.
-pub(super) struct OutgoingMessage<'a> {
-    pub(super) entry: BatchEntry<'a>,
-    pub(super) descriptors: &'a VecDeque<Descriptor>,
-    pub(super) is_reliable: bool,
+pub(in crate::remote) struct OutgoingMessage<'a> {
+    pub(in crate::remote) entry: BatchEntry<'a>,
+    pub(in crate::remote) descriptors: &'a VecDeque<Descriptor>,
+    pub(in crate::remote) is_reliable: bool,
 }
 
 impl SendBuffer {
@@ -85,7 +83,7 @@ impl Batch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::remote::link::flow_control::{Credit, CreditGrant};
+    use crate::remote::flow_control::{Credit, CreditGrant};
     use crate::remote::wire::measure_batch;
 
     /// How many messages of these lengths are in each bundle.

@@ -2,16 +2,50 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
+use bytes::Bytes;
 use rand_chacha::ChaCha12Rng;
 use rand_core::{Rng, SeedableRng};
 
+use super::Association;
 use super::barrier::DropBarrier;
-use super::queue::AnyInboundQueue;
+use super::references::TypedActorId;
 use crate::refs::WatcherId;
-use crate::remote::association::Association;
-use crate::remote::messages::references::TypedActorId;
-use crate::remote::wire::{ExportId, ReleaseCounts};
+use crate::remote::flow_control::{Credit, CreditState, FlowControlError};
+use crate::remote::wire::{ExportId, ReleaseCounts, StopMode};
+
+/// The interface of an inlet to its line.
+pub(in crate::remote) trait AnyInboundQueue: Send + Sync {
+    /// Messages have come for the actor. They wait here until they are moved on.
+    fn push(
+        &self,
+        batch: Bytes,
+        amount: Credit,
+        credit_state: CreditState,
+        queue_time: Duration,
+    ) -> Result<(), FlowControlError>;
+
+    /// Moves what has landed into the mailbox, as far as there is room.
+    fn flush(self: Arc<Self>);
+
+    /// Tells the other side how many messages are handled, since each other one is a dead letter
+    /// there when this node is lost. False until that is all that have come.
+    fn report_progress(&self) -> bool;
+
+    /// Drops all that is not in the mailbox yet, and counts it.
+    fn discard(self: Arc<Self>);
+
+    /// Holds something until all that has landed is in the mailbox.
+    fn hold_barrier(&self, barrier: &Arc<DropBarrier>);
+
+    /// The actor, as an `ActorRef<M>`.
+    fn actor(&self) -> Box<dyn std::any::Any>;
+
+    fn unwatch(&self, watcher: WatcherId);
+
+    fn stop(&self, mode: StopMode);
+}
 
 /// Actors of this node that the other one may write to: until they end, or it has no reference to
 /// them any more.

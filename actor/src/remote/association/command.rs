@@ -6,8 +6,8 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use greenroom_machine::NodeGeneration;
 
-use super::connection::Connection;
-use crate::remote::outbound::abroad::Import;
+use super::imports::Import;
+use crate::remote::connection::Connection;
 use crate::remote::session::Hello;
 use crate::remote::wire::Packet;
 

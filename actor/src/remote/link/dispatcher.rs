@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::queue::AnyInboundQueue;
+use super::fragment::Reassembler;
 use crate::remote::association::Association;
-use crate::remote::link::flow_control::FlowControlError;
-use crate::remote::link::fragment::Reassembler;
+use crate::remote::association::exports::AnyInboundQueue;
+use crate::remote::flow_control::FlowControlError;
 use crate::remote::wire::{ExportId, Header, MAX_ENTRY_HEADER_SIZE, Packet, measure_batch};
 
 /// How often it looks at who has messages that are not handled: there can be many.

@@ -1,7 +1,5 @@
 //! [`Link`]: drives the session of a line, over one connection after the other.
 
-mod sending;
-
 use std::future::pending;
 use std::io;
 use std::pin::Pin;
@@ -15,19 +13,20 @@ use rand_core::SeedableRng;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{Sleep, sleep};
 
+use super::coalesce::WriteCoalescer;
+use super::dispatcher::InboundDispatcher;
+use super::fragment::Fragmenter;
+use super::state::{LinkObserver, PeerState};
 use crate::refs::ActorRef;
 use crate::remote::association::Association;
-use crate::remote::inbound::dispatcher::InboundDispatcher;
-use crate::remote::link::coalesce::WriteCoalescer;
-use crate::remote::link::command::{Dialer, LinkCommand};
-use crate::remote::link::connection::{Channel, Connection};
-use crate::remote::link::fragment::Fragmenter;
-use crate::remote::node::directory::{DirectoryMsg, PublishedActor};
-use crate::remote::node::{PeerState, StateReporter};
+use crate::remote::association::barrier::DropBarrier;
+use crate::remote::association::command::{Dialer, LinkCommand};
+use crate::remote::association::scope::Message;
+use crate::remote::connection::{Channel, Connection};
 use crate::remote::session::{
     Event, Frame, Hello, Input, NodeIdentity, Output, Session, SessionConfig,
 };
-use crate::remote::wire::Packet;
+use crate::remote::wire::{Header, Packet};
 
 /// The most of what it is told that is done before it looks at its connection again.
 const MAX_STEPS_PER_POLL: usize = 1_024;
@@ -35,7 +34,7 @@ const MAX_STEPS_PER_POLL: usize = 1_024;
 pub(in crate::remote) struct Link {
     association: Arc<Association>,
     peer_generation: Option<NodeGeneration>,
-    reporter: StateReporter,
+    observer: Box<dyn LinkObserver>,
     commands: UnboundedReceiver<LinkCommand>,
     config: SessionConfig,
     session: Session<Packet>,
@@ -75,7 +74,7 @@ impl Link {
         config: SessionConfig,
         identity: NodeIdentity,
         dialer: Option<Dialer>,
-        reporter: StateReporter,
+        observer: Box<dyn LinkObserver>,
     ) -> Self {
         let rng = ChaCha8Rng::seed_from_u64(association.environment.random());
         let (now, wins_tie_break) = (
@@ -94,7 +93,7 @@ impl Link {
             session,
             config,
             peer_generation: None,
-            reporter,
+            observer,
             dialer,
             pending_dial: None,
             connection: None,
@@ -109,10 +108,7 @@ impl Link {
     }
 
     /// Goes on until the session has ended. The other node may ask the `directory`.
-    pub(in crate::remote) async fn run(
-        mut self,
-        directory: ActorRef<DirectoryMsg<PublishedActor>>,
-    ) {
+    pub(in crate::remote) async fn run(mut self, directory: ActorRef<impl Message>) {
         self.association.export_directory(&directory);
         let mut is_closed = self.handle_outputs(&directory);
         while !is_closed {
@@ -157,7 +153,7 @@ impl Link {
 
     /// Does what there is to do already, in turns, so that neither side waits for the other. True
     /// once the session has ended.
-    fn process_ready(&mut self, directory: &ActorRef<DirectoryMsg<PublishedActor>>) -> bool {
+    fn process_ready(&mut self, directory: &ActorRef<impl Message>) -> bool {
         for _ in 0..MAX_STEPS_PER_POLL {
             // What was to be written goes over the connection that there was.
             if self.handle_outputs(directory) {
@@ -289,7 +285,7 @@ impl Link {
     }
 
     /// Does what the session wants done; true once it has ended.
-    fn handle_outputs(&mut self, directory: &ActorRef<DirectoryMsg<PublishedActor>>) -> bool {
+    fn handle_outputs(&mut self, directory: &ActorRef<impl Message>) -> bool {
         while let Some(output) = self.session.poll_output() {
             match output {
                 Output::Dial => self.pending_dial = self.dialer.as_ref().map(|dialer| dialer()),
@@ -331,8 +327,8 @@ impl Link {
         false
     }
 
-    fn handle_event(&mut self, event: Event, directory: &ActorRef<DirectoryMsg<PublishedActor>>) {
-        tracing::debug!(node = %self.association.config.peer_name, ?event, "the link to another node");
+    fn handle_event(&mut self, event: Event, directory: &ActorRef<impl Message>) {
+        self.log_event(&event);
         let state = match event {
             Event::Established { peer, .. } => {
                 self.peer_generation = Some(peer.generation);
@@ -353,7 +349,7 @@ impl Link {
                 PeerState::Lost
             }
             Event::Refused(refusal) => {
-                self.reporter
+                self.observer
                     .handle_refusal(&refusal, self.association.config.channel);
                 PeerState::Refused(refusal.to_string())
             }
@@ -362,7 +358,33 @@ impl Link {
             }
             Event::Closed => return,
         };
-        self.reporter.set_state(state);
+        self.observer.set_state(state);
+    }
+
+    fn log_event(&self, event: &Event) {
+        let config = &self.association.config;
+        let (peer, channel) = (config.peer_name.as_str(), config.channel);
+        match event {
+            Event::Established {
+                peer: info,
+                resumed,
+            } => {
+                let generation = info.generation.number();
+                tracing::info!(
+                    peer,
+                    ?channel,
+                    generation,
+                    resumed,
+                    "connection established"
+                );
+            }
+            Event::Disconnected => tracing::info!(peer, ?channel, "connection lost"),
+            Event::PeerLost => tracing::info!(peer, ?channel, "peer lost"),
+            // The observer logs a warning for a refusal or a protocol violation.
+            Event::Refused(_) | Event::ProtocolViolation(_) | Event::Closed => {
+                tracing::debug!(peer, ?channel, ?event, "session ended");
+            }
+        }
     }
 
     /// The other node is gone, and what was on its way to it from here never left. Hands out what
@@ -374,6 +396,76 @@ impl Link {
         }
         self.association.close(self.fragmenter.take_all(), is_lost);
         other_commands
+    }
+
+    fn send(&mut self, mut packet: Packet) {
+        if matches!(packet.header, Header::Terminated(_)) && !self.fragmenter.is_empty() {
+            // It comes after all that the actor has said.
+            let association = Arc::clone(&self.association);
+            let barrier = DropBarrier::new(move || {
+                drop(association.send_command(LinkCommand::SendDeferred(packet)))
+            });
+            return self.fragmenter.hold_barrier(&barrier);
+        }
+        if matches!(packet.header, Header::Reply(_))
+            && self.unacked_bytes() > self.config.max_unacked_bytes / 2
+        {
+            tracing::warn!(
+                node = %self.association.config.peer_name,
+                "answers are dropped: it asks for more than its connection carries"
+            );
+            self.association
+                .rollback_descriptors(&packet.descriptors, None);
+            packet = self.association.no_reply_packet(packet.header);
+        }
+        packet.enqueued_at_micros = self.now.as_micros() as u64;
+        if let Some(packet) = self.fragmenter.enqueue_or_pass(packet) {
+            self.session.handle(self.now, Input::Send(packet));
+        }
+    }
+
+    /// Writes the next part of a long body, if there is one and room for it.
+    fn write_next_fragment(&mut self) -> bool {
+        let has_capacity = self
+            .connection
+            .as_ref()
+            .is_some_and(|connection| connection.has_capacity());
+        let fragment = if has_capacity {
+            self.fragmenter.pop()
+        } else {
+            None
+        };
+        let fragment =
+            fragment.map(|fragment| self.session.handle(self.now, Input::Send(fragment)));
+        fragment.is_some()
+    }
+
+    /// The bytes that wait here until the other side has taken them.
+    fn unacked_bytes(&self) -> u64 {
+        let queued_command_bytes = self.commands.len() as u64 * size_of::<LinkCommand>() as u64;
+        self.session.unacked_bytes() + self.fragmenter.queued_bytes() + queued_command_bytes
+    }
+
+    /// Lets senders wait where the other side takes less than they write, and gives it up where it
+    /// asks for ever more and takes nothing.
+    fn update_backpressure(&mut self) {
+        let unacked_bytes = self.unacked_bytes();
+        let threshold = self.config.backpressure_threshold;
+        let is_backpressured = unacked_bytes
+            > if self.is_backpressured {
+                threshold / 2
+            } else {
+                threshold
+            };
+        if is_backpressured != self.is_backpressured {
+            self.is_backpressured = is_backpressured;
+            self.association.set_backpressure(is_backpressured);
+        }
+        if unacked_bytes > self.config.max_unacked_bytes {
+            let reason = "it does not take what it asks for";
+            self.session
+                .handle(self.now, Input::ProtocolViolation(reason));
+        }
     }
 }
 

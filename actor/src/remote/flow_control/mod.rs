@@ -23,6 +23,9 @@ const WINDOW_BYTES: u64 = 1 << 20;
 
 /// The most bytes of one message or answer.
 pub(in crate::remote) const MAX_MESSAGE_SIZE: u64 = 4 << 20;
+/// The most bytes of a body in one frame: on a slow network of 10 Mbit/s it holds up others for
+/// 50 ms.
+pub(in crate::remote) const MAX_FRAGMENT_SIZE: usize = 64 << 10;
 /// The most bytes of a message for control, and of several that leave together: those of one TLS
 /// record. More would hold up the next.
 pub(in crate::remote) const MAX_SMALL_PAYLOAD_SIZE: u64 = 16 << 10;

@@ -10,17 +10,17 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use tokio::time::Instant;
 
-use super::barrier::DropBarrier;
+use super::association::Association;
+use super::association::barrier::DropBarrier;
+use super::association::exports::AnyInboundQueue;
+use super::association::scope::{CodecScope, Message};
+use super::association::trace::TraceAttachment;
+use super::flow_control::{Credit, CreditState, FlowControlError, RecvBuffer};
+use super::wire::{BatchEntry, ExportId, Header, Packet, StopMode, decode_batch};
 use crate::codec::{self, CodecError};
 use crate::dead_letters::DeadLetterReason;
 use crate::mailbox::{Attachment, Envelope, RefusalReason, Refused, Reservation};
 use crate::refs::{ActorRef, AnyActor, Undelivered, WatcherId};
-use crate::remote::association::Association;
-use crate::remote::link::flow_control::{Credit, CreditState, FlowControlError, RecvBuffer};
-use crate::remote::messages::message::Message;
-use crate::remote::messages::scope::CodecScope;
-use crate::remote::messages::trace::TraceAttachment;
-use crate::remote::wire::{BatchEntry, ExportId, Header, Packet, StopMode, decode_batch};
 use crate::sync::Mutex;
 
 /// Where messages of another node wait for room in a mailbox.
@@ -59,38 +59,6 @@ struct EncodedBatch {
     sent_at: Instant,
     /// How often their node had been lost when they came.
     loss_count: u64,
-}
-
-/// The interface of an inlet to its line.
-pub(in crate::remote) trait AnyInboundQueue: Send + Sync {
-    /// Messages have come for the actor. They wait here until they are moved on.
-    fn push(
-        &self,
-        batch: Bytes,
-        amount: Credit,
-        credit_state: CreditState,
-        queue_time: Duration,
-    ) -> Result<(), FlowControlError>;
-
-    /// Moves what has landed into the mailbox, as far as there is room.
-    fn flush(self: Arc<Self>);
-
-    /// Tells the other side how many messages are handled, since each other one is a dead letter
-    /// there when this node is lost. False until that is all that have come.
-    fn report_progress(&self) -> bool;
-
-    /// Drops all that is not in the mailbox yet, and counts it.
-    fn discard(self: Arc<Self>);
-
-    /// Holds something until all that has landed is in the mailbox.
-    fn hold_barrier(&self, barrier: &Arc<DropBarrier>);
-
-    /// The actor, as an `ActorRef<M>`.
-    fn actor(&self) -> Box<dyn std::any::Any>;
-
-    fn unwatch(&self, watcher: WatcherId);
-
-    fn stop(&self, mode: StopMode);
 }
 
 impl InboundQueue {
@@ -447,5 +415,14 @@ impl<M: Message> ErasedActorRef for ActorRef<M> {
 
     fn any_ref(&self) -> Box<dyn std::any::Any> {
         Box::new(self.clone())
+    }
+}
+
+impl Association {
+    /// Lets the other node ask who is published here.
+    pub(super) fn export_directory(self: &Arc<Self>, directory: &ActorRef<impl Message>) {
+        let queue = InboundQueue::new(self, ExportId::DIRECTORY, directory);
+        let id = self.watcher_id(directory.id());
+        self.exports.lock().insert_directory(id, queue);
     }
 }

@@ -1,26 +1,21 @@
 //! [`Connection`]: frames over a stream of bytes.
 
+pub(super) mod instance;
+
 use std::io;
 use std::str::from_utf8;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use greenroom_machine::NodeName;
 use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf, split};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split};
 use tokio_util::codec::{Decoder, LengthDelimitedCodec, LengthDelimitedCodecError};
 
-use super::fragment::MAX_FRAGMENT_SIZE;
-use super::instance::Instance;
-use crate::remote::session::{Frame, HandshakeRefusal};
-use crate::remote::wire::{self, Packet};
-
-/// A stream of bytes to another node, which keeps order.
-pub(in crate::remote) trait ByteStream:
-    AsyncRead + AsyncWrite + Send + Unpin
-{
-}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
+use super::flow_control::MAX_FRAGMENT_SIZE;
+use super::session::{Frame, HandshakeRefusal};
+use super::transport::ByteStream;
+use super::wire::{self, Packet};
+use instance::Instance;
 
 /// The most bytes of a frame: a part of a body, and a head.
 const MAX_FRAME_SIZE: usize = MAX_FRAGMENT_SIZE + 1_024;

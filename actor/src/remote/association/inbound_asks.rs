@@ -3,11 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use super::message::Message;
-use super::scope;
+use super::Association;
+use super::scope::{self, Message};
 use crate::refs::AskError;
 use crate::refs::reply_slot::ReplySink;
-use crate::remote::association::Association;
 
 /// How many answers one node can wait for from another at a time. Each costs the other one a reply,
 /// for as long as an actor there keeps it.

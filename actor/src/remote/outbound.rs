@@ -5,18 +5,17 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 
-use super::abroad::Import;
-use super::send_buffer::OutgoingMessage;
+use super::association::Association;
+use super::association::command::LinkCommand;
+use super::association::imports::Import;
+use super::association::scope::{CodecScope, EncodedBody, Message};
+use super::association::send_buffer::OutgoingMessage;
+use super::wire::{BatchEntry, Descriptor, ExportId, Header, MessageMetadata, Packet, StopMode};
 use crate::codec::CodecError;
 use crate::environment::Environment;
 use crate::id::{ActorId, ActorPath};
 use crate::mailbox::{Attachment, Envelope, RefusalReason, Refused, Reservation};
-use crate::refs::{AnyActor, Deliver, Undelivered, Watcher, WatcherId};
-use crate::remote::association::Association;
-use crate::remote::link::command::LinkCommand;
-use crate::remote::messages::message::Message;
-use crate::remote::messages::scope::{CodecScope, EncodedBody};
-use crate::remote::wire::{BatchEntry, Descriptor, Header, MessageMetadata, Packet, StopMode};
+use crate::refs::{ActorRef, AnyActor, Deliver, Undelivered, Watcher, WatcherId};
 
 /// The way to an actor of another node.
 pub(in crate::remote) struct RemoteRef {
@@ -224,4 +223,12 @@ impl AnyActor for RemoteRef {
     }
 
     fn remove_wait_target(&self, _address: usize) {}
+}
+
+impl Association {
+    /// The directory of the other node.
+    pub(super) fn directory<M: Message>(self: &Arc<Self>) -> ActorRef<M> {
+        let actor = self.import(ExportId::DIRECTORY, "directory", 0);
+        ActorRef::new(Arc::new(RemoteRef::new(self, actor)))
+    }
 }
