@@ -36,16 +36,63 @@ pub(crate) const LAYERS: &[&str] = &[
     "guide",
 ];
 
+/// The layers of `actor/src/remote`, lowest first. `remote/mod.rs` is above all of them.
+const REMOTE_LAYERS: &[&str] = &[
+    "flow_control",
+    "session",
+    "wire",
+    "transport",
+    "connection",
+    "association",
+    "inbound",
+    "outbound",
+    "messages",
+    "link",
+    "node",
+    "fuzzing",
+];
+
 const SRC_DIR: &str = "actor/src/";
+const REMOTE_DIR: &str = "actor/src/remote/";
 
 /// Paths of a file that lead to a module above its own.
 pub(crate) fn check_imports(source: &Source) -> Vec<String> {
     let Some(file) = checked_path(source) else {
         return Vec::new();
     };
-    let from = top_level_module(file);
     let mut violations = check_super_paths(source, file);
-    for (line, to) in imports(source) {
+    let targets = imports(source, file, &["crate::"])
+        .into_iter()
+        .filter_map(|(line, path)| Some((line, path.into_iter().next()?)));
+    violations.extend(check_order(source, LAYERS, top_level_module(file), targets));
+    violations
+}
+
+/// Reports the paths in a module of `remote` that lead to a higher module of `remote`.
+pub(crate) fn check_remote_imports(source: &Source) -> Vec<String> {
+    let (Some(file), Some(from)) = (checked_path(source), remote_module(source)) else {
+        return Vec::new();
+    };
+    let targets = imports(source, file, &["crate::", "super::"])
+        .into_iter()
+        .filter_map(|(line, path)| match path.as_slice() {
+            [root, to, ..] if root == "remote" => Some((line, to.clone())),
+            [root] if root == "remote" => Some((line, root.clone())),
+            _ => None,
+        });
+    check_order(source, REMOTE_LAYERS, from, targets)
+}
+
+/// Reports the `targets` of the module `from` that are not below it in `layers`.
+fn check_order(
+    source: &Source,
+    layers: &[&str],
+    from: &str,
+    targets: impl Iterator<Item = (usize, String)>,
+) -> Vec<String> {
+    let rank = |module: &str| layers.iter().position(|layer| *layer == module);
+    let mut violations = Vec::new();
+    for (line, to) in targets {
         let location = format!("{}:{line}", source.path);
         match (rank(from), rank(&to)) {
             _ if from == to => {}
@@ -63,6 +110,7 @@ pub(crate) fn check_imports(source: &Source) -> Vec<String> {
             )),
         }
     }
+    violations.dedup();
     violations
 }
 
@@ -86,18 +134,33 @@ fn check_super_paths(source: &Source, file: &str) -> Vec<String> {
 
 /// Modules that have no layer, and layers that have no module.
 pub(crate) fn check_layer_list(sources: &[Source]) -> Vec<String> {
-    let modules: BTreeSet<&str> = sources
+    let modules = sources
         .iter()
         .filter_map(|source| source.path.strip_prefix(SRC_DIR))
         .map(top_level_module)
-        .filter(|module| *module != "lib")
-        .collect();
-    let unlisted = modules.iter().filter(|module| rank(module).is_none());
-    let stale = LAYERS.iter().filter(|layer| !modules.contains(*layer));
+        .filter(|module| *module != "lib");
+    compare_with_layers(SRC_DIR, &modules.collect(), LAYERS)
+}
+
+/// Reports the modules of `remote` that have no layer, and the layers that have no module.
+pub(crate) fn check_remote_layer_list(sources: &[Source]) -> Vec<String> {
+    let modules = sources.iter().filter_map(remote_module).collect();
+    compare_with_layers(REMOTE_DIR, &modules, REMOTE_LAYERS)
+}
+
+fn compare_with_layers(dir: &str, modules: &BTreeSet<&str>, layers: &[&str]) -> Vec<String> {
+    let unlisted = modules.iter().filter(|module| !layers.contains(module));
+    let stale = layers.iter().filter(|layer| !modules.contains(*layer));
     unlisted
-        .map(|module| format!("{SRC_DIR}{module} has no layer; give it one"))
+        .map(|module| format!("{dir}{module} has no layer; give it one"))
         .chain(stale.map(|layer| format!("the layer `{layer}` has no module; remove it")))
         .collect()
+}
+
+/// Returns the module of `remote` that a file belongs to, except for tests and `remote/mod.rs`.
+fn remote_module(source: &Source) -> Option<&str> {
+    let file = source.path.strip_prefix(REMOTE_DIR)?;
+    (file != "mod.rs" && !source.is_test()).then(|| top_level_module(file))
 }
 
 /// The path below `actor/src`; tests may know all, and the root exports all.
@@ -111,12 +174,9 @@ fn top_level_module(file: &str) -> &str {
     first.strip_suffix(".rs").unwrap_or(first)
 }
 
-fn rank(module: &str) -> Option<usize> {
-    LAYERS.iter().position(|layer| *layer == module)
-}
-
-/// What a file takes from `crate::`, by the first name after it, with its line.
-fn imports(source: &Source) -> Vec<(usize, String)> {
+/// Returns the paths of a file that start with one of `prefixes`, with their lines. Each path is
+/// resolved from the crate root.
+fn imports(source: &Source, file: &str, prefixes: &[&str]) -> Vec<(usize, Vec<String>)> {
     let mut text = String::new();
     let mut starts = Vec::new();
     for (line, code) in source.non_test_code() {
@@ -129,35 +189,69 @@ fn imports(source: &Source) -> Vec<(usize, String)> {
         starts[index - 1].1
     };
     let mut paths = Vec::new();
-    for (offset, path) in text.match_indices("crate::") {
+    for (offset, _) in prefixes
+        .iter()
+        .flat_map(|prefix| text.match_indices(prefix))
+    {
+        let before = &text[..offset];
         // `$crate::` in a macro is the root as users see it.
-        if text[..offset].ends_with(['$', '_']) || text[..offset].ends_with(char::is_alphanumeric) {
-            continue;
+        let is_path_start =
+            !before.ends_with(['$', '_', ':']) && !before.ends_with(char::is_alphanumeric);
+        if is_path_start && !before.ends_with("pub(in ") {
+            let resolved = expand(&text[offset..])
+                .into_iter()
+                .map(|path| resolve(file, &path));
+            paths.extend(resolved.map(|path| (line_of(offset), path)));
         }
-        let rest = &text[offset + path.len()..];
-        for name in first_segments(rest) {
-            paths.push((line_of(offset), name));
+    }
+    paths.sort();
+    paths
+}
+
+/// Resolves the `crate`, `super` and `self` segments of a path in `file`.
+fn resolve(file: &str, path: &[&str]) -> Vec<String> {
+    let module = file.trim_end_matches(".rs").trim_end_matches("/mod");
+    let mut resolved: Vec<String> = module.split('/').map(str::to_owned).collect();
+    for segment in path {
+        match *segment {
+            "crate" => resolved.clear(),
+            "super" => drop(resolved.pop()),
+            "self" => {}
+            name => resolved.push(name.to_owned()),
         }
+    }
+    resolved
+}
+
+/// Expands the path or use tree at the start of `text` into the segments of each of its paths.
+fn expand(text: &str) -> Vec<Vec<&str>> {
+    let text = text.trim_start();
+    if let Some(list) = text.strip_prefix('{') {
+        return list_items(list).into_iter().flat_map(expand).collect();
+    }
+    let end = text.find(|c: char| c != '_' && c != '*' && !c.is_alphanumeric());
+    let (name, rest) = text.split_at(end.unwrap_or(text.len()));
+    if name.is_empty() {
+        return Vec::new();
+    }
+    let mut paths = rest.strip_prefix("::").map(expand).unwrap_or_default();
+    if paths.is_empty() {
+        paths.push(Vec::new());
+    }
+    for path in &mut paths {
+        path.insert(0, name);
     }
     paths
 }
 
-/// The first names of a path, or of each path in a list.
-fn first_segments(rest: &str) -> Vec<String> {
-    let name = |text: &str| -> String {
-        let text = text.trim_start();
-        let end = text.find(|c: char| c != '_' && !c.is_alphanumeric());
-        text[..end.unwrap_or(text.len())].to_owned()
-    };
-    let Some(list) = rest.strip_prefix('{') else {
-        return vec![name(rest)];
-    };
-    let (mut depth, mut start, mut names) = (0, 0, Vec::new());
+/// Splits a list at its top-level commas, up to its closing brace.
+fn list_items(list: &str) -> Vec<&str> {
+    let (mut depth, mut start, mut items) = (0, 0, Vec::new());
     for (offset, c) in list.char_indices() {
         match c {
             '{' => depth += 1,
             ',' | '}' if depth == 0 => {
-                names.push(name(&list[start..offset]));
+                items.push(&list[start..offset]);
                 start = offset + 1;
                 if c == '}' {
                     break;
@@ -167,8 +261,7 @@ fn first_segments(rest: &str) -> Vec<String> {
             _ => {}
         }
     }
-    names.retain(|name| !name.is_empty());
-    names
+    items
 }
 
 #[cfg(test)]
@@ -234,5 +327,76 @@ mod tests {
         sources.push(Source::new("actor/src/new.rs", ""));
         sources.remove(0);
         assert_eq!(check_layer_list(&sources).len(), 2);
+    }
+
+    fn remote_violations(file: &str, text: &str) -> Vec<String> {
+        check_remote_imports(&Source::new(&format!("{REMOTE_DIR}{file}"), text))
+    }
+
+    #[test]
+    fn upward_import_in_remote_is_reported() {
+        for (file, text) in [
+            ("link/driver.rs", "use crate::remote::node::Peer;"),
+            (
+                "link/driver.rs",
+                "use crate::{id::A, remote::{wire::B, node::{C, D}}};",
+            ),
+            ("link/driver.rs", "use super::super::node::Peer;"),
+            (
+                "link/driver.rs",
+                "use super::{state::A, super::node::Peer};",
+            ),
+            (
+                "link/driver.rs",
+                "fn a() { super::super::node::b::<u8>(); }",
+            ),
+            ("link/mod.rs", "pub(super) use super::node::Peer;"),
+            (
+                "link.rs",
+                "use super::{\n    node::Peer,\n    wire::Packet,\n};",
+            ),
+        ] {
+            let expected =
+                format!("{REMOTE_DIR}{file}:1: `link` is below `node` and may not know it");
+            assert_eq!(remote_violations(file, text), [expected], "{text}");
+        }
+    }
+
+    #[test]
+    fn import_through_the_remote_root_is_reported() {
+        for text in [
+            "use crate::remote::Peer;",
+            "use crate::remote;",
+            "use super::Peer;",
+            "use super::*;",
+        ] {
+            assert_eq!(remote_violations("link/mod.rs", text).len(), 1, "{text}");
+        }
+    }
+
+    #[test]
+    fn downward_imports_in_remote_are_allowed() {
+        for (file, text) in [
+            ("link/mod.rs", "use super::wire::Packet;"),
+            ("link/driver.rs", "use super::node::Sibling;"),
+            ("link/driver.rs", "use crate::remote::wire::{self, Packet};"),
+            ("link/driver.rs", "pub(in crate::remote) struct Link;"),
+            ("link/driver.rs", "/// [`Peer`](crate::remote::Peer)"),
+            ("link/tests.rs", "use crate::remote::node::Peer;"),
+            ("mod.rs", "pub use crate::remote::node::Peer;"),
+        ] {
+            assert!(remote_violations(file, text).is_empty(), "{text}");
+        }
+    }
+
+    #[test]
+    fn remote_module_without_a_layer_is_reported() {
+        let mut sources: Vec<_> = REMOTE_LAYERS
+            .iter()
+            .map(|layer| Source::new(&format!("{REMOTE_DIR}{layer}/mod.rs"), ""))
+            .collect();
+        assert!(check_remote_layer_list(&sources).is_empty());
+        sources[0] = Source::new("actor/src/remote/new.rs", "");
+        assert_eq!(check_remote_layer_list(&sources).len(), 2);
     }
 }

@@ -8,6 +8,7 @@ mod crates;
 mod files;
 mod layers;
 mod source;
+mod width;
 
 use source::{Source, workspace_sources};
 
@@ -33,6 +34,11 @@ fn no_file_has_a_vague_name() {
 }
 
 #[test]
+fn no_line_is_too_wide() {
+    check(width::check_line_width);
+}
+
+#[test]
 fn no_banned_calls_are_used() {
     check(banned::check_calls);
 }
@@ -45,6 +51,16 @@ fn actor_modules_import_only_lower_layers() {
 #[test]
 fn layer_list_matches_the_actor_modules() {
     assert_no_violations(&layers::check_layer_list(&workspace_sources()));
+}
+
+#[test]
+fn remote_modules_import_only_lower_layers() {
+    check(layers::check_remote_imports);
+}
+
+#[test]
+fn layer_list_matches_the_remote_modules() {
+    assert_no_violations(&layers::check_remote_layer_list(&workspace_sources()));
 }
 
 #[test]

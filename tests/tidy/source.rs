@@ -61,7 +61,7 @@ impl Source {
     /// All lines, tests among them, numbered from 1, without comments.
     pub(crate) fn all_code(&self) -> impl Iterator<Item = (usize, &str)> {
         self.text.lines().enumerate().map(|(index, line)| {
-            let code = line.find("//").map_or(line, |at| &line[..at]);
+            let code = line.find("//").map_or(line, |offset| &line[..offset]);
             (index + 1, code)
         })
     }
