@@ -1,4 +1,4 @@
-//! Every example runs without anybody at the keyboard and says so with its exit code.
+//! Checks that the examples run non-interactively and report the result in their exit code.
 
 use std::process::Output;
 
@@ -18,7 +18,7 @@ const SHORT_EXAMPLES: [&str; 9] = [
 
 fn run(name: &str, arguments: &[&str]) -> Output {
     let mut program = programs::example(name);
-    program.args(arguments).output().expect("the example runs")
+    program.args(arguments).output().expect("run the example")
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! `http_service` as a process of its own, under concurrent clients: killed and started again,
-//! drained, flooded. No acknowledged money is lost, and none is made up.
+//! Runs `http_service` as a child process under concurrent clients, and kills, drains or overloads
+//! it. No acknowledged deposit may be lost, and no money may be created.
 #![cfg(unix)]
 
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ use tempfile::TempDir;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-/// A running service; killed when the test ends.
+/// A running service, which is killed on drop.
 struct Service {
     process: Child,
     stdout: BufReader<ChildStdout>,
@@ -33,12 +33,12 @@ impl Service {
             .args(extra_args)
             .stdout(Stdio::piped())
             .spawn()
-            .expect("the example runs");
-        let mut stdout = BufReader::new(process.stdout.take().expect("it is piped"));
+            .expect("run the example");
+        let mut stdout = BufReader::new(process.stdout.take().expect("stdout is piped"));
         let mut line = String::new();
         stdout
             .read_line(&mut line)
-            .expect("it says where it listens");
+            .expect("read the listen address");
         let address = line.trim().strip_prefix("listening on ");
         let address = address.unwrap_or_else(|| panic!("{line:?}"));
         let client = Client::new(address.parse().expect("an address"));
@@ -49,24 +49,30 @@ impl Service {
         }
     }
 
-    /// SIGKILL: no chance to do anything more.
+    /// Sends SIGKILL and waits for the process to exit.
     fn kill(&mut self) {
-        self.process.kill().expect("it runs");
-        self.process.wait().expect("it ends");
+        self.process.kill().expect("kill the service");
+        self.process.wait().expect("wait for the service");
     }
 
     /// Sends SIGTERM.
     fn terminate(&self) {
         let process = self.process.id().to_string();
         let kill = Command::new("kill").args(["-TERM", &process]).status();
-        assert!(kill.expect("kill runs").success());
+        assert!(kill.expect("run kill").success());
     }
 
-    /// Waits for the end; what it printed.
+    /// Waits for the process to exit, asserts that it succeeded, and returns the rest of its
+    /// stdout.
     fn wait_for_success(&mut self) -> String {
         let mut output = String::new();
-        self.stdout.read_to_string(&mut output).expect("text");
-        assert!(self.process.wait().expect("it ends").success(), "{output}");
+        self.stdout
+            .read_to_string(&mut output)
+            .expect("read stdout");
+        assert!(
+            self.process.wait().expect("wait for the service").success(),
+            "{output}"
+        );
         output
     }
 }
@@ -79,19 +85,20 @@ impl Drop for Service {
 }
 
 fn temp_data_file() -> (TempDir, std::path::PathBuf) {
-    let dir = TempDir::new().expect("a folder for the test");
+    let dir = TempDir::new().expect("create a temporary directory");
     let file = dir.path().join("accounts.redb");
     (dir, file)
 }
 
-/// What one client was told of its deposits.
+/// Sums of a client's deposits, by outcome.
 #[derive(Default, Debug, Clone, Copy)]
 struct DepositTotals {
     acknowledged: u64,
     unknown: u64,
 }
 
-/// Pays into its own account and sends most of it around, until the service is gone.
+/// Deposits into the client's own account and transfers most of each deposit to the next account,
+/// until the service stops responding.
 async fn run_client_until_killed(
     client: Client,
     number: usize,
@@ -106,7 +113,7 @@ async fn run_client_until_killed(
         match client.deposit(&own, 100).await {
             Ok(response) if response.status == StatusCode::OK => totals.acknowledged += 100,
             Ok(response) if response.status == StatusCode::SERVICE_UNAVAILABLE => {}
-            // Killed in between: done or not, it is not known.
+            // The service was killed during the request, so the outcome is unknown.
             Ok(_) | Err(_) => {
                 totals.unknown += 100;
                 return totals;
@@ -162,7 +169,7 @@ async fn assert_money_conserved_across_kills(extra_args: &[&str]) {
     assert!(totals.acknowledged > 0);
     assert!(
         (totals.acknowledged..=totals.acknowledged + totals.unknown).contains(&sum),
-        "{sum} is there, of which the clients know: {totals:?}"
+        "total balance {sum} does not match the deposits: {totals:?}"
     );
 }
 
@@ -187,7 +194,7 @@ async fn acknowledged_deposit_survives_kill() {
             async move { (client.deposit(&account, round).await, account) }
         });
         for (response, account) in join_all(deposits).await {
-            let response = response.expect("an answer");
+            let response = response.expect("a response");
             assert_eq!(response.status, StatusCode::OK);
             balances.insert(
                 account,
@@ -219,7 +226,7 @@ async fn sigterm_drains_in_flight_requests() {
     let first = requests
         .join_next()
         .await
-        .expect("one of them")
+        .expect("a finished request")
         .expect("no panic");
     service.terminate();
     let mut accepted = u64::from(first.is_ok_and(|response| response.status == StatusCode::OK));
@@ -227,7 +234,7 @@ async fn sigterm_drains_in_flight_requests() {
         match response.expect("no panic") {
             Ok(response) if response.status == StatusCode::OK => accepted += 1,
             Ok(response) => assert_eq!(response.status, StatusCode::SERVICE_UNAVAILABLE),
-            // It came too late to be taken.
+            // The request arrived after the service stopped accepting connections.
             Err(_) => {}
         }
     }
@@ -238,7 +245,7 @@ async fn sigterm_drains_in_flight_requests() {
         .total_balance(&accounts())
         .await
         .expect("balances");
-    assert_eq!(sum, accepted, "what was handled was answered");
+    assert_eq!(sum, accepted, "every applied deposit was acknowledged");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -248,7 +255,7 @@ async fn full_mailbox_returns_503_with_retry_after() {
     let deposits = (0..100).map(|_| service.client.deposit("flood", 1));
     let (mut accepted, mut rejected) = (0, 0);
     for response in join_all(deposits).await {
-        let response = response.expect("an answer");
+        let response = response.expect("a response");
         if response.status == StatusCode::OK {
             accepted += 1;
         } else {
@@ -259,7 +266,7 @@ async fn full_mailbox_returns_503_with_retry_after() {
     }
     assert!(
         accepted > 0 && rejected > 0,
-        "{accepted} done, {rejected} full"
+        "{accepted} accepted, {rejected} rejected"
     );
     assert_eq!(
         service.client.balance("flood").await.expect("a balance"),
@@ -321,7 +328,7 @@ async fn invalid_requests_are_rejected_with_a_reason() {
         ),
     ] {
         let response = service.client.request(path, Some(body.to_owned())).await;
-        let response = response.expect("an answer");
+        let response = response.expect("a response");
         assert_eq!(
             response.status.as_u16(),
             status,
@@ -330,13 +337,13 @@ async fn invalid_requests_are_rejected_with_a_reason() {
         let text = response.body["error"].as_str().unwrap_or_default();
         assert!(text.contains(reason), "{path} {body}: {text}");
     }
-    let response = service.client.deposit("ann", 10).await.expect("an answer");
+    let response = service.client.deposit("ann", 10).await.expect("a response");
     assert_eq!(response.status, StatusCode::OK);
     let response = service
         .client
         .transfer("ann", "bob", 11)
         .await
-        .expect("an answer");
+        .expect("a response");
     assert_eq!(response.status, StatusCode::CONFLICT);
 }
 
@@ -345,6 +352,6 @@ fn headless_demo_passes_its_balance_checks() {
     let demo = programs::example("http_service")
         .args(["--headless", "--seconds", "1"])
         .output();
-    let demo = demo.expect("the example runs");
+    let demo = demo.expect("run the example");
     assert!(demo.status.success(), "{demo:?}");
 }

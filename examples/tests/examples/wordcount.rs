@@ -1,4 +1,5 @@
-//! `wordcount` on input that is made to be hard to cut: what it counts is what a plain loop counts.
+//! Runs `wordcount` on input that is hard to split into chunks, and checks the result against a
+//! sequential count.
 
 use std::fs;
 use std::path::Path;
@@ -7,7 +8,7 @@ use std::process::Output;
 use greenroom_support::programs;
 use tempfile::TempDir;
 
-/// The smallest chunks there are, so that a few hundred kilobytes are cut often.
+/// The minimum chunk size, so that small inputs have many chunk boundaries.
 const CHUNK_SIZE: usize = 16 * 1024;
 
 fn run_wordcount(dir: &Path, extra_args: &[&str]) -> Output {
@@ -16,7 +17,7 @@ fn run_wordcount(dir: &Path, extra_args: &[&str]) -> Output {
         .args(extra_args)
         .arg(dir)
         .output()
-        .expect("the example runs")
+        .expect("run the example")
 }
 
 fn output_text(output: &Output) -> String {
@@ -25,9 +26,9 @@ fn output_text(output: &Output) -> String {
 }
 
 fn temp_dir_with(files: &[(&str, Vec<u8>)]) -> TempDir {
-    let dir = TempDir::new().expect("a folder for the test");
+    let dir = TempDir::new().expect("create a temporary directory");
     for (name, bytes) in files {
-        fs::write(dir.path().join(name), bytes).expect("a file for the test");
+        fs::write(dir.path().join(name), bytes).expect("write the input file");
     }
     dir
 }
@@ -107,7 +108,7 @@ fn mapper_failures_do_not_change_the_result() {
 #[test]
 fn job_fails_when_a_chunk_exhausts_its_attempts() {
     let dir = temp_dir_with(&[("words", b"a few words".to_vec())]);
-    let output = run_wordcount(dir.path(), &["--fail-every", "1", "--attempts", "4"]);
+    let output = run_wordcount(dir.path(), &["--fail-every", "1", "--max-attempts", "4"]);
     assert_eq!(output.status.code(), Some(1));
     let text = output_text(&output);
     assert!(text.contains("chunk 0 failed 4 times"), "{text}");
@@ -120,7 +121,7 @@ fn missing_directory_is_reported() {
     assert!(output_text(&output).contains("/no/such/folder: "));
 }
 
-/// The memory of a process is a file that opens and can't be read from its beginning, whoever asks.
+/// `/proc/self/mem` can be opened, but reading at offset 0 fails even for root.
 #[test]
 #[cfg(target_os = "linux")]
 fn unreadable_file_is_reported_and_skipped() {
