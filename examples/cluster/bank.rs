@@ -1,4 +1,4 @@
-//! [`Bank`]: takes payments, and has its bad days. It is outside of the cluster.
+//! A simulated payment service outside the cluster, which can be made slow or unavailable.
 
 use std::time::Duration;
 
@@ -7,24 +7,24 @@ use greenroom_protocols::saga::{IdempotencyKey, IdempotencyTable, ReceiverError}
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-/// It pays no more for one order.
+/// The bank rejects payments above this amount.
 const MAX_PAYMENT_CENTS: u64 = 19_000;
 
-/// How it is.
+/// The fault currently injected into the bank.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum BankMode {
     #[default]
     Healthy,
-    /// Each answer takes as long as nobody waits.
+    /// Replies are delayed beyond the caller's attempt timeout.
     Slow,
-    /// It may do something or not, and who has asked is told that there is no answer.
+    /// Requests are executed but their replies are dropped, so the caller cannot know the outcome.
     Failing,
 }
 
 pub struct Bank {
     pub mode: watch::Receiver<BankMode>,
     pub idempotency: IdempotencyTable<()>,
-    /// How many cents it has paid.
+    /// Sum of all executed payments.
     pub paid_cents: u64,
 }
 
@@ -39,7 +39,9 @@ impl Bank {
     ) {
         let pay = async {
             if cents > MAX_PAYMENT_CENTS {
-                return Err("it is too much for one order".to_owned());
+                return Err(format!(
+                    "payment exceeds the limit of {MAX_PAYMENT_CENTS} cents"
+                ));
             }
             self.paid_cents += cents;
             Ok(())
@@ -53,7 +55,8 @@ impl Bank {
         self.paid_cents
     }
 
-    /// Says whether something was paid. If it was not, it will never be.
+    /// Reports whether the payment with `key` was executed. If not, rejects any later attempt with
+    /// that key.
     #[message(idempotent)]
     async fn resolve(&mut self, key: IdempotencyKey, reply: Reply<Result<(), ReceiverError>>) {
         let result = self.idempotency.resolve_or_reject(&key);

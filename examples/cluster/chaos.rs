@@ -1,4 +1,4 @@
-//! [`Chaos`]: one trouble after the other, by a seed or a script.
+//! Fault schedules, either generated from a seed or read from a script.
 
 use std::error::Error;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use serde::de::value::Error as DeError;
 
 use crate::fault::{Fault, FaultKind};
 
-/// A trouble, and for how long it lasts.
+/// A fault and its duration.
 #[derive(Debug, Clone, Copy)]
 pub struct ScheduledFault {
     pub fault: Fault,
@@ -19,13 +19,13 @@ pub struct ScheduledFault {
 }
 
 pub enum FaultSchedule {
-    /// Whatever the seed has.
+    /// An endless sequence of random faults.
     Random(Box<ChaCha8Rng>),
-    /// What somebody has written down, the last first.
+    /// The remaining faults of a script, in reverse order.
     Scripted(Vec<ScheduledFault>),
 }
 
-/// What is drawn: nodes are killed most often.
+/// The distribution of random faults. `Kill` is three times as likely as any other kind.
 const WEIGHTED_KINDS: [FaultKind; 12] = [
     FaultKind::Kill,
     FaultKind::Kill,
@@ -46,21 +46,21 @@ impl FaultSchedule {
         Self::Random(Box::new(ChaCha8Rng::seed_from_u64(seed)))
     }
 
-    /// Reads a script: a line for each trouble, as `kill 3 10` for the third node and ten seconds,
-    /// or `nobank 5`.
+    /// Parses a script with one `FAULT [NODE] SECONDS` per line, such as `kill 3 10` or `bank-down
+    /// 5`. Skips blank lines and lines that start with `#`.
     pub fn from_script(text: &str, node_count: usize) -> Result<Self, Box<dyn Error>> {
         let lines = (1..).zip(text.lines().map(str::trim));
         let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
         let parse_line = |(line_number, line): (u32, &str)| {
             parse(line, node_count)
-                .map_err(|error| format!("line {line_number}, {line:?}: {error}"))
+                .map_err(|error| format!("invalid script line {line_number} ({line:?}): {error}"))
         };
         let mut faults: Vec<_> = lines.map(parse_line).collect::<Result<_, _>>()?;
         faults.reverse();
         Ok(Self::Scripted(faults))
     }
 
-    /// What comes next, if anything does.
+    /// Returns the next fault, or `None` at the end of a script.
     pub fn next(&mut self, node_count: usize) -> Option<ScheduledFault> {
         match self {
             Self::Scripted(faults) => faults.pop(),
@@ -85,7 +85,7 @@ fn parse(line: &str, node_count: usize) -> Result<ScheduledFault, Box<dyn Error>
     let (name, node, seconds) = match words[..] {
         [name, seconds] => (name, None, seconds),
         [name, node, seconds] => (name, Some(node.parse()?), seconds),
-        _ => return Err("it is no `TROUBLE NODE SECONDS`".into()),
+        _ => return Err("expected `FAULT [NODE] SECONDS`".into()),
     };
     let kind = FaultKind::deserialize(name.into_deserializer());
     let kind = kind.map_err(|error: DeError| error.to_string())?;
@@ -93,6 +93,6 @@ fn parse(line: &str, node_count: usize) -> Result<ScheduledFault, Box<dyn Error>
     let duration = duration.and_then(|secs| Duration::try_from_secs_f64(secs).ok());
     Ok(ScheduledFault {
         fault: Fault::new(kind, node, node_count)?,
-        duration: duration.ok_or("it has to say for how many seconds")?,
+        duration: duration.ok_or("the duration must be a non-negative number of seconds")?,
     })
 }

@@ -1,4 +1,4 @@
-//! [`Deployment`]: the nodes, and what is outside of them.
+//! Starts the node processes and the external bank, and applies faults to them.
 
 use std::error::Error;
 use std::fs::{self, OpenOptions};
@@ -21,24 +21,23 @@ use crate::gateway::{GATEWAY, GatewayCalls as _, GatewayMsg};
 use crate::node::{BANK, UPGRADED};
 use crate::status::NodeStatus;
 
-/// Longer than a start takes, or until all is well again, also on a machine that does something
-/// else.
+/// Upper bound on startup and recovery time, with headroom for a busy machine.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Deployment {
     pub nodes: ProcessCluster<NodeStatus>,
-    /// From outside, to each of them.
+    /// References from the external node to each node's gateway.
     pub gateways: Vec<PeerRef<GatewayMsg>>,
     /// A random number that identifies this run.
     pub run_id: u64,
     pub bank: ActorRef<BankMsg>,
     bank_mode: watch::Sender<BankMode>,
-    /// What goes wrong now.
+    /// The faults that have been injected and not yet cleared.
     pub active_faults: Vec<Fault>,
 }
 
 impl Deployment {
-    /// Starts so many nodes, and waits until all of them know each other, and who has what.
+    /// Starts the bank and `count` nodes, and waits until the cluster has converged.
     pub async fn start(
         count: usize,
         net: Net,
@@ -49,7 +48,8 @@ impl Deployment {
         let stored_count = fs::read_to_string(&count_file).ok();
         if let Some(stored_count) = stored_count.filter(|stored| *stored != count.to_string()) {
             return Err(format!(
-                "this folder is of {stored_count} nodes: say --nodes {stored_count}, or name another one"
+                "the data directory belongs to a cluster of {stored_count} nodes: \
+                 pass --nodes {stored_count} or use a different --data directory"
             )
             .into());
         }
@@ -88,18 +88,18 @@ impl Deployment {
         })
     }
 
-    /// What each node says of itself that runs.
+    /// Returns the latest status of each running node.
     pub fn statuses(&self) -> impl Iterator<Item = &NodeStatus> {
         let nodes = self.nodes.nodes().iter();
         nodes.filter_map(|process| process.status.as_ref())
     }
 
-    /// Whether all nodes know each other, and who has what.
+    /// Returns whether every node sees all members, all log leaders and all shard owners.
     pub fn is_converged(&self) -> bool {
         all_converged(&self.nodes)
     }
 
-    /// Lets something go wrong, or takes it back.
+    /// Injects `fault` if `active` is true, and clears it otherwise.
     pub async fn set_fault(&mut self, fault: Fault, active: bool) -> Result<(), Box<dyn Error>> {
         self.active_faults.retain(|other| *other != fault);
         if active {
@@ -113,13 +113,13 @@ impl Deployment {
                     .map_err(io::Error::other)?;
                 gateway.flood(active).await.map_err(io::Error::other)
             };
-            // Who does not answer asks nobody either.
+            // Ignore failures: an unresponsive node is not flooding the article either.
             let _ = timeout(Duration::from_secs(1), flood).await;
         }
         self.apply_faults().await
     }
 
-    /// Takes everything back.
+    /// Clears all active faults.
     pub async fn clear_faults(&mut self) -> Result<(), Box<dyn Error>> {
         while let Some(fault) = self.active_faults.last().copied() {
             self.set_fault(fault, false).await?;
@@ -127,7 +127,7 @@ impl Deployment {
         Ok(())
     }
 
-    /// Brings each node, and the bank, into the state that all troubles together ask for.
+    /// Puts each node and the bank into the state that the active faults require.
     async fn apply_faults(&mut self) -> Result<(), Box<dyn Error>> {
         let is_active = |kind, node| self.active_faults.contains(&Fault { kind, node });
         let nodes = &mut self.nodes;
@@ -161,7 +161,7 @@ impl Deployment {
     }
 }
 
-/// Writes a file that nobody else may read.
+/// Writes `text` to a file that only its owner can read.
 fn write_secret(file: &Path, text: &str) -> io::Result<()> {
     let mut options = OpenOptions::new();
     let mut file = options
@@ -179,15 +179,15 @@ fn all_converged(nodes: &ProcessCluster<NodeStatus>) -> bool {
     statuses.all(|entry| entry.is_some_and(|status| status.is_converged(count)))
 }
 
-/// A node that is none of them, with the bank.
+/// Starts a node that is not a cluster member. It hosts the bank and submits the orders.
 async fn start_external_node(
     ca: &TestCa,
     address: String,
     mode: watch::Receiver<BankMode>,
 ) -> Result<(Node, ActorRef<BankMsg>), Box<dyn Error>> {
-    let system = System::new("outside");
-    let node = Node::builder("outside", address).down_after(Duration::from_secs(1));
-    let node = node.tls(ca.issue("outside")?.identity());
+    let system = System::new("external");
+    let node = Node::builder("external", address).down_after(Duration::from_secs(1));
+    let node = node.tls(ca.issue("external")?.identity());
     let node = node.start(&system).await?;
     let bank = system.spawn("bank", move || Bank {
         mode: mode.clone(),

@@ -1,4 +1,4 @@
-//! [`Trial`]: lets things go wrong, and checks what has to hold all the same.
+//! Injects faults under load, measures recovery and checks the invariants.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -18,24 +18,24 @@ use crate::recovery::{MILESTONES, MilestoneTimes, RecoveryTimes};
 use crate::status::NodeStatus;
 use crate::totals::Totals;
 
-/// The file with what was gone when all ended.
-const TOTALS_FILE: &str = "books.json";
+/// Stores the totals at shutdown, so that the next run can verify that no state was lost.
+const TOTALS_FILE: &str = "totals.json";
 
-/// When a node is gone for so long, the others have to find out and to go on without it, and it is
-/// gone until they do.
+/// A node-loss fault of at least this duration is cleared only after the other nodes have detected
+/// the failure and resumed processing orders.
 const LONG_FAULT_THRESHOLD: Duration = Duration::from_secs(10);
 
-/// How often people are shown something new.
+/// Interval between dashboard updates.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 
 pub struct Experiment {
     deployment: Deployment,
     pub load: Arc<LoadGenerator>,
     dashboard: Option<Dashboard>,
-    /// What there was before.
+    /// The totals before this run submitted any order.
     initial_totals: Totals,
     pub recovery_times: RecoveryTimes,
-    /// Who has led which log, by terms.
+    /// The leader observed for each log and term.
     leaders: BTreeMap<(String, u64), String>,
     state: DashboardState,
     started_at: Instant,
@@ -43,7 +43,8 @@ pub struct Experiment {
 }
 
 impl Experiment {
-    /// Begins once nothing is under way from before.
+    /// Waits for the orders and transactions of a previous run to finish, verifies the totals which
+    /// that run saved, and enables the load.
     pub async fn start(
         deployment: Deployment,
         load: Arc<LoadGenerator>,
@@ -62,33 +63,36 @@ impl Experiment {
         };
         while !experiment.deployment.statuses().all(NodeStatus::is_idle) {
             if experiment.started_at.elapsed() > WAIT_TIMEOUT {
-                return Err("there are orders from before without an end".into());
+                return Err("timed out waiting for the previous run's orders to finish".into());
             }
             experiment.poll_status(REFRESH_INTERVAL).await?;
         }
         experiment.initial_totals = experiment.deployment.totals().await?;
         let totals_file = experiment.deployment.nodes.data_dir.join(TOTALS_FILE);
         if let Ok(bytes) = fs::read(&totals_file) {
-            // They hold until something is sold.
+            // The saved totals become stale with the first new order.
             fs::remove_file(totals_file)?;
             let (saved, current): (Totals, _) =
                 (serde_json::from_slice(&bytes)?, experiment.initial_totals);
             if (saved.reserved, saved.shipments) != (current.reserved, current.shipments) {
-                return Err(format!("there is {current:?}, and was {saved:?}").into());
+                return Err(format!(
+                    "totals changed across restart: saved {saved:?}, got {current:?}"
+                )
+                .into());
             }
-            println!("all is as it was");
+            println!("recovered totals match the previous run");
         }
         experiment.load.set_enabled(true);
         Ok(experiment)
     }
 
-    /// Takes all troubles back, counts for the last time, notes that for who starts the nodes
-    /// again, and lets them end.
+    /// Clears all faults, checks the invariants, saves the totals for the next run and shuts down
+    /// the nodes.
     pub async fn finish(&mut self) -> Result<(), Box<dyn Error>> {
         self.deployment.clear_faults().await?;
         self.wait_quiescent().await?;
         if self.load.stats().completed == 0 {
-            return Err("no order was sent".into());
+            return Err("no order completed during the run".into());
         }
         let totals = serde_json::to_vec(&self.verify_totals().await?)?;
         fs::write(self.deployment.nodes.data_dir.join(TOTALS_FILE), totals)?;
@@ -98,12 +102,12 @@ impl Experiment {
             .await
     }
 
-    /// How many there are.
+    /// Returns the number of nodes in the deployment.
     pub fn node_count(&self) -> usize {
         self.deployment.gateways.len()
     }
 
-    /// How many nodes run the next release.
+    /// Returns the number of nodes that run the new release.
     pub fn upgraded_count(&self) -> usize {
         self.deployment
             .statuses()
@@ -111,7 +115,7 @@ impl Experiment {
             .count()
     }
 
-    /// What the nodes occupy, in MB.
+    /// Returns the resident set size of each running node, in MB.
     pub fn rss_mb(&self) -> Vec<u64> {
         let statuses = self.deployment.statuses();
         statuses
@@ -119,7 +123,7 @@ impl Experiment {
             .collect()
     }
 
-    /// Lets time pass, and people do what they want.
+    /// Runs for `duration`, applying fault requests from the dashboard.
     pub async fn run_for(&mut self, duration: Duration) -> Result<(), Box<dyn Error>> {
         let deadline = Instant::now() + duration;
         while Instant::now() < deadline {
@@ -130,8 +134,8 @@ impl Experiment {
                 .and_then(Dashboard::try_recv_fault_request);
             if let Some((fault, active)) = request {
                 self.log_event(&match active {
-                    true => fault.to_string(),
-                    false => format!("no more: {fault}"),
+                    true => format!("fault injected: {fault}"),
+                    false => format!("fault cleared: {fault}"),
                 });
                 self.state.invariants_hold = None;
                 self.deployment.set_fault(fault, active).await?;
@@ -143,7 +147,9 @@ impl Experiment {
         Ok(())
     }
 
-    /// Hears the next node, if one says something in that time, and shows people what is known.
+    /// Waits up to `timeout` for a status report, and refreshes the dashboard if an update is due.
+    /// Returns whether a report arrived. Fails if it shows a second leader for the same log and
+    /// term.
     async fn poll_status(&mut self, timeout: Duration) -> Result<bool, Box<dyn Error>> {
         let sender = self
             .deployment
@@ -158,9 +164,10 @@ impl Experiment {
             let entry = self.leaders.entry((log.clone(), *term));
             let recorded = entry.or_insert_with(|| node.clone());
             if recorded != node {
-                return Err(
-                    format!("{recorded} and {node} have both led {log} in term {term}").into(),
-                );
+                return Err(format!(
+                    "two leaders of log {log:?} in term {term}: {recorded} and {node}"
+                )
+                .into());
             }
         }
         if self.last_refresh.elapsed() >= REFRESH_INTERVAL {
@@ -169,12 +176,12 @@ impl Experiment {
         Ok(sender.is_some())
     }
 
-    /// Says what has happened.
+    /// Prints an event and adds it to the dashboard.
     pub fn log_event(&mut self, message: &str) {
         println!("{}", self.record_event(message));
     }
 
-    /// Shows it on the page alone.
+    /// Adds an event to the dashboard and returns the timestamped line.
     fn record_event(&mut self, message: &str) -> String {
         let line = format!(
             "{:6.1} s  {message}",
@@ -185,7 +192,7 @@ impl Experiment {
         line
     }
 
-    /// Shows people what there is to see now.
+    /// Publishes the current state to the dashboard, if there is one.
     pub fn refresh_dashboard(&mut self) {
         self.last_refresh = Instant::now();
         let Some(dashboard) = &self.dashboard else {
@@ -223,34 +230,33 @@ impl Experiment {
         dashboard.state.send_replace(self.state.clone());
     }
 
-    /// Lets one thing go wrong, says what came of it and after how long, and checks everything.
+    /// Injects one fault, clears it after its duration, checks the invariants and logs the recovery
+    /// times.
     pub async fn run_fault(&mut self, scheduled: ScheduledFault) -> Result<(), Box<dyn Error>> {
-        let ScheduledFault {
-            fault: trouble,
-            duration: lasts,
-        } = scheduled;
-        // What nodes have said before does not count.
+        let ScheduledFault { fault, duration } = scheduled;
+        // Drain the status reports that predate the fault.
         while self.poll_status(Duration::ZERO).await? {}
         let (start, leader) = (Instant::now(), self.leader());
-        let targets_leader = trouble.node.is_some() && trouble.node == leader;
-        let is_node_loss = trouble.kind.is_node_loss();
+        let targets_leader = fault.node.is_some() && fault.node == leader;
+        let is_node_loss = fault.kind.is_node_loss();
         let required = [is_node_loss, is_node_loss && targets_leader, is_node_loss];
         let mut times = MilestoneTimes::default();
         self.state.invariants_hold = None;
-        self.record_event(&trouble.to_string());
-        self.deployment.set_fault(trouble, true).await?;
-        while start.elapsed() < lasts
-            || lasts >= LONG_FAULT_THRESHOLD && first_missing_milestone(&required, &times).is_some()
+        self.record_event(&format!("fault injected: {fault}"));
+        self.deployment.set_fault(fault, true).await?;
+        while start.elapsed() < duration
+            || duration >= LONG_FAULT_THRESHOLD
+                && first_missing_milestone(&required, &times).is_some()
         {
-            if start.elapsed() > lasts + WAIT_TIMEOUT {
+            if start.elapsed() > duration + WAIT_TIMEOUT {
                 let missing = first_missing_milestone(&required, &times).unwrap_or_default();
-                return Err(format!("{trouble}, and never: {missing}").into());
+                return Err(format!("{fault}: timed out waiting for milestone {missing:?}").into());
             }
             self.poll_status(REFRESH_INTERVAL / 5).await?;
             let reached = [
-                self.is_detected_down(trouble),
+                self.is_detected_down(fault),
                 targets_leader && self.leader() != leader,
-                self.load.has_progressed(start, trouble.node),
+                self.load.has_progressed(start, fault.node),
             ];
             for (time, is_reached) in times.iter_mut().zip(reached) {
                 if is_reached && time.is_none() {
@@ -258,13 +264,14 @@ impl Experiment {
                 }
             }
         }
-        self.deployment.set_fault(trouble, false).await?;
+        self.deployment.set_fault(fault, false).await?;
         let recovery = self.verify_and_resume().await;
-        let recovery = recovery.map_err(|error| format!("after {trouble}: {error}"))?;
+        let recovery =
+            recovery.map_err(|error| format!("recovery from {fault} failed: {error}"))?;
         for (time, elapsed) in times.iter_mut().rev().zip(recovery.iter().rev()) {
             *time = Some(elapsed.as_secs_f64());
         }
-        self.recovery_times.record(trouble.kind, times);
+        self.recovery_times.record(fault.kind, times);
         let parts = MILESTONES
             .iter()
             .zip(times)
@@ -273,12 +280,12 @@ impl Experiment {
                 Some(format!("{milestone} after {elapsed:.1} s"))
             });
         let summary = parts.collect::<Vec<_>>().join(", ");
-        let duration = lasts.as_secs_f64();
-        self.log_event(&format!("{trouble}, for {duration:.1} s: {summary}"));
+        let seconds = duration.as_secs_f64();
+        self.log_event(&format!("{fault} for {seconds:.1} s: {summary}"));
         Ok(())
     }
 
-    /// The place of who leads the log of shards, or has led it last.
+    /// Returns the index of the most recently observed leader of the `shards` log.
     fn leader(&self) -> Option<usize> {
         let log = |term| ("shards".to_owned(), term);
         let (_, leader) = self.leaders.range(log(0)..=log(u64::MAX)).next_back()?;
@@ -286,7 +293,7 @@ impl Experiment {
         processes.position(|process| process.name == *leader)
     }
 
-    /// Whether all others know that a node is gone.
+    /// Returns whether all other nodes have removed the target of `fault` from their membership.
     fn is_detected_down(&self, fault: Fault) -> bool {
         let processes = self.deployment.nodes.nodes();
         let lost_node = fault.node.filter(|_| fault.kind.is_node_loss());
@@ -300,8 +307,8 @@ impl Experiment {
         others.all(|status| !status.cluster.members.contains_key(lost_node))
     }
 
-    /// Waits until all is quiet, and looks whether everything is accounted for. Says how long it
-    /// took until all nodes were there, and until each order had an end.
+    /// Waits for quiescence, checks the invariants and resumes the load. Returns the time until the
+    /// cluster converged and the time until the orders were drained.
     pub async fn verify_and_resume(&mut self) -> Result<[Duration; 2], Box<dyn Error>> {
         let elapsed = self.wait_quiescent().await?;
         self.verify_totals().await?;
@@ -309,7 +316,8 @@ impl Experiment {
         Ok(elapsed)
     }
 
-    /// Waits until all nodes are there, and then until each order has an end.
+    /// Waits for the cluster to converge, then stops the load and drains the in-flight orders.
+    /// Returns the time from the call until each of the two.
     async fn wait_quiescent(&mut self) -> Result<[Duration; 2], Box<dyn Error>> {
         let start = Instant::now();
         self.state.invariants_hold = None;
@@ -322,28 +330,31 @@ impl Experiment {
             match converged_after {
                 Some(elapsed) if self.load.is_idle() => return Ok([elapsed, start.elapsed()]),
                 _ if start.elapsed() < WAIT_TIMEOUT => {
-                    drop(self.poll_status(REFRESH_INTERVAL / 5).await?)
+                    self.poll_status(REFRESH_INTERVAL / 5).await?;
                 }
-                Some(_) => return Err("there are orders without an end".into()),
-                None => return Err("the nodes do not find together again".into()),
+                Some(_) => return Err("timed out waiting for in-flight orders to finish".into()),
+                None => return Err("timed out waiting for the cluster to converge".into()),
             }
         }
     }
 
-    /// What everybody has, which is what was sent.
+    /// Checks that the totals match the completed orders and that the sum of the wallets is
+    /// unchanged. Returns the totals.
     async fn verify_totals(&mut self) -> Result<Totals, Box<dyn Error>> {
         let totals = self.deployment.totals().await?;
         let expected = self.initial_totals.expected_after(&self.load.stats());
         self.state.invariants_hold = Some(totals == expected);
         if totals != expected {
-            return Err(format!("there is {totals:?}, and has to be {expected:?}").into());
+            return Err(
+                format!("invariant violated: expected {expected:?}, got {totals:?}").into(),
+            );
         }
         self.deployment.check_wallets().await?;
         Ok(totals)
     }
 }
 
-/// The first thing that has not come yet, of those that are awaited.
+/// Returns the first required milestone that has not been reached.
 fn first_missing_milestone(required: &[bool], times: &MilestoneTimes) -> Option<&'static str> {
     let mut milestones = required.iter().zip(times).zip(MILESTONES);
     milestones.find_map(|((is_required, time), milestone)| {

@@ -1,42 +1,42 @@
-//! [`Trouble`]: what can be done to the shop.
+//! The faults that can be injected into the deployment.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// What is done.
+/// A kind of fault. Scripts and the dashboard use the variant names in kebab case.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "kebab-case")]
 pub enum FaultKind {
-    /// A node ends without a word, and starts again.
+    /// Kills a node. It restarts when the fault is cleared.
     Kill,
-    /// A node ends in order, and starts again as the next release, the first time.
+    /// Shuts a node down gracefully. It restarts with the new release when the fault is cleared.
     Upgrade,
-    /// A node stands still.
+    /// Suspends a node's process.
     Pause,
-    /// A node reaches nobody, and nobody reaches it.
+    /// Blocks all traffic between a node and its peers.
     Isolate,
-    /// A node and the next one do not reach each other.
+    /// Blocks traffic between a node and the next node only (a partial partition).
     Partition,
-    /// A node stands still half of the time.
+    /// Suspends a node's process half of the time.
     Slow,
-    /// A node asks the most popular article for more than it can answer: its mailbox is full.
+    /// Makes a node flood the most popular article with requests, filling its mailbox.
     Flood,
-    /// All nodes end without a word, and start again.
+    /// Kills all nodes. They restart when the fault is cleared.
     PowerLoss,
-    /// The bank answers when nobody waits any more.
+    /// Delays the bank's replies beyond the caller's attempt timeout.
     SlowBank,
-    /// All calls of the bank fail.
+    /// Drops all of the bank's replies.
     BankDown,
 }
 
 impl FaultKind {
-    /// Whether it happens to a node, and not to all or to the bank.
+    /// Returns whether this fault targets a single node rather than all nodes or the bank.
     pub const fn targets_node(self) -> bool {
         !matches!(self, Self::PowerLoss | Self::SlowBank | Self::BankDown)
     }
 
-    /// Whether the others are to find out that its node is gone.
+    /// Returns whether the other members are expected to detect the target node as down.
     pub const fn is_node_loss(self) -> bool {
         matches!(
             self,
@@ -45,7 +45,7 @@ impl FaultKind {
     }
 }
 
-/// It, and the node that it happens to, by its place.
+/// A fault kind and the zero-based index of its target node, if it has one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Fault {
     pub kind: FaultKind,
@@ -53,13 +53,14 @@ pub struct Fault {
 }
 
 impl Fault {
-    /// That of a node by its number from 1, among so many.
+    /// Creates a fault from a one-based node `number`. Fails if `number` is outside
+    /// `1..=node_count`, is missing for a node fault, or is given for any other fault.
     pub fn new(kind: FaultKind, number: Option<usize>, node_count: usize) -> Result<Self, String> {
         let node = number.filter(|n| (1..=node_count).contains(n));
         if kind.targets_node() != number.is_some() || node != number {
             return Err(match kind.targets_node() {
-                true => format!("it takes a node, of 1 to {node_count}"),
-                false => "it does not happen to one node".to_owned(),
+                true => format!("this fault requires a node number from 1 to {node_count}"),
+                false => "this fault does not take a node number".to_owned(),
             });
         }
         Ok(Self {
@@ -71,20 +72,21 @@ impl Fault {
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(node) = self.node {
-            write!(f, "node-{} ", node + 1)?;
-        }
         f.write_str(match self.kind {
-            FaultKind::Kill => "is killed",
-            FaultKind::Upgrade => "is upgraded",
-            FaultKind::Pause => "stands still",
-            FaultKind::Isolate => "is cut off",
-            FaultKind::Partition => "and the next one are parted",
-            FaultKind::Slow => "has half of its time",
-            FaultKind::Flood => "fills the mailbox of an article",
-            FaultKind::PowerLoss => "all nodes are killed",
-            FaultKind::SlowBank => "the bank is slow",
-            FaultKind::BankDown => "the bank fails",
-        })
+            FaultKind::Kill => "kill",
+            FaultKind::Upgrade => "upgrade",
+            FaultKind::Pause => "pause",
+            FaultKind::Isolate => "isolate",
+            FaultKind::Partition => "partition",
+            FaultKind::Slow => "slow",
+            FaultKind::Flood => "flood",
+            FaultKind::PowerLoss => "power-loss",
+            FaultKind::SlowBank => "slow-bank",
+            FaultKind::BankDown => "bank-down",
+        })?;
+        if let Some(node) = self.node {
+            write!(f, " node-{}", node + 1)?;
+        }
+        Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! [`Desk`]: where a node is asked for things from outside.
+//! The actor that handles client requests on each node.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -17,10 +17,10 @@ use crate::order::{ARTICLES, CUSTOMERS, Order};
 use crate::saga::SHIPMENTS_KEYSPACE;
 use crate::wallet::{self, AdjustBalance, INITIAL_CENTS};
 
-/// What it is published as.
-pub const GATEWAY: &str = "desk";
+/// The name under which each node publishes its gateway.
+pub const GATEWAY: &str = "gateway";
 
-/// More than a mailbox has room for, by a little: it takes a millisecond to answer each.
+/// Slightly above the default mailbox capacity. Each request takes 1 ms to handle.
 const FLOOD_CONCURRENCY: usize = 1_100;
 
 #[derive(Clone)]
@@ -31,28 +31,28 @@ pub struct Gateway {
     pub customers: Entities<u32, InventoryMsg>,
     pub coordinator: Coordinator,
     pub wallet: Arc<TransactionalTable<AdjustBalance>>,
-    /// In which the orders are, and their slips.
+    /// Stores the order sagas and their shipment records.
     pub journal: Journal,
     pub is_flooding: watch::Sender<bool>,
 }
 
-/// What is gone of everything.
+/// The total stock and funds reserved for orders.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reserved {
-    /// That were taken, of all articles.
+    /// Units reserved across all articles.
     pub quantity: u64,
-    /// That were taken, of all customers.
+    /// Cents reserved across all customers.
     pub cents: u64,
 }
 
-#[actor(pub, remote = "shop/desk@1")]
+#[actor(pub, remote = "shop/gateway@1")]
 impl Gateway {
-    /// Answers once the order has an end: whether it was sent.
+    /// Runs the saga for `order`. Replies `true` if it completed and `false` if it was compensated.
     #[message]
     fn order(&mut self, order: Order, reply: Reply<bool>, ctx: &mut Context<Self>) -> ActorResult {
         let orders = self.orders.clone();
         ctx.spawn_task(async move {
-            // Who gets no answer asks again, and it is the same order still.
+            // On error, send no reply. The client retries, and the order ID deduplicates the saga.
             if let Ok(outcome) = orders.run(order.id.to_string(), order).await {
                 reply.send(outcome == SagaOutcome::Completed);
             }
@@ -60,7 +60,8 @@ impl Gateway {
         Ok(())
     }
 
-    /// Moves money from this node's till to that of another one.
+    /// Transfers `cents` from this node's wallet to that of node `to` with two-phase commit.
+    /// Replies whether the commit was confirmed.
     #[message]
     fn transfer(
         &mut self,
@@ -84,7 +85,7 @@ impl Gateway {
         Ok(())
     }
 
-    /// What is in the till.
+    /// Returns the balance of this node's wallet, in cents.
     #[message]
     async fn wallet_balance(&mut self) -> i64 {
         self.wallet
@@ -96,14 +97,14 @@ impl Gateway {
             .unwrap_or(INITIAL_CENTS)
     }
 
-    /// Asks the most popular article for more than it can answer, until it is told to stop.
+    /// Starts or stops flooding the most popular article with requests.
     #[message]
     fn flood(&mut self, enable: bool, ctx: &mut Context<Self>) -> ActorResult {
         let article = self.articles.get(&1)?;
         let mut is_flooding = self.is_flooding.subscribe();
         if !self.is_flooding.send_replace(enable) && enable {
             ctx.spawn_task(async move {
-                // Each has another question as soon as one is answered, so its mailbox is full.
+                // Each loop sends its next request immediately, which keeps the mailbox full.
                 let ask = async || while article.slow_ping().await.is_ok() {};
                 let asks = join_all((0..FLOOD_CONCURRENCY).map(|_| ask()));
                 select(pin!(asks), pin!(is_flooding.wait_for(|active| !active))).await;
@@ -112,14 +113,14 @@ impl Gateway {
         Ok(())
     }
 
-    /// How many slips this node has written.
+    /// Replies with the number of shipment records on this node.
     #[message]
     async fn shipment_count(&mut self, reply: Reply<u64>) -> ActorResult {
         reply.send(self.journal.read_all(SHIPMENTS_KEYSPACE).await?.len() as u64);
         Ok(())
     }
 
-    /// Asks all customers and articles, wherever they are.
+    /// Sums the reservations of all customers and articles in the cluster.
     #[message]
     fn total_reserved(&mut self, reply: Reply<Reserved>, ctx: &mut Context<Self>) -> ActorResult {
         let sum_reserved = async |entities: Entities<u32, InventoryMsg>, count: u32| {

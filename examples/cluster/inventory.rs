@@ -1,5 +1,4 @@
-//! [`Supply`]: something of which there is only so much. A customer's money is one, and what the
-//! shop has of an article.
+//! An event-sourced entity that holds a limited resource: an article's stock or a customer's funds.
 
 use std::time::Duration;
 
@@ -10,20 +9,20 @@ use greenroom_protocols::saga::{IdempotencyKey, IdempotencyTable, ReceiverError}
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-/// What is gone of a supply, and for which orders.
+/// The reserved amount and the outcome of each reservation.
 #[derive(Default, Serialize, Deserialize)]
 pub struct InventoryState {
     reserved: u64,
-    /// How often there was not enough, after which as much comes again as there was at first.
+    /// Number of rejected reservations. Each one triggers a restock by the initial amount.
     restocks: u64,
     idempotency: IdempotencyTable<u64>,
 }
 
 #[derive(Serialize, Deserialize)]
 pub enum Event {
-    /// For an order, or refused to it for ever.
+    /// The outcome of a reservation: the amount, or the reason for a permanent rejection.
     Reserved(IdempotencyKey, Result<u64, String>),
-    /// Since the order came to nothing.
+    /// A reservation was released because its order was compensated.
     Released(IdempotencyKey),
 }
 
@@ -33,47 +32,54 @@ impl EventSourced for InventoryState {
     fn apply(&mut self, event: &Event) {
         let Self {
             reserved,
-            restocks: deliveries,
-            idempotency: receipts,
+            restocks,
+            idempotency,
         } = self;
-        // A receipt knows whether it has happened before, and none of this waits for anything.
+        // The idempotency table ignores duplicates. These futures are always ready when first
+        // polled.
         let applied = match event {
             Event::Reserved(key, result) => {
                 let reserve = async {
                     match result {
                         Ok(delta) => *reserved += delta,
-                        Err(_) => *deliveries += 1,
+                        Err(_) => *restocks += 1,
                     }
                     result.clone()
                 };
-                receipts.execute_once(key, reserve).now_or_never().map(drop)
+                idempotency
+                    .execute_once(key, reserve)
+                    .now_or_never()
+                    .map(drop)
             }
             Event::Released(key) => {
                 let release = async |delta| {
                     *reserved -= delta;
                     Ok(())
                 };
-                receipts.compensate(key, release).now_or_never().map(drop)
+                idempotency
+                    .compensate(key, release)
+                    .now_or_never()
+                    .map(drop)
             }
         };
-        debug_assert!(applied.is_some(), "there is nothing to wait for");
+        debug_assert!(applied.is_some(), "applying an event must not suspend");
     }
 }
 
 pub struct Inventory {
-    /// How much there was at first.
+    /// The amount available before any reservation or restock.
     pub initial_amount: u64,
     pub state: Journaled<InventoryState>,
 }
 
-#[actor(pub, remote = "shop/supply@1")]
+#[actor(pub, remote = "shop/inventory@1")]
 impl Inventory {
     #[started]
     async fn recover(&mut self) -> ActorResult {
         Ok(self.state.recover().await?)
     }
 
-    /// Takes so much for an order, once; it is asked again where an answer was lost.
+    /// Reserves `amount`. Idempotent per `key`, because the saga retries if the reply is lost.
     #[message]
     async fn reserve(
         &mut self,
@@ -85,7 +91,7 @@ impl Inventory {
         let is_available = state.reserved + amount <= self.initial_amount * (1 + state.restocks);
         let result = match is_available {
             true => Ok(amount),
-            false => Err("there is not so much left".to_owned()),
+            false => Err("insufficient stock or funds".to_owned()),
         };
         let state = self
             .state
@@ -102,13 +108,13 @@ impl Inventory {
         Ok(())
     }
 
-    /// Answers after a while, in which it does nothing else.
+    /// Occupies the actor for 1 ms before replying. Used by the flood fault.
     #[message]
     async fn slow_ping(&mut self) {
         sleep(Duration::from_millis(1)).await;
     }
 
-    /// How much is gone.
+    /// Replies with the total reserved amount.
     #[message]
     fn reserved(&mut self, reply: Reply<u64>) -> ActorResult {
         reply.send(self.state.state()?.reserved);

@@ -1,4 +1,4 @@
-//! [`Load`]: brings orders to the nodes, and remembers what has become of them.
+//! Generates orders and wallet transfers, and records their outcomes.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -14,25 +14,24 @@ use crate::deployment::Deployment;
 use crate::gateway::{GatewayCalls as _, GatewayMsg, Reserved};
 use crate::order::Order;
 
-/// What has become of all orders.
+/// Counters and latency histograms for the generated load.
 pub struct LoadStats {
     pub completed: u64,
     pub compensated: u64,
-    /// How often money was moved between tills.
+    /// Number of committed wallet transfers.
     pub transfers: u64,
-    /// What those that were sent have taken.
+    /// The stock and funds that the completed orders reserved.
     pub reserved: Reserved,
-    /// How long each took, in microseconds.
+    /// Order latency in microseconds.
     pub latency: Histogram<u64>,
-    /// The same, since somebody has looked last.
+    /// Order latency since the last call to `take_recent_percentiles`.
     recent_latency: Histogram<u64>,
-    /// For each node, when the last one was brought to it that has an end.
+    /// For each node, the latest submission time among its finished orders.
     last_finished_submit_time: Vec<Option<Instant>>,
 }
 
 impl LoadStats {
-    /// What half of the orders and 99 of 100 have taken at most since this was asked last, in
-    /// milliseconds.
+    /// Returns the p50 and p99 order latency since the previous call, in milliseconds.
     pub fn take_recent_percentiles(&mut self) -> [f64; 2] {
         let percentiles = [0.5, 0.99]
             .map(|quantile| self.recent_latency.value_at_quantile(quantile) as f64 / 1e3);
@@ -41,33 +40,33 @@ impl LoadStats {
     }
 }
 
-/// Up to an hour, in microseconds and with three digits.
+/// Creates a histogram for up to one hour in microseconds, with three significant digits.
 fn histogram() -> Histogram<u64> {
-    Histogram::new_with_max(3_600_000_000, 3).expect("that is possible")
+    Histogram::new_with_max(3_600_000_000, 3).expect("the histogram bounds are valid")
 }
 
-/// Orders on their way, and the answers.
+/// A closed-loop load generator with a fixed number of clients per node.
 pub struct LoadGenerator {
-    /// By node: an order is always brought to the same one, which knows it again.
+    /// One queue per node. An order is always retried on the same node, which deduplicates it.
     queues: Vec<Mutex<VecDeque<Order>>>,
-    /// The number of the next one.
+    /// The ID of the next order.
     next_id: AtomicU64,
     stats: Mutex<LoadStats>,
-    /// How many are being brought, and whether there are to be more.
+    /// Number of orders submitted and not yet finished.
     in_flight: AtomicUsize,
     enabled: watch::Sender<bool>,
 }
 
 impl LoadGenerator {
-    /// Brings these orders again and again, so many at a time to each node, and moves money between
-    /// tills meanwhile.
+    /// Spawns `concurrency` clients per node that replay `orders` in a loop, and one client that
+    /// transfers money between wallets. The load is initially disabled.
     pub fn start(orders: Vec<Order>, deployment: &Deployment, concurrency: usize) -> Arc<Self> {
         let gateways = deployment.gateways.clone();
         let mut queues: Vec<VecDeque<_>> = gateways.iter().map(|_| VecDeque::new()).collect();
         for (index, order) in orders.into_iter().enumerate() {
             queues[index % gateways.len()].push_back(order);
         }
-        // The nodes may know others from before.
+        // Avoid the order IDs of earlier runs, which the nodes may still have stored.
         let first_id = deployment.run_id << 32;
         let load = Arc::new(Self {
             queues: queues.into_iter().map(Mutex::new).collect(),
@@ -99,24 +98,25 @@ impl LoadGenerator {
         self.stats.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether all nodes but this one have had an order that came after that, and has an end.
+    /// Returns whether every node other than `except` has finished an order submitted after
+    /// `since`.
     pub fn has_progressed(&self, since: Instant, except: Option<usize>) -> bool {
         let stats = self.stats();
         let mut others = stats.last_finished_submit_time.iter().enumerate();
         others.all(|(node, submitted_at)| Some(node) == except || *submitted_at > Some(since))
     }
 
-    /// Brings more, or no more for now.
+    /// Resumes or pauses the submission of new orders and transfers.
     pub fn set_enabled(&self, enabled: bool) {
         self.enabled.send_replace(enabled);
     }
 
-    /// Whether each order that was brought has an end.
+    /// Returns whether no order is in flight.
     pub fn is_idle(&self) -> bool {
         self.in_flight.load(Ordering::SeqCst) == 0
     }
 
-    /// Moves a few cents from each till to the next but one, again and again.
+    /// Repeatedly transfers a few cents from the wallet of node `n` to that of node `n + 2`.
     async fn run_transfers(&self, gateways: &[PeerRef<GatewayMsg>]) {
         let mut enabled = self.enabled.subscribe();
         for index in 0.. {
@@ -125,7 +125,7 @@ impl LoadGenerator {
             }
             let to = format!("node-{}", (index + 2) % gateways.len() + 1);
             if let Ok(actor) = gateways[index % gateways.len()].resolve().await {
-                // Done or not, the sum is the same.
+                // No retry is needed: the sum of the wallets is the same whatever the outcome.
                 let committed = actor.transfer(to, 1 + index as i64 % 9).await;
                 self.stats().transfers += u64::from(committed.unwrap_or_default());
             }
@@ -133,7 +133,7 @@ impl LoadGenerator {
         }
     }
 
-    /// The next order for a node, with a number that none has had.
+    /// Returns the next order for `node`, with a new ID.
     fn next_order(&self, node: usize) -> Option<Order> {
         let mut queue = self.queues[node].lock().ok()?;
         let mut order = queue.pop_front()?;
@@ -145,7 +145,8 @@ impl LoadGenerator {
     async fn run_client(&self, node: usize, gateway: &PeerRef<GatewayMsg>) {
         let mut enabled = self.enabled.subscribe();
         while enabled.wait_for(|is_enabled| *is_enabled).await.is_ok() {
-            // Counted first: whoever closes it sees this one, or is seen.
+            // Increment before checking `enabled` again. A task that disables the load then either
+            // sees this order in flight, or this client sees that the load is disabled.
             self.in_flight.fetch_add(1, Ordering::SeqCst);
             let order = enabled.borrow().then(|| self.next_order(node)).flatten();
             let Some(order) = order else {
@@ -177,7 +178,8 @@ impl LoadGenerator {
     }
 }
 
-/// Asks until there is an answer: nobody knows what became of an order without one.
+/// Submits `order` until a reply arrives, because its outcome is unknown without one. Returns
+/// whether the order completed.
 async fn submit_with_retry(order: &Order, gateway: &PeerRef<GatewayMsg>) -> bool {
     loop {
         if let Ok(actor) = gateway.resolve().await {

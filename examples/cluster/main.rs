@@ -1,28 +1,33 @@
-//! A shop on five nodes, over TLS: customers and articles are entities, orders are sagas.
+//! A shop that runs on five nodes over TLS. Customers and articles are sharded, event-sourced
+//! entities, orders are sagas, and transfers between the nodes' wallets use two-phase commit.
 //!
 //! ```sh
 //! cargo run --release -p greenroom-cluster --example cluster
 //! ```
 //!
-//! It replays orders from a file, and shows in a browser who is there, who leads, who has what, and
-//! how the orders go on. With `--token word` the page has buttons that break it for who says the
-//! word: they kill a node, stop it, cut it off, and more. After each trouble it waits until every
-//! order has an end, and counts: what customers and articles have given, what the bank has paid and
-//! what the nodes have noted has to be what was sent, and no two nodes may have led at a time.
-//! `--headless --chaos 1 --seconds 50` does that by itself:
+//! The program replays orders from a CSV file and serves a dashboard that shows members, the Raft
+//! leader, shard placement, throughput and latency. With `--token TOKEN`, the dashboard can inject
+//! faults, such as killing, pausing or isolating a node.
+//!
+//! After each fault the program drains the in-flight orders and checks its invariants: reserved
+//! stock and funds, bank payments and shipment records must match the completed orders, and the sum
+//! of all wallets must be unchanged. It also checks that each Raft term has at most one leader.
+//!
+//! `--headless --chaos 1 --seconds 50` injects random faults and prints a report:
 //!
 //! ```text
-//! all 5 nodes were there after 3.1 s
-//!   14.7 s  node-4 is killed, for 8.5 s: orders go on after 3.4 s, whole again after 0.4 s ..
-//!   31.7 s  the bank fails, for 3.3 s: whole again after 0.0 s, no order is left after 0.7 s
-//!   50.1 s  node-1 is killed, for 5.2 s: another one leads after 1.6 s, whole again after 1.1 s ..
+//! cluster of 5 nodes converged after 3.1 s
+//!   14.7 s  kill node-4 for 8.5 s: orders resumed after 3.4 s, cluster converged after 0.4 s ...
+//!   31.7 s  bank-down for 3.3 s: cluster converged after 0.0 s, orders drained after 0.7 s
+//!   50.1 s  kill node-1 for 5.2 s: leader elected after 1.6 s, cluster converged after 1.1 s ...
 //! ...
-//! seconds, half and all within
-//! until             all others know   another one leads        orders go on ..
-//!   3 Kill            1x 6.6 to 6.6       1x 1.6 to 1.6       2x 6.6 to 6.6 ..
+//! recovery time in seconds, p50 / max (Nx: reached in only N of the runs)
+//!   n fault        failure detected      leader elected      orders resumed ...
+//!   3 Kill             1x 6.6 / 6.6        1x 1.6 / 1.6        2x 6.6 / 6.6 ...
 //! ...
-//! 7123 orders were sent, 19 refused: 59 a second; money was moved 490 times
-//! all pieces and cents are accounted for
+//! 7123 orders completed, 19 compensated (59 orders/s); 490 wallet transfers committed
+//! ...
+//! all invariants hold
 //! ```
 
 #![allow(
@@ -68,52 +73,54 @@ use tokio::time::Instant;
 fn parse_node_count(text: &str) -> Result<u8, &'static str> {
     let number = text.parse().ok();
     let number = number.filter(|count| matches!(count, 3 | 5 | 7 | 9));
-    number.ok_or("it can be 3, 5, 7 or 9")
+    number.ok_or("the node count must be 3, 5, 7 or 9")
 }
 
 #[derive(Parser)]
 struct Args {
-    /// How many nodes there are: 3, 5, 7 or 9, since of an even number no more may be missing than
-    /// of one less.
+    /// Number of nodes: 3, 5, 7 or 9. An even number would tolerate no more failures than the next
+    /// smaller odd number.
     #[arg(long, default_value_t = 5, value_parser = parse_node_count)]
     nodes: u8,
-    /// How many orders are brought to each node at a time.
+    /// Number of concurrent orders per node.
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u16).range(1..))]
     load: u16,
-    /// For how long, in seconds. Without a page ten unless set, or until the script has ended.
+    /// Run time in seconds. Default: unlimited with the dashboard; with --headless, 10 seconds or
+    /// the length of the script.
     #[arg(long)]
     seconds: Option<u64>,
-    /// Lets one thing after the other go wrong, by this seed.
+    /// Inject random faults, one at a time, using this seed.
     #[arg(long, value_name = "SEED")]
     chaos: Option<u64>,
-    /// Lets things go wrong by a file: a line for each, as `kill 3 10` for the third node and ten
-    /// seconds. There are kill, upgrade, pause, cut, part, slow and flood, and without a node
-    /// blackout, slowbank and nobank.
+    /// Inject the faults listed in this file, one per line. For example, `kill 3 10` kills node 3
+    /// and restarts it after 10 seconds. Node faults: kill, upgrade, pause, isolate, partition,
+    /// slow, flood. Faults without a node: power-loss, slow-bank, bank-down.
     #[arg(long, value_name = "FILE")]
     script: Option<PathBuf>,
-    /// Orders, in place of those that come with it: rows of id,customer,article,pieces,cents, with
-    /// customers up to 1000 and articles up to 200. A row that is none is named, and skipped.
+    /// Replay the orders in this file instead of the bundled ones. Columns:
+    /// id,customer,article,quantity,cents. Customers range from 1 to 1000 and articles from 1 to
+    /// 200. Invalid rows are reported and skipped.
     #[arg(long, value_name = "CSV")]
     orders: Option<PathBuf>,
-    /// Where the nodes keep what has to survive them, also for the next time. Without one, that
-    /// goes with them.
+    /// Directory for the nodes' durable state, which a later run can reuse. Default: a temporary
+    /// directory that is removed on exit.
     #[arg(long)]
     data: Option<PathBuf>,
-    /// Gives each node a host of its own, a network namespace, so that what is sent to one that is
-    /// cut off is lost without a word. Takes Linux, root, and the program `ip`.
+    /// Run each node in its own network namespace, so that a partition drops packets silently
+    /// instead of closing connections. Requires Linux, root and iproute2.
     #[arg(long)]
     netns: bool,
-    /// Where the page is, on this machine.
+    /// Port of the dashboard on 127.0.0.1.
     #[arg(long, default_value_t = 8080)]
     port: u16,
-    /// Who says this to the page may break something.
+    /// Enable fault injection from the dashboard for requests that carry this token.
     #[arg(long, conflicts_with_all = ["chaos", "script"])]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     token: Option<String>,
-    /// Prints a report, without a page.
+    /// Print a report without serving the dashboard.
     #[arg(long)]
     headless: bool,
-    /// Prints the orders that come with it.
+    /// Print the bundled orders as CSV and exit.
     #[arg(long)]
     generate: bool,
 }
@@ -149,7 +156,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     };
     let deployment = Deployment::start(nodes, net, args.data).await?;
     let boot_secs = boot_start.elapsed().as_secs_f64();
-    println!("all {nodes} nodes were there after {boot_secs:.1} s");
+    println!("cluster of {nodes} nodes converged after {boot_secs:.1} s");
 
     let load = LoadGenerator::start(orders, &deployment, args.load.into());
     let mut experiment = Experiment::start(deployment, load, dashboard).await?;
@@ -169,7 +176,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     if result.is_ok() {
         result = tokio::select! {
             biased;
-            _ = wait_for_shutdown_signal() => return Err("it was ended at once".into()),
+            _ = wait_for_shutdown_signal() => return Err("final check interrupted".into()),
             result = experiment.finish() => result,
         };
     }
@@ -178,16 +185,17 @@ async fn main() -> Result<(), Box<dyn Error>> {
         experiment.log_event(&format!("✗ {error}"));
         experiment.refresh_dashboard();
         if has_dashboard {
-            println!("the page shows it until ctrl-c");
+            println!("the dashboard stays available; press Ctrl-C to exit");
             wait_for_shutdown_signal().await?;
         }
     } else {
-        println!("all pieces and cents are accounted for");
+        println!("all invariants hold");
     }
     result
 }
 
-/// Those of a file, or those that come with it.
+/// Reads the orders from `file`, or the bundled orders if it is `None`. Prints invalid rows to
+/// stderr.
 fn load_orders(file: Option<PathBuf>) -> Result<Vec<Order>, Box<dyn Error>> {
     let (orders, errors) = match file {
         Some(file) => order::read(BufReader::new(fs::File::open(file)?))?,
@@ -195,19 +203,19 @@ fn load_orders(file: Option<PathBuf>) -> Result<Vec<Order>, Box<dyn Error>> {
     };
     errors.iter().for_each(|error| eprintln!("{error}"));
     match orders.is_empty() {
-        true => Err("there is no order in that file".into()),
+        true => Err("the orders file contains no valid orders".into()),
         false => Ok(orders),
     }
 }
 
-/// Lets everything go wrong that is to, and then time pass.
+/// Injects the faults of `schedule`, then keeps the load running until `duration` has elapsed.
 async fn run_schedule(
     experiment: &mut Experiment,
     mut schedule: Option<&mut FaultSchedule>,
     duration: Duration,
 ) -> Result<(), Box<dyn Error>> {
     let start = Instant::now();
-    // A script comes to its end, however long that takes.
+    // A script runs to completion even if it takes longer than `duration`.
     while let Some(schedule) = &mut schedule
         && (start.elapsed() < duration || matches!(schedule, FaultSchedule::Scripted(_)))
         && let Some(fault) = schedule.next(experiment.node_count())
@@ -219,25 +227,25 @@ async fn run_schedule(
         .await
 }
 
-/// Says what has become of all orders, and what all of it took.
+/// Prints recovery times, memory use, throughput and latency for a run that took `seconds`.
 fn report(experiment: &Experiment, seconds: f64) {
     if !experiment.recovery_times.is_empty() {
         println!("{}", experiment.recovery_times);
     }
     if experiment.upgraded_count() > 0 {
-        println!("{} nodes run the next release", experiment.upgraded_count());
+        println!("{} nodes run the new release", experiment.upgraded_count());
     }
     let rss_mb = experiment.rss_mb();
     if let (Some(min), Some(max)) = (rss_mb.iter().min(), rss_mb.iter().max()) {
-        println!("a node occupies {min} to {max} MB");
+        println!("resident memory per node: {min} to {max} MB");
     }
     let stats = experiment.load.stats();
     let rate = (stats.completed + stats.compensated) as f64 / seconds;
     println!(
-        "{} orders were sent, {} refused: {rate:.0} a second; money was moved {} times",
+        "{} orders completed, {} compensated ({rate:.0} orders/s); {} wallet transfers committed",
         stats.completed, stats.compensated, stats.transfers
     );
     let [p50, p99] =
         [0.5, 0.99].map(|quantile| stats.latency.value_at_quantile(quantile) as f64 / 1e3);
-    println!("half of them took {p50:.0} ms at most, and 99 of 100 took {p99:.0} ms");
+    println!("order latency: p50 {p50:.0} ms, p99 {p99:.0} ms");
 }

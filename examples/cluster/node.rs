@@ -1,4 +1,4 @@
-//! One of the nodes: has its share of customers and articles, and takes orders.
+//! A node process: hosts a subset of the customer and article shards, and processes orders.
 
 use std::error::Error;
 use std::fs;
@@ -32,21 +32,21 @@ use crate::saga::{bank_pipeline, order_saga};
 use crate::status::StatusReporter;
 use crate::wallet;
 
-/// What a customer has at first, in cents, and what the shop has of an article.
+/// Initial funds of each customer and initial stock of each article.
 const INITIAL_CUSTOMER_CENTS: u64 = 5_000_000;
 const INITIAL_STOCK: u64 = 3_000;
 
-/// What the bank is published as, and the file with its address.
+/// The name under which the bank is published, and the name of the file that holds its address.
 pub const BANK: &str = "bank";
 
-/// The file of a node that runs the next release.
+/// Extension of the marker file that makes a node run the new release.
 pub const UPGRADED: &str = "upgraded";
 
 pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
     let name = node_args.name();
     let pem = |extension: &str| fs::read(format!("{name}.{extension}"));
     let identity = TlsIdentity::from_pem(pem("certificate")?, pem("key")?, pem("authority")?)?;
-    // Who is lost, the members find out together.
+    // Disable the link-level timeout: gossip membership decides when a peer is down.
     let node = node_args
         .node_builder()
         .tls(identity)
@@ -59,7 +59,8 @@ pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
         .start(&system)
         .await?;
 
-    // Five processes share two cores: one that has to wait for its turn is not gone.
+    // The nodes may share as few as two cores. Longer timeouts keep scheduling delays from
+    // triggering elections.
     runtime.raft_config.election_timeout_min = Duration::from_secs(1);
     runtime.raft_config.election_timeout_max = Duration::from_secs(2);
     let shard_log = runtime.open_log(node_args.node_names(), "shards").await?;
@@ -73,7 +74,7 @@ pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
         spawn_inventories(&sharding, &event_log, "customers", INITIAL_CUSTOMER_CENTS).await?;
 
     let pipeline = bank_pipeline()?;
-    let bank = PeerRef::new(&node, "outside", BANK).address(&fs::read_to_string(BANK)?);
+    let bank = PeerRef::new(&node, "external", BANK).address(&fs::read_to_string(BANK)?);
     let is_upgraded = fs::exists(format!("{name}.{UPGRADED}"))?;
     let saga = order_saga(is_upgraded, &articles, &customers, &bank, &pipeline)?;
     let journal = runtime.journal("orders");
@@ -83,7 +84,7 @@ pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
     let decision_log = runtime
         .open_log(node_args.node_names(), "decisions")
         .await?;
-    let wallet = Arc::new(TransactionalTable::new(runtime.journal("till")));
+    let wallet = Arc::new(TransactionalTable::new(runtime.journal("wallet")));
     let wallet_key = wallet::participant_key(&name);
     let opening = wallet_key.open(&system, Arc::clone(&wallet), TwoPhaseConfig::default());
     let participant = opening.await?;
@@ -101,7 +102,7 @@ pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
     };
     node.publish(
         GATEWAY,
-        &system.spawn("desk", move || gateway.clone()).await?,
+        &system.spawn("gateway", move || gateway.clone()).await?,
     );
     let inspector = Inspector::default()
         .membership(&membership)
@@ -110,7 +111,7 @@ pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
         .log("decisions", &decision_log)
         .sharding("shop", &sharding)
         .sagas("orders", &orders)
-        .participant("till", &participant)
+        .participant("wallet", &participant)
         .pipeline(&pipeline);
     let http_address = serve_http(&system, node.address().ip(), &inspector, &pipeline).await?;
     let reporter = StatusReporter {
@@ -119,7 +120,7 @@ pub async fn run(node_args: &NodeSpec) -> Result<(), Box<dyn Error>> {
         is_upgraded,
     };
     reporter.run().await?;
-    // Gives its entities to others, and takes leave of them.
+    // A graceful shutdown hands off this node's shards and leaves the cluster.
     Ok(system.shutdown().await?)
 }
 
@@ -137,7 +138,8 @@ async fn spawn_inventories(
     sharding.entities(entity_type, factory).await
 }
 
-/// Decides about transactions, also about those of a node that is gone.
+/// Starts this node's two-phase commit coordinator, and the failover task that resolves the
+/// transactions of failed coordinators.
 async fn start_coordinator(
     system: &System,
     name: &str,
@@ -153,8 +155,8 @@ async fn start_coordinator(
     Ok(coordinator)
 }
 
-/// Shows the actors of this node, what it knows of the cluster, and its metrics as Prometheus reads
-/// them; says where.
+/// Serves `/actors`, `/cluster` and Prometheus `/metrics` on a free port of `host`. Returns the
+/// server's address.
 async fn serve_http(
     system: &System,
     host: IpAddr,

@@ -1,30 +1,29 @@
-//! [`Times`]: how long it took until the shop was well again.
+//! Recovery times by fault kind.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::fault::FaultKind;
 
-/// What there is to wait for: after a trouble has begun that somebody else knows, that another one
-/// leads, if it happens to who leads, and that orders go on at the others; after it has ended that
-/// all nodes are there, and that no order of before is left.
+/// The stages of recovery. The first three are measured from the injection of a fault, the last two
+/// from when it is cleared. A leader election is recorded only if the fault targets the leader.
 pub const MILESTONES: [&str; 5] = [
-    "all others know",
-    "another one leads",
-    "orders go on",
-    "whole again",
-    "no order is left",
+    "failure detected",
+    "leader elected",
+    "orders resumed",
+    "cluster converged",
+    "orders drained",
 ];
 
-/// After how many seconds each of it came, if it did before the trouble ended.
+/// Seconds until each milestone, or `None` if it was not reached before the fault was cleared.
 pub type MilestoneTimes = [Option<f64>; MILESTONES.len()];
 
-/// For each kind of trouble, whenever it happened.
+/// The milestone times of every injected fault, grouped by kind.
 #[derive(Default)]
 pub struct RecoveryTimes(BTreeMap<FaultKind, Vec<MilestoneTimes>>);
 
 impl RecoveryTimes {
-    /// Whether nothing has gone wrong.
+    /// Returns whether no fault has been recorded.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -35,10 +34,14 @@ impl RecoveryTimes {
 }
 
 impl fmt::Display for RecoveryTimes {
-    /// A table: the median and the most of each, and how often it came if not always.
+    /// Formats a table with the median and maximum time of each milestone. If only some runs
+    /// reached a milestone, the cell starts with their number.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "seconds, half and all within")?;
-        write!(f, "\n{:13}", "until")?;
+        write!(
+            f,
+            "recovery time in seconds, p50 / max (Nx: reached in only N of the runs)"
+        )?;
+        write!(f, "\n{:13}", "  n fault")?;
         for milestone in MILESTONES {
             write!(f, "  {milestone:>18}")?;
         }
@@ -54,10 +57,7 @@ impl fmt::Display for RecoveryTimes {
                             true => format!("{}x ", samples.len()),
                             false => String::new(),
                         };
-                        format!(
-                            "{count_prefix}{:.1} to {max:.1}",
-                            samples[samples.len() / 2]
-                        )
+                        format!("{count_prefix}{:.1} / {max:.1}", samples[samples.len() / 2])
                     }
                 };
                 write!(f, "  {cell:>18}")?;

@@ -1,5 +1,5 @@
-//! What becomes of an order: its pieces and its money are taken, the bank pays, and it is sent. Or
-//! all of that comes to nothing.
+//! The order saga: reserves stock and funds, executes the payment at the bank and records a
+//! shipment. If a reservation or the payment is rejected, the reservations are compensated.
 
 use std::time::Duration;
 
@@ -17,16 +17,18 @@ use crate::bank::{BankCalls as _, BankMsg};
 use crate::inventory::{InventoryCalls as _, InventoryMsg};
 use crate::order::Order;
 
-/// On this shelf each order that was sent leaves a slip.
+/// The journal keyspace that holds one shipment record per completed order.
 pub const SHIPMENTS_KEYSPACE: u8 = 16;
 
-/// After this a supply is asked again: its node may be gone, and another one have it soon.
+/// Timeout for requests to an inventory. Short, so that the retry reaches the new owner soon after
+/// a shard moves.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Inventories = Entities<u32, InventoryMsg>;
 type StepFuture<R> = BoxFuture<'static, Result<R, StepError>>;
 
-/// What is around each call of the bank. Once half of them fail, nobody asks it for a while.
+/// Builds the resilience pipeline for calls to the bank. Its circuit breaker opens at a failure
+/// rate of 50%.
 pub fn bank_pipeline() -> Result<Pipeline, PipelineError> {
     Pipeline::builder("bank")
         .timeout(Duration::from_secs(2))
@@ -39,12 +41,16 @@ pub fn bank_pipeline() -> Result<Pipeline, PipelineError> {
         .build()
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "`map_err` gives it so")]
+#[expect(
+    clippy::needless_pass_by_value,
+    reason = "`map_err` passes the error by value"
+)]
 fn unknown_outcome(error: impl ToString) -> StepError {
     StepError::Unknown(error.to_string())
 }
 
-/// Takes something for an order: of which supply, and how much.
+/// Returns a step that reserves from an inventory. `select` maps the order to the entity ID and the
+/// amount.
 fn reserve_step(
     inventories: &Inventories,
     select: fn(&Order) -> (u32, u64),
@@ -82,7 +88,8 @@ fn release_step(
     }
 }
 
-/// That of the shop, or of its next release, which takes money once the pieces are there.
+/// Builds the order saga. The old release reserves stock and funds concurrently. The new release
+/// (`is_upgraded`) reserves the stock first.
 pub fn order_saga(
     is_upgraded: bool,
     articles: &Inventories,
@@ -90,15 +97,15 @@ pub fn order_saga(
     bank: &PeerRef<BankMsg>,
     pipeline: &Pipeline,
 ) -> Result<SagaDefinition<Order>, InvalidDefinition> {
-    let money_dependency = is_upgraded.then_some("pieces");
-    // Soon after the bank is well again, orders go on.
+    let funds_dependency = is_upgraded.then_some("stock");
+    // A short backoff lets orders resume soon after the bank recovers.
     let config = SagaConfig {
         initial_backoff: Duration::from_millis(10),
         max_attempts: 15,
         ..SagaConfig::default()
     };
     let stock = |order: &Order| (order.article, order.quantity);
-    let money = |order: &Order| (order.customer, order.cents);
+    let funds = |order: &Order| (order.customer, order.cents);
     let guarded_bank = {
         let (bank, pipeline) = (bank.clone(), pipeline.clone());
         async move || {
@@ -110,20 +117,20 @@ pub fn order_saga(
     let saga = SagaDefinition::builder("order")
         .config(config)
         .compensatable(
-            "pieces",
+            "stock",
             [],
             reserve_step(articles, stock),
             release_step(articles, stock),
         )
         .compensatable(
-            "money",
-            money_dependency,
-            reserve_step(customers, money),
-            release_step(customers, money),
+            "funds",
+            funds_dependency,
+            reserve_step(customers, funds),
+            release_step(customers, funds),
         )
         .pivot(
             "payment",
-            ["pieces", "money"],
+            ["stock", "funds"],
             move |ctx: StepContext<Order>| {
                 let (bank, key) = (pay_bank.clone(), ctx.idempotency_key().clone());
                 async move {
@@ -143,15 +150,16 @@ pub fn order_saga(
                 }
             },
         )
-        .retriable("slip", ["payment"], async |ctx: StepContext<Order>| {
-            // It is written down together with the end of this step, so there is one.
-            ctx.persist_with_step(SHIPMENTS_KEYSPACE, ctx.input().id, b"sent".to_vec());
+        .retriable("shipment", ["payment"], async |ctx: StepContext<Order>| {
+            // Persisted atomically with the step's completion, so the record is written exactly
+            // once.
+            ctx.persist_with_step(SHIPMENTS_KEYSPACE, ctx.input().id, b"shipped".to_vec());
             Ok::<_, StepError>(())
         })
         .build()?;
     Ok(match is_upgraded {
         false => saga,
-        // What was begun before the upgrade goes on as it was.
+        // Sagas started before the upgrade continue with the old definition.
         true => saga.with_previous_version(order_saga(false, articles, customers, bank, pipeline)?),
     })
 }

@@ -1,4 +1,4 @@
-//! [`Known`]: what a node tells of itself.
+//! The status that each node reports to the parent process.
 
 use std::error::Error;
 use std::fs;
@@ -9,20 +9,21 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, stdin, stdout};
 use tokio::time::interval;
 
-/// What a node knows, as its `/cluster` shows it to anybody, and what it is.
+/// A node's view of the cluster, as served at `/cluster`, and details of its process.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct NodeStatus {
     pub cluster: ClusterInfo,
-    /// What it occupies, in kB, where the system tells.
+    /// Resident set size in kB, if the operating system reports it.
     pub rss_kb: Option<u64>,
-    /// Whether it runs the next release of the shop.
+    /// Whether the node runs the new release of the shop.
     pub is_upgraded: bool,
-    /// Where its actors and metrics are to be seen.
+    /// Address of the HTTP server for `/actors`, `/cluster` and `/metrics`.
     pub http_address: String,
 }
 
 impl NodeStatus {
-    /// Whether it knows so many members, who leads, and who has what.
+    /// Returns whether the node sees `member_count` members, a leader for every log and an owner
+    /// for every shard.
     pub fn is_converged(&self, member_count: usize) -> bool {
         let mut owners = self.cluster.shards.values().flatten();
         let has_leaders = self.cluster.logs.values().all(Option::is_some);
@@ -36,7 +37,7 @@ impl NodeStatus {
             .count()
     }
 
-    /// Whether it knows that all of its orders and transactions have an end.
+    /// Returns whether the node has no sagas in flight and no transactions in doubt.
     pub fn is_idle(&self) -> bool {
         let mut orders = self.cluster.sagas.values();
         let mut in_doubt = self.cluster.in_doubt.values();
@@ -44,7 +45,7 @@ impl NodeStatus {
     }
 }
 
-/// Looks at a node.
+/// Periodically reports the status of the local node.
 pub struct StatusReporter {
     pub inspector: Inspector,
     pub is_upgraded: bool,
@@ -52,7 +53,7 @@ pub struct StatusReporter {
 }
 
 impl StatusReporter {
-    /// Prints what the node knows, until nobody is interested any more.
+    /// Writes the status to stdout as one JSON line every 250 ms, until stdin or stdout is closed.
     pub async fn run(&self) -> Result<(), Box<dyn Error>> {
         let (mut input, mut discarded, mut output) = (stdin(), Vec::new(), stdout());
         let mut ticks = interval(Duration::from_millis(250));
@@ -60,7 +61,7 @@ impl StatusReporter {
             loop {
                 ticks.tick().await;
                 let status = self.snapshot().await;
-                // Who has too much to do to know all says nothing.
+                // Skip incomplete snapshots: a component did not respond in time.
                 if !status.cluster.unresponsive.is_empty() {
                     continue;
                 }
@@ -70,7 +71,7 @@ impl StatusReporter {
                     output.flush().await
                 };
                 if written.await.is_err() {
-                    // Nobody listens any more.
+                    // The parent process has closed the pipe.
                     return Ok(());
                 }
             }
@@ -92,7 +93,7 @@ impl StatusReporter {
     }
 }
 
-/// What this process occupies, in kB.
+/// Returns the resident set size of this process in kB, or `None` if `/proc` is unavailable.
 fn rss_kb() -> Option<u64> {
     let status = fs::read_to_string("/proc/self/status").ok()?;
     let line = status

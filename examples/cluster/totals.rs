@@ -1,4 +1,4 @@
-//! [`Books`]: what has to add up, whatever goes wrong.
+//! The totals that must match the completed orders after any fault.
 
 use std::error::Error;
 use std::time::Duration;
@@ -15,22 +15,22 @@ use crate::gateway::{GatewayCalls as _, GatewayMsg, Reserved};
 use crate::load::LoadStats;
 use crate::wallet::INITIAL_CENTS;
 
-/// How often is asked again who does not answer: what he has may be on its way to another node.
+/// Delay before retrying a query, which can fail while a shard is moving to another node.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// What has become of all orders, as those tell who had to do with them.
+/// The effects of all orders, as reported by the inventories, the journals and the bank.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Totals {
-    /// Of articles and customers.
+    /// Stock and funds reserved across all articles and customers.
     pub reserved: Reserved,
-    /// That the nodes have written for orders that were sent.
+    /// Number of shipment records across all nodes.
     pub shipments: u64,
-    /// Cents that the bank has paid, since this program was started.
+    /// Sum of the bank's payments in this run. The bank's state is not persisted.
     pub paid_cents: u64,
 }
 
 impl Totals {
-    /// What they have to be after these orders.
+    /// Returns the totals expected after the completed orders in `stats`.
     pub const fn expected_after(self, stats: &LoadStats) -> Self {
         Self {
             reserved: Reserved {
@@ -44,7 +44,7 @@ impl Totals {
 }
 
 impl Deployment {
-    /// Asks all, until they have answered.
+    /// Queries the current totals, retrying for up to `WAIT_TIMEOUT`.
     pub async fn totals(&self) -> Result<Totals, Box<dyn Error>> {
         let start = Instant::now();
         loop {
@@ -72,7 +72,8 @@ impl Deployment {
         Ok(try_join_all(gateways).await?)
     }
 
-    /// Money moves between tills as a whole or not at all, if not always at once.
+    /// Checks that the sum of all wallets is unchanged. Polls for up to `WAIT_TIMEOUT`, because the
+    /// two participants of a transfer apply its commit at different times.
     pub async fn check_wallets(&self) -> Result<(), Box<dyn Error>> {
         let expected = INITIAL_CENTS * self.gateways.len() as i64;
         let start = Instant::now();
@@ -86,9 +87,10 @@ impl Deployment {
                 return Ok(());
             }
             if start.elapsed() > WAIT_TIMEOUT {
-                return Err(
-                    format!("there are {total} cents in the tills, and not {expected}").into(),
-                );
+                return Err(format!(
+                    "invariant violated: wallets hold {total} cents, expected {expected}"
+                )
+                .into());
             }
             sleep(RETRY_DELAY).await;
         }

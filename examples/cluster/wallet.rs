@@ -1,15 +1,15 @@
-//! Tills: each node has one, and money moves between them as a whole or not at all.
+//! Each node's wallet, a participant in two-phase commit. Transfers between wallets are atomic.
 
 use greenroom::prelude::*;
 use greenroom_protocols::two_phase::{ParticipantKey, TableOperation, TableTransaction};
 use serde::{Deserialize, Serialize};
 
-/// What is in a till at first.
+/// The initial balance of each wallet.
 pub const INITIAL_CENTS: i64 = 100_000;
 
 const BALANCE_KEY: &str = "cents";
 
-/// Puts so many cents into a till, or takes them out.
+/// Adds a number of cents to a wallet. A negative number is a withdrawal.
 #[derive(Serialize, Deserialize)]
 pub struct AdjustBalance(pub i64);
 
@@ -18,13 +18,13 @@ impl TableOperation for AdjustBalance {
 
     fn execute(&self, wallet: &mut TableTransaction<'_, i64>) -> ActorResult {
         match wallet.get(BALANCE_KEY)?.unwrap_or(INITIAL_CENTS) + self.0 {
-            ..0 => Err(Failure::message("there is not so much in the till")),
+            ..0 => Err(Failure::message("insufficient wallet balance")),
             cents => Ok(wallet.put(BALANCE_KEY, cents)?),
         }
     }
 }
 
-/// The till of a node, for who takes part in a transaction.
+/// Returns the key that identifies the wallet of `node` in transactions.
 pub fn participant_key(node: &str) -> ParticipantKey<AdjustBalance> {
-    ParticipantKey::new(format!("till-of-{node}"))
+    ParticipantKey::new(format!("wallet-{node}"))
 }

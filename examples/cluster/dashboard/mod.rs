@@ -1,4 +1,4 @@
-//! [`Page`]: what goes on, live, in a browser, and buttons to break it.
+//! The web dashboard: streams the cluster state to the browser and accepts fault requests.
 
 mod state;
 
@@ -23,19 +23,19 @@ use tokio::sync::{mpsc, watch};
 
 use crate::fault::{Fault, FaultKind};
 
-/// Where people look, and what they want.
+/// A handle to the dashboard's HTTP server.
 pub struct Dashboard {
     pub state: watch::Sender<DashboardState>,
     fault_requests: mpsc::Receiver<(Fault, bool)>,
 }
 
-/// What somebody wants to happen.
+/// The body of `POST /faults`.
 #[derive(Deserialize)]
 struct FaultRequest {
     fault: FaultKind,
-    /// The number of the node, from 1.
+    /// One-based number of the target node.
     node: Option<usize>,
-    /// Whether it begins, or ends.
+    /// `true` injects the fault and `false` clears it.
     active: bool,
 }
 
@@ -43,19 +43,20 @@ struct FaultRequest {
 struct AppState {
     state: watch::Receiver<DashboardState>,
     fault_requests: mpsc::Sender<(Fault, bool)>,
-    /// Who has it may break something.
+    /// The token that fault requests must carry. If `None`, all of them are rejected.
     token: Option<Arc<str>>,
 }
 
 impl Dashboard {
-    /// Serves it on this machine alone. Without a token it is to be looked at only.
+    /// Starts the server on `127.0.0.1:port`. Without a `token`, the dashboard is read-only.
     pub async fn start(port: u16, token: Option<String>) -> Result<Self, Box<dyn Error>> {
         let listener = TcpListener::bind(("127.0.0.1", port)).await;
-        let listener =
-            listener.map_err(|error| format!("port {port}, which --port sets: {error}"))?;
-        println!("the page is at http://{}", listener.local_addr()?);
+        let listener = listener.map_err(|error| {
+            format!("failed to bind dashboard port {port} (see --port): {error}")
+        })?;
+        println!("dashboard listening on http://{}", listener.local_addr()?);
         if token.is_none() {
-            println!("with `--token WORD` it has buttons that break something");
+            println!("the dashboard is read-only; pass `--token TOKEN` to enable fault injection");
         }
         let (state, state_rx) = watch::channel(DashboardState::default());
         let (request_tx, fault_requests) = mpsc::channel(16);
@@ -76,10 +77,10 @@ impl Dashboard {
             .route("/", get(async || Html(include_str!("index.html"))))
             .route("/uplot.js", get(async move || script))
             .route("/uplot.css", get(async move || style))
-            .route("/live", get(state_events))
+            .route("/state", get(state_events))
             .route("/actors/{node}", get(actors))
             .route("/targets", get(targets))
-            .route("/troubles", post(set_fault))
+            .route("/faults", post(set_fault))
             .with_state(app);
         tokio::spawn(async move { axum::serve(listener, routes).await });
         Ok(Self {
@@ -88,13 +89,14 @@ impl Dashboard {
         })
     }
 
-    /// What somebody wants to begin or to end.
+    /// Returns the next pending request, if any: a fault and whether to inject (`true`) or clear
+    /// it.
     pub fn try_recv_fault_request(&mut self) -> Option<(Fault, bool)> {
         self.fault_requests.try_recv().ok()
     }
 }
 
-/// Each change of what is known, as an event.
+/// Streams each update of the dashboard state as a server-sent event.
 async fn state_events(
     State(app): State<AppState>,
 ) -> Sse<impl Stream<Item = Result<Event, Infallible>>> {
@@ -106,8 +108,8 @@ async fn state_events(
     Sse::new(events).keep_alive(KeepAlive::default())
 }
 
-/// The actors of a node, as it shows them itself, but of many alike only some. Nothing, if it does
-/// not answer: it may just have been killed, and that is no error here.
+/// Proxies `/actors` of the node with index `node`, limited to 30 children per actor. Returns
+/// `null` rather than an error if the node does not respond, because it may have just been killed.
 async fn actors(State(app): State<AppState>, Path(node): Path<usize>) -> Json<Option<Value>> {
     let address = app
         .state
@@ -124,7 +126,7 @@ async fn actors(State(app): State<AppState>, Path(node): Path<usize>) -> Json<Op
     Json(result.ok().map(|response| response.body))
 }
 
-/// Where the metrics of all nodes are, as `http_sd_configs` of Prometheus reads it.
+/// Lists the nodes' metrics endpoints in the format of Prometheus's `http_sd_configs`.
 async fn targets(State(app): State<AppState>) -> Json<Value> {
     let state = app.state.borrow();
     let statuses = state.nodes.iter().filter_map(|view| view.status.as_ref());
@@ -139,7 +141,7 @@ async fn set_fault(
 ) -> impl IntoResponse {
     let token = headers.get("x-token").and_then(|value| value.to_str().ok());
     if app.token.is_none() || token != app.token.as_deref() {
-        let reason = "it was started without --token, or with another one";
+        let reason = "fault injection requires the token that was passed to --token";
         return (StatusCode::FORBIDDEN, reason.to_owned());
     }
     let node_count = app.state.borrow().nodes.len();
@@ -148,7 +150,7 @@ async fn set_fault(
             Ok(()) => (StatusCode::OK, fault.to_string()),
             Err(_) => (
                 StatusCode::SERVICE_UNAVAILABLE,
-                "there is enough to do".to_owned(),
+                "too many pending fault requests; try again later".to_owned(),
             ),
         },
         Err(error) => (StatusCode::BAD_REQUEST, error),

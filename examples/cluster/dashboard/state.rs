@@ -1,40 +1,40 @@
-//! [`Live`]: what the page is told.
+//! The state sent to the browser. The script in `index.html` reads these fields by name.
 
 use serde::Serialize;
 
 use crate::fault::Fault;
 use crate::status::NodeStatus;
 
-/// The shop at one moment.
+/// A snapshot of the deployment and its load.
 #[derive(Clone, Default, Serialize)]
 pub struct DashboardState {
     pub uptime_secs: f64,
     pub nodes: Vec<NodeView>,
-    /// What goes wrong now.
+    /// The active faults.
     pub faults: Vec<Fault>,
-    /// Orders that were sent, and those that were refused, since the beginning.
+    /// Numbers of completed and compensated orders since the program started.
     pub completed: u64,
     pub compensated: u64,
-    /// Half of the orders of the last second took so many milliseconds at most, and 99 of 100.
+    /// Order latency percentiles since the previous snapshot, in milliseconds.
     pub p50_ms: f64,
     pub p99_ms: f64,
-    /// What has happened, the last first.
+    /// Recent events, newest first.
     pub events: Vec<String>,
-    /// Whether everything was accounted for after the last trouble. Not known during one.
+    /// Result of the latest invariant check. `None` before the first check and during a fault.
     pub invariants_hold: Option<bool>,
 }
 
 #[derive(Clone, Serialize)]
 pub struct NodeView {
     pub name: String,
-    /// What was done to it, or nothing.
+    /// A label for the fault that affects this node, or an empty string.
     pub fault: String,
-    /// How many of the others take it for a member.
+    /// Number of other nodes that consider this node alive.
     pub seen_by: usize,
-    /// How many think that it may be gone.
+    /// Number of other nodes that suspect this node.
     pub suspected_by: usize,
     pub is_leader: bool,
     pub shards: usize,
-    /// What it says of itself, as long as it runs.
+    /// The node's latest status report, if it is running.
     pub status: Option<NodeStatus>,
 }

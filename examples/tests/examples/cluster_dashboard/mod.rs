@@ -1,10 +1,11 @@
-//! The page of `cluster` in a browser, as people see and use it.
+//! Tests the dashboard of the `cluster` example in a headless browser.
 //!
-//! The picture of it in the README is made so:
+//! To update the screenshot in the README:
 //!
 //! ```sh
 //! cargo build --examples
-//! GREENROOM_PICTURE=$PWD/docs/cluster.png cargo test --test examples cluster_dashboard -- --ignored
+//! export GREENROOM_SCREENSHOT=$PWD/docs/cluster.png
+//! cargo test --test examples cluster_dashboard -- --ignored
 //! ```
 
 mod process;
@@ -24,7 +25,7 @@ use thirtyfour::prelude::*;
 use thirtyfour::stringmatch::StringMatchable as _;
 use tokio::time::sleep;
 
-/// Longer than anything takes that the page is to show.
+/// Upper bound on the time until the dashboard shows an expected change.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts chromedriver and a headless Chromium.
@@ -45,7 +46,7 @@ async fn start_browser() -> Result<(ProcessGuard, WebDriver), Box<dyn Error>> {
         chromium.add_arg(argument)?;
     }
     if fs::metadata("/proc/self")?.uid() == 0 {
-        // It does not start for root otherwise.
+        // Chromium refuses to run as root with the sandbox enabled.
         chromium.set_no_sandbox()?;
     }
     chromium.set_browser_log_level(thirtyfour::LoggingPrefsLogLevel::All)?;
@@ -53,7 +54,7 @@ async fn start_browser() -> Result<(ProcessGuard, WebDriver), Box<dyn Error>> {
     Ok((process, WebDriver::new(address, chromium).await?))
 }
 
-/// Waits until the page says that, at this place.
+/// Waits until an element that matches `selector` contains `text`.
 async fn wait_for_text(browser: &WebDriver, selector: &str, text: &str) -> WebDriverResult<()> {
     let query = browser.query(By::Css(selector));
     let query = query.wait(WAIT_TIMEOUT, Duration::from_millis(200));
@@ -61,42 +62,42 @@ async fn wait_for_text(browser: &WebDriver, selector: &str, text: &str) -> WebDr
     Ok(())
 }
 
-/// Goes there as people do who have no mouse, and presses it.
+/// Presses Tab until the element `id` has focus, then presses Enter.
 async fn press_with_keyboard(browser: &WebDriver, id: &str) -> Result<(), Box<dyn Error>> {
     for _ in 0..100 {
         browser.action_chain().send_keys(Key::Tab).perform().await?;
         let focused = browser.active_element().await?;
         if focused.id().await?.as_deref() == Some(id) {
             let outline = focused.css_value("outline-style").await?;
-            assert_eq!(outline, "solid", "what is focused can be seen");
+            assert_eq!(outline, "solid", "the focused element must have an outline");
             return Ok(focused.send_keys(Key::Enter).await?);
         }
     }
-    Err(format!("no key leads to {id}").into())
+    Err(format!("#{id} is not reachable with the Tab key").into())
 }
 
-/// The texts that have too little contrast for who sees no colours, or not well: less than 4.5, as
-/// WCAG 2.2 counts it in its success criterion 1.4.3.
+/// A script that returns all text with a contrast ratio below 4.5, the minimum of WCAG 2.2 success
+/// criterion 1.4.3.
 const LOW_CONTRAST_SCRIPT: &str = r#"
-    const light = color => {
-        const [r, g, b] = color.match(/[\d.]+/g).map(it => {
-            const part = it / 255;
-            return part <= 0.04045 ? part / 12.92 : ((part + 0.055) / 1.055) ** 2.4;
+    const luminance = color => {
+        const [r, g, b] = color.match(/[\d.]+/g).map(value => {
+            const channel = value / 255;
+            return channel <= 0.04045 ? channel / 12.92 : ((channel + 0.055) / 1.055) ** 2.4;
         });
         return 0.2126 * r + 0.7152 * g + 0.0722 * b + 0.05;
     };
-    const paper = light(getComputedStyle(document.body).backgroundColor);
+    const background = luminance(getComputedStyle(document.body).backgroundColor);
     const texts = [...document.querySelectorAll('body *:not(script, style, :disabled)')]
-        .filter(it => [...it.childNodes].some(it => it.nodeType === 3 && it.data.trim()));
-    return texts.flatMap(it => {
-        const style = getComputedStyle(it);
-        const ink = light(it.closest('svg') ? style.fill : style.color);
-        const contrast = Math.max(ink, paper) / Math.min(ink, paper);
-        return contrast < 4.5 ? [`${it.textContent}: ${contrast.toFixed(1)}`] : [];
+        .filter(el => [...el.childNodes].some(node => node.nodeType === 3 && node.data.trim()));
+    return texts.flatMap(el => {
+        const style = getComputedStyle(el);
+        const foreground = luminance(el.closest('svg') ? style.fill : style.color);
+        const contrast = Math.max(foreground, background) / Math.min(foreground, background);
+        return contrast < 4.5 ? [`${el.textContent}: ${contrast.toFixed(1)}`] : [];
     });
 "#;
 
-/// Asks the program as a page does, and tells the status and the text of its answer.
+/// Sends an HTTP request from the page and returns the response's status and body.
 async fn http_request(
     browser: &WebDriver,
     method: &str,
@@ -116,7 +117,7 @@ async fn click(browser: &WebDriver, selector: &str) -> WebDriverResult<()> {
     browser.find(By::Css(selector)).await?.click().await
 }
 
-/// Takes one that has something to show.
+/// Upgrades one node and kills another, then saves a screenshot to `file`.
 async fn take_screenshot(browser: &WebDriver, file: &Path) -> WebDriverResult<()> {
     click(browser, "#nodes tr:nth-child(3) button").await?;
     sleep(Duration::from_secs(20)).await;
@@ -128,36 +129,40 @@ async fn take_screenshot(browser: &WebDriver, file: &Path) -> WebDriverResult<()
     sleep(Duration::from_secs(10)).await;
     browser.screenshot(file).await?;
     click(browser, "#kill-4").await?;
-    wait_for_text(browser, "#sum", "all adds up").await
+    wait_for_text(browser, "#invariants", "invariants hold").await
 }
 
-// On threads, since a browser that goes out of scope is closed by another one.
+// Dropping a `WebDriver` blocks while another thread closes the browser, so this test needs the
+// multi-threaded runtime.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "requires Chromium and chromedriver"]
-async fn dashboard_shows_killed_member_without_mouse_or_colours() -> Result<(), Box<dyn Error>> {
+async fn dashboard_shows_killed_member_without_mouse_or_color() -> Result<(), Box<dyn Error>> {
     let (_driver, browser) = start_browser().await?;
     let mut cluster = programs::example("cluster");
     let cluster = cluster.args(["--port", "0", "--token", "sesame", "--load", "1"]);
-    let (_cluster, address) = ProcessGuard::start(cluster, "the page is at ")?;
+    let (_cluster, address) = ProcessGuard::start(cluster, "dashboard listening on ")?;
 
     browser.goto(&address).await?;
     wait_for_text(&browser, "#nodes tr:nth-child(5)", "✓ node-5").await?;
     let kill = browser.find(By::Id("kill-3")).await?;
-    assert!(!kill.is_enabled().await?, "who has no token can only look");
+    assert!(
+        !kill.is_enabled().await?,
+        "fault injection requires a token"
+    );
 
     browser.goto(format!("{address}?token=sesame")).await?;
-    wait_for_text(&browser, "#ring", "★").await?;
-    wait_for_text(&browser, "#took", " ms").await?;
-    if let Some(file) = env::var_os("GREENROOM_PICTURE") {
+    wait_for_text(&browser, "#members", "★").await?;
+    wait_for_text(&browser, "#latency", "p50 ").await?;
+    if let Some(file) = env::var_os("GREENROOM_SCREENSHOT") {
         take_screenshot(&browser, Path::new(&file)).await?;
     }
     press_with_keyboard(&browser, "kill-3").await?;
-    // Neither is told by a colour alone.
+    // No state is conveyed by color alone.
     wait_for_text(&browser, "#kill-3[aria-pressed=true]", "").await?;
     wait_for_text(&browser, "#nodes tr:nth-child(3)", "✗ node-3").await?;
-    wait_for_text(&browser, "#ring", "✗ node-3").await?;
-    wait_for_text(&browser, "#ring", "seen by 0").await?;
-    wait_for_text(&browser, "#story", "node-3 is killed").await?;
+    wait_for_text(&browser, "#members", "✗ node-3").await?;
+    wait_for_text(&browser, "#members", "seen by 0").await?;
+    wait_for_text(&browser, "#events", "fault injected: kill node-3").await?;
     for theme in ["light", "dark"] {
         let feature = json!({ "name": "prefers-color-scheme", "value": theme });
         let media = json!({ "features": [feature] });
@@ -168,7 +173,7 @@ async fn dashboard_shows_killed_member_without_mouse_or_colours() -> Result<(), 
         let low_contrast = browser.execute(LOW_CONTRAST_SCRIPT, Vec::new()).await?;
         assert_eq!(low_contrast.json(), &json!([]), "{theme}");
     }
-    // More at the same time, which ends in another order.
+    // Overlapping faults on one node, cleared in the order of injection rather than in reverse.
     for pressed in [true, false] {
         for fault in ["pause-2", "upgrade-2", "kill-2"] {
             click(&browser, &format!("#{fault}")).await?;
@@ -176,28 +181,30 @@ async fn dashboard_shows_killed_member_without_mouse_or_colours() -> Result<(), 
         }
     }
     click(&browser, "#nodes tr:nth-child(3) button").await?;
-    wait_for_text(&browser, "#actors", "It does not answer.").await?;
+    wait_for_text(&browser, "#actors", "The node is not responding.").await?;
     click(&browser, "#kill-3").await?;
     wait_for_text(&browser, "#nodes tr:nth-child(2)", "✓ node-2").await?;
     wait_for_text(&browser, "#nodes tr:nth-child(3)", "✓ node-3").await?;
-    wait_for_text(&browser, "#sum", "all adds up").await?;
+    wait_for_text(&browser, "#invariants", "invariants hold").await?;
 
     click(&browser, "#nodes tr:nth-child(2) button").await?;
-    wait_for_text(&browser, "#actors", "desk").await?;
+    wait_for_text(&browser, "#actors", "gateway").await?;
 
     let log = browser.browser_log().await?;
     let errors: Vec<_> = log.iter().filter(|entry| entry.level == "SEVERE").collect();
     assert!(errors.is_empty(), "{errors:?}");
 
-    let kill = r#"{ "trouble": "kill", "node": 1, "begins": true }"#;
+    let kill = r#"{ "fault": "kill", "node": 1, "active": true }"#;
     assert_eq!(
-        http_request(&browser, "POST", "troubles", kill).await?.0,
+        http_request(&browser, "POST", "faults", kill).await?.0,
         403,
-        "it has no token"
+        "a request without a token must be rejected"
     );
     let (_, targets) = http_request(&browser, "GET", "targets", "").await?;
     let targets: Value = serde_json::from_str(&targets)?;
-    let node = targets[0]["targets"][4].as_str().ok_or("there are five")?;
+    let node = targets[0]["targets"][4]
+        .as_str()
+        .ok_or("expected five targets")?;
     browser.goto(format!("http://{node}/metrics")).await?;
     wait_for_text(&browser, "pre", "greenroom_mailbox_max_utilization_ratio").await?;
     Ok(browser.quit().await?)
