@@ -4,7 +4,7 @@
 //!   gone.
 //! - A [`Log`](log::Log) is kept alike by several nodes, and tells who leads them: what an
 //!   application has acknowledged survives the loss of some of them.
-//! - A [`Store`](store::Store) of keys and values stands on a log, for clients on any node.
+//! - A [`KvActor`](replicated_log::KvActor) of keys and values stands on a log, for clients on any node.
 //! - A [`saga`] does several steps, or undoes them, whatever crashes.
 //! - [`two_phase`] commits a transaction at several places, or at none.
 //! - [`entities`] are actors by key, each at one node at a time.
@@ -33,7 +33,6 @@ pub mod postgres;
 pub mod replicated_log;
 pub mod saga;
 pub mod sharding;
-pub mod store;
 pub mod two_phase;
 
 pub use driver::{Driver, DriverMsg, Host, QueryFn};

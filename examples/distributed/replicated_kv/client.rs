@@ -6,9 +6,9 @@ use std::time::Duration;
 use greenroom::prelude::*;
 use greenroom::remote::Node;
 use greenroom_protocols::replicated_log::{
-    KvCommand, ProposeError, SessionRequest, SessionResponse, VersionConflict, Versioned,
+    KvActorCalls as _, KvActorMsg, KvCommand, ProposeError, SessionRequest, SessionResponse,
+    VersionConflict, Versioned,
 };
-use greenroom_protocols::store::{KvActorCalls as _, KvActorMsg};
 use tokio::time::sleep;
 
 /// Of a client's changes each is made once: it has a number, by which the log knows it again.

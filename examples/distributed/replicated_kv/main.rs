@@ -23,8 +23,7 @@ use std::io::Write;
 
 use clap::Parser;
 use client::Client;
-use greenroom_protocols::replicated_log::KvCommand;
-use greenroom_protocols::store::KvActor;
+use greenroom_protocols::replicated_log::{KvActor, KvCommand};
 use greenroom_support::processes::{NodeSpec, ProcessCluster, start_replica};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
 

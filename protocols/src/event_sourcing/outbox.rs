@@ -1,12 +1,21 @@
 //! [`Letter`] and [`Mail`]: what entities tell each other for certain.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::fmt::{self, Display};
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
 
 use greenroom::codec::{self, CodecError};
+use greenroom::prelude::*;
+use greenroom::{Entities, EntityError, System};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
-use super::store::EventError;
+use super::store::{EventError, EventStore};
+use crate::sharding::{Sharding, parse_key};
 
 /// Something that one entity has told another one: it is kept from the event that tells it until an
 /// event of the other one [comes of it](Mail::taking).
@@ -128,5 +137,168 @@ impl OutboxBatch {
 impl fmt::Display for OutboxMessageId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
+    }
+}
+
+/// For new letters.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A letter that was not taken by then is brought again.
+const REDELIVERY_DELAY: Duration = Duration::from_secs(5);
+
+/// And one for a key that can't be one is looked at again: another version may know better.
+const INVALID_KEY_RETRY_DELAY: Duration = Duration::from_secs(60 * 60);
+
+/// Brings [letters](Letter) to the entities of one kind, each again and again until it is taken,
+/// and wakes those that sleep. The [module](super#what-entities-tell-each-other) has an example.
+#[must_use = "nothing is brought before `start`"]
+pub struct OutboxRelay<K, M> {
+    store: Arc<dyn EventStore>,
+    entities: Entities<K, M>,
+    sharding: Option<Sharding>,
+    convert: Arc<dyn Fn(OutboxMessage) -> M + Send + Sync>,
+}
+
+/// Looks for letters.
+struct RelayActor<K, M> {
+    relay: OutboxRelay<K, M>,
+    /// What it has brought, and until when that is left alone.
+    redeliver_at: BTreeMap<OutboxMessageId, Instant>,
+    /// Who has no room in this round: what comes later must not overtake what has to wait.
+    blocked: BTreeSet<String>,
+    /// The last one of the page that it has read last.
+    cursor: Option<OutboxMessageId>,
+}
+
+impl<K, M> OutboxRelay<K, M>
+where
+    K: Display + FromStr + Send + Sync + 'static,
+    M: Send + 'static,
+{
+    /// That of these entities, whose letters are in this store, and become messages so.
+    pub fn new(
+        store: &Arc<impl EventStore>,
+        entities: &Entities<K, M>,
+        convert: impl Fn(OutboxMessage) -> M + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            store: Arc::clone(store) as _,
+            entities: entities.clone(),
+            sharding: None,
+            convert: Arc::new(convert),
+        }
+    }
+
+    /// Leaves letters to other nodes whose entities are there: for those that are spread.
+    pub fn sharding(mut self, sharding: &Sharding) -> Self {
+        self.sharding = Some(sharding.clone());
+        self
+    }
+
+    /// Begins, until the system shuts down.
+    ///
+    /// # Errors
+    ///
+    /// [`SpawnError`]: there is an actor of this name, or the system is shutting down.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropped, it may have begun.
+    pub async fn start(self, system: &System, name: impl Into<String>) -> Result<(), SpawnError> {
+        let spawn = system.spawn(name, move || RelayActor {
+            relay: self.clone(),
+            redeliver_at: BTreeMap::new(),
+            blocked: BTreeSet::new(),
+            cursor: None,
+        });
+        spawn.await.map(drop)
+    }
+}
+
+impl<K, M> RelayActor<K, M>
+where
+    K: Display + FromStr + Send + Sync + 'static,
+    M: Send + 'static,
+{
+    fn deliver(&mut self, letter: OutboxMessage) {
+        let OutboxRelay {
+            entities,
+            sharding: shards,
+            convert: message,
+            ..
+        } = &self.relay;
+        let is_local = shards
+            .as_ref()
+            .is_none_or(|sharding| sharding.is_local(&letter.to));
+        let is_in_flight = self.redeliver_at.contains_key(&letter.id);
+        if !is_local || is_in_flight || self.blocked.contains(&letter.to) {
+            return;
+        }
+        let (id, to) = (letter.id.clone(), letter.to.clone());
+        let entity = parse_key::<K>(&to).map(|key| entities.get(&key));
+        let delay = match entity {
+            Some(Ok(entity)) if entity.try_tell(message(letter)).is_ok() => REDELIVERY_DELAY,
+            // There is no room, or the system is about to end.
+            Some(Ok(_) | Err(EntityError::Spawn(_))) => {
+                self.blocked.insert(to);
+                return;
+            }
+            Some(Err(_)) | None => {
+                tracing::error!(letter = %id, to, "a letter is for nobody: that is no key here");
+                INVALID_KEY_RETRY_DELAY
+            }
+        };
+        self.redeliver_at.insert(id, Instant::now() + delay);
+    }
+}
+
+impl<K, M> Actor for RelayActor<K, M>
+where
+    K: Display + FromStr + Send + Sync + 'static,
+    M: Send + 'static,
+{
+    type Msg = ();
+
+    async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
+        Ok(ctx.set_interval("look", POLL_INTERVAL, || ())?)
+    }
+
+    async fn handle(&mut self, (): (), _: &mut Context<Self>) -> ActorResult {
+        self.redeliver_at
+            .retain(|_, deadline| Instant::now() < *deadline);
+        if self.cursor.is_none() {
+            self.blocked.clear();
+        }
+        match self.relay.store.pending_messages(self.cursor.take()).await {
+            Ok(mut messages) => {
+                // After the last one, from the first one again.
+                self.cursor = messages.last().map(|message| message.id.clone());
+                messages.sort_unstable_by(|a, b| a.id.cmp(&b.id));
+                messages
+                    .into_iter()
+                    .for_each(|message| self.deliver(message));
+            }
+            Err(error) => tracing::debug!(%error, "letters have to wait"),
+        }
+        Ok(())
+    }
+}
+
+impl<K, M> Clone for OutboxRelay<K, M> {
+    fn clone(&self) -> Self {
+        Self {
+            store: Arc::clone(&self.store),
+            entities: self.entities.clone(),
+            sharding: self.sharding.clone(),
+            convert: Arc::clone(&self.convert),
+        }
+    }
+}
+
+impl<K, M> fmt::Debug for OutboxRelay<K, M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Post")
+            .field("entities", &self.entities)
+            .finish_non_exhaustive()
     }
 }

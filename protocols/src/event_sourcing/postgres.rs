@@ -1,16 +1,24 @@
 //! [`PostgresEventStore`]: events in a PostgreSQL database.
 
-use futures::future::BoxFuture;
+use std::collections::{BTreeMap, BTreeSet};
+use std::iter::{repeat, zip};
+use std::mem;
+use std::time::Duration;
+
+use futures::future::{BoxFuture, try_join_all};
+use greenroom::codec::CodecError;
+use greenroom::prelude::*;
 use greenroom::supervision::RestartType;
 use greenroom::{ActorRef, AskError, SpawnError, System};
-use greenroom_protocols_core::{Epoch, Fenced};
+use greenroom_protocols_core::{Epoch, FenceGuard, Fenced};
+use serde::Serialize;
+use tokio_postgres::Row;
+use tokio_postgres::types::Type;
 
-use super::clerk::{PostgresWriter, PostgresWriterCalls as _, PostgresWriterMsg};
 use super::outbox::{OutboxMessage, OutboxMessageId};
-use super::sql::SCHEMA_SQL;
-use super::store::{AppendRequest, EventError, EventStore, EventStream};
+use super::store::{AppendRequest, EventError, EventStore, EventStream, OUTBOX_PAGE_SIZE};
 use crate::journal::{JournalError, StorageError};
-use crate::postgres::Postgres;
+use crate::postgres::{Pool, Postgres, PostgresError, Transaction, retry};
 
 /// Events in a PostgreSQL database: they survive the loss of all nodes, and as much as the database
 /// does.
@@ -92,3 +100,424 @@ impl EventStore for PostgresEventStore {
         Box::pin(async { flatten_reply(messages.await) })
     }
 }
+
+/// For another one that appends something in the same shard.
+const LOCK_TIMEOUT: &str = "10s";
+
+/// Shorter than the timeout of an ask, so that callers get the cause of an outage.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Writes events into a database, and reads them: what comes together is one round trip, and one
+/// transaction.
+pub(super) struct PostgresWriter {
+    entity_type: String,
+    pool: Pool,
+    /// The epochs of shards that the database has confirmed.
+    claimed_epochs: BTreeMap<u32, u64>,
+    loads: Vec<PendingLoad>,
+    appends: BTreeMap<String, PendingAppend>,
+    flush_pending: bool,
+}
+
+type StoreResult<T> = Result<T, EventError>;
+
+struct PendingLoad {
+    entity: String,
+    owner_epoch: Epoch<u32>,
+    reply: Reply<StoreResult<EventStream>>,
+}
+
+struct PendingAppend {
+    owner_epoch: Epoch<u32>,
+    request: AppendRequest,
+    consumes: Option<OutboxMessageId>,
+    messages: Vec<(String, OutboxMessage)>,
+    reply: Reply<StoreResult<()>>,
+}
+
+#[actor(pub(super))]
+impl PostgresWriter {
+    #[message]
+    async fn load(
+        &mut self,
+        entity: String,
+        owner_epoch: Epoch<u32>,
+        reply: Reply<StoreResult<EventStream>>,
+        ctx: &mut Context<Self>,
+    ) {
+        self.loads.push(PendingLoad {
+            entity,
+            owner_epoch,
+            reply,
+        });
+        self.schedule_flush(ctx).await;
+    }
+
+    #[message]
+    async fn append(
+        &mut self,
+        entity: String,
+        request: Fenced<AppendRequest, u32>,
+        reply: Reply<StoreResult<()>>,
+        ctx: &mut Context<Self>,
+    ) -> ActorResult {
+        if self.appends.contains_key(&entity) {
+            self.flush().await;
+        }
+        // The guard is the database.
+        let owner_epoch = *request.epoch();
+        let mut request = FenceGuard::new(*owner_epoch.scope(), 0).admit(request)?;
+        let outbox = mem::take(&mut request.outbox);
+        let append = PendingAppend {
+            owner_epoch,
+            consumes: outbox.consumes.clone(),
+            messages: outbox
+                .into_messages(&self.entity_type, &entity, request.expected_seq)
+                .collect(),
+            request,
+            reply,
+        };
+        self.appends.insert(entity, append);
+        self.schedule_flush(ctx).await;
+        Ok(())
+    }
+
+    /// Letters that were not taken, from the first one after this.
+    #[message]
+    async fn pending_messages(
+        &mut self,
+        after: Option<OutboxMessageId>,
+    ) -> StoreResult<Vec<OutboxMessage>> {
+        let after = after.map_or(Vec::new(), |id| id.0.into_bytes());
+        let entity_type = self.entity_type.clone().into_bytes();
+        let client = self
+            .pool
+            .get()
+            .await
+            .map_err(|error| storage_error(&error))?;
+        let rows = client
+            .query_typed(
+                SELECT_PENDING_MESSAGES,
+                &[
+                    (&entity_type, Type::BYTEA),
+                    (&after, Type::BYTEA),
+                    (&(OUTBOX_PAGE_SIZE as i64), Type::INT8),
+                ],
+            )
+            .await;
+        let rows = rows.map_err(|error| storage_error(&error))?;
+        let decode =
+            |row: &Row| postcard::from_bytes(row.get(0)).map_err(|error| storage_error(&error));
+        rows.iter().map(decode).collect()
+    }
+
+    /// Does all that has come by now.
+    #[message]
+    async fn flush(&mut self) {
+        self.flush_pending = false;
+        let appends = mem::take(&mut self.appends);
+        if !appends.is_empty() {
+            let results = self.append_batch(&appends).await;
+            self.send_replies(appends.into_values().map(|append| append.reply), results);
+        }
+        let loads = mem::take(&mut self.loads);
+        if !loads.is_empty() {
+            let streams = self.load_batch(&loads).await;
+            self.send_replies(loads.into_iter().map(|load| load.reply), streams);
+        }
+    }
+}
+
+impl PostgresWriter {
+    async fn open(entity_type: &str, postgres: &Postgres) -> Result<Self, PostgresError> {
+        let mut pool = Pool::open(postgres, 1, LOCK_TIMEOUT).await?;
+        pool.on_begin("SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
+        if !pool
+            .get()
+            .await?
+            .query_typed(DETECT_OLD_FORMAT, &[])
+            .await?
+            .is_empty()
+        {
+            let message = "table greenroom_events has an older format; no row was changed: export \
+                           the events with the release that wrote them, or use another schema";
+            return Err(PostgresError::Config(message.to_owned()));
+        }
+        pool.create_table("greenroom_letters", SCHEMA_SQL).await?;
+        Ok(Self {
+            entity_type: entity_type.to_owned(),
+            pool,
+            claimed_epochs: BTreeMap::new(),
+            loads: Vec::new(),
+            appends: BTreeMap::new(),
+            flush_pending: false,
+        })
+    }
+
+    /// Behind what others have told by now, so that it is done together.
+    async fn schedule_flush(&mut self, ctx: &mut Context<Self>) {
+        self.flush_pending =
+            self.flush_pending || ctx.myself().try_tell(PostgresWriterMsg::Flush).is_ok();
+        if !self.flush_pending {
+            self.flush().await;
+        }
+    }
+
+    fn send_replies<T>(
+        &mut self,
+        replies: impl Iterator<Item = Reply<StoreResult<T>>>,
+        results: Result<Vec<StoreResult<T>>, PostgresError>,
+    ) {
+        match results {
+            Ok(results) => replies
+                .zip(results)
+                .for_each(|(reply, result)| reply.send(result)),
+            Err(error) => {
+                // The transaction that raised them may not have committed.
+                self.claimed_epochs.clear();
+                let error = EventError::from(JournalError::Storage(error.into()));
+                replies.for_each(|reply| reply.send(Err(error.clone())));
+            }
+        }
+    }
+
+    async fn begin(&self) -> Result<Transaction, PostgresError> {
+        retry(RECONNECT_TIMEOUT, || self.pool.begin()).await
+    }
+
+    async fn append_batch(
+        &mut self,
+        appends: &BTreeMap<String, PendingAppend>,
+    ) -> Result<Vec<StoreResult<()>>, PostgresError> {
+        let entity_type = self.entity_type.clone().into_bytes();
+        let transaction = self.begin().await?;
+        let column = |field: fn(&PendingAppend) -> u64| -> Vec<i64> {
+            let values = appends.values().map(field);
+            values.map(u64::cast_signed).collect()
+        };
+        let entities: Vec<_> = appends.keys().map(String::as_bytes).collect();
+        let has_snapshot = appends
+            .values()
+            .map(|append| append.request.snapshot.is_some());
+        let consumes = appends
+            .values()
+            .map(|append| append.consumes.as_ref().map(|id| id.0.as_bytes()));
+        let requests = appends.values().map(|append| encode(&append.request));
+        let messages = || {
+            appends
+                .iter()
+                .flat_map(|(entity, append)| zip(repeat(entity), &append.messages))
+        };
+        let senders: Vec<_> = messages().map(|(entity, _)| entity.as_bytes()).collect();
+        let target_types: Vec<_> = messages()
+            .map(|(_, (entity_type, _))| entity_type.as_bytes())
+            .collect();
+        let ids: Vec<_> = messages()
+            .map(|(_, (_, message))| message.id.0.as_bytes())
+            .collect();
+        let payloads: Vec<_> = messages()
+            .map(|(_, (_, message))| encode(message))
+            .collect();
+        let shards = column(|it| (*it.owner_epoch.scope()).into());
+        transaction
+            .execute_typed(
+                LOCK_SHARDS,
+                &[(&entity_type, Type::BYTEA), (&shards, Type::INT8_ARRAY)],
+            )
+            .await?;
+        let rows = transaction
+            .query_typed(
+                APPEND_EVENTS,
+                &[
+                    (&entity_type, Type::BYTEA),
+                    (&entities, Type::BYTEA_ARRAY),
+                    (&shards, Type::INT8_ARRAY),
+                    (
+                        &column(|append| append.owner_epoch.number()),
+                        Type::INT8_ARRAY,
+                    ),
+                    (
+                        &column(|append| append.request.expected_seq),
+                        Type::INT8_ARRAY,
+                    ),
+                    (
+                        &column(|append| {
+                            append.request.expected_seq + append.request.events.len() as u64
+                        }),
+                        Type::INT8_ARRAY,
+                    ),
+                    (&has_snapshot.collect::<Vec<_>>(), Type::BOOL_ARRAY),
+                    (&consumes.collect::<Vec<_>>(), Type::BYTEA_ARRAY),
+                    (&requests.collect::<Vec<_>>(), Type::BYTEA_ARRAY),
+                    (&senders, Type::BYTEA_ARRAY),
+                    (&target_types, Type::BYTEA_ARRAY),
+                    (&ids, Type::BYTEA_ARRAY),
+                    (&payloads, Type::BYTEA_ARRAY),
+                ],
+            )
+            .await?;
+        transaction.finish("COMMIT").await?;
+        let results = |row: &Row| match (row.get(0), row.get(1), row.get(2)) {
+            (_, _, true) => Ok(()),
+            (false, _, false) => Err(EventError::OwnershipLost),
+            (true, false, false) => Err(EventError::AlreadyConsumed),
+            (true, true, false) => Err(EventError::SequenceConflict),
+        };
+        Ok(rows.iter().map(results).collect())
+    }
+
+    async fn load_batch(
+        &mut self,
+        loads: &[PendingLoad],
+    ) -> Result<Vec<StoreResult<EventStream>>, PostgresError> {
+        let entity_type = self.entity_type.clone().into_bytes();
+        let transaction = self.begin().await?;
+        // Fences earlier holders. Sorted, because appends lock shards in this order.
+        let owner_epochs = loads
+            .iter()
+            .map(|load| (*load.owner_epoch.scope(), load.owner_epoch.number()));
+        for (shard, epoch) in owner_epochs.collect::<BTreeSet<_>>() {
+            if self.claimed_epochs.get(&shard) == Some(&epoch) {
+                continue;
+            }
+            let rows_updated = transaction
+                .execute_typed(
+                    CLAIM_SHARD,
+                    &[
+                        (&entity_type, Type::BYTEA),
+                        (&i64::from(shard), Type::INT8),
+                        (&epoch.cast_signed(), Type::INT8),
+                    ],
+                )
+                .await?;
+            if rows_updated > 0 {
+                self.claimed_epochs.insert(shard, epoch);
+            }
+        }
+        let claimed_epochs = &self.claimed_epochs;
+        let streams = loads.iter().map(async |load| {
+            if claimed_epochs.get(load.owner_epoch.scope()) != Some(&load.owner_epoch.number()) {
+                return Ok(Err(EventError::OwnershipLost));
+            }
+            let rows = transaction
+                .query_typed(
+                    LOAD_EVENTS,
+                    &[
+                        (&entity_type, Type::BYTEA),
+                        (&load.entity.as_bytes(), Type::BYTEA),
+                    ],
+                )
+                .await;
+            rows.map(|rows| decode_stream(&rows))
+        });
+        // One round trip for all.
+        let streams = try_join_all(streams).await?;
+        transaction.finish("COMMIT").await?;
+        Ok(streams)
+    }
+}
+
+fn encode(value: &impl Serialize) -> Vec<u8> {
+    postcard::to_allocvec(value).expect("it has a form")
+}
+
+fn storage_error(error: &(dyn std::error::Error + 'static)) -> EventError {
+    JournalError::Storage(StorageError::from_error(error)).into()
+}
+
+/// What is left of all entries of an entity.
+fn decode_stream(rows: &[Row]) -> StoreResult<EventStream> {
+    let mut stream = EventStream::default();
+    for row in rows {
+        let request = postcard::from_bytes::<AppendRequest>(row.get(0));
+        let request = request.map_err(|error| {
+            CodecError::new(format!(
+                "the row of event {} is damaged: {error}",
+                stream.len()
+            ))
+        })?;
+        if stream.is_empty() && request.snapshot.is_some() {
+            // Those before it are not there any more.
+            stream.snapshot_seq = request.expected_seq;
+        }
+        let missing = EventError::MissingEvent(stream.len());
+        stream.append(request).map_err(|_| missing)?;
+    }
+    Ok(stream)
+}
+
+/// Keys are bytes, since a text can't be any.
+const SCHEMA_SQL: &str = "
+    CREATE TABLE IF NOT EXISTS greenroom_holders (
+        kind bytea, shard bigint, epoch bigint NOT NULL, PRIMARY KEY (kind, shard)
+    );
+    CREATE TABLE IF NOT EXISTS greenroom_events (
+        kind bytea, entity bytea, events bigint, record bytea NOT NULL,
+        PRIMARY KEY (kind, entity, events)
+    );
+    CREATE TABLE IF NOT EXISTS greenroom_letters (
+        kind bytea, id bytea, letter bytea NOT NULL,
+        PRIMARY KEY (kind, id)
+    )";
+
+/// Lets a holder begin, unless there is a later one.
+const CLAIM_SHARD: &str = "
+    INSERT INTO greenroom_holders AS it VALUES ($1, $2, $3)
+        ON CONFLICT (kind, shard) DO UPDATE SET epoch = excluded.epoch
+        WHERE it.epoch <= excluded.epoch";
+
+const LOAD_EVENTS: &str =
+    "SELECT record FROM greenroom_events WHERE kind = $1 AND entity = $2 ORDER BY events";
+
+const SELECT_PENDING_MESSAGES: &str = "
+    SELECT letter FROM greenroom_letters WHERE kind = $1 AND id > $2 ORDER BY id LIMIT $3";
+
+/// Precedes [`APPEND_EVENTS`], so that its snapshot includes the appends of another process with the same
+/// epoch. All processes have the same one for local entities.
+const LOCK_SHARDS: &str = "
+    SELECT FROM greenroom_holders WHERE kind = $1 AND shard = ANY ($2) ORDER BY shard FOR UPDATE";
+
+/// Adds entries whose shards are held by who wants it, and which come next: `after` so many events
+/// there are `events`. One that is `whole` takes the place of all before it. A letter that it
+/// `takes` has to be there, and is gone then; those that it writes are added. A later holder of a
+/// shard waits until it is done.
+///
+/// `IS TRUE` has it look things up in a hash: joined, a thousand entries would be compared with a
+/// thousand.
+const APPEND_EVENTS: &str = "
+    WITH wanted AS (
+        SELECT * FROM unnest(
+            $2::bytea[], $3::bigint[], $4::bigint[], $5::bigint[], $6::bigint[], $7::boolean[],
+            $8::bytea[], $9::bytea[]
+        ) WITH ORDINALITY AS it(entity, shard, epoch, after, events, whole, takes, entry, place)
+    ), held AS (
+        SELECT shard, epoch FROM greenroom_holders
+            WHERE kind = $1 AND shard = ANY ($3) ORDER BY shard FOR SHARE
+    ), able AS (
+        SELECT * FROM wanted WHERE takes IS NULL
+            OR EXISTS (SELECT FROM greenroom_letters it WHERE it.kind = $1 AND it.id = takes)
+    ), next AS (
+        SELECT * FROM able WHERE ((shard, epoch) IN (SELECT * FROM held)) IS TRUE AND after = (
+            SELECT coalesce(max(it.events), 0) FROM greenroom_events it
+                WHERE it.kind = $1 AND it.entity = able.entity
+        )
+    ), added AS (
+        INSERT INTO greenroom_events SELECT $1, entity, events, entry FROM next
+    ), replaced AS (
+        DELETE FROM greenroom_events it USING next
+            WHERE whole AND it.kind = $1 AND it.entity = next.entity AND it.events <= next.after
+    ), taken AS (
+        DELETE FROM greenroom_letters it USING next WHERE it.kind = $1 AND it.id = next.takes
+    ), written AS (
+        INSERT INTO greenroom_letters SELECT it.kind, it.id, it.letter
+            FROM unnest($10::bytea[], $11::bytea[], $12::bytea[], $13::bytea[])
+                AS it(entity, kind, id, letter)
+            WHERE (it.entity IN (SELECT entity FROM next)) IS TRUE
+    )
+    SELECT (shard, epoch) IN (SELECT * FROM held), place IN (SELECT place FROM able),
+        place IN (SELECT place FROM next) FROM wanted ORDER BY place";
+
+/// Finds the column that held positional values, before records named their format.
+const DETECT_OLD_FORMAT: &str = "
+    SELECT 1 FROM pg_attribute
+    WHERE attrelid = to_regclass('greenroom_events') AND attname = 'entry'";

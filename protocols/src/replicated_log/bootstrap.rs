@@ -18,8 +18,8 @@ use greenroom_protocols_core::raft::{
 use tokio::time::{Instant, sleep};
 
 use super::error::StartError;
-use super::peers::Resolver;
 use super::rpc::{BootstrapState, ReplicaRpc};
+use super::transport::Resolver;
 use crate::opaque::Opaque;
 
 /// Between two rounds of questions.

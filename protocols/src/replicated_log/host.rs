@@ -3,28 +3,28 @@
 
 use std::collections::BTreeMap;
 use std::future::{Future, ready};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::Either;
 use greenroom::codec::CodecError;
-use greenroom::{ActorRef, ActorResult, Context, Failure, Reply, Topic};
+use greenroom::{ActorRef, ActorResult, Context, Failure, Reply, Topic, codec};
 use greenroom_machine::NodeName;
 use greenroom_protocols_core::raft::{
-    self, CommittedEntries, Event, Input, MemberKind, Output, Payload, Raft, StorageWrite,
+    self, CommittedEntries, Configuration, Event, Input, MemberKind, Output, Payload, Raft,
+    ReplicaId, SnapshotChunkRequest, StorageWrite,
 };
 
 use super::error::{ProposeError, StartError};
 use super::journal::ReplicaJournal;
-use super::keeping::SnapshotTracker;
 use super::leadership::LeaderLease;
-use super::peers::{Peers, Resolution};
 use super::pending::{PendingRequest, PendingRequests, ProposeReply, ReadCallback};
 use super::replacement::Replacement;
-use super::rpc::{BootstrapState, ReplicaRpc};
-use super::state_machine::{StateMachine, decode_command};
+use super::rpc::{BootstrapState, MAX_COMMAND_SIZE, ReplicaRpc};
+use super::state_machine::{StateMachine, decode_command, decode_response, encode_response};
+use super::transport::{Peers, Resolution};
 use crate::driver::{Driver, DriverMsg, Host};
 use crate::event_publisher::EventPublisher;
 use crate::journal::WriteCompleted;
@@ -34,7 +34,7 @@ use crate::opaque::Opaque;
 pub(super) enum ReplicaMsg<A: StateMachine> {
     Rpc(ReplicaRpc),
     /// Somebody at this node wants a command carried out, which the application [can
-    /// read](super::proposing::check).
+    /// read](super::host::check).
     Propose(Bytes, ProposeReply<A>),
     /// Somebody wants to see all that was done before now.
     Read(ReadCallback<A>),
@@ -54,7 +54,7 @@ pub(super) enum ReplicaMsg<A: StateMachine> {
 }
 
 /// Lets the other replicas find this one.
-pub(super) type PublishFn = Box<dyn Fn(&ActorRef<ReplicaRpc>) + Send>;
+type PublishFn = Box<dyn Fn(&ActorRef<ReplicaRpc>) + Send>;
 
 /// Between two attempts to take part.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
@@ -110,7 +110,7 @@ impl DiskWatchdog {
     }
 }
 
-pub(super) type ReplicaContext<A> = Context<Driver<ReplicaHost<A>>>;
+type ReplicaContext<A> = Context<Driver<ReplicaHost<A>>>;
 
 impl<A: StateMachine> ReplicaHost<A> {
     /// Sends something to another replica; gives it back if that can't be.
@@ -411,6 +411,319 @@ impl<A: StateMachine> Host for ReplicaHost<A> {
             output => return Either::Left(ready(self.handle_sync_output(output, ctx))),
         };
         Either::Right(future)
+    }
+}
+
+impl<A: StateMachine> ReplicaHost<A> {
+    /// Lets whoever leads put a command into the log.
+    pub(super) fn propose(
+        &mut self,
+        command: Bytes,
+        reply: ProposeReply<A>,
+        raft: &Raft<Bytes>,
+        ctx: &mut ReplicaContext<A>,
+    ) -> Result<Option<Input<Bytes>>, Failure> {
+        let Some(leader) = raft.leader().filter(|_| !raft.is_leader()) else {
+            return Ok(Some(self.propose_local(command, reply)));
+        };
+        let reply = reply.adapt(|response: Result<Bytes, _>| decode_response::<A>(&response?));
+        let rpc = ReplicaRpc::Propose(command, reply);
+        if let Some(ReplicaRpc::Propose(_, reply)) = self.send(&leader.node, rpc, ctx)? {
+            reply.send(Err(ProposeError::NoLeader));
+        }
+        Ok(None)
+    }
+
+    /// Puts a command of another node into the log, which takes this replica for the leader.
+    fn propose_forwarded(
+        &mut self,
+        command: Bytes,
+        reply: Reply<Result<Bytes, ProposeError>>,
+    ) -> Option<Input<Bytes>> {
+        match validate_command::<A>(&command) {
+            Ok(()) => {
+                let reply = reply.adapt(|response: Result<_, _>| encode_response::<A>(&response?));
+                Some(self.propose_local(command, reply))
+            }
+            Err(error) => {
+                reply.send(Err(error));
+                None
+            }
+        }
+    }
+
+    /// Puts a command into the log, if this replica leads.
+    fn propose_local(&mut self, command: Bytes, reply: ProposeReply<A>) -> Input<Bytes> {
+        Input::Propose {
+            id: self.pending.add(PendingRequest::Propose(reply)),
+            size: command.len().try_into().unwrap_or(u32::MAX),
+            command,
+        }
+    }
+}
+
+/// Whether a command can be carried out: once it is in the log, it is too late to find that nobody
+/// can read it.
+pub(super) fn validate_command<A: StateMachine>(command: &[u8]) -> Result<(), ProposeError> {
+    if command.len() > MAX_COMMAND_SIZE {
+        let (bytes, limit) = (command.len() as u64, MAX_COMMAND_SIZE as u64);
+        return Err(ProposeError::TooLarge { bytes, limit });
+    }
+    decode_command::<A>(command).map_err(ProposeError::InvalidCommand)?;
+    Ok(())
+}
+
+impl<A: StateMachine> ReplicaHost<A> {
+    /// Lets somebody see all that was done before now: by this replica, if it leads, or as soon as
+    /// it has applied what the leader had then (thesis, 6.4).
+    pub(super) fn read(
+        &mut self,
+        read: ReadCallback<A>,
+        raft: &Raft<Bytes>,
+        ctx: &mut ReplicaContext<A>,
+    ) -> Result<Option<Input<Bytes>>, Failure> {
+        if raft.is_leader() {
+            return Ok(Some(Input::Read(
+                self.pending.add(PendingRequest::Read(read)),
+            )));
+        }
+        if raft.configuration().kind_of(raft.id()) == Some(MemberKind::Witness) {
+            read(Err(ProposeError::Witness));
+            return Ok(None);
+        }
+        self.queued_reads.push(read);
+        if !self.read_index_in_flight {
+            self.request_read_index(raft, ctx)?;
+        }
+        Ok(None)
+    }
+
+    /// Asks up to which index all who want to read by now have to see all.
+    fn request_read_index(
+        &mut self,
+        raft: &Raft<Bytes>,
+        ctx: &mut ReplicaContext<A>,
+    ) -> ActorResult {
+        /// A leader that takes longer leads no more.
+        const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(1);
+        let reads = std::mem::take(&mut self.queued_reads);
+        let leader = raft.leader();
+        let Some(channels) = leader.and_then(|leader| self.peers.get(&leader.node)) else {
+            // It is looked for, since the leader is answered.
+            let reject = |read: ReadCallback<A>| read(Err(ProposeError::NoLeader));
+            reads.into_iter().for_each(reject);
+            return Ok(());
+        };
+        self.read_index_in_flight = true;
+        let request = async move {
+            channels
+                .data
+                .ask(ReplicaRpc::ReadIndex)
+                .timeout(READ_INDEX_TIMEOUT)
+                .await
+        };
+        ctx.pipe_to_self(request, |index| {
+            let index = index.ok().and_then(Result::ok);
+            DriverMsg::Host(ReplicaMsg::ReadIndexReceived(
+                index.unwrap_or(Err(ProposeError::NoLeader)),
+                reads,
+            ))
+        })?;
+        Ok(())
+    }
+
+    /// Lets those see all up to this index.
+    fn on_read_index(&mut self, index: &Result<u64, ProposeError>, reads: Vec<ReadCallback<A>>) {
+        for read in reads {
+            match index {
+                Ok(index) if *index <= self.applied_index => read(Ok(&self.state_machine)),
+                Ok(index) => self.pending.read_when_applied(*index, read),
+                Err(error) => read(Err(error.clone())),
+            }
+        }
+    }
+}
+
+impl<A: StateMachine> ReplicaHost<A> {
+    /// Lets those who are named go on, and nobody else. Who is new is admitted when it asks.
+    pub(super) fn change_membership(
+        &mut self,
+        members: &BTreeMap<NodeName, MemberKind>,
+        reply: Reply<Result<(), ProposeError>>,
+        raft: &Raft<Bytes>,
+    ) -> Option<Input<Bytes>> {
+        let current = raft.configuration();
+        let is_known =
+            |name: &NodeName| current.members().any(|(replica, _)| replica.node == *name);
+        if let Some(name) = members.keys().find(|name| !is_known(name)) {
+            // Misspelt, it would cost the log the member that was meant.
+            let reason = format!("{name} does not take part");
+            reply.send(Err(ProposeError::MembershipChange(reason)));
+            return None;
+        }
+        let retained = current.members();
+        let retained = retained
+            .filter_map(|(replica, _)| Some((replica.clone(), *members.get(&replica.node)?)));
+        // While they change, who stays is there twice.
+        match Configuration::new(retained.collect::<BTreeMap<_, _>>()) {
+            Ok(members) => {
+                let id = self.pending.add(PendingRequest::ChangeMembership(reply));
+                Some(Input::ChangeMembership { id, members })
+            }
+            Err(error) => {
+                reply.send(Err(ProposeError::MembershipChange(error.to_string())));
+                None
+            }
+        }
+    }
+
+    /// Lets a replica take part that is new, or has come in the place of one that has lost its
+    /// journal: first to learn, if it is to vote. It asks until it does.
+    fn handle_join(
+        &mut self,
+        (joiner, requested_kind): &(ReplicaId, MemberKind),
+        raft: &Raft<Bytes>,
+    ) -> Option<Input<Bytes>> {
+        let current = raft.configuration();
+        if !raft.is_leader() || current.is_joint() || current.kind_of(joiner).is_some() {
+            return None;
+        }
+        let kind = match requested_kind {
+            MemberKind::Voter => MemberKind::Staging,
+            kind => *kind,
+        };
+        let others = current
+            .members()
+            .filter(|(replica, _)| replica.node != joiner.node);
+        let others = others.map(|(replica, kind)| (replica.clone(), kind));
+        let members = Configuration::new(others.chain([(joiner.clone(), kind)])).ok()?;
+        // Whether it worked it sees by the log.
+        let ignore_result = PendingRequest::Read(Box::new(|_| {}));
+        let id = self.pending.add(ignore_result);
+        Some(Input::ChangeMembership { id, members })
+    }
+
+    /// Asks to take part, if it never has. Who was taken out stays out.
+    fn request_join(&mut self, raft: &Raft<Bytes>, ctx: &mut ReplicaContext<A>) -> ActorResult {
+        if raft.is_awaiting_join() {
+            for name in self.join_as.1.clone() {
+                let request = Opaque((raft.id().clone(), self.join_as.0));
+                // Some are not there; the leader is.
+                let _ = self.send(&name, ReplicaRpc::Join(request), ctx)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// After so many bytes of commands the application is written down, however few they are: entries
+/// are in memory until then.
+const SNAPSHOT_THRESHOLD_BYTES: u64 = 32 << 20;
+
+/// When the application was written down.
+#[derive(Debug)]
+pub(super) struct SnapshotTracker {
+    /// It is after so many entries.
+    snapshot_every: u64,
+    /// The last one that was in it.
+    last_index: u64,
+    /// How many bytes it had.
+    last_size: u64,
+    /// How many the commands have that came since.
+    bytes_since: u64,
+    /// The last entry at which a snapshot was attempted.
+    last_attempt_index: u64,
+    /// Is there while it is being written. A second one would take the first off the disk.
+    write_in_flight: Weak<()>,
+}
+
+impl SnapshotTracker {
+    pub(super) fn new(snapshot_every: u64, last_index: u64) -> Self {
+        Self {
+            snapshot_every,
+            last_index,
+            last_size: 0,
+            bytes_since: 0,
+            last_attempt_index: last_index,
+            write_in_flight: Weak::new(),
+        }
+    }
+
+    /// Whether it is time to write it down again. A large one is not written for a few commands.
+    fn is_due(&self, applied: u64) -> bool {
+        let is_due = applied - self.last_attempt_index >= self.snapshot_every
+            || self.bytes_since >= self.last_size.max(SNAPSHOT_THRESHOLD_BYTES);
+        is_due && self.write_in_flight.strong_count() == 0
+    }
+}
+
+impl<A: StateMachine> ReplicaHost<A> {
+    /// Writes the application down.
+    pub(super) fn take_snapshot(&mut self, ctx: &mut ReplicaContext<A>) -> ActorResult {
+        let index = self.applied_index;
+        let state = match codec::encode(A::STATE_VERSION, &self.state_machine) {
+            Ok(state) => state,
+            Err(error) => {
+                // Halting would stop every replica at the same entry. The entries still hold all data.
+                tracing::error!(
+                    replica = %ctx.myself().path(), index, %error,
+                    "snapshot failed; the log is not compacted and grows until one succeeds"
+                );
+                (
+                    self.snapshots.last_attempt_index,
+                    self.snapshots.bytes_since,
+                ) = (index, 0);
+                return Ok(());
+            }
+        };
+        let tracker = SnapshotTracker::new(self.snapshots.snapshot_every, index);
+        let previous = std::mem::replace(&mut self.snapshots, tracker);
+        self.snapshots.last_size = state.len() as u64;
+        let write_guard = Arc::new(());
+        self.snapshots.write_in_flight = Arc::downgrade(&write_guard);
+        let (digest, write) = self
+            .journal
+            .save_snapshot(index, previous.last_index, state);
+        ctx.pipe_to_self(write, move |result| {
+            drop(write_guard);
+            DriverMsg::Input(match result {
+                Ok(Ok(())) => Input::SnapshotTaken { index, digest },
+                _ => Input::PersistFailed(0),
+            })
+        })?;
+        Ok(())
+    }
+
+    /// Reads a part of what was written, for another replica.
+    fn load_snapshot_chunk(
+        &self,
+        request: SnapshotChunkRequest,
+        ctx: &mut ReplicaContext<A>,
+    ) -> ActorResult {
+        let chunk = self.journal.read_snapshot_chunk(&request);
+        ctx.pipe_to_self(chunk, move |chunk| {
+            let chunk = chunk.map_err(|error| error.to_string());
+            let chunk = chunk.and_then(|chunk| chunk.map_err(|error| error.to_string()));
+            let chunk = chunk.unwrap_or_else(|error| {
+                tracing::error!(error, "a snapshot of a log can't be read");
+                None
+            });
+            DriverMsg::Input(Input::SnapshotChunkLoaded(request, chunk))
+        })?;
+        Ok(())
+    }
+
+    /// Goes on from a snapshot that has come, whose last entry has this index.
+    pub(super) async fn restore_snapshot(&mut self, last_index: u64) -> ActorResult {
+        self.state_machine = match self.journal.load_state_machine().await {
+            Err(StartError::Snapshot(error)) => return Err(self.halt(error)),
+            other => other?,
+        };
+        self.applied_index = last_index;
+        self.snapshots = SnapshotTracker::new(self.snapshots.snapshot_every, last_index);
+        self.pending
+            .on_applied(self.applied_index, &self.state_machine);
+        Ok(())
     }
 }
 

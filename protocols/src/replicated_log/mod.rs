@@ -1,6 +1,6 @@
 //! Logs that several nodes keep alike, and what stands on them.
 //!
-#![doc = include_str!("../../docs/log.md")]
+#![doc = include_str!("../../docs/replicated_log.md")]
 
 mod backend;
 mod bootstrap;
@@ -8,19 +8,14 @@ mod builder;
 mod error;
 mod handle;
 mod host;
-mod joining;
 mod journal;
-mod keeping;
 mod kv;
+mod leader_tasks;
 mod leadership;
-mod leading;
 #[cfg(feature = "openraft")]
 pub mod openraft;
-mod peers;
 mod pending;
-mod proposing;
 mod raft_handle;
-mod reading;
 mod replacement;
 mod rpc;
 mod sessions;
@@ -37,9 +32,9 @@ pub use greenroom_protocols_core::raft::{
     Configuration, ConfigurationError, Event, GroupId, MemberKind, RaftConfig, ReplicaId,
 };
 pub use handle::ReplicatedLog;
-pub use kv::{KeyValue, KvCommand, VersionConflict, Versioned};
+pub use kv::{KeyValue, KvActor, KvActorCalls, KvActorMsg, KvCommand, VersionConflict, Versioned};
+pub(crate) use leader_tasks::KillOnDrop;
 pub use leadership::{LeaderLease, Leadership};
-pub(crate) use leading::KillOnDrop;
 pub use raft_handle::{RaftHandle, Status};
 pub use sessions::{Session, SessionRequest, SessionResponse, Sessions};
 pub use state_machine::StateMachine;

@@ -17,9 +17,8 @@ use tokio::time::sleep;
 
 use super::backend::{ConsensusBackend, LeaderInfo, ReadFn};
 use super::error::ProposeError;
-use super::host::{ReplicaHost, ReplicaMsg};
+use super::host::{ReplicaHost, ReplicaMsg, validate_command};
 use super::leadership::LeaderLease;
-use super::proposing::validate_command;
 use super::state_machine::StateMachine;
 use crate::driver::DriverMsg;
 

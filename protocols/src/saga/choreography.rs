@@ -15,8 +15,7 @@ use super::definition::SagaDefinition;
 use super::executor::Executor;
 use super::input::SagaInput;
 use super::orchestrator::SagaError;
-use super::service::{ChoreographyService, ServiceMsg, recover};
-use super::telling::ProgressMessage;
+use super::service::{ChoreographyService, ProgressMessage, ServiceMsg, recover};
 use crate::journal::Journal;
 
 /// Sagas that nobody leads: each service does the steps that are its own, once it hears that all is

@@ -12,8 +12,6 @@ mod input;
 mod orchestrator;
 mod orchestrator_actor;
 mod service;
-mod stepping;
-mod telling;
 
 pub use choreography::{Choreography, SagaStatus};
 pub use context::{StepContext, StepError};

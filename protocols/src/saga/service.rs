@@ -1,6 +1,8 @@
 //! [`Service`]: does its own steps of sagas that nobody leads.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::future::ready;
+use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,26 +10,29 @@ use bytes::Bytes;
 use greenroom::prelude::*;
 use greenroom::{SlowSubscriber, Topic};
 use greenroom_machine::Timers;
-use greenroom_protocols_core::saga::{Progress, SagaOutcome, StepAction, StepGraph, StepStatus};
+use greenroom_protocols_core::saga::{
+    IdempotencyKey, Progress, SagaOutcome, StepAction, StepGraph, StepKind, StepStatus,
+};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
+use tokio::time::error::Elapsed;
+use tokio::time::{Instant, timeout};
 
 use super::choreography::SagaStatus;
-use super::context::{StepError, StepWrites};
+use super::context::{StepContext, StepError, StepWrites};
 use super::definition::SagaDefinition;
 use super::executor::Executor;
 use super::input::{SagaInput, warn_unreadable};
 use super::orchestrator::SagaError;
-use super::telling::ProgressMessage;
 use crate::journal::{Batch, Journal};
+use crate::opaque::Opaque;
 
 /// On this shelf is each saga, by its number.
 pub(super) const SAGAS_KEYSPACE: u8 = 0;
 /// On this one what has become of the service's own steps: after the saga's number, the step's.
-pub(super) const STEP_STATUS_KEYSPACE: u8 = 1;
+const STEP_STATUS_KEYSPACE: u8 = 1;
 
-pub(super) const STEP_INDEX_BITS: u32 = 16;
+const STEP_INDEX_BITS: u32 = 16;
 
 /// How often others are asked whether they know more, if nothing was heard.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
@@ -65,46 +70,46 @@ pub(super) struct SagaHeader {
     pub(super) fingerprint: u32,
     pub(super) input: Bytes,
     pub(super) is_finished: bool,
-    pub(super) progress: Progress<Bytes>,
+    progress: Progress<Bytes>,
 }
 
 /// A saga, as this service knows it.
-pub(super) struct SagaEntry<I> {
-    pub(super) number: u64,
-    pub(super) input: Arc<I>,
+struct SagaEntry<I> {
+    number: u64,
+    input: Arc<I>,
     digest: u64,
-    pub(super) header: SagaHeader,
+    header: SagaHeader,
     /// The own steps that are under way.
-    pub(super) steps_in_flight: BTreeSet<usize>,
-    pub(super) attempts: u32,
+    steps_in_flight: BTreeSet<usize>,
+    attempts: u32,
     /// Whether it is durable that there is this saga.
-    pub(super) is_persisted: bool,
+    is_persisted: bool,
     /// Whether its end is being written down.
-    pub(super) is_finishing: bool,
+    is_finishing: bool,
     /// The steps of those who have written down the end.
-    pub(super) acked_steps: BTreeSet<usize>,
+    acked_steps: BTreeSet<usize>,
     /// Whether nothing was heard of it since the last reminder.
-    pub(super) is_idle: bool,
-    pub(super) waiters: Vec<Reply<Option<SagaOutcome>>>,
+    is_idle: bool,
+    waiters: Vec<Reply<Option<SagaOutcome>>>,
 }
 
 pub(super) struct ChoreographyService<I: Send + Sync + 'static> {
-    pub(super) definition: SagaDefinition<I>,
-    pub(super) own_steps: BTreeSet<usize>,
-    pub(super) executor: Arc<Executor>,
-    pub(super) journal: Journal,
-    pub(super) topic: Topic<ProgressMessage>,
-    pub(super) recovered: BTreeMap<u64, SagaHeader>,
-    pub(super) sagas: BTreeMap<String, SagaEntry<I>>,
-    pub(super) finished: VecDeque<String>,
+    definition: SagaDefinition<I>,
+    own_steps: BTreeSet<usize>,
+    executor: Arc<Executor>,
+    journal: Journal,
+    topic: Topic<ProgressMessage>,
+    recovered: BTreeMap<u64, SagaHeader>,
+    sagas: BTreeMap<String, SagaEntry<I>>,
+    finished: VecDeque<String>,
     /// The names of ended sagas whose input no longer decodes. They must not run again.
     unreadable: BTreeSet<String>,
     /// How many steps are under way, and when which are tried again.
-    pub(super) steps_in_flight: usize,
-    pub(super) retries: Timers<(String, usize)>,
-    pub(super) started_at: Instant,
+    steps_in_flight: usize,
+    retries: Timers<(String, usize)>,
+    started_at: Instant,
     /// The last saga that others were asked about.
-    pub(super) sync_cursor: String,
+    sync_cursor: String,
 }
 
 impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyService<I> {
@@ -158,7 +163,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyServic
 
     /// Somebody has begun a saga, here or elsewhere. Nothing is done for it before that is durable,
     /// or nobody might know what to undo.
-    pub(super) fn start_saga(
+    fn start_saga(
         &mut self,
         id: &str,
         encoded_input: Bytes,
@@ -226,7 +231,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyServic
 }
 
 /// Writes this down, and tells the service when it is durable.
-pub(super) fn persist<I: Serialize + DeserializeOwned + Send + Sync + 'static>(
+fn persist<I: Serialize + DeserializeOwned + Send + Sync + 'static>(
     journal: &Journal,
     batch: Batch,
     on_persisted: ServiceMsg<I>,
@@ -350,7 +355,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Actor for Choreogr
 }
 
 /// Takes a saga out of a journal. Should that be lost, it is known for longer.
-pub(super) async fn delete_saga(journal: &Journal, saga: u64) -> ActorResult {
+async fn delete_saga(journal: &Journal, saga: u64) -> ActorResult {
     let mut batch = Batch::default();
     batch.delete_range(SAGAS_KEYSPACE, saga..=saga);
     batch.delete_range(
@@ -391,4 +396,315 @@ pub(super) async fn recover(
         }
     }
     Ok(sagas)
+}
+
+/// So many steps are under way at a time; the others wait.
+const MAX_STEPS_IN_FLIGHT: usize = 2_000;
+
+impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyService<I> {
+    /// Does what is to be done by now.
+    fn advance(&mut self, id: &str, ctx: &mut Context<Self>) -> ActorResult {
+        let Some(entry) = self.sagas.get_mut(id) else {
+            return Ok(());
+        };
+        let graph = &self.definition.graph;
+        if entry.header.progress.outcome().is_some() {
+            if std::mem::replace(&mut entry.is_finishing, true) {
+                return Ok(());
+            }
+            let header = SagaHeader {
+                is_finished: true,
+                ..entry.header.clone()
+            };
+            let mut batch = Batch::default();
+            batch.put(
+                SAGAS_KEYSPACE,
+                entry.number,
+                postcard::to_allocvec(&header)?,
+            );
+            return persist(
+                &self.journal,
+                batch,
+                ServiceMsg::OutcomePersisted(id.to_owned()),
+                ctx,
+            );
+        }
+        for &step in &self.own_steps {
+            let action = entry.header.progress.next_action(graph, step);
+            let Some(action) =
+                action.filter(|_| entry.is_persisted && entry.steps_in_flight.insert(step))
+            else {
+                continue;
+            };
+            if self.steps_in_flight == MAX_STEPS_IN_FLIGHT {
+                let retry_at = self.started_at.elapsed() + self.definition.config.initial_backoff;
+                self.retries.set((id.to_owned(), step), retry_at);
+                continue;
+            }
+            self.steps_in_flight += 1;
+            let key = self
+                .executor
+                .idempotency_key(entry.number, graph.name_of(step));
+            spawn_step(&self.definition, entry, key, (step, action), ctx)?;
+        }
+        self.set_retry_timer(ctx)
+    }
+
+    /// Sees to it that what is to be tried again is.
+    fn set_retry_timer(&self, ctx: &mut Context<Self>) -> ActorResult {
+        if let Some(deadline) = self.retries.next_deadline() {
+            let delay = deadline.saturating_sub(self.started_at.elapsed());
+            ctx.set_timer("again", delay, ServiceMsg::RetryTimer)?;
+        }
+        Ok(())
+    }
+
+    /// What comes of an attempt, and whether it is tried again.
+    fn on_step_finished(
+        &mut self,
+        id: String,
+        step: usize,
+        action: StepAction,
+        result: Result<Bytes, StepError>,
+        writes: &StepWrites,
+        ctx: &mut Context<Self>,
+    ) -> ActorResult {
+        self.steps_in_flight -= 1;
+        let Some(entry) = self.sagas.get_mut(&id) else {
+            return Ok(());
+        };
+        let is_retriable = self.definition.graph.kind_of(step) == Some(StepKind::Retriable);
+        let status = match (action, result) {
+            (StepAction::Execute, Ok(output)) => StepStatus::Completed(output),
+            (StepAction::Compensate, Ok(_)) => StepStatus::Compensated,
+            (StepAction::Execute, Err(StepError::Refused(_))) if !is_retriable => {
+                StepStatus::Compensated
+            }
+            (_, Err(error)) => {
+                tracing::debug!(saga = id, step, %error, "a step of a saga");
+                entry.attempts += 1;
+                let backoff =
+                    self.definition.config.initial_backoff * (1 << entry.attempts.min(10));
+                self.retries
+                    .set((id, step), self.started_at.elapsed() + backoff);
+                return self.set_retry_timer(ctx);
+            }
+        };
+        let mut batch = std::mem::take(&mut *writes.lock());
+        let index = (entry.number << STEP_INDEX_BITS) + step as u64;
+        batch.put(STEP_STATUS_KEYSPACE, index, postcard::to_allocvec(&status)?);
+        persist(
+            &self.journal,
+            batch,
+            ServiceMsg::StepPersisted(id, step, status),
+            ctx,
+        )
+    }
+}
+
+/// Does or undoes an own step.
+fn spawn_step<I: Serialize + DeserializeOwned + Send + Sync + 'static>(
+    definition: &SagaDefinition<I>,
+    entry: &SagaEntry<I>,
+    key: IdempotencyKey,
+    (step, action): (usize, StepAction),
+    ctx: &mut Context<ChoreographyService<I>>,
+) -> ActorResult {
+    let (names, progress) = (definition.graph.steps().enumerate(), &entry.header.progress);
+    let output_of = |(step, name): (usize, &str)| match progress.get(step) {
+        Some(StepStatus::Completed(output)) => Some((name.to_owned(), output.clone())),
+        _ => None,
+    };
+    let outputs = Arc::new(names.filter_map(output_of).collect());
+    let writes = StepWrites::default();
+    let context = StepContext::new(
+        Arc::clone(&entry.input),
+        Arc::new(key),
+        outputs,
+        Arc::clone(&writes),
+        definition.version,
+    );
+    let kind = definition.graph.kind_of(step);
+    let handlers = &definition.steps[step];
+    let id = entry.header.id.clone();
+    let on_finished = move |result: Result<Result<Result<Bytes, StepError>, Elapsed>, Failure>| {
+        let unknown = |reason: String| Err(StepError::Unknown(reason));
+        let result =
+            result.map(|attempt| attempt.unwrap_or_else(|elapsed| unknown(elapsed.to_string())));
+        let result = result.unwrap_or_else(|failure| unknown(failure.to_string()));
+        ServiceMsg::StepFinished(id, step, action, result, writes)
+    };
+    let attempt_timeout = definition.config.attempt_timeout;
+    match action {
+        StepAction::Execute => ctx.pipe_to_self(
+            timeout(attempt_timeout, (handlers.execute)(context)),
+            on_finished,
+        )?,
+        // It was not begun, or all before it would have to stay.
+        StepAction::Compensate if kind != Some(StepKind::Compensatable) => {
+            ctx.pipe_to_self(ready(Ok(Ok(Bytes::new()))), on_finished)?
+        }
+        StepAction::Compensate => {
+            let compensation = (handlers.compensate)(context);
+            let compensation = async { compensation.await.map(|()| Bytes::new()) };
+            ctx.pipe_to_self(timeout(attempt_timeout, compensation), on_finished)?
+        }
+    };
+    Ok(())
+}
+
+/// Of so many sagas that have ended it is known how, and of all whose end somebody may not know.
+const MAX_FINISHED_SAGAS: usize = 10_000;
+
+/// Of so many sagas others are asked at a time.
+const MAX_SYNC_BATCH: usize = 100;
+
+/// What one service knows of a saga, for all others.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct ProgressMessage(pub(super) Opaque<Arc<ProgressUpdate>>);
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct ProgressUpdate {
+    id: String,
+    /// Of the plan.
+    fingerprint: u32,
+    input: Bytes,
+    progress: Progress<Bytes>,
+    /// Whose word this is: that of who does these steps.
+    sender_steps: BTreeSet<usize>,
+    /// Whether the end is written down there.
+    is_finished: bool,
+    /// Whether it wants to hear more.
+    wants_reply: bool,
+}
+
+impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyService<I> {
+    async fn publish_progress(&self, id: &str, wants_reply: bool) {
+        let Some(entry) = self.sagas.get(id) else {
+            return;
+        };
+        let update = ProgressUpdate {
+            id: id.to_owned(),
+            fingerprint: self.definition.graph.fingerprint(),
+            input: entry.header.input.clone(),
+            progress: entry.header.progress.clone(),
+            sender_steps: self.own_steps.clone(),
+            is_finished: entry.header.is_finished,
+            wants_reply,
+        };
+        self.topic
+            .publish(ProgressMessage(Opaque(Arc::new(update))))
+            .await;
+    }
+
+    async fn handle_progress(
+        &mut self,
+        update: ProgressUpdate,
+        ctx: &mut Context<Self>,
+    ) -> ActorResult {
+        if update.fingerprint != self.definition.graph.fingerprint() {
+            tracing::warn!(saga = update.id, "another service has another plan for it");
+            return Ok(());
+        }
+        let is_own = update.sender_steps == self.own_steps;
+        let is_unknown = !self.sagas.contains_key(&update.id);
+        if is_unknown && update.is_finished {
+            // It was forgotten here, since all knew its end.
+            if update.wants_reply && !is_own {
+                let (sender_steps, wants_reply) = (self.own_steps.clone(), false);
+                let reply = ProgressUpdate {
+                    sender_steps,
+                    wants_reply,
+                    ..update
+                };
+                self.topic
+                    .publish(ProgressMessage(Opaque(Arc::new(reply))))
+                    .await;
+            }
+            return Ok(());
+        }
+        if is_unknown {
+            match self.definition.decode_input(&update.id, &update.input) {
+                Ok(input) => self.start_saga(&update.id, update.input.clone(), input, ctx)?,
+                Err(error) => {
+                    tracing::error!(saga = update.id, %error, "its input can't be read here");
+                    return Ok(());
+                }
+            }
+        }
+        let Some(entry) = self.sagas.get_mut(&update.id) else {
+            return Ok(());
+        };
+        entry.is_idle &= is_own;
+        if update.is_finished {
+            entry.acked_steps.extend(&update.sender_steps);
+        }
+        let is_new = entry.header.progress.merge(&update.progress);
+        let is_sender_behind = update.progress.clone().merge(&entry.header.progress);
+        if update.wants_reply && !is_own && (is_sender_behind || entry.header.is_finished) {
+            self.publish_progress(&update.id, false).await;
+        }
+        match is_new || is_unknown {
+            true => self.advance(&update.id, ctx),
+            false => Ok(()),
+        }
+    }
+
+    /// The end of a saga is written down here.
+    async fn on_outcome_persisted(&mut self, id: String) -> ActorResult {
+        if let Some(entry) = self.sagas.get_mut(&id)
+            && let Some(outcome) = entry.header.progress.outcome()
+        {
+            entry.header.is_finished = true;
+            entry.acked_steps.extend(&self.own_steps);
+            entry
+                .waiters
+                .drain(..)
+                .for_each(|reply| reply.send(Some(outcome)));
+            self.executor.finish_saga(entry.number);
+        }
+        self.publish_progress(&id, false).await;
+        self.finished.push_back(id);
+        let step_count = self.definition.graph.steps().count();
+        let is_acked_by_all = |id: &String| {
+            self.sagas
+                .get(id)
+                .is_none_or(|entry| entry.acked_steps.len() == step_count)
+        };
+        if self.finished.len() > MAX_FINISHED_SAGAS
+            && self.finished.front().is_some_and(is_acked_by_all)
+            && let Some(oldest) = self.finished.pop_front()
+            && let Some(SagaEntry { number, .. }) = self.sagas.remove(&oldest)
+            && !self.executor.is_latest(number)
+        {
+            delete_saga(&self.journal, number).await?;
+        }
+        Ok(())
+    }
+
+    /// Asks others of sagas that don't get on, or whose end they may not know.
+    async fn sync_idle_sagas(&mut self) {
+        let step_count = self.definition.graph.steps().count();
+        let is_acked_by_all = |entry: &SagaEntry<I>| {
+            entry.header.is_finished && entry.acked_steps.len() == step_count
+        };
+        let last = Bound::Excluded(&self.sync_cursor);
+        let next = self.sagas.range::<String, _>((last, Bound::Unbounded));
+        let sagas = next.chain(self.sagas.range::<String, _>(..=&self.sync_cursor));
+        let idle = sagas
+            .filter(|(_, entry)| entry.is_persisted && entry.is_idle && !is_acked_by_all(entry));
+        let idle: Vec<_> = idle
+            .map(|(id, _)| id.clone())
+            .take(MAX_SYNC_BATCH)
+            .collect();
+        self.sagas
+            .values_mut()
+            .for_each(|entry| entry.is_idle = true);
+        if let Some(last) = idle.last() {
+            self.sync_cursor.clone_from(last);
+        }
+        for id in idle {
+            self.publish_progress(&id, true).await;
+        }
+    }
 }

@@ -17,9 +17,9 @@ use greenroom_protocols_core::sharding::{
 
 use super::coordinator::RenewLease;
 use super::member_id::MemberId;
+use super::proxy::spawn_sharded_entities;
 use super::region::RegionHost;
 use super::routing::RoutingTable;
-use super::spread::spawn_sharded_entities;
 use crate::membership::{Member, Membership};
 
 /// Enough that each of some hundred members has its share to within a third.

@@ -12,9 +12,9 @@ use greenroom_protocols_core::sharding::{RegionInput, ShardMap, ShardingConfig};
 
 use super::lease::ShardLease;
 use super::member_id::MemberId;
+use super::proxy::spawn_sharded_entities;
 use super::region::RegionHost;
 use super::routing::RoutingTable;
-use super::spread::spawn_sharded_entities;
 use crate::driver::DriverMsg;
 use crate::replicated_log::ReplicatedLog;
 

@@ -1,6 +1,6 @@
 //! Entities that are spread over a cluster: an actor for each key, at one node at a time.
 //!
-#![doc = include_str!("../../docs/entities.md")]
+#![doc = include_str!("../../docs/sharding.md")]
 
 mod coordinator;
 mod gossip_placement;
@@ -10,11 +10,10 @@ mod member_id;
 mod proxy;
 mod region;
 mod routing;
-mod spread;
 
 #[doc(inline)]
 pub use greenroom_protocols_core::sharding::{Hashing, ShardMap, ShardingConfig};
 pub use handle::{Sharding, ShardingBuilder};
 pub use lease::ShardLease;
 pub use member_id::MemberId;
-pub(crate) use spread::parse_key;
+pub(crate) use proxy::parse_key;

@@ -1,20 +1,83 @@
 //! [`Book`]: where a coordinator writes down what it decides.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use greenroom::{ActorRef, ActorResult, Context, Failure};
 use greenroom_protocols_core::two_phase::{
     CoordinatorInput, CoordinatorLog, CoordinatorRecord, Decision,
 };
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::time::sleep;
 
 use super::coordinator::{CoordinatorHost, CoordinatorMsg};
-use super::decisions::{CoordinatorState, DecisionLog, DecisionLogCommand};
 use super::discovery::PartyName;
 use crate::driver::{Driver, DriverMsg};
 use crate::journal::{Batch, CheckpointedLog, Journal, JournalError, WriteCompleted};
-use crate::replicated_log::{ProposeError, ReplicatedLog};
+use crate::replicated_log::{ProposeError, ReplicatedLog, StateMachine};
+
+/// What coordinators have decided, for a [`Log`](crate::log::Log) of their own: whoever goes on for
+/// one that is gone finds it there. It remembers each name that there ever was, so one is to be
+/// that of a node, and not of a process.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct DecisionLog(BTreeMap<PartyName, CoordinatorState>);
+
+/// What a coordinator has written down, and in which life it is.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct CoordinatorState {
+    /// As if it was a journal of its own.
+    journal_id: u64,
+    epoch: u64,
+    log: CoordinatorLog<PartyName>,
+}
+
+/// What a coordinator has to say.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub enum DecisionLogCommand {
+    /// This one begins a new life, and if it is the first one, with a journal of this number. The
+    /// answer is what it has written down.
+    BeginEpoch(PartyName, u64),
+    /// This one writes something down, in this life. The answer is nothing after a later one has
+    /// begun: then it is not written.
+    Append(PartyName, u64, CoordinatorRecord<PartyName>),
+}
+
+impl DecisionLog {
+    /// All coordinators that have ever begun, and as whom others know them.
+    pub(super) fn coordinators(&self) -> impl Iterator<Item = (PartyName, PartyName)> {
+        let entries = self.0.iter();
+        entries.map(|(name, state)| {
+            (
+                PartyName::clone(name),
+                qualified_name(name, state.journal_id),
+            )
+        })
+    }
+}
+
+impl StateMachine for DecisionLog {
+    type Command = DecisionLogCommand;
+    type Response = Option<CoordinatorState>;
+
+    fn apply(&mut self, command: DecisionLogCommand) -> Option<CoordinatorState> {
+        match command {
+            DecisionLogCommand::BeginEpoch(name, journal_id) => {
+                let state = self.0.entry(name).or_insert_with(|| CoordinatorState {
+                    journal_id,
+                    ..CoordinatorState::default()
+                });
+                state.epoch += 1;
+                Some(state.clone())
+            }
+            DecisionLogCommand::Append(name, epoch, record) => {
+                let standing = self.0.get_mut(&name).filter(|it| it.epoch == epoch)?;
+                standing.log.apply(&record);
+                Some(CoordinatorState::default())
+            }
+        }
+    }
+}
 
 /// On this shelf is whose journal it is, and in which life.
 const HEADER_KEYSPACE: u8 = 0;

@@ -1,6 +1,7 @@
 //! [`Database`]: a PostgreSQL database that transactions change.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
 use std::fmt;
 use std::marker::PhantomData;
 use std::panic::AssertUnwindSafe;
@@ -10,24 +11,20 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use greenroom::{ActorResult, Failure};
-use greenroom_protocols_core::two_phase::{BranchOutcome, Decision};
+use greenroom_protocols_core::two_phase::{BranchOutcome, Decision, PrepareInfo, Presumption};
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 use tokio::sync::OnceCell;
 use tokio::time::sleep;
-use tokio_postgres::Client;
-use tokio_postgres::error::SqlState;
+use tokio_postgres::error::{Severity, SqlState};
 use tokio_postgres::types::Type;
+use tokio_postgres::{Client, Row};
 
+use super::discovery::PartyName;
 use super::resource::ResourceManager;
-use super::sql::{
-    CLAIM_PARTICIPANT, MARK_RUNNING, MIN_RETAINED_OUTCOMES, PRUNE_OUTCOMES, RECORD_OUTCOME,
-    SCHEMA_SQL, SELECT_LOCKS, SELECT_OUTCOMES, SELECT_PREPARED, SELECT_RUNNING, apply_outcome_row,
-    no_vote_reason,
-};
-use super::{ParticipantLog, ParticipantRecord, TransactionId, Vote, gid};
+use super::{DatabaseError, NoVoteReason, ParticipantLog, ParticipantRecord, TransactionId, Vote};
 use crate::journal::StorageError;
 use crate::postgres::{Pool, Postgres, PostgresError, Transaction};
 
@@ -228,7 +225,7 @@ impl Session {
         let prepared = client
             .query_typed(
                 SELECT_PREPARED,
-                &[(&gid::gid_prefix(&self.participant), Type::TEXT)],
+                &[(&gid_prefix(&self.participant), Type::TEXT)],
             )
             .await?;
         let mut log = ParticipantLog::default();
@@ -241,7 +238,7 @@ impl Session {
         client.finish("ROLLBACK").await?;
         for row in prepared {
             let gid: String = row.try_get(0)?;
-            if let Some(record) = gid::decode_gid(&self.participant, &gid) {
+            if let Some(record) = decode_gid(&self.participant, &gid) {
                 log.apply(&record);
                 self.prepared.lock().insert(record.id().clone(), gid);
             }
@@ -298,7 +295,7 @@ impl Session {
         let (low_watermark, gid) = match record {
             ParticipantRecord::Prepared(_, info) => (
                 info.low_watermark,
-                Some(gid::encode_gid(&self.participant, id, info)),
+                Some(encode_gid(&self.participant, id, info)),
             ),
             ParticipantRecord::Finished(..) => (0, None),
         };
@@ -457,5 +454,215 @@ impl<W: SqlOperation> ResourceManager for PostgresResource<W> {
 impl<W> fmt::Debug for PostgresResource<W> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Database").field(&self.postgres).finish()
+    }
+}
+
+/// So many transactions of each coordinator are remembered at least.
+const MIN_RETAINED_OUTCOMES: u64 = 100_000;
+
+const SCHEMA_SQL: &str = "
+    CREATE TABLE IF NOT EXISTS greenroom_transactions (
+        party text, coordinator text, epoch bigint, number bigint, mark bigint NOT NULL,
+        outcome text NOT NULL, PRIMARY KEY (party, coordinator, epoch, number)
+    )";
+
+/// Records the outcome, if the transaction has changed something or `$7` is set. Returns whether it
+/// is still the transaction that ran [`MARK_RUNNING`], whether session `$8` still owns the participant,
+/// and whether a row was written.
+const RECORD_OUTCOME: &str = "
+    WITH state AS (
+        SELECT (current_setting('greenroom.in_transaction', true) = 'on') IS TRUE AS is_open,
+        EXISTS (
+            SELECT FROM greenroom_owners WHERE name = 'participant ' || $1 AND sequence = $8
+        ) AS is_owner
+    ), written AS (
+        INSERT INTO greenroom_transactions SELECT $1, $2, $3, $4, $5, $6 FROM state
+        WHERE is_open AND is_owner AND ($7 OR txid_current_if_assigned() IS NOT NULL)
+        RETURNING 1
+    )
+    SELECT is_open, is_owner, EXISTS (SELECT FROM written) FROM state";
+
+const SELECT_OUTCOMES: &str = "
+    SELECT coordinator, epoch, number, mark, outcome FROM greenroom_transactions
+        WHERE party = $1 ORDER BY epoch, number";
+
+const SELECT_PREPARED: &str = "
+    SELECT gid FROM pg_prepared_xacts
+        WHERE database = current_database() AND starts_with(gid, $1)";
+
+const PRUNE_OUTCOMES: &str = "
+    WITH last AS (
+        SELECT coordinator, max(epoch) AS epoch FROM greenroom_transactions
+            WHERE party = $1 GROUP BY coordinator
+    ), marks AS (
+        SELECT coordinator, epoch, greatest(max(mark), max(number) - $2) AS mark
+            FROM greenroom_transactions
+            JOIN last USING (coordinator, epoch) WHERE party = $1 GROUP BY coordinator, epoch
+    )
+    DELETE FROM greenroom_transactions it USING marks
+        WHERE it.party = $1 AND it.coordinator = marks.coordinator
+            AND (it.epoch < marks.epoch OR it.epoch = marks.epoch AND it.number < marks.mark)";
+
+/// A prepared transaction has no process any more, and its own number locked.
+const SELECT_LOCKS: &str = "
+    SELECT DISTINCT it.relation::regclass::text || ' ' || it.mode
+        FROM pg_prepared_xacts
+        JOIN pg_locks own ON own.transactionid = pg_prepared_xacts.transaction AND own.pid IS NULL
+        JOIN pg_locks it ON it.virtualtransaction = own.virtualtransaction AND it.pid IS NULL
+        WHERE gid = $1 AND it.locktype = 'relation' ORDER BY 1";
+
+/// Starts a new session of a participant, unless a later process has taken over.
+const CLAIM_PARTICIPANT: &str = "
+    INSERT INTO greenroom_owners AS it VALUES ('participant ' || $1, $2, 1)
+    ON CONFLICT (name) DO UPDATE SET epoch = $2, sequence = it.sequence + 1 WHERE it.epoch <= $2
+    RETURNING sequence";
+
+/// Precedes the snapshot of each transaction. A row lock on the owner would not do: a prepared
+/// transaction would hold it and block its own recovery.
+const MARK_RUNNING: &str = "
+    LOCK TABLE greenroom_transactions IN ROW EXCLUSIVE MODE;
+    SET LOCAL greenroom.in_transaction = 'on'";
+
+/// Lists the transactions that have run [`MARK_RUNNING`] and are neither prepared nor finished.
+const SELECT_RUNNING: &str = "
+    SELECT virtualtransaction FROM pg_locks
+    WHERE relation = 'greenroom_transactions'::regclass AND mode = 'RowExclusiveLock'
+      AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
+      AND pid IS NOT NULL";
+
+/// What the database says no to; `None` if what has become of it is not known.
+fn no_vote_reason(failure: &Failure) -> Option<NoVoteReason> {
+    let Some(error) = failure.downcast_ref::<tokio_postgres::Error>() else {
+        let is_fenced = matches!(failure.downcast_ref(), Some(DatabaseError::Fenced(_)));
+        return (!is_fenced).then(|| NoVoteReason::Declined(failure.to_string()));
+    };
+    let is_disconnected = error.is_closed()
+        || error
+            .source()
+            .is_some_and(|source| source.is::<std::io::Error>());
+    let severity = error
+        .as_db_error()
+        .and_then(|db_error| db_error.parsed_severity());
+    if is_disconnected || matches!(severity, Some(Severity::Fatal | Severity::Panic)) {
+        return None;
+    }
+    Some(match error.code() {
+        Some(
+            &SqlState::LOCK_NOT_AVAILABLE
+            | &SqlState::T_R_DEADLOCK_DETECTED
+            | &SqlState::T_R_SERIALIZATION_FAILURE,
+        ) => NoVoteReason::LockConflict,
+        // As many are prepared as it is set to.
+        Some(&SqlState::OUT_OF_MEMORY) => NoVoteReason::Overloaded,
+        _ => NoVoteReason::Declined(StorageError::from_error(error).to_string()),
+    })
+}
+
+/// What a row of [`SELECT_OUTCOMES`] tells.
+fn apply_outcome_row(row: &Row, log: &mut ParticipantLog) -> Result<(), tokio_postgres::Error> {
+    let number = |column| row.try_get::<_, i64>(column).map(i64::cast_unsigned);
+    let id = TransactionId {
+        coordinator: row.try_get::<_, &str>(0)?.into(),
+        epoch: number(1)?,
+        number: number(2)?,
+    };
+    let info = PrepareInfo {
+        // Those before may have been forgotten.
+        low_watermark: number(3)?.max(id.number.saturating_sub(MIN_RETAINED_OUTCOMES)),
+        conflict_retries: 0,
+        presumption: Presumption::Abort,
+        other_participants: [].into(),
+    };
+    let outcome = match row.try_get(4)? {
+        "committed" => BranchOutcome::Decided(Decision::Commit),
+        "aborted" => BranchOutcome::Decided(Decision::Abort),
+        _ => BranchOutcome::ReadOnly,
+    };
+    log.apply(&ParticipantRecord::Prepared(id.clone(), info));
+    log.apply(&ParticipantRecord::Finished(id, outcome));
+    Ok(())
+}
+
+/// The most bytes of such a name.
+const MAX_GID_LEN: usize = 199;
+
+/// How the names of a participant's transactions begin.
+fn gid_prefix(participant: &str) -> String {
+    format!("greenroom/{participant}/")
+}
+
+/// The name of a transaction, with as many of the other participants as there is room for: those it
+/// can ask what has become of it.
+fn encode_gid(participant: &str, id: &TransactionId, info: &PrepareInfo<PartyName>) -> String {
+    let presumption = match info.presumption {
+        Presumption::Abort => 'a',
+        Presumption::Commit => 'c',
+    };
+    let prefix = gid_prefix(participant);
+    let mut gid = format!("{prefix}{id}/{}/{presumption}/", info.low_watermark);
+    for other in &info.other_participants {
+        if gid.len() + other.len() < MAX_GID_LEN {
+            gid.push_str(other);
+            gid.push(',');
+        }
+    }
+    gid
+}
+
+/// What this participant has written so; `None` if somebody else has.
+fn decode_gid(participant: &str, gid: &str) -> Option<ParticipantRecord> {
+    let mut parts = gid.strip_prefix(&gid_prefix(participant))?.split('/');
+    let id = TransactionId {
+        coordinator: parts.next()?.into(),
+        epoch: parts.next()?.parse().ok()?,
+        number: parts.next()?.parse().ok()?,
+    };
+    let low_watermark = parts.next()?.parse().ok()?;
+    let presumption = match parts.next()? {
+        "a" => Presumption::Abort,
+        "c" => Presumption::Commit,
+        _ => return None,
+    };
+    let others = parts.next()?.split(',').filter(|name| !name.is_empty());
+    let others: BTreeSet<PartyName> = others.map(PartyName::from).collect();
+    let info = PrepareInfo {
+        low_watermark,
+        conflict_retries: 0,
+        presumption,
+        other_participants: others,
+    };
+    Some(ParticipantRecord::Prepared(id, info))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn gid_with_longest_names_fits_one_other_participant() {
+        let name = |letter: &str| -> PartyName { letter.repeat(40).into() };
+        let id = TransactionId {
+            coordinator: name("c"),
+            epoch: u64::MAX,
+            number: u64::MAX,
+        };
+        let info = PrepareInfo {
+            low_watermark: u64::MAX,
+            conflict_retries: 0,
+            presumption: Presumption::Commit,
+            other_participants: [name("x"), name("y")].into(),
+        };
+        let gid = encode_gid(&name("p"), &id, &info);
+        assert!(gid.len() <= MAX_GID_LEN, "{gid}");
+        let others = [name("x")].into();
+        let record = ParticipantRecord::Prepared(
+            id,
+            PrepareInfo {
+                other_participants: others,
+                ..info
+            },
+        );
+        assert_eq!(decode_gid(&name("p"), &gid), Some(record));
+        assert_eq!(decode_gid("p", &gid), None);
     }
 }

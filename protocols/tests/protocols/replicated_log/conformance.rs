@@ -12,10 +12,9 @@ use greenroom_machine::NodeName;
 use greenroom_protocols::FenceGuard;
 use greenroom_protocols::lock::{self, Locks};
 use greenroom_protocols::replicated_log::{
-    KeyValue, KvCommand, Leadership, MemberKind, ProposeError, ReplicatedLog, SessionRequest,
-    SessionResponse, Sessions, StateMachine,
+    KeyValue, KvActor, KvActorCalls as _, KvCommand, Leadership, MemberKind, ProposeError,
+    ReplicatedLog, SessionRequest, SessionResponse, Sessions, StateMachine,
 };
-use greenroom_protocols::store::{KvActor, KvActorCalls as _};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};

@@ -8,9 +8,9 @@ use futures::future::{join, join_all};
 use greenroom::testkit::{for_seeds, run_cluster};
 use greenroom::{ActorRef, SpawnError};
 use greenroom_protocols::replicated_log::{
-    self, KeyValue, ProposeError, SessionRequest, SessionResponse, Sessions,
+    self, KeyValue, KvActor, KvActorCalls as _, KvActorMsg, ProposeError, SessionRequest,
+    SessionResponse, Sessions,
 };
-use greenroom_protocols::store::{KvActor, KvActorCalls as _, KvActorMsg};
 use greenroom_sim::check::{self, History, RegisterOp, RegisterRet, linearizable};
 use tokio::time::{Instant, sleep};
 

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use super::coordinator::{CoordinatorFactory, CoordinatorHost};
 use super::decision_log::DecisionBackend;
-use super::decisions::DecisionLog;
+use super::decision_log::DecisionLog;
 use super::discovery::{PartyName, registered_names};
 use super::recovery::Recover;
 use crate::driver::DriverMsg;
