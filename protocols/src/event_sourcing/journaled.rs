@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 
 use super::outbox::OutboxBatch;
 use super::store::{AppendRequest, EncodedRecord, EventError, EventStore, EventStream};
+#[cfg(feature = "testkit")]
 use super::testkit::EventSourcedTestKit;
 use crate::sharding::ShardLease;
 
@@ -101,6 +102,7 @@ impl<S: EventSourced> Journaled<S> {
     /// # Panics
     ///
     /// When an event can't be written.
+    #[cfg(feature = "testkit")]
     pub fn given(events: impl IntoIterator<Item = S::Event>) -> (Self, EventSourcedTestKit<S>) {
         let (mut state, kit) = (S::default(), EventSourcedTestKit::default());
         let encode = |event| {

@@ -2,6 +2,7 @@
 //!
 #![doc = include_str!("../../docs/event_sourcing.md")]
 
+#[cfg(feature = "testkit")]
 mod conformance;
 mod journaled;
 mod local;
@@ -10,8 +11,10 @@ mod outbox;
 mod postgres;
 mod replicated;
 mod store;
+#[cfg(feature = "testkit")]
 mod testkit;
 
+#[cfg(feature = "testkit")]
 pub use conformance::run_conformance_suite;
 pub use journaled::{EventSourced, Journaled};
 pub use local::LocalEventStore;
@@ -20,4 +23,5 @@ pub use outbox::{OutboxBatch, OutboxMessage, OutboxMessageId, OutboxRelay};
 pub use postgres::PostgresEventStore;
 pub use replicated::{AppendError, EventStoreCommand, EventStoreState, ReplicatedEventStore};
 pub use store::{AppendRequest, EncodedRecord, EventError, EventStore, EventStream};
+#[cfg(feature = "testkit")]
 pub use testkit::EventSourcedTestKit;

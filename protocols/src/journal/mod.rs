@@ -3,6 +3,7 @@
 #![doc = include_str!("../../docs/journal.md")]
 
 mod checkpoint;
+#[cfg(feature = "testkit")]
 mod conformance;
 mod memory;
 #[cfg(feature = "postgres")]
@@ -15,6 +16,7 @@ mod store;
 mod writer;
 
 pub(crate) use checkpoint::CheckpointedLog;
+#[cfg(feature = "testkit")]
 pub use conformance::run_conformance_suite;
 pub use memory::{MemoryDisk, MemoryStorage};
 #[cfg(feature = "postgres")]

@@ -2,6 +2,7 @@
 //!
 #![doc = include_str!("../../docs/two_phase.md")]
 
+#[cfg(feature = "testkit")]
 mod conformance;
 mod coordinator;
 mod decision_log;
@@ -17,6 +18,7 @@ mod table_transaction;
 
 use greenroom_protocols_core::two_phase as core;
 
+#[cfg(feature = "testkit")]
 pub use conformance::run_conformance_suite;
 pub use coordinator::{Coordinator, Transaction, TransactionError};
 #[doc(inline)]
