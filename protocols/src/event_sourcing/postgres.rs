@@ -23,7 +23,7 @@ use crate::postgres::{Pool, Postgres, PostgresError, Transaction, retry};
 /// Events in a PostgreSQL database: they survive the loss of all nodes, and as much as the database
 /// does.
 ///
-/// They are in its tables `greenroom_events`, `greenroom_letters` and `greenroom_holders`; the last
+/// They are in its tables `greenroom_events`, `greenroom_outbox` and `greenroom_shard_epochs`; the last
 /// one has the highest epoch of each shard. All are made if they are not there; for a role that may
 /// not do that, let another one [do it](Self::TABLES).
 ///
@@ -232,18 +232,9 @@ impl PostgresWriter {
     async fn open(entity_type: &str, postgres: &Postgres) -> Result<Self, PostgresError> {
         let mut pool = Pool::open(postgres, 1, LOCK_TIMEOUT).await?;
         pool.on_begin("SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
-        if !pool
-            .get()
-            .await?
-            .query_typed(DETECT_OLD_FORMAT, &[])
-            .await?
-            .is_empty()
-        {
-            let message = "table greenroom_events has an older format; no row was changed: export \
-                           the events with the release that wrote them, or use another schema";
-            return Err(PostgresError::Config(message.to_owned()));
-        }
-        pool.create_table("greenroom_letters", SCHEMA_SQL).await?;
+        pool.reject_old_table("greenroom_events", &["entry", "kind"])
+            .await?;
+        pool.create_table("greenroom_outbox", SCHEMA_SQL).await?;
         Ok(Self {
             entity_type: entity_type.to_owned(),
             pool,
@@ -448,37 +439,36 @@ fn decode_stream(rows: &[Row]) -> StoreResult<EventStream> {
 
 /// Keys are bytes, since a text can't be any.
 const SCHEMA_SQL: &str = "
-    CREATE TABLE IF NOT EXISTS greenroom_holders (
-        kind bytea, shard bigint, epoch bigint NOT NULL, PRIMARY KEY (kind, shard)
+    CREATE TABLE IF NOT EXISTS greenroom_shard_epochs (
+        entity_type bytea, shard bigint, epoch bigint NOT NULL, PRIMARY KEY (entity_type, shard)
     );
     CREATE TABLE IF NOT EXISTS greenroom_events (
-        kind bytea, entity bytea, events bigint, record bytea NOT NULL,
-        PRIMARY KEY (kind, entity, events)
+        entity_type bytea, entity bytea, sequence_number bigint, record bytea NOT NULL,
+        PRIMARY KEY (entity_type, entity, sequence_number)
     );
-    CREATE TABLE IF NOT EXISTS greenroom_letters (
-        kind bytea, id bytea, letter bytea NOT NULL,
-        PRIMARY KEY (kind, id)
+    CREATE TABLE IF NOT EXISTS greenroom_outbox (
+        entity_type bytea, id bytea, message bytea NOT NULL,
+        PRIMARY KEY (entity_type, id)
     )";
 
 /// Lets a holder begin, unless there is a later one.
 const CLAIM_SHARD: &str = "
-    INSERT INTO greenroom_holders AS it VALUES ($1, $2, $3)
-        ON CONFLICT (kind, shard) DO UPDATE SET epoch = excluded.epoch
+    INSERT INTO greenroom_shard_epochs AS it VALUES ($1, $2, $3)
+        ON CONFLICT (entity_type, shard) DO UPDATE SET epoch = excluded.epoch
         WHERE it.epoch <= excluded.epoch";
 
-const LOAD_EVENTS: &str =
-    "SELECT record FROM greenroom_events WHERE kind = $1 AND entity = $2 ORDER BY events";
+const LOAD_EVENTS: &str = "SELECT record FROM greenroom_events WHERE entity_type = $1 AND entity = $2 ORDER BY sequence_number";
 
 const SELECT_PENDING_MESSAGES: &str = "
-    SELECT letter FROM greenroom_letters WHERE kind = $1 AND id > $2 ORDER BY id LIMIT $3";
+    SELECT message FROM greenroom_outbox WHERE entity_type = $1 AND id > $2 ORDER BY id LIMIT $3";
 
 /// Precedes [`APPEND_EVENTS`], so that its snapshot includes the appends of another process with the same
 /// epoch. All processes have the same one for local entities.
 const LOCK_SHARDS: &str = "
-    SELECT FROM greenroom_holders WHERE kind = $1 AND shard = ANY ($2) ORDER BY shard FOR UPDATE";
+    SELECT FROM greenroom_shard_epochs WHERE entity_type = $1 AND shard = ANY ($2) ORDER BY shard FOR UPDATE";
 
 /// Adds entries whose shards are held by who wants it, and which come next: `after` so many events
-/// there are `events`. One that is `whole` takes the place of all before it. A letter that it
+/// there are `sequence_number`. One that is `whole` takes the place of all before it. A letter that it
 /// `takes` has to be there, and is gone then; those that it writes are added. A later holder of a
 /// shard waits until it is done.
 ///
@@ -489,35 +479,30 @@ const APPEND_EVENTS: &str = "
         SELECT * FROM unnest(
             $2::bytea[], $3::bigint[], $4::bigint[], $5::bigint[], $6::bigint[], $7::boolean[],
             $8::bytea[], $9::bytea[]
-        ) WITH ORDINALITY AS it(entity, shard, epoch, after, events, whole, takes, entry, place)
+        ) WITH ORDINALITY AS it(entity, shard, epoch, after, sequence_number, whole, takes, entry, place)
     ), held AS (
-        SELECT shard, epoch FROM greenroom_holders
-            WHERE kind = $1 AND shard = ANY ($3) ORDER BY shard FOR SHARE
+        SELECT shard, epoch FROM greenroom_shard_epochs
+            WHERE entity_type = $1 AND shard = ANY ($3) ORDER BY shard FOR SHARE
     ), able AS (
         SELECT * FROM wanted WHERE takes IS NULL
-            OR EXISTS (SELECT FROM greenroom_letters it WHERE it.kind = $1 AND it.id = takes)
+            OR EXISTS (SELECT FROM greenroom_outbox it WHERE it.entity_type = $1 AND it.id = takes)
     ), next AS (
         SELECT * FROM able WHERE ((shard, epoch) IN (SELECT * FROM held)) IS TRUE AND after = (
-            SELECT coalesce(max(it.events), 0) FROM greenroom_events it
-                WHERE it.kind = $1 AND it.entity = able.entity
+            SELECT coalesce(max(it.sequence_number), 0) FROM greenroom_events it
+                WHERE it.entity_type = $1 AND it.entity = able.entity
         )
     ), added AS (
-        INSERT INTO greenroom_events SELECT $1, entity, events, entry FROM next
+        INSERT INTO greenroom_events SELECT $1, entity, sequence_number, entry FROM next
     ), replaced AS (
         DELETE FROM greenroom_events it USING next
-            WHERE whole AND it.kind = $1 AND it.entity = next.entity AND it.events <= next.after
+            WHERE whole AND it.entity_type = $1 AND it.entity = next.entity AND it.sequence_number <= next.after
     ), taken AS (
-        DELETE FROM greenroom_letters it USING next WHERE it.kind = $1 AND it.id = next.takes
+        DELETE FROM greenroom_outbox it USING next WHERE it.entity_type = $1 AND it.id = next.takes
     ), written AS (
-        INSERT INTO greenroom_letters SELECT it.kind, it.id, it.letter
+        INSERT INTO greenroom_outbox SELECT it.entity_type, it.id, it.message
             FROM unnest($10::bytea[], $11::bytea[], $12::bytea[], $13::bytea[])
-                AS it(entity, kind, id, letter)
+                AS it(entity, entity_type, id, message)
             WHERE (it.entity IN (SELECT entity FROM next)) IS TRUE
     )
     SELECT (shard, epoch) IN (SELECT * FROM held), place IN (SELECT place FROM able),
         place IN (SELECT place FROM next) FROM wanted ORDER BY place";
-
-/// Finds the column that held positional values, before records named their format.
-const DETECT_OLD_FORMAT: &str = "
-    SELECT 1 FROM pg_attribute
-    WHERE attrelid = to_regclass('greenroom_events') AND attname = 'entry'";

@@ -18,34 +18,34 @@ use crate::postgres::{Pool, Postgres, PostgresError, retry};
 
 const SCHEMA_SQL: &str = "
     CREATE TABLE IF NOT EXISTS greenroom_journal (
-        journal bigint, shelf smallint, index bigint, record bytea NOT NULL,
-        PRIMARY KEY (journal, shelf, index)
+        journal bigint, keyspace smallint, index bigint, record bytea NOT NULL,
+        PRIMARY KEY (journal, keyspace, index)
     )";
 
 /// Takes lists, so that a thousand records are one round trip.
 const PUT: &str = "
     INSERT INTO greenroom_journal
         SELECT * FROM unnest($1::bigint[], $2::smallint[], $3::bigint[], $4::bytea[])
-        ON CONFLICT (journal, shelf, index) DO UPDATE SET record = excluded.record";
+        ON CONFLICT (journal, keyspace, index) DO UPDATE SET record = excluded.record";
 
 /// Returns the condition that selects `places`, given the parameters of [`range`].
 fn condition(keys: &RangeInclusive<RecordKey>) -> &'static str {
     let (start, end) = (keys.start(), keys.end());
     if (start.journal, start.keyspace) == (end.journal, end.keyspace) {
         // With a row comparison, PostgreSQL scans to the end of the journal.
-        "journal = $1 AND shelf = $2 AND index BETWEEN $3 AND $6"
+        "journal = $1 AND keyspace = $2 AND index BETWEEN $3 AND $6"
     } else {
-        "(journal, shelf, index) BETWEEN ($1, $2, $3) AND ($4, $5, $6)"
+        "(journal, keyspace, index) BETWEEN ($1, $2, $3) AND ($4, $5, $6)"
     }
 }
 
 /// Returns a query for at most `$7` records, which stops after the one that exceeds `$8` bytes.
 fn read_query(keys: &RangeInclusive<RecordKey>) -> String {
     format!(
-        "SELECT journal, shelf, index, record FROM (
-            SELECT *, sum(length(record)) OVER (ORDER BY journal, shelf, index) AS total
-            FROM greenroom_journal WHERE {} ORDER BY journal, shelf, index LIMIT $7
-        ) page WHERE total - length(record) <= $8 ORDER BY journal, shelf, index",
+        "SELECT journal, keyspace, index, record FROM (
+            SELECT *, sum(length(record)) OVER (ORDER BY journal, keyspace, index) AS total
+            FROM greenroom_journal WHERE {} ORDER BY journal, keyspace, index LIMIT $7
+        ) page WHERE total - length(record) <= $8 ORDER BY journal, keyspace, index",
         condition(keys)
     )
 }
@@ -86,6 +86,8 @@ impl PostgresStorage {
     pub async fn open(postgres: &Postgres) -> Result<Self, PostgresError> {
         let mut pool = Pool::open(postgres, 1, "10s").await?;
         pool.on_begin("SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
+        pool.reject_old_table("greenroom_journal", &["shelf"])
+            .await?;
         pool.create_table("greenroom_journal", SCHEMA_SQL).await?;
         Ok(Self {
             epoch: pool.new_epoch().await?,

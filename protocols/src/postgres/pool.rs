@@ -88,6 +88,30 @@ impl Pool {
         Ok(transaction)
     }
 
+    /// Fails if `table` has one of `old_columns`, which only earlier schemas had. Changes nothing.
+    pub(crate) async fn reject_old_table(
+        &self,
+        table: &str,
+        old_columns: &[&str],
+    ) -> Result<(), PostgresError> {
+        let query = "SELECT 1 FROM pg_attribute
+            WHERE attrelid = to_regclass($1) AND attname::text = ANY ($2)";
+        let client = self.get().await?;
+        let found = client
+            .query_typed(
+                query,
+                &[(&table, Type::TEXT), (&old_columns, Type::TEXT_ARRAY)],
+            )
+            .await?;
+        if found.is_empty() {
+            return Ok(());
+        }
+        Err(PostgresError::Config(format!(
+            "table {table} has an older format; no row was changed: export its data with the \
+             release that wrote it, or use another schema"
+        )))
+    }
+
     /// Runs `sql` unless `table` exists, so a role without `CREATE` can use existing tables.
     pub(crate) async fn create_table(&self, table: &str, sql: &str) -> Result<(), PostgresError> {
         let transaction = self.begin().await?;

@@ -192,6 +192,9 @@ impl Session {
         }
         let mut phase_two = open_phase_two(postgres).await?;
         phase_two
+            .reject_old_table("greenroom_transactions", &["party"])
+            .await?;
+        phase_two
             .create_table("greenroom_transactions", SCHEMA_SQL)
             .await?;
         let epoch = epoch.get_or_try_init(|| phase_two.new_epoch()).await?;
@@ -462,8 +465,8 @@ const MIN_RETAINED_OUTCOMES: u64 = 100_000;
 
 const SCHEMA_SQL: &str = "
     CREATE TABLE IF NOT EXISTS greenroom_transactions (
-        party text, coordinator text, epoch bigint, number bigint, mark bigint NOT NULL,
-        outcome text NOT NULL, PRIMARY KEY (party, coordinator, epoch, number)
+        participant text, coordinator text, epoch bigint, number bigint, low_watermark bigint NOT NULL,
+        outcome text NOT NULL, PRIMARY KEY (participant, coordinator, epoch, number)
     )";
 
 /// Records the outcome, if the transaction has changed something or `$7` is set. Returns whether it
@@ -483,8 +486,8 @@ const RECORD_OUTCOME: &str = "
     SELECT is_open, is_owner, EXISTS (SELECT FROM written) FROM state";
 
 const SELECT_OUTCOMES: &str = "
-    SELECT coordinator, epoch, number, mark, outcome FROM greenroom_transactions
-        WHERE party = $1 ORDER BY epoch, number";
+    SELECT coordinator, epoch, number, low_watermark, outcome FROM greenroom_transactions
+        WHERE participant = $1 ORDER BY epoch, number";
 
 const SELECT_PREPARED: &str = "
     SELECT gid FROM pg_prepared_xacts
@@ -493,15 +496,15 @@ const SELECT_PREPARED: &str = "
 const PRUNE_OUTCOMES: &str = "
     WITH last AS (
         SELECT coordinator, max(epoch) AS epoch FROM greenroom_transactions
-            WHERE party = $1 GROUP BY coordinator
-    ), marks AS (
-        SELECT coordinator, epoch, greatest(max(mark), max(number) - $2) AS mark
+            WHERE participant = $1 GROUP BY coordinator
+    ), watermarks AS (
+        SELECT coordinator, epoch, greatest(max(low_watermark), max(number) - $2) AS low_watermark
             FROM greenroom_transactions
-            JOIN last USING (coordinator, epoch) WHERE party = $1 GROUP BY coordinator, epoch
+            JOIN last USING (coordinator, epoch) WHERE participant = $1 GROUP BY coordinator, epoch
     )
-    DELETE FROM greenroom_transactions it USING marks
-        WHERE it.party = $1 AND it.coordinator = marks.coordinator
-            AND (it.epoch < marks.epoch OR it.epoch = marks.epoch AND it.number < marks.mark)";
+    DELETE FROM greenroom_transactions it USING watermarks
+        WHERE it.participant = $1 AND it.coordinator = watermarks.coordinator
+            AND (it.epoch < watermarks.epoch OR it.epoch = watermarks.epoch AND it.number < watermarks.low_watermark)";
 
 /// A prepared transaction has no process any more, and its own number locked.
 const SELECT_LOCKS: &str = "

@@ -559,3 +559,40 @@ async fn opening_reports_the_cause_of_a_failure() -> ActorResult {
     );
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "requires PostgreSQL"]
+async fn tables_with_old_column_names_are_rejected_and_left_unchanged() -> ActorResult {
+    let (server, admin) = start("").await?;
+    let old_schema = "
+        CREATE TABLE greenroom_journal AS SELECT 0 AS shelf;
+        CREATE TABLE greenroom_events AS SELECT 0 AS kind;
+        CREATE TABLE greenroom_transactions AS SELECT 0 AS party";
+    admin.batch_execute(old_schema).await?;
+    let system = System::new("shop");
+    let postgres = Postgres::new(&server.connection_string())?;
+
+    let journal = PostgresStorage::open(&postgres).await;
+    let events = PostgresEventStore::open(&system, "accounts", &postgres).await;
+    let resource = Arc::new(PostgresResource::new(&postgres));
+    let participant = NORTH
+        .open(&system, resource, TwoPhaseConfig::default())
+        .await;
+
+    for (table, error) in [
+        ("greenroom_journal", journal.unwrap_err().to_string()),
+        ("greenroom_events", events.unwrap_err().to_string()),
+        (
+            "greenroom_transactions",
+            participant.unwrap_err().to_string(),
+        ),
+    ] {
+        assert!(
+            error.contains(&format!("table {table} has an older format")),
+            "{error}"
+        );
+        wait_for_count(&admin, &format!("SELECT count(*) FROM {table}"), 1).await?;
+    }
+    let count_tables = "SELECT count(*) FROM pg_tables WHERE starts_with(tablename, 'greenroom_')";
+    wait_for_count(&admin, count_tables, 3).await
+}
