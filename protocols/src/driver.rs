@@ -195,7 +195,7 @@ impl<H: Host> Driver<H> {
         {
             self.timer_deadline = Some(deadline);
             let delay = deadline.saturating_sub(self.started_at.elapsed());
-            ctx.set_timer("due", delay, DriverMsg::Timeout)?;
+            ctx.set_timer("timeout", delay, DriverMsg::Timeout)?;
         }
         Ok(())
     }
@@ -204,7 +204,7 @@ impl<H: Host> Driver<H> {
 impl<H: Host> fmt::Debug for Driver<H> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Driver")
-            .field("due", &self.timer_deadline)
+            .field("timer_deadline", &self.timer_deadline)
             .finish_non_exhaustive()
     }
 }

@@ -163,7 +163,7 @@ impl Inspector {
     #[must_use]
     pub fn pipeline(self, pipeline: &Pipeline) -> Self {
         let name = pipeline.snapshot().pipeline;
-        let query = |it: Pipeline| async move { Some(it.snapshot().breaker) };
+        let query = |pipeline: Pipeline| async move { Some(pipeline.snapshot().breaker) };
         self.with_collector("breakers", &name, pipeline, query, |info, name, breaker| {
             let state = breaker.map(|status| (name, status.state.to_string()));
             info.breakers.extend(state);
@@ -234,7 +234,7 @@ impl fmt::Debug for Inspector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let collectors = self.0.len();
         f.debug_struct("Inspector")
-            .field("parts", &collectors)
+            .field("collectors", &collectors)
             .finish()
     }
 }

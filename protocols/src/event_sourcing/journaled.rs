@@ -59,6 +59,11 @@ pub trait EventSourced: Default + Serialize + DeserializeOwned + Send + 'static 
 /// The state of an entity, which outlives it: each event is kept before it counts.
 ///
 /// The [module](super) has an example.
+#[doc(
+    alias = "EventSourcedBehavior",
+    alias = "PersistentActor",
+    alias = "JournaledGrain"
+)]
 pub struct Journaled<S: EventSourced> {
     state: S,
     /// How many events have made it.
@@ -275,7 +280,7 @@ impl<S: EventSourced> fmt::Debug for Journaled<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Journaled")
             .field("entity", &self.entity)
-            .field("events", &self.seq)
+            .field("seq", &self.seq)
             .finish_non_exhaustive()
     }
 }

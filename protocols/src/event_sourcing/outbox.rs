@@ -152,6 +152,7 @@ const INVALID_KEY_RETRY_DELAY: Duration = Duration::from_secs(60 * 60);
 /// Brings [letters](Letter) to the entities of one kind, each again and again until it is taken,
 /// and wakes those that sleep. The [module](super#what-entities-tell-each-other) has an example.
 #[must_use = "nothing is brought before `start`"]
+#[doc(alias = "AtLeastOnceDelivery", alias = "transactional outbox")]
 pub struct OutboxRelay<K, M> {
     store: Arc<dyn EventStore>,
     entities: Entities<K, M>,
@@ -220,24 +221,24 @@ where
     K: Display + FromStr + Send + Sync + 'static,
     M: Send + 'static,
 {
-    fn deliver(&mut self, letter: OutboxMessage) {
+    fn deliver(&mut self, message: OutboxMessage) {
         let OutboxRelay {
             entities,
-            sharding: shards,
-            convert: message,
+            sharding,
+            convert,
             ..
         } = &self.relay;
-        let is_local = shards
+        let is_local = sharding
             .as_ref()
-            .is_none_or(|sharding| sharding.is_local(&letter.to));
-        let is_in_flight = self.redeliver_at.contains_key(&letter.id);
-        if !is_local || is_in_flight || self.blocked.contains(&letter.to) {
+            .is_none_or(|sharding| sharding.is_local(&message.to));
+        let is_in_flight = self.redeliver_at.contains_key(&message.id);
+        if !is_local || is_in_flight || self.blocked.contains(&message.to) {
             return;
         }
-        let (id, to) = (letter.id.clone(), letter.to.clone());
+        let (id, to) = (message.id.clone(), message.to.clone());
         let entity = parse_key::<K>(&to).map(|key| entities.get(&key));
         let delay = match entity {
-            Some(Ok(entity)) if entity.try_tell(message(letter)).is_ok() => REDELIVERY_DELAY,
+            Some(Ok(entity)) if entity.try_tell(convert(message)).is_ok() => REDELIVERY_DELAY,
             // There is no room, or the system is about to end.
             Some(Ok(_) | Err(EntityError::Spawn(_))) => {
                 self.blocked.insert(to);
@@ -260,7 +261,7 @@ where
     type Msg = ();
 
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
-        Ok(ctx.set_interval("look", POLL_INTERVAL, || ())?)
+        Ok(ctx.set_interval("poll", POLL_INTERVAL, || ())?)
     }
 
     async fn handle(&mut self, (): (), _: &mut Context<Self>) -> ActorResult {
@@ -297,7 +298,7 @@ impl<K, M> Clone for OutboxRelay<K, M> {
 
 impl<K, M> fmt::Debug for OutboxRelay<K, M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Post")
+        f.debug_struct("OutboxRelay")
             .field("entities", &self.entities)
             .finish_non_exhaustive()
     }

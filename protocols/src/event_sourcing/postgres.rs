@@ -60,7 +60,7 @@ impl PostgresEventStore {
                 .await
                 .map_err(|error| SpawnError::Failed(error.into()))?,
         );
-        let spawn = system.spawn(format!("events-of-{entity_type}"), move || {
+        let spawn = system.spawn(format!("event-store-{entity_type}"), move || {
             writer.take().expect("it is started once")
         });
         Ok(Self(spawn.restart(RestartType::Temporary).await?))

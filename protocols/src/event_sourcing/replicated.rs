@@ -195,6 +195,8 @@ impl EventStore for ReplicatedEventStore {
 
 impl fmt::Debug for ReplicatedEventStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("ReplicatedEvents").field(&self.log).finish()
+        f.debug_tuple("ReplicatedEventStore")
+            .field(&self.log)
+            .finish()
     }
 }

@@ -17,6 +17,7 @@ use super::outbox::{OutboxBatch, OutboxMessage, OutboxMessageId};
 use super::store::{AppendRequest, EncodedRecord, EventError, EventStore, EventStream};
 
 /// Tells a test what has happened since the [given](super::Journaled::given) events.
+#[doc(alias = "EventSourcedBehaviorTestKit")]
 pub struct EventSourcedTestKit<S> {
     recording: Arc<Mutex<Recording>>,
     state: PhantomData<fn() -> S>,
@@ -90,7 +91,9 @@ impl<S> Default for EventSourcedTestKit<S> {
 
 impl<S> fmt::Debug for EventSourcedTestKit<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Kit").field(&self.recording).finish()
+        f.debug_tuple("EventSourcedTestKit")
+            .field(&self.recording)
+            .finish()
     }
 }
 

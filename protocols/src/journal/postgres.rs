@@ -220,15 +220,16 @@ impl PostgresStorage {
     /// Names a journal in an error. Only a claimed journal has a recorded name; others get their `key`.
     async fn label(&self, key: &str, ops: &[WriteOp]) -> Result<String, PostgresError> {
         let mut journals = ops.iter().map(WriteOp::journal);
-        let place = RecordKey {
+        let name_key = RecordKey {
             journal: journals
-                .find(|it| owner_key(*it) == key)
+                .find(|journal| owner_key(*journal) == key)
                 .unwrap_or_default(),
             keyspace: OWNER_KEYSPACE,
             index: 0,
         };
-        let record = self.read_range(&(place..=place), 0).await?.pop();
-        let name = record.and_then(|(_, record)| verify_and_strip_trailer(key, place, record).ok());
+        let record = self.read_range(&(name_key..=name_key), 0).await?.pop();
+        let name =
+            record.and_then(|(_, record)| verify_and_strip_trailer(key, name_key, record).ok());
         Ok(name.map_or_else(
             || key.to_owned(),
             |name| format!("journal {:?}", String::from_utf8_lossy(&name)),

@@ -32,6 +32,7 @@ const READ_PAGE_BYTES: usize = 1 << 20;
 ///
 /// What several of them write at the same time goes to the disk together.
 #[derive(Clone)]
+#[doc(alias = "WAL", alias = "write-ahead log")]
 pub struct JournalStore {
     writer: ActorRef<WriterMsg>,
     claims: Claims,
@@ -428,7 +429,7 @@ impl Future for PendingWrite {
 
 impl fmt::Debug for JournalStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Journals")
+        f.debug_tuple("JournalStore")
             .field(&self.writer.path())
             .finish()
     }

@@ -118,7 +118,7 @@ impl MembershipBuilder {
             }
             (None, bound) => bound.to_string(),
         };
-        let name = format!("membership-of-{}", node.name());
+        let name = format!("membership-{}", node.name());
         let id = MemberId {
             name: node.name().parse().expect("it is the name of a node"),
             generation: node.generation(),

@@ -67,7 +67,7 @@ impl GossipHost {
             }
             let (node, address) = (self.node.clone(), to.clone());
             self.senders_spawned += 1;
-            let sender = ctx.spawn(format!("courier-{}", self.senders_spawned), move || {
+            let sender = ctx.spawn(format!("peer-sender-{}", self.senders_spawned), move || {
                 PeerSender::new(&node, &address)
             });
             let sender = sender.restart(RestartType::Temporary);
@@ -149,7 +149,7 @@ impl Host for GossipHost {
 
     async fn started(&mut self, ctx: &mut Context<Driver<Self>>) -> ActorResult {
         let topic = self.topic.clone();
-        let publisher = ctx.spawn("herald", move || EventPublisher(topic.clone()));
+        let publisher = ctx.spawn("event-publisher", move || EventPublisher(topic.clone()));
         self.publisher = Some(publisher.await?);
         let inbox: ActorRef<GossipPacket> = ctx.adapt(|packet: GossipPacket| {
             let GossipPacket { from, message } = packet;

@@ -50,6 +50,7 @@ pub struct NotAMember;
 /// [`lost_after`](greenroom::remote::NodeBuilder::lost_after), or it judges by itself. The
 /// [module](self) has an example.
 #[derive(Clone)]
+#[doc(alias = "Cluster", alias = "SWIM")]
 pub struct Membership {
     pub(crate) system: System,
     pub(crate) node: Node,

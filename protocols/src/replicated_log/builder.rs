@@ -177,7 +177,7 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
         Configuration::new(members.map(|(node, kind, _)| (replica(node), *kind)))?;
         let responder = local.clone();
         // Another attempt may end just now.
-        let name = format!("{}-newcomer-{:x}", self.actor_name(), system.random());
+        let name = format!("{}-bootstrap-{:x}", self.actor_name(), system.random());
         let responder = system.spawn(name, move || BootstrapResponder(responder.clone()));
         let responder = KillOnDrop(responder.await?);
         self.transport.publish(&self.name, &responder.0);

@@ -30,6 +30,7 @@ const LEADER_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// A replicated log, and the application that it is kept for, at one node. Cheap to clone.
+#[doc(alias = "Raft", alias = "consensus")]
 pub struct ReplicatedLog<A: StateMachine>(pub(super) Arc<dyn ConsensusBackend<A>>);
 
 impl<A: StateMachine> ReplicatedLog<A> {
@@ -171,6 +172,6 @@ impl<A: StateMachine> Clone for ReplicatedLog<A> {
 
 impl<A: StateMachine> fmt::Debug for ReplicatedLog<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Log").field(&self.0).finish()
+        f.debug_tuple("ReplicatedLog").field(&self.0).finish()
     }
 }

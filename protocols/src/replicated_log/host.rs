@@ -327,7 +327,7 @@ impl<A: StateMachine> Host for ReplicaHost<A> {
     async fn started(&mut self, ctx: &mut ReplicaContext<A>) -> ActorResult {
         (self.publish)(&ctx.adapt(|rpc| DriverMsg::Host(ReplicaMsg::Rpc(rpc)))?);
         let events = self.events.clone();
-        let publisher = ctx.spawn("herald", move || EventPublisher(events.clone()));
+        let publisher = ctx.spawn("event-publisher", move || EventPublisher(events.clone()));
         self.publisher = Some(publisher.await?);
         ctx.pipe_to_self(ctx.system().failed(), |_| {
             DriverMsg::Host(ReplicaMsg::SystemFailed)
@@ -346,7 +346,7 @@ impl<A: StateMachine> Host for ReplicaHost<A> {
                 })
             },
         )?);
-        Ok(ctx.set_interval("knock", TICK_INTERVAL, || DriverMsg::Host(ReplicaMsg::Tick))?)
+        Ok(ctx.set_interval("tick", TICK_INTERVAL, || DriverMsg::Host(ReplicaMsg::Tick))?)
     }
 
     async fn handle_message(

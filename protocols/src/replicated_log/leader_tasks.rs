@@ -91,6 +91,7 @@ impl<A: StateMachine> ReplicatedLog<A> {
     /// # Cancel safety
     ///
     /// Dropped, the actor is killed.
+    #[doc(alias = "ClusterSingleton")]
     pub async fn singleton<B: Actor>(
         &self,
         system: &System,

@@ -177,7 +177,7 @@ impl<A: StateMachine> ConsensusBackend<A> for RaftHandle<A> {
 
 impl<A: StateMachine> fmt::Debug for RaftHandle<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Embedded")
+        f.debug_tuple("RaftHandle")
             .field(&self.driver.path())
             .finish()
     }

@@ -137,7 +137,7 @@ fn data_name(log: &str) -> String {
 }
 
 fn control_name(log: &str) -> String {
-    format!("greenroom/log/{log}/urgent")
+    format!("greenroom/log/{log}/control")
 }
 
 impl fmt::Debug for InProcessNetwork {

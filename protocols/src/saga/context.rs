@@ -173,6 +173,6 @@ impl From<CodecError> for StepError {
 
 impl<I> fmt::Debug for StepContext<I> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Call").field(&self.key).finish()
+        f.debug_tuple("StepContext").field(&self.key).finish()
     }
 }

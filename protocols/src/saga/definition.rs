@@ -254,7 +254,7 @@ impl<I: Send + Sync + 'static> SagaDefinitionBuilder<I> {
             // All wait for what the whole part waits for.
             let dependencies = dependencies
                 .iter()
-                .map(|it| qualify(it))
+                .map(|dependency| qualify(dependency))
                 .chain(subsaga_dependencies.iter().cloned());
             let dependencies: Vec<_> = dependencies.collect();
             let dependencies = dependencies.iter().map(String::as_str);
@@ -351,12 +351,16 @@ fn unsupported_step_fn<I, R: Send + 'static>() -> StepFn<I, R> {
 
 impl<I> fmt::Debug for SagaDefinition<I> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Plan").field(&self.graph.name()).finish()
+        f.debug_tuple("SagaDefinition")
+            .field(&self.graph.name())
+            .finish()
     }
 }
 
 impl<I> fmt::Debug for SagaDefinitionBuilder<I> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("PlanBuilder").field(&self.graph).finish()
+        f.debug_tuple("SagaDefinitionBuilder")
+            .field(&self.graph)
+            .finish()
     }
 }

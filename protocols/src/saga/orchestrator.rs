@@ -21,6 +21,7 @@ use super::orchestrator_actor::{ActiveSaga, OrchestratorActor, OrchestratorMsg, 
 use crate::journal::{Journal, JournalError};
 
 /// Runs sagas of one plan. Cheap to clone.
+#[doc(alias = "process manager")]
 pub struct Orchestrator<I> {
     actor: ActorRef<OrchestratorMsg<I>>,
     version: u32,

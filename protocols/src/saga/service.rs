@@ -280,7 +280,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Actor for Choreogr
                 }
             }
         }
-        ctx.set_interval("remind", SYNC_INTERVAL, || ServiceMsg::SyncTimer)?;
+        ctx.set_interval("sync", SYNC_INTERVAL, || ServiceMsg::SyncTimer)?;
         Ok(())
     }
 
@@ -454,7 +454,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyServic
     fn set_retry_timer(&self, ctx: &mut Context<Self>) -> ActorResult {
         if let Some(deadline) = self.retries.next_deadline() {
             let delay = deadline.saturating_sub(self.started_at.elapsed());
-            ctx.set_timer("again", delay, ServiceMsg::RetryTimer)?;
+            ctx.set_timer("retry", delay, ServiceMsg::RetryTimer)?;
         }
         Ok(())
     }

@@ -129,7 +129,7 @@ impl CoordinatorHost {
             shard_map,
             self.routing.config.clone(),
         );
-        let name = format!("{}-desk-{epoch}", self.name);
+        let name = format!("{}-coordinator-{epoch}", self.name);
         let mut driver = Some(Driver::with_start_time(Instant::now(), coordinator, self));
         let spawn = system.spawn(name, move || driver.take().expect("it is started once"));
         Ok(KillOnDrop(spawn.restart(RestartType::Temporary).await?))

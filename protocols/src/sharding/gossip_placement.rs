@@ -64,7 +64,7 @@ impl Membership {
             (Arc::clone(&routing), self.clone(), name.to_owned());
         let placement = self
             .system
-            .spawn(format!("{name}-muster"), move || GossipPlacement {
+            .spawn(format!("{name}-placement"), move || GossipPlacement {
                 routing: Arc::clone(&actor_routing),
                 membership: membership.clone(),
                 tag: tag.clone(),
@@ -98,7 +98,7 @@ impl GossipPlacement {
         *self.routing.local_coordinator.lock() = Some(ctx.adapt(GossipPlacementMsg::RenewLease)?);
         let events = self.membership.events();
         events.subscribe_as(ctx, SlowSubscriber::Miss, |_| GossipPlacementMsg::Refresh)?;
-        ctx.set_interval("look", REFRESH_INTERVAL, || GossipPlacementMsg::Refresh)?;
+        ctx.set_interval("refresh", REFRESH_INTERVAL, || GossipPlacementMsg::Refresh)?;
         self.refresh(ctx).await
     }
 

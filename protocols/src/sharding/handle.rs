@@ -23,6 +23,7 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A node's part in having entities that are spread over a cluster. Cheap to clone.
 #[derive(Debug, Clone)]
+#[doc(alias = "ClusterSharding", alias = "virtual actor", alias = "grain")]
 pub struct Sharding {
     system: System,
     routing: Arc<RoutingTable>,

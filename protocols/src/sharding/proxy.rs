@@ -52,7 +52,7 @@ where
     K: Display + FromStr + Clone + Send + Sync + 'static,
     A: Actor<Msg: RemoteMessage>,
 {
-    let entities = system.entities(format!("{name}-here"), factory).await?;
+    let entities = system.entities(format!("{name}-local"), factory).await?;
     let (lookup_routing, local_entities) = (Arc::clone(routing), entities.clone());
     let lookup: LocalLookup<A::Msg> = Arc::new(move |key| {
         lookup_routing.owned_epoch(lookup_routing.shard_of(key))?;

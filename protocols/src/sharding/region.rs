@@ -39,7 +39,7 @@ impl RegionHost {
         log: Option<ReplicatedLog<ShardMap<MemberId>>>,
     ) -> Result<ActorRef<DriverMsg<Self>>, SpawnError> {
         let routing = Arc::clone(routing);
-        let spawn = system.spawn(format!("{name}-tenancy"), move || {
+        let spawn = system.spawn(format!("{name}-region"), move || {
             let host = Self {
                 routing: Arc::clone(&routing),
                 coordinator_name: name.clone(),

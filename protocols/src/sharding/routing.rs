@@ -203,8 +203,8 @@ impl Machine for SharedRegion {
 
 impl fmt::Debug for RoutingTable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("View")
-            .field("me", &self.local_id)
+        f.debug_struct("RoutingTable")
+            .field("local_id", &self.local_id)
             .finish_non_exhaustive()
     }
 }

@@ -36,6 +36,7 @@ const CONFLICT_BACKOFF: RangeInclusive<Duration> =
 
 /// Has several participants do something, or none of them, and decides which. Cheap to clone.
 #[derive(Clone)]
+#[doc(alias = "2PC", alias = "transaction manager")]
 pub struct Coordinator {
     supervisor: ActorRef<RecoveryMsg<CoordinatorHost>>,
     system: System,
@@ -267,7 +268,7 @@ impl Transaction<'_> {
 
 impl fmt::Debug for Coordinator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Transactions")
+        f.debug_tuple("Coordinator")
             .field(&self.supervisor.path())
             .finish()
     }

@@ -71,8 +71,8 @@ impl StateMachine for DecisionLog {
                 Some(state.clone())
             }
             DecisionLogCommand::Append(name, epoch, record) => {
-                let standing = self.0.get_mut(&name).filter(|it| it.epoch == epoch)?;
-                standing.log.apply(&record);
+                let state = self.0.get_mut(&name).filter(|state| state.epoch == epoch)?;
+                state.log.apply(&record);
                 Some(CoordinatorState::default())
             }
         }
@@ -237,14 +237,14 @@ impl DecisionStore {
                 epoch,
             } => {
                 let (log, name) = (log.clone(), PartyName::clone(own));
-                let record_end = match &record {
+                let decision = match &record {
                     CoordinatorRecord::Decision(_, decision, _) => Some(*decision),
                     CoordinatorRecord::End(_) => None,
                 };
                 let command = DecisionLogCommand::Append(PartyName::clone(&name), *epoch, record);
                 // That something may be committed later would be taken for its end, should it come
                 // after that.
-                let is_safe_to_retry = !matches!(record_end, Some(Decision::Abort));
+                let is_safe_to_retry = !matches!(decision, Some(Decision::Abort));
                 let write = async move {
                     let result = match is_safe_to_retry {
                         true => propose_with_retry(&log, &command).await?,

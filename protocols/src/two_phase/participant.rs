@@ -146,7 +146,7 @@ impl<P: ResourceManager> Clone for Participant<P> {
 
 impl<P: ResourceManager> fmt::Debug for Participant<P> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Seat")
+        f.debug_tuple("Participant")
             .field(&self.supervisor.path())
             .finish()
     }

@@ -456,7 +456,9 @@ impl<W: SqlOperation> ResourceManager for PostgresResource<W> {
 
 impl<W> fmt::Debug for PostgresResource<W> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Database").field(&self.postgres).finish()
+        f.debug_tuple("PostgresResource")
+            .field(&self.postgres)
+            .finish()
     }
 }
 

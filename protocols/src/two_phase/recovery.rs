@@ -105,7 +105,7 @@ impl<O: Recover + Sync> Actor for RecoverySupervisor<O> {
                         return Err(failure);
                     }
                     tracing::error!(party = &*self.name, %failure, "two-phase commit recovery failed; retrying");
-                    ctx.set_timer("open", RECOVERY_RETRY_DELAY, RecoveryMsg::Recover)?;
+                    ctx.set_timer("recover", RECOVERY_RETRY_DELAY, RecoveryMsg::Recover)?;
                 }
             }
         }

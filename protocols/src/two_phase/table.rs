@@ -372,6 +372,8 @@ impl<W: TableOperation> ResourceManager for TransactionalTable<W> {
 
 impl<W: TableOperation> fmt::Debug for TransactionalTable<W> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Table").field(&self.journal).finish()
+        f.debug_tuple("TransactionalTable")
+            .field(&self.journal)
+            .finish()
     }
 }

@@ -107,7 +107,7 @@ fn cluster_endpoint_reports_members_leaders_and_stuck_sagas() {
         let trips = serde_json::json!({ "in_flight": 1, "stuck": ["ann's"] });
         assert_eq!(json["sagas"]["trips"], trips);
         assert_eq!(json["breakers"], serde_json::json!({ "bank": "closed" }));
-        assert_eq!(json["silent"], serde_json::json!([]));
+        assert_eq!(json["unresponsive"], serde_json::json!([]));
 
         cluster.kill("bob");
         let mut was_suspected = false;

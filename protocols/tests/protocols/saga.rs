@@ -263,7 +263,10 @@ fn cancelled_saga_is_compensated_and_recorded_in_history() {
             "it has ended"
         );
         let history = orchestrator.history("ann's").await.expect("it is there");
-        let history = history.expect("it is known").into_iter().map(|it| it.kind);
+        let history = history
+            .expect("it is known")
+            .into_iter()
+            .map(|event| event.kind);
         let (hotel, flight) = (|| "hotel".to_owned(), || "flight".to_owned());
         let expected = [
             HistoryEventKind::StepStarted(hotel()),

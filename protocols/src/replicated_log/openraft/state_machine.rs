@@ -268,7 +268,7 @@ impl<A: StateMachine, C: TypeConfig> Clone for StateMachineAdapter<A, C> {
 
 impl<A: StateMachine, C: TypeConfig> fmt::Debug for StateMachineAdapter<A, C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("StateMachine")
+        f.debug_tuple("StateMachineAdapter")
             .field(&self.actor.path())
             .finish()
     }

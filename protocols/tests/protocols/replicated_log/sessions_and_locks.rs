@@ -87,7 +87,10 @@ fn compare_and_swap_rejects_stale_version() {
             .log("cal")
             .read(|sessions| sessions.state_machine().get("price").cloned())
             .await;
-        assert_eq!(entry.expect("it is led").map(|it| it.value), Some(vec![4]));
+        assert_eq!(
+            entry.expect("it is led").map(|entry| entry.value),
+            Some(vec![4])
+        );
     });
 }
 

@@ -271,7 +271,7 @@ fn coordinator_survives_a_brief_leader_lease_lapse() {
         nodes.deposit("ann", 7).await;
         let coordinator_on = |name| {
             let mut actors = nodes.node(name).system.inspect().actors.into_iter();
-            let coordinator = actors.find(|actor| actor.path.name().contains("-desk-"))?;
+            let coordinator = actors.find(|actor| actor.path.name().contains("-coordinator-"))?;
             Some((name, coordinator.path))
         };
         let before = NODES
