@@ -23,6 +23,7 @@ pub mod cluster {}
 mod driver;
 mod event_publisher;
 pub mod event_sourcing;
+mod factory;
 pub mod inspect;
 pub mod journal;
 pub mod lock;

@@ -17,6 +17,7 @@ use tokio_postgres::types::Type;
 
 use super::outbox::{OutboxMessage, OutboxMessageId};
 use super::store::{AppendRequest, EventError, EventStore, EventStream, OUTBOX_PAGE_SIZE};
+use crate::factory::once;
 use crate::journal::{JournalError, StorageError};
 use crate::postgres::{Pool, Postgres, PostgresError, Transaction, retry};
 
@@ -55,14 +56,10 @@ impl PostgresEventStore {
         entity_type: &str,
         postgres: &Postgres,
     ) -> Result<Self, SpawnError> {
-        let mut writer = Some(
-            PostgresWriter::open(entity_type, postgres)
-                .await
-                .map_err(|error| SpawnError::Failed(error.into()))?,
-        );
-        let spawn = system.spawn(format!("event-store-{entity_type}"), move || {
-            writer.take().expect("it is started once")
-        });
+        let writer = PostgresWriter::open(entity_type, postgres)
+            .await
+            .map_err(|error| SpawnError::Failed(error.into()))?;
+        let spawn = system.spawn(format!("event-store-{entity_type}"), once(writer));
         Ok(Self(spawn.restart(RestartType::Temporary).await?))
     }
 }

@@ -18,6 +18,7 @@ use tokio::sync::oneshot;
 use super::record::{CorruptRecord, append_trailer, verify_and_strip_trailer};
 use super::storage::{RecordKey, Storage, StorageError, WriteOp};
 use super::writer::{GroupCommitWriter, WriteCompleted, WriteWaiter, WriterMsg};
+use crate::factory::once;
 
 /// How long a caller waits for the storage. It exceeds the time that PostgreSQL gets to come back.
 const STORAGE_TIMEOUT: Duration = Duration::from_secs(11 * 60);
@@ -111,8 +112,7 @@ impl JournalStore {
         storage: S,
     ) -> Result<Self, SpawnError> {
         // It is not started again: what the storage holds then is for its users to find out.
-        let mut storage = Some(storage);
-        let factory = move || GroupCommitWriter::new(storage.take().expect("it is started once"));
+        let factory = once(GroupCommitWriter::new(storage));
         let spawn = match S::BLOCKING {
             true => system.spawn_blocking_actor(name, factory),
             false => system.spawn(name, factory),

@@ -7,9 +7,7 @@ use greenroom::remote::Node;
 use greenroom::supervision::RestartType;
 use greenroom::{ShutdownPhase, SpawnError, System, TopicError};
 use greenroom_machine::Machine;
-use greenroom_protocols_core::gossip::{
-    Gossip, GossipConfig, GossipConfigError, Input, MemberId, Metadata,
-};
+use greenroom_protocols_core::gossip::{Gossip, GossipConfig, GossipConfigError, Input, Metadata};
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 use thiserror::Error;
@@ -119,10 +117,7 @@ impl MembershipBuilder {
             (None, bound) => bound.to_string(),
         };
         let name = format!("membership-{}", node.name());
-        let id = MemberId {
-            name: node.name().parse().expect("it is the name of a node"),
-            generation: node.generation(),
-        };
+        let id = super::local_member_id(node);
         let local_member = Member {
             id,
             address: address.clone(),

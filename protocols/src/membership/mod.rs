@@ -169,6 +169,14 @@ impl Membership {
     }
 }
 
+/// Returns the ID that `node` has when it starts.
+pub(crate) fn local_member_id(node: &Node) -> MemberId {
+    MemberId {
+        name: node.name().parse().expect("it is the name of a node"),
+        generation: node.generation(),
+    }
+}
+
 impl fmt::Debug for Membership {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let driver = self.driver.path();

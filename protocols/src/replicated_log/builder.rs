@@ -33,6 +33,7 @@ use super::rpc::{LeaseParams, MAX_COMMAND_SIZE};
 use super::state_machine::StateMachine;
 use super::transport::{Peers, Resolver, Transport};
 use crate::driver::Driver;
+use crate::factory::once;
 use crate::journal::Journal;
 
 /// So many messages can wait for a replica. Clients wait for room, but other replicas in the same
@@ -226,7 +227,7 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
         let join_as = (join_as.unwrap_or(MemberKind::Voter), others.collect());
         let (transport, name) = (self.transport, self.name);
         let publish = Box::new(move |replica: &_| transport.publish(&name, replica));
-        let mut replica = Some(ReplicaHost {
+        let replica = ReplicaHost {
             journal,
             write_completions: None,
             publish,
@@ -244,11 +245,8 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
             disk_watchdog: DiskWatchdog::default(),
             replacement: Replacement::default(),
             publisher: None,
-        });
-        let driver = move || {
-            let replica = replica.take().expect("it is started once");
-            Driver::with_start_time(started_at, raft.clone(), replica)
         };
+        let driver = once(Driver::with_start_time(started_at, raft, replica));
         let driver = system
             .spawn(actor_name, driver)
             .mailbox(|mailbox| mailbox.capacity(MAILBOX_CAPACITY));

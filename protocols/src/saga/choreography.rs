@@ -16,6 +16,7 @@ use super::executor::Executor;
 use super::input::SagaInput;
 use super::orchestrator::SagaError;
 use super::service::{ChoreographyService, ProgressMessage, ServiceMsg, recover};
+use crate::factory::once;
 use crate::journal::Journal;
 
 /// Sagas that nobody leads: each service does the steps that are its own, once it hears that all is
@@ -116,15 +117,15 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Choreography<I> {
         // There can be several in one system, each with steps of its own.
         let first = own_steps.first().copied().unwrap_or_default();
         let name = format!("choreography-{}-{first}", definition.graph.name());
-        let mut service = Some(ChoreographyService::new(
+        let service = ChoreographyService::new(
             definition,
             own_steps,
             executor,
             journal,
             topic.clone(),
             recovered,
-        ));
-        let service = system.spawn(name, move || service.take().expect("it is started once"));
+        );
+        let service = system.spawn(name, once(service));
         let service = service.restart(RestartType::Temporary).await?;
         Ok(Self {
             service,

@@ -18,6 +18,7 @@ use super::executor::Executor;
 use super::history::HistoryEvent;
 use super::input::SagaInput;
 use super::orchestrator_actor::{ActiveSaga, OrchestratorActor, OrchestratorMsg, recover};
+use crate::factory::once;
 use crate::journal::{Journal, JournalError};
 
 /// Runs sagas of one plan. Cheap to clone.
@@ -129,13 +130,8 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Orchestrator<I> {
         let executor =
             Executor::open(system, &definition_name, &journal, next_number, active).await?;
         let name = format!("sagas-{definition_name}");
-        let mut actor = Some(OrchestratorActor::new(
-            definitions,
-            executor,
-            journal,
-            recovered,
-        ));
-        let spawn = system.spawn(name, move || actor.take().expect("it is started once"));
+        let actor = OrchestratorActor::new(definitions, executor, journal, recovered);
+        let spawn = system.spawn(name, once(actor));
         let actor = spawn.restart(RestartType::Temporary).await?;
         Ok(Self { actor, version })
     }

@@ -22,6 +22,7 @@ use super::host::{
 use super::input::{SagaInput, warn_unreadable};
 use super::orchestrator::SagaError;
 use crate::driver::{Driver, DriverMsg};
+use crate::factory::once;
 use crate::journal::{Batch, Journal, JournalError};
 
 /// Of so many sagas that have ended it is known how. So long a client can ask for the end of one
@@ -153,9 +154,8 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<
             saved_records,
             definition.config.clone(),
         );
-        let mut driver = Some(Driver::with_start_time(started_at, saga, host));
-        let driver = move || driver.take().expect("it is started once");
-        let actor = ctx.spawn(format!("saga-{number}"), driver);
+        let driver = Driver::with_start_time(started_at, saga, host);
+        let actor = ctx.spawn(format!("saga-{number}"), once(driver));
         let actor = actor.restart(RestartType::Temporary).await?;
         ctx.watch_with(&actor, OrchestratorMsg::HostTerminated(id.clone()));
         let entry = SagaEntry {

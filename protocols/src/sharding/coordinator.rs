@@ -17,9 +17,10 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::time::{Instant, sleep};
 
-use super::member_id::MemberId;
 use super::routing::RoutingTable;
 use crate::driver::{Driver, DriverMsg, Host};
+use crate::factory::once;
+use crate::membership::MemberId;
 use crate::replicated_log::{KillOnDrop, Leadership, ProposeError, ReplicatedLog, StateMachine};
 
 impl StateMachine for ShardMap<MemberId> {
@@ -130,8 +131,8 @@ impl CoordinatorHost {
             self.routing.config.clone(),
         );
         let name = format!("{}-coordinator-{epoch}", self.name);
-        let mut driver = Some(Driver::with_start_time(Instant::now(), coordinator, self));
-        let spawn = system.spawn(name, move || driver.take().expect("it is started once"));
+        let driver = Driver::with_start_time(Instant::now(), coordinator, self);
+        let spawn = system.spawn(name, once(driver));
         Ok(KillOnDrop(spawn.restart(RestartType::Temporary).await?))
     }
 

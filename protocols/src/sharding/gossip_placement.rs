@@ -16,11 +16,10 @@ use greenroom_protocols_core::sharding::{
 };
 
 use super::coordinator::RenewLease;
-use super::member_id::MemberId;
 use super::proxy::spawn_sharded_entities;
 use super::region::RegionHost;
 use super::routing::RoutingTable;
-use crate::membership::{Member, Membership};
+use crate::membership::{Member, MemberId, Membership};
 
 /// Enough that each of some hundred members has its share to within a third.
 const SHARD_COUNT: u32 = 4_096;
@@ -136,7 +135,7 @@ impl GossipPlacement {
     fn reassign(&mut self, members: &[Arc<Member>]) -> Vec<u32> {
         let local_id = &self.routing.local_id;
         let member_ids = members.iter().map(|member| {
-            let id = MemberId::from_member(member);
+            let id = member.id.clone();
             // After a partition it is a member in another life, and a node in the same.
             let is_local = id.name() == local_id.name();
             (

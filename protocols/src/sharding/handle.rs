@@ -11,11 +11,11 @@ use greenroom::{Actor, Entities, ShutdownPhase, System};
 use greenroom_protocols_core::sharding::{RegionInput, ShardMap, ShardingConfig};
 
 use super::lease::ShardLease;
-use super::member_id::MemberId;
 use super::proxy::spawn_sharded_entities;
 use super::region::RegionHost;
 use super::routing::RoutingTable;
 use crate::driver::DriverMsg;
+use crate::membership::MemberId;
 use crate::replicated_log::ReplicatedLog;
 
 /// For so long a system that shuts down waits until others have its entities.

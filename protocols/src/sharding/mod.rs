@@ -6,7 +6,6 @@ mod coordinator;
 mod gossip_placement;
 mod handle;
 mod lease;
-mod member_id;
 mod proxy;
 mod region;
 mod routing;
@@ -15,5 +14,6 @@ mod routing;
 pub use greenroom_protocols_core::sharding::{Hashing, ShardMap, ShardingConfig};
 pub use handle::{Sharding, ShardingBuilder};
 pub use lease::ShardLease;
-pub use member_id::MemberId;
 pub(crate) use proxy::parse_key;
+
+pub use crate::membership::MemberId;

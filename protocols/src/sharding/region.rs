@@ -11,9 +11,9 @@ use greenroom_protocols_core::sharding::{
 use tokio::time::{Instant, timeout};
 
 use super::coordinator::{RenewLease, run_coordinator};
-use super::member_id::MemberId;
 use super::routing::{RoutingTable, SharedRegion};
 use crate::driver::{Driver, DriverMsg, Host};
+use crate::membership::MemberId;
 use crate::replicated_log::ReplicatedLog;
 
 /// What is around the tenant of a node.

@@ -18,7 +18,7 @@ use tokio::sync::{Notify, RwLock, RwLockReadGuard};
 use tokio::time::{Instant, sleep_until};
 
 use super::coordinator::RenewLease;
-use super::member_id::MemberId;
+use crate::membership::{MemberId, local_member_id};
 
 /// What a node knows of all shards.
 pub(super) struct RoutingTable {
@@ -54,7 +54,7 @@ pub(super) struct RouteGuard<'a> {
 
 impl RoutingTable {
     pub(super) fn new(node: &Node, weight: u32, config: ShardingConfig) -> Self {
-        let local_id = MemberId::from_node(node);
+        let local_id = local_member_id(node);
         let send_locks = (0..config.shard_count).map(|_| RwLock::default()).collect();
         Self {
             node: node.clone(),

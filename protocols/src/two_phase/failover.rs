@@ -16,6 +16,7 @@ use super::decision_log::DecisionLog;
 use super::discovery::{PartyName, registered_names};
 use super::recovery::Recover;
 use crate::driver::DriverMsg;
+use crate::factory::once;
 use crate::replicated_log::{KillOnDrop, ReplicatedLog};
 
 /// A coordinator that nobody has seen for so long is gone. Its node takes less than that to begin
@@ -98,8 +99,8 @@ async fn spawn_replacement(
         new_journal_id: system.random(),
     };
     let (name, driver) = factory.recover(name).await?;
-    let mut driver = Some(driver);
-    let driver = move || driver.take().expect("it is started once");
-    let driver = system.spawn(&*name, driver).restart(RestartType::Temporary);
+    let driver = system
+        .spawn(&*name, once(driver))
+        .restart(RestartType::Temporary);
     Ok(driver.await?)
 }

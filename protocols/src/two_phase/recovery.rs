@@ -8,6 +8,7 @@ use greenroom::{Actor, ActorRef, ActorResult, Context, Failure, SpawnError, Syst
 
 use super::discovery::{PartyName, validate_name};
 use crate::driver::{Driver, DriverMsg, Host};
+use crate::factory::once;
 use crate::journal::JournalError;
 use crate::replicated_log::ProposeError;
 
@@ -61,10 +62,8 @@ impl<O: Recover + Sync> RecoverySupervisor<O> {
 
     async fn recover(&mut self, ctx: &mut Context<Self>) -> ActorResult {
         let (name, driver) = self.factory.recover(&self.name).await?;
-        let mut driver = Some(driver);
-        let driver = move || driver.take().expect("it is started once");
         // The others know it by this name.
-        let child = ctx.spawn(&*name, driver);
+        let child = ctx.spawn(&*name, once(driver));
         let child = child.restart(RestartType::Temporary).await?;
         ctx.watch_with(&child, RecoveryMsg::Recover);
         self.child = Some(child);

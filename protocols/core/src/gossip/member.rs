@@ -1,6 +1,7 @@
 //! [`Member`]: a node, as the others know it.
 
 use std::cmp::Ordering;
+use std::fmt;
 
 use greenroom_machine::{NodeGeneration, NodeName};
 use serde::{Deserialize, Serialize};
@@ -29,11 +30,38 @@ pub struct MemberId {
 }
 
 impl MemberId {
+    /// Returns the node's name.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        self.name.as_str()
+    }
+
     /// Which of two lives of one node is the later one. Two that claim the same beginning are put
     /// in some order, which is the same for everybody.
     pub(super) fn cmp_generation(&self, other: &Self) -> Ordering {
         let key = |id: &Self| (id.generation.number(), id.generation.nonce());
         key(self).cmp(&key(other))
+    }
+}
+
+/// Orders by name, then by generation number, then by nonce.
+impl Ord for MemberId {
+    fn cmp(&self, other: &Self) -> Ordering {
+        let by_name = self.name.cmp(&other.name);
+        by_name.then_with(|| self.cmp_generation(other))
+    }
+}
+
+impl PartialOrd for MemberId {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+/// Displays the node's name.
+impl fmt::Display for MemberId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
     }
 }
 

@@ -16,6 +16,7 @@ use openraft::{
 };
 
 use super::type_config::{AppliedState, Meta, TypeConfig};
+use crate::factory::once;
 use crate::journal::{Batch, Journal, PendingWrite};
 use crate::replicated_log::state_machine::{decode_command, decode_state, encode_response};
 use crate::replicated_log::{StartError, StateMachine};
@@ -74,8 +75,8 @@ impl<A: StateMachine, C: TypeConfig> StateMachineAdapter<A, C> {
             }
             None => Default::default(),
         };
-        let mut actor = Some(StateMachineActor(state_machine));
-        let actor = system.spawn(name, move || actor.take().expect("it is started once"));
+        let actor = StateMachineActor(state_machine);
+        let actor = system.spawn(name, once(actor));
         Ok(Self {
             actor: actor.restart(RestartType::Temporary).await?,
             system: system.clone(),
