@@ -1,7 +1,6 @@
 //! [`Letter`] and [`Mail`]: what entities tell each other for certain.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::fmt::{self, Display};
 use std::str::FromStr;
 use std::sync::Arc;
@@ -134,7 +133,7 @@ impl OutboxBatch {
     }
 }
 
-impl fmt::Display for OutboxMessageId {
+impl Display for OutboxMessageId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }

@@ -47,10 +47,6 @@ impl PostgresEventStore {
     /// # Cancel safety
     ///
     /// Dropped, they may be open.
-    #[expect(
-        clippy::missing_panics_doc,
-        reason = "a temporary actor is started once"
-    )]
     pub async fn open(
         system: &System,
         entity_type: &str,
@@ -454,7 +450,9 @@ const CLAIM_SHARD: &str = "
         ON CONFLICT (entity_type, shard) DO UPDATE SET epoch = excluded.epoch
         WHERE it.epoch <= excluded.epoch";
 
-const LOAD_EVENTS: &str = "SELECT record FROM greenroom_events WHERE entity_type = $1 AND entity = $2 ORDER BY sequence_number";
+const LOAD_EVENTS: &str = "
+    SELECT record FROM greenroom_events
+        WHERE entity_type = $1 AND entity = $2 ORDER BY sequence_number";
 
 const SELECT_PENDING_MESSAGES: &str = "
     SELECT message FROM greenroom_outbox WHERE entity_type = $1 AND id > $2 ORDER BY id LIMIT $3";
@@ -462,7 +460,8 @@ const SELECT_PENDING_MESSAGES: &str = "
 /// Precedes [`APPEND_EVENTS`], so that its snapshot includes the appends of another process with the same
 /// epoch. All processes have the same one for local entities.
 const LOCK_SHARDS: &str = "
-    SELECT FROM greenroom_shard_epochs WHERE entity_type = $1 AND shard = ANY ($2) ORDER BY shard FOR UPDATE";
+    SELECT FROM greenroom_shard_epochs
+        WHERE entity_type = $1 AND shard = ANY ($2) ORDER BY shard FOR UPDATE";
 
 /// Adds entries whose shards are held by who wants it, and which come next: `after` so many events
 /// there are `sequence_number`. One that is `whole` takes the place of all before it. A letter that it
@@ -476,7 +475,8 @@ const APPEND_EVENTS: &str = "
         SELECT * FROM unnest(
             $2::bytea[], $3::bigint[], $4::bigint[], $5::bigint[], $6::bigint[], $7::boolean[],
             $8::bytea[], $9::bytea[]
-        ) WITH ORDINALITY AS it(entity, shard, epoch, after, sequence_number, whole, takes, entry, place)
+        ) WITH ORDINALITY
+            AS it(entity, shard, epoch, after, sequence_number, whole, takes, entry, place)
     ), held AS (
         SELECT shard, epoch FROM greenroom_shard_epochs
             WHERE entity_type = $1 AND shard = ANY ($3) ORDER BY shard FOR SHARE
@@ -492,7 +492,8 @@ const APPEND_EVENTS: &str = "
         INSERT INTO greenroom_events SELECT $1, entity, sequence_number, entry FROM next
     ), replaced AS (
         DELETE FROM greenroom_events it USING next
-            WHERE whole AND it.entity_type = $1 AND it.entity = next.entity AND it.sequence_number <= next.after
+            WHERE whole AND it.entity_type = $1 AND it.entity = next.entity
+                AND it.sequence_number <= next.after
     ), taken AS (
         DELETE FROM greenroom_outbox it USING next WHERE it.entity_type = $1 AND it.id = next.takes
     ), written AS (

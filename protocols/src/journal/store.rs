@@ -102,10 +102,6 @@ impl JournalStore {
     /// # Cancel safety
     ///
     /// Dropped, the storage is closed.
-    #[expect(
-        clippy::missing_panics_doc,
-        reason = "a temporary actor is started once"
-    )]
     pub async fn open<S: Storage>(
         system: &System,
         name: impl Into<String>,

@@ -103,10 +103,6 @@ impl MembershipBuilder {
     /// # Cancel safety
     ///
     /// Dropped, the node may be a member all the same.
-    #[expect(
-        clippy::missing_panics_doc,
-        reason = "a node's name is one, or it would not have begun"
-    )]
     pub async fn start(self, system: &System) -> Result<Membership, MembershipError> {
         let node = self.node;
         let address = match (self.advertise_address, node.address()) {
@@ -117,7 +113,7 @@ impl MembershipBuilder {
             (None, bound) => bound.to_string(),
         };
         let name = format!("membership-{}", node.name());
-        let id = super::local_member_id(node);
+        let id = super::local_member_id(&node);
         let local_member = Member {
             id,
             address: address.clone(),

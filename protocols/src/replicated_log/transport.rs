@@ -17,7 +17,7 @@ use super::rpc::{BootstrapState, LeaseParams, ReplicaRpc};
 
 /// How a replica is reached.
 #[derive(Debug, Clone)]
-struct PeerChannels {
+pub(super) struct PeerChannels {
     pub(super) data: ActorRef<ReplicaRpc>,
     /// For what has to arrive soon, however many entries are under way: votes and heartbeats.
     control: ActorRef<ReplicaRpc>,
@@ -248,7 +248,8 @@ impl Peers {
             let mut resolution = Resolution::Unreachable;
             if let Ok(channels) = resolver(target).await
                 // Who has yet to begin is somebody else then.
-                && let Ok(BootstrapState::Initialized(info)) = channels.data.ask(ReplicaRpc::Identify).await
+                && let Ok(BootstrapState::Initialized(info)) =
+                    channels.data.ask(ReplicaRpc::Identify).await
             {
                 let (peer_group, _, peer_params) = info.0;
                 resolution = match peer_params == lease_params {

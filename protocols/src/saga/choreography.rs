@@ -85,10 +85,6 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Choreography<I> {
     /// # Cancel safety
     ///
     /// Dropped, nothing has begun.
-    #[expect(
-        clippy::missing_panics_doc,
-        reason = "a temporary actor is started once"
-    )]
     pub async fn open<'a>(
         system: &System,
         definition: SagaDefinition<I>,

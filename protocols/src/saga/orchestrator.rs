@@ -84,10 +84,6 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Orchestrator<I> {
     /// # Cancel safety
     ///
     /// Dropped, nothing has begun.
-    #[expect(
-        clippy::missing_panics_doc,
-        reason = "a temporary actor is started once"
-    )]
     pub async fn open(
         system: &System,
         definition: SagaDefinition<I>,

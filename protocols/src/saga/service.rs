@@ -561,7 +561,7 @@ const MAX_SYNC_BATCH: usize = 100;
 
 /// What one service knows of a saga, for all others.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct ProgressMessage(pub(super) Opaque<Arc<ProgressUpdate>>);
+pub(super) struct ProgressMessage(Opaque<Arc<ProgressUpdate>>);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct ProgressUpdate {

@@ -24,7 +24,7 @@ use tokio_postgres::{Client, Row};
 
 use super::discovery::PartyName;
 use super::resource::ResourceManager;
-use super::{DatabaseError, NoVoteReason, ParticipantLog, ParticipantRecord, TransactionId, Vote};
+use super::{NoVoteReason, ParticipantLog, ParticipantRecord, TransactionId, Vote};
 use crate::journal::StorageError;
 use crate::postgres::{Pool, Postgres, PostgresError, Transaction};
 
@@ -467,8 +467,9 @@ const MIN_RETAINED_OUTCOMES: u64 = 100_000;
 
 const SCHEMA_SQL: &str = "
     CREATE TABLE IF NOT EXISTS greenroom_transactions (
-        participant text, coordinator text, epoch bigint, number bigint, low_watermark bigint NOT NULL,
-        outcome text NOT NULL, PRIMARY KEY (participant, coordinator, epoch, number)
+        participant text, coordinator text, epoch bigint, number bigint,
+        low_watermark bigint NOT NULL, outcome text NOT NULL,
+        PRIMARY KEY (participant, coordinator, epoch, number)
     )";
 
 /// Records the outcome, if the transaction has changed something or `$7` is set. Returns whether it
@@ -506,7 +507,8 @@ const PRUNE_OUTCOMES: &str = "
     )
     DELETE FROM greenroom_transactions it USING watermarks
         WHERE it.participant = $1 AND it.coordinator = watermarks.coordinator
-            AND (it.epoch < watermarks.epoch OR it.epoch = watermarks.epoch AND it.number < watermarks.low_watermark)";
+            AND (it.epoch < watermarks.epoch
+                OR it.epoch = watermarks.epoch AND it.number < watermarks.low_watermark)";
 
 /// A prepared transaction has no process any more, and its own number locked.
 const SELECT_LOCKS: &str = "

@@ -58,10 +58,6 @@ impl<A: StateMachine, C: TypeConfig> StateMachineAdapter<A, C> {
     /// # Cancel safety
     ///
     /// Dropped, nothing has begun.
-    #[expect(
-        clippy::missing_panics_doc,
-        reason = "a temporary actor is started once"
-    )]
     pub async fn open(
         system: &System,
         name: impl Into<String>,
