@@ -5,6 +5,7 @@
 mod de;
 mod error;
 mod fields;
+mod key;
 mod raw;
 mod ser;
 
@@ -17,6 +18,7 @@ use serde::de::DeserializeOwned;
 use de::Deserializer;
 pub use error::CodecError;
 use error::Error;
+pub use key::{decode_key, encode_key};
 pub use raw::RawValue;
 use ser::{Mode, Serializer};
 

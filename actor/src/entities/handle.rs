@@ -23,6 +23,9 @@ pub enum EntityError {
     /// Use a shorter text, as a hash, or one that is not empty.
     #[error("a key has 1 to {MAX_KEY_LEN} bytes as a text, and this one {0}")]
     InvalidKey(usize),
+    /// The [key validator](crate::SpawnEntities::validate_keys) refused the key, for this reason.
+    #[error("{0}")]
+    KeyRejected(String),
     /// It could not be spawned.
     #[error(transparent)]
     Spawn(#[from] SpawnError),
@@ -32,6 +35,9 @@ pub enum EntityError {
 pub(super) type SpawnEntityFn<K, M> = dyn Fn(&Arc<ActorCell<EntitySupervisorMsg>>, String, &K) -> Result<ActorRef<M>, SpawnError>
     + Send
     + Sync;
+
+/// Checks a key, and returns the reason if it is refused.
+pub(super) type ValidateKeyFn<K> = dyn Fn(&K) -> Result<(), String> + Send + Sync;
 
 /// An actor for each key: an account, a session, a device. It is there as soon as somebody asks
 /// for it, and in memory while it is used.
@@ -80,6 +86,7 @@ pub(super) type SpawnEntityFn<K, M> = dyn Fn(&Arc<ActorCell<EntitySupervisorMsg>
 pub struct Entities<K, M> {
     pub(super) supervisor: Arc<ActorCell<EntitySupervisorMsg>>,
     pub(super) spawn_entity: Arc<SpawnEntityFn<K, M>>,
+    pub(super) validate_key: Option<Arc<ValidateKeyFn<K>>>,
 }
 
 impl<K: Display, M: Send + 'static> Entities<K, M> {
@@ -90,9 +97,13 @@ impl<K: Display, M: Send + 'static> Entities<K, M> {
     ///
     /// # Errors
     ///
-    /// [`EntityError`]: the key can't be a name, or the system is shutting down.
+    /// [`EntityError`]: the key can't be a name, the
+    /// [validator](crate::SpawnEntities::validate_keys) refuses it, or the system is shutting down.
     pub fn get(&self, key: &K) -> Result<ActorRef<M>, EntityError> {
-        let name = encode_key(key)?;
+        if let Some(validate) = &self.validate_key {
+            validate(key).map_err(EntityError::KeyRejected)?;
+        }
+        let name = escape_key(key)?;
         loop {
             if let Some(existing) = self.find(&name) {
                 return Ok(existing);
@@ -171,7 +182,7 @@ impl<K, M> Entities<K, M> {
 }
 
 /// A name for the tree, which has neither `/` nor NUL in it.
-fn encode_key(key: &impl Display) -> Result<String, EntityError> {
+fn escape_key(key: &impl Display) -> Result<String, EntityError> {
     let text = key.to_string();
     if text.is_empty() || text.len() > MAX_KEY_LEN {
         return Err(EntityError::InvalidKey(text.len()));
@@ -186,7 +197,7 @@ fn encode_key(key: &impl Display) -> Result<String, EntityError> {
 }
 
 /// The key of a name.
-pub(super) fn decode_key(name: &str) -> Cow<'_, str> {
+pub(super) fn unescape_key(name: &str) -> Cow<'_, str> {
     if !name.contains('%') {
         return Cow::Borrowed(name);
     }
@@ -199,6 +210,7 @@ impl<K, M> Clone for Entities<K, M> {
         Self {
             supervisor: Arc::clone(&self.supervisor),
             spawn_entity: Arc::clone(&self.spawn_entity),
+            validate_key: self.validate_key.clone(),
         }
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
-use super::handle::{Entities, SpawnEntityFn};
+use super::handle::{Entities, SpawnEntityFn, ValidateKeyFn};
 use super::supervisor::{EntitySupervisor, EntitySupervisorMsg, PassivationLimits};
 use crate::behavior::{Actor, Context};
 use crate::mailbox::MailboxConfig;
@@ -38,6 +38,7 @@ pub struct SpawnEntities<'a, K, A: Actor> {
     passivate_after: Duration,
     max_active: usize,
     strategy: Strategy,
+    validate_key: Option<Arc<ValidateKeyFn<K>>>,
     _scope: PhantomData<&'a ()>,
 }
 
@@ -65,6 +66,7 @@ fn spawn_child_entities<'a, K, A: Actor>(
         passivate_after: Duration::from_secs(120),
         max_active: 100_000,
         strategy: Strategy::independent(),
+        validate_key: None,
         _scope: PhantomData,
     }
 }
@@ -110,6 +112,18 @@ where
         self
     }
 
+    /// Sets a check that [`Entities::get`] runs on each key before it looks up the entity. An error
+    /// becomes [`EntityError::KeyRejected`](crate::EntityError::KeyRejected). Default: no check.
+    pub fn validate_keys<E: Display>(
+        mut self,
+        validate: impl Fn(&K) -> Result<(), E> + Send + Sync + 'static,
+    ) -> Self {
+        self.validate_key = Some(Arc::new(move |key: &K| {
+            validate(key).map_err(|error| error.to_string())
+        }));
+        self
+    }
+
     async fn start(self) -> Result<Entities<K, A::Msg>, SpawnError> {
         let limits = Arc::new(PassivationLimits {
             passivate_after: self.passivate_after,
@@ -125,6 +139,7 @@ where
         Ok(Entities {
             supervisor,
             spawn_entity,
+            validate_key: self.validate_key,
         })
     }
 }

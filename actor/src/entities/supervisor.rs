@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::handle::decode_key;
+use super::handle::unescape_key;
 use crate::behavior::{Actor, Context};
 use crate::failure::ActorResult;
 use crate::id::ActorId;
@@ -160,7 +160,7 @@ impl EntitySupervisor {
             .as_ref()
             .map(|children| children.unordered());
         let mut entities = all_children.unwrap_or_default();
-        entities.retain(|entity| predicate(&decode_key(&entity.header().name)));
+        entities.retain(|entity| predicate(&unescape_key(&entity.header().name)));
         for entity in &entities {
             entity.header().set_flags(flag::PASSIVATE);
             entity.wake();
