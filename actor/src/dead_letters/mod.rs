@@ -6,4 +6,6 @@ mod sink;
 
 pub use dead_letter::{DeadLetter, DeadLetterReason};
 pub(crate) use sink::DeadLetterSink;
+#[cfg(feature = "remote")]
+pub(crate) use sink::Recipient;
 pub use sink::{DeadLetterCounts, DeadLetters};

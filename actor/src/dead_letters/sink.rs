@@ -32,6 +32,28 @@ struct Subscriber {
     missed: Arc<AtomicU64>,
 }
 
+/// The recipient of messages that were lost in encoded form.
+#[cfg(feature = "remote")]
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Recipient {
+    pub(crate) path: ActorPath,
+    pub(crate) message_type: &'static str,
+    /// Whether senders recover from a loss, which is then logged at DEBUG instead of WARN.
+    pub(crate) is_loss_tolerant: bool,
+}
+
+#[cfg(feature = "remote")]
+impl Recipient {
+    /// Describes an actor that has terminated and is no longer known.
+    pub(crate) fn unknown() -> Self {
+        Self {
+            path: ActorPath::root("(terminated)"),
+            message_type: "(unknown)",
+            is_loss_tolerant: false,
+        }
+    }
+}
+
 /// A type-erased message that is boxed only if a subscriber needs it.
 trait Payload {
     fn discard(&mut self);
@@ -90,6 +112,17 @@ impl DeadLetterSink {
             let target = target();
             tracing::warn!(%target, message_type, variant, %reason, suppressed, "dead letter");
         }
+        self.notify_subscribers(target, message_type, variant, reason, message);
+    }
+
+    fn notify_subscribers(
+        &self,
+        target: &dyn Fn() -> ActorPath,
+        message_type: &'static str,
+        variant: &'static str,
+        reason: DeadLetterReason,
+        message: &mut dyn Payload,
+    ) {
         if self.subscriber_count.load(Ordering::Acquire) == 0 {
             suppress_panic(|| message.discard());
             return;
@@ -109,18 +142,32 @@ impl DeadLetterSink {
     #[cfg(feature = "remote")]
     pub(crate) fn record_many(
         &self,
-        target: impl Fn() -> ActorPath,
+        node: &str,
+        recipient: &Recipient,
         reason: &DeadLetterReason,
         count: u64,
     ) {
         const MAX_RECORDED_INDIVIDUALLY: u64 = 10_000;
-        for _ in 0..count.min(MAX_RECORDED_INDIVIDUALLY) {
-            self.record::<()>(&target, "", reason.clone(), None);
+        if count == 0 {
+            return;
         }
-        self.counts[reason.index()].fetch_add(
-            count.saturating_sub(MAX_RECORDED_INDIVIDUALLY),
-            Ordering::Relaxed,
-        );
+        self.counts[reason.index()].fetch_add(count, Ordering::Relaxed);
+        let (target, message_type) = (&recipient.path, recipient.message_type);
+        if recipient.is_loss_tolerant {
+            // These do not use up the rate limit, which would hide the loss of other messages.
+            tracing::debug!(node, %target, message_type, %reason, count, "dead letter");
+        } else {
+            let admitted = self.log_limiter.lock().try_acquire(Instant::now());
+            if let Some(suppressed) = admitted {
+                tracing::warn!(
+                    node, %target, message_type, %reason, count, suppressed, "dead letter"
+                );
+            }
+        }
+        for _ in 0..count.min(MAX_RECORDED_INDIVIDUALLY) {
+            let path = || target.clone();
+            self.notify_subscribers(&path, message_type, "", reason.clone(), &mut None::<()>);
+        }
     }
 
     pub(crate) fn counts(&self) -> DeadLetterCounts {

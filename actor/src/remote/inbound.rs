@@ -18,7 +18,7 @@ use super::association::trace::TraceAttachment;
 use super::flow_control::{Credit, CreditState, FlowControlError, RecvBuffer};
 use super::wire::{BatchEntry, ExportId, Header, Packet, StopMode, decode_batch};
 use crate::codec::{self, CodecError};
-use crate::dead_letters::DeadLetterReason;
+use crate::dead_letters::{DeadLetterReason, Recipient};
 use crate::mailbox::{Attachment, Envelope, RefusalReason, Refused, Reservation};
 use crate::refs::{ActorRef, AnyActor, Undelivered, WatcherId};
 use crate::sync::Mutex;
@@ -182,12 +182,13 @@ impl InboundQueue {
             QueueItem::Barrier(_) => 0,
         });
         let count = dropped.sum();
-        let dead_letters = &self.association.environment.dead_letters;
-        dead_letters.record_many(
-            || self.actor.any_actor().path(),
-            &DeadLetterReason::NodeLost,
-            count,
-        );
+        let recipient = Recipient {
+            path: self.actor.any_actor().path(),
+            message_type: self.actor.message_type(),
+            is_loss_tolerant: false,
+        };
+        self.association
+            .record_lost(&recipient, &DeadLetterReason::NodeLost, count);
         !is_empty
     }
 
@@ -335,6 +336,8 @@ impl Wake for InboundQueue {
 
 /// An `ActorRef` with its message type erased, so that [`InboundQueue`] is compiled only once.
 trait ErasedActorRef: Send + Sync {
+    fn message_type(&self) -> &'static str;
+
     /// Decodes a message and queues it, or makes it a dead letter if `reserved` is an error.
     fn deliver(
         &self,
@@ -361,6 +364,10 @@ trait ErasedActorRef: Send + Sync {
 }
 
 impl<M: Message> ErasedActorRef for ActorRef<M> {
+    fn message_type(&self) -> &'static str {
+        std::any::type_name::<M>()
+    }
+
     fn deliver(
         &self,
         queue: &InboundQueue,

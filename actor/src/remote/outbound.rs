@@ -12,6 +12,7 @@ use super::association::scope::{CodecScope, EncodedBody, Message};
 use super::association::send_buffer::OutgoingMessage;
 use super::wire::{BatchEntry, Descriptor, ExportId, Header, MessageMetadata, Packet, StopMode};
 use crate::codec::CodecError;
+use crate::dead_letters::Recipient;
 use crate::environment::Environment;
 use crate::id::{ActorId, ActorPath};
 use crate::mailbox::{Attachment, Envelope, RefusalReason, Refused, Reservation};
@@ -171,7 +172,7 @@ impl AnyActor for RemoteRef {
     }
 
     fn path(&self) -> ActorPath {
-        self.import.path.clone()
+        self.import.recipient.path.clone()
     }
 
     fn environment(&self) -> &Arc<Environment> {
@@ -228,7 +229,12 @@ impl AnyActor for RemoteRef {
 impl Association {
     /// The directory of the other node.
     pub(super) fn directory<M: Message>(self: &Arc<Self>) -> ActorRef<M> {
-        let actor = self.import(ExportId::DIRECTORY, "directory", 0);
+        let actor = self.import(ExportId::DIRECTORY, 0, || Recipient {
+            path: ActorPath::root("directory"),
+            message_type: "DirectoryMsg",
+            // Each request is an ask, so its caller gets the error.
+            is_loss_tolerant: true,
+        });
         ActorRef::new(Arc::new(RemoteRef::new(self, actor)))
     }
 }

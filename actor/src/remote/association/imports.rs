@@ -7,7 +7,8 @@ use std::task::{Context, Poll, Waker};
 
 use super::references::TypedActorId;
 use super::send_buffer::{OutgoingMessage, SendBuffer};
-use crate::id::{ActorId, ActorPath};
+use crate::dead_letters::Recipient;
+use crate::id::ActorId;
 use crate::mailbox::{RefusalReason, Reservation, Waiters};
 use crate::refs::{Watcher, WatcherId};
 use crate::remote::flow_control::{CreditGrant, SendWindow};
@@ -137,8 +138,8 @@ pub(in crate::remote) struct Import {
     /// As this node numbers it.
     pub(in crate::remote) id: ActorId,
     pub(in crate::remote) export_id: ExportId,
-    /// Where it stands in the tree of its node.
-    pub(in crate::remote) path: ActorPath,
+    /// Its path on its own node, and its message type.
+    pub(in crate::remote) recipient: Arc<Recipient>,
     state: Mutex<ImportState>,
 }
 
@@ -161,7 +162,7 @@ impl ImportState {
 }
 
 impl Import {
-    pub(in crate::remote) fn new(id: ActorId, export_id: ExportId, path: ActorPath) -> Self {
+    pub(in crate::remote) fn new(id: ActorId, export_id: ExportId, recipient: Recipient) -> Self {
         let state = ImportState {
             window: SendWindow::new(),
             send_buffer: SendBuffer::default(),
@@ -173,7 +174,7 @@ impl Import {
         Self {
             id,
             export_id,
-            path,
+            recipient: Arc::new(recipient),
             state: Mutex::new(state),
         }
     }
@@ -278,7 +279,7 @@ impl Import {
         Some(Packet {
             message_count: batch.message_count,
             descriptors: batch.descriptors.into(),
-            actor_id: self.id.as_u64(),
+            recipient: Some(Arc::clone(&self.recipient)),
             is_reliable: batch.is_reliable,
             ..Packet::new(header, batch.body.into())
         })
@@ -363,7 +364,7 @@ impl Import {
     pub(in crate::remote) fn terminated_signal(&self, reason: StopReason) -> Terminated {
         Terminated {
             id: self.id,
-            path: self.path.clone(),
+            path: self.recipient.path.clone(),
             reason,
         }
     }

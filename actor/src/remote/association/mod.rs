@@ -25,9 +25,9 @@ use super::connection::instance::Instance;
 use super::flow_control;
 use super::session::DeliveryOutcome;
 use super::wire::{Descriptor, ExportId, Header, Packet, StopMode, decode_batch};
-use crate::dead_letters::DeadLetterReason;
+use crate::dead_letters::{DeadLetterReason, Recipient};
 use crate::environment::Environment;
-use crate::id::{ActorId, ActorPath};
+use crate::id::ActorId;
 use crate::refs::{AskError, WatcherId};
 use crate::signal::StopReason;
 use crate::sync::Mutex;
@@ -196,17 +196,17 @@ impl Association {
         Packet::new(header, body.map(Bytes::from).unwrap_or_default())
     }
 
-    /// Counts a message to that actor that is not taken.
-    pub(super) fn record_dead_letter(&self, path: &ActorPath) {
-        let dead_letters = &self.environment.dead_letters;
-        dead_letters.record::<()>(|| path.clone(), "", DeadLetterReason::Lost, None);
+    /// Records `count` messages to or from the peer as dead letters.
+    pub(super) fn record_lost(&self, recipient: &Recipient, reason: &DeadLetterReason, count: u64) {
+        let (dead_letters, node) = (&self.environment.dead_letters, &self.config.peer_name);
+        dead_letters.record_many(node.as_str(), recipient, reason, count);
     }
 
     /// Refuses messages to an actor that is not there.
     pub(super) fn reject_batch(self: &Arc<Self>, batch: &[u8]) {
         for (message, _) in decode_batch(batch) {
             self.reject_descriptors(&scope::peek_descriptors(message.body), &AskError::Stopped);
-            self.record_dead_letter(&unknown_path());
+            self.record_lost(&Recipient::unknown(), &DeadLetterReason::Lost, 1);
         }
     }
 
@@ -299,23 +299,18 @@ impl Association {
             }
             _ => return,
         };
+        let recipient = packet.recipient.clone();
+        let recipient = recipient.unwrap_or_else(|| Arc::new(Recipient::unknown()));
         let actor = self.imports.lock().get(&export_id);
         // Else it has ended, and so have the places there.
-        let actor = actor.filter(|actor| actor.id.as_u64() == packet.actor_id);
-        if let Some(actor) = &actor {
+        if let Some(actor) = actor.filter(|actor| Arc::ptr_eq(&actor.recipient, &recipient)) {
             actor.refund(packet.message_count, packet.body_len);
         }
-        let path = || {
-            actor
-                .as_ref()
-                .map_or_else(unknown_path, |actor| actor.path.clone())
-        };
-        let dead_letters = &self.environment.dead_letters;
         let reason = match outcome {
             DeliveryOutcome::Unreachable => DeadLetterReason::Unreachable,
             DeliveryOutcome::Unknown => DeadLetterReason::NodeLost,
         };
-        dead_letters.record_many(path, &reason, packet.message_count.into());
+        self.record_lost(&recipient, &reason, packet.message_count.into());
     }
 
     /// Lets all wait who write there, or go on.
@@ -356,20 +351,17 @@ impl Association {
                 .extend(queues.iter().map(Arc::downgrade));
         }
         let imports = self.imports.lock().remove_all();
-        let dead_letters = &self.environment.dead_letters;
         for actor in imports {
             for (_, notify) in actor.terminate(&StopReason::NodeLost) {
                 notify(actor.terminated_signal(StopReason::NodeLost));
             }
             if is_lost {
-                let (path, reason) = (|| actor.path.clone(), DeadLetterReason::NodeLost);
-                dead_letters.record_many(path, &reason, actor.in_flight());
+                self.record_lost(
+                    &actor.recipient,
+                    &DeadLetterReason::NodeLost,
+                    actor.in_flight(),
+                );
             }
         }
     }
-}
-
-/// Stands for the path of an actor that is not known any more.
-pub(super) fn unknown_path() -> ActorPath {
-    ActorPath::root("")
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::Association;
 use super::imports::Import;
 use super::reply::WireReply;
-use crate::id::ActorPath;
+use crate::dead_letters::Recipient;
 use crate::refs::{AskError, WatcherId};
 use crate::remote::wire::{Descriptor, ExportId, Header, Packet};
 use crate::signal::StopReason;
@@ -46,8 +46,8 @@ impl Association {
     pub(in crate::remote) fn import(
         self: &Arc<Self>,
         export_id: ExportId,
-        path: &str,
         fingerprint: u64,
+        recipient: impl FnOnce() -> Recipient,
     ) -> Arc<Import> {
         let actor = {
             let mut imports = self.imports.lock();
@@ -55,8 +55,7 @@ impl Association {
                 return existing;
             }
             let id = self.environment.next_id();
-            let path = ActorPath::root(path.trim_start_matches('/'));
-            let actor = Arc::new(Import::new(id, export_id, path));
+            let actor = Arc::new(Import::new(id, export_id, recipient()));
             imports.insert(TypedActorId(self.watcher_id(id), fingerprint), &actor);
             actor
         };

@@ -1,5 +1,6 @@
 //! Serialization of the actor references and replies in a message.
 
+use std::any::type_name;
 use std::iter::successors;
 use std::ptr::from_ref;
 use std::sync::{Arc, Weak};
@@ -8,13 +9,15 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::remote_message::{RemoteMessage, fingerprint};
+use crate::dead_letters::Recipient;
+use crate::id::ActorPath;
 use crate::refs::{ActorRef, Reply, Watcher, WatcherId};
+use crate::remote::association::Association;
 use crate::remote::association::imports::Import;
 use crate::remote::association::inbound_asks::RemoteReply;
 use crate::remote::association::references::{TypedActorId, WireRef};
 use crate::remote::association::reply::PendingReply;
 use crate::remote::association::scope::{self, Message};
-use crate::remote::association::{Association, unknown_path};
 use crate::remote::inbound::InboundQueue;
 use crate::remote::outbound::RemoteRef;
 use crate::remote::wire::{Descriptor, ExportId};
@@ -178,7 +181,11 @@ impl Association {
                 if !is_known && self.imports.lock().len() >= MAX_ACTORS_PER_ASSOCIATION {
                     return Err(TOO_MANY_ACTORS);
                 }
-                let actor = self.import(export_id, &path, peer_fingerprint);
+                let actor = self.import(export_id, peer_fingerprint, || Recipient {
+                    path: ActorPath::root(path.trim_start_matches('/')),
+                    message_type: type_name::<M>(),
+                    is_loss_tolerant: M::IS_LOSS_TOLERANT,
+                });
                 Ok(ActorRef::new(Arc::new(RemoteRef::new(self, actor))))
             }
             WireRef::ReceiverHosted(export_id) => {
@@ -199,7 +206,11 @@ impl Association {
     /// the rest of that message still counts. A reference that was made up leads here too.
     fn dead_ref<M: RemoteMessage>(self: &Arc<Self>) -> ActorRef<M> {
         let actor = self.dead_import.get_or_init(|| {
-            let actor = Import::new(self.environment.next_id(), ExportId::NULL, unknown_path());
+            let actor = Import::new(
+                self.environment.next_id(),
+                ExportId::NULL,
+                Recipient::unknown(),
+            );
             actor.terminate(&StopReason::Stopped);
             Arc::new(actor)
         });

@@ -39,6 +39,11 @@ pub trait RemoteMessage: Serialize + DeserializeOwned + Send + 'static {
     /// choice, the same in all nodes.
     const NAME: &'static str;
 
+    /// Whether senders recover from the loss of these messages, for example by retransmitting them.
+    /// If so, a message that is lost on its way to another node is logged at DEBUG instead of WARN.
+    /// It is still a [dead letter](crate::DeadLetter). Default: `false`.
+    const IS_LOSS_TOLERANT: bool = false;
+
     /// Says which other versions of these messages the program knows. None unless written, or given
     /// to the macro as `accepts(..)` and `speaks(..)`: [`Versions`] has an example.
     fn versions(versions: &mut Versions<Self>)

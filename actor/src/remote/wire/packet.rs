@@ -1,12 +1,14 @@
 //! [`Parcel`]: what a session carries from node to node.
 
 use std::num::NonZeroU64;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use greenroom_resilience::Criticality;
 use serde::{Deserialize, Serialize};
 
+use crate::dead_letters::Recipient;
 use crate::mailbox::TraceParent;
 use crate::remote::flow_control::{CreditGrant, CreditState};
 use crate::remote::session;
@@ -25,8 +27,9 @@ pub(in crate::remote) struct Packet {
     pub(in crate::remote) enqueued_at_micros: u64,
     /// What is in it, known to who has written it: nobody reads that from here.
     pub(in crate::remote) descriptors: Box<[Descriptor]>,
-    /// To whom messages go, as this node numbers actors: not written either.
-    pub(in crate::remote) actor_id: u64,
+    /// The recipient of the messages, for dead letters. Not sent. The packet holds it because it
+    /// can outlive the recipient's entry in the import table.
+    pub(in crate::remote) recipient: Option<Arc<Recipient>>,
     /// Whether it is written again where a connection ended before it was taken: all but messages
     /// is, since who waits for it would do so for ever.
     pub(in crate::remote) is_reliable: bool,
@@ -168,7 +171,7 @@ impl Packet {
             enqueued_at_micros: 0,
             body,
             descriptors: Box::default(),
-            actor_id: 0,
+            recipient: None,
             is_reliable: !matches!(header, Header::Messages { .. }),
         }
     }
@@ -213,6 +216,7 @@ impl session::SessionPacket for Packet {
                 header: self.header,
                 body: Bytes::new(),
                 descriptors: self.descriptors.clone(),
+                recipient: self.recipient.clone(),
                 ..*self
             },
         }
