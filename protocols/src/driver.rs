@@ -73,6 +73,12 @@ pub trait Host: Sized + Send + 'static {
         output: <Self::Machine as Machine>::Output,
         ctx: &mut Context<Driver<Self>>,
     ) -> impl Future<Output = ActorResult> + Send;
+
+    /// Observes the state of `machine` before its pending outputs are handled. Default: does
+    /// nothing.
+    fn before_outputs(&mut self, machine: &Self::Machine) {
+        let _ = machine;
+    }
 }
 
 /// Looks at a machine, and is told the time of its clock.
@@ -186,6 +192,7 @@ impl<H: Host> Driver<H> {
 
     /// Does what the machine wants done, and sees to it that it is woken.
     async fn flush(&mut self, ctx: &mut Context<Self>) -> ActorResult {
+        self.host.before_outputs(&self.machine);
         while let Some(output) = self.machine.poll_output() {
             self.host.handle_output(output, ctx).await?;
         }

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use greenroom::codec::{self, CodecError};
+use greenroom::codec::{self, CodecError, decode_key};
 use greenroom::prelude::*;
 use greenroom::{Entities, EntityError, System};
 use serde::de::DeserializeOwned;
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::store::{EventError, EventStore};
-use crate::sharding::{Sharding, parse_key};
+use crate::sharding::Sharding;
 
 /// Something that one entity has told another one: it is kept from the event that tells it until an
 /// event of the other one [comes of it](Mail::taking).
@@ -86,17 +86,19 @@ impl OutboxBatch {
     /// Tells something to the entity of this kind and key, which has its events in the same log,
     /// database or journals.
     ///
-    /// If `content` cannot be encoded and read back, appending the event fails.
+    /// If `content` cannot be encoded and read back, appending the event fails. It also fails if
+    /// [`codec::encode_key`] refuses `key`.
     pub fn send(
         mut self,
         entity_type: impl Into<String>,
-        key: &(impl ToString + ?Sized),
+        key: &(impl ToOwned<Owned: Display + FromStr + PartialEq> + ?Sized),
         payload: &(impl Serialize + DeserializeOwned),
     ) -> Self {
-        match codec::encode(1, payload) {
-            Ok(payload) => self.sends.push(UnsentMessage {
+        let to = codec::encode_key(&key.to_owned());
+        match to.and_then(|to| Ok((to, codec::encode(1, payload)?))) {
+            Ok((to, payload)) => self.sends.push(UnsentMessage {
                 entity_type: entity_type.into(),
-                to: key.to_string(),
+                to,
                 payload,
             }),
             Err(error) => self.error = Some(error),
@@ -148,6 +150,9 @@ const REDELIVERY_DELAY: Duration = Duration::from_secs(5);
 /// And one for a key that can't be one is looked at again: another version may know better.
 const INVALID_KEY_RETRY_DELAY: Duration = Duration::from_secs(60 * 60);
 
+/// The minimum time between two warnings about failed polls.
+const POLL_WARNING_INTERVAL: Duration = Duration::from_secs(30);
+
 /// Brings [letters](Letter) to the entities of one kind, each again and again until it is taken,
 /// and wakes those that sleep. The [module](super#what-entities-tell-each-other) has an example.
 #[must_use = "nothing is brought before `start`"]
@@ -168,6 +173,10 @@ struct RelayActor<K, M> {
     blocked: BTreeSet<String>,
     /// The last one of the page that it has read last.
     cursor: Option<OutboxMessageId>,
+    /// The time of the last warning about a failed poll.
+    warned_at: Option<Instant>,
+    /// The number of failed polls since that warning.
+    failed_polls: u64,
 }
 
 impl<K, M> OutboxRelay<K, M>
@@ -210,6 +219,8 @@ where
             redeliver_at: BTreeMap::new(),
             blocked: BTreeSet::new(),
             cursor: None,
+            warned_at: None,
+            failed_polls: 0,
         });
         spawn.await.map(drop)
     }
@@ -235,7 +246,7 @@ where
             return;
         }
         let (id, to) = (message.id.clone(), message.to.clone());
-        let entity = parse_key::<K>(&to).map(|key| entities.get(&key));
+        let entity = decode_key::<K>(&to).ok().map(|key| entities.get(&key));
         let delay = match entity {
             Some(Ok(entity)) if entity.try_tell(convert(message)).is_ok() => REDELIVERY_DELAY,
             // There is no room, or the system is about to end.
@@ -263,7 +274,7 @@ where
         Ok(ctx.set_interval("poll", POLL_INTERVAL, || ())?)
     }
 
-    async fn handle(&mut self, (): (), _: &mut Context<Self>) -> ActorResult {
+    async fn handle(&mut self, (): (), ctx: &mut Context<Self>) -> ActorResult {
         self.redeliver_at
             .retain(|_, deadline| Instant::now() < *deadline);
         if self.cursor.is_none() {
@@ -278,7 +289,20 @@ where
                     .into_iter()
                     .for_each(|message| self.deliver(message));
             }
-            Err(error) => tracing::debug!(%error, "letters have to wait"),
+            Err(error) => {
+                self.failed_polls += 1;
+                if self
+                    .warned_at
+                    .is_none_or(|at| at.elapsed() >= POLL_WARNING_INTERVAL)
+                {
+                    self.warned_at = Some(Instant::now());
+                    let failed_polls = std::mem::take(&mut self.failed_polls);
+                    tracing::warn!(
+                        relay = %ctx.path(), failed_polls, %error,
+                        "outbox poll failed; messages are delayed until the event store recovers"
+                    );
+                }
+            }
         }
         Ok(())
     }
@@ -300,5 +324,21 @@ impl<K, M> fmt::Debug for OutboxRelay<K, M> {
         f.debug_struct("OutboxRelay")
             .field("entities", &self.entities)
             .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn key_that_does_not_round_trip_invalidates_the_batch() {
+        let batch = OutboxBatch::default().send("accounts", "ann", &1);
+        assert_eq!(batch.validate(), Ok(()));
+        let error = batch
+            .send("accounts", &f64::NAN, &1)
+            .validate()
+            .unwrap_err();
+        assert!(error.to_string().contains("different key"), "{error}");
     }
 }

@@ -1,19 +1,20 @@
 //! [`Cluster`]: what is around the gossip of a node.
 
 use std::collections::BTreeMap;
+use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
+use greenroom::Topic;
 use greenroom::prelude::*;
 use greenroom::remote::{ConnectError, Node};
 use greenroom::supervision::RestartType;
-use greenroom::{Overflow, Topic};
 use greenroom_protocols_core::gossip::{
     Event as GossipEvent, Gossip, Input, MemberId, MemberState, Message, Output,
 };
 
 use super::transport::{
-    GossipPacket, PUBLISHED_NAME, PeerSender, PeerSenderMsg, published_name_at,
+    GossipPacket, PUBLISHED_NAME, PeerSender, PeerSenderMsg, SendQueue, published_name_at,
 };
 use super::{Event, Member};
 use crate::driver::{Driver, DriverMsg, Host};
@@ -31,7 +32,7 @@ pub(super) struct GossipHost {
     address: String,
     topic: Topic<Event>,
     publisher: Option<ActorRef<Event>>,
-    senders: BTreeMap<String, ActorRef<PeerSenderMsg>>,
+    senders: BTreeMap<String, (ActorRef<PeerSenderMsg>, SendQueue)>,
     /// Counts couriers, for their names.
     senders_spawned: u64,
 }
@@ -66,26 +67,31 @@ impl GossipHost {
                 return Ok(());
             }
             let (node, address) = (self.node.clone(), to.clone());
+            let queue = SendQueue::default();
+            let sender_queue = Arc::clone(&queue);
             self.senders_spawned += 1;
             let sender = ctx.spawn(format!("peer-sender-{}", self.senders_spawned), move || {
-                PeerSender::new(&node, &address)
+                PeerSender::new(&node, &address, &sender_queue)
             });
             let sender = sender.restart(RestartType::Temporary);
-            let sender = sender.mailbox(|mailbox| {
-                mailbox
-                    .capacity(SEND_QUEUE_CAPACITY)
-                    .overflow(Overflow::DropOldest)
-            });
             let sender = sender.await?;
             ctx.watch(&sender);
-            self.senders.insert(to.clone(), sender);
+            self.senders.insert(to.clone(), (sender, queue));
         }
         let packet = GossipPacket {
             from: self.address.clone(),
             message: message.encode(),
         };
         // Gossip counts on no message: what finds no place is as good as lost on its way.
-        let _ = self.senders[&to].try_tell(PeerSenderMsg::Send(packet));
+        let (sender, queue) = &self.senders[&to];
+        let is_full = {
+            let mut queue = queue.lock();
+            queue.push_back(packet);
+            queue.len() > SEND_QUEUE_CAPACITY && queue.pop_front().is_some()
+        };
+        if !is_full {
+            let _ = sender.try_tell(PeerSenderMsg::Send);
+        }
         Ok(())
     }
 
@@ -117,7 +123,26 @@ impl GossipHost {
         Ok(())
     }
 
+    /// Logs one line for each member whose state has changed.
+    fn log_event(&self, event: &Event) {
+        let (members, change) = match event {
+            GossipEvent::Joined(member) => (slice::from_ref(member), "joined"),
+            GossipEvent::Suspect(member) => (slice::from_ref(member), "suspected"),
+            GossipEvent::Refuted(member) => (slice::from_ref(member), "refuted a suspicion"),
+            GossipEvent::Down(members) => (members.as_slice(), "down"),
+            GossipEvent::Left(member) => (slice::from_ref(member), "left"),
+            _ => return,
+        };
+        for member in members {
+            tracing::info!(
+                node = %self.node.name(), member = %member.id.name, address = %member.address,
+                generation = member.id.generation.number(), "cluster member {change}"
+            );
+        }
+    }
+
     fn handle_event(&self, event: Event, ctx: &mut Context<Driver<Self>>) -> ActorResult {
+        self.log_event(&event);
         match &event {
             GossipEvent::Down(members) => {
                 for MemberId {
@@ -202,7 +227,7 @@ impl Host for GossipHost {
     async fn signal(&mut self, signal: Signal, _ctx: &mut Context<Driver<Self>>) -> ActorResult {
         if let Signal::Terminated(terminated) = signal {
             self.senders
-                .retain(|_, sender| sender.id() != terminated.id);
+                .retain(|_, (sender, _)| sender.id() != terminated.id);
         }
         Ok(())
     }

@@ -1,10 +1,13 @@
 //! [`Courier`]: brings gossip to one address.
 
+use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
 use greenroom::prelude::*;
 use greenroom::remote::{Node, Peer, PeerState, RemoteLookupError, RemoteMessage};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 /// The name under which nodes find each other's membership.
@@ -30,23 +33,30 @@ pub(super) struct GossipPacket {
 
 impl RemoteMessage for GossipPacket {
     const NAME: &'static str = "greenroom/gossip@1";
+    const IS_LOSS_TOLERANT: bool = true;
 }
+
+/// The packets that wait for a [`PeerSender`], which has one `Send` message in its mailbox for
+/// each. They are not in the mailbox itself, where each displaced packet would be a dead letter.
+pub(super) type SendQueue = Arc<Mutex<VecDeque<GossipPacket>>>;
 
 /// Brings gossip to one address, as soon as there is a way there. What can't be brought is dropped:
 /// gossip counts on no message, and its silence tells.
 pub(super) struct PeerSender {
     node: Node,
     address: String,
+    queue: SendQueue,
     /// The member that advertises the address. No other node is cached: a seed name or a stale DNS
     /// record may lead elsewhere next time.
     cached_peer: Option<(Peer, ActorRef<GossipPacket>)>,
 }
 
 impl PeerSender {
-    pub(super) fn new(node: &Node, address: &str) -> Self {
+    pub(super) fn new(node: &Node, address: &str, queue: &SendQueue) -> Self {
         Self {
             node: node.clone(),
             address: address.to_owned(),
+            queue: Arc::clone(queue),
             cached_peer: None,
         }
     }
@@ -83,8 +93,11 @@ impl PeerSender {
 #[actor(pub(super))]
 impl PeerSender {
     #[message]
-    async fn send(&mut self, packet: GossipPacket, ctx: &mut Context<Self>) -> ActorResult {
+    async fn send(&mut self, ctx: &mut Context<Self>) -> ActorResult {
         ctx.set_timer("idle", IDLE_TIMEOUT, PeerSenderMsg::IdleTimeout)?;
+        let Some(packet) = self.queue.lock().pop_front() else {
+            return Ok(());
+        };
         match &self.cached_peer {
             Some((peer, inbox)) if peer.state() == PeerState::Connected && !inbox.is_stopped() => {
                 // Gossip tolerates lost messages.

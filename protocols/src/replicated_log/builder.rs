@@ -26,6 +26,7 @@ use super::host::{DiskWatchdog, ReplicaHost, SnapshotTracker};
 use super::journal::ReplicaJournal;
 use super::leader_tasks::KillOnDrop;
 use super::leadership::LeaderLease;
+use super::logger::ReplicaLogger;
 use super::pending::PendingRequests;
 use super::raft_handle::RaftHandle;
 use super::replacement::Replacement;
@@ -226,6 +227,7 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
         let others = others.into_iter().map(|(name, ..)| name);
         let join_as = (join_as.unwrap_or(MemberKind::Voter), others.collect());
         let (transport, name) = (self.transport, self.name);
+        let logger = ReplicaLogger::new(&name, local);
         let publish = Box::new(move |replica: &_| transport.publish(&name, replica));
         let replica = ReplicaHost {
             journal,
@@ -245,6 +247,7 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
             disk_watchdog: DiskWatchdog::default(),
             replacement: Replacement::default(),
             publisher: None,
+            logger,
         };
         let driver = once(Driver::with_start_time(started_at, raft, replica));
         let driver = system

@@ -20,6 +20,7 @@ use greenroom_protocols_core::raft::{
 use super::error::{ProposeError, StartError};
 use super::journal::ReplicaJournal;
 use super::leadership::LeaderLease;
+use super::logger::ReplicaLogger;
 use super::pending::{PendingRequest, PendingRequests, ProposeReply, ReadCallback};
 use super::replacement::Replacement;
 use super::rpc::{BootstrapState, MAX_COMMAND_SIZE, ReplicaRpc};
@@ -82,6 +83,7 @@ pub(super) struct ReplicaHost<A: StateMachine> {
     pub(super) disk_watchdog: DiskWatchdog,
     pub(super) replacement: Replacement,
     pub(super) publisher: Option<ActorRef<Event>>,
+    pub(super) logger: ReplicaLogger,
 }
 
 /// Whether the journal gets on.
@@ -189,6 +191,10 @@ impl<A: StateMachine> ReplicaHost<A> {
                     })?;
                     Some(self.state_machine.apply(command))
                 }
+                Payload::Configuration(configuration) => {
+                    self.logger.membership_changed(entry.id, configuration);
+                    None
+                }
                 _ => None,
             };
             self.applied_index = index;
@@ -269,7 +275,7 @@ impl<A: StateMachine> ReplicaHost<A> {
                 "this replica keeps its log no more: to let its node take part again, start it \
                  with an empty journal"
             ),
-            event => tracing::debug!(?event, "a replica of a log"),
+            event => self.logger.event(event),
         }
         if let Event::Halted(reason) = &event {
             let reason = reason.clone();
@@ -394,6 +400,10 @@ impl<A: StateMachine> Host for ReplicaHost<A> {
             }
         }
         Ok(None)
+    }
+
+    fn before_outputs(&mut self, raft: &Raft<Bytes>) {
+        self.logger.term = raft.term();
     }
 
     // Not an `async fn`: what that keeps would be moved with each message, and few outputs wait.
@@ -684,10 +694,14 @@ impl<A: StateMachine> ReplicaHost<A> {
         let (digest, write) = self
             .journal
             .save_snapshot(index, previous.last_index, state);
+        let (logger, bytes) = (self.logger.clone(), self.snapshots.last_size);
         ctx.pipe_to_self(write, move |result| {
             drop(write_guard);
             DriverMsg::Input(match result {
-                Ok(Ok(())) => Input::SnapshotTaken { index, digest },
+                Ok(Ok(())) => {
+                    logger.snapshot_taken(index, bytes);
+                    Input::SnapshotTaken { index, digest }
+                }
                 _ => Input::PersistFailed(0),
             })
         })?;
@@ -720,6 +734,7 @@ impl<A: StateMachine> ReplicaHost<A> {
             other => other?,
         };
         self.applied_index = last_index;
+        self.logger.snapshot_installed(last_index);
         self.snapshots = SnapshotTracker::new(self.snapshots.snapshot_every, last_index);
         self.pending
             .on_applied(self.applied_index, &self.state_machine);

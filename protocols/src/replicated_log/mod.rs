@@ -12,6 +12,7 @@ mod journal;
 mod kv;
 mod leader_tasks;
 mod leadership;
+mod logger;
 #[cfg(feature = "openraft")]
 pub mod openraft;
 mod pending;

@@ -55,6 +55,7 @@ impl ReplicaRpc {
 
 impl RemoteMessage for ReplicaRpc {
     const NAME: &'static str = "greenroom/log@1";
+    const IS_LOSS_TOLERANT: bool = true;
 }
 
 /// What a replica knows of its log.

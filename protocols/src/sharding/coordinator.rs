@@ -42,6 +42,7 @@ pub(super) struct RenewLease(
 
 impl RemoteMessage for RenewLease {
     const NAME: &'static str = "greenroom/shards@1";
+    const IS_LOSS_TOLERANT: bool = true;
 }
 
 /// The leader's ear and hand.
@@ -142,7 +143,14 @@ impl CoordinatorHost {
         ctx: &mut Context<Driver<Self>>,
     ) -> ActorResult {
         let log = self.log.clone();
-        let assign = async move { Ok(log.propose(&command).await??) };
+        let (routing, name) = (Arc::clone(&self.routing), self.name.clone());
+        let assign = async move {
+            let epoch = log.propose(&command).await??;
+            if let ShardMapCommand::Assign(_, owners) = &command {
+                routing.log_assignment(&name, owners);
+            }
+            Ok(epoch)
+        };
         ctx.pipe_to_self(
             assign,
             |result: Result<Result<u64, CoordinatorError>, Failure>| match result {

@@ -37,6 +37,9 @@ impl Membership {
     /// [profile](crate::membership::Metadata) has the name of the entities as a tag have them; all
     /// reach them. Call it at each of both, with keys of the same text.
     ///
+    /// [`Entities::get`] refuses a key whose text does not parse back to an equal key; see
+    /// [`encode_key`](greenroom::codec::encode_key).
+    ///
     /// # Errors
     ///
     /// [`SpawnError`]: there are actors of this name, or the system is shutting down.
@@ -50,7 +53,7 @@ impl Membership {
         factory: impl Fn(&K) -> A + Send + Sync + 'static,
     ) -> Result<Entities<K, A::Msg>, SpawnError>
     where
-        K: Display + FromStr + Clone + Send + Sync + 'static,
+        K: Display + FromStr + PartialEq + Clone + Send + Sync + 'static,
         A: Actor<Msg: RemoteMessage>,
     {
         let config = ShardingConfig {
@@ -173,6 +176,7 @@ impl GossipPlacement {
             .filter(|shard| previous_owner(*shard) == Some(local_id))
             .collect();
         if !changed.is_empty() {
+            self.routing.log_assignment(&self.tag, &changed);
             let result = self.shard_map.apply(ShardMapCommand::Assign(0, changed));
             debug_assert!(result.is_ok(), "nobody else changes it");
         }

@@ -88,6 +88,9 @@ impl Sharding {
     /// Has an actor for each key, at one node at a time. Call it at each node; `factory` makes
     /// those that are at this one.
     ///
+    /// [`Entities::get`] refuses a key whose text does not parse back to an equal key; see
+    /// [`encode_key`](greenroom::codec::encode_key).
+    ///
     /// # Errors
     ///
     /// [`SpawnError`]: there are actors of this name, or the system is shutting down.
@@ -101,7 +104,7 @@ impl Sharding {
         factory: impl Fn(&K, ShardLease) -> A + Send + Sync + 'static,
     ) -> Result<Entities<K, A::Msg>, SpawnError>
     where
-        K: Display + FromStr + Clone + Send + Sync + 'static,
+        K: Display + FromStr + PartialEq + Clone + Send + Sync + 'static,
         A: Actor<Msg: RemoteMessage>,
     {
         let routing = Arc::clone(&self.routing);

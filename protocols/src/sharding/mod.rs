@@ -14,6 +14,5 @@ mod routing;
 pub use greenroom_protocols_core::sharding::{Hashing, ShardMap, ShardingConfig};
 pub use handle::{Sharding, ShardingBuilder};
 pub use lease::ShardLease;
-pub(crate) use proxy::parse_key;
 
 pub use crate::membership::MemberId;

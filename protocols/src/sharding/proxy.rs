@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use greenroom::codec::{decode_key, encode_key};
 use greenroom::prelude::*;
 use greenroom::remote::{PeerRef, RemoteLookupError, RemoteMessage, ResolveError};
 use greenroom::supervision::{OnFailure, Strategy};
@@ -49,14 +50,14 @@ pub(super) async fn spawn_sharded_entities<K, A>(
     factory: impl Fn(&K) -> A + Send + Sync + 'static,
 ) -> Result<Entities<K, A::Msg>, SpawnError>
 where
-    K: Display + FromStr + Clone + Send + Sync + 'static,
+    K: Display + FromStr + PartialEq + Clone + Send + Sync + 'static,
     A: Actor<Msg: RemoteMessage>,
 {
     let entities = system.entities(format!("{name}-local"), factory).await?;
     let (lookup_routing, local_entities) = (Arc::clone(routing), entities.clone());
     let lookup: LocalLookup<A::Msg> = Arc::new(move |key| {
         lookup_routing.owned_epoch(lookup_routing.shard_of(key))?;
-        local_entities.get(&parse_key(key)?).ok()
+        local_entities.get(&decode_key(key).ok()?).ok()
     });
     let published_lookup = Arc::clone(&lookup);
     routing
@@ -73,20 +74,13 @@ where
         routing: Arc::clone(&routing),
         entity_type: Arc::clone(&entity_type),
         shard: routing.shard_of(key),
-        is_valid_key: parse_key::<K>(&key.to_string()).is_some(),
         key: key.to_string(),
         local_lookup: Arc::clone(&lookup),
         cached: None,
     });
     // What it can't hand on is lost, and what comes after that is not.
     let proxies = proxies.supervision(Strategy::independent().on_failure(|_| OnFailure::Resume));
-    proxies.await
-}
-
-/// Parses an entity key. Returns `None` unless it displays as `text` again, because a lossy `FromStr`
-/// would address a different entity.
-pub(crate) fn parse_key<K: Display + FromStr>(text: &str) -> Option<K> {
-    text.parse().ok().filter(|key: &K| key.to_string() == text)
+    proxies.validate_keys(|key| encode_key(key).map(drop)).await
 }
 
 /// Finds an entity at this node.
@@ -99,8 +93,6 @@ struct EntityProxy<M: Send + 'static> {
     /// Of the entities.
     entity_type: Arc<str>,
     key: String,
-    /// Whether its node can make a key of that text.
-    is_valid_key: bool,
     shard: u32,
     local_lookup: LocalLookup<M>,
     /// The entity, and the epoch of its shard.
@@ -145,12 +137,6 @@ impl<M: RemoteMessage> Actor for EntityProxy<M> {
         const RETRY_DELAY: Duration = Duration::from_millis(10);
         /// Before it is looked again where the entity is.
         const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
-        if !self.is_valid_key {
-            let key = &self.key;
-            return Err(Failure::message(format!(
-                "the key {key:?} is for nobody: its `FromStr` has to read what its `Display` writes"
-            )));
-        }
         let mut message = Some(message);
         let routing = Arc::clone(&self.routing);
         while let Some(next) = message.take() {

@@ -175,6 +175,20 @@ impl RoutingTable {
         let barriers = peers.map(|peer| async move { drop(peer.lookup::<RenewLease>("").await) });
         join_all(barriers).await;
     }
+
+    /// Logs one line for a handoff, with the number of shards that each new owner receives.
+    pub(super) fn log_assignment(&self, group: &str, owners: &BTreeMap<u32, MemberId>) {
+        let mut counts = BTreeMap::<_, u32>::new();
+        for owner in owners.values() {
+            *counts.entry(owner.name()).or_default() += 1;
+        }
+        if !counts.is_empty() {
+            tracing::info!(
+                %group, node = %self.local_id, shards = owners.len(), to = ?counts,
+                "shards assigned"
+            );
+        }
+    }
 }
 
 /// The tenant of a view, as a machine that a driver runs.

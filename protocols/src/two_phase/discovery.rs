@@ -109,6 +109,7 @@ pub(super) struct TwoPhasePacket(Opaque<(PartyName, ProtocolMessage)>);
 
 impl RemoteMessage for TwoPhasePacket {
     const NAME: &'static str = "greenroom/two-phase@1";
+    const IS_LOSS_TOLERANT: bool = true;
 }
 
 static SERVICE_KEY: ServiceKey<TwoPhasePacket> = ServiceKey::new("greenroom/two-phase");

@@ -4,5 +4,6 @@ mod addresses;
 mod backups;
 mod deployment;
 mod duplicates;
+mod logs;
 mod random_faults;
 mod warnings;

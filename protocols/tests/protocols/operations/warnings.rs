@@ -16,30 +16,41 @@ use tracing::{Dispatch, Event, Level, Metadata, Subscriber};
 use super::deployment::{Deployment, SECOND};
 use crate::replicated_log::support::NODES;
 
+/// The captured log lines of one level, WARN by default.
 #[derive(Clone, Default)]
-struct Warnings(Arc<Mutex<Vec<String>>>);
+pub(super) struct Warnings(Arc<Mutex<Vec<String>>>, Option<Level>);
 
 impl Warnings {
+    pub(super) fn with_level(level: Level) -> Self {
+        Self(Arc::default(), Some(level))
+    }
+
+    pub(super) fn clear(&self) {
+        self.0.lock().clear();
+    }
+
+    pub(super) fn count(&self, parts: &[&str]) -> usize {
+        let matches = |line: &&String| parts.iter().all(|part| line.contains(part));
+        self.0.lock().iter().filter(matches).count()
+    }
+
     /// Records the warnings of this thread until the result is dropped.
-    fn capture(&self) -> impl Sized {
+    pub(super) fn capture(&self) -> impl Sized {
         // With only one dispatcher, `tracing` lets tests on other threads disable a call site.
         let second = Dispatch::new(Self::default());
         (second, tracing::subscriber::set_default(self.clone()))
     }
 
     #[track_caller]
-    fn assert_count(&self, parts: &[&str], count: usize) {
-        let lines = self.0.lock();
-        let matching = lines
-            .iter()
-            .filter(|line| parts.iter().all(|part| line.contains(part)));
-        assert_eq!(matching.count(), count, "{parts:?} in {lines:#?}");
+    pub(super) fn assert_count(&self, parts: &[&str], count: usize) {
+        let actual = self.count(parts);
+        assert_eq!(actual, count, "{parts:?} in {:#?}", self.0.lock());
     }
 }
 
 impl Subscriber for Warnings {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        *metadata.level() == Level::WARN
+        *metadata.level() == self.1.unwrap_or(Level::WARN)
     }
 
     fn event(&self, event: &Event<'_>) {

@@ -4,6 +4,7 @@ use std::fmt;
 use std::num::ParseIntError;
 use std::str::FromStr;
 
+use greenroom::EntityError;
 use greenroom::prelude::*;
 use greenroom::testkit::run_cluster;
 
@@ -83,7 +84,7 @@ fn oversized_message_does_not_block_later_messages() {
 }
 
 /// Writes itself as it can't be read.
-#[derive(Clone)]
+#[derive(Clone, PartialEq)]
 struct UnparsableKey(u32);
 
 impl fmt::Display for UnparsableKey {
@@ -107,12 +108,55 @@ fn unparsable_entity_key_is_reported_as_an_error() {
         let sharding = nodes.node("ann").sharding;
         let entities = sharding.entities("cursed", |id: &UnparsableKey, _| FailsIfOdd(id.0));
         let entities = entities.await.expect("the name is free");
-        let result = entities
+        let error = entities
             .get(&UnparsableKey(2))
-            .expect("a short key")
-            .greet()
-            .await;
-        let error = result.expect_err("nobody can be greeted").to_string();
-        assert!(error.contains(r#""number 2" is for nobody"#), "{error}");
+            .expect_err("the key is refused")
+            .to_string();
+        assert!(error.contains(r#""number 2" does not parse"#), "{error}");
+    });
+}
+
+/// A key whose text is ambiguous if a part contains the separator.
+#[derive(Clone, PartialEq)]
+struct PairKey(String, String);
+
+impl fmt::Display for PairKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.0, self.1)
+    }
+}
+
+impl FromStr for PairKey {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let (first, second) = text.split_once('-').ok_or(())?;
+        Ok(Self(first.into(), second.into()))
+    }
+}
+
+#[test]
+fn key_with_the_text_of_another_key_is_refused() {
+    run_cluster(1, async |cluster| {
+        let nodes = Nodes::start(cluster).await;
+        let mut per_node = Vec::new();
+        for name in NODES {
+            let sharding = nodes.node(name).sharding;
+            let entities = sharding.entities("pairs", |_: &PairKey, _| ByteCounter);
+            per_node.push(entities.await.expect("the name is free"));
+        }
+        let entity = per_node[0].get(&PairKey("a".into(), "b-c".into()));
+        let entity = entity.expect("the key round-trips");
+        assert_eq!(entity.measure(vec![0; 7]).await.expect("it answers"), 7);
+        // Refused both where an entity with this text is already known, and where it is not.
+        for entities in &per_node {
+            let result = entities.get(&PairKey("a-b".into(), "c".into()));
+            let Err(EntityError::KeyRejected(error)) = result else {
+                panic!("the key was not refused: {result:?}");
+            };
+            for part in ["PairKey", r#""a-b-c""#, "make `FromStr` the inverse"] {
+                assert!(error.contains(part), "{error}");
+            }
+        }
     });
 }
