@@ -79,7 +79,7 @@ pub(super) async fn bootstrap(
             match state {
                 Err(error) => missing.push(format!("{name} ({error})")),
                 Ok(BootstrapState::Uninitialized(replica)) => {
-                    drop(uninitialized.insert(replica.0, members[name]))
+                    uninitialized.insert(replica.0, members[name]);
                 }
                 Ok(BootstrapState::Initialized(info)) => {
                     let (group, initial_members, _) = info.0;
