@@ -10,6 +10,7 @@ use bytes::Bytes;
 use greenroom::prelude::*;
 use greenroom::{SlowSubscriber, Topic};
 use greenroom_machine::Timers;
+use greenroom_protocols_core::exponential_backoff;
 use greenroom_protocols_core::saga::{
     IdempotencyKey, Progress, SagaOutcome, StepAction, StepGraph, StepKind, StepStatus,
 };
@@ -483,10 +484,14 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyServic
             (_, Err(error)) => {
                 tracing::debug!(saga = id, step, %error, "a step of a saga");
                 entry.attempts += 1;
-                let backoff =
-                    self.definition.config.initial_backoff * (1 << entry.attempts.min(10));
-                self.retries
-                    .set((id, step), self.started_at.elapsed() + backoff);
+                let backoff = exponential_backoff(
+                    self.definition.config.initial_backoff,
+                    entry.attempts.min(10),
+                );
+                self.retries.set(
+                    (id, step),
+                    self.started_at.elapsed().saturating_add(backoff),
+                );
                 return self.set_retry_timer(ctx);
             }
         };
