@@ -2,8 +2,7 @@
 
 use parking_lot::Mutex;
 
-use super::check::AdaptiveLimiterConfigError;
-use super::config::AdaptiveLimiterConfig;
+use super::config::{AdaptiveLimiterConfig, AdaptiveLimiterConfigError};
 use super::state::{AdaptiveLimiterCore, LimitExceeded, Permit};
 use crate::classification::Classification;
 use crate::clock::{CachedNow, Clock};

@@ -3,13 +3,11 @@
 #![doc = include_str!("../../docs/adaptive.md")]
 
 mod algorithm;
-mod check;
 mod config;
 mod limiter;
 mod state;
 
-pub use check::AdaptiveLimiterConfigError;
-pub use config::AdaptiveLimiterConfig;
+pub use config::{AdaptiveLimiterConfig, AdaptiveLimiterConfigError};
 pub use limiter::AdaptiveLimiter;
 pub use state::{AdaptiveLimiterCore, LimitExceeded, Permit};
 

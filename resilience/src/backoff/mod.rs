@@ -13,13 +13,11 @@
 //!
 //! [1]: https://aws.amazon.com/blogs/architecture/exponential-backoff-and-jitter/
 
-mod check;
 mod delay;
 mod jitter;
 mod schedule;
 
-pub use check::BackoffError;
-pub use delay::Backoff;
+pub use delay::{Backoff, BackoffError};
 pub use jitter::Jitter;
 pub(crate) use jitter::random_fraction;
 

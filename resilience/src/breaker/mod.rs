@@ -2,7 +2,6 @@
 
 #![doc = include_str!("../../docs/breaker.md")]
 
-mod check;
 mod circuit_breaker;
 mod config;
 mod fast_path;
@@ -12,9 +11,8 @@ mod state;
 mod status;
 mod window;
 
-pub use check::CircuitBreakerConfigError;
 pub use circuit_breaker::{CallPermit, CircuitBreaker};
-pub use config::{CircuitBreakerConfig, HalfOpen, OnCancel};
+pub use config::{CircuitBreakerConfig, CircuitBreakerConfigError, HalfOpen, OnCancel};
 pub use permit::{CallNotPermitted, CallResult, Permit};
 pub use state::BreakerCore;
 pub use status::{BreakerState, BreakerStatus, ManualControl, StateTransition};

@@ -3,7 +3,6 @@
 #![doc = include_str!("../../docs/bulkhead.md")]
 
 mod acquire;
-mod check;
 mod config;
 mod semaphore;
 mod state;
@@ -11,8 +10,7 @@ mod wait_queue;
 mod waiter;
 
 pub use acquire::{Acquire, BulkheadPermit};
-pub use check::BulkheadConfigError;
-pub use config::{BulkheadConfig, HIGHEST_PRIORITY, MAX_QUEUE_LEN};
+pub use config::{BulkheadConfig, BulkheadConfigError, HIGHEST_PRIORITY, MAX_QUEUE_LEN};
 pub(crate) use semaphore::Admission;
 pub use semaphore::{AcquireError, Bulkhead, Occupancy};
 pub(crate) use state::RawPermit;

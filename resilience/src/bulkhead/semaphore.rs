@@ -12,8 +12,7 @@ use parking_lot::{Mutex, MutexGuard};
 use thiserror::Error;
 
 use super::acquire::{Acquire, BulkheadPermit};
-use super::check::{BulkheadConfigError, validate_max_concurrent};
-use super::config::BulkheadConfig;
+use super::config::{BulkheadConfig, BulkheadConfigError, validate_max_concurrent};
 use super::state::{AcquireOutcome, BulkheadCore, RawPermit};
 use super::wait_queue::{Slot, Ticket, WaiterStatus};
 use super::waiter::Waiter;

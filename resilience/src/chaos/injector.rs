@@ -4,8 +4,7 @@ use parking_lot::Mutex;
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 
-use super::check::ChaosConfigError;
-use super::config::ChaosConfig;
+use super::config::{ChaosConfig, ChaosConfigError};
 use super::fault::InjectedFault;
 
 /// What the calls through one chaos policy share.

@@ -2,13 +2,11 @@
 //!
 #![doc = include_str!("../../docs/chaos.md")]
 
-mod check;
 mod config;
 mod fault;
 mod injector;
 
-pub use check::ChaosConfigError;
-pub use config::ChaosConfig;
+pub use config::{ChaosConfig, ChaosConfigError};
 pub use fault::InjectedFault;
 pub(crate) use injector::FaultInjector;
 

@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::check::HedgeConfigError;
-use super::config::{HedgeConfig, HedgeDelay};
+use super::config::{HedgeConfig, HedgeConfigError, HedgeDelay};
 use super::latencies::LatencyWindow;
 use crate::classification::Classification;
 use crate::clock::{CachedNow, Clock};

@@ -2,13 +2,11 @@
 //!
 #![doc = include_str!("../../docs/hedge.md")]
 
-mod check;
 mod config;
 mod hedger;
 mod latencies;
 
-pub use check::HedgeConfigError;
-pub use config::HedgeConfig;
+pub use config::{HedgeConfig, HedgeConfigError};
 pub(crate) use hedger::{HedgeSchedule, Hedger};
 
 #[cfg(test)]

@@ -6,8 +6,7 @@ use std::hash::Hash;
 use std::time::Duration;
 
 use super::bucket::TokenBucket;
-use super::check::RateLimiterConfigError;
-use super::config::{Algorithm, RateLimiterConfig};
+use super::config::{Algorithm, RateLimiterConfig, RateLimiterConfigError};
 use super::rate::{Meter, Rate};
 use super::reservation::{RateLimited, Reservation};
 use super::window::SlidingWindow;

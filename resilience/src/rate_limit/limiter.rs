@@ -5,8 +5,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use super::check::RateLimiterConfigError;
-use super::config::RateLimiterConfig;
+use super::config::{RateLimiterConfig, RateLimiterConfigError};
 use super::reservation::{RateLimited, Reservation};
 use super::state::RateLimiterCore;
 use crate::clock::{CachedNow, Clock};

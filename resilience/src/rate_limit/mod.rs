@@ -3,7 +3,6 @@
 #![doc = include_str!("../../docs/rate_limit.md")]
 
 mod bucket;
-mod check;
 mod config;
 mod keyed;
 mod limiter;
@@ -12,8 +11,7 @@ mod reservation;
 mod state;
 mod window;
 
-pub use check::RateLimiterConfigError;
-pub use config::RateLimiterConfig;
+pub use config::{RateLimiterConfig, RateLimiterConfigError};
 pub use keyed::KeyedRateLimiter;
 pub use limiter::RateLimiter;
 pub use reservation::{RateLimited, Reservation};

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use super::bucket::RefundableBucket;
-use super::check::RateLimiterConfigError;
-use super::config::{Algorithm, RateLimiterConfig};
+use super::config::{Algorithm, RateLimiterConfig, RateLimiterConfigError};
 use super::rate::{Meter, Rate};
 use super::reservation::{RateLimited, Reservation};
 use super::window::SlidingWindow;

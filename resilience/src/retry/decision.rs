@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use rand_core::Rng;
 
+use super::budget::RetryBudget;
 use super::config::RetryConfig;
-use super::ledger::RetryBudget;
 use crate::outcome::Outcome;
 
 /// An attempt that failed, and what is known of its call: all that [`Retry::decide`] looks at.

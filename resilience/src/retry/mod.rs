@@ -3,17 +3,13 @@
 #![doc = include_str!("../../docs/retry.md")]
 
 mod budget;
-mod check;
 mod config;
 mod decision;
-mod ledger;
 mod retrier;
 
-pub use budget::RetryBudgetConfig;
-pub use check::RetryConfigError;
-pub use config::RetryConfig;
+pub use budget::{RetryBudget, RetryBudgetConfig};
+pub use config::{RetryConfig, RetryConfigError};
 pub use decision::{Decision, FailedAttempt, GiveUpReason};
-pub use ledger::RetryBudget;
 pub(crate) use retrier::Retrier;
 
 #[cfg(test)]

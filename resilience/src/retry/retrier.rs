@@ -6,10 +6,9 @@ use parking_lot::Mutex;
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 
-use super::check::RetryConfigError;
-use super::config::RetryConfig;
+use super::budget::RetryBudget;
+use super::config::{RetryConfig, RetryConfigError};
 use super::decision::{Decision, FailedAttempt};
-use super::ledger::RetryBudget;
 use crate::clock::{CachedNow, Clock};
 use crate::lock::lock_with_backoff;
 

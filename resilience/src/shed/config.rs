@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::codel::CodelConfig;
 use super::error::LoadShedderConfigError;
-use super::queue_time::CodelConfig;
 use super::watermarks::Watermarks;
 
 /// By what calls are shed: plain data, from which a [`LoadShedder`](super::LoadShedder) is made.

@@ -6,15 +6,13 @@ mod codel;
 mod config;
 mod criticality;
 mod error;
-mod queue_time;
 mod shedder;
 mod watermarks;
 
-pub use codel::Codel;
+pub use codel::{Codel, CodelConfig};
 pub use config::{LoadShedderConfig, UtilizationSignal};
 pub use criticality::Criticality;
 pub use error::LoadShedderConfigError;
-pub use queue_time::CodelConfig;
 pub use shedder::{LoadShedder, ShedReason};
 pub use watermarks::Watermarks;
 

@@ -2,16 +2,19 @@
 
 use std::time::Duration;
 
-use super::diagnostic::DiagnosticCollector;
-use super::overload;
-use super::place::{error_message, error_path};
+use super::diagnostic::{DiagnosticCollector, error_message, error_path};
+use super::settings::{SettingsMap, Value};
 use super::settings::{SettingsMap, Value, join_path};
+use crate::adaptive::AdaptiveLimiterConfig;
 use crate::backoff::{Backoff, Jitter};
 use crate::breaker::{CircuitBreakerConfig, HalfOpen, OnCancel, Window};
 use crate::bulkhead::BulkheadConfig;
+use crate::hedge::HedgeConfig;
 use crate::pipeline::{Pipeline, PipelineBuilder, PipelineError};
 use crate::rate_limit::RateLimiterConfig;
 use crate::retry::{RetryBudgetConfig, RetryConfig};
+use crate::shed::{CodelConfig, LoadShedderConfig};
+use crate::throttle::ThrottleConfig;
 
 /// The pipeline that the settings of `instances.NAME` ask for. Notes what can't work.
 pub(super) fn builder(
@@ -42,7 +45,7 @@ pub(super) fn builder(
         builder = builder.circuit_breaker(breaker(settings));
     }
     if settings.is_enabled("throttle") {
-        builder = builder.throttle(overload::throttle(settings));
+        builder = builder.throttle(throttle(settings));
     }
     if settings.is_enabled("rate_limit")
         && require_all(settings, &["rate_limit.permits"], diagnostics)
@@ -57,12 +60,12 @@ pub(super) fn builder(
     if settings.is_enabled("load_shed")
         && require_exactly_one(settings, &["target", "in_flight"], "load_shed", diagnostics)
     {
-        builder = builder.load_shed(overload::load_shed(settings));
+        builder = builder.load_shed(load_shed(settings));
     }
     if settings.is_enabled("adaptive_concurrency")
         && require_all(settings, &["adaptive_concurrency.algorithm"], diagnostics)
     {
-        builder = builder.adaptive_concurrency(overload::adaptive(settings));
+        builder = builder.adaptive_concurrency(adaptive(settings));
     }
     if let Some(timeout) = settings.duration("attempt_timeout") {
         builder = builder.attempt_timeout(timeout);
@@ -70,7 +73,7 @@ pub(super) fn builder(
     if settings.is_enabled("hedge")
         && require_exactly_one(settings, &["after", "quantile"], "hedge", diagnostics)
     {
-        builder = builder.hedge(overload::hedge(settings));
+        builder = builder.hedge(hedge(settings));
     }
     for error in builder.validation_errors() {
         report_error(name, offset, settings, &error, diagnostics);
@@ -170,13 +173,13 @@ fn retry(settings: &SettingsMap) -> RetryConfig {
 }
 
 /// What is said of a budget.
-pub(super) enum BudgetSetting {
+enum BudgetSetting {
     Unspecified,
     Unlimited,
     Limited(RetryBudgetConfig),
 }
 
-pub(super) fn budget(settings: &SettingsMap, path: &str) -> BudgetSetting {
+fn budget(settings: &SettingsMap, path: &str) -> BudgetSetting {
     match settings.value(path) {
         None => return BudgetSetting::Unspecified,
         Some(Value::Off) => return BudgetSetting::Unlimited,
@@ -292,5 +295,77 @@ fn bulkhead(settings: &SettingsMap) -> BulkheadConfig {
     match settings.enum_value("bulkhead.order") {
         Some("lifo") => bulkhead.lifo(),
         _ => bulkhead,
+    }
+}
+
+fn throttle(settings: &SettingsMap) -> ThrottleConfig {
+    let mut throttle = ThrottleConfig::default();
+    if let Some(factor) = settings.number("throttle.factor") {
+        throttle = throttle.factor(factor);
+    }
+    if let Some(window) = settings.duration("throttle.window") {
+        throttle = throttle.window(window);
+    }
+    if let Some(calls) = settings.count("throttle.min_calls") {
+        throttle = throttle.min_calls(calls);
+    }
+    match settings.value("throttle.by_class") {
+        Some(Value::Bool(false)) => throttle.ignore_criticality(),
+        _ => throttle,
+    }
+}
+
+fn load_shed(settings: &SettingsMap) -> LoadShedderConfig {
+    if let Some(limit) = settings.count("load_shed.in_flight") {
+        return LoadShedderConfig::in_flight(limit as usize);
+    }
+    let target = settings.duration("load_shed.target").unwrap_or_default();
+    let mut codel = CodelConfig::target(target);
+    if let Some(interval) = settings.duration("load_shed.interval") {
+        codel = codel.interval(interval);
+    }
+    LoadShedderConfig::QueueDelay(codel)
+}
+
+fn adaptive(settings: &SettingsMap) -> AdaptiveLimiterConfig {
+    let count = |key: &str, default| settings.count(key).map_or(default, |count| count as usize);
+    let (min, max) = (
+        count("adaptive_concurrency.min", 4),
+        count("adaptive_concurrency.max", 200),
+    );
+    let mut limit = match settings.enum_value("adaptive_concurrency.algorithm") {
+        Some("aimd") => AdaptiveLimiterConfig::aimd(),
+        Some("gradient2") => AdaptiveLimiterConfig::gradient2(),
+        _ => AdaptiveLimiterConfig::vegas(),
+    }
+    .limit_range(min..=max)
+    .initial_limit(count("adaptive_concurrency.initial", 20));
+    if let Some(window) = settings.duration("adaptive_concurrency.window") {
+        limit = limit.window(window);
+    }
+    if let Some(rate) = settings.number("adaptive_concurrency.failure_rate") {
+        limit = limit.failure_rate(rate);
+    }
+    match settings.duration("adaptive_concurrency.slow") {
+        Some(threshold) => limit.latency_threshold(threshold),
+        None => limit,
+    }
+}
+
+fn hedge(settings: &SettingsMap) -> HedgeConfig {
+    let mut hedge = match settings.number("hedge.quantile") {
+        Some(quantile) => HedgeConfig::quantile(quantile),
+        None => HedgeConfig::delay(settings.duration("hedge.after").unwrap_or_default()),
+    };
+    if let Some(delay) = settings.duration("hedge.min") {
+        hedge = hedge.min_delay(delay);
+    }
+    if let Some(max_attempts) = settings.count("hedge.attempts") {
+        hedge = hedge.max_attempts(max_attempts);
+    }
+    match budget(settings, "hedge.budget") {
+        BudgetSetting::Unspecified => hedge,
+        BudgetSetting::Unlimited => hedge.no_budget(),
+        BudgetSetting::Limited(budget) => hedge.budget(budget),
     }
 }

@@ -1,6 +1,7 @@
 //! [`CallState`]: how far a call has come through the policies.
 
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -8,17 +9,17 @@ use tokio::time::Instant;
 use super::error::{RejectReason, Rejected};
 use super::events::EventKind;
 use super::options::CallOptions;
-use super::permits::Permits;
+use super::permits::{Deadlines, Permits};
 use super::pipeline::Shared;
+use super::policy::Policy;
 use super::policy::{Completion, Policy};
 use super::rejection::PolicyRejection;
 use crate::classification::Classification;
 use crate::clock::CachedNow;
+use crate::deadline::Deadline;
 use crate::deadline::{Deadline, ScopeGuard};
 use crate::outcome::Outcome;
 use crate::retry::{Decision, FailedAttempt, Retrier};
-
-mod waits;
 
 /// What a call keeps on its way.
 #[derive(Debug)]
@@ -402,5 +403,65 @@ impl CallState {
             Outcome::Refused if self.any_outcome_unknown => Outcome::Unknown,
             last => last,
         }
+    }
+}
+
+impl CallState {
+    /// Asks whether it is its turn before its wait is over.
+    pub(super) fn poll_queue(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), PolicyRejection>> {
+        let acquired = ready!(self.permits.poll_queue(cx));
+        self.stage = Stage::Admitting;
+        Poll::Ready(acquired)
+    }
+
+    /// When a wait ends that would last so long: then, or with a time-out, or with the deadline of
+    /// the task.
+    pub(super) fn wait_deadline(&self, wake_at: Instant) -> Instant {
+        let deadline = Deadline::current_unenforced().map(Deadline::instant);
+        let deadlines = self.permits.deadline().into_iter().chain(deadline);
+        deadlines.fold(wake_at, Instant::min)
+    }
+
+    /// Goes on after a wait, unless a time-out or the deadline was first.
+    pub(super) fn finish_wait(
+        &mut self,
+        shared: &Shared,
+        wake_at: Instant,
+    ) -> Result<(), PolicyRejection> {
+        let is_before_wake = |at: &Instant| *at < wake_at;
+        let timeout_at = self.permits.deadline().filter(is_before_wake);
+        let deadline = Deadline::current_unenforced().map(Deadline::instant);
+        let deadline = deadline.filter(is_before_wake);
+        match (timeout_at, deadline) {
+            (Some(timeout_at), deadline) if deadline.is_none_or(|at| timeout_at <= at) => {
+                Err(self.timeout_rejection(shared))
+            }
+            (_, Some(_)) => Err(RejectReason::DeadlineExceeded.into()),
+            (_, None) => {
+                self.stage = Stage::Admitting;
+                self.permits.finish_wait()
+            }
+        }
+    }
+
+    /// What to say for the time-out whose time was up first; of two, for the outer one.
+    pub(super) fn timeout_rejection(&self, shared: &Shared) -> PolicyRejection {
+        let Deadlines { call, attempt } = self.permits.deadlines.unwrap_or_default();
+        let is_attempt_timeout =
+            call.is_none_or(|call| attempt.is_some_and(|attempt| attempt < call));
+        let configured = shared.policies.iter().find_map(|policy| match policy {
+            Policy::AttemptTimeout(timeout) if is_attempt_timeout => {
+                Some(RejectReason::AttemptTimeout(*timeout))
+            }
+            Policy::Timeout(timeout) if !is_attempt_timeout => {
+                Some(RejectReason::Timeout(*timeout))
+            }
+            _ => None,
+        });
+        let reason = match self.options.timeout {
+            Some(timeout) if !is_attempt_timeout => RejectReason::Timeout(timeout),
+            _ => configured.expect("without a time-out nothing times out"),
+        };
+        reason.into()
     }
 }
