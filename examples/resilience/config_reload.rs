@@ -21,17 +21,17 @@
 //! three calls failed, the fourth was rejected: its circuit breaker is open; 30s to go
 //! edited:
 //!   inventory: bulkhead: unset -> on
-//!   inventory: bulkhead.concurrent: unset -> 2
-//!   inventory: circuit_breaker.open_for: "30s" -> "10s"
+//!   inventory: bulkhead.max_concurrent_calls: unset -> 2
+//!   inventory: circuit_breaker.open_duration: "30s" -> "10s"
 //!   inventory: timeout: "2s" -> "300ms"
 //! the breaker that was open still is; 25s to go
 //! refused, and nothing changed:
 //!   line 2: instances.inventory.timeout
 //!     expected a time such as "250ms" or false, found 300
-//!   line 3: instances.inventory.circuit_breaker.consecutive
+//!   line 3: instances.inventory.circuit_breaker.consecutive_failures
 //!     a breaker needs at least 1 failure in a row to open, found 0
-//!   line 4: instances.inventory.bulkhead.concurent
-//!     unknown; there are concurrent, queue, max_wait, order
+//!   line 4: instances.inventory.bulkhead.max_concurent_calls
+//!     unknown; there are max_concurrent_calls, max_queued, max_wait, order
 //! 30s after it opened the service works again: 7 in stock
 //! a slow call ended by the new time-out: the call took longer than 300ms
 //! ```
@@ -49,19 +49,19 @@ use tokio::time::{sleep, timeout};
 
 const INITIAL_CONFIG: &str = r#"[instances.inventory]
 timeout = "2s"
-circuit_breaker = { consecutive = 3, open_for = "30s" }
+circuit_breaker = { consecutive_failures = 3, open_duration = "30s" }
 "#;
 
 const EDITED_CONFIG: &str = r#"[instances.inventory]
 timeout = "300ms"
-circuit_breaker = { consecutive = 3, open_for = "10s" }
-bulkhead = { concurrent = 2 }
+circuit_breaker = { consecutive_failures = 3, open_duration = "10s" }
+bulkhead = { max_concurrent_calls = 2 }
 "#;
 
 const INVALID_CONFIG: &str = r#"[instances.inventory]
 timeout = 300
-circuit_breaker = { consecutive =  0, open_for = "10s" }
-bulkhead = { concurent = 3, concurrent = 3 }
+circuit_breaker = { consecutive_failures =  0, open_duration = "10s" }
+bulkhead = { max_concurent_calls = 3, max_concurrent_calls = 3 }
 "#;
 
 fn main() -> Result<(), Box<dyn Error>> {

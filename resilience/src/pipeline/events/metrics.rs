@@ -79,8 +79,8 @@ impl Pipeline {
         let snapshot = self.snapshot();
         for (result, count) in RESULT_LABELS.iter().zip(&counters.calls) {
             counter!(
-                "greenroom_pipeline_calls",
-                "pipeline" => Arc::clone(&snapshot.pipeline), "ended" => *result
+                "greenroom_pipeline_calls_total",
+                "pipeline" => Arc::clone(&snapshot.pipeline), "result" => *result
             )
             .absolute(count.load(Ordering::Relaxed));
         }
@@ -88,8 +88,9 @@ impl Pipeline {
         let events = counters.events.lock().clone();
         for ((policy, event), count) in events {
             counter!(
-                "greenroom_pipeline_events",
-                "pipeline" => Arc::clone(&snapshot.pipeline), "policy" => policy, "event" => event
+                "greenroom_pipeline_events_total",
+                "pipeline" => Arc::clone(&snapshot.pipeline),
+                "policy" => policy, "event" => event
             )
             .absolute(count);
         }
@@ -129,20 +130,20 @@ impl Snapshot {
     fn gauges(&self) -> Vec<(GaugeKey, f64)> {
         let breaker = self.breaker.as_ref().map(|breaker| {
             [
-                ("greenroom_breaker_calls", breaker.window.calls.into()),
+                ("greenroom_breaker_buffered_calls", breaker.window.calls.into()),
                 (
                     "greenroom_breaker_failure_rate",
                     breaker.window.failure_rate(),
                 ),
                 (
-                    "greenroom_breaker_slow_rate",
+                    "greenroom_breaker_slow_call_rate",
                     breaker.window.slow_call_rate(),
                 ),
             ]
         });
         let bulkhead = self.bulkhead.as_ref().map(|bulkhead| {
             [
-                ("greenroom_bulkhead_places", bulkhead.max_concurrent as f64),
+                ("greenroom_bulkhead_max_concurrent_calls", bulkhead.max_concurrent as f64),
                 ("greenroom_bulkhead_in_use", bulkhead.in_use as f64),
                 ("greenroom_bulkhead_queued", bulkhead.queued as f64),
             ]
@@ -155,18 +156,18 @@ impl Snapshot {
         });
         let scalars = [
             (
-                "greenroom_rate_limit_permits",
+                "greenroom_rate_limit_permits_available",
                 self.rate_limit_permits_available.map(f64::from),
             ),
             (
-                "greenroom_retry_budget",
+                "greenroom_retry_budget_available",
                 self.retry_budget_available
                     .map(|available| available as f64),
             ),
             ("greenroom_load_shed_utilization", self.utilization),
-            ("greenroom_throttle_share", self.throttle_rejection_ratio),
+            ("greenroom_throttle_rejection_ratio", self.throttle_rejection_ratio),
             (
-                "greenroom_hedge_after_seconds",
+                "greenroom_hedge_delay_seconds",
                 self.hedge_delay.map(|delay| delay.as_secs_f64()),
             ),
         ];

@@ -23,7 +23,7 @@ pub enum ConfigChange {
     Modified {
         /// The name of the pipeline.
         pipeline: Arc<str>,
-        /// The setting, such as `retry.attempts`.
+        /// The setting, such as `retry.max_attempts`.
         path: &'static str,
         /// What was written, in the instance or what it extends; `None` if nothing was.
         old: Option<String>,
@@ -32,7 +32,7 @@ pub enum ConfigChange {
     },
 }
 
-/// As `+ billing`, `- billing` or `inventory: retry.attempts: 3 -> 5`.
+/// As `+ billing`, `- billing` or `inventory: retry.max_attempts: 3 -> 5`.
 impl fmt::Display for ConfigChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -29,7 +29,7 @@ pub struct Diagnostic {
     pub line: usize,
     /// The column in characters, from 1.
     pub column: usize,
-    /// The path of the setting, such as `instances.inventory.retry.attempts`; empty where the file
+    /// The path of the setting, such as `instances.inventory.retry.max_attempts`; empty where the file
     /// can't be parsed.
     pub path: String,
     /// What is wrong, or what was expected.
@@ -38,7 +38,7 @@ pub struct Diagnostic {
     pub found: Option<String>,
 }
 
-/// `12:9: instances.inventory.retry.attempts: expected a whole number, found "three"`.
+/// `12:9: instances.inventory.retry.max_attempts: expected a whole number, found "three"`.
 impl fmt::Display for Diagnostic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}: ", self.line, self.column)?;
@@ -184,7 +184,7 @@ pub(super) fn error_path(error: &PipelineError) -> &'static str {
             "timeout"
         }
         PipelineError::PolicyOutsideRetry { policy } => policy,
-        PipelineError::ShedWithoutQueue => "load_shed.target",
+        PipelineError::ShedWithoutQueue => "load_shed.target_delay",
         PipelineError::HedgeNotInnermost { .. } => "hedge",
         PipelineError::HedgeRequiresIdempotent => "idempotent",
         PipelineError::HedgeBudgetWithRetry => "hedge.budget",
@@ -232,10 +232,10 @@ fn retry_error_path(error: &RetryConfigError) -> &'static str {
             BackoffError::EmptyDecorrelatedRange { .. } => "retry.backoff.jitter",
         },
         RetryConfigError::ZeroAttempts | RetryConfigError::TooManyAttempts { .. } => {
-            "retry.attempts"
+            "retry.max_attempts"
         }
         RetryConfigError::ZeroMaxElapsed => "retry.max_elapsed",
-        RetryConfigError::InvalidBudgetRatio { .. } => "retry.budget.share",
+        RetryConfigError::InvalidBudgetRatio { .. } => "retry.budget.ratio",
         RetryConfigError::EmptyBudget => "retry.budget",
     }
 }
@@ -243,27 +243,27 @@ fn retry_error_path(error: &RetryConfigError) -> &'static str {
 fn breaker_error_path(error: &CircuitBreakerConfigError) -> &'static str {
     match error {
         CircuitBreakerConfigError::InvalidRate { name: what, .. } if *what == "slow-call rate" => {
-            "circuit_breaker.slow.rate"
+            "circuit_breaker.slow_calls.rate_threshold"
         }
         CircuitBreakerConfigError::InvalidRate { .. }
         | CircuitBreakerConfigError::NoTripCondition => "circuit_breaker.failure_rate",
-        CircuitBreakerConfigError::ZeroConsecutiveFailures => "circuit_breaker.consecutive",
+        CircuitBreakerConfigError::ZeroConsecutiveFailures => "circuit_breaker.consecutive_failures",
         CircuitBreakerConfigError::EmptyWindow
         | CircuitBreakerConfigError::WindowTooLarge { .. } => "circuit_breaker.window",
         CircuitBreakerConfigError::MinCallsExceedWindow { .. }
         | CircuitBreakerConfigError::ZeroMinCalls => "circuit_breaker.min_calls",
-        CircuitBreakerConfigError::ZeroSlowCallThreshold => "circuit_breaker.slow.longer_than",
-        CircuitBreakerConfigError::ZeroOpenDuration => "circuit_breaker.open_for",
+        CircuitBreakerConfigError::ZeroSlowCallThreshold => "circuit_breaker.slow_calls.duration_threshold",
+        CircuitBreakerConfigError::ZeroOpenDuration => "circuit_breaker.open_duration",
         CircuitBreakerConfigError::OpenBackoff(error) => match error {
-            BackoffError::InvertedRange { .. } => "circuit_breaker.open_for.max",
-            BackoffError::ZeroMinimum => "circuit_breaker.open_for.min",
+            BackoffError::InvertedRange { .. } => "circuit_breaker.open_duration.max",
+            BackoffError::ZeroMinimum => "circuit_breaker.open_duration.min",
             BackoffError::InvalidFactor { .. } | BackoffError::UnusedFactor { .. } => {
-                "circuit_breaker.open_for.factor"
+                "circuit_breaker.open_duration.factor"
             }
-            BackoffError::EmptyDecorrelatedRange { .. } => "circuit_breaker.open_for.jitter",
+            BackoffError::EmptyDecorrelatedRange { .. } => "circuit_breaker.open_duration.jitter",
         },
         CircuitBreakerConfigError::ZeroHalfOpenCalls => "circuit_breaker.half_open",
-        CircuitBreakerConfigError::ZeroHalfOpenTimeout => "circuit_breaker.half_open_limit",
+        CircuitBreakerConfigError::ZeroHalfOpenTimeout => "circuit_breaker.half_open_timeout",
     }
 }
 
@@ -272,7 +272,7 @@ const fn rate_limit_error_path(error: &RateLimiterConfigError) -> &'static str {
         RateLimiterConfigError::ZeroRate { .. }
         | RateLimiterConfigError::WindowTooLarge { .. }
         | RateLimiterConfigError::InvalidCapacity { .. } => "rate_limit.permits",
-        RateLimiterConfigError::ZeroPeriod { .. } => "rate_limit.per",
+        RateLimiterConfigError::ZeroPeriod { .. } => "rate_limit.period",
         RateLimiterConfigError::ZeroBurst | RateLimiterConfigError::UnusedBurst { .. } => {
             "rate_limit.burst"
         }
@@ -281,9 +281,9 @@ const fn rate_limit_error_path(error: &RateLimiterConfigError) -> &'static str {
 
 const fn bulkhead_error_path(error: &BulkheadConfigError) -> &'static str {
     match error {
-        BulkheadConfigError::ZeroConcurrency => "bulkhead.concurrent",
+        BulkheadConfigError::ZeroConcurrency => "bulkhead.max_concurrent_calls",
         BulkheadConfigError::QueueTooLong { .. } | BulkheadConfigError::QueueWithoutWait { .. } => {
-            "bulkhead.queue"
+            "bulkhead.max_queued"
         }
         BulkheadConfigError::WaitWithoutQueue { .. } => "bulkhead.max_wait",
         BulkheadConfigError::OrderWithoutQueue => "bulkhead.order",
@@ -292,9 +292,9 @@ const fn bulkhead_error_path(error: &BulkheadConfigError) -> &'static str {
 
 const fn load_shed_error_path(error: &LoadShedderConfigError) -> &'static str {
     match error {
-        LoadShedderConfigError::ZeroTarget => "load_shed.target",
+        LoadShedderConfigError::ZeroTarget => "load_shed.target_delay",
         LoadShedderConfigError::IntervalTooShort { .. } => "load_shed.interval",
-        LoadShedderConfigError::ZeroLimit => "load_shed.in_flight",
+        LoadShedderConfigError::ZeroLimit => "load_shed.max_in_flight",
         LoadShedderConfigError::InvalidWatermarks { .. }
         | LoadShedderConfigError::InvertedWatermarks { .. } => "load_shed",
     }
@@ -309,24 +309,24 @@ const fn throttle_error_path(error: &ThrottleConfigError) -> &'static str {
 
 const fn adaptive_error_path(error: &AdaptiveLimiterConfigError) -> &'static str {
     match error {
-        AdaptiveLimiterConfigError::ZeroMin => "adaptive_concurrency.min",
-        AdaptiveLimiterConfigError::EmptyRange { .. } => "adaptive_concurrency.max",
-        AdaptiveLimiterConfigError::InitialOutOfBounds { .. } => "adaptive_concurrency.initial",
+        AdaptiveLimiterConfigError::ZeroMin => "adaptive_concurrency.min_limit",
+        AdaptiveLimiterConfigError::EmptyRange { .. } => "adaptive_concurrency.max_limit",
+        AdaptiveLimiterConfigError::InitialOutOfBounds { .. } => "adaptive_concurrency.initial_limit",
         AdaptiveLimiterConfigError::EmptyWindow => "adaptive_concurrency.window",
         AdaptiveLimiterConfigError::InvalidFailureRate { .. } => {
             "adaptive_concurrency.failure_rate"
         }
         AdaptiveLimiterConfigError::ZeroLatencyThreshold
-        | AdaptiveLimiterConfigError::UnusedLatencyThreshold => "adaptive_concurrency.slow",
+        | AdaptiveLimiterConfigError::UnusedLatencyThreshold => "adaptive_concurrency.latency_threshold",
     }
 }
 
 const fn hedge_error_path(error: &HedgeConfigError) -> &'static str {
     match error {
-        HedgeConfigError::ZeroDelay => "hedge.after",
+        HedgeConfigError::ZeroDelay => "hedge.delay",
         HedgeConfigError::InvalidQuantile { .. } => "hedge.quantile",
-        HedgeConfigError::InvalidAttempts { .. } => "hedge.attempts",
-        HedgeConfigError::InvalidBudgetRatio { .. } => "hedge.budget.share",
+        HedgeConfigError::InvalidAttempts { .. } => "hedge.max_attempts",
+        HedgeConfigError::InvalidBudgetRatio { .. } => "hedge.budget.ratio",
         HedgeConfigError::EmptyBudget => "hedge.budget",
     }
 }

@@ -5,7 +5,7 @@ use super::fields;
 /// A setting of a pipeline.
 #[derive(Debug)]
 pub(super) struct FieldSpec {
-    /// From the pipeline down: `retry.attempts`.
+    /// From the pipeline down: `retry.max_attempts`.
     pub(super) path: &'static str,
     /// What can stand there.
     pub(super) types: &'static [ValueType],

@@ -39,8 +39,7 @@ pub(super) fn builder(
     if settings.is_enabled("retry") {
         builder = builder.retry(retry(settings));
     }
-    if settings.is_enabled("circuit_breaker")
-        && require_all(settings, REQUIRED_BREAKER_KEYS, diagnostics)
+    if settings.is_enabled("circuit_breaker") && require_breaker_keys(settings, diagnostics)
     {
         builder = builder.circuit_breaker(breaker(settings));
     }
@@ -53,12 +52,12 @@ pub(super) fn builder(
         builder = builder.rate_limit(rate_limit(settings));
     }
     if settings.is_enabled("bulkhead")
-        && require_all(settings, &["bulkhead.concurrent"], diagnostics)
+        && require_all(settings, &["bulkhead.max_concurrent_calls"], diagnostics)
     {
         builder = builder.bulkhead(bulkhead(settings));
     }
     if settings.is_enabled("load_shed")
-        && require_exactly_one(settings, &["target", "in_flight"], "load_shed", diagnostics)
+        && require_exactly_one(settings, &["target_delay", "max_in_flight"], "load_shed", diagnostics)
     {
         builder = builder.load_shed(load_shed(settings));
     }
@@ -71,7 +70,7 @@ pub(super) fn builder(
         builder = builder.attempt_timeout(timeout);
     }
     if settings.is_enabled("hedge")
-        && require_exactly_one(settings, &["after", "quantile"], "hedge", diagnostics)
+        && require_exactly_one(settings, &["delay", "quantile"], "hedge", diagnostics)
     {
         builder = builder.hedge(hedge(settings));
     }
@@ -82,9 +81,18 @@ pub(super) fn builder(
 }
 
 const REQUIRED_BREAKER_KEYS: &[&str] = &[
-    "circuit_breaker.slow.longer_than",
-    "circuit_breaker.slow.rate",
+    "circuit_breaker.slow_calls.duration_threshold",
+    "circuit_breaker.slow_calls.rate_threshold",
 ];
+
+/// Returns whether the breaker's nested tables are complete, and reports those that are not.
+fn require_breaker_keys(settings: &SettingsMap, diagnostics: &mut DiagnosticCollector<'_>) -> bool {
+    let half_open = "circuit_breaker.half_open";
+    let has_required_keys = require_all(settings, REQUIRED_BREAKER_KEYS, diagnostics);
+    let has_one_mode = !settings.is_enabled(half_open)
+        || require_exactly_one(settings, &["calls", "ramp"], half_open, diagnostics);
+    has_required_keys && has_one_mode
+}
 
 /// Whether settings are there that have no default, so far as what they belong to is there.
 fn require_all(
@@ -156,13 +164,13 @@ fn retry(settings: &SettingsMap) -> RetryConfig {
         Some(delay) => Backoff::constant(delay),
         None => read_backoff(settings, "retry.backoff", (min, max), Jitter::Full),
     });
-    if let Some(max_attempts) = settings.count("retry.attempts") {
+    if let Some(max_attempts) = settings.count("retry.max_attempts") {
         retry = retry.max_attempts(max_attempts);
     }
     if let Some(max) = settings.duration("retry.max_elapsed") {
         retry = retry.max_elapsed(max);
     }
-    if let Some(max) = settings.duration("retry.retry_after_max") {
+    if let Some(max) = settings.duration("retry.max_retry_after") {
         retry = retry.max_retry_after(max);
     }
     match budget(settings, "retry.budget") {
@@ -185,9 +193,9 @@ fn budget(settings: &SettingsMap, path: &str) -> BudgetSetting {
         Some(Value::Off) => return BudgetSetting::Unlimited,
         Some(_) => {}
     }
-    let ratio = settings.number(&join_path(path, "share"));
+    let ratio = settings.number(&join_path(path, "ratio"));
     let mut budget = ratio.map_or_else(RetryBudgetConfig::default, RetryBudgetConfig::ratio);
-    if let Some(min_per_second) = settings.count(&join_path(path, "per_second")) {
+    if let Some(min_per_second) = settings.count(&join_path(path, "min_per_second")) {
         budget = budget.min_per_second(min_per_second);
     }
     BudgetSetting::Limited(budget)
@@ -225,10 +233,10 @@ fn breaker(settings: &SettingsMap) -> CircuitBreakerConfig {
     };
     let mut breaker = CircuitBreakerConfig::from_thresholds(
         failure_rate,
-        settings.count("circuit_breaker.consecutive"),
+        settings.count("circuit_breaker.consecutive_failures"),
     );
-    let slow = settings.duration("circuit_breaker.slow.longer_than");
-    if let Some((threshold, rate)) = slow.zip(settings.number("circuit_breaker.slow.rate")) {
+    let slow = settings.duration("circuit_breaker.slow_calls.duration_threshold");
+    if let Some((threshold, rate)) = slow.zip(settings.number("circuit_breaker.slow_calls.rate_threshold")) {
         breaker = breaker.slow_calls(threshold, rate);
     }
     match settings.value("circuit_breaker.window") {
@@ -240,24 +248,23 @@ fn breaker(settings: &SettingsMap) -> CircuitBreakerConfig {
         breaker = breaker.min_calls(calls);
     }
     let (min, max) = (Duration::from_secs(5), Duration::from_secs(60));
-    breaker = match settings.duration("circuit_breaker.open_for") {
+    breaker = match settings.duration("circuit_breaker.open_duration") {
         Some(duration) => breaker.open_duration(duration),
         None => {
-            let path = "circuit_breaker.open_for";
+            let path = "circuit_breaker.open_duration";
             breaker.open_backoff(read_backoff(settings, path, (min, max), Jitter::Equal))
         }
     };
-    match settings.value("circuit_breaker.half_open") {
-        Some(Value::Count(calls)) => breaker = breaker.half_open(HalfOpen::Calls(*calls)),
-        Some(Value::Duration(step_interval)) => {
-            breaker = breaker.half_open(HalfOpen::Ramp(*step_interval))
-        }
-        _ => {}
+    if let Some(calls) = settings.count("circuit_breaker.half_open.calls") {
+        breaker = breaker.half_open(HalfOpen::Calls(calls));
     }
-    if let Some(timeout) = settings.duration("circuit_breaker.half_open_limit") {
+    if let Some(step_interval) = settings.duration("circuit_breaker.half_open.ramp") {
+        breaker = breaker.half_open(HalfOpen::Ramp(step_interval));
+    }
+    if let Some(timeout) = settings.duration("circuit_breaker.half_open_timeout") {
         breaker = breaker.half_open_timeout(timeout);
     }
-    if let Some(max) = settings.duration("circuit_breaker.retry_after_max") {
+    if let Some(max) = settings.duration("circuit_breaker.max_retry_after") {
         breaker = breaker.max_retry_after(max);
     }
     match settings.enum_value("circuit_breaker.on_cancel") {
@@ -269,7 +276,7 @@ fn breaker(settings: &SettingsMap) -> CircuitBreakerConfig {
 
 fn rate_limit(settings: &SettingsMap) -> RateLimiterConfig {
     let permits = settings.count("rate_limit.permits").unwrap_or_default();
-    let period = settings.duration("rate_limit.per");
+    let period = settings.duration("rate_limit.period");
     let mut limit = RateLimiterConfig::per(permits, period.unwrap_or(Duration::from_secs(1)));
     if let Some(burst) = settings.count("rate_limit.burst") {
         limit = limit.burst(burst);
@@ -284,9 +291,9 @@ fn rate_limit(settings: &SettingsMap) -> RateLimiterConfig {
 }
 
 fn bulkhead(settings: &SettingsMap) -> BulkheadConfig {
-    let max_concurrent_calls = settings.count("bulkhead.concurrent").unwrap_or_default();
+    let max_concurrent_calls = settings.count("bulkhead.max_concurrent_calls").unwrap_or_default();
     let mut bulkhead = BulkheadConfig::max_concurrent_calls(max_concurrent_calls as usize);
-    if let Some(max_queued) = settings.count("bulkhead.queue") {
+    if let Some(max_queued) = settings.count("bulkhead.max_queued") {
         bulkhead = bulkhead.max_queued(max_queued as usize);
     }
     if let Some(wait) = settings.duration("bulkhead.max_wait") {
@@ -309,17 +316,17 @@ fn throttle(settings: &SettingsMap) -> ThrottleConfig {
     if let Some(calls) = settings.count("throttle.min_calls") {
         throttle = throttle.min_calls(calls);
     }
-    match settings.value("throttle.by_class") {
+    match settings.value("throttle.per_criticality") {
         Some(Value::Bool(false)) => throttle.ignore_criticality(),
         _ => throttle,
     }
 }
 
 fn load_shed(settings: &SettingsMap) -> LoadShedderConfig {
-    if let Some(limit) = settings.count("load_shed.in_flight") {
+    if let Some(limit) = settings.count("load_shed.max_in_flight") {
         return LoadShedderConfig::in_flight(limit as usize);
     }
-    let target = settings.duration("load_shed.target").unwrap_or_default();
+    let target = settings.duration("load_shed.target_delay").unwrap_or_default();
     let mut codel = CodelConfig::target(target);
     if let Some(interval) = settings.duration("load_shed.interval") {
         codel = codel.interval(interval);
@@ -330,8 +337,8 @@ fn load_shed(settings: &SettingsMap) -> LoadShedderConfig {
 fn adaptive(settings: &SettingsMap) -> AdaptiveLimiterConfig {
     let count = |key: &str, default| settings.count(key).map_or(default, |count| count as usize);
     let (min, max) = (
-        count("adaptive_concurrency.min", 4),
-        count("adaptive_concurrency.max", 200),
+        count("adaptive_concurrency.min_limit", 4),
+        count("adaptive_concurrency.max_limit", 200),
     );
     let mut limit = match settings.enum_value("adaptive_concurrency.algorithm") {
         Some("aimd") => AdaptiveLimiterConfig::aimd(),
@@ -339,14 +346,14 @@ fn adaptive(settings: &SettingsMap) -> AdaptiveLimiterConfig {
         _ => AdaptiveLimiterConfig::vegas(),
     }
     .limit_range(min..=max)
-    .initial_limit(count("adaptive_concurrency.initial", 20));
+    .initial_limit(count("adaptive_concurrency.initial_limit", 20));
     if let Some(window) = settings.duration("adaptive_concurrency.window") {
         limit = limit.window(window);
     }
     if let Some(rate) = settings.number("adaptive_concurrency.failure_rate") {
         limit = limit.failure_rate(rate);
     }
-    match settings.duration("adaptive_concurrency.slow") {
+    match settings.duration("adaptive_concurrency.latency_threshold") {
         Some(threshold) => limit.latency_threshold(threshold),
         None => limit,
     }
@@ -355,12 +362,12 @@ fn adaptive(settings: &SettingsMap) -> AdaptiveLimiterConfig {
 fn hedge(settings: &SettingsMap) -> HedgeConfig {
     let mut hedge = match settings.number("hedge.quantile") {
         Some(quantile) => HedgeConfig::quantile(quantile),
-        None => HedgeConfig::delay(settings.duration("hedge.after").unwrap_or_default()),
+        None => HedgeConfig::delay(settings.duration("hedge.delay").unwrap_or_default()),
     };
-    if let Some(delay) = settings.duration("hedge.min") {
+    if let Some(delay) = settings.duration("hedge.min_delay") {
         hedge = hedge.min_delay(delay);
     }
-    if let Some(max_attempts) = settings.count("hedge.attempts") {
+    if let Some(max_attempts) = settings.count("hedge.max_attempts") {
         hedge = hedge.max_attempts(max_attempts);
     }
     match budget(settings, "hedge.budget") {

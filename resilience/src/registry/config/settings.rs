@@ -28,7 +28,7 @@ pub(super) struct Setting {
     /// As it is written.
     pub(super) source_text: String,
     pub(super) span: Range<usize>,
-    /// With the section: `defaults.default.retry.attempts`.
+    /// With the section: `defaults.default.retry.max_attempts`.
     pub(super) full_path: String,
 }
 

@@ -100,15 +100,15 @@ async fn events_and_calls_are_counted_from_first_report() {
         assert!(fail(&shop).await.is_err());
     }
     let expected = [
-        ("greenroom_pipeline_calls{ended=failed}", 2.0),
-        ("greenroom_pipeline_calls{ended=rejected}", 3.0),
-        ("greenroom_pipeline_calls{ended=succeeded}", 1.0),
+        ("greenroom_pipeline_calls_total{result=failed}", 2.0),
+        ("greenroom_pipeline_calls_total{result=rejected}", 3.0),
+        ("greenroom_pipeline_calls_total{result=succeeded}", 1.0),
         (
-            "greenroom_pipeline_events{policy=circuit_breaker,event=opened}",
+            "greenroom_pipeline_events_total{policy=circuit_breaker,event=opened}",
             1.0,
         ),
         (
-            "greenroom_pipeline_events{policy=circuit_breaker,event=rejected}",
+            "greenroom_pipeline_events_total{policy=circuit_breaker,event=rejected}",
             3.0,
         ),
     ];
@@ -144,13 +144,13 @@ async fn gauges_report_current_policy_state() {
         ("greenroom_adaptive_in_flight{}", 1.0),
         ("greenroom_adaptive_limit{}", 30.0),
         ("greenroom_bulkhead_in_use{}", 1.0),
-        ("greenroom_bulkhead_places{}", 8.0),
+        ("greenroom_bulkhead_max_concurrent_calls{}", 8.0),
         ("greenroom_bulkhead_queued{}", 0.0),
-        ("greenroom_hedge_after_seconds{}", 0.25),
+        ("greenroom_hedge_delay_seconds{}", 0.25),
         ("greenroom_load_shed_utilization{}", 0.25),
-        ("greenroom_rate_limit_permits{}", 9.0),
-        ("greenroom_retry_budget{}", 3.0),
-        ("greenroom_throttle_share{}", 0.0),
+        ("greenroom_rate_limit_permits_available{}", 9.0),
+        ("greenroom_retry_budget_available{}", 3.0),
+        ("greenroom_throttle_rejection_ratio{}", 0.0),
     ];
     assert_eq!(
         gauges,

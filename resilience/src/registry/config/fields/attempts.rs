@@ -29,7 +29,7 @@ pub(super) const RETRY: &[FieldSpec] = &[
         description: "repeats what may be repeated",
     },
     FieldSpec {
-        path: "retry.attempts",
+        path: "retry.max_attempts",
         types: &[Count],
         default: Some("3"),
         description: "attempts in all, the first one included; a passing fault is over by the third",
@@ -85,19 +85,19 @@ pub(super) const RETRY: &[FieldSpec] = &[
                 down gets a multiple of its load",
     },
     FieldSpec {
-        path: "retry.budget.share",
+        path: "retry.budget.ratio",
         types: &[Number],
         default: Some("0.2"),
         description: "of the calls of the last 10 s",
     },
     FieldSpec {
-        path: "retry.budget.per_second",
+        path: "retry.budget.min_per_second",
         types: &[Count],
         default: Some("3"),
         description: "at least so many, so that a quiet client can repeat at all",
     },
     FieldSpec {
-        path: "retry.retry_after_max",
+        path: "retry.max_retry_after",
         types: &[Duration],
         default: Some("\"30s\""),
         description: "the longest `Retry-After` that is waited for; a wrong one must not park callers",
@@ -117,10 +117,10 @@ pub(super) const HEDGE: &[FieldSpec] = &[
         types: &[Table, Off],
         default: None,
         description: "begins another attempt beside one that does not answer, if `idempotent` is \
-                true; one of `after` and `quantile` is to be said",
+                true; one of `delay` and `quantile` is to be said",
     },
     FieldSpec {
-        path: "hedge.after",
+        path: "hedge.delay",
         types: &[Duration, Off],
         default: None,
         description: "after this time",
@@ -132,13 +132,13 @@ pub(super) const HEDGE: &[FieldSpec] = &[
         description: "after the time within which this share of the calls had their answers",
     },
     FieldSpec {
-        path: "hedge.min",
+        path: "hedge.min_delay",
         types: &[Duration],
         default: Some("\"1ms\""),
         description: "the shortest time that a quantile gives; as exact as timers are",
     },
     FieldSpec {
-        path: "hedge.attempts",
+        path: "hedge.max_attempts",
         types: &[Count],
         default: Some("2"),
         description: "attempts at once, the first one included; the second catches nearly all that \
@@ -152,13 +152,13 @@ pub(super) const HEDGE: &[FieldSpec] = &[
                 whose budget is that of both",
     },
     FieldSpec {
-        path: "hedge.budget.share",
+        path: "hedge.budget.ratio",
         types: &[Number],
         default: None,
         description: "of the calls of the last 10 s: 0.2 unless set",
     },
     FieldSpec {
-        path: "hedge.budget.per_second",
+        path: "hedge.budget.min_per_second",
         types: &[Count],
         default: None,
         description: "at least so many, so that a quiet client can hedge at all: 3 unless set",

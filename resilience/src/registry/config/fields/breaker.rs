@@ -21,26 +21,26 @@ pub(super) const CIRCUIT_BREAKER: &[FieldSpec] = &[
         description: "the share of failures that opens it; half of the calls is no accident",
     },
     FieldSpec {
-        path: "circuit_breaker.consecutive",
+        path: "circuit_breaker.consecutive_failures",
         types: &[Count, Off],
         default: None,
         description: "so many failures in a row open it too",
     },
     FieldSpec {
-        path: "circuit_breaker.slow",
+        path: "circuit_breaker.slow_calls",
         types: &[Table, Off],
         default: None,
         description: "slow calls open it too; both of its settings are to be said. What a call waits \
                 for its turn counts",
     },
     FieldSpec {
-        path: "circuit_breaker.slow.longer_than",
+        path: "circuit_breaker.slow_calls.duration_threshold",
         types: &[Duration],
         default: None,
         description: "what is slow",
     },
     FieldSpec {
-        path: "circuit_breaker.slow.rate",
+        path: "circuit_breaker.slow_calls.rate_threshold",
         types: &[Number],
         default: None,
         description: "the share of slow calls that opens it",
@@ -59,44 +59,44 @@ pub(super) const CIRCUIT_BREAKER: &[FieldSpec] = &[
         description: "below which a rate means nothing; with fewer, one unlucky call is a large share",
     },
     FieldSpec {
-        path: "circuit_breaker.open_for",
+        path: "circuit_breaker.open_duration",
         types: &[Duration, Table],
         default: Some("{ min = \"5s\", max = \"60s\" }"),
         description: "how long it stays open: a time is exactly that, each time; a table lets it grow, \
                 so that a service that stays down is asked less and less",
     },
     FieldSpec {
-        path: "circuit_breaker.open_for.schedule",
+        path: "circuit_breaker.open_duration.schedule",
         types: &[SCHEDULES],
         default: Some("\"exponential\""),
         description: "how the open time grows from one opening to the next",
     },
     FieldSpec {
-        path: "circuit_breaker.open_for.min",
+        path: "circuit_breaker.open_duration.min",
         types: &[Duration],
         default: Some("\"5s\""),
         description: "the first open time, at most",
     },
     FieldSpec {
-        path: "circuit_breaker.open_for.max",
+        path: "circuit_breaker.open_duration.max",
         types: &[Duration],
         default: Some("\"60s\""),
         description: "the longest open time; a service that is well again is found out within it",
     },
     FieldSpec {
-        path: "circuit_breaker.open_for.factor",
+        path: "circuit_breaker.open_duration.factor",
         types: &[Number, Off],
         default: None,
         description: "what an exponential open time is multiplied by: 2 unless set",
     },
     FieldSpec {
-        path: "circuit_breaker.open_for.jitter",
+        path: "circuit_breaker.open_duration.jitter",
         types: &[JITTERS],
         default: Some("\"equal\""),
         description: "callers don't all come back together, and none at once",
     },
     FieldSpec {
-        path: "circuit_breaker.retry_after_max",
+        path: "circuit_breaker.max_retry_after",
         types: &[Duration],
         default: Some("\"5m\""),
         description: "how far a `Retry-After` can lengthen the open time; a mistake must not shut \
@@ -104,13 +104,24 @@ pub(super) const CIRCUIT_BREAKER: &[FieldSpec] = &[
     },
     FieldSpec {
         path: "circuit_breaker.half_open",
-        types: &[Count, Duration],
-        default: Some("10"),
-        description: "how it tries again: with so many calls, or with a growing share of them, step by \
-                step of this time. One lucky call proves little",
+        types: &[Table],
+        default: Some("{ calls = 10 }"),
+        description: "how recovery is probed; set exactly one of `calls` and `ramp`",
     },
     FieldSpec {
-        path: "circuit_breaker.half_open_limit",
+        path: "circuit_breaker.half_open.calls",
+        types: &[Count, Off],
+        default: None,
+        description: "the number of trial calls; a single success proves little",
+    },
+    FieldSpec {
+        path: "circuit_breaker.half_open.ramp",
+        types: &[Duration, Off],
+        default: None,
+        description: "the interval between steps that admit a growing fraction of calls",
+    },
+    FieldSpec {
+        path: "circuit_breaker.half_open_timeout",
         types: &[Duration],
         default: Some("\"60s\""),
         description: "how long it waits for its trial calls; those that never end would keep all out",

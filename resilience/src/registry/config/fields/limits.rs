@@ -21,7 +21,7 @@ pub(super) const RATE_LIMIT: &[FieldSpec] = &[
         description: "how many; to be said, as it is a property of what is called",
     },
     FieldSpec {
-        path: "rate_limit.per",
+        path: "rate_limit.period",
         types: &[Duration],
         default: Some("\"1s\""),
         description: "in which time; rates are mostly given by the second",
@@ -55,13 +55,13 @@ pub(super) const BULKHEAD: &[FieldSpec] = &[
         description: "limits how many calls run at once",
     },
     FieldSpec {
-        path: "bulkhead.concurrent",
+        path: "bulkhead.max_concurrent_calls",
         types: &[Count],
         default: None,
         description: "how many; to be said, as it is a property of what is called",
     },
     FieldSpec {
-        path: "bulkhead.queue",
+        path: "bulkhead.max_queued",
         types: &[Count],
         default: Some("0"),
         description: "how many may wait; of use only where calls are short against patience",

@@ -34,7 +34,7 @@ pub(super) const THROTTLE: &[FieldSpec] = &[
                 share",
     },
     FieldSpec {
-        path: "throttle.by_class",
+        path: "throttle.per_criticality",
         types: &[Bool],
         default: Some("true"),
         description: "each class of criticality by itself: of a service that refuses the less \
@@ -47,11 +47,11 @@ pub(super) const LOAD_SHED: &[FieldSpec] = &[
         path: "load_shed",
         types: &[Table, Off],
         default: None,
-        description: "refuses the least critical calls first; one of `target` and `in_flight` is to \
-                be said",
+        description: "refuses the least critical calls first; one of `target_delay` and \
+                `max_in_flight` is to be said",
     },
     FieldSpec {
-        path: "load_shed.target",
+        path: "load_shed.target_delay",
         types: &[Duration, Off],
         default: None,
         description: "how long calls may wait at the policies before, on the long run",
@@ -64,7 +64,7 @@ pub(super) const LOAD_SHED: &[FieldSpec] = &[
                 some round trips",
     },
     FieldSpec {
-        path: "load_shed.in_flight",
+        path: "load_shed.max_in_flight",
         types: &[Count, Off],
         default: None,
         description: "how many calls inside are a utilization of 1; marks that are not the default \
@@ -83,24 +83,24 @@ pub(super) const ADAPTIVE_CONCURRENCY: &[FieldSpec] = &[
         path: "adaptive_concurrency.algorithm",
         types: &[ALGORITHMS],
         default: None,
-        description: "to be said: `aimd` follows failures and what is `slow`, `vegas` and \
-                `gradient2` how long calls take",
+        description: "to be said: `aimd` follows failures and `latency_threshold`, \
+                `vegas` and `gradient2` how long calls take",
     },
     FieldSpec {
-        path: "adaptive_concurrency.min",
+        path: "adaptive_concurrency.min_limit",
         types: &[Count],
         default: Some("4"),
         description: "the least that the limit can be; with fewer calls there is too little to \
                 measure",
     },
     FieldSpec {
-        path: "adaptive_concurrency.max",
+        path: "adaptive_concurrency.max_limit",
         types: &[Count],
         default: Some("200"),
         description: "the most; few services serve more at once",
     },
     FieldSpec {
-        path: "adaptive_concurrency.initial",
+        path: "adaptive_concurrency.initial_limit",
         types: &[Count],
         default: Some("20"),
         description: "the limit at the beginning",
@@ -118,7 +118,7 @@ pub(super) const ADAPTIVE_CONCURRENCY: &[FieldSpec] = &[
         description: "the share of failures at which the limit falls, whatever the algorithm says",
     },
     FieldSpec {
-        path: "adaptive_concurrency.slow",
+        path: "adaptive_concurrency.latency_threshold",
         types: &[Duration, Off],
         default: None,
         description: "with `aimd`: the limit falls when calls take longer on average",

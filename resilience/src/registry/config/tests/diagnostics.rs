@@ -7,12 +7,12 @@ use crate::registry::config::{MAX_DIAGNOSTICS, MAX_FILE_SIZE};
 fn all_diagnostics_are_reported_at_once() {
     let text = r#"[defaults.default]
 timeout = 5
-retry.attempts = 0
+retry.max_attempts = 0
 
 [instances.inventory]
 extends = "fast"
 retry.attemps = 3
-bulkhead = { queue = 4 }
+bulkhead = { max_queued = 4 }
 
 [instances.billing.circuit_breaker]
 failure_rate = 1.5
@@ -26,13 +26,13 @@ timeout = "2s"
 "#;
     let expected = [
         "2:11: defaults.default.timeout: expected a time such as \"250ms\" or false, found 5",
-        "3:18: defaults.default.retry.attempts: retry allows zero attempts; the first one \
+        "3:22: defaults.default.retry.max_attempts: retry allows zero attempts; the first one \
          counts, so at least 1 is needed, found 0",
         "6:11: instances.inventory.extends: expected the name of a set in defaults: \"default\", \
          found \"fast\"",
-        "7:7: instances.inventory.retry.attemps: unknown; there are attempts, backoff, \
-         max_elapsed, budget, retry_after_max",
-        "8:1: instances.inventory.bulkhead: \"concurrent\" has to be said",
+        "7:7: instances.inventory.retry.attemps: unknown; there are max_attempts, backoff, \
+         max_elapsed, budget, max_retry_after",
+        "8:1: instances.inventory.bulkhead: \"max_concurrent_calls\" has to be said",
         "12:10: instances.billing.circuit_breaker.window: expected a time such as \"250ms\" or a \
          whole number, found \"ten\"",
         "14:12: instances.shipping.idempotent: to be said: after the attempt_timeout of 3s nobody \
@@ -52,11 +52,11 @@ timeout = "2s"
 /// What is said of `a`, with a mark before what is wrong about it, and of which setting that is.
 const INVALID_SETTINGS: &[(&str, &str)] = &[
     ("timeout = @\"0s\"", "timeout"),
-    ("retry.attempts = @0", "retry.attempts"),
+    ("retry.max_attempts = @0", "retry.max_attempts"),
     ("retry.max_elapsed = @\"0s\"", "retry.max_elapsed"),
-    ("retry.budget.share = @2", "retry.budget.share"),
+    ("retry.budget.ratio = @2", "retry.budget.ratio"),
     (
-        "retry.@budget = { share = 0, per_second = 0 }",
+        "retry.@budget = { ratio = 0, min_per_second = 0 }",
         "retry.budget",
     ),
     ("retry.backoff = { min = @\"0s\" }", "retry.backoff.min"),
@@ -75,8 +75,8 @@ const INVALID_SETTINGS: &[(&str, &str)] = &[
         "circuit_breaker.failure_rate",
     ),
     (
-        "circuit_breaker.consecutive = @0",
-        "circuit_breaker.consecutive",
+        "circuit_breaker.consecutive_failures = @0",
+        "circuit_breaker.consecutive_failures",
     ),
     ("circuit_breaker.window = @\"0s\"", "circuit_breaker.window"),
     ("circuit_breaker.window = @0", "circuit_breaker.window"),
@@ -89,66 +89,74 @@ const INVALID_SETTINGS: &[(&str, &str)] = &[
         "circuit_breaker.min_calls",
     ),
     (
-        "circuit_breaker.open_for = @\"0s\"",
-        "circuit_breaker.open_for",
+        "circuit_breaker.open_duration = @\"0s\"",
+        "circuit_breaker.open_duration",
     ),
     (
-        "circuit_breaker.half_open = @0",
+        "circuit_breaker.@half_open = { calls = 0 }",
         "circuit_breaker.half_open",
     ),
     ("rate_limit.permits = @0", "rate_limit.permits"),
     (
-        "rate_limit = { permits = 1, per = @\"0s\" }",
-        "rate_limit.per",
+        "rate_limit = { permits = 1, period = @\"0s\" }",
+        "rate_limit.period",
     ),
     (
         "rate_limit = { permits = 1, burst = @0 }",
         "rate_limit.burst",
     ),
-    ("bulkhead.concurrent = @0", "bulkhead.concurrent"),
+    ("bulkhead.max_concurrent_calls = @0", "bulkhead.max_concurrent_calls"),
     (
-        "bulkhead = { concurrent = 1, queue = @3 }",
-        "bulkhead.queue",
+        "bulkhead = { max_concurrent_calls = 1, max_queued = @3 }",
+        "bulkhead.max_queued",
     ),
     (
-        "bulkhead = { concurrent = 1, max_wait = @\"1s\" }",
+        "bulkhead = { max_concurrent_calls = 1, max_wait = @\"1s\" }",
         "bulkhead.max_wait",
     ),
     (
-        "bulkhead = { concurrent = 1, order = @\"lifo\" }",
+        "bulkhead = { max_concurrent_calls = 1, order = @\"lifo\" }",
         "bulkhead.order",
     ),
     (
-        "circuit_breaker.slow = { longer_than = @\"0s\", rate = 0.5 }",
-        "circuit_breaker.slow.longer_than",
+        "circuit_breaker.slow_calls = { duration_threshold = @\"0s\", rate_threshold = 0.5 }",
+        "circuit_breaker.slow_calls.duration_threshold",
     ),
     (
-        "circuit_breaker.slow = { longer_than = \"1s\", rate = @0 }",
-        "circuit_breaker.slow.rate",
+        "circuit_breaker.slow_calls = { duration_threshold = \"1s\", rate_threshold = @0 }",
+        "circuit_breaker.slow_calls.rate_threshold",
     ),
     (
         "circuit_breaker.min_calls = @0",
         "circuit_breaker.min_calls",
     ),
     (
-        "circuit_breaker.open_for.min = @\"0s\"",
-        "circuit_breaker.open_for.min",
+        "circuit_breaker.open_duration.min = @\"0s\"",
+        "circuit_breaker.open_duration.min",
     ),
     (
-        "circuit_breaker.open_for.max = @\"1s\"",
-        "circuit_breaker.open_for.max",
+        "circuit_breaker.open_duration.max = @\"1s\"",
+        "circuit_breaker.open_duration.max",
     ),
     (
-        "circuit_breaker.open_for.factor = @0.5",
-        "circuit_breaker.open_for.factor",
+        "circuit_breaker.open_duration.factor = @0.5",
+        "circuit_breaker.open_duration.factor",
     ),
     (
-        "circuit_breaker.half_open = @\"0s\"",
+        "circuit_breaker.@half_open = { ramp = \"0s\" }",
         "circuit_breaker.half_open",
     ),
     (
-        "circuit_breaker.half_open_limit = @\"0s\"",
-        "circuit_breaker.half_open_limit",
+        "circuit_breaker.@half_open = { calls = 3, ramp = \"1s\" }",
+        "circuit_breaker.half_open",
+    ),
+    (
+        "circuit_breaker.@half_open = {}",
+        "circuit_breaker.half_open",
+    ),
+    (
+        "circuit_breaker.half_open_timeout = @\"0s\"",
+        "circuit_breaker.half_open_timeout",
     ),
     (
         "rate_limit = { kind = \"sliding_window\", permits = 9, burst = @9 }",
@@ -159,37 +167,37 @@ const INVALID_SETTINGS: &[(&str, &str)] = &[
         "rate_limit.permits",
     ),
     (
-        "bulkhead = { concurrent = 1, queue = @1_000_001, max_wait = \"1s\" }",
-        "bulkhead.queue",
+        "bulkhead = { max_concurrent_calls = 1, max_queued = @1_000_001, max_wait = \"1s\" }",
+        "bulkhead.max_queued",
     ),
     ("attempt_timeout = @\"0s\"", "attempt_timeout"),
-    ("retry.attempts = @101", "retry.attempts"),
+    ("retry.max_attempts = @101", "retry.max_attempts"),
     ("throttle.factor = @0.5", "throttle.factor"),
     ("throttle.window = @\"0s\"", "throttle.window"),
     ("@load_shed = {}", "load_shed"),
     (
-        "@load_shed = { target = \"5ms\", in_flight = 3 }",
+        "@load_shed = { target_delay = \"5ms\", max_in_flight = 3 }",
         "load_shed",
     ),
-    ("load_shed.target = @\"5ms\"", "load_shed.target"),
-    ("load_shed.in_flight = @0", "load_shed.in_flight"),
+    ("load_shed.target_delay = @\"5ms\"", "load_shed.target_delay"),
+    ("load_shed.max_in_flight = @0", "load_shed.max_in_flight"),
     (
-        "load_shed = { target = \"5ms\", interval = @\"1ms\" }\n\
+        "load_shed = { target_delay = \"5ms\", interval = @\"1ms\" }\n\
          rate_limit = { permits = 5, max_wait = \"1s\" }",
         "load_shed.interval",
     ),
     ("@adaptive_concurrency = {}", "adaptive_concurrency"),
     (
-        "adaptive_concurrency = { algorithm = \"vegas\", min = @0 }",
-        "adaptive_concurrency.min",
+        "adaptive_concurrency = { algorithm = \"vegas\", min_limit = @0 }",
+        "adaptive_concurrency.min_limit",
     ),
     (
-        "adaptive_concurrency = { algorithm = \"vegas\", max = @3 }",
-        "adaptive_concurrency.max",
+        "adaptive_concurrency = { algorithm = \"vegas\", max_limit = @3 }",
+        "adaptive_concurrency.max_limit",
     ),
     (
-        "adaptive_concurrency = { algorithm = \"vegas\", initial = @1 }",
-        "adaptive_concurrency.initial",
+        "adaptive_concurrency = { algorithm = \"vegas\", initial_limit = @1 }",
+        "adaptive_concurrency.initial_limit",
     ),
     (
         "adaptive_concurrency = { algorithm = \"vegas\", window = @\"0s\" }",
@@ -200,31 +208,32 @@ const INVALID_SETTINGS: &[(&str, &str)] = &[
         "adaptive_concurrency.failure_rate",
     ),
     (
-        "adaptive_concurrency = { algorithm = \"vegas\", slow = @\"1s\" }",
-        "adaptive_concurrency.slow",
+        "adaptive_concurrency = { algorithm = \"vegas\", latency_threshold = @\"1s\" }",
+        "adaptive_concurrency.latency_threshold",
     ),
     ("@hedge = {}\nidempotent = true", "hedge"),
     (
-        "@hedge = { after = \"1s\", quantile = 0.9 }\nidempotent = true",
+        "@hedge = { delay = \"1s\", quantile = 0.9 }\nidempotent = true",
         "hedge",
     ),
     (
-        "hedge = { quantile = 0.9, attempts = @9 }\nidempotent = true",
-        "hedge.attempts",
+        "hedge = { quantile = 0.9, max_attempts = @9 }\nidempotent = true",
+        "hedge.max_attempts",
     ),
     (
-        "@hedge = { quantile = 0.9, min = \"0s\" }\nidempotent = true",
+        "@hedge = { quantile = 0.9, min_delay = \"0s\" }\nidempotent = true",
         "hedge",
     ),
     (
-        "hedge = { quantile = 0.9, budget = { share = @2 } }\nidempotent = true",
-        "hedge.budget.share",
+        "hedge = { quantile = 0.9, budget = { ratio = @2 } }\nidempotent = true",
+        "hedge.budget.ratio",
     ),
     (
-        "hedge = { quantile = 0.9, @budget = { share = 0, per_second = 0 } }\nidempotent = true",
+        "hedge = { quantile = 0.9, @budget = { ratio = 0, min_per_second = 0 } }\n\
+         idempotent = true",
         "hedge.budget",
     ),
-    ("hedge.after = @\"0s\"\nidempotent = true", "hedge.after"),
+    ("hedge.delay = @\"0s\"\nidempotent = true", "hedge.delay"),
     ("hedge.quantile = @1\nidempotent = true", "hedge.quantile"),
     (
         "hedge = { quantile = 0.9, @budget = {} }\nretry = {}\nidempotent = true",
@@ -268,20 +277,20 @@ fn type_mismatch_reports_expected_type() {
             "a time such as \"250ms\" or false, found 1979-05-27",
         ),
         (
-            "timeout = { after = \"1s\" }",
+            "timeout = { delay = \"1s\" }",
             "a time such as \"250ms\" or false, not a table",
         ),
         ("retry = true", "a table or false, found true"),
-        ("retry.attempts = -3", "a whole number, found -3"),
-        ("retry.attempts = 3.0", "a whole number, found 3.0"),
+        ("retry.max_attempts = -3", "a whole number, found -3"),
+        ("retry.max_attempts = 3.0", "a whole number, found 3.0"),
         (
-            "retry.attempts = 4294967296",
+            "retry.max_attempts = 4294967296",
             "a whole number, found 4294967296",
         ),
-        ("retry.attempts = false", "a whole number, found false"),
+        ("retry.max_attempts = false", "a whole number, found false"),
         ("idempotent = \"yes\"", "true or false, found \"yes\""),
         (
-            "bulkhead = { concurrent = 1, order = \"random\" }",
+            "bulkhead = { max_concurrent_calls = 1, order = \"random\" }",
             "\"fifo\" or \"lifo\", found \"random\"",
         ),
     ] {
@@ -325,9 +334,9 @@ fn non_table_sections_are_reported() {
 #[test]
 fn columns_count_characters() {
     let found =
-        diagnostics_for("[instances.\"größer\"]\nretry = { \"ä\" = 1, attempts = \"ü\" }\n");
+        diagnostics_for("[instances.\"größer\"]\nretry = { \"ä\" = 1, max_attempts = \"ü\" }\n");
     assert!(found[0].starts_with("test.toml:2:11: instances.größer.retry.ä: unknown"));
-    assert!(found[1].starts_with("test.toml:2:31: instances.größer.retry.attempts: expected"));
+    assert!(found[1].starts_with("test.toml:2:35: instances.größer.retry.max_attempts: expected"));
 }
 
 #[test]

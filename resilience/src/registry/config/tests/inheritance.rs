@@ -14,13 +14,13 @@ fn instance_overrides_extended_set_which_overrides_default() {
     let text = r#"
         [defaults.default]
         timeout = "9s"
-        retry = { attempts = 2, backoff = "10ms", max_elapsed = "5s" }
+        retry = { max_attempts = 2, backoff = "10ms", max_elapsed = "5s" }
         [defaults.batch]
-        retry = { attempts = 8, backoff = "20ms" }
-        bulkhead = { concurrent = 2 }
+        retry = { max_attempts = 8, backoff = "20ms" }
+        bulkhead = { max_concurrent_calls = 2 }
         [instances.shop]
         extends = "batch"
-        retry = { attempts = 9 }
+        retry = { max_attempts = 9 }
     "#;
     let expected = shop_builder()
         .timeout(secs(9))
@@ -45,8 +45,8 @@ fn false_disables_inherited_setting() {
     let text = r#"
         [defaults.default]
         timeout = "9s"
-        retry = { attempts = 2, max_elapsed = "5s" }
-        circuit_breaker = { consecutive = 3 }
+        retry = { max_attempts = 2, max_elapsed = "5s" }
+        circuit_breaker = { consecutive_failures = 3 }
         [instances.shop]
         timeout = false
         retry = { max_elapsed = false }
@@ -60,7 +60,7 @@ fn false_disables_inherited_setting() {
 fn re_enabled_policy_uses_built_in_defaults() {
     let text = r#"
         [defaults.default.retry]
-        attempts = 2
+        max_attempts = 2
         [defaults.careful]
         retry = false
         [instances.shop]

@@ -8,7 +8,7 @@ const BEFORE: &str = r#"
 [defaults.default]
 timeout = "2s"
 [instances.inventory]
-circuit_breaker = { consecutive = 2, open_for = "5s" }
+circuit_breaker = { consecutive_failures = 2, open_duration = "5s" }
 [instances.billing]
 "#;
 
@@ -31,17 +31,17 @@ fn reload_reports_each_changed_setting() {
 [defaults.default]
 timeout = "3s"
 [instances.inventory]
-circuit_breaker = { consecutive = 4 }
-retry = { attempts = 5 }
+circuit_breaker = { consecutive_failures = 4 }
+retry = { max_attempts = 5 }
 idempotent = true
 [instances.shipping]
 "#;
     let expected = "- billing\n\
-                    inventory: circuit_breaker.consecutive: 2 -> 4\n\
-                    inventory: circuit_breaker.open_for: \"5s\" -> unset\n\
+                    inventory: circuit_breaker.consecutive_failures: 2 -> 4\n\
+                    inventory: circuit_breaker.open_duration: \"5s\" -> unset\n\
                     inventory: idempotent: unset -> true\n\
                     inventory: retry: unset -> on\n\
-                    inventory: retry.attempts: unset -> 5\n\
+                    inventory: retry.max_attempts: unset -> 5\n\
                     inventory: timeout: \"2s\" -> \"3s\"\n\
                     + shipping";
     assert_eq!(load(&registry, after).to_string(), expected);
@@ -126,7 +126,7 @@ fn pipeline_name_is_owned_by_code_or_one_file() {
 
 #[tokio::test(start_paused = true)]
 async fn pipelines_use_the_registry_seed() {
-    let text = "[instances.shop]\ncircuit_breaker = { consecutive = 1 }\n";
+    let text = "[instances.shop]\ncircuit_breaker = { consecutive_failures = 1 }\n";
     let mut open_durations = Vec::new();
     for seed in [1, 1, 2] {
         let registry = Registry::with_seed(seed);
@@ -158,8 +158,9 @@ fn equivalent_paths_identify_the_same_file() {
 fn pipeline_can_have_every_policy_kind() {
     let all = "[instances.all]\ntimeout = \"9s\"\nattempt_timeout = \"1s\"\nidempotent = true\n\
                retry = {}\ncircuit_breaker = {}\nrate_limit = { permits = 9 }\n\
-               bulkhead = { concurrent = 9 }\nload_shed = { in_flight = 9 }\nthrottle = {}\n\
-               adaptive_concurrency = { algorithm = \"aimd\" }\nhedge = { after = \"20ms\" }\n";
+               bulkhead = { max_concurrent_calls = 9 }\nload_shed = { max_in_flight = 9 }\n\
+               throttle = {}\n\
+               adaptive_concurrency = { algorithm = \"aimd\" }\nhedge = { delay = \"20ms\" }\n";
     let registry = Registry::new();
     let loaded = registry.load_str("all.toml", all);
     assert!(loaded.is_ok(), "{}", loaded.unwrap_err());

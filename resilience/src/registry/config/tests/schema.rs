@@ -61,9 +61,9 @@ fn schema_and_loader_agree_on_key_names_and_types() {
         (json!({ "timeout": "5" }), false),
         (json!({ "timeout": true }), false),
         (json!({ "timeot": "5s" }), false),
-        (json!({ "retry": { "attempts": "3" } }), false),
-        (json!({ "retry": { "attempts": 3.5 } }), false),
-        (json!({ "retry": { "attempts": -1 } }), false),
+        (json!({ "retry": { "max_attempts": "3" } }), false),
+        (json!({ "retry": { "max_attempts": 3.5 } }), false),
+        (json!({ "retry": { "max_attempts": -1 } }), false),
         (json!({ "retry": { "attempt": 3 } }), false),
         (
             json!({ "retry": { "backoff": { "jitter": "some" } } }),

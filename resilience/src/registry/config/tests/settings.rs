@@ -27,33 +27,33 @@ fn every_policy_option_is_configurable() {
         timeout = "2s"
 
         [instances.shop.retry]
-        attempts = 4
+        max_attempts = 4
         max_elapsed = "1500ms"
-        retry_after_max = "10s"
+        max_retry_after = "10s"
         backoff = { min = "20ms", max = "2s", factor = 3, jitter = "equal" }
-        budget = { share = 0.1, per_second = 5 }
+        budget = { ratio = 0.1, min_per_second = 5 }
 
         [instances.shop.circuit_breaker]
         failure_rate = 0.4
-        consecutive = 7
-        slow = { longer_than = "1s", rate = 0.8 }
+        consecutive_failures = 7
+        slow_calls = { duration_threshold = "1s", rate_threshold = 0.8 }
         window = 200
         min_calls = 50
-        open_for = "9s"
-        retry_after_max = "1m"
-        half_open = "3s"
-        half_open_limit = "30s"
+        open_duration = "9s"
+        max_retry_after = "1m"
+        half_open = { ramp = "3s" }
+        half_open_timeout = "30s"
         on_cancel = "failure"
 
         [instances.shop.rate_limit]
         permits = 100
-        per = "1m"
+        period = "1m"
         burst = 20
         max_wait = "50ms"
 
         [instances.shop.bulkhead]
-        concurrent = 64
-        queue = 128
+        max_concurrent_calls = 64
+        max_queued = 128
         max_wait = "50ms"
         order = "lifo"
     "#;
@@ -106,7 +106,7 @@ fn omitted_settings_match_builder_defaults() {
         retry = {}
         circuit_breaker = {}
         rate_limit = { permits = 5 }
-        bulkhead = { concurrent = 5 }
+        bulkhead = { max_concurrent_calls = 5 }
         throttle = {}
         adaptive_concurrency = { algorithm = "vegas" }
     "#;
@@ -126,19 +126,19 @@ fn every_overload_policy_option_is_configurable() {
     let text = r#"
         [instances.shop]
         idempotent = true
-        throttle = { factor = 1.5, window = "30s", min_calls = 5, by_class = false }
-        bulkhead = { concurrent = 4, queue = 9, max_wait = "1s" }
-        load_shed = { target = "5ms", interval = "70ms" }
-        hedge = { quantile = 0.9, min = "3ms", attempts = 3, budget = { share = 0.1 } }
+        throttle = { factor = 1.5, window = "30s", min_calls = 5, per_criticality = false }
+        bulkhead = { max_concurrent_calls = 4, max_queued = 9, max_wait = "1s" }
+        load_shed = { target_delay = "5ms", interval = "70ms" }
+        hedge = { quantile = 0.9, min_delay = "3ms", max_attempts = 3, budget = { ratio = 0.1 } }
 
         [instances.shop.adaptive_concurrency]
         algorithm = "aimd"
-        min = 2
-        max = 50
-        initial = 9
+        min_limit = 2
+        max_limit = 50
+        initial_limit = 9
         window = "1s"
         failure_rate = 0.2
-        slow = "80ms"
+        latency_threshold = "80ms"
     "#;
     let throttle = ThrottleConfig::default()
         .factor(1.5)
@@ -172,9 +172,9 @@ fn every_overload_policy_option_is_configurable() {
     let text = r#"
         [instances.shop]
         idempotent = true
-        load_shed = { in_flight = 7 }
+        load_shed = { max_in_flight = 7 }
         adaptive_concurrency = { algorithm = "gradient2" }
-        hedge = { after = "20ms", budget = false }
+        hedge = { delay = "20ms", budget = false }
     "#;
     let expected = shop_builder()
         .load_shed(LoadShedderConfig::in_flight(7))
@@ -190,8 +190,13 @@ fn alternative_setting_forms_are_parsed() {
         [instances.shop]
         idempotent = false
         retry = { backoff = "20ms", budget = false }
-        circuit_breaker = { failure_rate = false, consecutive = 3, half_open = 4, window = "3s" }
         rate_limit = { permits = 5, kind = "sliding_window" }
+
+        [instances.shop.circuit_breaker]
+        failure_rate = false
+        consecutive_failures = 3
+        half_open = { calls = 4 }
+        window = "3s"
     "#;
     let breaker = CircuitBreakerConfig::consecutive_failures(3)
         .half_open(HalfOpen::Calls(4))
@@ -205,7 +210,7 @@ fn alternative_setting_forms_are_parsed() {
     let text = r#"
         [instances.shop]
         retry.backoff = { schedule = "fibonacci", jitter = "none" }
-        circuit_breaker.open_for = { max = "20s" }
+        circuit_breaker.open_duration = { max = "20s" }
     "#;
     let backoff = Backoff::fibonacci(ms(50)..=secs(1)).jitter(Jitter::None);
     let open = Backoff::exponential(secs(5)..=secs(20)).jitter(Jitter::Equal);
@@ -220,10 +225,10 @@ fn config_with(policy: &str, overrides: &[(&str, &str)]) -> String {
     let is_set = |key: &str| overrides.iter().any(|(other, _)| *other == key);
     let required: &[(&str, &str)] = match policy {
         "rate_limit" => &[("permits", "5")],
-        "bulkhead" => &[("concurrent", "5")],
-        "load_shed" if !is_set("target") => &[("in_flight", "5")],
+        "bulkhead" => &[("max_concurrent_calls", "5")],
+        "load_shed" if !is_set("target_delay") => &[("max_in_flight", "5")],
         "adaptive_concurrency" => &[("algorithm", "\"vegas\"")],
-        "hedge" if !is_set("after") => &[("quantile", "0.9")],
+        "hedge" if !is_set("delay") => &[("quantile", "0.9")],
         _ => &[],
     };
     let missing = required.iter().filter(|(key, _)| !is_set(key));
@@ -280,10 +285,10 @@ fn every_setting_affects_the_pipeline() {
         };
         // What makes no difference by itself.
         let prerequisites: &[(&str, &str)] = match field.path {
-            "circuit_breaker.slow.rate" => &[("slow.longer_than", "\"7s\"")],
-            "circuit_breaker.slow.longer_than" => &[("slow.rate", "0.8")],
-            "load_shed.interval" => &[("target", "\"5ms\"")],
-            "adaptive_concurrency.slow" => &[("algorithm", "\"aimd\"")],
+            "circuit_breaker.slow_calls.rate_threshold" => &[("slow_calls.duration_threshold", "\"7s\"")],
+            "circuit_breaker.slow_calls.duration_threshold" => &[("slow_calls.rate_threshold", "0.8")],
+            "load_shed.interval" => &[("target_delay", "\"5ms\"")],
+            "adaptive_concurrency.latency_threshold" => &[("algorithm", "\"aimd\"")],
             _ => &[],
         };
         let (policy, key) = field.path.split_once('.').unwrap_or(("", field.path));

@@ -7,12 +7,12 @@ use super::*;
 const TOML: &str = r#"
 [defaults.default]
 timeout = "2s"
-retry = { attempts = 4, backoff = { max = "300ms" } }
+retry = { max_attempts = 4, backoff = { max = "300ms" } }
 idempotent = true
 
 [instances.inventory]
 attempt_timeout = "400ms"
-circuit_breaker = { failure_rate = 0.25, window = 50, slow = false }
+circuit_breaker = { failure_rate = 0.25, window = 50, slow_calls = false }
 
 [instances.billing]
 retry = false
@@ -23,14 +23,14 @@ const JSON: &str = r#"{
   "defaults": {
     "default": {
       "timeout": "2s",
-      "retry": { "attempts": 4, "backoff": { "max": "300ms" } },
+      "retry": { "max_attempts": 4, "backoff": { "max": "300ms" } },
       "idempotent": true
     }
   },
   "instances": {
     "inventory": {
       "attempt_timeout": "400ms",
-      "circuit_breaker": { "failure_rate": 0.25, "window": 50, "slow": false }
+      "circuit_breaker": { "failure_rate": 0.25, "window": 50, "slow_calls": false }
     },
     "billing": { "retry": false }
   }
@@ -61,7 +61,7 @@ fn json_and_toml_produce_the_same_pipelines() {
 fn json_diagnostics_have_line_and_column() {
     let text = r#"{
   "instances": {
-    "shop": { "timeout": 5, "timeout": "1s", "retry": { "attempts": 0 }, "bulkhead": null },
+    "shop": { "timeout": 5, "timeout": "1s", "retry": { "max_attempts": 0 }, "bulkhead": null },
     "shop": [],
     "": {}
   }
@@ -72,9 +72,9 @@ fn json_diagnostics_have_line_and_column() {
             "a.json:3:26: instances.shop.timeout: expected a time such as \"250ms\" or false, \
              found 5",
             "a.json:3:29: instances.shop.timeout: said twice",
-            "a.json:3:69: instances.shop.retry.attempts: retry allows zero attempts; the \
+            "a.json:3:73: instances.shop.retry.max_attempts: retry allows zero attempts; the \
              first one counts, so at least 1 is needed, found 0",
-            "a.json:3:86: instances.shop.bulkhead: expected a table or false, found null",
+            "a.json:3:90: instances.shop.bulkhead: expected a table or false, found null",
             "a.json:4:13: instances.shop: expected a table, found []",
             "a.json:5:5: instances: a pipeline without a name",
         ]
