@@ -21,7 +21,7 @@ macro_rules! breaker {
     ($context:expr) => {
         seatbelt::breaker::Breaker::layer("breaker", &$context)
             .recovery_with(|_, _| RecoveryInfo::never())
-            .rejected_input(|_, _| Err(Down))
+            .rejected_input(|_, _| Err(ServiceDown))
     };
 }
 

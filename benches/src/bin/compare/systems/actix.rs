@@ -27,7 +27,7 @@ pub(crate) const SYSTEM: SystemUnderTest = SystemUnderTest {
             sender and actor in two arbiters, one for spawn and memory",
     memory_actors: MEMORY_ACTORS,
     available: always_available,
-    block_on: host,
+    block_on: block_on_actix,
     benchmarks: &[
         (Scenario::Tell1To1, |load| Box::pin(tell(load, 1))),
         (Scenario::Tell4To1, |load| Box::pin(tell(load, 4))),

@@ -25,7 +25,7 @@ macro_rules! breaker {
     ($context:expr) => {
         Breaker::layer("breaker", &$context)
             .recovery_with(|answer, _| recovery(answer))
-            .rejected_input(|_, _| Err(Down))
+            .rejected_input(|_, _| Err(ServiceDown))
             .min_throughput(10)
             .failure_threshold(0.5)
             .sampling_duration(Duration::from_secs(10))
@@ -44,8 +44,8 @@ macro_rules! retry {
 macro_rules! timeout {
     ($context:expr) => {
         Timeout::layer("timeout", &$context)
-            .timeout_output(|_| Err(Down))
-            .timeout(TIME_OUT)
+            .timeout_output(|_| Err(ServiceDown))
+            .timeout(CALL_TIMEOUT)
     };
 }
 
