@@ -8,6 +8,8 @@ use crate::outcome::Outcome;
 /// can say otherwise of both: an HTTP answer of 503 is an `Ok` and a failure, a "not found" is an
 /// `Err` of a service that works.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[doc(alias = "ShouldHandle")]
+#[doc(alias = "PredicateBuilder")]
 pub enum Classification {
     /// The service did its work.
     Success,

@@ -150,4 +150,4 @@ pub use throttle::ThrottleConfig;
 /// The README's example is compiled.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
-struct Readme;
+struct ReadmeDoctests;

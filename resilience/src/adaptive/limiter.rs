@@ -46,7 +46,9 @@ impl AdaptiveLimiter {
         })
     }
 
-    /// Limits by other settings from now on; see [`Machine::reconfigure`].
+    /// Limits by other settings from now on. The limit stays where it is, within the new bounds,
+    /// and calls under way keep their places, but measure nothing any more. How long calls take
+    /// without a queue stays known unless the algorithm is another.
     ///
     /// # Errors
     ///
@@ -89,7 +91,8 @@ impl AdaptiveLimiter {
         lock_with_backoff(&self.core).cancel(permit);
     }
 
-    /// Hears how full a queue further on is, from 0 to 1; see [`Machine::observe`].
+    /// Hears how full a queue further on is, from 0 to 1: the mailbox of whoever serves the calls.
+    /// From 0.8 on the limit falls by a tenth, at most once in a window.
     pub fn observe_queue_utilization(&self, utilization: f64) {
         let now = self.clock.now();
         lock_with_backoff(&self.core).observe_queue_utilization(utilization, now);

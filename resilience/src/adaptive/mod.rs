@@ -9,7 +9,7 @@ mod state;
 
 pub use config::{AdaptiveLimiterConfig, AdaptiveLimiterConfigError};
 pub use limiter::AdaptiveLimiter;
-pub use state::{AdaptiveLimiterCore, LimitExceeded, Permit};
+pub use state::{LimitExceeded, Permit};
 
 #[cfg(test)]
 #[cfg(not(greenroom_loom))]

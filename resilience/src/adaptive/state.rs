@@ -42,7 +42,7 @@ pub struct LimitExceeded {
 /// An adaptive limit. `now` is the time since some origin; one that is earlier than another before
 /// it counts as that one.
 #[derive(Debug, Clone)]
-pub struct AdaptiveLimiterCore {
+pub(super) struct AdaptiveLimiterCore {
     config: AdaptiveLimiterConfig,
     estimator: LimitEstimator,
     limit: f64,
@@ -74,7 +74,7 @@ impl AdaptiveLimiterCore {
     /// A limit as it is at the beginning. The settings must have been
     /// [checked](AdaptiveLimiterConfig::check).
     #[must_use]
-    pub fn new(config: AdaptiveLimiterConfig) -> Self {
+    pub(super) fn new(config: AdaptiveLimiterConfig) -> Self {
         debug_assert_eq!(config.validate(), Ok(()), "settings are checked first");
         Self {
             config,
@@ -91,10 +91,8 @@ impl AdaptiveLimiterCore {
         }
     }
 
-    /// Limits by other settings from now on. The limit stays where it is, within the new bounds,
-    /// and calls under way keep their places, but measure nothing any more. How long calls take
-    /// without a queue stays known unless the algorithm is another.
-    pub fn reconfigure(&mut self, config: AdaptiveLimiterConfig) {
+    /// Implements [`super::AdaptiveLimiter::reconfigure`].
+    pub(super) fn reconfigure(&mut self, config: AdaptiveLimiterConfig) {
         debug_assert_eq!(config.validate(), Ok(()), "settings are checked first");
         self.estimator.reconfigure(config);
         self.config = config;
@@ -109,7 +107,7 @@ impl AdaptiveLimiterCore {
     /// # Errors
     ///
     /// [`LimitExceeded`], where as many run as the limit allows.
-    pub fn try_acquire(&mut self, now: Duration) -> Result<Permit, LimitExceeded> {
+    pub(super) fn try_acquire(&mut self, now: Duration) -> Result<Permit, LimitExceeded> {
         let limit = self.limit();
         if self.in_flight >= limit {
             return Err(LimitExceeded { limit });
@@ -124,7 +122,7 @@ impl AdaptiveLimiterCore {
 
     /// Takes a place back, and measures how long the call took that had it. What says nothing about
     /// the service is not measured.
-    pub fn record(&mut self, permit: Permit, classification: Classification, now: Duration) {
+    pub(super) fn record(&mut self, permit: Permit, classification: Classification, now: Duration) {
         let now = self.advance_clock(now);
         if permit.generation == self.generation && classification != Classification::Ignored {
             self.record_sample(now - permit.started_at, classification.is_failure(), now);
@@ -138,14 +136,13 @@ impl AdaptiveLimiterCore {
         clippy::needless_pass_by_value,
         reason = "a permit is used up, so that no place is left twice"
     )]
-    pub fn cancel(&mut self, permit: Permit) {
+    pub(super) fn cancel(&mut self, permit: Permit) {
         debug_assert!(permit.generation <= self.generation && self.in_flight > 0);
         self.in_flight = self.in_flight.saturating_sub(1);
     }
 
-    /// Hears how full a queue further on is, from 0 to 1: the mailbox of whoever serves the calls.
-    /// From 0.8 on the limit falls by a tenth, at most once in a window.
-    pub fn observe_queue_utilization(&mut self, utilization: f64, now: Duration) {
+    /// Implements [`super::AdaptiveLimiter::observe_queue_utilization`].
+    pub(super) fn observe_queue_utilization(&mut self, utilization: f64, now: Duration) {
         let now = self.advance_clock(now);
         if utilization >= QUEUE_HIGH_WATERMARK && now >= self.next_decrease_at {
             self.end_probe();
@@ -156,13 +153,13 @@ impl AdaptiveLimiterCore {
 
     /// How many calls may run at once now.
     #[must_use]
-    pub fn limit(&self) -> usize {
+    pub(super) fn limit(&self) -> usize {
         self.limit as usize
     }
 
     /// How many run. More than the limit for a while after that has fallen.
     #[must_use]
-    pub const fn in_flight(&self) -> usize {
+    pub(super) const fn in_flight(&self) -> usize {
         self.in_flight
     }
 

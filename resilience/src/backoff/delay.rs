@@ -6,7 +6,6 @@ use std::time::Duration;
 use rand_core::Rng;
 use thiserror::Error;
 
-use super::jitter::Jitter;
 use super::jitter::{Jitter, clamp_fraction, random_fraction, scale};
 use super::schedule::Schedule;
 
@@ -40,6 +39,8 @@ const DEFAULT_FACTOR: f64 = 2.0;
 /// # Ok::<(), greenroom_resilience::BackoffError>(())
 /// ```
 #[derive(Debug, Clone, PartialEq)]
+#[doc(alias = "IntervalFunction")]
+#[doc(alias = "DelayBackoffType")]
 pub struct Backoff {
     pub(super) schedule: Schedule,
     pub(super) min: Duration,

@@ -43,6 +43,7 @@ use crate::sync::{AtomicU64, Mutex, lock_with_backoff};
 /// assert!(rejection.retry_after.is_some_and(|after| after <= Duration::from_secs(5)));
 /// # }
 /// ```
+#[doc(alias = "CircuitBreakerPolicy")]
 pub struct CircuitBreaker {
     /// The machine's generation, times eight, and what callers have to know of it: [`NEEDS_LOCK`],
     /// [`NEEDS_CLOCK`] and [`SETTLED`].
@@ -236,8 +237,16 @@ impl CircuitBreaker {
         self.with_core(|core, _| core.set_control(control));
     }
 
-    /// Takes on other settings, and keeps its state: what its window has counted, as far as it fits
-    /// the new one, until when it is open, and a trial that runs. See [`Machine::reconfigure`].
+    /// Takes on other settings, which must have been [checked](Breaker::check), and keeps its
+    /// state.
+    ///
+    /// Calls that were admitted count by the new settings when they end. Whether it is to open is
+    /// decided when the next call ends, and not before. It stays open as long as it was told, and a
+    /// trial that runs goes on with as many calls as it began with.
+    ///
+    /// The window keeps what fits: of the last calls the newest, of a window of time what it still
+    /// covers, within the accuracy of the old one. A window of the other kind begins empty, since
+    /// the one has forgotten the times and the other the order.
     ///
     /// # Errors
     ///

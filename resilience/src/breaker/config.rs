@@ -4,10 +4,8 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-use super::window::Window;
 use super::window::{MAX_WINDOW_CALLS, Window};
-use crate::backoff::BackoffError;
-use crate::backoff::{Backoff, Jitter};
+use crate::backoff::{Backoff, BackoffError, Jitter};
 
 /// The settings of a circuit breaker: plain data, shared by any number of them.
 ///
@@ -28,6 +26,7 @@ use crate::backoff::{Backoff, Jitter};
 /// assert_eq!(breaker.validate(), Ok(()));
 /// ```
 #[derive(Debug, Clone, PartialEq)]
+#[doc(alias = "CircuitBreakerStrategyOptions")]
 pub struct CircuitBreakerConfig {
     pub(super) failure_rate: Option<f64>,
     pub(super) slow_calls: Option<SlowCallConfig>,

@@ -13,8 +13,7 @@ mod window;
 
 pub use circuit_breaker::{CallPermit, CircuitBreaker};
 pub use config::{CircuitBreakerConfig, CircuitBreakerConfigError, HalfOpen, OnCancel};
-pub use permit::{CallNotPermitted, CallResult, Permit};
-pub use state::BreakerCore;
+pub use permit::CallNotPermitted;
 pub use status::{BreakerState, BreakerStatus, ManualControl, StateTransition};
 pub use window::{Counts, Window};
 

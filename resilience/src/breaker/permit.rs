@@ -11,7 +11,7 @@ use crate::classification::Classification;
 /// long before a breaker opened says nothing about a service that may be well again.
 #[derive(Debug, PartialEq, Eq)]
 #[must_use = "a permit that is neither recorded nor cancelled keeps its place in a trial"]
-pub struct Permit {
+pub(super) struct Permit {
     generation: u64,
 }
 
@@ -30,17 +30,20 @@ impl Permit {
 
 /// How a call ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct CallResult {
+pub(super) struct CallResult {
     /// What came of it.
-    pub classification: Classification,
+    pub(super) classification: Classification,
     /// How long it took; only looked at where slow calls count.
-    pub elapsed: Duration,
+    pub(super) elapsed: Duration,
     /// When the service asked to be called again.
-    pub retry_after: Option<Duration>,
+    pub(super) retry_after: Option<Duration>,
 }
 
 /// A call that was not admitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[doc(alias = "CallNotPermittedException")]
+#[doc(alias = "BrokenCircuitException")]
+#[doc(alias = "CircuitBreakerOpenException")]
 pub struct CallNotPermitted {
     /// What the breaker was.
     pub state: BreakerState,

@@ -15,7 +15,7 @@ use crate::classification::Classification;
 /// A circuit breaker. `now` is the time since some origin, the same for all calls; one that is
 /// earlier than another before it counts as that one.
 #[derive(Debug, Clone)]
-pub struct BreakerCore {
+pub(super) struct BreakerCore {
     config: CircuitBreakerConfig,
     control: ManualControl,
     state: State,
@@ -39,7 +39,7 @@ enum State {
 impl BreakerCore {
     /// A closed breaker. The settings must have been [checked](Breaker::check).
     #[must_use]
-    pub fn new(config: CircuitBreakerConfig) -> Self {
+    pub(super) fn new(config: CircuitBreakerConfig) -> Self {
         debug_assert_eq!(config.validate(), Ok(()), "settings are checked first");
         Self {
             control: ManualControl::Automatic,
@@ -60,7 +60,7 @@ impl BreakerCore {
     /// # Errors
     ///
     /// A [`CallNotPermitted`] while it is open, and while it tries and has admitted enough.
-    pub fn try_acquire(
+    pub(super) fn try_acquire(
         &mut self,
         now: Duration,
         rng: &mut (impl Rng + ?Sized),
@@ -91,7 +91,7 @@ impl BreakerCore {
         clippy::needless_pass_by_value,
         reason = "a permit is used up, so that no call counts twice"
     )]
-    pub fn record(
+    pub(super) fn record(
         &mut self,
         permit: Permit,
         result: CallResult,
@@ -138,7 +138,7 @@ impl BreakerCore {
     }
 
     /// Counts a call that was dropped before its end, as the settings say.
-    pub fn cancel(
+    pub(super) fn cancel(
         &mut self,
         permit: Permit,
         elapsed: Duration,
@@ -159,7 +159,7 @@ impl BreakerCore {
     }
 
     /// Does as told, and forgets what it has counted.
-    pub fn set_control(&mut self, control: ManualControl) {
+    pub(super) fn set_control(&mut self, control: ManualControl) {
         let from = self.state();
         self.control = control;
         self.reset_counters();
@@ -168,17 +168,8 @@ impl BreakerCore {
         self.record_transition(from, None);
     }
 
-    /// Takes on other settings, which must have been [checked](Breaker::check), and keeps its
-    /// state.
-    ///
-    /// Calls that were admitted count by the new settings when they end. Whether it is to open is
-    /// decided when the next call ends, and not before. It stays open as long as it was told, and a
-    /// trial that runs goes on with as many calls as it began with.
-    ///
-    /// The window keeps what fits: of the last calls the newest, of a window of time what it still
-    /// covers, within the accuracy of the old one. A window of the other kind begins empty, since
-    /// the one has forgotten the times and the other the order.
-    pub fn reconfigure(&mut self, config: CircuitBreakerConfig, now: Duration) {
+    /// Implements [`super::CircuitBreaker::reconfigure`].
+    pub(super) fn reconfigure(&mut self, config: CircuitBreakerConfig, now: Duration) {
         debug_assert_eq!(config.validate(), Ok(()), "settings are checked first");
         let now = self.advance_clock(now);
         if config.window != self.config.window {
@@ -190,7 +181,7 @@ impl BreakerCore {
     /// What it does with calls, as of the last one: the end of its open time is noticed by the next
     /// call.
     #[must_use]
-    pub fn state(&self) -> BreakerState {
+    pub(super) fn state(&self) -> BreakerState {
         match (self.control, &self.state) {
             (ManualControl::ForceOpen, _) => BreakerState::ForcedOpen,
             (ManualControl::Disable, _) => BreakerState::Disabled,
@@ -202,7 +193,7 @@ impl BreakerCore {
     }
 
     /// The change of state that the last step made, once.
-    pub fn take_transition(&mut self) -> Option<StateTransition> {
+    pub(super) fn take_transition(&mut self) -> Option<StateTransition> {
         self.pending_transition.take()
     }
 
@@ -234,7 +225,7 @@ impl BreakerCore {
 
     /// For how long it will stay open; zero where that is over and no call has come since.
     #[must_use]
-    pub fn open_remaining(&self, now: Duration) -> Option<Duration> {
+    pub(super) fn open_remaining(&self, now: Duration) -> Option<Duration> {
         let until = self.open_until()?;
         Some(until.saturating_sub(now.max(self.last_now)))
     }
@@ -274,7 +265,7 @@ impl BreakerCore {
 
     /// What is in the window now.
     #[must_use]
-    pub fn counts(&mut self, now: Duration) -> Counts {
+    pub(super) fn counts(&mut self, now: Duration) -> Counts {
         let now = self.advance_clock(now);
         self.window.counts(now)
     }

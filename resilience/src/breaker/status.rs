@@ -8,6 +8,7 @@ use super::window::Counts;
 /// What a breaker does with calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
+#[doc(alias = "CircuitState")]
 pub enum BreakerState {
     /// Admits every call and counts how it ends.
     Closed,
@@ -65,6 +66,7 @@ pub struct BreakerStatus {
 
 /// What somebody told a breaker to do, whatever its calls say.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[doc(alias = "CircuitBreakerManualControl")]
 pub enum ManualControl {
     /// To do its work, beginning closed.
     #[default]

@@ -23,6 +23,8 @@ use crate::lock::lock_with_backoff;
 /// the outcome is [`Refused`](crate::Outcome::Refused).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
+#[doc(alias = "BulkheadFullException")]
+#[doc(alias = "BulkheadRejectedException")]
 pub enum AcquireError {
     /// All places are taken and the queue has no room. Shed the call, or try later; more places
     /// help only if what is called can serve more at once.
@@ -63,6 +65,8 @@ pub struct Occupancy {
 ///
 /// Made of a [`Bulkhead`]. See the [module](super) for what it does.
 #[derive(Clone)]
+#[doc(alias = "SemaphoreBulkhead")]
+#[doc(alias = "ConcurrencyLimiter")]
 pub struct Bulkhead {
     shared: Arc<Shared>,
 }
@@ -309,6 +313,6 @@ const fn full_error(core: &BulkheadCore) -> AcquireError {
 
 impl fmt::Debug for Bulkhead {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Gate").field(&self.occupancy()).finish()
+        f.debug_tuple("Bulkhead").field(&self.occupancy()).finish()
     }
 }

@@ -270,9 +270,9 @@ where
 /// Shows no keys and no answers: these may be of people.
 impl<K, T, E> fmt::Debug for Cache<K, T, E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("CallCache")
+        f.debug_struct("Cache")
             .field("ttl", &self.ttl)
-            .field("flights", &self.single_flight)
+            .field("single_flight", &self.single_flight)
             .finish_non_exhaustive()
     }
 }

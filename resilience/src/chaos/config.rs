@@ -27,6 +27,7 @@ use thiserror::Error;
 /// ```
 #[derive(Debug, Clone, PartialEq)]
 #[must_use = "chaos does nothing until a call is made through it"]
+#[doc(alias = "Simmy")]
 pub struct ChaosConfig {
     pub(super) refused_rate: f64,
     pub(super) unknown_rate: f64,

@@ -16,6 +16,7 @@ use crate::sync::Mutex;
 /// it is large, or an error can't be cloned, put it in an [`Arc`](std::sync::Arc).
 ///
 /// Made of a [`Coalesce`]. See the [module](super) for what it does.
+#[doc(alias = "RequestCollapser")]
 pub struct SingleFlight<K, V> {
     config: SingleFlightConfig,
     should_share: fn(&V) -> bool,
@@ -191,8 +192,8 @@ impl<K: Hash + Eq, V: Clone> SingleFlight<K, V> {
 /// Shows the settings, and no keys: these may be addresses or names of people.
 impl<K, V> fmt::Debug for SingleFlight<K, V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Flights")
-            .field("settings", &self.config)
+        f.debug_struct("SingleFlight")
+            .field("config", &self.config)
             .finish_non_exhaustive()
     }
 }

@@ -9,6 +9,7 @@ use crate::pipeline::{Attempt, Call, CallBuilder, CallError, Classify, Pipeline,
 /// What depends on one call, with a fallback: made by [`CallBuilder::fallback`].
 #[derive(Clone, Copy)]
 #[must_use = "it does nothing until `call`"]
+#[doc(alias = "FallbackStrategyOptions")]
 pub struct WithFallback<'p, K, G> {
     builder: CallBuilder<'p, K>,
     fallback: G,
@@ -118,7 +119,7 @@ impl<'p, K, G> WithFallback<'p, K, G> {
 impl<K: fmt::Debug, G> fmt::Debug for WithFallback<'_, K, G> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("WithFallback")
-            .field("with", &self.builder)
+            .field("builder", &self.builder)
             .finish_non_exhaustive()
     }
 }

@@ -87,7 +87,7 @@ impl<C: fmt::Debug, G, Fut> fmt::Debug for FallbackCall<C, G, Fut> {
         let stage: &dyn fmt::Debug = match &self.stage {
             Stage::Calling(call) => call,
             Stage::FallingBack(_) => &"falling back",
-            Stage::Done => &"ended",
+            Stage::Done => &"done",
         };
         f.debug_tuple("FallbackCall").field(stage).finish()
     }

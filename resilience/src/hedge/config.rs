@@ -39,6 +39,8 @@ const DEFAULT_MIN_DELAY: Duration = Duration::from_millis(1);
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq)]
 #[must_use = "a hedge does nothing until a call is made through it"]
+#[doc(alias = "HedgingStrategyOptions")]
+#[doc(alias = "hedging")]
 pub struct HedgeConfig {
     pub(super) delay: HedgeDelay,
     pub(super) max_attempts: u32,

@@ -118,8 +118,8 @@ where
 
 impl<F, E: fmt::Debug> fmt::Debug for WithAttempt<F, E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Informed")
-            .field("last", &self.last_error)
+        f.debug_struct("WithAttempt")
+            .field("last_error", &self.last_error)
             .finish_non_exhaustive()
     }
 }

@@ -100,6 +100,7 @@ impl PolicySpec {
 /// Collects policies, the outermost first; made by [`Pipeline::builder`].
 #[derive(Debug, Clone, PartialEq)]
 #[must_use = "a builder does nothing until `build`"]
+#[doc(alias = "ResiliencePipelineBuilder")]
 pub struct PipelineBuilder {
     name: Arc<str>,
     seed: Option<u64>,
@@ -128,6 +129,8 @@ impl PipelineBuilder {
 
     /// Ends the whole call, with all its attempts and pauses, after this time: it is dropped, and
     /// the caller is told [`RejectReason::Timeout`](super::RejectReason::Timeout).
+    #[doc(alias = "TimeLimiter")]
+    #[doc(alias = "AddTimeout")]
     pub fn timeout(self, timeout: Duration) -> Self {
         self.with_policy(PolicySpec::Timeout(timeout))
     }

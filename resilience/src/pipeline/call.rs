@@ -116,7 +116,7 @@ impl<P: Borrow<Pipeline>, K, M, Fut> fmt::Debug for Call<P, K, M, Fut> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Call")
             .field("pipeline", &self.pipeline.borrow().name())
-            .field("journey", &self.execution)
+            .field("execution", &self.execution)
             .finish_non_exhaustive()
     }
 }

@@ -205,7 +205,7 @@ fn eviction_cost(pipeline: &Pipeline) -> EvictionCost {
 /// Shows how full it is, and no keys: these may be addresses or names of people.
 impl<K> fmt::Debug for KeyedPipeline<K> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Keyed")
+        f.debug_struct("KeyedPipeline")
             .field("builder", &self.builder)
             .field("capacity", &self.capacity)
             .finish_non_exhaustive()

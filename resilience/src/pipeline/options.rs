@@ -32,6 +32,7 @@ use crate::shed::Criticality;
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use = "options do nothing until a call is made with them"]
+#[doc(alias = "ResilienceContext")]
 pub struct CallOptions {
     /// `None` as the pipeline has it.
     pub(super) idempotent: Option<bool>,

@@ -20,6 +20,9 @@ use crate::retry::Retrier;
 ///
 /// See the [module](super) for the order of policies and what is checked.
 #[derive(Clone)]
+#[doc(alias = "ResiliencePipeline")]
+#[doc(alias = "PolicyWrap")]
+#[doc(alias = "Decorators")]
 pub struct Pipeline {
     pub(super) source: PolicySource,
 }

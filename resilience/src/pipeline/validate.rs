@@ -68,7 +68,7 @@ pub enum PipelineError {
     /// Nobody knows whether an attempt that timed out had its effect, and nobody has said whether
     /// it may have it twice. Say [`idempotent`](super::PipelineBuilder::idempotent), or
     /// [`non_idempotent`](super::PipelineBuilder::non_idempotent).
-    #[error("retry around attempt_timeout {0:?}: say idempotent() or only_refused()")]
+    #[error("retry around attempt_timeout {0:?}: say idempotent() or non_idempotent()")]
     IdempotencyUnspecified(Duration),
     /// There is room for the pipeline of no key, or of more than `u32::MAX` less one. Give it room
     /// for as many keys as are in use at a time.
@@ -87,7 +87,7 @@ pub enum PipelineError {
     /// A hedge makes a call twice, and nobody has said whether it may have its effect twice. Say
     /// [`idempotent`](super::PipelineBuilder::idempotent); or
     /// [`non_idempotent`](super::PipelineBuilder::non_idempotent), and mark the single calls that are.
-    #[error("hedge: say idempotent(), or only_refused() and mark single calls")]
+    #[error("hedge: say idempotent(), or non_idempotent() and mark single calls")]
     HedgeRequiresIdempotent,
     /// Hedges and repeats share one budget, and it is that of the retry. Set it there alone.
     #[error("hedge has a budget of its own beside retry: they share that of the retry")]

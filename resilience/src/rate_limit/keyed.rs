@@ -45,6 +45,7 @@ const DEFAULT_CAPACITY: usize = 100_000;
 /// assert_eq!(error.retry_after(), Some(Duration::from_millis(100)));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+#[doc(alias = "PartitionedRateLimiter")]
 pub struct KeyedRateLimiter<K> {
     rate: Rate,
     last_now: Duration,
@@ -248,7 +249,7 @@ fn evict_one<K: Hash + Eq, M: Meter>(keys: &mut LruMap<K, M>, rate: &Rate, now: 
 /// Shows how full it is, and no keys: these may be addresses or names of people.
 impl<K> fmt::Debug for KeyedRateLimiter<K> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Keyed")
+        f.debug_struct("KeyedRateLimiter")
             .field("capacity", &self.capacity)
             .field("evicted", &self.evicted)
             .finish_non_exhaustive()

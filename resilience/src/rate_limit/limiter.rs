@@ -33,6 +33,9 @@ use crate::lock::lock_with_backoff;
 /// # }
 /// ```
 #[derive(Debug)]
+#[doc(alias = "AtomicRateLimiter")]
+#[doc(alias = "TokenBucketRateLimiter")]
+#[doc(alias = "SlidingWindowRateLimiter")]
 pub struct RateLimiter {
     clock: Clock,
     core: Mutex<RateLimiterCore>,
@@ -51,22 +54,87 @@ impl RateLimiter {
         })
     }
 
-    /// Admits by another limit from now on; see [`RateLimiter::reconfigure`].
+    /// Admits by another limit from now on, and keeps what is used.
+    ///
+    /// Of a token bucket the same share stays used: one that was half empty is half empty. Calls
+    /// that were told their turns keep them, and the next comes after the last of them. A sliding
+    /// window goes on counting the calls it remembers. From one kind of limit to the other it is
+    /// the share that is kept.
+    ///
+    /// What was taken from a bucket before cannot be given back after, unless only the wait was
+    /// changed: time brings it back.
     ///
     /// # Errors
     ///
     /// What [`RateLimit::check`] finds; nothing is changed then.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use greenroom_resilience::RateLimiterConfig;
+    /// use greenroom_resilience::rate_limit::RateLimiter;
+    ///
+    /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let limiter = RateLimiter::new(&RateLimiterConfig::per_second(10))?;
+    /// for _ in 0..5 {
+    ///     let _spent = limiter.try_acquire(1)?;
+    /// }
+    /// limiter.reconfigure(&RateLimiterConfig::per_second(100))?;
+    /// assert_eq!(limiter.available(), 50);
+    /// # Ok(())
+    /// # }
+    /// ```
     pub fn reconfigure(&self, config: &RateLimiterConfig) -> Result<(), RateLimiterConfigError> {
         let now = self.clock.now();
         self.core.lock().reconfigure(config, now)
     }
 
-    /// Takes a place now; see [`RateLimiter::try_acquire`]. Whoever has to wait for its turn, and
-    /// does not, gives it back with [`refund`](Self::refund).
+    /// Takes a place for a call that costs so many permits, if its turn comes soon enough.
+    ///
+    /// With a permit the call may start after its [`delay`](Reservation::delay), which is zero
+    /// or at most the limit's wait. The place is taken from now on: turns come in the order of
+    /// these calls, whatever they cost.
+    ///
+    /// A caller that does not wait for its turn must [`refund`](Self::refund) the reservation.
+    ///
+    /// A cost of 0 takes nothing and is always admitted at once.
     ///
     /// # Errors
     ///
-    /// The limit is used up, or can never admit such a cost.
+    /// The call takes nothing, and must not start:
+    ///
+    /// - [`Exhausted`](RateLimited::Exhausted): its turn would come too late.
+    /// - [`InsufficientCapacity`](RateLimited::InsufficientCapacity): its turn would never come.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// use greenroom_resilience::RateLimiterConfig;
+    /// use greenroom_resilience::rate_limit::{RateLimited, RateLimiter};
+    ///
+    /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let ms = Duration::from_millis;
+    /// let config = RateLimiterConfig::per_second(10).burst(2).max_wait(ms(100));
+    /// let limiter = RateLimiter::new(&config)?;
+    ///
+    /// assert_eq!(limiter.try_acquire(1)?.delay(), ms(0));
+    /// assert_eq!(limiter.try_acquire(1)?.delay(), ms(0));
+    /// let third = limiter.try_acquire(1)?;
+    /// assert_eq!(third.delay(), ms(100));
+    ///
+    /// let fourth = limiter.try_acquire(1).unwrap_err();
+    /// assert_eq!(fourth, RateLimited::Exhausted { retry_after: ms(200) });
+    ///
+    /// tokio::time::advance(ms(50)).await;
+    /// limiter.refund(third); // The third call is canceled while it waits.
+    /// assert_eq!(limiter.try_acquire(1)?.delay(), ms(50));
+    /// # Ok(())
+    /// # }
+    /// ```
     #[inline]
     pub fn try_acquire(&self, cost: u32) -> Result<Reservation, RateLimited> {
         let now = self.clock.now();

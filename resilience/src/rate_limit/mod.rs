@@ -15,7 +15,6 @@ pub use config::{RateLimiterConfig, RateLimiterConfigError};
 pub use keyed::KeyedRateLimiter;
 pub use limiter::RateLimiter;
 pub use reservation::{RateLimited, Reservation};
-pub use state::RateLimiterCore;
 
 #[cfg(test)]
 #[cfg(not(greenroom_loom))]

@@ -47,6 +47,8 @@ impl Reservation {
 
 /// Why a rate limiter did not admit a call. The call has not started and took nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+#[doc(alias = "RequestNotPermitted")]
+#[doc(alias = "RateLimiterRejectedException")]
 pub enum RateLimited {
     /// The limit is used up, and the call's turn would come later than it may wait for.
     #[error("rate limit is used up, a place is free after {retry_after:?}")]

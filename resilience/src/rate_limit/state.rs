@@ -17,32 +17,8 @@ use super::window::SlidingWindow;
 ///
 /// A token bucket is decided in a few nanoseconds, without allocation. A sliding window allocates
 /// only while its log grows to the longest it has been.
-///
-/// # Examples
-///
-/// ```
-/// use std::time::Duration;
-///
-/// use greenroom_resilience::RateLimiterConfig;
-/// use greenroom_resilience::rate_limit::{RateLimiterCore, RateLimited};
-///
-/// let ms = Duration::from_millis;
-/// let mut limiter = RateLimiterCore::new(&RateLimiterConfig::per_second(10).burst(2).max_wait(ms(100)))?;
-///
-/// assert_eq!(limiter.try_acquire(1, ms(0))?.delay(), ms(0));
-/// assert_eq!(limiter.try_acquire(1, ms(0))?.delay(), ms(0));
-/// let third = limiter.try_acquire(1, ms(0))?; // its turn is reserved
-/// assert_eq!(third.delay(), ms(100));
-///
-/// let fourth = limiter.try_acquire(1, ms(0)).unwrap_err();
-/// assert_eq!(fourth, RateLimited::Exhausted { retry_after: ms(200) });
-///
-/// limiter.refund(third, ms(50)); // cancelled while it waited
-/// assert_eq!(limiter.try_acquire(1, ms(50))?.delay(), ms(50));
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Debug, Clone)]
-pub struct RateLimiterCore {
+pub(super) struct RateLimiterCore {
     rate: Rate,
     last_now: Duration,
     state: State,
@@ -62,7 +38,7 @@ impl RateLimiterCore {
     /// # Errors
     ///
     /// What [`RateLimit::check`] finds.
-    pub fn new(config: &RateLimiterConfig) -> Result<Self, RateLimiterConfigError> {
+    pub(super) fn new(config: &RateLimiterConfig) -> Result<Self, RateLimiterConfigError> {
         config.validate()?;
         Ok(Self {
             rate: Rate::new(config),
@@ -75,38 +51,8 @@ impl RateLimiterCore {
         })
     }
 
-    /// Admits by another limit from now on, and keeps what is used.
-    ///
-    /// Of a token bucket the same share stays used: one that was half empty is half empty. Calls
-    /// that were told their turns keep them, and the next comes after the last of them. A sliding
-    /// window goes on counting the calls it remembers. From one kind of limit to the other it is
-    /// the share that is kept.
-    ///
-    /// What was taken from a bucket before cannot be given back after, unless only the wait was
-    /// changed: time brings it back.
-    ///
-    /// # Errors
-    ///
-    /// What [`RateLimit::check`] finds; nothing is changed then.
-    ///
-    /// # Examples
-    ///
-    /// ```
-    /// use std::time::Duration;
-    ///
-    /// use greenroom_resilience::RateLimiterConfig;
-    /// use greenroom_resilience::rate_limit::RateLimiterCore;
-    ///
-    /// let now = Duration::from_secs(1);
-    /// let mut limiter = RateLimiterCore::new(&RateLimiterConfig::per_second(10))?;
-    /// for _ in 0..5 {
-    ///     let _spent = limiter.try_acquire(1, now)?;
-    /// }
-    /// limiter.reconfigure(&RateLimiterConfig::per_second(100), now)?;
-    /// assert_eq!(limiter.available(now), 50);
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn reconfigure(
+    /// Implements [`super::RateLimiter::reconfigure`].
+    pub(super) fn reconfigure(
         &mut self,
         config: &RateLimiterConfig,
         now: Duration,
@@ -134,23 +80,14 @@ impl RateLimiterCore {
         Ok(())
     }
 
-    /// Takes a place for a call that costs so many permits, if its turn comes soon enough.
-    ///
-    /// With a permit the call may start [after](Permit::after) the time it names, which is zero
-    /// or at most the limit's wait. The place is taken from now on: turns come in the order of
-    /// these calls, whatever they cost.
-    ///
-    /// A cost of 0 takes nothing and is always admitted at once.
-    ///
-    /// # Errors
-    ///
-    /// The call takes nothing, and must not start:
-    ///
-    /// - [`Exhausted`](RateLimited::Exhausted): its turn would come too late.
-    /// - [`InsufficientCapacity`](RateLimited::InsufficientCapacity): its turn would never come.
+    /// Implements [`super::RateLimiter::try_acquire`].
     // So that the permit is written where it is kept: to copy it costs more than to decide.
     #[inline(always)]
-    pub fn try_acquire(&mut self, cost: u32, now: Duration) -> Result<Reservation, RateLimited> {
+    pub(super) fn try_acquire(
+        &mut self,
+        cost: u32,
+        now: Duration,
+    ) -> Result<Reservation, RateLimited> {
         self.last_now = self.last_now.max(now);
         let reservation = match &mut self.state {
             State::Bucket(bucket) => bucket.try_reserve(&self.rate, cost, self.last_now),
@@ -174,7 +111,7 @@ impl RateLimiterCore {
     /// permit must come from this limiter. Do not give back what has started: the other side has
     /// seen that call, however it ended.
     #[expect(clippy::needless_pass_by_value, reason = "a permit is given back once")]
-    pub fn refund(&mut self, reservation: Reservation, now: Duration) {
+    pub(super) fn refund(&mut self, reservation: Reservation, now: Duration) {
         self.last_now = self.last_now.max(now);
         if reservation.cost == 0 || reservation.generation != self.generation {
             return;
@@ -196,7 +133,7 @@ impl RateLimiterCore {
 
     /// How many permits could be taken at `now` without a wait: for a gauge. Zero while calls wait.
     #[must_use]
-    pub fn available(&self, now: Duration) -> u32 {
+    pub(super) fn available(&self, now: Duration) -> u32 {
         let now = self.last_now.max(now);
         match &self.state {
             State::Bucket(bucket) => bucket.available(&self.rate, now),

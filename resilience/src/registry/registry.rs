@@ -31,6 +31,9 @@ use crate::pipeline::{Pipeline, PipelineBuilder};
 /// # Ok::<(), greenroom_resilience::registry::RegistryError>(())
 /// ```
 #[derive(Clone, Default)]
+#[doc(alias = "ResiliencePipelineRegistry")]
+#[doc(alias = "PolicyRegistry")]
+#[doc(alias = "CircuitBreakerRegistry")]
 pub struct Registry {
     pub(super) shared: Arc<Shared>,
 }

@@ -92,7 +92,7 @@ impl RetryBudgetConfig {
     }
 
     /// The share in millionths, so that the counting needs no fractions.
-    pub(super) fn ratio_ppm(self) -> u64 {
+    fn ratio_ppm(self) -> u64 {
         // The conversion makes 0 of NaN.
         (self.ratio.clamp(0.0, 1.0) * 1e6).round() as u64
     }
@@ -297,9 +297,9 @@ impl RetryBudget {
 /// Shows what the window holds as of the last time seen, without the single buckets.
 impl fmt::Debug for RetryBudget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Ledger")
+        f.debug_struct("RetryBudget")
             .field("calls", &self.calls)
-            .field("repeats", &self.retries)
+            .field("retries", &self.retries)
             .finish_non_exhaustive()
     }
 }
@@ -570,7 +570,10 @@ mod tests {
     #[test]
     fn debug_output_shows_the_sums() {
         let budget = budget_with_deposits(RetryBudgetConfig::default(), 2, secs(1));
-        assert_eq!(format!("{budget:?}"), "Ledger { calls: 2, repeats: 0, .. }");
+        assert_eq!(
+            format!("{budget:?}"),
+            "RetryBudget { calls: 2, retries: 0, .. }"
+        );
     }
 
     /// The definition: a list of instants, in nanoseconds, that is searched through each time.

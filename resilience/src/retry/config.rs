@@ -54,6 +54,10 @@ const DEFAULT_MAX_RETRY_AFTER: Duration = Duration::from_secs(30);
 /// ```
 #[derive(Debug, Clone, PartialEq)]
 #[must_use = "a retry policy does nothing until a call is made through it"]
+#[doc(alias = "RetryStrategyOptions")]
+#[doc(alias = "RetryPolicy")]
+#[doc(alias = "WaitAndRetry")]
+#[doc(alias = "RetrySettings")]
 pub struct RetryConfig {
     pub(super) backoff: Backoff,
     pub(super) max_attempts: u32,

@@ -95,6 +95,6 @@ impl PartialEq for UtilizationSignal {
 
 impl fmt::Debug for UtilizationSignal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Signal").finish_non_exhaustive()
+        f.debug_tuple("UtilizationSignal").finish_non_exhaustive()
     }
 }

@@ -7,7 +7,7 @@ mod state;
 mod throttler;
 
 pub use config::{ThrottleConfig, ThrottleConfigError};
-pub use state::{Permit, ThrottleCore, Throttled};
+pub use state::{Permit, Throttled};
 pub use throttler::Throttle;
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ pub struct Throttled {
 /// A client-side throttle. `now` is the time since some origin; one that is earlier than another
 /// before it counts as that one.
 #[derive(Debug, Clone)]
-pub struct ThrottleCore {
+pub(super) struct ThrottleCore {
     config: ThrottleConfig,
     /// One a class, or the first for all.
     windows: [RequestWindow; 4],
@@ -62,7 +62,7 @@ struct Counts {
 impl ThrottleCore {
     /// A throttle that has seen no call. The settings must have been [checked](Throttle::check).
     #[must_use]
-    pub fn new(config: ThrottleConfig) -> Self {
+    pub(super) fn new(config: ThrottleConfig) -> Self {
         debug_assert_eq!(config.validate(), Ok(()), "settings are checked first");
         let new_window = || RequestWindow {
             total: Counts::default(),
@@ -75,9 +75,8 @@ impl ThrottleCore {
         }
     }
 
-    /// Throttles by other settings from now on, and says whether it can: what it has counted over
-    /// one window, or by class, does not tell what it would have over another.
-    pub fn reconfigure(&mut self, config: ThrottleConfig) -> bool {
+    /// Implements [`super::Throttle::reconfigure`].
+    pub(super) fn reconfigure(&mut self, config: ThrottleConfig) -> bool {
         debug_assert_eq!(config.validate(), Ok(()), "settings are checked first");
         let ThrottleConfig {
             window,
@@ -97,7 +96,7 @@ impl ThrottleCore {
     ///
     /// [`Throttled`], with the probability `(requests − K × accepts) / (requests + 1)`. The call
     /// counts as a request all the same.
-    pub fn try_acquire(
+    pub(super) fn try_acquire(
         &mut self,
         criticality: Criticality,
         now: Duration,
@@ -127,7 +126,7 @@ impl ThrottleCore {
 
     /// Counts how a call ended: accepted, unless it failed. What says nothing about the service
     /// does not count at all.
-    pub fn record(&mut self, permit: Permit, classification: Classification, now: Duration) {
+    pub(super) fn record(&mut self, permit: Permit, classification: Classification, now: Duration) {
         if classification == Classification::Ignored {
             return self.cancel(permit, now);
         }
@@ -140,13 +139,13 @@ impl ThrottleCore {
         clippy::needless_pass_by_value,
         reason = "a permit is used up, so that no call counts twice"
     )]
-    pub fn cancel(&mut self, permit: Permit, now: Duration) {
+    pub(super) fn cancel(&mut self, permit: Permit, now: Duration) {
         self.complete(&permit, now, |counts| counts.requests -= 1);
     }
 
     /// The share of the calls of a class that is not made now, from 0 to 1.
     #[must_use]
-    pub fn rejection_probability(&mut self, criticality: Criticality, now: Duration) -> f64 {
+    pub(super) fn rejection_probability(&mut self, criticality: Criticality, now: Duration) -> f64 {
         let index = self.window_index(criticality);
         let window = &mut self.windows[index];
         window.advance(now);

@@ -8,6 +8,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 use tokio::time::advance;
 
+use super::state::ThrottleCore;
 use super::*;
 use crate::classification::Classification;
 use crate::shed::Criticality::{self, Critical, Sheddable};

@@ -54,8 +54,8 @@ impl Throttle {
         })
     }
 
-    /// Throttles by other settings from now on, and says whether it can; see
-    /// [`Machine::reconfigure`].
+    /// Throttles by other settings from now on, and says whether it can: what it has counted over
+    /// one window, or by class, does not tell what it would have over another.
     ///
     /// # Errors
     ///

@@ -113,7 +113,7 @@ impl<S: Service<Req>, Req> fmt::Debug for AttemptFuture<S, Req> {
 
 impl<S, Req, Q> fmt::Debug for AttemptFactory<S, Req, Q> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Supply")
+        f.debug_struct("AttemptFactory")
             .field("has_more", &self.next.is_some())
             .finish_non_exhaustive()
     }

@@ -122,7 +122,7 @@ impl<A, F: Clone> Clone for DedupLayer<A, F> {
 
 impl<A: fmt::Debug, F> fmt::Debug for DedupLayer<A, F> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("SharedLayer").field(&self.source).finish()
+        f.debug_tuple("DedupLayer").field(&self.source).finish()
     }
 }
 

@@ -5,9 +5,9 @@ mod state;
 
 use std::time::Duration;
 
+use super::state::AdaptiveLimiterCore;
 use super::{
-    AdaptiveLimiter, AdaptiveLimiterConfig, AdaptiveLimiterConfigError, AdaptiveLimiterCore,
-    LimitExceeded, Permit,
+    AdaptiveLimiter, AdaptiveLimiterConfig, AdaptiveLimiterConfigError, LimitExceeded, Permit,
 };
 use crate::classification::Classification;
 

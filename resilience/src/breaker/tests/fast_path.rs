@@ -4,7 +4,8 @@ use rand_core::Rng;
 use tokio::time::{Instant, advance};
 
 use super::*;
-use crate::breaker::{BreakerState, CallPermit, CircuitBreaker, ManualControl, Permit, Window};
+use crate::breaker::permit::Permit;
+use crate::breaker::{BreakerState, CallPermit, CircuitBreaker, ManualControl, Window};
 
 /// What is drawn for one run.
 struct TestRng(ChaCha8Rng);

@@ -12,7 +12,9 @@ use std::time::Duration;
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 
-use super::{BreakerCore, CallNotPermitted, CallResult, CircuitBreakerConfig, HalfOpen, Permit};
+use super::permit::{CallResult, Permit};
+use super::state::BreakerCore;
+use super::{CallNotPermitted, CircuitBreakerConfig, HalfOpen};
 use crate::classification::Classification;
 
 fn ms(millis: u64) -> Duration {

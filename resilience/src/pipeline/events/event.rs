@@ -121,7 +121,7 @@ impl EventKind {
             Self::GaveUp { .. } => "gave_up",
             Self::Hedged { .. } => "hedged",
             Self::HedgeDenied => "hedge_denied",
-            Self::FallbackInvoked => "fell_back",
+            Self::FallbackInvoked => "fallback_invoked",
         }
     }
 }

@@ -130,7 +130,10 @@ impl Snapshot {
     fn gauges(&self) -> Vec<(GaugeKey, f64)> {
         let breaker = self.breaker.as_ref().map(|breaker| {
             [
-                ("greenroom_breaker_buffered_calls", breaker.window.calls.into()),
+                (
+                    "greenroom_breaker_buffered_calls",
+                    breaker.window.calls.into(),
+                ),
                 (
                     "greenroom_breaker_failure_rate",
                     breaker.window.failure_rate(),
@@ -143,7 +146,10 @@ impl Snapshot {
         });
         let bulkhead = self.bulkhead.as_ref().map(|bulkhead| {
             [
-                ("greenroom_bulkhead_max_concurrent_calls", bulkhead.max_concurrent as f64),
+                (
+                    "greenroom_bulkhead_max_concurrent_calls",
+                    bulkhead.max_concurrent as f64,
+                ),
                 ("greenroom_bulkhead_in_use", bulkhead.in_use as f64),
                 ("greenroom_bulkhead_queued", bulkhead.queued as f64),
             ]
@@ -165,7 +171,10 @@ impl Snapshot {
                     .map(|available| available as f64),
             ),
             ("greenroom_load_shed_utilization", self.utilization),
-            ("greenroom_throttle_rejection_ratio", self.throttle_rejection_ratio),
+            (
+                "greenroom_throttle_rejection_ratio",
+                self.throttle_rejection_ratio,
+            ),
             (
                 "greenroom_hedge_delay_seconds",
                 self.hedge_delay.map(|delay| delay.as_secs_f64()),

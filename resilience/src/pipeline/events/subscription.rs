@@ -14,6 +14,7 @@ use super::event::Event;
 /// [counted](Self::missed); no call waits for a subscriber.
 #[derive(Debug)]
 #[must_use = "dropped, it hears nothing"]
+#[doc(alias = "EventPublisher")]
 pub struct Events {
     receiver: Receiver<Event>,
     event_bus: Weak<EventBus>,

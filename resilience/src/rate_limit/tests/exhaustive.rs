@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use super::model::Model;
 use super::{limiter, ns};
-use crate::rate_limit::{RateLimiterConfig, RateLimiterCore, Reservation};
+use crate::rate_limit::state::RateLimiterCore;
+use crate::rate_limit::{RateLimiterConfig, Reservation};
 
 /// Steps in a run: each of the 9 choices at each of them, for each limit.
 const DEPTH: usize = 6;

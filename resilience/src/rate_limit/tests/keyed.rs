@@ -5,9 +5,8 @@ use std::collections::HashMap;
 use proptest::prelude::*;
 
 use super::{THIRTY_YEARS, ms};
-use crate::rate_limit::{
-    KeyedRateLimiter, RateLimiterConfig, RateLimiterConfigError, RateLimiterCore,
-};
+use crate::rate_limit::state::RateLimiterCore;
+use crate::rate_limit::{KeyedRateLimiter, RateLimiterConfig, RateLimiterConfigError};
 
 fn keyed(config: &RateLimiterConfig, capacity: usize) -> KeyedRateLimiter<u32> {
     KeyedRateLimiter::with_capacity(config, capacity).expect("a limit that makes sense")

@@ -11,7 +11,8 @@ mod refunds;
 
 use std::time::Duration;
 
-use super::{RateLimiterConfig, RateLimiterCore};
+use super::RateLimiterConfig;
+use super::state::RateLimiterCore;
 
 /// How far a broken clock jumps.
 const THIRTY_YEARS: Duration = Duration::from_secs(30 * 365 * 24 * 3_600);

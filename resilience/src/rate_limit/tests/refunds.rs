@@ -6,7 +6,8 @@ use proptest::prelude::*;
 
 use super::model::Model;
 use super::{limiter, ms};
-use crate::rate_limit::{RateLimiterConfig, RateLimiterCore, Reservation};
+use crate::rate_limit::state::RateLimiterCore;
+use crate::rate_limit::{RateLimiterConfig, Reservation};
 
 /// One in 100 ms, which wait for up to a minute.
 fn evenly_spaced() -> RateLimiterConfig {

@@ -247,12 +247,16 @@ fn breaker_error_path(error: &CircuitBreakerConfigError) -> &'static str {
         }
         CircuitBreakerConfigError::InvalidRate { .. }
         | CircuitBreakerConfigError::NoTripCondition => "circuit_breaker.failure_rate",
-        CircuitBreakerConfigError::ZeroConsecutiveFailures => "circuit_breaker.consecutive_failures",
+        CircuitBreakerConfigError::ZeroConsecutiveFailures => {
+            "circuit_breaker.consecutive_failures"
+        }
         CircuitBreakerConfigError::EmptyWindow
         | CircuitBreakerConfigError::WindowTooLarge { .. } => "circuit_breaker.window",
         CircuitBreakerConfigError::MinCallsExceedWindow { .. }
         | CircuitBreakerConfigError::ZeroMinCalls => "circuit_breaker.min_calls",
-        CircuitBreakerConfigError::ZeroSlowCallThreshold => "circuit_breaker.slow_calls.duration_threshold",
+        CircuitBreakerConfigError::ZeroSlowCallThreshold => {
+            "circuit_breaker.slow_calls.duration_threshold"
+        }
         CircuitBreakerConfigError::ZeroOpenDuration => "circuit_breaker.open_duration",
         CircuitBreakerConfigError::OpenBackoff(error) => match error {
             BackoffError::InvertedRange { .. } => "circuit_breaker.open_duration.max",
@@ -311,13 +315,17 @@ const fn adaptive_error_path(error: &AdaptiveLimiterConfigError) -> &'static str
     match error {
         AdaptiveLimiterConfigError::ZeroMin => "adaptive_concurrency.min_limit",
         AdaptiveLimiterConfigError::EmptyRange { .. } => "adaptive_concurrency.max_limit",
-        AdaptiveLimiterConfigError::InitialOutOfBounds { .. } => "adaptive_concurrency.initial_limit",
+        AdaptiveLimiterConfigError::InitialOutOfBounds { .. } => {
+            "adaptive_concurrency.initial_limit"
+        }
         AdaptiveLimiterConfigError::EmptyWindow => "adaptive_concurrency.window",
         AdaptiveLimiterConfigError::InvalidFailureRate { .. } => {
             "adaptive_concurrency.failure_rate"
         }
         AdaptiveLimiterConfigError::ZeroLatencyThreshold
-        | AdaptiveLimiterConfigError::UnusedLatencyThreshold => "adaptive_concurrency.latency_threshold",
+        | AdaptiveLimiterConfigError::UnusedLatencyThreshold => {
+            "adaptive_concurrency.latency_threshold"
+        }
     }
 }
 

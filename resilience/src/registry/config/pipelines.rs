@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use super::diagnostic::{DiagnosticCollector, error_message, error_path};
-use super::settings::{SettingsMap, Value};
 use super::settings::{SettingsMap, Value, join_path};
 use crate::adaptive::AdaptiveLimiterConfig;
 use crate::backoff::{Backoff, Jitter};
@@ -39,8 +38,7 @@ pub(super) fn builder(
     if settings.is_enabled("retry") {
         builder = builder.retry(retry(settings));
     }
-    if settings.is_enabled("circuit_breaker") && require_breaker_keys(settings, diagnostics)
-    {
+    if settings.is_enabled("circuit_breaker") && require_breaker_keys(settings, diagnostics) {
         builder = builder.circuit_breaker(breaker(settings));
     }
     if settings.is_enabled("throttle") {
@@ -57,7 +55,12 @@ pub(super) fn builder(
         builder = builder.bulkhead(bulkhead(settings));
     }
     if settings.is_enabled("load_shed")
-        && require_exactly_one(settings, &["target_delay", "max_in_flight"], "load_shed", diagnostics)
+        && require_exactly_one(
+            settings,
+            &["target_delay", "max_in_flight"],
+            "load_shed",
+            diagnostics,
+        )
     {
         builder = builder.load_shed(load_shed(settings));
     }
@@ -236,7 +239,9 @@ fn breaker(settings: &SettingsMap) -> CircuitBreakerConfig {
         settings.count("circuit_breaker.consecutive_failures"),
     );
     let slow = settings.duration("circuit_breaker.slow_calls.duration_threshold");
-    if let Some((threshold, rate)) = slow.zip(settings.number("circuit_breaker.slow_calls.rate_threshold")) {
+    if let Some((threshold, rate)) =
+        slow.zip(settings.number("circuit_breaker.slow_calls.rate_threshold"))
+    {
         breaker = breaker.slow_calls(threshold, rate);
     }
     match settings.value("circuit_breaker.window") {
@@ -291,7 +296,9 @@ fn rate_limit(settings: &SettingsMap) -> RateLimiterConfig {
 }
 
 fn bulkhead(settings: &SettingsMap) -> BulkheadConfig {
-    let max_concurrent_calls = settings.count("bulkhead.max_concurrent_calls").unwrap_or_default();
+    let max_concurrent_calls = settings
+        .count("bulkhead.max_concurrent_calls")
+        .unwrap_or_default();
     let mut bulkhead = BulkheadConfig::max_concurrent_calls(max_concurrent_calls as usize);
     if let Some(max_queued) = settings.count("bulkhead.max_queued") {
         bulkhead = bulkhead.max_queued(max_queued as usize);
@@ -326,7 +333,9 @@ fn load_shed(settings: &SettingsMap) -> LoadShedderConfig {
     if let Some(limit) = settings.count("load_shed.max_in_flight") {
         return LoadShedderConfig::in_flight(limit as usize);
     }
-    let target = settings.duration("load_shed.target_delay").unwrap_or_default();
+    let target = settings
+        .duration("load_shed.target_delay")
+        .unwrap_or_default();
     let mut codel = CodelConfig::target(target);
     if let Some(interval) = settings.duration("load_shed.interval") {
         codel = codel.interval(interval);

@@ -105,7 +105,10 @@ const INVALID_SETTINGS: &[(&str, &str)] = &[
         "rate_limit = { permits = 1, burst = @0 }",
         "rate_limit.burst",
     ),
-    ("bulkhead.max_concurrent_calls = @0", "bulkhead.max_concurrent_calls"),
+    (
+        "bulkhead.max_concurrent_calls = @0",
+        "bulkhead.max_concurrent_calls",
+    ),
     (
         "bulkhead = { max_concurrent_calls = 1, max_queued = @3 }",
         "bulkhead.max_queued",
@@ -179,7 +182,10 @@ const INVALID_SETTINGS: &[(&str, &str)] = &[
         "@load_shed = { target_delay = \"5ms\", max_in_flight = 3 }",
         "load_shed",
     ),
-    ("load_shed.target_delay = @\"5ms\"", "load_shed.target_delay"),
+    (
+        "load_shed.target_delay = @\"5ms\"",
+        "load_shed.target_delay",
+    ),
     ("load_shed.max_in_flight = @0", "load_shed.max_in_flight"),
     (
         "load_shed = { target_delay = \"5ms\", interval = @\"1ms\" }\n\
@@ -336,7 +342,8 @@ fn columns_count_characters() {
     let found =
         diagnostics_for("[instances.\"größer\"]\nretry = { \"ä\" = 1, max_attempts = \"ü\" }\n");
     assert!(found[0].starts_with("test.toml:2:11: instances.größer.retry.ä: unknown"));
-    assert!(found[1].starts_with("test.toml:2:35: instances.größer.retry.max_attempts: expected"));
+    let expected = "test.toml:2:35: instances.größer.retry.max_attempts: expected";
+    assert!(found[1].starts_with(expected));
 }
 
 #[test]

@@ -285,8 +285,12 @@ fn every_setting_affects_the_pipeline() {
         };
         // What makes no difference by itself.
         let prerequisites: &[(&str, &str)] = match field.path {
-            "circuit_breaker.slow_calls.rate_threshold" => &[("slow_calls.duration_threshold", "\"7s\"")],
-            "circuit_breaker.slow_calls.duration_threshold" => &[("slow_calls.rate_threshold", "0.8")],
+            "circuit_breaker.slow_calls.rate_threshold" => {
+                &[("slow_calls.duration_threshold", "\"7s\"")]
+            }
+            "circuit_breaker.slow_calls.duration_threshold" => {
+                &[("slow_calls.rate_threshold", "0.8")]
+            }
             "load_shed.interval" => &[("target_delay", "\"5ms\"")],
             "adaptive_concurrency.latency_threshold" => &[("algorithm", "\"aimd\"")],
             _ => &[],
