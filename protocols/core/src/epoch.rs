@@ -1,16 +1,17 @@
-//! [`Epoch`]: which holder of something is meant.
+//! Scoped epoch numbers, used as fencing tokens.
 
 use std::cmp::Ordering;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// One holder of something in a row of them: the leader of one log, the owner of one lock, the
-/// executor of one saga. Who comes later has the higher number, and whatever the former does after
-/// that is refused.
+/// A fencing token that identifies one in a succession of holders of a role, such as the leader of
+/// a log, the owner of a lock or the executor of a saga.
 ///
-/// Epochs of different scopes have nothing to do with each other: they are neither before nor
-/// after. So that of a lock can't be taken for that of a log.
+/// Each new holder has a higher number, so requests from earlier holders can be rejected.
+///
+/// Epochs with different scopes are unordered. This prevents, for example, the epoch of a lock from
+/// being mistaken for that of a log.
 ///
 /// ```
 /// use greenroom_protocols_core::Epoch;
@@ -28,35 +29,36 @@ pub struct Epoch<S> {
 }
 
 impl<S> Epoch<S> {
-    /// The first of a scope.
+    /// Creates the first epoch of `scope`, with number 1.
     #[must_use]
     pub const fn first(scope: S) -> Self {
         Self::new(scope, 1)
     }
 
-    /// That of a number that was stored.
+    /// Creates an epoch of `scope` with the given `number`, for example one read from storage.
     #[must_use]
     pub const fn new(scope: S, number: u64) -> Self {
         Self { scope, number }
     }
 
-    /// What it belongs to.
+    /// Returns the scope: the resource that the epoch applies to.
     #[must_use]
     pub const fn scope(&self) -> &S {
         &self.scope
     }
 
-    /// Its number, which rises from holder to holder.
+    /// Returns the epoch number, which increases with each new holder.
     #[must_use]
     pub const fn number(&self) -> u64 {
         self.number
     }
 
-    /// That of the next holder.
+    /// Returns the next epoch in the same scope.
     ///
     /// # Panics
     ///
-    /// After 2^64 holders: one that began again would be taken for the first.
+    /// Panics if the number overflows `u64`. Wrapping around would reuse the epochs of earlier
+    /// holders.
     #[must_use]
     pub fn next(&self) -> Self
     where
@@ -65,7 +67,7 @@ impl<S> Epoch<S> {
         let number = self.number.checked_add(1);
         Self {
             scope: self.scope.clone(),
-            number: number.expect("there are not so many holders"),
+            number: number.expect("epoch numbers never reach u64::MAX"),
         }
     }
 }

@@ -1,25 +1,27 @@
-//! [`Fenced`] and [`FenceGuard`]: who comes late is not let in.
+//! Fencing: rejects requests from a former leader or lock holder.
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::epoch::Epoch;
 
-/// Something that only the holder of an epoch may have done, on its way to whoever does it: there a
-/// [`FenceGuard`] is the only way to its content.
+/// A request tagged with the fencing token of its sender. The receiver can extract the value only
+/// through a [`FenceGuard`].
 ///
-/// A holder can't know that it still is one: it may have stood still for a minute right after it
-/// had looked. But who does the thing can know that there is a later one.
+/// A leader or lock holder cannot be sure that it still holds its role, because its process may
+/// pause right after it checks. The receiver, however, can reject the request if it has already
+/// seen a higher epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Fenced<T, S> {
     epoch: Epoch<S>,
     value: T,
 }
 
-/// Lets in what comes from the latest holder, and nothing from those before it.
+/// A receiver-side check of fencing tokens, which rejects requests whose epoch is lower than the
+/// highest one admitted so far.
 ///
-/// It is only as good as its memory. So store [`highest`](Self::highest) together with what was let
-/// in, by the same write, and begin with that number the next time.
+/// To stay safe across restarts, persist [`highest_epoch`](Self::highest_epoch) atomically with the
+/// effects of each admitted request, and pass it to [`new`](Self::new) on startup.
 ///
 /// ```
 /// use greenroom_protocols_core::{Epoch, FenceGuard, Fenced};
@@ -29,10 +31,10 @@ pub struct Fenced<T, S> {
 /// assert_eq!(guard.admit(Fenced::new(first, "take 3")), Ok("take 3"));
 /// assert_eq!(guard.admit(Fenced::new(second, "take 1")), Ok("take 1"));
 ///
-/// // The first holder was paused, and wakes up.
+/// // The first holder resumes after a pause.
 /// assert!(guard.admit(Fenced::new(first, "take 9")).is_err());
 ///
-/// // It is remembered over a restart.
+/// // After a restart, the guard is restored from the persisted epoch.
 /// let mut guard = FenceGuard::new("stock", guard.highest_epoch());
 /// assert!(guard.admit(Fenced::new(first, "take 9")).is_err());
 /// ```
@@ -43,30 +45,30 @@ pub struct FenceGuard<S> {
     highest_epoch: u64,
 }
 
-/// It comes from somebody who is no holder any more, or of something else.
+/// The reason why a [`FenceGuard`] rejected a request.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum FenceError<S> {
-    /// There is a later holder.
-    #[error("epoch {epoch} is over: {highest_epoch} has begun")]
+    /// The guard has already admitted a request with a higher epoch.
+    #[error("stale fencing token: epoch {epoch} was superseded by epoch {highest_epoch}")]
     StaleEpoch {
-        /// The number of its epoch.
+        /// The epoch number of the rejected request.
         epoch: u64,
-        /// The highest one that was let in.
+        /// The highest epoch number admitted so far.
         highest_epoch: u64,
     },
-    /// It holds something else.
-    #[error("it holds something else than this guard is for")]
+    /// The request's epoch has a different scope than the guard. Contains the request's scope.
+    #[error("fencing token belongs to a different scope")]
     ScopeMismatch(S),
 }
 
 impl<T, S> Fenced<T, S> {
-    /// What the holder of this epoch wants done.
+    /// Tags `value` with the sender's `epoch`.
     pub const fn new(epoch: Epoch<S>, value: T) -> Self {
         Self { epoch, value }
     }
 
-    /// Whose it is.
+    /// Returns the sender's epoch.
     #[must_use]
     pub const fn epoch(&self) -> &Epoch<S> {
         &self.epoch
@@ -74,7 +76,8 @@ impl<T, S> Fenced<T, S> {
 }
 
 impl<S: PartialEq + Clone> FenceGuard<S> {
-    /// Guards what this is the scope of. The number is that of the last time, or 0.
+    /// Creates a guard for `scope`. `highest_epoch` is the last persisted value of
+    /// [`highest_epoch`](Self::highest_epoch), or 0 on the first start.
     #[must_use]
     pub const fn new(scope: S, highest_epoch: u64) -> Self {
         Self {
@@ -83,22 +86,21 @@ impl<S: PartialEq + Clone> FenceGuard<S> {
         }
     }
 
-    /// The highest epoch that was let in, to be stored with what it did.
+    /// Returns the highest epoch number admitted so far. Persist it with the effects of the
+    /// request.
     #[must_use]
     pub const fn highest_epoch(&self) -> u64 {
         self.highest_epoch
     }
 
-    /// Hands out what is to be done, if nobody has come after its holder.
+    /// Checks the fencing token of `fenced`, records its epoch and returns the value.
     ///
     /// # Errors
     ///
-    /// [`FenceError`]: nothing is to be done.
+    /// Returns [`FenceError`] if the epoch is stale or belongs to another scope. The request must
+    /// not be executed.
     pub fn admit<T>(&mut self, fenced: Fenced<T, S>) -> Result<T, FenceError<S>> {
-        let Fenced {
-            epoch,
-            value: content,
-        } = fenced;
+        let Fenced { epoch, value } = fenced;
         if *epoch.scope() != self.scope {
             return Err(FenceError::ScopeMismatch(epoch.scope().clone()));
         }
@@ -109,7 +111,7 @@ impl<S: PartialEq + Clone> FenceGuard<S> {
             });
         }
         self.highest_epoch = epoch.number();
-        Ok(content)
+        Ok(value)
     }
 }
 

@@ -1,19 +1,25 @@
-//! What distributed protocols are made of, and each of them needs.
+//! Distributed protocols as sans-I/O state machines, and their building blocks.
 //!
-//! - Logical clocks say what came before what on several nodes: [`LamportClock`] by one number,
-//!   [`VectorClock`] exactly, [`HybridClock`] by a number that is also a time of day.
-//! - A [`Quorum`] says when enough of the members have agreed that no other group can.
-//! - [`gossip`] tells who is there: a protocol as a machine.
-//! - [`split_brain`] decides which part of a cluster goes on when it falls apart.
-//! - [`paxos`] lets several nodes agree on one value, once.
-//! - [`sharding`] gives each part of what is spread over a cluster a node.
-//! - [`raft`] keeps a log alike at several nodes, with a leader.
-//! - [`saga`] does several steps, or undoes them.
-//! - [`two_phase`] has several nodes commit a transaction, or none.
-//! - An [`Epoch`] tells one holder of something from the next, within its scope, and a
-//!   [`FenceGuard`] lets in nothing of those before.
+//! Protocols:
 //!
-//! All of it is values: nothing here reads a clock, draws a number or talks to anybody.
+//! - [`raft`]: leader election and log replication.
+//! - [`paxos`]: consensus on a single value.
+//! - [`gossip`]: cluster membership and failure detection.
+//! - [`split_brain`]: strategies that decide which side of a network partition survives.
+//! - [`sharding`]: assignment of shards to nodes.
+//! - [`saga`]: multi-step transactions with compensation.
+//! - [`two_phase`]: atomic commit of a transaction across nodes (two-phase commit).
+//!
+//! Building blocks:
+//!
+//! - Logical clocks order events across nodes. [`LamportClock`] uses a single counter,
+//!   [`VectorClock`] captures causality exactly, and [`HybridClock`] stays close to wall-clock
+//!   time.
+//! - A [`Quorum`] determines whether enough members have agreed to rule out a conflicting decision.
+//! - An [`Epoch`] is a fencing token, and a [`FenceGuard`] rejects requests with a stale one.
+//!
+//! Everything in this crate is deterministic. It performs no I/O, and the caller supplies the time
+//! and the random number generator.
 
 #![forbid(unsafe_code)]
 

@@ -1,54 +1,54 @@
-//! [`Quorum`]: when enough have agreed.
+//! Quorums over a fixed set of members.
 
 use std::collections::BTreeSet;
 
 use thiserror::Error;
 
-/// How many of the members have to agree so that no other group can agree on something else.
+/// A set of members and the rule for which subsets of them form a quorum.
 ///
-/// That holds for any two groups that are quorums, since each two have a member in common. It holds
-/// only as long as all mean the same members: who lets those change needs a rule of its own for the
-/// time in between.
+/// Any two quorums have a member in common, so two groups cannot make conflicting decisions. This
+/// holds only while all nodes use the same member set. Changing the members requires an additional
+/// protocol, such as joint consensus.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Quorum<N> {
     members: BTreeSet<N>,
-    /// Whose voice decides between two halves.
-    witness: Option<N>,
+    /// The member that breaks the tie between two equal halves.
+    tiebreaker: Option<N>,
     size: usize,
 }
 
-/// Members among which there can be no quorum of that kind.
+/// The error returned when the members and the quorum size do not form a valid [`Quorum`].
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum InvalidQuorum {
-    /// Nobody can agree.
-    #[error("there are no members")]
+    /// The member set is empty.
+    #[error("invalid quorum: the member set is empty")]
     Empty,
-    /// Two groups could agree on different things.
-    #[error("two groups of {size} fit into {members} members: {min_size} have to agree at least")]
+    /// The size is not a majority, so two disjoint quorums could exist.
+    #[error("quorum size {size} is not a majority of {members} members: use at least {min_size}")]
     TooSmall {
-        /// How many were to agree.
+        /// The requested quorum size.
         size: usize,
-        /// How many there are.
+        /// The number of members.
         members: usize,
-        /// How many have to.
+        /// The smallest valid quorum size.
         min_size: usize,
     },
-    /// More were to agree than there are.
-    #[error("{size} are to agree, and there are {members} members")]
+    /// The size exceeds the number of members.
+    #[error("quorum size {size} exceeds the member count of {members}")]
     TooLarge {
-        /// How many were to agree.
+        /// The requested quorum size.
         size: usize,
-        /// How many there are.
+        /// The number of members.
         members: usize,
     },
-    /// The witness is none of the members.
-    #[error("the witness is not a member")]
-    WitnessNotAMember,
+    /// The tiebreaker is not in the member set.
+    #[error("invalid quorum: the tiebreaker is not a member")]
+    TiebreakerNotAMember,
 }
 
 impl InvalidQuorum {
-    /// Whether each two groups of this size have a member in common.
+    /// Checks that quorums of `size` exist among `members` nodes and that any two intersect.
     pub(crate) const fn validate(size: usize, members: usize) -> Result<(), Self> {
         let min_size = members / 2 + 1;
         if members == 0 {
@@ -69,43 +69,43 @@ impl InvalidQuorum {
 }
 
 impl<N: Ord> Quorum<N> {
-    /// More than half of the members.
+    /// Creates a quorum that requires more than half of `members`.
     ///
     /// ```
     /// use greenroom_protocols_core::Quorum;
     ///
     /// let quorum = Quorum::majority(["a", "b", "c"])?;
     /// assert!(quorum.is_reached(&["a", "c"]));
-    /// assert!(!quorum.is_reached(&["a", "a", "d"])); // One of them, and a stranger.
+    /// assert!(!quorum.is_reached(&["a", "a", "d"])); // Duplicates and non-members do not count.
     /// # Ok::<(), greenroom_protocols_core::InvalidQuorum>(())
     /// ```
     ///
     /// # Errors
     ///
-    /// [`InvalidQuorum::Empty`].
+    /// Returns [`InvalidQuorum::Empty`] if `members` is empty.
     pub fn majority(members: impl IntoIterator<Item = N>) -> Result<Self, InvalidQuorum> {
         let members: BTreeSet<N> = members.into_iter().collect();
         let size = members.len() / 2 + 1;
         Self::new(members, size)
     }
 
-    /// So many of the members, whoever of them are there now: for a cluster that is to stop rather
-    /// than go on with less.
+    /// Creates a quorum that requires any `size` of `members`. Use it for a cluster that should
+    /// stop rather than continue with fewer nodes.
     ///
     /// # Errors
     ///
-    /// [`InvalidQuorum`]: it is not more than half of them, or more than all.
+    /// Returns [`InvalidQuorum`] if `size` is not a majority of `members` or exceeds their number.
     pub fn fixed(members: impl IntoIterator<Item = N>, size: usize) -> Result<Self, InvalidQuorum> {
         Self::new(members.into_iter().collect(), size)
     }
 
-    /// More than half of the members, or half of them with the witness: so that one of two equal
-    /// halves goes on, and always the same one.
+    /// Creates a quorum that requires more than half of `members`, or exactly half including
+    /// `tiebreaker`. After an even split, only the half that contains the tiebreaker can proceed.
     ///
     /// ```
     /// use greenroom_protocols_core::Quorum;
     ///
-    /// let quorum = Quorum::with_witness(["a", "b", "c", "d"], "a")?;
+    /// let quorum = Quorum::with_tiebreaker(["a", "b", "c", "d"], "a")?;
     /// assert!(quorum.is_reached(&["a", "b"]));
     /// assert!(!quorum.is_reached(&["c", "d"]));
     /// # Ok::<(), greenroom_protocols_core::InvalidQuorum>(())
@@ -113,16 +113,16 @@ impl<N: Ord> Quorum<N> {
     ///
     /// # Errors
     ///
-    /// [`InvalidQuorum`]: there are no members, or the witness is none of them.
-    pub fn with_witness(
+    /// Returns [`InvalidQuorum`] if `members` is empty or does not contain `tiebreaker`.
+    pub fn with_tiebreaker(
         members: impl IntoIterator<Item = N>,
-        witness: N,
+        tiebreaker: N,
     ) -> Result<Self, InvalidQuorum> {
         let mut quorum = Self::majority(members)?;
-        if !quorum.members.contains(&witness) {
-            return Err(InvalidQuorum::WitnessNotAMember);
+        if !quorum.members.contains(&tiebreaker) {
+            return Err(InvalidQuorum::TiebreakerNotAMember);
         }
-        quorum.witness = Some(witness);
+        quorum.tiebreaker = Some(tiebreaker);
         Ok(quorum)
     }
 
@@ -130,12 +130,12 @@ impl<N: Ord> Quorum<N> {
         InvalidQuorum::validate(size, members.len())?;
         Ok(Self {
             members,
-            witness: None,
+            tiebreaker: None,
             size,
         })
     }
 
-    /// Whether these are enough. Strangers and who is there twice do not count.
+    /// Returns whether `votes` form a quorum. Duplicates and non-members are ignored.
     #[must_use]
     pub fn is_reached<'a>(&self, votes: impl IntoIterator<Item = &'a N>) -> bool
     where
@@ -146,14 +146,14 @@ impl<N: Ord> Quorum<N> {
             .filter(|member| self.members.contains(member))
             .collect();
         let is_half = votes.len() * 2 == self.members.len();
-        let has_witness = self
-            .witness
+        let has_tiebreaker = self
+            .tiebreaker
             .as_ref()
-            .is_some_and(|witness| votes.contains(witness));
-        votes.len() >= self.size || (is_half && has_witness)
+            .is_some_and(|tiebreaker| votes.contains(tiebreaker));
+        votes.len() >= self.size || (is_half && has_tiebreaker)
     }
 
-    /// The members.
+    /// Returns the members in ascending order.
     pub fn members(&self) -> impl Iterator<Item = &N> {
         self.members.iter()
     }
@@ -167,9 +167,9 @@ mod tests {
 
     fn quorums(count: u8) -> Vec<Quorum<u8>> {
         let fixed = (0..=count + 1).filter_map(|size| Quorum::fixed(0..count, size.into()).ok());
-        let witness = (0..count).filter_map(|node| Quorum::with_witness(0..count, node).ok());
+        let tiebreaker = (0..count).filter_map(|node| Quorum::with_tiebreaker(0..count, node).ok());
         fixed
-            .chain(witness)
+            .chain(tiebreaker)
             .chain(Quorum::majority(0..count))
             .collect()
     }
@@ -186,7 +186,7 @@ mod tests {
                     let mut common = first.iter().filter(|member| second.contains(member));
                     prop_assert!(common.any(|member| *member < count), "{:?}", quorum);
                 }
-                prop_assert!(quorum.is_reached(quorum.members()), "all are enough");
+                prop_assert!(quorum.is_reached(quorum.members()), "all members must form a quorum");
             }
         }
     }
@@ -195,18 +195,21 @@ mod tests {
     fn invalid_quorum_errors_report_the_sizes() {
         let error_message =
             |quorum: Result<Quorum<u8>, InvalidQuorum>| quorum.unwrap_err().to_string();
-        assert_eq!(error_message(Quorum::majority([])), "there are no members");
+        assert_eq!(
+            error_message(Quorum::majority([])),
+            "invalid quorum: the member set is empty"
+        );
         assert_eq!(
             error_message(Quorum::fixed(0..4, 2)),
-            "two groups of 2 fit into 4 members: 3 have to agree at least"
+            "quorum size 2 is not a majority of 4 members: use at least 3"
         );
         assert_eq!(
             error_message(Quorum::fixed(0..4, 5)),
-            "5 are to agree, and there are 4 members"
+            "quorum size 5 exceeds the member count of 4"
         );
         assert_eq!(
-            error_message(Quorum::with_witness(0..4, 7)),
-            "the witness is not a member"
+            error_message(Quorum::with_tiebreaker(0..4, 7)),
+            "invalid quorum: the tiebreaker is not a member"
         );
     }
 }

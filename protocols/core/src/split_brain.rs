@@ -1,31 +1,39 @@
-//! Which part of a cluster goes on when it falls apart, by what each part sees.
+//! Split-brain resolution: strategies that decide which side of a network partition survives.
 //!
-//! Each part takes the others for dead, and would do their work too. With the same [`SplitBrainStrategy`] at
-//! all nodes, each part finds out by itself whether it is to stay, and at most one does. That is no
-//! agreement, and there are times at which it goes wrong; each choice says which. Who has a
-//! [log](crate::raft) needs none of them, since a part without a majority gets nothing into it.
+//! After a partition, each side considers the others dead and would take over their work. If all
+//! nodes use the same [`SplitBrainStrategy`], each side decides from its local view whether to keep
+//! running, and at most one side does. This is not consensus and can fail; each strategy documents
+//! its limitations. State replicated with [Raft](crate::raft) needs no such strategy, because a
+//! minority cannot commit entries.
 //!
 //! ```
-//! use greenroom_protocols_core::split_brain::{SplitBrainStrategy, SplitBrainDecision};
+//! use greenroom_protocols_core::split_brain::{SplitBrainDecision, SplitBrainStrategy};
 //!
 //! let members = ["ann", "bea", "cal", "dot", "eve"];
-//! let (few, many) = members.split_at(2);
-//! assert_eq!(SplitBrainStrategy::keep_majority().decide(&members, many), SplitBrainDecision::Survive);
-//! assert_eq!(SplitBrainStrategy::keep_majority().decide(&members, few), SplitBrainDecision::DownSelf);
-//! assert_eq!(SplitBrainStrategy::static_quorum(3, 5)?.decide(&members, few), SplitBrainDecision::DownSelf);
-//! assert_eq!(SplitBrainStrategy::keep_referee("ann").decide(&members, few), SplitBrainDecision::Survive);
+//! let (minority, majority) = members.split_at(2);
+//!
+//! let strategy = SplitBrainStrategy::keep_majority();
+//! assert_eq!(strategy.decide(&members, majority), SplitBrainDecision::Survive);
+//! assert_eq!(strategy.decide(&members, minority), SplitBrainDecision::DownSelf);
+//!
+//! let strategy = SplitBrainStrategy::static_quorum(3, 5)?;
+//! assert_eq!(strategy.decide(&members, minority), SplitBrainDecision::DownSelf);
+//!
+//! let strategy = SplitBrainStrategy::keep_referee("ann");
+//! assert_eq!(strategy.decide(&members, minority), SplitBrainDecision::Survive);
 //! # Ok::<(), greenroom_protocols_core::InvalidQuorum>(())
 //! ```
 //!
-//! All of them take it that there are parts: that two nodes which reach a third one reach each
-//! other, too. Where they don't, each may see a part of its own. And none of them knows a node that
-//! stands still: it stops only after it has woken up and looked around.
+//! All strategies assume that reachability is transitive: two nodes that reach a third also reach
+//! each other. In a partial partition, each node may see a different side. No strategy protects
+//! against a paused process, which stops only after it has resumed and checked its view.
 
 use std::collections::BTreeSet;
 
 use crate::quorum::{InvalidQuorum, Quorum};
 
-/// How a part of a cluster finds out whether it goes on. All nodes have to have the same.
+/// A strategy that decides whether one side of a network partition keeps running. All nodes must
+/// use the same strategy.
 #[doc(alias = "SplitBrainResolver", alias = "DowningProvider", alias = "SBR")]
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct SplitBrainStrategy<N>(StrategyKind<N>);
@@ -40,43 +48,45 @@ enum StrategyKind<N> {
     KeepReferee(N),
 }
 
-/// What a part of a cluster does.
+/// The action that one side of a network partition takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum SplitBrainDecision {
-    /// It goes on, and takes those whom it does not reach for gone.
+    /// Keep running, and treat the unreachable members as down.
     Survive,
-    /// It stops, since another part may go on.
+    /// Shut down, because another side may keep running.
     DownSelf,
 }
 
 impl<N: Ord + Clone> SplitBrainStrategy<N> {
-    /// The part stays that has more than half of the members, or half of them with the first by
-    /// name. For clusters whose size changes.
+    /// Creates a strategy that keeps the side with more than half of the members. In an even split,
+    /// the side with the first member in sort order survives. Suitable for clusters whose size
+    /// changes.
     ///
-    /// # What it can't promise
+    /// # Limitations
     ///
-    /// - Parts that don't have the same members in mind may both stay. So it is when some came or
-    ///   went right before, and not everybody has heard of it. Who comes later has no voice.
-    /// - If more than half of the members crash at once, or there are three parts and none is large
-    ///   enough, all stop.
+    /// - Two sides with different views of the membership may both survive. This can happen if a
+    ///   node joined or left just before the partition and not all nodes know it yet. Nodes that
+    ///   join afterwards are not counted.
+    /// - All nodes stop if more than half of the members crash at once, or if the cluster splits
+    ///   three ways and no side is large enough.
     #[must_use]
     pub const fn keep_majority() -> Self {
         Self(StrategyKind::KeepMajority)
     }
 
-    /// The part stays that has so many nodes at least, whoever they are. For clusters whose size is
-    /// given: it is the only choice that does not depend on what was known before.
+    /// Creates a strategy that keeps a side with at least `quorum_size` nodes, in a cluster of at
+    /// most `max_members`. Suitable for clusters of fixed size. It is the only strategy that does
+    /// not depend on the view of the membership before the partition.
     ///
-    /// # What it can't promise
+    /// # Limitations
     ///
-    /// - If there are ever more than `most` nodes, two parts may both stay. A part that sees that
-    ///   many stops; but it may not see them all.
-    /// - If fewer than `least` are left, they stop, though nobody else is there.
+    /// - If the cluster ever exceeds `max_members` nodes, two sides may both survive. A side that
+    ///   knows of too many nodes stops, but it may not know of them all.
+    /// - If fewer than `quorum_size` nodes remain, they stop even if no other side exists.
     ///
     /// # Errors
     ///
-    /// [`InvalidQuorum`], which names both: two parts of `least` nodes fit into `most`, or `least`
-    /// are more than there can be.
+    /// Returns [`InvalidQuorum`] if `quorum_size` is not a majority of `max_members` or exceeds it.
     pub fn static_quorum(quorum_size: usize, max_members: usize) -> Result<Self, InvalidQuorum> {
         InvalidQuorum::validate(quorum_size, max_members)?;
         Ok(Self(StrategyKind::StaticQuorum {
@@ -85,20 +95,20 @@ impl<N: Ord + Clone> SplitBrainStrategy<N> {
         }))
     }
 
-    /// The part stays that has this node. For two sites and a node in a third place, or where only
-    /// one node can do what all the others are there for.
+    /// Creates a strategy that keeps the side that contains `referee`. Suitable for two sites with
+    /// a referee in a third location, or for a cluster that is useless without one particular node.
     ///
-    /// # What it can't promise
+    /// # Limitations
     ///
-    /// - If that node crashes, or is alone in its part, everybody else stops.
-    /// - If two run under its name, two parts may both stay.
+    /// - If the referee crashes or is isolated, all other nodes stop.
+    /// - If two nodes run under the referee's name, two sides may both survive.
     #[must_use]
     pub const fn keep_referee(referee: N) -> Self {
         Self(StrategyKind::KeepReferee(referee))
     }
 
-    /// What those do who reach each other. `members` are all who were there before, `reached` those
-    /// who are now, whoever asks among them.
+    /// Returns the decision for one side of a partition. `members` is the membership before the
+    /// partition, and `reachable` contains the nodes on this side, including the local node.
     #[must_use]
     pub fn decide<'a>(
         &self,
@@ -112,13 +122,15 @@ impl<N: Ord + Clone> SplitBrainStrategy<N> {
         let reachable: BTreeSet<&N> = reachable.into_iter().collect();
         let survives = match &self.0 {
             StrategyKind::KeepMajority => members.first().is_some_and(|first| {
-                let quorum = Quorum::with_witness(members.iter().copied(), *first);
+                let quorum = Quorum::with_tiebreaker(members.iter().copied(), *first);
                 quorum.is_ok_and(|quorum| quorum.is_reached(&reachable))
             }),
             StrategyKind::StaticQuorum {
-                quorum_size: least,
-                max_members: most,
-            } => reachable.len() >= *least && members.union(&reachable).count() <= *most,
+                quorum_size,
+                max_members,
+            } => {
+                reachable.len() >= *quorum_size && members.union(&reachable).count() <= *max_members
+            }
             StrategyKind::KeepReferee(referee) => reachable.contains(referee),
         };
         if survives {
@@ -135,7 +147,7 @@ mod tests {
 
     use super::*;
 
-    /// How many of these parts stay.
+    /// Returns the number of `partitions` that survive under `strategy`.
     fn count_survivors(
         strategy: &SplitBrainStrategy<u8>,
         members: &[u8],
@@ -149,7 +161,7 @@ mod tests {
             .count()
     }
 
-    /// Members 0, 1, 2 .., each in one of three parts.
+    /// Assigns member `i` to partition `sides[i]`. Returns all members and the three partitions.
     fn split_members(sides: &[usize]) -> (Vec<u8>, [Vec<u8>; 3]) {
         let members: Vec<u8> = (0..sides.len() as u8).collect();
         let partition = |partition| {
@@ -169,7 +181,8 @@ mod tests {
         ) {
             let (members, partitions) = split_members(&sides);
             let (count, quorum_size) = (members.len(), usize::from(pick));
-            let mut strategies = vec![SplitBrainStrategy::keep_majority(), SplitBrainStrategy::keep_referee(pick)];
+            let mut strategies =
+                vec![SplitBrainStrategy::keep_majority(), SplitBrainStrategy::keep_referee(pick)];
             strategies.extend(SplitBrainStrategy::static_quorum(quorum_size, count));
             for strategy in strategies {
                 prop_assert!(count_survivors(&strategy, &members, &partitions) < 2, "{strategy:?}");
@@ -178,9 +191,14 @@ mod tests {
         }
 
         #[test]
-        fn keep_majority_keeps_exactly_one_of_two_partitions(sides in prop::collection::vec(0..2_usize, 1..12)) {
+        fn keep_majority_keeps_exactly_one_of_two_partitions(
+            sides in prop::collection::vec(0..2_usize, 1..12)
+        ) {
             let (members, partitions) = split_members(&sides);
-            prop_assert_eq!(count_survivors(&SplitBrainStrategy::keep_majority(), &members, &partitions), 1);
+            prop_assert_eq!(
+                count_survivors(&SplitBrainStrategy::keep_majority(), &members, &partitions),
+                1
+            );
         }
 
         #[test]
@@ -188,7 +206,8 @@ mod tests {
             sides in prop::collection::vec(0..3_usize, 1..12), views in any::<[u16; 3]>()
         ) {
             let (members, partitions) = split_members(&sides);
-            let strategy = SplitBrainStrategy::static_quorum(members.len() / 2 + 1, members.len()).expect("it is one");
+            let strategy = SplitBrainStrategy::static_quorum(members.len() / 2 + 1, members.len())
+                .expect("the size is a majority");
             let survives = |(partition, view): (&Vec<u8>, u16)| {
                 let known = members.iter().filter(|member| view >> **member & 1 == 1);
                 strategy.decide(known, partition) == SplitBrainDecision::Survive
@@ -202,7 +221,7 @@ mod tests {
         let error = SplitBrainStrategy::<u8>::static_quorum(3, 6)
             .unwrap_err()
             .to_string();
-        let expected = "two groups of 3 fit into 6 members: 4 have to agree at least";
+        let expected = "quorum size 3 is not a majority of 6 members: use at least 4";
         assert_eq!(error, expected);
     }
 
@@ -213,7 +232,7 @@ mod tests {
             majority.decide(&[1, 2, 3], &[3, 4, 5, 6]),
             SplitBrainDecision::DownSelf
         );
-        let quorum = SplitBrainStrategy::static_quorum(2, 3).expect("it is one");
+        let quorum = SplitBrainStrategy::static_quorum(2, 3).expect("the size is a majority");
         assert_eq!(
             quorum.decide(&[1, 2, 3], &[1, 2]),
             SplitBrainDecision::Survive

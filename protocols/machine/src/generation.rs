@@ -1,26 +1,25 @@
-//! [`NodeGeneration`]: which life of a node is meant.
+//! Node generations, which distinguish successive runs of the same node.
 
 use std::cmp::Ordering;
 use std::fmt;
 
-/// One life of a node, from its start to its end.
+/// The identifier of one run of a node, from start to stop.
 ///
-/// Whoever has a reference into an earlier life must not reach what bears the same name in a later
-/// one. Lives of one node are ordered by when they began. Two that claim the same beginning and are
-/// not the same (a clock was set back, a machine was copied) are neither before nor after each
-/// other.
+/// It prevents a reference from an earlier run from reaching an object with the same name in a
+/// later one. The generations of a node are ordered by start time. Two distinct generations with
+/// the same number, which can occur after a clock rollback or when a host is cloned, are unordered.
 ///
 /// ```
 /// use greenroom_machine::NodeGeneration;
 ///
 /// let first = NodeGeneration::new(1_000, 0, 7);
-/// // The clock was set back meanwhile, but the node remembers.
+/// // The clock jumped backward, but the node knows its previous generation.
 /// let second = NodeGeneration::new(400, first.number(), 8);
 /// assert!(second > first);
 /// assert_eq!(second.number(), 1_001);
 ///
-/// let copied = NodeGeneration::new(1_000, 0, 9);
-/// assert!(copied != first && !(copied > first) && !(copied < first));
+/// let cloned = NodeGeneration::new(1_000, 0, 9);
+/// assert!(cloned != first && !(cloned > first) && !(cloned < first));
 /// ```
 #[doc(alias = "creation", alias = "uid")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -31,8 +30,11 @@ pub struct NodeGeneration {
 }
 
 impl NodeGeneration {
-    /// The life that begins now: `millis` of the wall clock since 1970, later than `highest`, the
-    /// latest life that the node knows of (0 if none), with a random `nonce`.
+    /// Creates the generation for a node that is starting.
+    ///
+    /// `unix_millis` is the wall-clock time in milliseconds since the Unix epoch, `highest_known`
+    /// is the highest earlier generation number that the node knows of (0 if none), and `nonce` is
+    /// a random value. The new number is the greater of `unix_millis` and `highest_known + 1`.
     #[must_use]
     pub const fn new(unix_millis: u64, highest_known: u64, nonce: u64) -> Self {
         let min_number = highest_known.saturating_add(1);
@@ -46,13 +48,14 @@ impl NodeGeneration {
         }
     }
 
-    /// By what lives are ordered: milliseconds since 1970, or more.
+    /// Returns the number by which generations are ordered: the start time in milliseconds since
+    /// the Unix epoch, or a higher value if needed to exceed the previous generation.
     #[must_use]
     pub const fn number(self) -> u64 {
         self.number
     }
 
-    /// What tells two apart that claim the same beginning.
+    /// Returns the random value that distinguishes generations with the same number.
     #[must_use]
     pub const fn nonce(self) -> u64 {
         self.nonce

@@ -1,9 +1,11 @@
-//! The contract of protocol machines, and what all of them share.
+//! The trait and shared types for sans-I/O protocol state machines.
 //!
-//! A protocol is a [`Machine`]: state, and a step that is told the time and what came in. It has no
-//! clock, no chance of its own and no I/O, so the same code runs behind an actor, in a simulator
-//! and under a model checker. [`Timers`] keeps its deadlines; [`NodeName`] and [`NodeGeneration`] say
-//! which node is meant, and which of its lives.
+//! A protocol implements [`Machine`]: it receives inputs along with the current time, and produces
+//! outputs. It reads no clock, has no source of randomness of its own and performs no I/O, so the
+//! same code runs in an actor, in a simulator and under a model checker.
+//!
+//! [`Timers`] tracks the deadlines of a state machine. [`NodeName`] identifies a node, and
+//! [`NodeGeneration`] identifies one run of it.
 
 #![forbid(unsafe_code)]
 

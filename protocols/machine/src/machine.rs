@@ -1,27 +1,32 @@
-//! [`Machine`]: what a protocol is to whoever drives it.
+//! The interface between a sans-I/O protocol and its driver.
+//!
+//! # Design
+//!
+//! A timeout is a separate method, `handle_timeout`, rather than an input. A driver can therefore
+//! run any state machine without knowing how to construct its inputs.
 
 use std::time::Duration;
 
-/// A protocol as state and a step.
+/// A protocol implemented as a deterministic, sans-I/O state machine.
 ///
-/// Whoever drives it hands in what happens, with the time, and then takes out all that the machine
-/// wants done. It calls [`handle_timeout`](Self::handle_timeout) once the time of
-/// [`next_deadline`](Self::next_deadline) has come, and asks for that anew after each step.
+/// The driver passes each input to [`handle`](Self::handle) with the current time, and then drains
+/// [`poll_output`](Self::poll_output) and executes the outputs. After each step it calls
+/// [`poll_timeout`](Self::poll_timeout) again, and it calls
+/// [`handle_timeout`](Self::handle_timeout) when that deadline is reached.
 ///
-/// # What an implementation keeps to
+/// # Requirements for implementations
 ///
-/// - Time is what it is told: a `Duration` since the beginning of the driver's clock, which never
-///   goes back. Chance comes out of a generator that its constructor was given.
-/// - Nothing depends on the order of a hash table, an address, or a thread.
-/// - What may only be sent once something is durable can't be taken out before the driver has said
-///   so: to persist is an output, and that it is done an input.
-/// - It implements `Clone`, `Eq`, `Hash` and `Debug` where it can, so that a model checker can go
-///   through its states; [`Timers`](crate::Timers) are equal when the same is due after the same
-///   time.
+/// - Take the time only from the `now` parameter, a monotonic `Duration` since the origin of the
+///   driver's clock. Take randomness only from a generator passed to the constructor.
+/// - Do not depend on hash table iteration order, memory addresses or threads.
+/// - Hold back a message that depends on durable state until the driver confirms the write. The
+///   write request is an output, and its completion is an input.
+/// - Implement `Clone`, `Eq`, `Hash` and `Debug` where possible, so that a model checker can
+///   explore the state space. [`Timers`](crate::Timers) compare by remaining time for this purpose.
 ///
 /// # Examples
 ///
-/// A lamp that goes out by itself:
+/// A staircase light that switches itself off after 90 seconds:
 ///
 /// ```
 /// use std::time::Duration;
@@ -34,7 +39,7 @@ use std::time::Duration;
 /// struct Staircase { timers: Timers<()>, lamp: Option<Lamp> }
 ///
 /// impl Machine for Staircase {
-///     /// Somebody presses the button.
+///     /// A press of the button.
 ///     type Input = ();
 ///     type Output = Lamp;
 ///
@@ -62,30 +67,32 @@ use std::time::Duration;
 /// staircase.handle(Duration::ZERO, ());
 /// assert_eq!(staircase.poll_output(), Some(Lamp::On));
 ///
-/// let at = staircase.poll_timeout().unwrap();
-/// staircase.handle_timeout(at);
+/// let deadline = staircase.poll_timeout().unwrap();
+/// staircase.handle_timeout(deadline);
 /// assert_eq!(staircase.poll_output(), Some(Lamp::Off));
 /// assert_eq!(staircase.poll_timeout(), None);
 /// ```
 #[doc(alias = "sans-io")]
 pub trait Machine {
-    /// What can happen to it: a message came, a record is durable or could not be written, somebody
-    /// wants something.
+    /// The input type, such as a received message, a completed or failed write, or a client
+    /// request.
     type Input;
 
-    /// What it wants done or known: send this, persist that, an answer, an event.
+    /// The output type, such as a message to send, a record to persist, a response or an event.
     type Output;
 
-    /// Something has happened. More can happen before somebody asks what is to be done.
+    /// Processes `input` at time `now`. The driver may pass in several inputs before polling for
+    /// output.
     fn handle(&mut self, now: Duration, input: Self::Input);
 
-    /// The time of [`next_deadline`](Self::next_deadline) has come. Called too early, it does
-    /// nothing.
+    /// Processes the deadlines that have expired by `now`. Does nothing if called before the
+    /// deadline returned by [`poll_timeout`](Self::poll_timeout).
     fn handle_timeout(&mut self, now: Duration);
 
-    /// The next thing that it wants done; `None` once there is no more, until the next step.
+    /// Returns the next output, or `None` if there is none until the next input or timeout.
     fn poll_output(&mut self) -> Option<Self::Output>;
 
-    /// When it wants to be called even if nothing happens. It may have passed.
+    /// Returns the time at which [`handle_timeout`](Self::handle_timeout) should next be called, if
+    /// any. The deadline may already have passed.
     fn poll_timeout(&self) -> Option<Duration>;
 }

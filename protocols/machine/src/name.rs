@@ -1,18 +1,19 @@
-//! [`NodeName`]: which node is meant.
+//! Validated node names.
 
 use std::error::Error;
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// The most characters of a name, and of one part between dots: what a certificate can hold.
+/// The maximum lengths of a name and of one label, as permitted in a certificate's DNS name.
 const MAX_NAME_LEN: usize = 253;
 const MAX_LABEL_LEN: usize = 63;
 
-/// The name of a node: the same in each of its lives, and no other node's.
+/// The unique name of a node, which stays the same across restarts.
 ///
-/// It has the form of a host name (RFC 1123), since the node's certificate is issued to it: parts
-/// of `a` to `z`, digits and hyphens, with dots between them. Cloning it copies no text.
+/// The node's certificate is issued for this name, so it must be a valid host name (RFC 1123):
+/// dot-separated labels of lowercase ASCII letters, digits and hyphens. Cloning is cheap and does
+/// not copy the string.
 ///
 /// ```
 /// use greenroom_machine::NodeName;
@@ -21,7 +22,7 @@ const MAX_LABEL_LEN: usize = 63;
 /// assert_eq!(name.as_str(), "shop-1.eu");
 ///
 /// let error = "Shop".parse::<NodeName>().unwrap_err().to_string();
-/// assert!(error.ends_with("'S' is neither a to z, a digit nor a hyphen"));
+/// assert!(error.ends_with("'S' is not a lowercase ASCII letter, digit or hyphen"));
 /// # Ok::<(), greenroom_machine::InvalidNodeName>(())
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -33,7 +34,7 @@ const MAX_LABEL_LEN: usize = 63;
 pub struct NodeName(Arc<str>);
 
 impl NodeName {
-    /// The name as text.
+    /// Returns the name as a string slice.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -67,7 +68,7 @@ impl FromStr for NodeName {
         match find_error(name) {
             None => Ok(Self(name.into())),
             Some(kind) => Err(InvalidNodeName {
-                // No more of it than could have been a name.
+                // Truncate, so that oversized input does not produce an oversized error.
                 name: name.chars().take(MAX_NAME_LEN).collect(),
                 kind,
             }),
@@ -75,7 +76,7 @@ impl FromStr for NodeName {
     }
 }
 
-/// A text that can't be the name of a node, and why.
+/// The error returned when a string is not a valid [`NodeName`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InvalidNodeName {
     name: String,
@@ -110,23 +111,23 @@ fn find_error(name: &str) -> Option<ErrorKind> {
 
 impl fmt::Display for InvalidNodeName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "a node can't be named {:?}: ", self.name)?;
+        write!(f, "invalid node name {:?}: ", self.name)?;
         match self.kind {
             ErrorKind::TooLong(length) => {
-                write!(f, "it has {length} characters, {MAX_NAME_LEN} at most")
+                write!(f, "length is {length} bytes, limit {MAX_NAME_LEN}")
             }
             ErrorKind::EmptyLabel => {
-                f.write_str("there has to be something before and after a dot")
+                f.write_str("the name and each of its dot-separated labels must be non-empty")
             }
             ErrorKind::LabelTooLong(length) => write!(
                 f,
-                "a part between dots has {length} characters, {MAX_LABEL_LEN} at most"
+                "a dot-separated label is {length} bytes long, limit {MAX_LABEL_LEN}"
             ),
             ErrorKind::LeadingOrTrailingHyphen => {
-                f.write_str("no part begins or ends with a hyphen")
+                f.write_str("a label must not start or end with a hyphen")
             }
             ErrorKind::InvalidCharacter(c) => {
-                write!(f, "{c:?} is neither a to z, a digit nor a hyphen")
+                write!(f, "{c:?} is not a lowercase ASCII letter, digit or hyphen")
             }
         }
     }

@@ -28,23 +28,24 @@ impl SeededRng {
         self.0.next_u64()
     }
 
-    /// True with this probability. Draws nothing where there is nothing to decide.
+    /// Returns `true` with the given `probability`. Does not advance the generator if `probability`
+    /// is zero.
     pub fn random_bool(&mut self, probability: f64) -> bool {
         probability > 0.0 && self.random_fraction() < probability
     }
 
-    /// From 0 to 1, without 1.
+    /// Returns a uniformly distributed number in `[0, 1)`.
     pub fn random_fraction(&mut self) -> f64 {
         (self.0.next_u64() >> 11) as f64 * (-53_f64).exp2()
     }
 
-    /// A whole number below this one; 0, if there is none.
+    /// Returns a random integer in `0..bound`, or 0 if `bound` is 0.
     pub fn random_below(&mut self, bound: u64) -> u64 {
-        // The bias of a multiplication is far below what any run could show.
+        // The bias of multiply-and-shift is too small to affect any run.
         ((u128::from(self.0.next_u64()) * u128::from(bound)) >> 64) as u64
     }
 
-    /// A time out of the range; its start, if the range is empty.
+    /// Returns a random duration in `range`, or `range.start` if the range is empty.
     pub fn duration_in(&mut self, range: &Range<Duration>) -> Duration {
         let span = range.end.saturating_sub(range.start).as_nanos() as u64;
         if span == 0 {
@@ -53,7 +54,7 @@ impl SeededRng {
         range.start + Duration::from_nanos(self.random_below(span))
     }
 
-    /// Returns a duration between zero and `max`, inclusive.
+    /// Returns a random duration between zero and `max`, inclusive.
     pub fn duration_up_to(&mut self, max: Duration) -> Duration {
         max.mul_f64(f64::from(self.0.next_u32()) / f64::from(u32::MAX))
     }

@@ -1,16 +1,16 @@
-//! [`Timers`]: the deadlines of a machine, by key.
+//! Keyed timers for sans-I/O state machines.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
-/// The deadlines of a machine, one for each key.
+/// A set of timers, with at most one deadline per key.
 ///
-/// What is due at the same time comes in the order of the keys, so that a run can be repeated.
+/// Timers with the same deadline expire in key order, which keeps runs deterministic.
 ///
-/// Two are equal, and hash alike, when the same keys are due *after the same time*, counted from
-/// the last look by [`pop_due`](Self::pop_due). So a model checker finds that a machine is back in
-/// a state it was in an hour ago.
+/// Equality and hashing use the *remaining* time of each timer, measured from the last call to
+/// [`pop_expired`](Self::pop_expired). This lets a model checker recognize a state that it has
+/// already visited at a different absolute time.
 #[derive(Debug, Clone)]
 pub struct Timers<K> {
     now: Duration,
@@ -19,7 +19,7 @@ pub struct Timers<K> {
 }
 
 impl<K: Ord + Clone> Timers<K> {
-    /// None are set.
+    /// Creates an empty set of timers.
     #[must_use]
     pub const fn new() -> Self {
         Self {
@@ -29,14 +29,14 @@ impl<K: Ord + Clone> Timers<K> {
         }
     }
 
-    /// Sets the timer of this key, in place of the one that it had.
+    /// Sets the timer for `key` to expire at `deadline`, replacing any existing one.
     pub fn set(&mut self, key: K, deadline: Duration) {
         self.cancel(&key);
         self.by_deadline.insert((deadline, key.clone()));
         self.deadlines.insert(key, deadline);
     }
 
-    /// Takes a timer back. False if none of this key was set.
+    /// Cancels the timer for `key`. Returns `false` if none was set.
     pub fn cancel(&mut self, key: &K) -> bool {
         let Some((key, deadline)) = self.deadlines.remove_entry(key) else {
             return false;
@@ -44,19 +44,20 @@ impl<K: Ord + Clone> Timers<K> {
         self.by_deadline.remove(&(deadline, key))
     }
 
-    /// When the timer of this key is due.
+    /// Returns the deadline of the timer for `key`, if one is set.
     #[must_use]
     pub fn get(&self, key: &K) -> Option<Duration> {
         self.deadlines.get(key).copied()
     }
 
-    /// When the first one is due.
+    /// Returns the earliest deadline, if any timer is set.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Duration> {
         self.by_deadline.first().map(|(deadline, _)| *deadline)
     }
 
-    /// Takes out the next timer that is due; call it until there is none.
+    /// Removes the earliest timer that has expired by `now` and returns its key. Call it repeatedly
+    /// until it returns `None`.
     pub fn pop_expired(&mut self, now: Duration) -> Option<K> {
         self.now = self.now.max(now);
         if self.next_deadline()? > now {
@@ -67,7 +68,7 @@ impl<K: Ord + Clone> Timers<K> {
         Some(key)
     }
 
-    /// What is due after how long; nothing, for what is overdue.
+    /// Returns the remaining time of each timer, which is zero for overdue ones.
     fn remaining(&self) -> impl Iterator<Item = (&K, Duration)> {
         let now = self.now;
         let time_left = move |(key, deadline): (_, &Duration)| (key, deadline.saturating_sub(now));
@@ -180,14 +181,16 @@ mod tests {
                     _ => {
                         now += ms(offset);
                         model.sort_unstable();
-                        let expired = model.iter().take_while(|(deadline, _)| *deadline <= now).count();
+                        let expired =
+                            model.iter().take_while(|(deadline, _)| *deadline <= now).count();
                         for (_, key) in model.drain(..expired) {
                             prop_assert_eq!(timers.pop_expired(now), Some(key));
                         }
                         prop_assert_eq!(timers.pop_expired(now), None);
                     }
                 }
-                prop_assert_eq!(timers.next_deadline(), model.iter().map(|(deadline, _)| *deadline).min());
+                let earliest = model.iter().map(|(deadline, _)| *deadline).min();
+                prop_assert_eq!(timers.next_deadline(), earliest);
             }
         }
     }

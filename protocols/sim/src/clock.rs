@@ -1,27 +1,28 @@
-//! [`Clock`]: what a node takes for the time.
+//! [`Clock`]: the local clock of a node.
 
 use std::time::Duration;
 
 const MILLION: i64 = 1_000_000;
 
-/// A clock that was set, or that goes too fast or too slow. It never goes back.
+/// A node's monotonic clock, which can jump forward and drift relative to world time (the
+/// simulator's global virtual time).
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Clock {
-    /// When it was touched last, and what it showed then.
+    /// The world time of the last adjustment. `base_local_time` is the local time at that moment.
     base_time: Duration,
     base_local_time: Duration,
-    /// By how many millionths it goes too fast.
+    /// Drift in parts per million. A positive value makes the clock run fast.
     drift_ppm: i32,
 }
 
 impl Clock {
-    /// What it shows at this time of the world.
+    /// Converts the world time `now` to local time.
     pub(crate) fn local_time(&self, now: Duration) -> Duration {
         let elapsed = now.saturating_sub(self.base_time).as_nanos();
         self.base_local_time + nanos(elapsed * self.rate() / MILLION as u128)
     }
 
-    /// The first time of the world at which it shows this.
+    /// Returns the earliest world time at which the clock reaches `local_time`.
     pub(crate) fn world_time(&self, local_time: Duration) -> Duration {
         let remaining = local_time.saturating_sub(self.base_local_time).as_nanos();
         self.base_time + nanos((remaining * MILLION as u128).div_ceil(self.rate()))
@@ -36,7 +37,7 @@ impl Clock {
         self.drift_ppm = drift_ppm;
     }
 
-    /// Millionths of a second that it goes on in a second: at least one, so that it never stands.
+    /// Returns the local microseconds per world second: at least 1, so that the clock never stops.
     fn rate(&self) -> u128 {
         (MILLION + i64::from(self.drift_ppm)).max(1) as u128
     }
@@ -53,7 +54,7 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// A machine that is woken when its clock says so finds that its time has come.
+        /// A node that is woken at the converted deadline must find that its timer has expired.
         #[test]
         fn world_time_is_the_first_instant_the_local_deadline_is_reached(
             base_nanos in 0..1_000_000_u64,

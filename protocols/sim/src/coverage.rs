@@ -1,4 +1,4 @@
-//! [`Counts`]: what was put to the test.
+//! [`Coverage`]: counters that show what a run exercised.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -7,39 +7,39 @@ use std::ops::{AddAssign, Index};
 
 use crate::seeds::SEED_VAR;
 
-/// How often something has happened, by name, so that a scenario can tell that it has shown
-/// something.
+/// Named event counters, with which a scenario verifies that it exercised the intended cases.
 ///
 /// A [`World`](crate::World) counts messages as `sent`, `delivered`, `duplicated` and `lost`, each
-/// `step` of a machine, each `restart`, and each [`Fault`](crate::Fault) by its
-/// [name](crate::Fault::name) once it has an effect. [`for_schedules`](crate::for_schedules) counts
-/// each `run`. A scenario adds what only it knows.
+/// `step` of a state machine, each `restart`, and each [`Fault`](crate::Fault) under its
+/// [name](crate::Fault::name) once it takes effect. [`for_schedules`](crate::for_schedules) counts
+/// each `run`. A scenario can add its own counters.
 ///
 /// ```
 /// use greenroom_sim::Coverage;
 ///
-/// let mut counts = Coverage::default();
-/// counts.add("election", 3);
-/// counts.add("election", 4);
-/// assert_eq!(counts["election"], 7);
-/// assert_eq!(counts["split vote"], 0);
-/// counts.require([("election", 5)]);
+/// let mut coverage = Coverage::default();
+/// coverage.add("election", 3);
+/// coverage.add("election", 4);
+/// assert_eq!(coverage["election"], 7);
+/// assert_eq!(coverage["split vote"], 0);
+/// coverage.require([("election", 5)]);
 /// ```
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Coverage(BTreeMap<&'static str, u64>);
 
 impl Coverage {
-    /// Counts so many more.
+    /// Adds `count` to the counter `name`.
     pub fn add(&mut self, name: &'static str, count: u64) {
         *self.0.entry(name).or_default() += count;
     }
 
-    /// States how often what has to have happened, at least. Where `GREENROOM_SEED` picks one run,
-    /// it states nothing: a single run does not show everything.
+    /// Asserts that each counter in `minimums` has reached its minimum.
+    ///
+    /// Does nothing if `GREENROOM_SEED` selects a single run, which cannot cover every case.
     ///
     /// # Panics
     ///
-    /// When something has not: then the runs show less than they claim to.
+    /// Panics if a counter is below its minimum.
     pub fn require(&self, minimums: impl IntoIterator<Item = (&'static str, u64)>) {
         if env::var_os(SEED_VAR).is_some() {
             return;
@@ -50,13 +50,13 @@ impl Coverage {
             .collect();
         assert!(
             missing.is_empty(),
-            "not put to the test: {}\nwhat has happened:\n{self}",
+            "coverage below the required minimum: {}\nall counters:\n{self}",
             missing.join(", ")
         );
     }
 }
 
-/// What was never counted has not happened.
+/// Returns the value of a counter, or 0 if it was never incremented.
 impl Index<&str> for Coverage {
     type Output = u64;
 
@@ -73,7 +73,7 @@ impl AddAssign for Coverage {
     }
 }
 
-/// One line for each name.
+/// Prints one counter per line.
 impl fmt::Display for Coverage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut counts = self.0.iter();
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    #[should_panic(expected = "not put to the test: election: 2 of 3, crash: 0 of 1\n")]
+    #[should_panic(expected = "below the required minimum: election: 2 of 3, crash: 0 of 1\n")]
     fn require_names_counters_below_their_minimum() {
         let mut runs = Coverage::default();
         for _ in 0..2 {

@@ -1,4 +1,4 @@
-//! [`Disk`]: what a node finds again after a crash, and how a world writes to it.
+//! [`Disk`]: simulated storage that survives crashes, and the write path of a [`World`].
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -10,16 +10,16 @@ use crate::faults::Fault;
 use crate::node::{DiskRecord, Node, NodeId, Received};
 use crate::world::{SimEvent, World};
 
-/// How long it takes until a record is durable: as on an SSD, whose sync is slow now and then.
+/// Time until a write is durable, modeled on an SSD with an occasional slow fsync.
 const SYNC_LATENCY: Range<Duration> = Duration::from_micros(100)..Duration::from_millis(5);
 
 #[derive(Debug, Clone)]
 pub(crate) struct Disk<R> {
-    /// What is durable; `None` where it is damaged.
+    /// Durable records. `None` marks a corrupt record.
     records: BTreeMap<u64, Option<R>>,
-    /// What is not yet, in the order in which it will be.
+    /// Writes that are not yet durable, in completion order.
     unsynced: VecDeque<(u64, R)>,
-    /// When the last of it is.
+    /// Completion time of the last unsynced write.
     busy_until: Duration,
 }
 
@@ -32,7 +32,7 @@ impl<R: Clone> Disk<R> {
         }
     }
 
-    /// Begins to write, and says when it will be done.
+    /// Starts a write and returns its completion time.
     pub(crate) fn write(
         &mut self,
         index: u64,
@@ -45,7 +45,7 @@ impl<R: Clone> Disk<R> {
         self.busy_until
     }
 
-    /// The record whose time has come; whether it is durable is the caller's to say.
+    /// Removes the oldest unsynced write. The caller decides whether it becomes durable.
     pub(crate) fn pop_unsynced(&mut self) -> Option<(u64, R)> {
         self.unsynced.pop_front()
     }
@@ -58,7 +58,7 @@ impl<R: Clone> Disk<R> {
         self.records = self.records.split_off(&below);
     }
 
-    /// Of what is not durable, chance decides how much has reached the disk.
+    /// Simulates a crash: a random prefix of the unsynced writes survives, and the rest is lost.
     pub(crate) fn crash(&mut self, rng: &mut SeededRng) {
         let surviving = rng.random_below(self.unsynced.len() as u64 + 1) as usize;
         let surviving = self.unsynced.drain(..).take(surviving);
@@ -67,7 +67,8 @@ impl<R: Clone> Disk<R> {
         self.busy_until = Duration::ZERO;
     }
 
-    /// Damages one record, if there is any.
+    /// Corrupts a random record. Returns `false` if the disk is empty or that record was already
+    /// corrupt.
     pub(crate) fn corrupt_random_record(&mut self, rng: &mut SeededRng) -> bool {
         let victim = rng.random_below(self.records.len() as u64) as usize;
         let victim = self.records.values_mut().nth(victim);
@@ -85,7 +86,7 @@ impl<R: Clone> Disk<R> {
 }
 
 impl<N: Node> World<N> {
-    /// Damages a record on a node's disk.
+    /// Corrupts a random record on the disk of `node`.
     pub(crate) fn inject_bit_rot(&mut self, node: NodeId) {
         let slot = self.slots.get_mut(node.index());
         let disk = slot.and_then(|slot| slot.disk.as_mut());
@@ -94,7 +95,7 @@ impl<N: Node> World<N> {
         }
     }
 
-    /// Begins to write a record to a node's disk.
+    /// Starts writing `record` to the disk of `node`.
     pub(crate) fn persist(&mut self, node: NodeId, index: u64, record: N::Record) {
         let mut start = self.now;
         for fault in &self.faults {
@@ -113,7 +114,7 @@ impl<N: Node> World<N> {
             .schedule(at, SimEvent::Synced { node, boot_count });
     }
 
-    /// The time of a write has come.
+    /// Completes the oldest pending write of `node`, applying any active disk faults.
     pub(crate) fn complete_write(&mut self, node: NodeId) {
         let torn = self.take_one_shot(&Fault::TornWrite(node));
         let misdirected = self.take_one_shot(&Fault::MisdirectedWrite(node));

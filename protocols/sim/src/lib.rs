@@ -1,18 +1,18 @@
-//! A deterministic simulator for protocol machines.
+//! A deterministic simulator for sans-I/O protocol state machines.
 //!
-//! A [`World`] holds any number of [machines](greenroom_machine::Machine), which are its nodes, and
-//! the [`Link`]s between them. It runs in one thread on a clock of its own: an hour of a cluster's
-//! life takes as long as its events take to compute. All that chance decides comes from one seed,
-//! so a run that went wrong can be had again, as often as it takes to understand it.
+//! A [`World`] holds any number of nodes, each a [state machine](greenroom_machine::Machine), and
+//! the [`Link`]s between them. It runs on a single thread in virtual time, so simulating an hour
+//! takes only as long as processing that hour's events. All randomness derives from one seed, so a
+//! failing run can be reproduced exactly.
 //!
-//! [`for_seeds`] runs a scenario with one seed after the other, and names the one that failed;
-//! [`for_schedules`] also lets things go wrong, and finds out which of them mattered. The [`guide`]
-//! goes from a machine of yours to a fault that was found in it, and [`check`] has what runs are
-//! checked against.
+//! [`for_seeds`] runs a scenario with a range of seeds and reports the seed that fails.
+//! [`for_schedules`] also injects faults, and shrinks a failing schedule to the faults that matter.
+//! The [`guide`] walks through finding a bug in a state machine, and [`check`] has checkers for
+//! linearizability and other properties.
 //!
 //! # Examples
 //!
-//! Two nodes that send a number back and forth until one of them has had enough:
+//! Two nodes pass a counter back and forth until it reaches 10:
 //!
 //! ```
 //! use std::time::Duration;
@@ -46,7 +46,7 @@
 //!     fn effect((to, message): (NodeId, u32)) -> Effect<u32, ()> { Effect::Send { to, message } }
 //! }
 //!
-//! let rally = |seed| {
+//! let simulate = |seed| {
 //!     let delay = Duration::from_millis(1)..Duration::from_millis(9);
 //!     let mut world = World::new(seed, Link::datagram(delay));
 //!     let ping = world.add(|_| Player::default());
@@ -55,9 +55,9 @@
 //!     world.run(Duration::from_secs(1));
 //!     (world.coverage()["delivered"], world.trace_hash())
 //! };
-//! assert_eq!(rally(7).0, 10);
-//! assert_eq!(rally(7), rally(7));
-//! assert_ne!(rally(7), rally(8));
+//! assert_eq!(simulate(7).0, 10);
+//! assert_eq!(simulate(7), simulate(7));
+//! assert_ne!(simulate(7), simulate(8));
 //! ```
 
 #![forbid(unsafe_code)]
@@ -67,11 +67,11 @@ mod clock;
 mod coverage;
 mod disk;
 mod faults;
+mod lifecycle;
 mod link;
 mod link_delay;
 mod network;
 mod node;
-mod process;
 mod queue;
 mod seeds;
 mod stream;

@@ -1,11 +1,11 @@
-//! [`Link`]: what can happen to a message on its way.
+//! [`Link`]: the network model between two nodes.
 
 use std::ops::Range;
 use std::time::Duration;
 
 use greenroom_machine::SeededRng;
 
-/// How messages get from one node to another.
+/// The delay, ordering and loss behavior of messages from one node to another.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Link {
     pub(crate) delay: Range<Duration>,
@@ -25,8 +25,8 @@ pub(crate) enum LinkKind {
 }
 
 impl Link {
-    /// Each message for itself, as with UDP: it takes a time out of this range, so that a later one
-    /// can come first. None is lost, unless you say so.
+    /// Creates a datagram link, like UDP. Each message has an independent random delay in `delay`,
+    /// so messages can be reordered. By default, none are lost or duplicated.
     #[must_use]
     pub const fn datagram(delay: Range<Duration>) -> Self {
         let kind = LinkKind::Datagram {
@@ -36,9 +36,11 @@ impl Link {
         Self { delay, kind }
     }
 
-    /// In order and without loss, as with TCP, over a stream that has to be
-    /// [opened](crate::Effect::Open) and can be [cut](crate::Fault::Cut). Each message takes a time
-    /// out of this range after it was sent, or as long as the one before it.
+    /// Creates a stream link that delivers in order and without loss, like TCP.
+    ///
+    /// The stream must be [opened](crate::Effect::Open) and can be
+    /// [reset](crate::Fault::ConnectionReset). Each message arrives after a random delay in
+    /// `delay`, but never before the previous message.
     #[must_use]
     pub const fn stream(delay: Range<Duration>) -> Self {
         let kind = LinkKind::Stream {
@@ -48,41 +50,43 @@ impl Link {
         Self { delay, kind }
     }
 
-    /// The part of the messages that is lost, from 0 to 1. A stream loses none: see
-    /// [`stalls`](Self::stalls).
+    /// Sets the probability, from 0 to 1, that a datagram is lost. Default: 0.
     ///
     /// # Panics
     ///
-    /// For a stream.
+    /// Panics if this is a stream link. Use [`stalls`](Self::stalls) instead.
     #[must_use]
     pub fn loss(mut self, probability: f64) -> Self {
         match &mut self.kind {
             LinkKind::Datagram { loss, .. } => *loss = probability,
-            LinkKind::Stream { .. } => panic!("a stream loses nothing; it can stall"),
+            LinkKind::Stream { .. } => panic!("`loss` requires a datagram link; use `stalls`"),
         }
         self
     }
 
-    /// The part of the messages that comes twice, from 0 to 1.
+    /// Sets the probability, from 0 to 1, that a datagram is duplicated. Default: 0.
     ///
     /// # Panics
     ///
-    /// For a stream.
+    /// Panics if this is a stream link.
     #[must_use]
     pub fn duplicates(mut self, probability: f64) -> Self {
         match &mut self.kind {
             LinkKind::Datagram { duplicates, .. } => *duplicates = probability,
-            LinkKind::Stream { .. } => panic!("a stream delivers once"),
+            LinkKind::Stream { .. } => panic!("`duplicates` requires a datagram link"),
         }
         self
     }
 
-    /// How often a message holds up all that come after it, and for how long: what loss is to a
-    /// stream.
+    /// Sets the `probability` that a message stalls the stream, and the range of the stall's
+    /// `duration`. Default: no stalls.
+    ///
+    /// A stall also delays all later messages. It models the head-of-line blocking that packet loss
+    /// causes on a stream.
     ///
     /// # Panics
     ///
-    /// For datagrams.
+    /// Panics if this is a datagram link.
     #[must_use]
     pub fn stalls(mut self, probability: f64, duration: Range<Duration>) -> Self {
         match &mut self.kind {
@@ -91,13 +95,13 @@ impl Link {
                 stall_duration: stall,
             } => (*stalls, *stall) = (probability, duration),
             LinkKind::Datagram { .. } => {
-                panic!("datagrams don't wait for each other; they are lost")
+                panic!("`stalls` requires a stream link; use `loss` for datagrams")
             }
         }
         self
     }
 
-    /// How long one message takes, if it need not wait for others.
+    /// Samples the delay of one message, excluding any wait for earlier messages.
     pub(crate) fn sample_delay(&self, rng: &mut SeededRng) -> Duration {
         let delay = rng.duration_in(&self.delay);
         match &self.kind {

@@ -1,4 +1,4 @@
-//! [`Arrivals`]: when what goes over a link arrives, for those who move it themselves.
+//! [`LinkDelayModel`]: arrival times on a link, for callers that deliver the data themselves.
 
 use std::time::Duration;
 
@@ -6,8 +6,10 @@ use greenroom_machine::SeededRng;
 
 use crate::link::{Link, LinkKind};
 
-/// One direction of a stream outside of a [`World`](crate::World): bytes, say, between actors that
-/// run in virtual time. It says when they arrive, and the caller sees to it that they do.
+/// The delay model of one direction of a stream, for use outside a [`World`](crate::World).
+///
+/// It only computes arrival times. The caller delivers the data, such as bytes between actors that
+/// run in virtual time.
 ///
 /// ```
 /// use std::time::Duration;
@@ -23,12 +25,11 @@ use crate::link::{Link, LinkKind};
 #[derive(Debug, Clone)]
 pub struct LinkDelayModel {
     rng: SeededRng,
-    /// When the last one arrives.
     last_arrival: Duration,
 }
 
 impl LinkDelayModel {
-    /// Nothing is on its way yet. All that chance decides comes from the seed.
+    /// Creates a link delay model with no messages in flight. All delays derive from `seed`.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self {
@@ -37,15 +38,15 @@ impl LinkDelayModel {
         }
     }
 
-    /// When something arrives that is sent now: never before what was sent before it, also where
-    /// the link was another one then.
+    /// Returns the arrival time of data sent over `link` at `now`. Data never arrives before data
+    /// sent earlier, even if that was sent over a different `link`.
     ///
     /// # Panics
     ///
-    /// For datagrams, which need not arrive.
+    /// Panics if `link` is a datagram link, which does not guarantee delivery.
     pub fn next_arrival(&mut self, link: &Link, now: Duration) -> Duration {
         let is_stream = matches!(link.kind, LinkKind::Stream { .. });
-        assert!(is_stream, "datagrams have no order");
+        assert!(is_stream, "`LinkDelayModel` requires a stream link");
         self.last_arrival = self
             .last_arrival
             .max(now + link.sample_delay(&mut self.rng));

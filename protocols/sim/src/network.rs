@@ -1,17 +1,17 @@
-//! How messages get from one node of a [`World`] to another.
+//! Message delivery and stream connections between the nodes of a [`World`].
 
 use crate::link::LinkKind;
 use crate::node::{Node, NodeId, Received};
 use crate::stream::StreamId;
 use crate::world::{SimEvent, World};
 
-/// What a stream holds for a way that is blocked.
+/// Stream traffic that is buffered while a link is blocked.
 #[derive(Debug)]
 pub(crate) enum Blocked<M> {
-    /// A stream that is to be opened, by this life of a node.
+    /// A connection attempt, with the boot count of the connecting node.
     Opening(u32),
-    /// Of the stream that is open. None opens while the way is blocked, so it can have ended
-    /// since, and can't be another one.
+    /// A message on the open stream. It needs no stream ID: the stream may close while the link is
+    /// blocked, but no new one can open.
     Message(M),
 }
 
@@ -67,7 +67,7 @@ impl<N: Node> World<N> {
         }
     }
 
-    /// The time has come at which a stream opens. With a node that is down it does not.
+    /// Completes a connection attempt. The attempt fails if `to` is down.
     pub(crate) fn handle_opened(&mut self, from: NodeId, to: NodeId, stream: StreamId) {
         if !self.streams.mark_open(from, to, stream) {
             return;
@@ -81,23 +81,23 @@ impl<N: Node> World<N> {
         }
     }
 
-    /// Ends the stream between two nodes, if one is open. Both learn it at this very time.
+    /// Resets the stream between `a` and `b`, if one is open, and notifies both immediately.
     pub(crate) fn reset(&mut self, a: NodeId, b: NodeId) {
         if self.streams.remove(a, b) {
-            self.coverage.add("cut", 1);
+            self.coverage.add("connection reset", 1);
             self.schedule_received(a, Received::Closed(b));
             self.schedule_received(b, Received::Closed(a));
         }
     }
 
-    /// Ends the stream between two nodes, if one is open. Only the second one learns it.
+    /// Closes the stream between `from` and `to`, if one is open, and notifies only `to`.
     pub(crate) fn close(&mut self, from: NodeId, to: NodeId) {
         if self.streams.remove(from, to) {
             self.schedule_received(to, Received::Closed(from));
         }
     }
 
-    /// Sends what streams hold for ways that have become free.
+    /// Sends the buffered traffic of all links that are no longer blocked.
     pub(crate) fn release_blocked(&mut self) {
         let links: Vec<_> = self.blocked.keys().copied().collect();
         for (from, to) in links {

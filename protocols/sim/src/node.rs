@@ -1,4 +1,4 @@
-//! [`Node`]: a machine as part of a world.
+//! [`Node`]: the interface between a state machine and the simulator.
 
 use std::fmt;
 use std::hash::Hash;
@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use greenroom_machine::Machine;
 
-/// A node of a world, numbered from 0 in the order in which they were added.
+/// The identifier of a node. Nodes are numbered from 0 in the order in which they were added.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(pub u32);
 
 impl NodeId {
-    /// Its place among all nodes, from 0.
+    /// Returns the ID as a zero-based index.
     #[must_use]
     pub const fn index(self) -> usize {
         self.0 as usize
@@ -24,96 +24,98 @@ impl fmt::Display for NodeId {
     }
 }
 
-/// A machine that can be a node of a [`World`](crate::World): it says what its inputs and outputs
-/// are to others.
+/// A state machine that can run in a [`World`](crate::World). The trait converts its inputs and
+/// outputs to and from the simulator's.
 pub trait Node: Machine {
-    /// What travels between nodes. Its hash is part of the [trace](crate::World::trace).
+    /// A message between nodes. Its hash is part of the [trace hash](crate::World::trace_hash).
     type Message: Clone + Hash;
 
-    /// What the scenario wants to know of it: [`World::take_events`](crate::World::take_events).
+    /// An event that the node emits for the test to read with
+    /// [`World::take_events`](crate::World::take_events).
     type Event: Hash;
 
-    /// What it keeps on its disk; `()` for one that keeps nothing.
+    /// A record on the node's disk, or `()` if the node persists nothing.
     type Record: Clone;
 
-    /// What came from outside, as an input.
+    /// Converts a network or disk event into an input of the state machine.
     fn received(received: Received<Self::Message>) -> Self::Input;
 
-    /// What an output is to the world.
+    /// Converts an output of the state machine into an effect for the simulator to execute.
     fn effect(output: Self::Output) -> Effect<Self::Message, Self::Event, Self::Record>;
 }
 
-/// What comes to a node from outside.
+/// A network or disk event that the simulator delivers to a node.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Received<M> {
-    /// A message.
+    /// A message from a node.
     Message {
-        /// Who sent it.
+        /// The sender.
         from: NodeId,
         /// The message.
         message: M,
     },
-    /// A stream to this node is open, at both ends: [`Effect::Open`] has come to its end.
+    /// A stream to the given peer is open at both ends, which completes an [`Effect::Open`].
     Opened(NodeId),
-    /// The stream to this node was cut. Nothing more comes over it, and what was on its way is
-    /// lost.
+    /// The stream to the given peer was closed or reset. Messages in flight are lost, and no more
+    /// will arrive.
     Closed(NodeId),
-    /// The record of this number is durable. They come in the order of [`Effect::Persist`].
+    /// The record with this index is durable. Writes complete in the order of their
+    /// [`Effect::Persist`].
     Persisted(u64),
-    /// The record of this number could not be persisted. It may be on the disk all the same.
+    /// Writing the record with this index failed. The record may be on the disk anyway.
     PersistFailed(u64),
 }
 
-/// What a node does to the world.
+/// An action that a node asks the simulator to perform.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Effect<M, E, R = ()> {
-    /// Sends a message. Over a stream that is not open it is lost.
+    /// Sends a message. On a stream link, the message is lost if the stream is not open.
     Send {
-        /// To whom.
+        /// The recipient.
         to: NodeId,
         /// The message.
         message: M,
     },
-    /// Opens a stream to a node; one that is open already is cut first, as by a node that has
-    /// forgotten it.
+    /// Opens a stream to a node. An existing stream is reset first, as if this node had lost its
+    /// connection state.
     Open(NodeId),
     /// Closes the stream to a node.
     Close(NodeId),
-    /// Writes a record to the disk, in place of the one that had this number. A crash before
-    /// [`Received::Persisted`] may lose it.
+    /// Writes a record to the disk, replacing any record at the same index. A crash before
+    /// [`Received::Persisted`] may lose the write.
     Persist {
-        /// Its place on the disk.
+        /// The index at which to store the record.
         index: u64,
         /// The record.
         record: R,
     },
-    /// Takes all records off the disk whose number is lower than this one.
+    /// Deletes all records with an index lower than the given one.
     Discard(u64),
-    /// Tells the scenario something.
+    /// Emits an event for the test to read with [`World::take_events`](crate::World::take_events).
     Event(E),
 }
 
-/// What a node knows when it starts: what [`World::add`](crate::World::add) hands to its function.
+/// The startup parameters of a node, passed to the closure of [`World::add`](crate::World::add).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Boot<R> {
-    /// Who it is.
+    /// The node's own ID.
     pub node: NodeId,
-    /// The number of its life, from 1.
+    /// The number of times the node has started: 1 on the first boot.
     pub boot_count: u32,
-    /// What its clock shows.
+    /// The time on the node's local clock.
     pub now: Duration,
-    /// For its generator of random numbers; another one in each life.
+    /// A seed for the node's random number generator, different on each boot.
     pub seed: u64,
-    /// What its disk holds, by rising numbers.
+    /// The contents of the node's disk, in ascending index order.
     pub disk: Vec<DiskRecord<R>>,
 }
 
-/// A place on a disk that was written.
+/// A record read from a node's disk at boot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DiskRecord<R> {
-    /// The number that was given to [`Effect::Persist`].
+    /// The index that was passed to [`Effect::Persist`].
     pub index: u64,
-    /// What was written last; `None` if its checksum is wrong.
+    /// The last record written at this index, or `None` if it is corrupt (a checksum mismatch).
     pub record: Option<R>,
 }

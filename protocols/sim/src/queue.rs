@@ -1,4 +1,4 @@
-//! [`Queue`]: what is to happen, in the order of time.
+//! [`EventQueue`]: pending events and timer wakeups, ordered by time.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -6,35 +6,35 @@ use std::time::Duration;
 
 use crate::node::NodeId;
 
-/// What is next.
+/// An item popped from the simulator's queue: an event, or the timer wakeup of a node.
 #[derive(Debug)]
 pub(crate) enum Next<T> {
     Event(T),
     Wake(NodeId),
 }
 
-/// What is to happen. At the same time, plans come before wakes, and each in the order in which
-/// they were made.
+/// A priority queue of simulator events and node timer wakeups, ordered by time. At the same
+/// instant, events come before wakeups, and each kind is in FIFO order.
 #[derive(Debug)]
 pub(crate) struct EventQueue<T> {
     heap: BinaryHeap<Reverse<Entry>>,
-    /// The plans, apart from the heap, which moves its entries about.
+    /// A slab of events, stored outside the heap so that heap operations move only small entries.
     events: Vec<Option<T>>,
-    /// Which places among the plans are empty.
+    /// Indices of the free slots in `events`.
     free: Vec<u32>,
     last_seq: u64,
 }
 
-/// In the order of its fields, of which the first two decide.
+/// A heap entry, ordered by `nanos` and then by the unique `seq`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Entry {
     nanos: u64,
     seq: u64,
-    /// Its place among the plans; of a wake, the node.
+    /// An index into `events`, or the node ID for a wakeup.
     index: u32,
 }
 
-/// What the numbers of wakes begin with.
+/// The bit of `seq` that marks a wakeup and sorts it after the events of the same instant.
 const WAKE_FLAG: u64 = 1 << 63;
 
 impl<T> EventQueue<T> {
@@ -50,7 +50,7 @@ impl<T> EventQueue<T> {
     pub(crate) fn schedule(&mut self, at: Duration, event: T) {
         let index = self.free.pop().unwrap_or_else(|| {
             self.events.push(None);
-            u32::try_from(self.events.len() - 1).expect("memory ends before 2^32 plans")
+            u32::try_from(self.events.len() - 1).expect("fewer than 2^32 events are pending")
         });
         self.events[index as usize] = Some(event);
         self.push(at, 0, index);
@@ -69,7 +69,7 @@ impl<T> EventQueue<T> {
         }));
     }
 
-    /// What is next, if it is to happen by then, with its time and its number.
+    /// Pops the next item that is due at or before `until`, with its time and sequence number.
     pub(crate) fn pop(&mut self, until: Duration) -> Option<(Duration, u64, Next<T>)> {
         let Reverse(first) = self.heap.peek()?;
         if first.nanos > nanos(until) {
@@ -90,7 +90,7 @@ impl<T> EventQueue<T> {
     }
 }
 
-/// Worlds end after 584 years.
+/// Converts `at` to nanoseconds, saturating at about 584 years.
 fn nanos(at: Duration) -> u64 {
     u64::try_from(at.as_nanos()).unwrap_or(u64::MAX)
 }

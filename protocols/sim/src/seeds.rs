@@ -1,4 +1,4 @@
-//! [`for_seeds`] and [`for_schedules`]: one scenario, many runs.
+//! [`for_seeds`] and [`for_schedules`]: running a scenario with many seeds.
 
 use std::any::Any;
 use std::env;
@@ -10,24 +10,24 @@ use std::thread;
 use crate::coverage::Coverage;
 use crate::faults::{FaultMix, Schedule, shrink};
 
-/// The variable that picks one seed.
+/// The environment variable that selects a single seed.
 pub(crate) const SEED_VAR: &str = "GREENROOM_SEED";
 
-/// The variable that sets how many seeds there are.
+/// The environment variable that overrides the number of seeds.
 const SEED_COUNT_VAR: &str = "GREENROOM_SEEDS";
 
-/// Runs a scenario with each of these seeds, and says with which one it failed.
+/// Runs `scenario` once for each of `seeds`, and prints the seed if a run fails.
 ///
-/// With `GREENROOM_SEED=7` in the environment it runs with seed 7 alone: that is how a failure is
-/// had again. With `GREENROOM_SEEDS=10000` it runs with so many, for a night's search.
+/// Set the environment variable `GREENROOM_SEED=7` to run only seed 7, which reproduces a failure.
+/// Set `GREENROOM_SEEDS=10000` to run that many seeds, for example in a nightly job.
 ///
 /// # Panics
 ///
-/// When the scenario does, and when such a variable is no number.
+/// Panics if the scenario panics, or if either variable is not an unsigned integer.
 ///
 /// ```
 /// greenroom_sim::for_seeds(0..100, |seed| {
-///     // Build a world with this seed, run it, and assert what has to hold.
+///     // Build a world with this seed, run it, and assert its invariants.
 ///     assert!(seed < 100);
 /// });
 /// ```
@@ -35,7 +35,7 @@ pub fn for_seeds(seeds: Range<u64>, mut scenario: impl FnMut(u64)) {
     for seed in selected_seeds(seeds) {
         if let Err(panic) = catch_panic(|| scenario(seed)) {
             eprintln!(
-                "it failed with seed {seed}; to see it again:\n  {}",
+                "scenario failed with seed {seed}; to reproduce:\n  {}",
                 repro_command(seed)
             );
             resume_unwind(panic);
@@ -43,29 +43,31 @@ pub fn for_seeds(seeds: Range<u64>, mut scenario: impl FnMut(u64)) {
     }
 }
 
-/// Runs a scenario with each of these seeds, each time with the faults that the mix gives for the
-/// seed, and sums up what the runs have counted.
+/// Runs `scenario` once for each of `seeds`, with a fault schedule sampled from `mix`, and returns
+/// the total coverage.
 ///
-/// When one fails, faults are taken away as long as it fails without them. What is left is printed
-/// with the seed, and the scenario is run with it once more, so that what you see and can look
-/// into is the smallest run. `GREENROOM_SEED` picks a seed, as for [`for_seeds`]; with
-/// `GREENROOM_SEEDS` the sums are printed too.
+/// If a run fails, its schedule is shrunk by removing faults as long as the scenario still fails.
+/// The seed and the minimal schedule are printed, and the scenario runs once more with that
+/// schedule, so that the last run is the easiest to debug.
+///
+/// `GREENROOM_SEED` and `GREENROOM_SEEDS` work as for [`for_seeds`]. If `GREENROOM_SEEDS` is set,
+/// the total coverage is also printed.
 ///
 /// # Panics
 ///
-/// When the scenario does, and when such a variable is no number.
+/// Panics if the scenario panics, or if either variable is not an unsigned integer.
 ///
 /// ```no_run
 /// # use greenroom_sim::{Coverage, Link, FaultMix, Schedule, for_schedules};
 /// # use std::time::Duration;
 /// # fn scenario(seed: u64, schedule: &Schedule) -> Coverage { Coverage::default() }
-/// // fn scenario(seed: u64, schedule: &Schedule) -> Counts
-/// // builds a world, lets it follow the schedule, and asserts what has to hold.
+/// // fn scenario(seed: u64, schedule: &Schedule) -> Coverage
+/// // builds a world, applies the schedule, and asserts its invariants.
 /// let mix = FaultMix::all(5, Duration::from_secs(30));
-/// let counts = for_schedules(0..1_000, &mix, scenario);
-/// counts.require([("crash", 1_000), ("partition", 500)]);
+/// let coverage = for_schedules(0..1_000, &mix, scenario);
+/// coverage.require([("crash", 1_000), ("partition", 500)]);
 /// ```
-#[must_use = "a run that has exercised nothing proves nothing: `require` something"]
+#[must_use = "call `require` on the coverage to verify that the runs exercised the intended cases"]
 pub fn for_schedules(
     seeds: Range<u64>,
     mix: &FaultMix,
@@ -88,14 +90,14 @@ pub fn for_schedules(
                 });
                 let minimal = Schedule(minimal);
                 eprintln!(
-                    "it failed with seed {seed}, and does with {} of its {} faults:\n{minimal}\
-                     to see it again:\n  {}",
+                    "scenario failed with seed {seed}; schedule shrunk to {} of {} faults:\n\
+                     {minimal}to reproduce:\n  {}",
                     minimal.0.len(),
                     schedule.0.len(),
                     repro_command(seed)
                 );
                 scenario(seed, &minimal);
-                // Only if it depends on something else than its arguments.
+                // Reached only if the scenario is not deterministic.
                 resume_unwind(panic);
             }
         }
@@ -116,14 +118,14 @@ fn selected_seeds(seeds: Range<u64>) -> Range<u64> {
 
 fn env_u64(variable: &str) -> Option<u64> {
     let number = env::var(variable).ok()?.parse();
-    Some(number.unwrap_or_else(|_| panic!("{variable} has to be a whole number")))
+    Some(number.unwrap_or_else(|_| panic!("{variable} must be an unsigned integer")))
 }
 
 fn catch_panic<T>(run: impl FnOnce() -> T) -> Result<T, Box<dyn Any + Send>> {
     catch_unwind(AssertUnwindSafe(run))
 }
 
-/// What repeats a run: a test is known by the name of its thread.
+/// Returns the command that reproduces a run. The test name is taken from the thread name.
 ///
 /// Omits `-p`, which can disable features that the test requires, so that no test would run.
 fn repro_command(seed: u64) -> String {
@@ -132,11 +134,11 @@ fn repro_command(seed: u64) -> String {
         Some(test) if test != "main" => {
             format!("{SEED_VAR}={seed} cargo test {test} -- --exact")
         }
-        _ => format!("{SEED_VAR}={seed}, and the same command"),
+        _ => format!("rerun the same command with {SEED_VAR}={seed}"),
     }
 }
 
-/// Runs something without a word about the panics of this thread.
+/// Calls `run` with panic messages suppressed on the current thread.
 fn without_panic_output<T>(run: impl FnOnce() -> T) -> T {
     let previous_hook = Arc::new(take_hook());
     let silenced_thread = thread::current().id();

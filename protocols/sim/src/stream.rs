@@ -1,4 +1,4 @@
-//! [`Streams`]: which streams are open, and what is under way in them.
+//! [`Streams`]: the state of the stream connections between nodes.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
@@ -6,15 +6,17 @@ use std::time::Duration;
 
 use crate::node::NodeId;
 
-/// Tells a stream from those before it, whose messages may still be planned.
+/// Distinguishes a stream from earlier ones between the same nodes, whose messages may still be in
+/// the event queue.
 pub(crate) type StreamId = NonZeroU64;
 
-/// The stream between two nodes, at most one.
+/// A stream between two nodes. Each pair has at most one.
 #[derive(Debug, Clone)]
 struct Stream {
     id: StreamId,
     is_open: bool,
-    /// When the last message arrives that was sent, from the lower node and from the higher one.
+    /// Arrival time of the last message in each direction: from the lower node ID, then from the
+    /// higher.
     last_arrival: [Duration; 2],
 }
 
@@ -32,7 +34,8 @@ impl Streams {
         }
     }
 
-    /// Begins a new one, unless one is on its way already.
+    /// Starts connecting a new stream. Returns `None` if a connection attempt is already in
+    /// progress.
     pub(crate) fn start_connect(&mut self, from: NodeId, to: NodeId) -> Option<StreamId> {
         let pair = pair(from, to);
         if self
@@ -53,7 +56,7 @@ impl Streams {
         Some(id)
     }
 
-    /// It is open now, unless it was given up meanwhile.
+    /// Marks stream `id` as open. Returns `false` if it was removed or replaced in the meantime.
     pub(crate) fn mark_open(&mut self, a: NodeId, b: NodeId, id: StreamId) -> bool {
         let stream = self.streams.get_mut(&pair(a, b));
         stream.is_some_and(|stream| {
@@ -62,14 +65,14 @@ impl Streams {
         })
     }
 
-    /// Ends one. True if it was open.
+    /// Removes the stream between `a` and `b`. Returns whether it was open.
     pub(crate) fn remove(&mut self, a: NodeId, b: NodeId) -> bool {
         self.streams
             .remove(&pair(a, b))
             .is_some_and(|stream| stream.is_open)
     }
 
-    /// With whom a node has a stream, or begins one.
+    /// Returns the peers with which `node` has an open or connecting stream.
     pub(crate) fn peers(&self, node: NodeId) -> Vec<NodeId> {
         let peer = |(a, b): &(NodeId, NodeId)| match (*a == node, *b == node) {
             (true, _) => Some(*b),
@@ -79,7 +82,8 @@ impl Streams {
         self.streams.keys().filter_map(peer).collect()
     }
 
-    /// The open stream over which `from` sends to `to`, and when it is free.
+    /// Returns the ID of the open stream from `from` to `to`, and the arrival time of the last
+    /// message in that direction.
     pub(crate) fn outbound(
         &mut self,
         from: NodeId,
@@ -92,7 +96,7 @@ impl Streams {
             .then(|| (stream.id, &mut stream.last_arrival[direction]))
     }
 
-    /// Whether this is the stream that is open.
+    /// Returns whether `id` is the currently open stream between `a` and `b`.
     pub(crate) fn is_current(&self, a: NodeId, b: NodeId, id: StreamId) -> bool {
         let stream = self.streams.get(&pair(a, b));
         stream.is_some_and(|stream| stream.is_open && stream.id == id)

@@ -1,21 +1,24 @@
-//! [`Trace`]: a number that stands for a whole run.
+//! [`TraceHasher`]: a deterministic hash of all events in a run.
 
 use std::hash::Hasher;
 
-/// 2^64 divided by the golden ratio, odd: it spreads each bit over all that are higher.
+/// 2^64 divided by the golden ratio. It is odd, and multiplying by it mixes each bit into all
+/// higher bits.
 const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// A hash that is the same in each process and with each toolchain, for the same calls: for each
-/// word, `hash = (hash.rotate_left(5) ^ word) * MULTIPLIER`. Each step can be undone, so two runs that
-/// have differed once go on to differ.
+/// A hasher that gives the same result for the same calls in every process and with every
+/// toolchain.
 ///
-/// It does not stand up to somebody who looks for two runs with the same hash; nobody does.
+/// For each word, `hash = (hash.rotate_left(5) ^ word) * MULTIPLIER`. Each step is invertible, so
+/// two runs that have diverged keep different hashes.
+///
+/// It is not resistant to deliberate collisions, which the simulator does not need.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct TraceHasher(u64);
 
 impl Hasher for TraceHasher {
     fn finish(&self) -> u64 {
-        // The highest bits are the best mixed ones.
+        // Fold in the high bits, which are the best mixed.
         (self.0 ^ (self.0 >> 32)).wrapping_mul(MULTIPLIER)
     }
 

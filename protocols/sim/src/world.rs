@@ -1,4 +1,4 @@
-//! [`World`]: nodes, the links between them, and time.
+//! [`World`]: the simulated nodes, network and clock, and the event loop.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,44 +18,45 @@ use crate::queue::{EventQueue, Next};
 use crate::stream::{StreamId, Streams};
 use crate::trace::TraceHasher;
 
-/// What may happen without time going on; more is an endless loop.
+/// Maximum number of steps without time advancing. Reaching it is treated as a livelock.
 const MAX_STEPS_PER_INSTANT: u32 = 10_000_000;
 
-/// A world of nodes that run on one clock; see the [crate](crate).
+/// A simulated cluster whose nodes run in virtual time. See the [crate documentation](crate).
 pub struct World<N: Node> {
     pub(crate) now: Duration,
     pub(crate) queue: EventQueue<SimEvent<N>>,
     pub(crate) slots: Vec<NodeSlot<N>>,
-    /// What has come for nodes that are paused.
+    /// Inputs queued for paused nodes.
     pub(crate) paused_inputs: BTreeMap<NodeId, Vec<N::Input>>,
     pub(crate) default_link: Link,
     pub(crate) links: BTreeMap<(NodeId, NodeId), Link>,
     pub(crate) streams: Streams,
-    /// What streams hold for ways that are blocked, in the order in which it was sent.
+    /// Stream traffic buffered on blocked links, in send order.
     pub(crate) blocked: BTreeMap<(NodeId, NodeId), Vec<Blocked<N::Message>>>,
-    /// Those that last. They are few, and each has effects in many places, so they are looked
-    /// through where it matters.
+    /// Active faults. There are few, and each affects many code paths, so they are scanned linearly
+    /// where needed.
     pub(crate) faults: Vec<Fault>,
     pub(crate) rng: SeededRng,
     pub(crate) trace: TraceHasher,
     pub(crate) coverage: Coverage,
     pub(crate) counters: Counters,
     events: Vec<(Duration, NodeId, N::Event)>,
-    /// Which node has made a step last.
+    /// The node whose state machine last took a step, until the caller's invariant check has run
+    /// for that step.
     last_stepped: Option<NodeId>,
-    /// How much has happened since time went on.
+    /// Steps and outputs since time last advanced, for livelock detection.
     steps_this_instant: u32,
 }
 
-/// A node, with what is its own. Small, since worlds can have many.
+/// The state of one node. Kept small, because a world can have many nodes.
 pub(crate) struct NodeSlot<N: Node> {
     pub(crate) machine: N,
     pub(crate) boot: Box<dyn FnMut(Boot<N::Record>) -> N>,
     pub(crate) state: NodeState,
     pub(crate) boot_count: u32,
-    /// The earliest time at which it is planned to be woken. Its deadline can have become later.
+    /// Time of the earliest scheduled wakeup. The node's deadline may have moved later since.
     pub(crate) wake_at: Option<Duration>,
-    /// None, while it shows the world's time.
+    /// The node's local clock, or `None` while it equals the simulator's global time.
     pub(crate) clock: Option<Box<Clock>>,
     pub(crate) disk: Option<Box<Disk<N::Record>>>,
 }
@@ -67,12 +68,12 @@ pub(crate) enum NodeState {
     Down,
 }
 
-/// What is to happen.
+/// An event in the simulator's queue.
 pub(crate) enum SimEvent<N: Node> {
     Arrival {
         from: NodeId,
         to: NodeId,
-        /// Over this stream; `None` for a datagram.
+        /// The stream that carries the message, or `None` for a datagram.
         stream: Option<StreamId>,
         message: N::Message,
     },
@@ -81,13 +82,13 @@ pub(crate) enum SimEvent<N: Node> {
         to: NodeId,
         stream: StreamId,
     },
-    /// Something for this life of a node.
+    /// An input for a node, dropped if the node has crashed since boot `boot_count`.
     Input {
         node: NodeId,
         boot_count: u32,
         input: N::Input,
     },
-    /// A write of this life has come to its end.
+    /// Completion of a write that was started during boot `boot_count`.
     Synced {
         node: NodeId,
         boot_count: u32,
@@ -112,7 +113,7 @@ impl<N: Node> SimEvent<N> {
     }
 }
 
-/// What happens so often that it is not counted by name.
+/// Counters that are incremented too often for a lookup by name in [`Coverage`].
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Counters {
     pub(crate) sent: u64,
@@ -123,7 +124,8 @@ pub(crate) struct Counters {
 }
 
 impl<N: Node> World<N> {
-    /// An empty world, with this link between any two nodes for which no other is set.
+    /// Creates a simulated cluster with no nodes, whose randomness derives from `seed`. `link` is
+    /// the default link between any two nodes.
     #[must_use]
     pub fn new(seed: u64, link: Link) -> Self {
         Self {
@@ -146,33 +148,35 @@ impl<N: Node> World<N> {
         }
     }
 
-    /// Sets the link from one node to another, for that direction alone. What is under way already
-    /// arrives as it would have.
+    /// Sets the link from `from` to `to`, in that direction only. Messages already in flight are
+    /// not affected.
     pub fn set_link(&mut self, from: NodeId, to: NodeId, link: Link) {
         self.links.insert((from, to), link);
     }
 
-    /// Hands a node something that does not come over a link. One that is down never hears it.
+    /// Delivers `input` directly to `node`, bypassing the network. The input is dropped if the node
+    /// is down.
     pub fn input(&mut self, node: NodeId, input: N::Input) {
         (self.now, node).hash(&mut self.trace);
         self.deliver(node, input);
     }
 
-    /// Lets time go on by this much, with all that happens in it.
+    /// Advances virtual time by `duration`, processing all events that fall due.
     ///
     /// # Panics
     ///
-    /// When a machine does, and when one goes on for ever without time going on.
+    /// Panics if a state machine panics or livelocks, that is, keeps running without time
+    /// advancing.
     pub fn run(&mut self, duration: Duration) {
         self.run_with_check(duration, |_, _| {});
     }
 
-    /// As [`run`](Self::run), and calls this after each step of a node, with that node: the place
-    /// to check what has to hold at any time.
+    /// Advances time like [`run`](Self::run), and calls `check` with the node's ID after each step
+    /// of a node. Use it to assert invariants that must hold at all times.
     ///
     /// # Panics
     ///
-    /// As [`run`](Self::run) does.
+    /// Panics in the same cases as [`run`](Self::run).
     pub fn run_with_check(&mut self, duration: Duration, mut check: impl FnMut(&mut Self, NodeId)) {
         let end = self.now + duration;
         while let Some((at, seq, next)) = self.queue.pop(end) {
@@ -193,35 +197,35 @@ impl<N: Node> World<N> {
         self.now = end;
     }
 
-    /// The time since the beginning of this world, whatever the nodes' clocks show.
+    /// Returns the virtual time since the world was created, regardless of the nodes' local clocks.
     #[must_use]
     pub const fn now(&self) -> Duration {
         self.now
     }
 
-    /// The machine of a node. That of one that is down is as it was at the end.
+    /// Returns the state machine of `node`. If the node is down, this is its state when it crashed.
     ///
     /// # Panics
     ///
-    /// When the node is another world's.
+    /// Panics if `node` does not exist in this world.
     #[must_use]
     pub fn node(&self, node: NodeId) -> &N {
         &self.slots[node.index()].machine
     }
 
-    /// The nodes that are [up](Self::is_up), with their machines.
+    /// Returns the nodes that are [up](Self::is_up), with their state machines.
     pub fn nodes(&self) -> impl Iterator<Item = (NodeId, &N)> {
         let slots = (0..).map(NodeId).zip(&self.slots);
         let up = slots.filter(|(_, slot)| slot.state != NodeState::Down);
         up.map(|(node, slot)| (node, &slot.machine))
     }
 
-    /// Takes out what the nodes have told since the last time, with when and by whom.
+    /// Removes and returns the events emitted since the last call, each with its time and node.
     pub fn take_events(&mut self) -> Vec<(Duration, NodeId, N::Event)> {
         std::mem::take(&mut self.events)
     }
 
-    /// What has happened, and how often.
+    /// Returns the coverage counters of the run so far.
     #[must_use]
     pub fn coverage(&self) -> Coverage {
         let mut coverage = self.coverage.clone();
@@ -238,8 +242,8 @@ impl<N: Node> World<N> {
         coverage
     }
 
-    /// A number that stands for all that has happened: two runs that differ in anything differ in
-    /// it. For the same machines it is the same in each process and on each machine.
+    /// Returns a hash of everything that has happened in the run, so that diverging runs have
+    /// different hashes. The same run has the same hash in every process and on every host.
     #[must_use]
     pub fn trace_hash(&self) -> u64 {
         self.trace.finish()
@@ -265,22 +269,21 @@ impl<N: Node> World<N> {
             SimEvent::Opened { from, to, stream } => self.handle_opened(from, to, stream),
             SimEvent::Input {
                 node,
-                boot_count: life,
+                boot_count,
                 input,
-            } if self.is_current_boot(node, life) => {
+            } if self.is_current_boot(node, boot_count) => {
                 self.deliver(node, input);
             }
-            SimEvent::Synced {
-                node,
-                boot_count: life,
-            } if self.is_current_boot(node, life) => self.complete_write(node),
+            SimEvent::Synced { node, boot_count } if self.is_current_boot(node, boot_count) => {
+                self.complete_write(node);
+            }
             SimEvent::Input { .. } | SimEvent::Synced { .. } => {}
             SimEvent::InjectFault(fault) => self.inject(fault),
             SimEvent::ClearFault(fault) => self.clear(&fault),
         }
     }
 
-    /// What a node takes for the time.
+    /// Returns the current time on the local clock of `node`.
     pub(crate) fn local_time(&self, node: NodeId) -> Duration {
         let clock = &self.slots[node.index()].clock;
         clock
@@ -288,7 +291,8 @@ impl<N: Node> World<N> {
             .map_or(self.now, |clock| clock.local_time(self.now))
     }
 
-    /// Wakes a node, if it still wants to be woken and its deadline has come.
+    /// Fires the timeout of `node`, if the wakeup scheduled for `at` is still current and the
+    /// deadline has passed.
     fn wake(&mut self, node: NodeId, at: Duration) {
         let now = self.local_time(node);
         let slot = &mut self.slots[node.index()];
@@ -320,7 +324,7 @@ impl<N: Node> World<N> {
         self.drain_outputs(node);
     }
 
-    /// Does what a machine wants done, and plans when to wake it.
+    /// Executes all pending outputs of `node` and schedules its next wakeup.
     pub(crate) fn drain_outputs(&mut self, node: NodeId) {
         self.last_stepped = Some(node);
         while let Some(output) = self.slots[node.index()].machine.poll_output() {
@@ -352,8 +356,8 @@ impl<N: Node> World<N> {
         self.schedule_wake(node);
     }
 
-    /// Plans to wake a node at its deadline. Where it is planned to be woken earlier already, its
-    /// deadline is looked at then: most are moved to later again and again.
+    /// Schedules a wakeup at the deadline of `node`. If an earlier wakeup is already scheduled, the
+    /// deadline is checked then instead, because most deadlines are postponed repeatedly.
     pub(crate) fn schedule_wake(&mut self, node: NodeId) {
         let slot = &mut self.slots[node.index()];
         let Some(deadline) = slot.machine.poll_timeout() else {
@@ -370,13 +374,13 @@ impl<N: Node> World<N> {
         }
     }
 
-    /// Counts something that a node does.
+    /// Counts a step or output of `node`, and panics if there are too many in one instant.
     fn check_livelock(&mut self, node: NodeId) {
         self.steps_this_instant += 1;
         let now = self.now;
         assert!(
             self.steps_this_instant < MAX_STEPS_PER_INSTANT,
-            "{node} goes on for ever at {now:?}"
+            "livelock: {node} keeps running at {now:?} without time advancing"
         );
     }
 }

@@ -1,37 +1,39 @@
-//! [`HybridClock`]: an order that no cause contradicts, close to the time of day.
+//! Hybrid logical clocks.
 
 use std::time::Duration;
 
 use thiserror::Error;
 
-/// When an event was, by a [`HybridClock`]. Ordered as causes and effects are.
+/// A timestamp from a [`HybridClock`]. The ordering of timestamps is consistent with causality.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HybridTime {
-    /// Of the wall clock, in milliseconds since 1970: that of this node, or a later one that it has
-    /// heard of.
+    /// The physical component, in milliseconds since the Unix epoch: the highest wall-clock time
+    /// that the node has read or received.
     pub millis: u64,
-    /// Which of the events of that millisecond.
+    /// The logical component, which orders events with the same `millis`.
     pub counter: u32,
 }
 
-/// A time from another node that can't be believed.
+/// The error returned when a remote timestamp is too far ahead of the local wall clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error(
-    "the clock of another node is {offset:?} ahead, {max_offset:?} at most: set one of the two"
+    "remote timestamp is {offset:?} ahead of the local clock, limit {max_offset:?}: \
+     synchronize the clocks of the two nodes"
 )]
 pub struct ClockSkewError {
-    /// How far it is ahead of this node's.
+    /// The amount by which the remote timestamp is ahead of the local wall clock.
     pub offset: Duration,
-    /// How far it may be.
+    /// The maximum offset that the clock accepts.
     pub max_offset: Duration,
 }
 
-/// A clock whose times are ordered as causes and effects are, and near the wall clock: by Kulkarni
-/// and others, *Logical Physical Clocks* (2014).
+/// A hybrid logical clock, whose timestamps respect causality and stay close to wall-clock time.
 ///
-/// The wall clock is handed in. It may stand still or go back: the times go on. A time that is too
-/// far ahead is refused, since one node whose clock is a year ahead would else take all others with
-/// it.
+/// The caller supplies the wall-clock time. Timestamps keep increasing even if the wall clock stops
+/// or jumps backward. A remote timestamp that is too far ahead is rejected, because a single node
+/// with a fast clock would otherwise advance the clocks of all others.
+///
+/// See Kulkarni et al., *Logical Physical Clocks* (2014).
 ///
 /// ```
 /// use std::time::Duration;
@@ -40,7 +42,7 @@ pub struct ClockSkewError {
 ///
 /// let mut clock = HybridClock::new(Duration::from_millis(500));
 /// let first = clock.tick(1_000);
-/// let second = clock.tick(990); // It was set back.
+/// let second = clock.tick(990); // The wall clock jumped backward.
 /// assert!(second > first);
 ///
 /// let mut other = HybridClock::new(Duration::from_millis(500));
@@ -57,8 +59,11 @@ pub struct HybridClock {
 }
 
 impl HybridClock {
-    /// A clock that believes others which are ahead by so much at most: more than clocks differ
-    /// that are kept by NTP, as 500 ms, and less than the program can bear to be wrong by.
+    /// Creates a clock that accepts remote timestamps up to `max_offset` ahead of the local wall
+    /// clock.
+    ///
+    /// Choose a value above the skew expected under NTP, such as 500 ms, and below the clock error
+    /// that the application can tolerate.
     #[must_use]
     pub const fn new(max_offset: Duration) -> Self {
         let last = HybridTime {
@@ -68,7 +73,8 @@ impl HybridClock {
         Self { last, max_offset }
     }
 
-    /// The time of an event at this node, at `millis` of its wall clock since 1970.
+    /// Advances the clock and returns the timestamp of a local event. `wall_millis` is the local
+    /// wall-clock time in milliseconds since the Unix epoch.
     pub fn tick(&mut self, wall_millis: u64) -> HybridTime {
         let wall = HybridTime {
             millis: wall_millis,
@@ -82,12 +88,13 @@ impl HybridClock {
         self.last
     }
 
-    /// The time of an event that was caused by one of another node, such as a message that has come
-    /// with its time.
+    /// Advances the clock past `remote`, typically the timestamp of a received message, and returns
+    /// the timestamp of the receive event. `wall_millis` is as for [`tick`](Self::tick).
     ///
     /// # Errors
     ///
-    /// [`ClockSkewError`]: the other clock is further ahead than it may be. This one stays as it was.
+    /// Returns [`ClockSkewError`] if `remote` is more than `max_offset` ahead of `wall_millis`. The
+    /// clock is left unchanged.
     pub fn observe(
         &mut self,
         wall_millis: u64,
@@ -124,7 +131,7 @@ mod tests {
     proptest! {
         #[test]
         fn timestamps_respect_causality_and_track_the_wall_clock(
-            // Nodes whose clocks differ, and sometimes go back.
+            // The wall clocks are skewed and sometimes jump backward.
             steps in prop::collection::vec(
                 (0..4_usize, prop::option::of(0..4_usize), 0..20_u64, 0..MAX_OFFSET),
                 1..200,
@@ -141,7 +148,7 @@ mod tests {
                 match clocks[node].observe(wall, remote) {
                     Ok(time) => {
                         prop_assert!(time > before && time > remote);
-                        prop_assert!(time.millis <= latest, "no clock was there yet");
+                        prop_assert!(time.millis <= latest, "must not exceed every wall clock");
                     }
                     Err(error) => {
                         prop_assert!(error.offset > error.max_offset);
@@ -159,7 +166,7 @@ mod tests {
             counter: u32::MAX,
         };
         let mut clock = HybridClock::new(Duration::ZERO);
-        clock.observe(5, full).expect("it is not ahead");
+        clock.observe(5, full).expect("the offset is zero");
         assert_eq!(
             clock.last,
             HybridTime {

@@ -1,18 +1,19 @@
-//! [`LamportClock`]: an order of events that no cause contradicts.
+//! Lamport clocks.
 
-/// A clock that counts events, by Lamport's *Time, Clocks, and the Ordering of Events in a
-/// Distributed System* (1978).
+/// A Lamport clock: a counter that orders events consistently with causality.
 ///
-/// What caused something has a smaller number than that. The reverse says nothing: a smaller number
-/// may be of something that neither has caused the other nor knew of it. [`VectorClock`] tells that
-/// apart, at the cost of a number for each node.
+/// If one event happened before another, it has the smaller timestamp. The converse does not hold:
+/// events with different timestamps may be concurrent. A [`VectorClock`] detects concurrency, at
+/// the cost of one counter per node.
+///
+/// See Lamport, *Time, Clocks, and the Ordering of Events in a Distributed System* (1978).
 ///
 /// ```
 /// use greenroom_protocols_core::LamportClock;
 ///
-/// let (mut one, mut other) = (LamportClock::default(), LamportClock::default());
-/// let sent = one.tick();
-/// let received = other.observe(sent);
+/// let (mut sender, mut receiver) = (LamportClock::default(), LamportClock::default());
+/// let sent = sender.tick();
+/// let received = receiver.observe(sent);
 /// assert!(received > sent);
 /// ```
 ///
@@ -21,21 +22,21 @@
 pub struct LamportClock(u64);
 
 impl LamportClock {
-    /// The number of an event at this node, such as a message that is sent.
+    /// Advances the clock and returns the timestamp of a local event, such as sending a message.
     pub const fn tick(&mut self) -> u64 {
         self.observe(0)
     }
 
-    /// The number of an event at this node that was caused by one of another, such as a message
-    /// that has come with its number. It stays at the highest number once it is there, after more
-    /// events than there can be.
+    /// Advances the clock past `remote`, typically the timestamp of a received message, and returns
+    /// the timestamp of the receive event. Saturates at `u64::MAX`, which counting events never
+    /// reaches in practice.
     pub const fn observe(&mut self, remote: u64) -> u64 {
         let latest = if remote > self.0 { remote } else { self.0 };
         self.0 = latest.saturating_add(1);
         self.0
     }
 
-    /// The number of the last event.
+    /// Returns the timestamp of the latest event.
     #[must_use]
     pub const fn now(self) -> u64 {
         self.0

@@ -1,43 +1,44 @@
-//! [`VectorClock`]: which events knew of which.
+//! Vector clocks.
 
 use std::collections::BTreeMap;
 
-/// How two events stand to each other.
+/// The causal relation between two events, as returned by [`VectorClock::compare`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Causality {
-    /// The first may have caused the other.
+    /// The first event happened before the second.
     Before,
-    /// The other may have caused the first.
+    /// The second event happened before the first.
     After,
-    /// Neither knew of the other.
+    /// Neither event happened before the other.
     Concurrent,
-    /// They are one.
+    /// The two clocks are identical.
     Equal,
 }
 
-/// What an event knew of, by how many events of each node: the clock of Fidge and Mattern (1988).
+/// A vector clock, which records the causal history of an event as one counter per node (Fidge and
+/// Mattern, 1988).
 ///
-/// It has a number for each node that ever had an event. Nodes come and go: who keeps such clocks
-/// for long drops those of nodes that are gone for good with [`retain`](Self::retain).
+/// The clock has an entry for every node that has ever recorded an event. To limit the size of a
+/// long-lived clock, remove permanently departed nodes with [`retain`](Self::retain).
 ///
 /// ```
 /// use greenroom_protocols_core::{Causality, VectorClock};
 ///
-/// let mut one = VectorClock::default();
-/// one.tick("a");
-/// let (mut left, mut right) = (one.clone(), one.clone());
+/// let mut base = VectorClock::default();
+/// base.tick("a");
+/// let (mut left, mut right) = (base.clone(), base.clone());
 /// left.tick("a");
 /// right.tick("b");
-/// assert_eq!(one.compare(&left), Causality::Before);
+/// assert_eq!(base.compare(&left), Causality::Before);
 /// assert_eq!(left.compare(&right), Causality::Concurrent);
 ///
-/// left.merge(&right); // What `a` has heard from `b`.
+/// left.merge(&right); // Node `a` receives a message from `b`.
 /// assert_eq!(left.compare(&right), Causality::After);
 /// ```
 #[doc(alias = "VersionVector")]
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct VectorClock<N> {
-    /// No number is zero, so that equal clocks are equal values.
+    /// Contains no zero counters, so that equivalent clocks compare and hash as equal.
     counters: BTreeMap<N, u64>,
 }
 
@@ -50,13 +51,13 @@ impl<N> Default for VectorClock<N> {
 }
 
 impl<N: Ord + Clone> VectorClock<N> {
-    /// An event at a node.
+    /// Records an event on `node` by incrementing its counter.
     pub fn tick(&mut self, node: N) {
         let count = self.counters.entry(node).or_default();
         *count = count.saturating_add(1);
     }
 
-    /// Knows from now on what the other one knows.
+    /// Merges `other` into this clock by taking the maximum of each counter.
     pub fn merge(&mut self, other: &Self) {
         for (node, count) in &other.counters {
             let current = self.counters.entry(node.clone()).or_default();
@@ -64,13 +65,13 @@ impl<N: Ord + Clone> VectorClock<N> {
         }
     }
 
-    /// How many events of a node it knows of.
+    /// Returns the counter of `node`, or 0 if the clock has no entry for it.
     #[must_use]
     pub fn get(&self, node: &N) -> u64 {
         self.counters.get(node).copied().unwrap_or_default()
     }
 
-    /// How the event of this clock stands to that of the other one.
+    /// Returns the causal relation of this clock to `other`.
     #[must_use]
     pub fn compare(&self, other: &Self) -> Causality {
         match (self.is_dominated_by(other), other.is_dominated_by(self)) {
@@ -86,7 +87,8 @@ impl<N: Ord + Clone> VectorClock<N> {
         counters.all(|(node, count)| *count <= other.get(node))
     }
 
-    /// Forgets nodes. Clocks can be compared as long as both have forgotten the same.
+    /// Removes the nodes for which `predicate` returns `false`. Two clocks remain comparable only
+    /// if the same nodes are removed from both.
     pub fn retain(&mut self, mut predicate: impl FnMut(&N) -> bool) {
         self.counters.retain(|node, _| predicate(node));
     }
@@ -102,7 +104,7 @@ mod tests {
 
     type History = BTreeSet<(usize, u64)>;
 
-    /// Events on four nodes, each with its clock and with all events that it knew of.
+    /// Simulates events on four nodes, and returns the clock and the full causal history of each.
     fn run(steps: &[(usize, Option<usize>)]) -> Vec<(VectorClock<usize>, History)> {
         let mut nodes = vec![(VectorClock::default(), History::new()); 4];
         let mut events = Vec::new();
@@ -127,7 +129,8 @@ mod tests {
             let events = run(&steps);
             for (clock, history) in &events {
                 for (other, other_history) in &events {
-                    let expected = match (history.is_subset(other_history), other_history.is_subset(history)) {
+                    let is_subset = history.is_subset(other_history);
+                    let expected = match (is_subset, other_history.is_subset(history)) {
                         (true, true) => Causality::Equal,
                         (true, false) => Causality::Before,
                         (false, true) => Causality::After,

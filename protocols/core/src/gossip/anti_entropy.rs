@@ -1,9 +1,14 @@
-//! How two nodes find what one of them has missed.
+//! Anti-entropy: finds and repairs differences between the member tables of two nodes.
 //!
-//! They compare sums of all that they know, then of parts where these differ, then what is in the
-//! small parts: range-based set reconciliation, by Meyer (2023). Whether the sums of all are equal,
-//! each node hears with the answer to its probe. One difference among ten thousand members costs
-//! four small ones.
+//! Uses range-based set reconciliation (Meyer, 2023). The nodes compare digests of the whole table,
+//! then digests of the subranges that differ, and finally exchange the entries of small ranges.
+//! Every probe ack carries the digest of the whole table, which reveals when a sync is needed. One
+//! difference among 10,000 members costs four small messages.
+//!
+//! # Design
+//!
+//! Other SWIM implementations exchange their full state about twice a minute. An eight-byte digest
+//! in each ack is cheaper, and repairs a missed update in about a second.
 
 use std::ops::Range as PositionRange;
 use std::time::Duration;
@@ -15,15 +20,16 @@ use super::member::MemberState;
 use super::message::{Body, RangeSummary, SyncRange, Update};
 use super::table::MemberTable;
 
-/// In how many parts a range is divided, and what is small enough not to be.
+/// The number of subranges that a range is split into, and the most members that a range may have
+/// to be sent in full instead.
 const BRANCHING_FACTOR: usize = 16;
 
-/// About how many bytes a range takes beside its name.
+/// The approximate encoded size of a range in bytes, excluding its end name.
 const RANGE_OVERHEAD: usize = 12;
 
 impl<A: Clone + Eq> Gossip<A> {
-    /// Looks for those who are lost: if the cluster was parted, or two of them have begun, they
-    /// find together.
+    /// Starts a sync with down members and unreached seeds, so that the sides of a network
+    /// partition, or two clusters that started separately, merge.
     pub(super) fn reconnect(&mut self, now: Duration) {
         self.timers.set(
             Timer::Reconnect,
@@ -34,8 +40,8 @@ impl<A: Clone + Eq> Gossip<A> {
         }
     }
 
-    /// Where parts of the cluster may be that this node does not know: all such places, if they are
-    /// few, so that chance leaves none of them out for long.
+    /// Returns up to `fanout` addresses of down members and unreached seeds. If there are no more
+    /// than that, returns all of them, so that random sampling cannot skip one for long.
     pub(super) fn reconnect_candidates(&mut self) -> Vec<A> {
         let fanout = self.config.fanout;
         let down = self.random_members(fanout, |state| state == MemberState::Down);
@@ -62,7 +68,7 @@ impl<A: Clone + Eq> Gossip<A> {
         self.send(to, Body::Sync(vec![updates]));
     }
 
-    /// Another node compares these ranges: learns what it knows better, and answers with the rest.
+    /// Applies the entries in a peer's `ranges` and replies with the remaining differences.
     pub(super) fn handle_sync(&mut self, now: Duration, from: A, ranges: Vec<SyncRange<A>>) {
         for range in &ranges {
             if let RangeSummary::Full(members) = &range.summary {
@@ -98,13 +104,13 @@ impl<A: Clone + Eq> Gossip<A> {
     }
 }
 
-/// An answer to one who compares.
+/// A builder for the reply to a `Body::Sync`.
 struct SyncReplyBuilder<'a, A> {
     table: &'a MemberTable<A>,
-    /// How far the ranges went that it has.
+    /// The position in name order up to which ranges have been processed.
     cursor: usize,
-    /// About how many bytes it can have still. All that finds no room is compared again next time,
-    /// as one range.
+    /// The approximate space left in the reply. Ranges that do not fit are merged into one and
+    /// compared in the next exchange.
     remaining_bytes: usize,
     ranges: Vec<SyncRange<A>>,
     updates: Vec<Update<A>>,
@@ -132,7 +138,7 @@ impl<A: Clone + Eq> SyncReplyBuilder<'_, A> {
         }
     }
 
-    /// Sums up what it has not come to.
+    /// Covers the unprocessed rest of the table with a single digest.
     fn finish(&mut self) {
         if self.ranges.last().is_none_or(|last| last.end.is_some()) {
             let rest = self.cursor..self.table.known_count();
@@ -140,7 +146,8 @@ impl<A: Clone + Eq> SyncReplyBuilder<'_, A> {
         }
     }
 
-    /// What is known of all in a part, if there are few and it has room.
+    /// Returns an update for every member in `span`, if there are few enough and they fit in the
+    /// reply.
     fn full_summary(&self, span: PositionRange<usize>) -> Option<Vec<Update<A>>> {
         if span.len() > BRANCHING_FACTOR {
             return None;
@@ -197,7 +204,7 @@ impl<A: Clone + Eq> SyncReplyBuilder<'_, A> {
         }
     }
 
-    /// Tells what the other one does not know in a part, of which it has told all that it does.
+    /// Adds the updates for `span` that the peer lacks, given `remote`, its full list of the range.
     fn push_missing_updates(
         &mut self,
         span: PositionRange<usize>,

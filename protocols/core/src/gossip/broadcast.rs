@@ -1,4 +1,4 @@
-//! [`BroadcastQueue`]: what is told on, and how often.
+//! Dissemination of membership updates and user broadcasts.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -9,25 +9,26 @@ use super::member::MemberState;
 use super::message::{Body, Broadcast, BroadcastPayload, Update};
 use super::table::LOCAL_INDEX;
 
-/// The most broadcasts that wait to be told on. With more, those go that were told most often.
+/// The maximum number of queued user broadcasts. On overflow, the most transmitted one is dropped.
 const MAX_QUEUED_BROADCASTS: usize = 256;
 
-/// What is told on: whatever was told least often comes first, and of that the newest.
+/// The queue of updates to piggyback on outgoing messages: least transmitted first, then newest
+/// first.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(super) struct BroadcastQueue {
     queue: BTreeMap<Priority, QueuedUpdate>,
     members: BTreeMap<u32, Priority>,
     broadcast_count: usize,
-    /// Counts all that were ever told.
+    /// The sequence number of the most recently queued update.
     last_seq: u64,
 }
 
-/// How often it was told, and its number.
+/// The transmit count and the sequence number of a queued update.
 type Priority = (u32, Reverse<u64>);
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum QueuedUpdate {
-    /// Whatever is known of the member in this place of the table by then.
+    /// The member at this table index. Its state is read when the update is sent.
     Member(u32),
     Broadcast(Broadcast),
 }
@@ -37,17 +38,15 @@ impl BroadcastQueue {
         self.queue.is_empty()
     }
 
-    /// Whether there is something of any member.
     pub(super) fn has_member_updates(&self) -> bool {
         !self.members.is_empty()
     }
 
-    /// Whether there is something of this member.
     pub(super) fn contains_member(&self, member: u32) -> bool {
         self.members.contains_key(&member)
     }
 
-    /// Something is new of this member.
+    /// Queues an update for `member`, replacing any that is already queued.
     pub(super) fn push_member(&mut self, member: u32) {
         self.remove_member(member);
         let priority = self.next_priority();
@@ -61,7 +60,7 @@ impl BroadcastQueue {
         }
     }
 
-    /// Tells this on. False if another one had to go for it.
+    /// Queues `broadcast`. Returns `false` if another broadcast was dropped to make room.
     pub(super) fn push_broadcast(&mut self, broadcast: Broadcast) -> bool {
         let priority = self.next_priority();
         self.queue
@@ -85,8 +84,9 @@ impl BroadcastQueue {
         (0, Reverse(self.last_seq))
     }
 
-    /// About so many bytes to go along with a message, and one thing at least. What was told
-    /// `sends` times is known by now. `of` says what is known of a member.
+    /// Returns about `max_bytes` of updates to piggyback on a message, and at least one unless the
+    /// queue is empty. An update is dequeued after `retransmit_limit` transmissions.
+    /// `member_update` returns the current state of the member at a table index.
     pub(super) fn take<A>(
         &mut self,
         max_bytes: usize,
@@ -122,7 +122,8 @@ impl BroadcastQueue {
 }
 
 impl<A: Clone + Eq> Gossip<A> {
-    /// Tells some others what is new, and goes on until they know it.
+    /// Runs a gossip round with `fanout` random members, and schedules the next one until the queue
+    /// is drained.
     pub(super) fn gossip(&mut self, now: Duration) {
         let is_drained = match self.phase {
             Phase::Leaving => !self.broadcast_queue.contains_member(LOCAL_INDEX),
@@ -186,7 +187,7 @@ impl<A: Clone + Eq> Gossip<A> {
 
 #[cfg(test)]
 impl BroadcastQueue {
-    /// Counts all anew.
+    /// Checks the cached count and the member index against the queue.
     pub(super) fn check_invariants(&self) {
         let is_broadcast = |queued: &&QueuedUpdate| matches!(queued, QueuedUpdate::Broadcast(_));
         let broadcasts = self.queue.values().filter(is_broadcast).count();

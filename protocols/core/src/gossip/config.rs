@@ -1,4 +1,4 @@
-//! [`Settings`]: how long gossip waits for what, and how much it says.
+//! Gossip configuration and its validation.
 
 use std::time::Duration;
 
@@ -6,79 +6,85 @@ use thiserror::Error;
 
 use super::suspicion::Suspicion;
 
-/// How long gossip waits for what, and how much it says.
+/// Timeouts, intervals and size limits of the gossip protocol.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct GossipConfig {
-    /// What the cluster is called: nodes of another one are refused. Empty.
+    /// The name of the cluster. Nodes with a different cluster name are refused. Default: empty.
     pub cluster_name: String,
-    /// Between two probes. A second: each node then sends a few messages a second, however many
-    /// nodes there are.
+    /// The interval between probes (the SWIM protocol period). Default: 1 s, at which each node
+    /// sends a few messages per second regardless of cluster size.
     pub probe_interval: Duration,
-    /// For an answer, before others are asked to try: more than a round trip takes. Half a second.
+    /// The time to wait for an ack before probing indirectly. Must exceed the round-trip time.
+    /// Default: 500 ms.
     pub probe_timeout: Duration,
-    /// How many others are asked to try, and how many more have to suspect a member for it to be
-    /// believed at once. Three: with a tenth of all messages lost, one probe in some thousand fails
-    /// by chance.
+    /// The number of members asked to probe indirectly, and the number of confirmations that reduce
+    /// the suspicion timeout to its minimum. Default: 3, at which 10% packet loss causes about one
+    /// false probe failure in several thousand probes.
     pub indirect_checks: usize,
-    /// The time that a suspect has to contradict, in periods and for ten nodes: it grows with the
-    /// logarithm of their number, as the time does in which all hear of it. Four.
+    /// The minimum suspicion timeout, in probe intervals, for up to 10 members. In larger clusters
+    /// the timeout is scaled by log10 of the member count, because dissemination time grows
+    /// likewise. Default: 4.
     pub suspicion_mult: u32,
-    /// How many times longer it has as long as nobody else suspects it. Six.
+    /// The multiplier on the suspicion timeout while no other member has confirmed the suspicion.
+    /// Default: 6.
     pub suspicion_max_timeout_mult: u32,
-    /// Between two rounds to tell what is new, as long as something is; the first is at once.
-    /// 200 ms.
+    /// The interval between gossip rounds while updates are queued. The first round is sent
+    /// immediately. Default: 200 ms.
     pub gossip_interval: Duration,
-    /// To how many members that goes. Three.
+    /// The number of members contacted in each gossip round. Default: 3.
     pub fanout: usize,
-    /// How often a node sends something on, times the logarithm to base ten of the number of nodes.
-    /// Four: all hear of it, but for one in some thousand, and the next answers to probes tell that
-    /// one.
+    /// The number of times a node transmits each update, before scaling by log10 of the member
+    /// count. Default: 4, at which an update misses about one member in several thousand. That
+    /// member catches up through anti-entropy after its next probes.
     pub retransmit_mult: u32,
-    /// About how many bytes of news go along with a message; one thing goes always. 4 KiB, as the
-    /// connection for control takes 16. For datagrams, less than one of them holds.
+    /// The approximate limit on the bytes of updates piggybacked on one message. One update is
+    /// always allowed. Over a datagram transport, keep this below the datagram size. Default: 4
+    /// KiB, because the control connection accepts messages of up to 16 KiB.
     pub max_piggyback_bytes: usize,
-    /// Between two attempts to reach somebody who is down, or a seed that is no member, so that a
-    /// cluster that was parted finds together. 30 s.
+    /// The interval between attempts to contact down members and seeds that are not members, so
+    /// that the cluster merges after a network partition. Default: 30 s.
     pub reconnect_interval: Duration,
-    /// How long it is remembered who is gone, and tried to reach who is down. A day, as by others
-    /// of this kind: a name that comes back in the same life is not taken for a new member.
+    /// The time for which a member that is down or has left is remembered, so that the same
+    /// generation is not readmitted as a new member. Reconnect attempts to down members continue
+    /// for as long. Default: 24 h, as in similar systems.
     pub tombstone_timeout: Duration,
-    /// The most members: more are refused. Of those that are gone, there are never more known than
-    /// fit in beside them. 100,000.
+    /// The maximum number of members. Further nodes are refused. Tombstones share this limit, and
+    /// are evicted to admit new members. Default: 100,000.
     pub max_members: usize,
 }
 
-/// Settings that can't work.
+/// An error in a [`GossipConfig`].
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum GossipConfigError {
-    /// A probe would end before others have tried.
+    /// The probe interval would end before indirect probes can complete.
     #[error(
-        "a period of {probe_interval:?} is over before others can try after {probe_timeout:?}: it has to be \
-         twice as long at least"
+        "`probe_interval` ({probe_interval:?}) must be at least twice `probe_timeout` \
+         ({probe_timeout:?}) to leave time for indirect probes"
     )]
     ProbeIntervalTooShort {
-        /// The period.
+        /// The configured probe interval.
         probe_interval: Duration,
-        /// The time-out.
+        /// The configured probe timeout.
         probe_timeout: Duration,
     },
-    /// Somebody who is gone would be taken for a new member.
+    /// A tombstone could expire while other nodes still suspect the member, which would then be
+    /// readmitted.
     #[error(
-        "who is gone is forgotten after {tombstone_timeout:?}, but may be suspected elsewhere for \
-         {max_suspicion_timeout:?}, and would come back from there: it has to be remembered for longer"
+        "`tombstone_timeout` ({tombstone_timeout:?}) must exceed the maximum suspicion timeout \
+         ({max_suspicion_timeout:?}), or removed members could be readmitted"
     )]
     TombstoneTimeoutTooShort {
-        /// The memory.
+        /// The configured tombstone timeout.
         tombstone_timeout: Duration,
-        /// The longest suspicion among as many members as there may be.
+        /// The longest suspicion timeout in a cluster of `max_members`.
         max_suspicion_timeout: Duration,
     },
-    /// Something that has to happen would not.
-    #[error("`{0}` can't be zero")]
+    /// The named option is zero.
+    #[error("`{0}` must be greater than zero")]
     Zero(&'static str),
-    /// Something that has to happen soon would not.
-    #[error("`{0}` can't be longer than a day")]
+    /// The named interval is longer than 24 hours.
+    #[error("`{0}` must not exceed 24 hours")]
     TooLong(&'static str),
 }
 
@@ -103,11 +109,11 @@ impl Default for GossipConfig {
 }
 
 impl GossipConfig {
-    /// Finds what can't work.
+    /// Validates the configuration.
     ///
     /// # Errors
     ///
-    /// [`InvalidSettings`], which names the setting, or both that don't fit each other.
+    /// Returns a [`GossipConfigError`] that names the invalid option or the conflicting options.
     pub fn validate(&self) -> Result<(), GossipConfigError> {
         let zero_checks = [
             ("probe_timeout", self.probe_timeout.is_zero()),
@@ -126,7 +132,7 @@ impl GossipConfig {
         if let Some((name, _)) = zero_checks.iter().find(|(_, is_zero)| *is_zero) {
             return Err(GossipConfigError::Zero(name));
         }
-        /// More than anybody waits for.
+        /// An upper bound well above any useful interval.
         const MAX_INTERVAL: Duration = Duration::from_hours(24);
         let intervals = [
             ("probe_interval", self.probe_interval),
@@ -157,7 +163,7 @@ impl GossipConfig {
         }
     }
 
-    /// How often something is sent on among so many nodes.
+    /// Returns how many times each update is transmitted in a cluster of `member_count` members.
     pub(super) fn retransmit_limit(&self, member_count: usize) -> u32 {
         self.retransmit_mult
             .saturating_mul((member_count + 1).ilog10() + 1)

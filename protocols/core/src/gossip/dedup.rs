@@ -1,19 +1,19 @@
-//! [`Seen`]: which broadcasts of a member were heard.
+//! Deduplication of user broadcasts by sequence number.
 
-/// How far back it is known exactly: as many broadcasts as may wait to be told on.
+/// The number of sequence numbers tracked exactly. Equals the capacity of the broadcast queue.
 const WINDOW_SIZE: u32 = 256;
 
-/// Which broadcasts of a member were heard, so that each is heard once: of the last 256, exactly
-/// which; any older one counts as heard.
+/// A sliding window over the broadcasts received from one member, for at-most-once delivery. The
+/// latest 256 sequence numbers are tracked exactly, and older ones count as duplicates.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(super) struct DedupWindow {
     highest_seq: u32,
-    /// A bit for each, over and over.
+    /// A ring buffer with one bit per sequence number.
     bitmap: [u64; 4],
 }
 
 impl DedupWindow {
-    /// Notes one. False if it was heard before, or may have been.
+    /// Records `seq`. Returns `false` if it is a duplicate or older than the window.
     pub(super) fn insert(&mut self, seq: u32) -> bool {
         if seq > self.highest_seq {
             let oldest = seq.saturating_sub(WINDOW_SIZE - 1);

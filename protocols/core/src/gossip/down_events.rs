@@ -1,4 +1,4 @@
-//! [`Losses`]: members that went together are told together.
+//! Batching of concurrent member failures into one event.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,9 +6,8 @@ use std::time::Duration;
 use super::machine::{Event, Gossip, Timer};
 use super::member::Member;
 
-/// Members that are down and that the node has not told of yet. When a rack or a network goes, what
-/// stands on membership (who leads, what lies where) is to be planned once, and not for each of its
-/// nodes.
+/// Down members that have not been reported yet. Batching lets leader election and shard placement
+/// react once to a rack or network failure, instead of once per node.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct DownEventBatch<A>(Vec<Arc<Member<A>>>);
 
@@ -25,8 +24,8 @@ impl<A> DownEventBatch<A> {
 }
 
 impl<A: Clone + Eq> Gossip<A> {
-    /// Tells who is down. As long as others are suspected it waits for what becomes of them: two
-    /// periods, and then no more.
+    /// Emits the pending members as one `Event::Down`. Unless `force` is set, waits up to two probe
+    /// intervals for outstanding suspicions to resolve.
     pub(super) fn flush_down_events(&mut self, now: Duration, force: bool) {
         if self.pending_down.0.is_empty() {
             return;

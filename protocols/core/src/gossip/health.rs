@@ -1,26 +1,26 @@
-//! [`LocalHealth`]: how much a node trusts itself to judge others.
+//! Lifeguard's local health multiplier.
 
-/// The most that times are stretched by: a node that is so slow is slow for others too.
+/// The cap on the score. A node that is slower than this is also slow from its peers' point of
+/// view.
 const MAX_SCORE: u32 = 8;
 
-/// How much a node trusts itself to judge others; 0 is altogether. It is the local health
-/// multiplier of Lifeguard: who gets no answers from anybody waits longer before it calls somebody
-/// dead.
+/// Lifeguard's local health score, where 0 is healthy. A node that gets no responses from any peer
+/// may itself be at fault, so it waits longer before it suspects another member.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub(super) struct LocalHealth(u32);
 
 impl LocalHealth {
-    /// By what its times are multiplied.
+    /// Returns the factor applied to the probe interval and the probe timeout.
     pub(super) const fn multiplier(self) -> u32 {
         self.0 + 1
     }
 
-    /// Something went as it has to.
+    /// Lowers the score after a successful probe.
     pub(super) const fn improve(&mut self) {
         self.0 = self.0.saturating_sub(1);
     }
 
-    /// So many things went wrong that it may have been the cause of.
+    /// Raises the score by `delta`, the number of failures that the local node may have caused.
     pub(super) fn degrade(&mut self, delta: usize) {
         let delta = u32::try_from(delta).unwrap_or(MAX_SCORE);
         self.0 = self.0.saturating_add(delta).min(MAX_SCORE);

@@ -1,4 +1,10 @@
-//! [`Gossip`]: what one node knows of the others, and how it finds out.
+//! The [`Gossip`] state machine and its inputs, outputs and events.
+//!
+//! # Design
+//!
+//! A node that has been quiet for a gossip interval forwards a new update immediately, which needs
+//! no more messages than waiting for the next round. If every hop waited, refutations would arrive
+//! late, and healthy members would be declared down and have to rejoin.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,72 +27,74 @@ use super::probe::Prober;
 use super::stats::Stats;
 use super::table::{LOCAL_INDEX, MemberTable};
 
-/// What happens to a [`Gossip`].
+/// An input to [`Gossip`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Input<A> {
-    /// The node begins, and is to find a cluster by these addresses. Its own may be among them;
-    /// without any it waits to be found.
+    /// Starts the protocol and joins a cluster through these seed addresses, which may include the
+    /// node's own. Without seeds, the node waits to be contacted.
     Join(Vec<A>),
-    /// A message has come.
+    /// A message was received.
     Received {
-        /// Where an answer reaches the sender.
+        /// The sender's reply address.
         from: A,
-        /// What it says.
+        /// The decoded message.
         message: Message<A>,
     },
-    /// Something has come that is no message.
+    /// Received bytes could not be decoded as a message.
     Malformed {
-        /// Where it came from.
+        /// The sender's address.
         from: A,
-        /// What is wrong with it.
+        /// The decoding error.
         error: DecodeError,
     },
-    /// The node describes itself anew.
+    /// Replaces the local member's metadata and disseminates the change.
     SetMetadata(Metadata),
-    /// Everybody else is to hear this.
+    /// Broadcasts the payload to all other members.
     Broadcast(BroadcastPayload),
-    /// The node takes its leave.
+    /// Leaves the cluster gracefully.
     Leave,
-    /// The member of this epoch that [replaced](Event::Replaced) this node is not running, so this node
-    /// rejoins with a later epoch. Ignored unless the node was replaced.
+    /// Reports that the member of this generation, which caused a [name
+    /// conflict](Event::NameConflict), is not running, so this node rejoins with a later
+    /// generation. Ignored unless a name conflict stopped this node.
     Reclaim(NodeGeneration),
 }
 
-/// What a [`Gossip`] wants done or known.
+/// An output of [`Gossip`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Output<A> {
-    /// To send this.
+    /// A message to send to the given address.
     Send(A, Message<A>),
-    /// To know this.
+    /// An event to report to the application.
     Event(Event<A>),
 }
 
-/// What has changed among the members, of which the node itself is none here.
+/// A membership event. Member state changes are reported for peers only, never for the local node.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Event<A> {
-    /// A member is there that was not known, or in another life.
+    /// A new member joined, or a known node returned with a new generation.
     Joined(Arc<Member<A>>),
-    /// A member describes itself anew.
+    /// A member changed its metadata.
     Updated(Arc<Member<A>>),
-    /// A member does not answer.
+    /// A member failed a probe and is suspected.
     Suspect(Arc<Member<A>>),
-    /// A member that was suspected is there after all.
+    /// A suspected member refuted the suspicion.
     Refuted(Arc<Member<A>>),
-    /// These members are gone without a word. Those who went together are told together.
+    /// These members were declared down. Concurrent failures are batched into one event.
     Down(Vec<Arc<Member<A>>>),
-    /// A member has taken its leave.
+    /// A member left gracefully.
     Left(Arc<Member<A>>),
-    /// A member wanted this to be heard.
+    /// A broadcast from the given member was received.
     BroadcastReceived(MemberId, BroadcastPayload),
-    /// Others took this node for dead: it begins another life, and finds its cluster anew.
+    /// The cluster declared this node down, and the node is rejoining with the given new
+    /// generation.
     Rejoining(MemberId),
-    /// Somebody at this address doesn't talk to this node, or isn't talked to, for this reason.
+    /// The node at this address refused this node, or was refused by it, for the given reason.
     Refused(A, RejectReason),
-    /// Something has come from this address that is no message.
+    /// Bytes received from this address could not be decoded.
     Malformed(A, DecodeError),
-    /// Another node has this name, and began later: this one is no member any more.
+    /// Another node has the same name and a later generation. This node is no longer a member.
     NameConflict(Arc<Member<A>>),
-    /// All who had to know that this node leaves have been told.
+    /// This node has finished announcing its graceful leave.
     LeaveCompleted,
 }
 
@@ -109,25 +117,28 @@ pub(super) enum Phase {
     Stopped,
 }
 
-/// Membership by gossip, at one node.
+/// The sans-I/O state machine for SWIM membership and failure detection on one node.
 ///
 /// ```
 /// use std::time::Duration;
 ///
-/// use greenroom_protocols_core::gossip::{Gossip, Input, MemberId, Member, Output, Metadata, GossipConfig};
 /// use greenroom_machine::{Machine, NodeGeneration};
+/// use greenroom_protocols_core::gossip::{
+///     Gossip, GossipConfig, Input, Member, MemberId, Metadata, Output,
+/// };
 /// use rand_chacha::ChaCha8Rng;
 /// use rand_core::SeedableRng;
 ///
 /// let node = |name: &str, address: u64| {
-///     let life = MemberId { name: name.parse().unwrap(), generation: NodeGeneration::new(1_000, 0, 7) };
-///     let me = Member { id: life, address, metadata: Metadata::default() };
-///     Gossip::new(me, GossipConfig::default(), ChaCha8Rng::seed_from_u64(address)).unwrap()
+///     let generation = NodeGeneration::new(1_000, 0, 7);
+///     let id = MemberId { name: name.parse().unwrap(), generation };
+///     let member = Member { id, address, metadata: Metadata::default() };
+///     Gossip::new(member, GossipConfig::default(), ChaCha8Rng::seed_from_u64(address)).unwrap()
 /// };
 /// let mut nodes = [node("a", 0), node("b", 1)];
 /// nodes[0].handle(Duration::ZERO, Input::Join(vec![1]));
 ///
-/// // Messages arrive at once here.
+/// // Deliver every message immediately.
 /// while let Some((from, (to, message))) = nodes.iter_mut().find_map(|node| {
 ///     let from = node.local_member().address;
 ///     std::iter::from_fn(|| node.poll_output()).find_map(|output| match output {
@@ -155,26 +166,26 @@ pub struct Gossip<A> {
     pub(super) prober: Prober<A>,
     pub(super) pending_down: DownEventBatch<A>,
     pub(super) health: LocalHealth,
-    /// Where some members are, and the place of the last one that was known to be there.
+    /// The seed addresses, each with the table index of the last member seen at that address.
     pub(super) seeds: Vec<(A, u32)>,
-    /// Where some members were in an earlier life.
+    /// Addresses of members known to previous generations of this node.
     pub(super) rejoin_addresses: Vec<A>,
     pub(super) timers: Timers<Timer>,
-    /// Who said that this node is down, and how many of its probes were answered since.
+    /// The peer that declared this node down, and the number of local probes acked since then.
     pub(super) declared_down_by: Option<(NodeName, u32)>,
     pub(super) phase: Phase,
     pub(super) stats: Stats,
-    /// Broadcasts of this life.
+    /// The sequence number of this generation's latest broadcast.
     pub(super) broadcast_seq: u32,
     outputs: VecDeque<Output<A>>,
 }
 
 impl<A: Clone + Eq> Gossip<A> {
-    /// A node that knows nobody yet. All its chance comes from `rng`.
+    /// Creates a node that knows no other members. All randomness comes from `rng`.
     ///
     /// # Errors
     ///
-    /// [`InvalidSettings`], if they can't work.
+    /// Returns a [`GossipConfigError`] if `config` is invalid.
     pub fn new(
         local_member: Member<A>,
         config: GossipConfig,
@@ -185,7 +196,7 @@ impl<A: Clone + Eq> Gossip<A> {
         Ok(Self {
             cluster_name: config.cluster_name.as_str().into(),
             config,
-            // An answer to an earlier life is none to this one.
+            // A random initial sequence number keeps acks for an earlier generation from matching.
             prober: Prober::new(rng.next_u32()),
             rng,
             table: MemberTable::new(local_member),
@@ -203,8 +214,8 @@ impl<A: Clone + Eq> Gossip<A> {
         })
     }
 
-    /// Lets it know these members from the beginning, as one that was there for long. They are told
-    /// to nobody, and no event tells of them.
+    /// Adds `members` to the initial view, as if the node had long been in the cluster. They are
+    /// not gossiped and produce no events.
     #[must_use]
     pub fn with_members(mut self, members: impl IntoIterator<Item = Arc<Member<A>>>) -> Self {
         for member in members {
@@ -215,28 +226,29 @@ impl<A: Clone + Eq> Gossip<A> {
         self
     }
 
-    /// This node, as others are to know it.
+    /// Returns the local member as it is advertised to peers.
     #[must_use]
     pub fn local_member(&self) -> &Member<A> {
         &self.table.local().member
     }
 
-    /// All who are there, this node included, in the order of their names. Who is suspected is
-    /// there still.
+    /// Returns the alive and suspected members, including the local one, ordered by name.
     pub fn members(&self) -> impl Iterator<Item = &Arc<Member<A>>> {
         let active = self.table.iter().filter(|entry| entry.state().is_active());
         active.map(|entry| &entry.member)
     }
 
-    /// What is thought of a member; `None` if nothing is known of it.
+    /// Returns the state of the member `name`, or `None` if it is unknown.
     #[must_use]
     pub fn state(&self, name: &NodeName) -> Option<MemberState> {
         Some(self.table.get(self.table.find(name)?).state())
     }
 
-    /// How sure it is by now that a member is gone, from the times at which it was heard from: 1 if
-    /// one silence in ten is as long although it is there, 2 for one in a hundred, and so on. It is
-    /// for people to look at, and decides nothing. `None` if nothing is known of the member.
+    /// Returns the phi accrual suspicion level of the member `name`, or `None` if it is unknown.
+    ///
+    /// Phi is estimated from message arrival times. A value of 1 means that a live member would be
+    /// silent for this long 1 time in 10, a value of 2 means 1 time in 100, and so on. It is for
+    /// monitoring only and does not affect failure detection.
     #[must_use]
     pub fn phi(&self, now: Duration, name: &NodeName) -> Option<f64> {
         match self.table.find(name)? {
@@ -245,26 +257,27 @@ impl<A: Clone + Eq> Gossip<A> {
         }
     }
 
-    /// How often a member has contradicted or described itself anew; `None` if nothing is known of
-    /// it.
+    /// Returns the incarnation of the member `name`, or `None` if it is unknown. The incarnation
+    /// increases with each refutation and metadata change.
     #[must_use]
     pub fn incarnation(&self, name: &NodeName) -> Option<u32> {
         Some(self.table.get(self.table.find(name)?).incarnation)
     }
 
-    /// By how much this node stretches its times, since it does not trust itself: from 1 to 9.
+    /// Returns Lifeguard's local health multiplier, from 1 (healthy) to 9. It scales this node's
+    /// probe interval and probe timeout.
     #[must_use]
     pub const fn local_health_multiplier(&self) -> u32 {
         self.health.multiplier()
     }
 
-    /// How often what has happened.
+    /// Returns the protocol counters of this node.
     #[must_use]
     pub const fn stats(&self) -> Stats {
         self.stats
     }
 
-    /// Notes a member that is there, and lets it be probed in its turn.
+    /// Adds an alive member to the table and to the current probe round, and returns its index.
     pub(super) fn add_member(
         &mut self,
         now: Duration,
@@ -278,7 +291,7 @@ impl<A: Clone + Eq> Gossip<A> {
         index
     }
 
-    /// Notes whether a member is where a seed is.
+    /// Associates the member at `index` with the seed that has the same address, if any.
     pub(super) fn match_seed(&mut self, index: u32) {
         let address = &self.table.get(index).member.address;
         let mut seeds = self.seeds.iter_mut();
@@ -287,8 +300,8 @@ impl<A: Clone + Eq> Gossip<A> {
         }
     }
 
-    /// How often somebody new will be heard from: each node is asked by another one once a period,
-    /// and asks one.
+    /// Creates the phi estimator for a new member. In each probe interval a node probes one member
+    /// and is probed by one on average, which gives the initial mean interval.
     pub(super) fn new_phi_accrual(&self, now: Duration) -> PhiAccrual {
         let mean_interval =
             self.config.probe_interval * (self.table.active_count() as u32).div_ceil(2);
@@ -305,7 +318,7 @@ impl<A: Clone + Eq> Gossip<A> {
         }
     }
 
-    /// Sends this with what is new.
+    /// Sends `body` with piggybacked updates from the broadcast queue.
     pub(super) fn send(&mut self, to: A, body: Body<A>) {
         let (table, retransmit_limit) = (
             &self.table,
@@ -320,7 +333,7 @@ impl<A: Clone + Eq> Gossip<A> {
         self.send_with_updates(to, body, updates);
     }
 
-    /// Sends this with these news alone.
+    /// Sends `body` with exactly `updates`, bypassing the broadcast queue.
     pub(super) fn send_with_updates(&mut self, to: A, body: Body<A>, updates: Vec<Update<A>>) {
         let message = Message {
             version: PROTOCOL_VERSION,
@@ -332,27 +345,27 @@ impl<A: Clone + Eq> Gossip<A> {
         self.push_output(Output::Send(to, message));
     }
 
-    /// Something is new of this member: all are to hear it.
+    /// Queues the current state of the member at `index` for gossip.
     pub(super) fn disseminate(&mut self, now: Duration, index: u32) {
         self.broadcast_queue.push_member(index);
         self.schedule_gossip(now);
     }
 
-    /// At once if nothing was told for a round: so news are with most after a few hops, and not
-    /// after as many rounds.
+    /// Schedules an immediate gossip round unless one is already scheduled. An update then reaches
+    /// most members in a few network hops instead of as many gossip intervals.
     pub(super) fn schedule_gossip(&mut self, now: Duration) {
         if self.timers.get(&Timer::Gossip).is_none() {
             self.timers.set(Timer::Gossip, now);
         }
     }
 
-    /// This node is no member any more, and says nothing more.
+    /// Emits `event` and stops the node, which suppresses all further output.
     pub(super) fn stop(&mut self, event: Event<A>) {
         self.emit(event);
         self.phase = Phase::Stopped;
     }
 
-    /// Has done what there was to do.
+    /// Flushes down events, or clears the timers of a stopped node, after each input or timeout.
     fn flush(&mut self, now: Duration) {
         match self.phase {
             Phase::Stopped => self.timers = Timers::new(),

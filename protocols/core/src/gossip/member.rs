@@ -1,4 +1,4 @@
-//! [`Member`]: a node, as the others know it.
+//! Member identity and state.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -8,24 +8,24 @@ use serde::{Deserialize, Serialize};
 
 use super::metadata::Metadata;
 
-/// A node in one of its lives, as it describes itself.
+/// One generation of a node, as it is advertised to the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Member<A> {
-    /// Which node it is.
+    /// The node's name and generation.
     pub id: MemberId,
-    /// Where it can be reached.
+    /// The address at which peers reach the node.
     pub address: A,
-    /// What it tells of itself.
+    /// The node's tags and key/value pairs.
     pub metadata: Metadata,
 }
 
-/// One life of a node.
+/// The identity of a member: a node name and a generation.
 #[doc(alias = "UniqueAddress", alias = "SiloAddress")]
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct MemberId {
     /// The name of the node.
     pub name: NodeName,
-    /// Which of its lives.
+    /// The generation, which changes when the node restarts or rejoins.
     pub generation: NodeGeneration,
 }
 
@@ -36,8 +36,8 @@ impl MemberId {
         self.name.as_str()
     }
 
-    /// Which of two lives of one node is the later one. Two that claim the same beginning are put
-    /// in some order, which is the same for everybody.
+    /// Orders two generations of the same node. Ties are broken by nonce, so that all nodes agree
+    /// on the order.
     pub(super) fn cmp_generation(&self, other: &Self) -> Ordering {
         let key = |id: &Self| (id.generation.number(), id.generation.nonce());
         key(self).cmp(&key(other))
@@ -65,22 +65,22 @@ impl fmt::Display for MemberId {
     }
 }
 
-/// What is thought of a member.
+/// The state of a member in the local view.
 #[doc(alias = "MemberStatus", alias = "SiloStatus")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum MemberState {
-    /// It is there.
+    /// The member is considered healthy.
     Alive,
-    /// It did not answer, and has some time to say that it is there.
+    /// The member failed a probe, and can refute the suspicion until it times out.
     Suspect,
-    /// It did not say so. That is final for this life.
+    /// The member did not refute a suspicion in time. This is final for its generation.
     Down,
-    /// It has taken its leave.
+    /// The member left gracefully.
     Left,
 }
 
 impl MemberState {
-    /// Whether it may still answer.
+    /// Returns `true` if the member is alive or suspected.
     #[must_use]
     pub const fn is_active(self) -> bool {
         matches!(self, Self::Alive | Self::Suspect)

@@ -1,4 +1,4 @@
-//! [`Message`]: what one node says to another.
+//! Gossip messages and their wire encoding.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -11,122 +11,132 @@ use thiserror::Error;
 
 use super::member::{Member, MemberId};
 
-/// What one node says to another.
+/// A gossip protocol message.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Message<A> {
-    /// The version of the protocol that it speaks.
+    /// The sender's protocol version.
     pub version: u8,
-    /// Its cluster.
+    /// The sender's cluster name.
     pub cluster: Arc<str>,
-    /// Who says it.
+    /// The sender's identity.
     pub from: MemberId,
-    /// What it is for.
+    /// The message type and its fields.
     pub body: Body<A>,
-    /// What it has heard lately.
+    /// The piggybacked updates.
     pub updates: Vec<Update<A>>,
 }
 
-/// What a message is for.
+/// The type-specific part of a [`Message`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Body<A> {
-    /// To tell what is new.
+    /// A message that only carries piggybacked updates.
     Gossip,
-    /// Are you there?
+    /// A probe, to be answered with [`Ack`](Self::Ack).
     Ping {
-        /// The number of the question.
+        /// The sequence number of the probe.
         seq: u32,
-        /// The life that is meant: somebody else may have got its address.
+        /// The generation of the intended target, since another node may have taken over its
+        /// address.
         generation: NodeGeneration,
     },
-    /// I am, and all that I know sums up to this.
+    /// The response to a successful direct or indirect probe.
     Ack {
-        /// The number of the question.
+        /// The sequence number of the probe.
         seq: u32,
-        /// The sum.
+        /// The digest of the sender's member table, for anti-entropy.
         digest: u64,
     },
-    /// Ask that one for me, which does not answer me.
+    /// A request to probe a member on behalf of the sender, whose direct probe timed out.
     PingReq {
-        /// The number of the question.
+        /// The sequence number of the sender's probe.
         seq: u32,
-        /// Whom to ask.
+        /// The address of the target.
         address: A,
-        /// In which life.
+        /// The generation of the target.
         generation: NodeGeneration,
     },
-    /// I am there, and the one that you want to know of does not answer me either.
+    /// The response to the [`PingReq`](Self::PingReq) with this sequence number when the target did
+    /// not ack. It shows that the relaying member is reachable.
     Nack(u32),
-    /// Do we know the same? All names are divided among these ranges, in their order.
+    /// An anti-entropy exchange. The ranges are in name order and together cover all names.
     Sync(Vec<SyncRange<A>>),
-    /// To me you are down.
+    /// A notification that the sender considers the recipient down.
     DeclaredDown {
-        /// In this life.
+        /// The generation of the recipient that is down.
         generation: NodeGeneration,
-        /// How many are not, with the one who says so.
+        /// The number of active members in the sender's view, including the sender.
         member_count: u32,
-        /// What they sum up to: where two parts are as large, all of one say the same.
+        /// The digest of those members. It breaks ties between equally large sides of a network
+        /// partition, because all nodes on one side have the same digest.
         digest: u64,
     },
-    /// I don't talk to you.
+    /// A notification that the sender refuses the recipient's messages.
     Refused(RejectReason),
 }
 
-/// Something that is told on.
+/// A membership update or user broadcast, disseminated by gossip.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Update<A> {
-    /// A node is there, and describes itself. The number rises each time that it does, or
-    /// contradicts.
+    /// The member is alive at this incarnation. The incarnation increases with each refutation and
+    /// metadata change.
     Alive(u32, Arc<Member<A>>),
-    /// These have found by themselves that it did not answer, since it has last said this number.
+    /// The member is suspected at this incarnation. The names are the nodes whose own probes of it
+    /// failed.
     Suspect(u32, MemberId, Vec<NodeName>),
-    /// It did not contradict that in time.
+    /// The member did not refute a suspicion at this incarnation in time.
     Down(u32, MemberId),
-    /// It has taken its leave.
+    /// The member left gracefully.
     Left(MemberId),
-    /// What a node wants all to hear.
+    /// A user broadcast.
     Broadcast(Broadcast),
 }
 
-/// What a node wants all others to hear once.
+/// A user payload that is delivered at most once to each other member.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Broadcast {
-    /// Whose it is.
+    /// The originating member.
     pub from: MemberId,
-    /// Counts those of this node, from 1.
+    /// The originator's sequence number, starting at 1.
     pub seq: u32,
-    /// What is to be heard.
+    /// The user data.
     pub payload: BroadcastPayload,
 }
 
-/// Some bytes that all members are to hear. They go along with other news, so there are few of
-/// them.
+/// The bytes of a user broadcast. They are piggybacked on gossip messages, so their size is limited
+/// to [`MAX_SIZE`](Self::MAX_SIZE).
 ///
 /// ```
 /// use greenroom_protocols_core::gossip::BroadcastPayload;
 ///
 /// assert_eq!(&*BroadcastPayload::new(*b"prices changed")?, b"prices changed");
 /// let error = BroadcastPayload::new([0; 2_000]).unwrap_err();
-/// assert_eq!(error.to_string(), "2000 bytes can't be told to all: 1024 at most");
+/// assert_eq!(
+///     error.to_string(),
+///     "broadcast payload of 2000 bytes exceeds the limit of 1024 bytes"
+/// );
 /// # Ok::<(), greenroom_protocols_core::gossip::BroadcastTooLarge>(())
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "Vec<u8>")]
 pub struct BroadcastPayload(Arc<[u8]>);
 
-/// More bytes than go along with news.
+/// The error returned when a payload exceeds [`BroadcastPayload::MAX_SIZE`].
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("{0} bytes can't be told to all: {limit} at most", limit = BroadcastPayload::MAX_SIZE)]
+#[error(
+    "broadcast payload of {0} bytes exceeds the limit of {limit} bytes",
+    limit = BroadcastPayload::MAX_SIZE
+)]
 pub struct BroadcastTooLarge(usize);
 
 impl BroadcastPayload {
-    /// The most bytes: several of them then fit a message.
+    /// The maximum payload size in bytes, chosen so that several payloads fit in one message.
     pub const MAX_SIZE: usize = 1_024;
 
-    /// These bytes, for all to hear.
+    /// Creates a payload from a copy of `bytes`.
     ///
     /// # Errors
     ///
-    /// [`BroadcastTooLarge`] past the [limit](Self::LIMIT).
+    /// Returns [`BroadcastTooLarge`] if `bytes` is longer than [`MAX_SIZE`](Self::MAX_SIZE).
     pub fn new(bytes: impl AsRef<[u8]>) -> Result<Self, BroadcastTooLarge> {
         match bytes.as_ref() {
             oversized if oversized.len() > Self::MAX_SIZE => {
@@ -153,68 +163,70 @@ impl TryFrom<Vec<u8>> for BroadcastPayload {
     }
 }
 
-/// Some of the names, from where the range before ends.
+/// A range of member names in an anti-entropy exchange. It starts where the previous range ends.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SyncRange<A> {
-    /// The first name that is not in it; `None` if it holds all that are left.
+    /// The exclusive upper bound, or `None` if the range covers all remaining names.
     pub end: Option<NodeName>,
-    /// What is known of those in it.
+    /// The sender's summary of the members in the range.
     pub summary: RangeSummary<A>,
 }
 
-/// What is known of the members in a range of names.
+/// A summary of the members in a [`SyncRange`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum RangeSummary<A> {
-    /// The same as you know.
+    /// The range needs no further comparison.
     InSync,
-    /// All of it sums up to this.
+    /// The digest of the active members in the range.
     Digest(u64),
-    /// All of them.
+    /// One update for each known member in the range.
     Full(Vec<Update<A>>),
 }
 
-/// Why a node does not talk to another one.
+/// The reason why a node refuses a peer's messages.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, Error)]
 pub enum RejectReason {
-    /// It is of another cluster.
-    #[error("this is the cluster {0:?}, not yours")]
+    /// The cluster names differ. Contains the refusing node's cluster name.
+    #[error("cluster name mismatch: the refusing node belongs to cluster {0:?}")]
     ClusterMismatch(String),
-    /// It speaks another version of the protocol.
-    #[error("version {0} of the gossip protocol is spoken here, not yours")]
+    /// The protocol versions differ. Contains the refusing node's version.
+    #[error("gossip protocol version mismatch: the refusing node uses version {0}")]
     VersionMismatch(u8),
-    /// It has no place for another member.
-    #[error("this cluster has {0} members already: that is its limit")]
+    /// The cluster has reached `max_members`. Contains that limit.
+    #[error("cluster is full: the `max_members` limit of {0} is reached")]
     ClusterFull(u32),
 }
 
-/// Bytes that are no message.
+/// The error returned when bytes cannot be decoded as a [`Message`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Error)]
-#[error("{length} bytes are no gossip message: {reason}")]
+#[error("failed to decode gossip message of {length} bytes: {reason}")]
 pub struct DecodeError {
     length: usize,
     reason: String,
 }
 
-/// The version of the protocol.
+/// The version of the wire protocol.
 pub(super) const PROTOCOL_VERSION: u8 = 1;
 
 impl<A: Serialize + DeserializeOwned> Message<A> {
-    /// The message as bytes.
+    /// Encodes the message.
     ///
     /// # Panics
     ///
-    /// When the address can't be written.
+    /// Panics if an address fails to serialize.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        to_allocvec(self).expect("all but the address can be written")
+        to_allocvec(self).expect("gossip addresses must be serializable")
     }
 
-    /// Reads a message. All versions begin alike, and refuse alike: of a later one that says
-    /// something unknown here, it is known who has said it, and that is enough to refuse it.
+    /// Decodes a message.
+    ///
+    /// All protocol versions share the same header and refusal format. A message of another version
+    /// whose body cannot be decoded is returned with only its header, which is enough to refuse it.
     ///
     /// # Errors
     ///
-    /// [`Malformed`], with the reason.
+    /// Returns a [`DecodeError`] if `bytes` is not a valid message.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let decode_error = |error: postcard::Error| DecodeError {
             length: bytes.len(),
@@ -234,7 +246,7 @@ impl<A: Serialize + DeserializeOwned> Message<A> {
 }
 
 impl<A> Update<A> {
-    /// Whom it is about, unless it is for all.
+    /// Returns the member that the update describes, or `None` for a user broadcast.
     pub(super) fn subject(&self) -> Option<&MemberId> {
         match self {
             Self::Alive(_, member) => Some(&member.id),
@@ -243,9 +255,9 @@ impl<A> Update<A> {
         }
     }
 
-    /// About how many bytes it takes in a message.
+    /// Returns the approximate encoded size in bytes.
     pub(super) fn size(&self) -> usize {
-        /// Of an epoch, an address and some numbers.
+        /// The approximate size of a generation, an address and the integer fields.
         const OVERHEAD: usize = 40;
         let name_size = self.subject().map_or(0, |id| id.name.as_str().len());
         let payload_size = match self {

@@ -1,22 +1,22 @@
-//! [`Metadata`]: what a node tells of itself.
+//! Member metadata: tags and key/value pairs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// What a node tells of itself: tags, which say what it is for, and values by key. All members know
-/// it, so it has to be small.
+/// The tags and key/value pairs that a node advertises. Tags typically name the node's roles. Every
+/// member stores a copy, so the size is limited to [`MAX_SIZE`](Self::MAX_SIZE).
 ///
 /// ```
 /// use greenroom_protocols_core::gossip::Metadata;
 ///
-/// let profile = Metadata::default().tag("database")?.set("version", "17.2")?;
-/// assert!(profile.has_tag("database"));
-/// assert_eq!(profile.get("version"), Some("17.2"));
+/// let metadata = Metadata::default().tag("database")?.set("version", "17.2")?;
+/// assert!(metadata.has_tag("database"));
+/// assert_eq!(metadata.get("version"), Some("17.2"));
 ///
-/// let error = profile.set("notes", "x".repeat(5_000)).unwrap_err();
-/// assert!(error.to_string().starts_with("a profile of 5024 bytes is too large"));
+/// let error = metadata.set("notes", "x".repeat(5_000)).unwrap_err();
+/// assert!(error.to_string().starts_with("member metadata of 5024 bytes exceeds the limit"));
 /// # Ok::<(), greenroom_protocols_core::gossip::MetadataTooLarge>(())
 /// ```
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -26,17 +26,17 @@ pub struct Metadata {
     values: BTreeMap<String, String>,
 }
 
-/// One that was read, and may be too large.
+/// Deserialized metadata whose size has not been validated yet.
 #[derive(Deserialize)]
 struct UncheckedMetadata {
     tags: BTreeSet<String>,
     values: BTreeMap<String, String>,
 }
 
-/// What would be too much for all members to keep.
+/// The error returned when metadata would exceed [`Metadata::MAX_SIZE`].
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error(
-    "a profile of {size} bytes is too large: all members keep it, so it has {} at most",
+    "member metadata of {size} bytes exceeds the limit of {} bytes",
     Metadata::MAX_SIZE
 )]
 pub struct MetadataTooLarge {
@@ -44,25 +44,25 @@ pub struct MetadataTooLarge {
 }
 
 impl Metadata {
-    /// The most bytes of all tags, keys and values: ten thousand members then need 10 MB, and
-    /// several profiles fit a message.
+    /// The maximum total size of all tags, keys and values, in bytes. At this size, 10,000 members
+    /// need 10 MB, and the metadata of several members fits in one message.
     pub const MAX_SIZE: usize = 1_024;
 
     /// Adds a tag.
     ///
     /// # Errors
     ///
-    /// [`MetadataTooLarge`] past the [limit](Self::LIMIT).
+    /// Returns [`MetadataTooLarge`] if the result would exceed [`MAX_SIZE`](Self::MAX_SIZE).
     pub fn tag(mut self, tag: impl Into<String>) -> Result<Self, MetadataTooLarge> {
         self.tags.insert(tag.into());
         self.validated()
     }
 
-    /// Sets a value, in place of the one that the key had.
+    /// Sets `key` to `value`, replacing any previous value.
     ///
     /// # Errors
     ///
-    /// [`MetadataTooLarge`] past the [limit](Self::LIMIT).
+    /// Returns [`MetadataTooLarge`] if the result would exceed [`MAX_SIZE`](Self::MAX_SIZE).
     pub fn set(
         mut self,
         key: impl Into<String>,
@@ -72,36 +72,36 @@ impl Metadata {
         self.validated()
     }
 
-    /// Takes a value away.
+    /// Removes `key` and its value.
     #[must_use]
     pub fn without(mut self, key: &str) -> Self {
         self.values.remove(key);
         self
     }
 
-    /// Whether it has this tag.
+    /// Returns `true` if `tag` is present.
     #[must_use]
     pub fn has_tag(&self, tag: &str) -> bool {
         self.tags.contains(tag)
     }
 
-    /// The value of this key.
+    /// Returns the value of `key`, if it is set.
     #[must_use]
     pub fn get(&self, key: &str) -> Option<&str> {
         self.values.get(key).map(String::as_str)
     }
 
-    /// All tags, in their order.
+    /// Returns all tags in sorted order.
     pub fn tags(&self) -> impl Iterator<Item = &str> {
         self.tags.iter().map(String::as_str)
     }
 
-    /// All keys and values, in the order of the keys.
+    /// Returns all key/value pairs, sorted by key.
     pub fn values(&self) -> impl Iterator<Item = (&str, &str)> {
         self.values.iter().map(|(key, value)| (&**key, &**value))
     }
 
-    /// The bytes of all tags, keys and values.
+    /// Returns the total size of all tags, keys and values, in bytes.
     pub(super) fn size(&self) -> usize {
         let values = self.values().map(|(key, value)| key.len() + value.len());
         self.tags().map(str::len).sum::<usize>() + values.sum::<usize>()

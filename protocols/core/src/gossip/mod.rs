@@ -1,13 +1,14 @@
-//! Who is there: membership of a cluster by gossip.
+//! Cluster membership and failure detection by gossip.
 //!
-//! [`Gossip`] is the machine. Each node probes another one in each period, and what it finds out
-//! travels with the messages that it sends anyhow: SWIM, by Das, Gupta and Motivala (2002), with
-//! the additions of Lifeguard, by Dadgar, Phillips and Currey (2018), which keep a slow node from
-//! calling others dead.
+//! [`Gossip`] is a sans-I/O state machine that implements SWIM (Das, Gupta and Motivala, 2002).
+//! Each node probes one member per probe interval and piggybacks membership updates on its
+//! messages. The Lifeguard extensions (Dadgar, Phillips and Currey, 2018) keep a slow node from
+//! declaring healthy members down.
 //!
-//! Two numbers tell what holds. A [`NodeGeneration`](greenroom_machine::NodeGeneration) names one life of a
-//! node, and to be down is final for it. Within a life, the *incarnation* rises each time that the
-//! node contradicts a suspicion.
+//! Two values order the updates about a node. Its *generation*
+//! ([`NodeGeneration`](greenroom_machine::NodeGeneration)) changes when it restarts or rejoins, and
+//! being declared down is final for a generation. Within a generation, its *incarnation* increases
+//! each time it refutes a suspicion.
 
 mod anti_entropy;
 mod broadcast;

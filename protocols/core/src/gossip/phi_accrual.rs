@@ -1,19 +1,20 @@
-//! [`PhiAccrual`]: how often a member is heard from.
+//! The phi accrual failure detector, used for monitoring only.
 
 use std::f64::consts::LOG10_E;
 use std::time::Duration;
 
-/// How often a member is heard from, and when it was last.
+/// Message arrival statistics for one member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct PhiAccrual {
-    /// In milliseconds of the clock, since there is one of these for each member in each node.
+    /// The last arrival time. Stored in milliseconds to save space, since every node has one per
+    /// member.
     last_seen_ms: u64,
-    /// The mean time between, in milliseconds, recent ones counting more.
+    /// The exponentially weighted moving average of the inter-arrival time, in milliseconds.
     mean_interval_ms: u32,
 }
 
 impl PhiAccrual {
-    /// Nothing was heard yet; it is expected after about this time.
+    /// Creates an estimator with `interval` as the initial mean inter-arrival time.
     pub(super) fn new(now: Duration, interval: Duration) -> Self {
         Self {
             last_seen_ms: millis(now),
@@ -33,10 +34,10 @@ impl PhiAccrual {
         now.saturating_sub(Duration::from_millis(self.last_seen_ms))
     }
 
-    /// How sure it is that the member is gone: 1 if one silence in ten is as long though it is
-    /// there, 2 for one in a hundred, and so on. It is the phi of Hayashibara and others (*The phi
-    /// accrual failure detector*, 2004), for messages that come at random times, as those of gossip
-    /// do: silences are then distributed exponentially.
+    /// Returns the suspicion level phi (Hayashibara et al., *The phi accrual failure detector*,
+    /// 2004): 1 if a live member would be silent for this long 1 time in 10, 2 for 1 time in 100,
+    /// and so on. Gossip messages arrive at random times, so inter-arrival times are modeled as
+    /// exponentially distributed.
     pub(super) fn phi(&self, now: Duration) -> f64 {
         let elapsed_ms = self.elapsed(now).as_secs_f64() * 1e3;
         elapsed_ms / f64::from(self.mean_interval_ms) * LOG10_E

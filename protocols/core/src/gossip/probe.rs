@@ -1,4 +1,4 @@
-//! [`Prober`]: who is asked whether it is there.
+//! The SWIM failure detector: direct and indirect probes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,40 +10,40 @@ use super::member::{MemberId, MemberState};
 use super::message::Body;
 use super::table::{LOCAL_INDEX, MemberTable};
 
-/// The questions that are under way, and whose turn comes next.
+/// The probes in flight and the order of upcoming targets.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Prober<A> {
-    /// Of the last question.
+    /// The sequence number of the latest ping, whether local or relayed.
     last_seq: u32,
     probe: Option<Probe>,
-    /// Questions that were asked for others, by number.
+    /// Pings sent on behalf of other members, by local sequence number.
     relays: BTreeMap<u32, Relay<A>>,
-    /// Who is still to be asked before all are asked again, the next one last.
+    /// The table indexes still to be probed in this round. The next target is last.
     round: Vec<u32>,
 }
 
-/// A member that is asked whether it is there.
+/// The probe of the current probe interval.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Probe {
     seq: u32,
     target: MemberId,
     is_acked: bool,
-    /// How many were asked for help, and have not said that they tried.
+    /// The number of members that were sent a ping-req and have not returned a nack.
     missing_nacks: usize,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Relay<A> {
     pub(super) requester: A,
-    /// Of the question that the asker has.
+    /// The sequence number of the requester's probe.
     pub(super) seq: u32,
 }
 
-/// The most questions that are under way for others: far more than come in a period.
+/// The maximum number of relayed pings in flight, far more than arrive in one probe interval.
 const MAX_RELAYS: usize = 1_000;
 
 impl<A> Prober<A> {
-    /// Numbers its questions from here.
+    /// Creates a prober whose sequence numbers start after `seq`.
     pub(super) const fn new(seq: u32) -> Self {
         Self {
             last_seq: seq,
@@ -53,7 +53,7 @@ impl<A> Prober<A> {
         }
     }
 
-    /// Lets a new member have its turn, at any time in this round.
+    /// Inserts a member at a random position in the current round.
     pub(super) fn add(&mut self, index: u32, rng: &mut SeededRng) {
         self.round.push(index);
         let (last, other) = (self.round.len() - 1, random_below(rng, self.round.len()));
@@ -65,15 +65,15 @@ impl<A> Prober<A> {
         self.last_seq
     }
 
-    /// One who was asked for help has tried.
+    /// Records that an indirect prober is reachable but got no ack from the target.
     pub(super) fn handle_nack(&mut self, seq: u32) {
         if let Some(probe) = self.probe.as_mut().filter(|pending| pending.seq == seq) {
             probe.missing_nacks = probe.missing_nacks.saturating_sub(1);
         }
     }
 
-    /// All in turn, each time in another order: so two probes of a member are never more than two
-    /// rounds apart.
+    /// Returns the next target in round-robin order, reshuffled each round, so that two probes of a
+    /// member are at most two rounds apart.
     fn next_target(&mut self, table: &MemberTable<impl Sized>, rng: &mut SeededRng) -> Option<u32> {
         let is_eligible =
             |index: &u32| *index != LOCAL_INDEX && table.get(*index).state().is_active();
@@ -92,7 +92,7 @@ impl<A> Prober<A> {
 }
 
 fn random_below(rng: &mut SeededRng, limit: usize) -> usize {
-    // The bias is far below what any cluster could show.
+    // The modulo bias is negligible at any realistic cluster size.
     (rng.next_u64() % limit.max(1) as u64) as usize
 }
 
@@ -101,7 +101,7 @@ impl<A: Clone + Eq> Gossip<A> {
         random_below(&mut self.rng, limit)
     }
 
-    /// Some other members by chance, of one state.
+    /// Returns the indexes of up to `count` random peers whose state matches `predicate`.
     pub(super) fn random_members(
         &mut self,
         count: usize,
@@ -113,7 +113,8 @@ impl<A: Clone + Eq> Gossip<A> {
             index != LOCAL_INDEX && predicate(gossip.table.get(index).state())
         };
         let mut chosen = Vec::with_capacity(count);
-        // Most are there, so a few draws find them: to look at all takes long among thousands.
+        // Most members are active, so a few random draws usually suffice. A full scan is slow with
+        // thousands of members.
         for _ in 0..count * 4 {
             let index = self.random_below(slot_count as usize) as u32;
             if chosen.len() < count && is_eligible(self, index) && !chosen.contains(&index) {
@@ -133,7 +134,7 @@ impl<A: Clone + Eq> Gossip<A> {
         chosen
     }
 
-    /// Judges the last probe, and begins the next.
+    /// Finishes the previous probe and starts the next one.
     pub(super) fn start_probe(&mut self, now: Duration) {
         if let Some(probe) = self.prober.probe.take() {
             self.finish_probe(now, &probe);
@@ -152,7 +153,7 @@ impl<A: Clone + Eq> Gossip<A> {
         let generation = id.generation;
         let ping = Body::Ping { seq, generation };
         match target.state() {
-            // It hears first that it is suspected, so that it can contradict.
+            // Send the suspicion with the ping, so that the target can refute it.
             MemberState::Suspect => {
                 let updates = vec![target.to_update()];
                 self.send_with_updates(to, ping, updates);
@@ -170,7 +171,8 @@ impl<A: Clone + Eq> Gossip<A> {
         self.timers.set(Timer::ProbeTimeout, deadline);
     }
 
-    /// Asks where a cluster may be, as long as this node is alone.
+    /// Starts a sync with every address that may lead to a cluster. Runs while this node has no
+    /// peers.
     fn contact_seeds(&mut self) {
         let candidates = self.reconnect_candidates();
         let seeds = self.seeds.iter().map(|(seed, _)| seed);
@@ -189,8 +191,8 @@ impl<A: Clone + Eq> Gossip<A> {
             return self.health.improve();
         }
         self.stats.failed_probes += 1;
-        // Those that were to help and said nothing tell more of this node than of the other.
-        // Without any, nothing tells which of the two it is.
+        // Missing nacks point to a local problem rather than to the target. If no indirect probes
+        // were sent, there is no evidence either way.
         self.health.degrade(probe.missing_nacks);
         let Some(index) = self.table.find(&probe.target.name) else {
             return;
@@ -204,7 +206,8 @@ impl<A: Clone + Eq> Gossip<A> {
         }
     }
 
-    /// The member did not answer in time: it may be the way to it that is broken.
+    /// Probes the target indirectly after the direct probe timed out, in case only the direct route
+    /// is broken.
     pub(super) fn send_ping_reqs(&mut self) {
         let probe = self.prober.probe.as_ref();
         let Some(probe) = probe.filter(|probe| !probe.is_acked) else {
@@ -238,7 +241,7 @@ impl<A: Clone + Eq> Gossip<A> {
         self.send(to, Body::Ack { seq, digest });
     }
 
-    /// True if that was the answer to this node's own question.
+    /// Forwards or records an ack. Returns `true` if it is the first ack of this node's own probe.
     pub(super) fn handle_ack(&mut self, seq: u32) -> bool {
         if let Some(relay) = self.prober.relays.remove(&seq) {
             self.timers.cancel(&Timer::Relay(seq));
@@ -250,7 +253,7 @@ impl<A: Clone + Eq> Gossip<A> {
         probe.is_some_and(|probe| !std::mem::replace(&mut probe.is_acked, true))
     }
 
-    /// Asks whoever is at this address, for somebody who gets no answer from there.
+    /// Pings `to` on behalf of a member whose direct probe timed out.
     pub(super) fn handle_ping_req(
         &mut self,
         now: Duration,
@@ -263,7 +266,7 @@ impl<A: Clone + Eq> Gossip<A> {
         }
         let seq = self.prober.next_seq();
         self.prober.relays.insert(seq, relay);
-        // In time for the asker to hear that this node has tried.
+        // Time out early, so that the nack reaches the requester before its probe ends.
         let deadline = now + self.config.probe_timeout * 4 / 5;
         self.timers.set(Timer::Relay(seq), deadline);
         self.send(to, Body::Ping { seq, generation });

@@ -1,4 +1,14 @@
-//! What a node does about what is said of itself.
+//! Handling of updates about the local node: refutation, rejoining and leaving.
+//!
+//! # Design
+//!
+//! Being declared down is final for a generation, and after a partition each side considers the
+//! other down. If both sides rejoined, one briefly isolated node would invalidate every reference
+//! in the cluster. Only the smaller side therefore rejoins, and it discards its view of the other
+//! members. The digest of the members breaks a tie.
+//!
+//! A node does not rejoin on the word of a single member, but waits for a second one to agree.
+//! Otherwise a few unhealthy nodes could force healthy ones to rejoin.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -20,12 +30,14 @@ impl<A: Clone + Eq> Gossip<A> {
         match (id.cmp_generation(&local.id), update) {
             _ if self.phase != Phase::Active => {}
             (Ordering::Less, _) => {}
-            (Ordering::Greater, Update::Alive(_, rival)) if rival.address != local.address => {
-                self.stop(Event::NameConflict(Arc::clone(rival)));
+            (Ordering::Greater, Update::Alive(_, conflicting))
+                if conflicting.address != local.address =>
+            {
+                self.stop(Event::NameConflict(Arc::clone(conflicting)));
             }
-            // Whose life it is will be heard when it is described, or over.
+            // A suspicion has no address. Wait for another update to tell which node it refers to.
             (Ordering::Greater, Update::Suspect(..)) => {}
-            // That was this node, before it was started with a clock that had been set back.
+            // The generation is this node's own, from before a restart with the clock set back.
             (Ordering::Greater, _) => self.rejoin(now, id.generation),
             (_, Update::Suspect(incarnation, ..) | Update::Down(incarnation, _))
                 if *incarnation >= local_incarnation =>
@@ -37,7 +49,7 @@ impl<A: Clone + Eq> Gossip<A> {
             (_, Update::Alive(incarnation, _)) if *incarnation > local_incarnation => {
                 self.refute(now, *incarnation)
             }
-            // Nobody believes otherwise any more.
+            // Unlike a suspicion, `Left` cannot be refuted.
             (_, Update::Left(_)) => self.rejoin(now, id.generation),
             _ => {}
         }
@@ -50,7 +62,8 @@ impl<A: Clone + Eq> Gossip<A> {
         }
     }
 
-    /// What was said of this node does not hold any more.
+    /// Supersedes all updates about this node up to `incarnation` by gossiping the next
+    /// incarnation.
     fn refute(&mut self, now: Duration, incarnation: u32) {
         match incarnation.checked_add(1) {
             Some(next) => {
@@ -58,7 +71,8 @@ impl<A: Clone + Eq> Gossip<A> {
                     .modify(LOCAL_INDEX, |local| local.incarnation = next);
                 self.disseminate(now, LOCAL_INDEX);
             }
-            // No node says that much: somebody else did.
+            // A node never reaches the maximum by itself, so the update came from a faulty peer.
+            // Only a new generation supersedes it.
             None => self.rejoin(now, self.local_member().id.generation),
         }
     }
@@ -71,7 +85,7 @@ impl<A: Clone + Eq> Gossip<A> {
         self.refute(now, self.table.local().incarnation);
     }
 
-    /// Says that it goes, and is a member until that is told.
+    /// Starts a graceful leave. The node keeps running until the update has been disseminated.
     pub(super) fn leave(&mut self, now: Duration) {
         self.phase = Phase::Leaving;
         for timer in [Timer::ProbeInterval, Timer::ProbeTimeout, Timer::Reconnect] {
@@ -82,14 +96,14 @@ impl<A: Clone + Eq> Gossip<A> {
         self.timers.set(Timer::Gossip, now);
     }
 
-    /// How many others are there.
+    /// Returns the number of active members other than this node.
     pub(super) fn peer_count(&self) -> u32 {
         let peer_count = self.table.active_count() - usize::from(self.phase == Phase::Active);
         peer_count as u32
     }
 
-    /// Somebody speaks who is down to this node. It is told so, and begins another life. But if
-    /// this node is down to it too, the cluster was parted: then those of the smaller part do.
+    /// Handles a message from a member that is down in the local view by telling it to rejoin. If
+    /// each considers the other down, there was a network partition, and the smaller side rejoins.
     pub(super) fn handle_down_sender(
         &mut self,
         now: Duration,
@@ -99,25 +113,24 @@ impl<A: Clone + Eq> Gossip<A> {
     ) {
         let local_partition = (self.peer_count() + 1, self.table.digest());
         match body {
+            Body::DeclaredDown { generation, .. }
+                if *generation != self.local_member().id.generation => {}
             Body::DeclaredDown {
-                generation: epoch, ..
-            } if *epoch != self.local_member().id.generation => {}
-            Body::DeclaredDown {
-                member_count: members,
-                digest: sum,
+                member_count,
+                digest,
                 ..
-            } if (*members, *sum) > local_partition => {
+            } if (*member_count, *digest) > local_partition => {
                 self.rejoin_via(now, from);
             }
             _ => self.send_declared_down(from, sender),
         }
     }
 
-    /// This node is down to somebody who is there. If it is so to all, the next one that it speaks
-    /// to says it too, and it begins another life. If the others go on to answer, the one who says
-    /// so has missed something, and is to begin another life itself.
+    /// Handles an active member declaring this node down. If the whole cluster agrees, the next
+    /// member contacted declares the same, and this node rejoins. If other members keep acking
+    /// probes, the sender has missed an update and is told to rejoin instead.
     pub(super) fn handle_declared_down(&mut self, now: Duration, from: A, sender: &MemberId) {
-        /// Probes that are answered, before it is known that the others don't say so.
+        /// The number of acked probes that shows that other members disagree with the sender.
         const MIN_ACKED_PROBES: u32 = 3;
         match &self.declared_down_by {
             _ if self.peer_count() < 2 => self.rejoin_via(now, from),
@@ -140,7 +153,8 @@ impl<A: Clone + Eq> Gossip<A> {
         self.send_with_updates(to, body, Vec::new());
     }
 
-    /// Begins another life, as one who is down to this one and to those with it.
+    /// Rejoins with a new generation through `to`, whose side of the cluster considers this node
+    /// down.
     pub(super) fn rejoin_via(&mut self, now: Duration, to: A) {
         if self.phase == Phase::Active {
             self.rejoin(now, self.local_member().id.generation);
@@ -149,10 +163,10 @@ impl<A: Clone + Eq> Gossip<A> {
         }
     }
 
-    /// Begins another life, later than this one, which knows nothing of what the one before thought
-    /// of others.
+    /// Starts a generation later than both `previous` and the current one, and discards the
+    /// membership view.
     fn rejoin(&mut self, now: Duration, previous: NodeGeneration) {
-        // Who is down may be there again by now, and know of nobody else.
+        // Include down members: they may have recovered and know no other node.
         let fanout = self.config.fanout;
         let (active, down) = (
             self.random_members(fanout, MemberState::is_active),

@@ -1,17 +1,18 @@
-//! [`Counts`]: how often what has happened at a node.
+//! Gossip protocol counters.
 
-/// How often what has happened at a node.
+/// Cumulative gossip counters of one node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Stats {
-    /// Members that were asked whether they are there.
+    /// The number of probes started.
     pub probes: u64,
-    /// Those that did not answer, to nobody.
+    /// The number of probes that got neither a direct nor an indirect ack.
     pub failed_probes: u64,
-    /// Suspicions against this node that it contradicted.
+    /// The number of suspicions of this node that it refuted.
     pub refutations: u64,
-    /// Messages that were not taken: of another cluster or version, or without a place for more.
+    /// The number of messages refused because they were malformed, the cluster name or protocol
+    /// version differed, or the cluster was full.
     pub refused_messages: u64,
-    /// Broadcasts that were told to fewer than they should have been, as there were too many.
+    /// The number of broadcasts dropped before their retransmit limit because the queue was full.
     pub broadcast_overflows: u64,
 }

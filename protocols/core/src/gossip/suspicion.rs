@@ -1,4 +1,4 @@
-//! [`Suspicion`]: how long a member has to contradict.
+//! Lifeguard's dynamic suspicion timeout.
 
 use std::time::Duration;
 
@@ -6,12 +6,12 @@ use greenroom_machine::NodeName;
 
 use super::config::GossipConfig;
 
-/// A member that did not answer, and those who found so by themselves.
+/// A suspicion of a member, with the nodes whose own probes of it failed.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Suspicion {
     started_at: Duration,
     accusers: Vec<NodeName>,
-    /// Whether it is down to somebody already.
+    /// Whether another node has already declared the member down.
     is_declared_down: bool,
 }
 
@@ -24,7 +24,8 @@ impl Suspicion {
         }
     }
 
-    /// Others suspect it too. False if that was known, or there were enough of them.
+    /// Adds `accusers` as confirmations. Returns `false` if none is new or there are already
+    /// enough.
     pub(super) fn confirm(&mut self, accusers: &[NodeName], config: &GossipConfig) -> bool {
         let previous_len = self.accusers.len();
         for accuser in accusers {
@@ -35,7 +36,7 @@ impl Suspicion {
         self.accusers.len() > previous_len
     }
 
-    /// It is down to somebody already. False if that was known.
+    /// Records that another node declared the member down. Returns `false` if already recorded.
     pub(super) const fn mark_declared_down(&mut self) -> bool {
         !std::mem::replace(&mut self.is_declared_down, true)
     }
@@ -44,15 +45,15 @@ impl Suspicion {
         &self.accusers
     }
 
-    /// Until when it can contradict, among so many nodes: the longer, the fewer suspect it. From
-    /// the paper on Lifeguard, section IV.B.
+    /// Returns the time until which the member can refute, in a cluster of `member_count` members.
+    /// The timeout shrinks with each confirmation (Lifeguard paper, section IV.B).
     pub(super) fn deadline(&self, member_count: usize, config: &GossipConfig) -> Duration {
         let scale = (member_count.max(10) as f64).log10();
         let min_timeout =
             config.probe_interval.as_secs_f64() * f64::from(config.suspicion_mult) * scale;
         let max_timeout = min_timeout * f64::from(config.suspicion_max_timeout_mult);
         let confirmations = self.accusers.len().saturating_sub(1) as f64;
-        // Neither the suspect nor the first accuser can confirm it.
+        // The suspect and the first accuser cannot provide confirmations.
         let expected = config.indirect_checks.min(member_count.saturating_sub(2));
         let fraction = match expected {
             _ if self.is_declared_down => 1.0,

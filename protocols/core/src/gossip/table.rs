@@ -1,4 +1,4 @@
-//! [`Table`]: all members that a node knows.
+//! The member table: a node's local view of the cluster.
 
 use std::hash::{Hash, Hasher};
 use std::ops::Range;
@@ -14,21 +14,21 @@ use super::message::Update;
 use super::phi_accrual::PhiAccrual;
 use super::suspicion::Suspicion;
 
-/// All members that a node knows, each in a place that stays the same; itself in the first.
+/// All members known to a node, each at a stable index. The local member is at index 0.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct MemberTable<A> {
     entries: Vec<Entry<A>>,
-    /// The places in the order of the names.
+    /// Entry indexes, sorted by member name.
     by_name: Vec<u32>,
-    /// Places of members that are forgotten.
+    /// Indexes of removed entries, available for reuse.
     free: Vec<u32>,
     active_count: usize,
     suspect_count: usize,
-    /// The sum of all members that are there.
+    /// The wrapping sum of the digests of all active members.
     digest: u64,
 }
 
-/// What is known of a member. There is one for each member in each node, so it is small.
+/// The local state of one member. Kept small, because every node has one per member.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Entry<A> {
     pub(super) member: Arc<Member<A>>,
@@ -36,11 +36,11 @@ pub(super) struct Entry<A> {
     state: MemberState,
     pub(super) suspicion: Option<Box<Suspicion>>,
     pub(super) phi_accrual: PhiAccrual,
-    /// Few members want anything heard.
+    /// Allocated on first use, because few members send broadcasts.
     pub(super) dedup: Option<Box<DedupWindow>>,
 }
 
-/// The place of the node itself.
+/// The table index of the local member.
 pub(super) const LOCAL_INDEX: u32 = 0;
 
 impl<A> Entry<A> {
@@ -48,7 +48,7 @@ impl<A> Entry<A> {
         self.state
     }
 
-    /// Nothing is known of it yet but who it is.
+    /// Creates the entry of an alive member with no history.
     fn new(member: Arc<Member<A>>, incarnation: u32, phi_accrual: PhiAccrual) -> Self {
         Self {
             member,
@@ -60,7 +60,8 @@ impl<A> Entry<A> {
         }
     }
 
-    /// Who it is, unless it is gone.
+    /// Returns `Alive` for an active member, even if it is suspected, and otherwise `Down` or
+    /// `Left`.
     pub(super) fn identity_update(&self) -> Update<A> {
         match self.state.is_active() {
             true => Update::Alive(self.incarnation, Arc::clone(&self.member)),
@@ -68,7 +69,7 @@ impl<A> Entry<A> {
         }
     }
 
-    /// What others are told of it.
+    /// Returns the update that describes the member's current state.
     pub(super) fn to_update(&self) -> Update<A> {
         let (incarnation, id) = (self.incarnation, &self.member.id);
         match (self.state, &self.suspicion) {
@@ -81,8 +82,8 @@ impl<A> Entry<A> {
         }
     }
 
-    /// What it adds to a sum: the same at every node that knows the same of it, whatever the
-    /// machine and the version of the compiler.
+    /// Returns the entry's contribution to a digest. Equal entries give equal values on every
+    /// platform and compiler version.
     fn digest(&self) -> u64 {
         if !self.state.is_active() {
             return 0;
@@ -93,7 +94,8 @@ impl<A> Entry<A> {
             id.generation.number(),
             id.generation.nonce(),
             self.incarnation.into(),
-            // A suspicion that reached nobody would never be contradicted.
+            // Included so that anti-entropy spreads a suspicion that gossip lost. Otherwise it
+            // would never be refuted.
             u64::from(self.state == MemberState::Suspect),
         ] {
             hasher.write(&word.to_le_bytes());
@@ -128,22 +130,21 @@ impl<A> MemberTable<A> {
         self.get(LOCAL_INDEX)
     }
 
-    /// How many are there, with the node itself.
+    /// Returns the number of alive or suspected members, including the local one.
     pub(super) const fn active_count(&self) -> usize {
         self.active_count
     }
 
-    /// How many of them are suspected.
     pub(super) const fn suspect_count(&self) -> usize {
         self.suspect_count
     }
 
-    /// How many are known, with those that are gone.
+    /// Returns the number of members, including tombstones.
     pub(super) const fn known_count(&self) -> usize {
         self.by_name.len()
     }
 
-    /// One more than the last place.
+    /// Returns the highest table index plus one.
     pub(super) fn slot_count(&self) -> u32 {
         self.entries.len() as u32
     }
@@ -160,7 +161,7 @@ impl<A> MemberTable<A> {
             .map(|position| self.by_name[position])
     }
 
-    /// Adds a member whose name is new.
+    /// Adds a member whose name is not in the table yet, and returns its index.
     pub(super) fn add(
         &mut self,
         member: Arc<Member<A>>,
@@ -168,7 +169,7 @@ impl<A> MemberTable<A> {
         phi_accrual: PhiAccrual,
     ) -> u32 {
         let Err(position) = self.search(&member.id.name) else {
-            unreachable!("two members of one name");
+            unreachable!("member names in the table are unique");
         };
         let entry = Entry::new(member, incarnation, phi_accrual);
         self.active_count += 1;
@@ -187,7 +188,7 @@ impl<A> MemberTable<A> {
         index
     }
 
-    /// Notes that a node is there in another life, of which nothing is known yet.
+    /// Replaces the entry at `index` with a new generation of the same node.
     pub(super) fn replace(
         &mut self,
         index: u32,
@@ -201,7 +202,7 @@ impl<A> MemberTable<A> {
         });
     }
 
-    /// Changes what is known of a member, and keeps all counts.
+    /// Applies `f` to the entry at `index`, keeping the counts and the digest up to date.
     pub(super) fn modify<R>(&mut self, index: u32, f: impl FnOnce(&mut Entry<A>) -> R) -> R {
         self.adjust_totals(index, false);
         let result = f(&mut self.entries[index as usize]);
@@ -209,7 +210,7 @@ impl<A> MemberTable<A> {
         result
     }
 
-    /// Notes that a member is there, down, or gone.
+    /// Sets the member's state, and clears its suspicion unless the state is `Suspect`.
     pub(super) fn set_state(&mut self, index: u32, state: MemberState) {
         self.modify(index, |entry| {
             entry.state = state;
@@ -234,15 +235,16 @@ impl<A> MemberTable<A> {
         }
     }
 
-    /// Notes something that changes no count: when it was heard from, and what.
+    /// Returns an entry for changes that affect neither the counts nor the digest, such as arrival
+    /// times and deduplication.
     pub(super) fn get_mut(&mut self, index: u32) -> &mut Entry<A> {
         &mut self.entries[index as usize]
     }
 
-    /// Forgets a member that is gone.
+    /// Removes the tombstone at `index`.
     pub(super) fn remove(&mut self, index: u32) {
         let entry = &mut self.entries[index as usize];
-        assert!(!entry.state.is_active(), "who is there is not forgotten");
+        assert!(!entry.state.is_active(), "only tombstones may be removed");
         entry.state = MemberState::Left;
         if let Ok(position) = self.search(&self.get(index).member.id.name.clone()) {
             self.by_name.remove(position);
@@ -250,30 +252,30 @@ impl<A> MemberTable<A> {
         }
     }
 
-    /// All in the order of their names.
+    /// Returns all entries in name order.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Entry<A>> {
         self.slice(0..self.by_name.len())
     }
 
-    /// Those from one place in the order to another.
+    /// Returns the entries at the positions `span` in name order.
     pub(super) fn slice(&self, span: Range<usize>) -> impl Iterator<Item = &Entry<A>> {
         let indexes = self.by_name[span].iter();
         indexes.map(|index| &self.entries[*index as usize])
     }
 
-    /// The place in the order where a name is, or would be; the end for none.
+    /// Returns the position in name order that `name` has or would have, or the end for `None`.
     pub(super) fn position(&self, name: Option<&NodeName>) -> usize {
         name.map_or(self.by_name.len(), |name| {
             self.search(name).unwrap_or_else(|position| position)
         })
     }
 
-    /// The sum of all that are there.
+    /// Returns the digest of all active members.
     pub(super) const fn digest(&self) -> u64 {
         self.digest
     }
 
-    /// The sum of those that are there, in a part of the order.
+    /// Returns the digest of the active members at the positions `span` in name order.
     pub(super) fn range_digest(&self, span: Range<usize>) -> u64 {
         self.slice(span)
             .fold(0, |digest, entry| digest.wrapping_add(entry.digest()))
@@ -282,7 +284,7 @@ impl<A> MemberTable<A> {
 
 #[cfg(test)]
 impl<A> MemberTable<A> {
-    /// Counts all anew.
+    /// Checks the cached counts, the digest and the indexes against the entries.
     pub(super) fn check_invariants(&self) {
         let active = self.iter().filter(|entry| entry.state.is_active()).count();
         let is_suspect = |entry: &&Entry<A>| entry.state == MemberState::Suspect;
@@ -308,7 +310,7 @@ mod tests {
 
     #[test]
     fn per_member_overhead_is_at_most_64_bytes() {
-        // Its place in the order of names, and in that of probes.
+        // One index in `by_name` and one in the probe round.
         let index_size = 2 * size_of::<u32>();
         assert!(size_of::<Entry<String>>() + index_size <= 64);
     }

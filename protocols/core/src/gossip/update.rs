@@ -1,4 +1,4 @@
-//! What becomes of what is told of others.
+//! Handling of incoming messages and of updates about other members.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -23,10 +23,11 @@ impl<A: Clone + Eq> Gossip<A> {
         }
         let sender = message.from;
         if sender == self.local_member().id {
-            // One of its seeds is itself.
+            // The seed list includes this node's own address.
             return;
         }
-        // If answers were answered, two who think ill of each other would go on for ever.
+        // Only requests get a corrective reply. Otherwise two nodes with conflicting views would
+        // reply to each other forever.
         let is_request = matches!(
             message.body,
             Body::Ping { .. } | Body::PingReq { .. } | Body::Sync(_)
@@ -40,7 +41,7 @@ impl<A: Clone + Eq> Gossip<A> {
                     return self.send_with_updates(from, Body::Gossip, newer_generation);
                 }
                 (Ordering::Equal, MemberState::Left) if !is_request => return,
-                // It is back, and has to begin another life.
+                // The sender is back after leaving, and must rejoin with a new generation.
                 (Ordering::Equal, MemberState::Left) => {
                     let left = vec![entry.to_update()];
                     return self.send_with_updates(from, Body::Gossip, left);
@@ -52,16 +53,17 @@ impl<A: Clone + Eq> Gossip<A> {
                 (Ordering::Greater, _) => {}
             }
         }
-        // The newest comes first: who has just joined, and what it wants heard, in that order.
+        // Updates arrive newest first. Reverse them, so that a member's join is applied before its
+        // broadcasts.
         for update in message.updates.into_iter().rev() {
             self.apply_update(now, update);
         }
         let index = self.table.find(&sender.name);
         let entry = index.map(|index| self.table.get(index));
         match entry.filter(|entry| entry.member.id == sender) {
-            // It may tell who it is.
+            // The sender is unknown, and a sync fetches its member entry.
             None if !matches!(message.body, Body::Sync(_)) => self.start_sync(from.clone()),
-            // It may contradict.
+            // Give the sender a chance to refute the suspicion.
             Some(entry) if entry.state() == MemberState::Suspect && is_request => {
                 let suspicion = vec![entry.to_update()];
                 self.send_with_updates(from.clone(), Body::Gossip, suspicion);
@@ -91,49 +93,35 @@ impl<A: Clone + Eq> Gossip<A> {
     fn handle_body(&mut self, now: Duration, from: A, sender: &MemberId, body: Body<A>) {
         match body {
             Body::Gossip | Body::Refused(_) => {}
-            Body::Ping {
-                seq: number,
-                generation: epoch,
-            } if epoch == self.local_member().id.generation => {
-                self.send_ack(from, number);
+            Body::Ping { seq, generation } if generation == self.local_member().id.generation => {
+                self.send_ack(from, seq);
             }
             Body::Ping { .. } => {
                 let local_update = vec![self.table.local().to_update()];
                 self.send_with_updates(from, Body::Gossip, local_update);
             }
-            Body::Ack {
-                seq: number,
-                digest: sum,
-            } => {
-                if self.handle_ack(number)
+            Body::Ack { seq, digest } => {
+                if self.handle_ack(seq)
                     && !self.broadcast_queue.has_member_updates()
-                    && sum != self.table.digest()
+                    && digest != self.table.digest()
                 {
-                    // One of the two has missed something.
+                    // One of the two nodes has missed an update.
                     self.start_sync(from);
                 }
             }
             Body::PingReq {
-                seq: number,
+                seq,
                 address,
-                generation: epoch,
+                generation,
             } => {
                 let requester = from;
-                self.handle_ping_req(
-                    now,
-                    Relay {
-                        requester,
-                        seq: number,
-                    },
-                    address,
-                    epoch,
-                );
+                self.handle_ping_req(now, Relay { requester, seq }, address, generation);
             }
             Body::Nack(seq) => self.prober.handle_nack(seq),
             Body::Sync(ranges) => self.handle_sync(now, from, ranges),
-            Body::DeclaredDown {
-                generation: epoch, ..
-            } if epoch == self.local_member().id.generation => {
+            Body::DeclaredDown { generation, .. }
+                if generation == self.local_member().id.generation =>
+            {
                 self.handle_declared_down(now, from, sender);
             }
             Body::DeclaredDown { .. } => {}
@@ -148,7 +136,7 @@ impl<A: Clone + Eq> Gossip<A> {
             return self.apply_local_update(now, &id, &update);
         }
         let Some(index) = self.table.find(&id.name) else {
-            // Of one who is not known nothing matters but who it is.
+            // Only `Alive` can introduce an unknown member.
             if let Update::Alive(incarnation, member) = update {
                 self.admit_member(now, member, incarnation);
             }
@@ -180,9 +168,9 @@ impl<A: Clone + Eq> Gossip<A> {
                     suspicion.confirm(&accusers, config)
                 });
             }
-            // It had its time to contradict there, and may here too: somebody who was cut off may
-            // have said so. Then it has the least time, which has passed where all have heard the
-            // same.
+            // The node that declared the member down may itself have been partitioned, so the
+            // member may still refute here. It gets the minimum suspicion timeout, which has
+            // already elapsed if this node saw the same suspicion.
             Update::Down(incarnation, _) if incarnation >= current => {
                 self.mark_suspect(now, index, incarnation, |suspicion, _| {
                     suspicion.mark_declared_down()
@@ -210,7 +198,7 @@ impl<A: Clone + Eq> Gossip<A> {
         self.emit(Event::Joined(member));
     }
 
-    /// Makes room: whoever has been gone for the longest time is forgotten early.
+    /// Removes the oldest tombstone early to make room for a new member.
     fn evict_oldest_tombstone(&mut self) {
         let indexes = 0..self.table.slot_count();
         let tombstones =
@@ -226,7 +214,7 @@ impl<A: Clone + Eq> Gossip<A> {
         self.table.remove(index);
     }
 
-    /// A node has come back in a later life.
+    /// Replaces the member at `index` with a later generation of the same node.
     fn replace_generation(
         &mut self,
         now: Duration,
@@ -272,7 +260,8 @@ impl<A: Clone + Eq> Gossip<A> {
         }
     }
 
-    /// A member did not answer somebody, who adds this to what is held against it.
+    /// Marks the member at `index` as suspected at `incarnation`. `modify` adds evidence to the
+    /// suspicion and returns whether it changed anything.
     pub(super) fn mark_suspect(
         &mut self,
         now: Duration,
@@ -283,7 +272,7 @@ impl<A: Clone + Eq> Gossip<A> {
         let (config, member_count) = (&self.config, self.table.active_count());
         let existing = self.table.get(index);
         let was_suspect = existing.state() == MemberState::Suspect;
-        // What it had contradicted meanwhile counts no more.
+        // A higher incarnation means that the earlier suspicion was refuted, so start over.
         let is_new = !was_suspect || incarnation > existing.incarnation;
         self.table.set_state(index, MemberState::Suspect);
         let (has_changed, deadline) = self.table.modify(index, |entry| {
@@ -306,7 +295,7 @@ impl<A: Clone + Eq> Gossip<A> {
         }
     }
 
-    /// A member did not contradict in time.
+    /// Marks the member at `index` as down after its suspicion timeout expired.
     pub(super) fn mark_down(&mut self, now: Duration, index: u32) {
         self.pending_down
             .push(Arc::clone(&self.table.get(index).member));

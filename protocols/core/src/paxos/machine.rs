@@ -1,4 +1,4 @@
-//! [`Paxos`]: one of the nodes that agree on a value.
+//! The Paxos state machine: proposer, acceptor and learner.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,59 +12,61 @@ use super::proposer::ProposerState;
 use super::storage::AcceptorState;
 use crate::quorum::Quorum;
 
-/// How long a node waits for answers at first: far longer than they take within a data centre.
+/// The initial response timeout, well above the round-trip time within a data center.
 const INITIAL_RETRY_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// It waits twice as long each time, up to this: enough for slow disks and far places.
+/// The upper limit of the exponential backoff, long enough for slow disks and distant nodes.
 const MAX_RETRY_TIMEOUT: Duration = Duration::from_millis(1_600);
 
-/// What happens to a [`Paxos`].
+/// An input to [`Paxos`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Input<N, V> {
-    /// Somebody wants this value to be chosen, or to know which one is. The answer is
-    /// [`Output::Chosen`], as soon as a quorum can be reached.
+    /// Proposes a value, or queries the outcome if one is already chosen. Results in
+    /// [`Output::Chosen`] once a quorum is reachable.
     Propose(V),
-    /// This node has sent a message.
+    /// A message arrived. Contains the sender and the message.
     Received(N, Message<N, V>),
-    /// What was last to be [persisted](Output::Persist) is durable.
+    /// The state from the last [`Output::Persist`] is durable.
     Persisted,
 }
 
-/// What a [`Paxos`] wants done or known.
+/// An output of [`Paxos`], for the host to execute.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Output<N, V> {
-    /// To send this.
+    /// Send the message to the given node.
     Send(N, Message<N, V>),
-    /// To write this to the journal, in place of what is there. The next one comes after
-    /// [`Input::Persisted`]. If it fails, the host says nothing, and the node promises nothing any
-    /// more until it is opened again.
+    /// Write the state to the journal, replacing the previous one, and then pass in
+    /// [`Input::Persisted`]. No further write is requested until then.
+    ///
+    /// If the write fails, do not acknowledge it. The node then sends no promises or acceptances
+    /// until it is reopened.
     Persist(AcceptorState<N, V>),
-    /// This value is chosen, and no other one ever will be. It is told once, and again to whoever
-    /// proposes something later.
+    /// The value is chosen, and the choice is final. Emitted when the node learns the value, and
+    /// again for each later [`Input::Propose`].
     Chosen(V),
 }
 
-/// One of the nodes that agree on a value: it proposes, accepts and learns.
+/// One node of a single-decree Paxos instance, acting as proposer, acceptor and learner.
 ///
-/// A node that is none of the members can propose and learn too. The [module](super) has an
-/// example.
+/// A node that is not a member of the quorum can still propose and learn. See the [module
+/// documentation](super) for an example.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Paxos<N, V> {
     local_id: N,
     quorum: Quorum<N>,
     acceptor: AcceptorState<N, V>,
-    /// What it does to have a value chosen, if it wants that.
+    /// The ballot in progress, if this node is proposing.
     proposer: Option<ProposerState<N, V>>,
     chosen: Option<V>,
     rng: SeededRng,
-    /// Until then it waits for answers.
+    /// The retry deadline of the ballot in progress.
     timers: Timers<()>,
     outputs: OutputQueue<N, V>,
 }
 
 impl<N: Ord + Clone, V: Clone + Eq> Paxos<N, V> {
-    /// Begins with what the journal holds, or with [nothing](Saved::default) the first time. All
-    /// nodes have the same members.
+    /// Creates a node from the `acceptor` state in its journal, or from [`AcceptorState::default`]
+    /// on the first start. All nodes must use the same `quorum`.
     #[must_use]
     pub fn open(
         local_id: N,
@@ -84,26 +86,27 @@ impl<N: Ord + Clone, V: Clone + Eq> Paxos<N, V> {
         }
     }
 
-    /// The value that is chosen, once the node knows it.
+    /// Returns the chosen value, if this node has learned it.
     #[must_use]
     pub const fn chosen(&self) -> Option<&V> {
         self.chosen.as_ref()
     }
 
-    /// Wants a value to be chosen, by a ballot after all that it has heard of.
+    /// Starts phase 1 for `value` with a ballot higher than any seen so far.
     fn start_ballot(&mut self, now: Duration, value: V, retry_timeout: Duration) {
         let last_round = self
             .acceptor
             .promised
             .as_ref()
             .map_or(0, |ballot| ballot.round);
-        // Nothing comes after the last number, which nobody gets to by counting.
+        // Incrementing never reaches the maximum round in practice, but a peer can send it.
         let Some(round) = last_round.checked_add(1) else {
             return;
         };
         let node = self.local_id.clone();
         let ballot = Ballot { round, node };
-        // So it is in the journal before anybody hears of it, and is never used for another value.
+        // This persists the ballot before `Prepare` is sent, so it is never reused for another
+        // value after a crash.
         self.acceptor.promised = Some(ballot.clone());
         self.proposer = Some(ProposerState {
             ballot,
@@ -116,7 +119,7 @@ impl<N: Ord + Clone, V: Clone + Eq> Paxos<N, V> {
         self.send_requests(now);
     }
 
-    /// Asks those who have not answered (phases 1a and 2a).
+    /// Sends `Prepare` (phase 1a) or `Accept` (phase 2a) to the members that have not responded.
     fn send_requests(&mut self, now: Duration) {
         let Some(proposer) = &self.proposer else {
             return;
@@ -133,12 +136,12 @@ impl<N: Ord + Clone, V: Clone + Eq> Paxos<N, V> {
                     .send_after_persist(to, PersistedMessage::Prepare(ballot));
             }
         }
-        // Two who hinder each other would go on for ever, if chance did not part them (2.4).
+        // Jitter keeps dueling proposers from preempting each other forever (section 2.4).
         let timeout = proposer.retry_timeout + self.rng.duration_up_to(proposer.retry_timeout);
         self.timers.set((), now.saturating_add(timeout));
     }
 
-    /// Has waited in vain: asks again, or begins anew if others have come further.
+    /// Handles a response timeout: resends the requests, or starts a new ballot if preempted.
     fn retry(&mut self, now: Duration) {
         let Some(proposer) = &mut self.proposer else {
             return;
@@ -154,7 +157,7 @@ impl<N: Ord + Clone, V: Clone + Eq> Paxos<N, V> {
 
     fn handle_message(&mut self, now: Duration, from: N, message: Message<N, V>) {
         if let Some(chosen) = self.chosen.clone() {
-            // Who speaks of anything else does not know it.
+            // Any other message implies that the sender has not learned the value.
             if !matches!(message, Message::Immediate(ImmediateMessage::Chosen(_))) {
                 self.outputs.send(from, ImmediateMessage::Chosen(chosen));
             }
@@ -181,7 +184,7 @@ impl<N: Ord + Clone, V: Clone + Eq> Paxos<N, V> {
             Message::AfterPersist(PersistedMessage::Accepted(ballot)) => {
                 self.handle_accepted(from, &ballot)
             }
-            // Then this node does not either, and goes past it the next time.
+            // Adopt the higher promise, so that the next retry starts a ballot above it.
             Message::Immediate(ImmediateMessage::Nack(promised)) => {
                 self.acceptor.promised = self.acceptor.promised.take().max(Some(promised));
             }
@@ -189,8 +192,8 @@ impl<N: Ord + Clone, V: Clone + Eq> Paxos<N, V> {
         }
     }
 
-    /// Whether it has not promised to listen only to later ballots. From now on it listens to none
-    /// before this one (2.2, P1a).
+    /// Promises to reject ballots below `ballot` (section 2.2, P1a). If a higher ballot is already
+    /// promised, sends a `Nack` and returns `false` instead.
     fn try_promise(&mut self, from: &N, ballot: &Ballot<N>) -> bool {
         match &self.acceptor.promised {
             Some(promised) if promised > ballot => {
@@ -205,7 +208,7 @@ impl<N: Ord + Clone, V: Clone + Eq> Paxos<N, V> {
         }
     }
 
-    /// Somebody listens to this ballot. Once a quorum does, the value is proposed.
+    /// Records a promise, and starts phase 2 once a quorum has promised.
     fn handle_promise(
         &mut self,
         now: Duration,
@@ -229,8 +232,8 @@ impl<N: Ord + Clone, V: Clone + Eq> Paxos<N, V> {
         }
     }
 
-    /// Somebody has accepted what was proposed. Once a quorum has, it is chosen, and all are told
-    /// (2.3).
+    /// Records an acceptance. Once a quorum has accepted, the value is chosen and all members are
+    /// notified (section 2.3).
     fn handle_accepted(&mut self, from: N, ballot: &Ballot<N>) {
         if let Some(proposer) = &mut self.proposer
             && proposer.ballot == *ballot
@@ -255,7 +258,7 @@ impl<N: Ord + Clone, V: Clone + Eq> Paxos<N, V> {
         self.chosen = Some(value);
     }
 
-    /// Lets go what can go, and hears what it has said to itself.
+    /// Flushes the output queue and handles the messages that this node sent to itself.
     fn flush(&mut self, now: Duration) {
         self.outputs.flush(&self.acceptor);
         while let Some(message) = self.outputs.poll_loopback() {
@@ -276,7 +279,7 @@ impl<N: Ord + Clone, V: Clone + Eq> Machine for Paxos<N, V> {
                 None if self.proposer.is_none() => {
                     self.start_ballot(now, value, INITIAL_RETRY_TIMEOUT)
                 }
-                // What comes of the attempt answers this one too.
+                // The outcome of the ballot in progress also answers this proposal.
                 None => {}
             },
             Input::Received(from, message) => self.handle_message(now, from, message),

@@ -1,52 +1,54 @@
-//! [`Message`]: what one node says to another.
+//! Messages exchanged between Paxos nodes.
 
 use serde::{Deserialize, Serialize};
 
-/// The number of a proposal (2.2). Each node has its own ones, and uses each of them once.
+/// A proposal number (section 2.2). Each ballot belongs to one node, which uses it only once.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Ballot<N> {
-    /// Counts, from 1. It comes first, so that each node can go past each other.
+    /// The round, starting at 1. It is compared first, so any node can exceed any other's ballot.
     pub round: u64,
-    /// Whose it is.
+    /// The proposer that owns the ballot.
     pub node: N,
 }
 
-/// A value that somebody wants to be chosen.
+/// A value proposed in a ballot.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Proposal<N, V> {
-    /// Its number, which no other value has.
+    /// The ballot, which is never used for another value.
     pub ballot: Ballot<N>,
-    /// The value.
+    /// The proposed value.
     pub value: V,
 }
 
-/// What one node says to another. It may be lost, come twice, or come late.
+/// A message between Paxos nodes. The network may drop, duplicate or delay it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Message<N, V> {
-    /// Something that the sender may forget.
+    /// A message that does not wait for a journal write.
     Immediate(ImmediateMessage<N, V>),
-    /// Something that the sender has to remember. It leaves the machine once it is in the journal.
+    /// A message that is sent only after the state it depends on is durable.
     AfterPersist(PersistedMessage<N, V>),
 }
 
-/// What a node may say at any time.
+/// A message that can be sent without waiting for a journal write.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ImmediateMessage<N, V> {
-    /// Accept this (phase 2a).
+    /// Asks the acceptor to accept a proposal (phase 2a).
     Accept(Proposal<N, V>),
-    /// I don't listen to your ballot any more, but to this one.
+    /// Rejects a `Prepare` or `Accept`. Contains the higher ballot that the acceptor has promised.
     Nack(Ballot<N>),
-    /// This value is chosen (2.3).
+    /// Announces the chosen value (section 2.3).
     Chosen(V),
 }
 
-/// What a node has to remember, and so may say only once it is in its journal.
+/// A message that is sent only after the sender's [`AcceptorState`](super::AcceptorState) is
+/// durable.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum PersistedMessage<N, V> {
-    /// I begin this ballot, and never will again. Listen to none before it (phase 1a).
+    /// Asks the acceptor to reject all lower ballots (phase 1a). The sender has persisted the
+    /// ballot, so it never starts the same one again.
     Prepare(Ballot<N>),
-    /// I listen to none before this ballot, and this is what I have accepted last (phase 1b).
+    /// Promises to reject all lower ballots, and reports the last accepted proposal (phase 1b).
     Promise(Ballot<N>, Option<Proposal<N, V>>),
-    /// I have accepted what was proposed in this ballot (phase 2b).
+    /// Confirms that the sender has accepted the proposal with this ballot (phase 2b).
     Accepted(Ballot<N>),
 }

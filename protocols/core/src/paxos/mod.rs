@@ -1,5 +1,5 @@
-//! One value that several nodes agree on, for ever: Paxos, as in Lamport's "Paxos Made Simple"
-//! (2001), whose sections the rules here name.
+//! Single-decree Paxos: consensus on one value, as described in Lamport's "Paxos Made Simple"
+//! (2001). Section numbers in this module refer to that paper.
 //!
 #![doc = include_str!("../../docs/paxos.md")]
 

@@ -1,4 +1,4 @@
-//! [`Outbox`]: what a node wants done, and what has to wait for the journal.
+//! The output queue, which holds back messages until the acceptor state is durable.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -6,26 +6,25 @@ use super::machine::Output;
 use super::message::{ImmediateMessage, Message, PersistedMessage};
 use super::storage::AcceptorState;
 
-/// What a node wants done.
+/// The queue through which all outputs of a node pass.
 ///
-/// It is the only way out, and the type of what is said decides which door it takes: a
-/// [`Statement`] leaves at once, a [`Promise`] once the journal holds all that the node has
-/// promised and accepted.
+/// The message type enforces persist-before-send: an [`ImmediateMessage`] is queued at once, and a
+/// [`PersistedMessage`] only when the current acceptor state is durable.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct OutputQueue<N, V> {
     local_id: N,
     queue: VecDeque<Output<N, V>>,
-    /// What the node says to itself: it is a member like the others.
+    /// Messages from this node to itself, which it handles like those from any other member.
     loopback: VecDeque<Message<N, V>>,
-    /// The last promise to each node. One before it may as well have been lost on its way.
+    /// The latest held-back message for each node. Overwriting one is equivalent to message loss.
     awaiting_persist: BTreeMap<N, PersistedMessage<N, V>>,
-    /// What the journal holds, and what it is about to.
+    /// The acceptor state that is known to be durable.
     persisted: AcceptorState<N, V>,
     inflight_write: Option<AcceptorState<N, V>>,
 }
 
 impl<N: Ord + Clone, V: Clone + Eq> OutputQueue<N, V> {
-    /// That of a node whose journal holds this.
+    /// Creates the queue for a node whose journal contains `persisted`.
     pub(super) const fn new(local_id: N, persisted: AcceptorState<N, V>) -> Self {
         Self {
             local_id,
@@ -49,8 +48,8 @@ impl<N: Ord + Clone, V: Clone + Eq> OutputQueue<N, V> {
         self.queue.push_back(Output::Chosen(value));
     }
 
-    /// Lets promises go, if the journal holds what they rest on, or has that written. One write is
-    /// under way at a time, and what changes meanwhile goes with the next one.
+    /// Releases the held-back messages if `state` is durable, and otherwise requests a write. At
+    /// most one write is in flight; changes made in the meantime are batched into the next one.
     pub(super) fn flush(&mut self, state: &AcceptorState<N, V>) {
         if self.inflight_write.is_some() {
             return;
@@ -73,12 +72,12 @@ impl<N: Ord + Clone, V: Clone + Eq> OutputQueue<N, V> {
         }
     }
 
-    /// What the node has said to itself.
+    /// Returns the next message that this node sent to itself.
     pub(super) fn poll_loopback(&mut self) -> Option<Message<N, V>> {
         self.loopback.pop_front()
     }
 
-    /// What was to be written is durable.
+    /// Marks the in-flight write as durable.
     pub(super) fn handle_persisted(&mut self) {
         if let Some(written) = self.inflight_write.take() {
             self.persisted = written;

@@ -1,19 +1,19 @@
-//! [`Saved`]: what a node finds in its journal again.
+//! The persistent state of a Paxos acceptor.
 
 use serde::{Deserialize, Serialize};
 
 use super::message::{Ballot, Proposal};
 
-/// What a node has promised and accepted: all that it may not forget.
+/// The state that an acceptor must persist across restarts.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct AcceptorState<N, V> {
-    /// It listens to no ballot before this one.
+    /// The highest promised ballot. The acceptor rejects all lower ones.
     pub promised: Option<Ballot<N>>,
-    /// What it has accepted last.
+    /// The most recently accepted proposal.
     pub accepted: Option<Proposal<N, V>>,
 }
 
-/// The journal of a node that has never taken part.
+/// The state of a node on its first start.
 impl<N, V> Default for AcceptorState<N, V> {
     fn default() -> Self {
         let (promised, accepted) = (None, None);

@@ -1,4 +1,9 @@
-//! How a [`Raft`] puts a snapshot in place of old entries, and gets one from another replica.
+//! Log compaction and snapshot transfer (InstallSnapshot).
+//!
+//! # Design
+//!
+//! Compaction waits for a follower that is catching up. Otherwise, under load, a new member would
+//! receive one snapshot after another, each already out of date when it arrived.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,9 +19,11 @@ use super::role::Role;
 use super::snapshot::{PartialSnapshot, SnapshotChunk, SnapshotDigest, SnapshotMeta};
 
 impl<C> Raft<C> {
-    /// The application has written down what it has come to. The entries before the *former*
-    /// snapshot go, and the one before that (thesis, 5.1): others are seldom further behind. If
-    /// somebody is, and catches up, the log is cut the next time.
+    /// Records a snapshot of the state machine at `index`, and compacts the log up to the
+    /// *previous* snapshot, which replaces the one before it (thesis, 5.1).
+    ///
+    /// Followers rarely lag further than the previous snapshot. If one does and is catching up,
+    /// compaction is deferred until the next snapshot.
     pub(super) fn compact(&mut self, index: u64, digest: SnapshotDigest) {
         let previous_index = self
             .snapshot
@@ -41,8 +48,9 @@ impl<C> Raft<C> {
         self.snapshot = Some(snapshot);
     }
 
-    /// Whether somebody gets on with the entries up to this index, or a snapshot before it. Not for
-    /// ever: the entries have no more bytes than the snapshot, or some more.
+    /// Returns whether a follower that is making progress has not yet reached `index`. To bound the
+    /// log, returns `false` once it reaches the size of the snapshot or `max_uncommitted_size`,
+    /// whichever is larger.
     fn follower_needs_entries_before(&self, index: u64) -> bool {
         let Role::Leader(leader) = &self.role else {
             return false;
@@ -57,8 +65,8 @@ impl<C> Raft<C> {
             && peers.any(|progress| progress.match_index < index && progress.is_progressing())
     }
 
-    /// Sends another replica the next part of the snapshot, while no more are on their way than of
-    /// entries (thesis, 5.3). The parts are the host's to read, one after the other.
+    /// Asks the host to load the next snapshot chunk for `to` (thesis, 5.3). Chunks are loaded one
+    /// at a time, and share the in-flight limit of `AppendEntries` messages.
     pub(super) fn send_snapshot(&mut self, to: &ReplicaId) {
         let Role::Leader(leader) = &mut self.role else {
             return;
@@ -70,7 +78,7 @@ impl<C> Raft<C> {
         if self.log.configuration().kind_of(to) == Some(MemberKind::Witness) {
             Arc::make_mut(&mut latest).digest = None;
         } else if latest.digest.is_none() {
-            // This is a witness, and can't help.
+            // This leader is a witness and has no snapshot data to send.
             return;
         }
         let max_inflight_bytes = self
@@ -94,7 +102,8 @@ impl<C> Raft<C> {
         });
     }
 
-    /// The host has read a part of a snapshot, or has it no more.
+    /// Sends a snapshot chunk that the host has loaded. `bytes` is `None` if the snapshot no longer
+    /// exists.
     pub(super) fn handle_chunk_loaded(
         &mut self,
         request: SnapshotChunkRequest,
@@ -122,13 +131,13 @@ impl<C> Raft<C> {
                 self.send(&to, ImmediateMessage::InstallSnapshot(chunk));
             }
             None if self.snapshot.as_ref() != Some(&snapshot) => progress.snapshot_transfer = None,
-            // It has to be there: without it this replica could not begin again either.
+            // The latest snapshot must exist: this replica could not restart without it.
             None => self.halt(FatalError::SnapshotUnreadable),
         }
     }
 
-    /// A part of a snapshot has come from the leader. The answer says how much is there, so that
-    /// any leader that has the same snapshot can go on with it (thesis, 5.3).
+    /// Handles a snapshot chunk from the leader. The response reports the number of bytes received,
+    /// so any leader with the same snapshot can resume the transfer (thesis, 5.3).
     pub(super) fn handle_install_snapshot(
         &mut self,
         now: Duration,
@@ -146,7 +155,7 @@ impl<C> Raft<C> {
         if last_included.index <= self.commit_index
             || self.log.entry_id(last_included.index) == Some(last_included)
         {
-            // What is in a snapshot is committed, and it is here already.
+            // This replica already has the entries, and a snapshot covers only committed ones.
             self.commit_index = self.commit_index.max(last_included.index);
             self.received_index = self.received_index.max(last_included.index);
             let accepted = PersistedMessage::AppendAccepted(last_included.index);
@@ -185,8 +194,8 @@ impl<C> Raft<C> {
         }
     }
 
-    /// The log goes on after this snapshot. Nothing that it had after the same index can have been
-    /// committed, or it would have had that entry too (thesis, 5.3).
+    /// Replaces the whole log with `snapshot`. The log lacks the snapshot's last entry, so none of
+    /// its entries after that index can be committed (thesis, 5.3).
     fn install_snapshot(&mut self, snapshot: Arc<SnapshotMeta>) {
         let last_included = snapshot.last_included;
         self.log = RaftLog::new(last_included, Arc::new(snapshot.configuration.clone()));
@@ -195,7 +204,7 @@ impl<C> Raft<C> {
         self.snapshot = Some(snapshot);
     }
 
-    /// A replica has so much of a snapshot in its journal.
+    /// Records that a follower has persisted the first `length` bytes of a snapshot.
     pub(super) fn handle_snapshot_response(
         &mut self,
         from: &ReplicaId,

@@ -1,4 +1,4 @@
-//! How a [`Raft`] changes who keeps the log, and hands over.
+//! Membership changes (joint consensus) and leadership transfer.
 
 use std::time::Duration;
 
@@ -14,8 +14,8 @@ use super::progress::Progress;
 use super::role::Role;
 
 impl<C> Raft<C> {
-    /// Others are to keep the log. Until that is committed, both those before and those after have
-    /// to agree to everything (thesis, 4.3).
+    /// Starts a membership change to `next`. Until the joint configuration is committed, every
+    /// decision needs majorities of both the old and the new members (thesis, 4.3).
     pub(super) fn change_membership(&mut self, id: u64, next: Configuration) {
         if let Err(reason) = self.validate_membership_change(&next) {
             return self.outputs.refuse(id, reason);
@@ -32,8 +32,8 @@ impl<C> Raft<C> {
         self.sync_progress();
     }
 
-    /// Makes a voter of a newcomer that has caught up (thesis, 4.2.1). The others wait for the next
-    /// time.
+    /// Promotes one staging member that has caught up to voter (thesis, 4.2.1). Any others are
+    /// promoted by later calls.
     pub(super) fn maybe_promote_staging(&mut self) {
         let current = self.log.configuration();
         let staging = current
@@ -47,22 +47,22 @@ impl<C> Raft<C> {
         }
     }
 
-    /// Whether the members may change now: one change after the other (thesis, 4.3), and not before
-    /// the leader has committed an entry of its own (Ongaro, *bug in single-server membership
-    /// changes*, raft-dev, 2015).
+    /// Checks that a change to `next` can start. Only one change runs at a time (thesis, 4.3), and
+    /// only after the leader has committed an entry in its own term (Ongaro, *bug in single-server
+    /// membership changes*, raft-dev, 2015).
     fn validate_membership_change(&self, next: &Configuration) -> Result<(), RequestError> {
         let Role::Leader(leader) = &self.role else {
             return Err(RequestError::NotLeader(self.leader.clone()));
         };
         let current = self.log.configuration();
-        // One that was left by a leader before may still be undone, until this one has committed
-        // an entry of its own.
+        // A change left by a previous leader can still be overwritten until this leader has
+        // committed an entry in its own term.
         if current.is_joint()
             || self.commit_index < self.log.configuration_index().max(leader.term_start_index)
         {
             return Err(RequestError::MembershipChangeInProgress);
         }
-        // Who knows what the log has come to goes on to do so, and who does not can't begin.
+        // A witness has no state machine and cannot acquire one; other members keep theirs.
         let is_witness = |kind| kind == MemberKind::Witness;
         let changes_witness_kind = |(replica, kind): &(&ReplicaId, MemberKind)| {
             let old_kind = current.kind_of(replica);
@@ -74,7 +74,7 @@ impl<C> Raft<C> {
         let mut voters = next
             .members()
             .filter(|(_, kind)| *kind == MemberKind::Voter);
-        // So much can be on its way to somebody who has all but that.
+        // A replica counts as caught up if its lag fits within the in-flight window.
         let max_lag_bytes = self
             .config
             .max_size_per_msg
@@ -84,7 +84,7 @@ impl<C> Raft<C> {
                 .peers
                 .get(replica)
                 .map_or(0, |progress| progress.match_index);
-            // Who was never heard is close to nothing.
+            // A replica that has never responded is not caught up, however short the log is.
             current.is_voting(replica)
                 || match_index >= leader.term_start_index
                     && self.log.is_lag_within(match_index, max_lag_bytes)
@@ -95,8 +95,8 @@ impl<C> Raft<C> {
         }
     }
 
-    /// Goes on with what a change needs: the last step once the first is committed, by whichever
-    /// leader.
+    /// Appends the final configuration once the joint configuration is committed, even if a
+    /// previous leader started the change.
     pub(super) fn maybe_leave_joint(&mut self) {
         let configuration = self.log.configuration();
         if !configuration.is_joint() || self.commit_index < self.log.configuration_index() {
@@ -112,8 +112,9 @@ impl<C> Raft<C> {
         }
     }
 
-    /// Who is no voter any more hands over once that is committed (thesis, 4.2.2). A witness does
-    /// so at once: there may be somebody whom it can't help.
+    /// Starts a leadership transfer once this leader's removal or demotion is committed (thesis,
+    /// 4.2.2). A witness starts one immediately, because it has no snapshot data to send to lagging
+    /// followers.
     pub(super) fn maybe_transfer_leader(&mut self, now: Duration) {
         let configuration = self.log.configuration();
         let is_committed =
@@ -126,9 +127,11 @@ impl<C> Raft<C> {
         }
     }
 
-    /// Who is the best to take over: who has the most, of those that hear this replica and have
-    /// what it began with. That can be one that goes: if this is a witness, nobody else can help
-    /// those that stay.
+    /// Returns the best transfer target among the voters that have this term's first entry,
+    /// preferring responsive ones and then the highest match index.
+    ///
+    /// Outgoing voters are eligible: if this leader is a witness, they may be the only replicas
+    /// that can bring the remaining members up to date.
     fn best_transferee(&self) -> Option<ReplicaId> {
         let Role::Leader(leader) = &self.role else {
             return None;
@@ -144,8 +147,8 @@ impl<C> Raft<C> {
             .map(|(peer, _)| peer.clone())
     }
 
-    /// Somebody else is to lead. First it is to have all there is; meanwhile nothing new is taken
-    /// (thesis, 3.10).
+    /// Starts a leadership transfer to `to`. The leader refuses new proposals while the target
+    /// catches up (thesis, 3.10).
     pub(super) fn transfer_leader(&mut self, now: Duration, to: ReplicaId) {
         let can_lead = self.log.configuration().can_lead(&to);
         match &mut self.role {
@@ -164,8 +167,7 @@ impl<C> Raft<C> {
         }
     }
 
-    /// Tells who is to take over that it can, once it has all there is. From then on this replica
-    /// can't rely on its lease any more.
+    /// Sends `TimeoutNow` once the transfer target has the whole log. This ends the leader lease.
     pub(super) fn send_timeout_now(&mut self, now: Duration) {
         let Role::Leader(leader) = &mut self.role else {
             return;
@@ -191,8 +193,8 @@ impl<C> Raft<C> {
             .send(self.hard_state.term, &transfer.to, message);
     }
 
-    /// Nobody has taken over in time. Before this replica can rely on a lease again, a majority has
-    /// to know that the transfer is off: the word to take over may still be under way.
+    /// Aborts a leadership transfer that has timed out. `TimeoutNow` may still be in flight, so the
+    /// lease cannot resume until a majority has acknowledged a heartbeat that revokes the transfer.
     pub(super) fn abort_transfer(&mut self) {
         if let Role::Leader(leader) = &mut self.role
             && let Some(transfer) = leader.transfer.take()
@@ -203,7 +205,7 @@ impl<C> Raft<C> {
         }
     }
 
-    /// The leader wants this replica to take over.
+    /// Starts an election at the leader's request, unless the transfer has been revoked.
     pub(super) fn handle_timeout_now(
         &mut self,
         now: Duration,
@@ -217,9 +219,9 @@ impl<C> Raft<C> {
         }
     }
 
-    /// Whether a transfer of this number can still take place, as far as this replica knows. Before
-    /// a heartbeat has told it, it can't know, and soon after its start that heartbeat can be from
-    /// before.
+    /// Returns whether transfer `transfer_seq` is not known to be revoked. Returns `false` until a
+    /// heartbeat has reported the last revoked transfer, and during the startup grace period, when
+    /// that heartbeat may predate the restart.
     pub(super) fn is_transfer_valid(&self, now: Duration, transfer_seq: u64) -> bool {
         let startup_deadline = self.timers.get(&Timer::StartupGrace);
         startup_deadline.is_none_or(|deadline| deadline <= now)

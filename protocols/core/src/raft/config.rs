@@ -1,101 +1,125 @@
-//! [`Settings`]: how long a replica waits for what, and how much it takes at once.
+//! Timeouts and size limits of a Raft replica.
 
 use std::time::Duration;
 
 use thiserror::Error;
 
-/// How long a replica waits for what, and how much it takes at once. They are the same at all
-/// replicas of a log: leases rest on that.
+/// Timeouts and size limits of a Raft replica.
+///
+/// All replicas of a group must use the same values, because leader leases depend on them.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct RaftConfig {
-    /// Between two heartbeats of a leader. 50 ms: a tenth of the time that others wait for one.
+    /// The interval between the leader's heartbeats.
+    ///
+    /// Default: 50 ms, a tenth of `election_timeout_min`.
     pub heartbeat_interval: Duration,
-    /// For so long nobody who has heard a leader helps another one to become it. Half a second:
-    /// far more than a message takes, or a pause of a healthy process.
+    /// The lower bound of the election timeout. A replica also ignores vote requests for this long
+    /// after it last heard from a leader.
+    ///
+    /// Default: 500 ms, well above message latency and the pauses of a healthy process.
     pub election_timeout_min: Duration,
-    /// At the latest then, a replica that hears no leader wants to become one; when exactly, chance
-    /// decides each time, so that not all do at once. A second.
+    /// The upper bound of the election timeout. Each timeout is drawn at random between the two
+    /// bounds, to avoid split votes.
+    ///
+    /// Default: 1 s.
     pub election_timeout_max: Duration,
-    /// By how many millionths one clock of the cluster goes faster than another one at most. 1,000:
-    /// ten times what is usual, and the price is half a millisecond of a lease.
+    /// The maximum difference in rate between any two clocks in the group, in parts per million.
+    ///
+    /// Default: 1,000. This is ten times the typical drift, and shortens a lease by 0.5 ms.
     pub max_clock_drift_ppm: u32,
-    /// By how much a lease ends earlier than it has to: for what passes between a look at the clock
-    /// and what is done then. 10 ms.
+    /// The safety margin subtracted from each leader lease, to cover the delay between reading the
+    /// clock and acting on the lease.
+    ///
+    /// Default: 10 ms.
     pub lease_margin: Duration,
-    /// Whether who reads relies on the lease, instead of a round of heartbeats (thesis, 6.4.1). Not
-    /// by default: should a clock go wrong by more than `drift`, or stand still as that of a
-    /// machine that is suspended, such a read can miss what was committed.
+    /// Whether reads rely on the leader lease instead of a ReadIndex heartbeat round (thesis,
+    /// 6.4.1). A lease read can return stale data if a clock drifts by more than
+    /// `max_clock_drift_ppm` or stops, as on a suspended host.
+    ///
+    /// Default: `false`.
     pub lease_reads: bool,
-    /// The most bytes of a command. 1 MiB: a larger one keeps heartbeats waiting.
+    /// The maximum size of a command, in bytes.
+    ///
+    /// Default: 1 MiB. Larger commands delay heartbeats.
     pub max_command_size: u32,
-    /// About how many bytes go into one message; one entry goes always. 256 KiB: more makes nothing
-    /// faster.
+    /// The approximate maximum size of an `AppendEntries` message or a snapshot chunk, in bytes. A
+    /// single entry is sent even if it is larger.
+    ///
+    /// Default: 256 KiB. Larger messages do not improve performance.
     pub max_size_per_msg: usize,
-    /// How many messages with entries are under way to a replica at once, or with parts of a
-    /// snapshot. Four: what comes meanwhile goes together with the next one.
+    /// The maximum number of unacknowledged `AppendEntries` messages or snapshot chunks per
+    /// follower. Entries appended while the window is full are batched into the next message.
+    ///
+    /// Default: 4.
     pub max_inflight_msgs: usize,
-    /// How many writes are under way to the journal at once. One: all that comes meanwhile goes
-    /// together with the next, which matters more to a disk than that it is ready a little earlier.
+    /// The maximum number of concurrent journal writes. Changes made at the limit are batched into
+    /// the next write (group commit).
+    ///
+    /// Default: 1, because a disk gains more from larger batches than from starting them earlier.
     pub max_inflight_writes: usize,
-    /// How many bytes a leader takes that are not committed, before it refuses more, and how many
-    /// it keeps at least for somebody who is catching up. 64 MiB.
+    /// The maximum total size of uncommitted proposals, in bytes, above which the leader refuses
+    /// new ones. The leader also retains at least this much log for a follower that is catching up.
+    ///
+    /// Default: 64 MiB.
     pub max_uncommitted_size: usize,
 }
 
-/// Settings that can't work.
+/// The error returned for an invalid [`RaftConfig`].
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum RaftConfigError {
-    /// A healthy leader would be given up.
+    /// The heartbeat interval is so long that one lost heartbeat could trigger an election.
     #[error(
-        "a leader that is heard every {heartbeat_interval:?} would be given up after {election_timeout_min:?} for \
-         one lost message: that has to be three times as long at least"
+        "`election_timeout_min` ({election_timeout_min:?}) must be at least 3 times \
+         `heartbeat_interval` ({heartbeat_interval:?})"
     )]
     HeartbeatIntervalTooLong {
-        /// The time between heartbeats.
+        /// The configured heartbeat interval.
         heartbeat_interval: Duration,
-        /// The shortest time of an election.
+        /// The configured minimum election timeout.
         election_timeout_min: Duration,
     },
-    /// All would want to lead at once, again and again.
+    /// The election timeout range is too narrow to prevent repeated split votes.
     #[error(
-        "between {election_timeout_min:?} and {election_timeout_max:?} there is too little for chance: the second \
-         has to be half as long again at least"
+        "`election_timeout_max` ({election_timeout_max:?}) must be at least 1.5 times \
+         `election_timeout_min` ({election_timeout_min:?})"
     )]
     ElectionTimeoutRangeTooNarrow {
-        /// The shortest time of an election.
+        /// The configured minimum election timeout.
         election_timeout_min: Duration,
-        /// The longest one.
+        /// The configured maximum election timeout.
         election_timeout_max: Duration,
     },
-    /// A lease would be over before it began.
+    /// The leader lease would expire before the next heartbeat could renew it.
     #[error(
-        "of {election_timeout_min:?} nothing is left for a lease: a heartbeat takes {heartbeat_interval:?}, and the \
-         clocks {clock_allowance:?}"
+        "leader lease is too short: `election_timeout_min` ({election_timeout_min:?}) minus \
+         {clock_allowance:?} for `max_clock_drift_ppm` and `lease_margin` must exceed \
+         `heartbeat_interval` ({heartbeat_interval:?})"
     )]
     LeaseTooShort {
-        /// The shortest time of an election.
+        /// The configured minimum election timeout.
         election_timeout_min: Duration,
-        /// The time between heartbeats.
+        /// The configured heartbeat interval.
         heartbeat_interval: Duration,
-        /// What drift and margin take.
+        /// The time deducted from the lease for `max_clock_drift_ppm` and `lease_margin`.
         clock_allowance: Duration,
     },
-    /// What is allowed would never be sent.
+    /// A command of the maximum size would always exceed the limit on uncommitted bytes.
     #[error(
-        "a command may have {max_command_size} bytes, and all that are not committed {max_uncommitted_size}"
+        "`max_uncommitted_size` ({max_uncommitted_size} bytes) must be at least \
+         `max_command_size` ({max_command_size} bytes)"
     )]
     UncommittedLimitTooSmall {
-        /// The most bytes of a command.
+        /// The configured maximum command size, in bytes.
         max_command_size: u32,
-        /// The most that are not committed.
+        /// The configured limit on uncommitted bytes.
         max_uncommitted_size: usize,
     },
-    /// Something that has to happen would not.
-    #[error("`{0}` can't be zero")]
+    /// The named option is zero but must be positive.
+    #[error("`{0}` must be greater than zero")]
     Zero(&'static str),
-    /// Nobody would lead for longer than anybody waits.
-    #[error("`election_timeout_max` can't be longer than a day")]
+    /// `election_timeout_max` exceeds 24 hours, which would effectively disable failover.
+    #[error("`election_timeout_max` must not exceed one day")]
     ElectionTimeoutTooLong,
 }
 
@@ -118,11 +142,11 @@ impl Default for RaftConfig {
 }
 
 impl RaftConfig {
-    /// Finds what can't work.
+    /// Checks that the options are valid and consistent with each other.
     ///
     /// # Errors
     ///
-    /// [`InvalidSettings`], which names the setting, or those that don't fit each other.
+    /// Returns a [`RaftConfigError`] that names the invalid or conflicting options.
     pub fn validate(&self) -> Result<(), RaftConfigError> {
         let zero_checks = [
             ("heartbeat_interval", self.heartbeat_interval.is_zero()),
@@ -170,9 +194,9 @@ impl RaftConfig {
         Ok(())
     }
 
-    /// For how long a leader may rely on the heartbeats that a quorum has answered, counted from
-    /// when they were sent (thesis, 6.4.1): as long as nobody of that quorum votes, on the fastest
-    /// clock.
+    /// Returns the length of the leader lease, measured from when the acknowledged heartbeats were
+    /// sent (thesis, 6.4.1). This is the time for which the quorum ignores vote requests, as
+    /// measured by the fastest clock, less `lease_margin`.
     pub(super) fn lease_duration(&self) -> Duration {
         let drift = f64::from(self.max_clock_drift_ppm.min(1_000_000)) / 1e6;
         let lease = self.election_timeout_min.mul_f64(1.0 - drift);

@@ -1,4 +1,10 @@
-//! How a [`Raft`] comes to lead, or votes for somebody else.
+//! Leader election: pre-vote, voting and stepping down.
+//!
+//! # Design
+//!
+//! A witness can campaign as a last resort. In a group of three, it may be the only live replica
+//! with the last committed entry, and no other replica could then be elected. It remains the leader
+//! only until it has replicated that entry and transferred leadership.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,23 +17,25 @@ use super::output::{Event, StepDownReason};
 use super::role::Role;
 
 impl<C> Raft<C> {
-    /// Whether it may vote for nobody, since there may be a leader whom a majority hears (thesis,
-    /// 4.2.3), who relies on that.
+    /// Returns whether this replica must ignore vote requests, because a leader may be active and
+    /// may hold a lease that depends on it (thesis, 4.2.3).
     pub(super) fn in_leader_lease(&self, now: Duration) -> bool {
         let deadline = self.timers.get(&Timer::LeaderLease);
         matches!(self.role, Role::Leader(_)) || deadline.is_some_and(|deadline| now < deadline)
     }
 
-    /// It has heard a leader, or may have before it was started again.
+    /// Starts ignoring vote requests for `election_timeout_min`. Called on each message from the
+    /// leader, and on startup in case one arrived just before the restart.
     pub(super) fn reset_leader_lease(&mut self, now: Duration) {
         let deadline = now.saturating_add(self.config.election_timeout_min);
         self.timers.set(Timer::LeaderLease, deadline);
         self.timers.cancel(&Timer::Election);
     }
 
-    /// It has heard no leader for long, and wants to be one itself. When, chance decides, so that
-    /// not all do at once (thesis, 3.4). Who is no voter waits for longer: it leads only if nobody
-    /// else can. One that has come to be a candidate has seen that.
+    /// Schedules an election after a random delay, to avoid split votes (thesis, 3.4).
+    ///
+    /// A replica that is not a voter waits an extra `election_timeout_max`, so that it becomes
+    /// leader only if no voter can. A candidate has already waited that long.
     pub(super) fn reset_election_timer(&mut self, now: Duration) {
         let (min_timeout, max_timeout) = (
             self.config.election_timeout_min,
@@ -41,13 +49,13 @@ impl<C> Raft<C> {
         self.timers.set(Timer::Election, now.saturating_add(delay));
     }
 
-    /// Gives somebody else the time to lead, whom it has voted for or who was quicker.
+    /// Postpones this replica's next election by a full timeout, to give a candidate time to win.
     fn defer_election(&mut self, now: Duration) {
         self.reset_election_timer(now.saturating_add(self.config.election_timeout_min));
     }
 
-    /// There is a later term than that of this replica. It has voted for nobody in it, and knows of
-    /// no leader (thesis, 3.3).
+    /// Advances to the higher `term` as a follower, with no vote cast and no known leader (thesis,
+    /// 3.3).
     pub(super) fn become_follower(&mut self, now: Duration, term: u64) {
         self.step_down(now, StepDownReason::HigherTerm);
         self.role = Role::Follower;
@@ -57,7 +65,7 @@ impl<C> Raft<C> {
         (self.leader, self.received_index, self.revoked_transfer) = (None, 0, None);
     }
 
-    /// It leads no more, if it did.
+    /// Gives up leadership and reports pending requests as unknown. Does nothing on a non-leader.
     pub(super) fn step_down(&mut self, now: Duration, reason: StepDownReason) {
         let Role::Leader(leader) = &self.role else {
             return;
@@ -77,8 +85,8 @@ impl<C> Raft<C> {
         self.defer_election(now);
     }
 
-    /// Nobody leads. It asks who would vote for it before it begins a term, so that it disturbs
-    /// nobody if it is alone in hearing no leader (thesis, 9.6).
+    /// Starts a pre-vote after the election timeout. The term is not incremented yet, so a replica
+    /// that is alone in missing the leader does not disrupt the group (thesis, 9.6).
     pub(super) fn become_pre_candidate(&mut self, now: Duration) {
         self.defer_election(now);
         self.leader = None;
@@ -94,8 +102,11 @@ impl<C> Raft<C> {
         self.handle_pre_vote_response(now, self.local_id.clone(), round);
     }
 
-    /// Whether it votes, or did until an entry that may not be committed. Those who lack that entry
-    /// need its vote and don't get it, so it has to lead until they have it (thesis, 4.2.2).
+    /// Returns whether this replica is a voting member, or was one before a configuration entry
+    /// that may be uncommitted.
+    ///
+    /// In the second case, replicas that lack the entry need its vote but cannot get it, so it must
+    /// remain electable until the entry is replicated (thesis, 4.2.2).
     fn may_campaign(&self) -> bool {
         let configuration_index = self.log.configuration_index();
         let was_voting = || {
@@ -117,9 +128,10 @@ impl<C> Raft<C> {
         voters.into_iter().for_each(|voter| send(self, voter));
     }
 
-    /// Somebody wants to lead although there is a leader. If this is the leader, and does not know
-    /// it, it was taken out while it was away: it would ask for ever. Until that is committed,
-    /// another leader may need its vote.
+    /// Answers a vote request with `NotAMember` if this replica is the leader and `from` has been
+    /// removed. A replica removed while unreachable would otherwise campaign forever.
+    ///
+    /// Waits until the removal is committed, because until then another leader may need its vote.
     pub(super) fn reject_non_member(&mut self, from: &ReplicaId) {
         let is_non_member = self.log.configuration().kind_of(from).is_none();
         let is_committed = self.commit_index >= self.log.configuration_index();
@@ -128,7 +140,8 @@ impl<C> Raft<C> {
         }
     }
 
-    /// The leader does not know this replica. It waits for one that does.
+    /// Stops campaigning after `leader` reports that this replica was removed. The replica stays
+    /// idle until a leader contacts it.
     pub(super) fn handle_not_a_member(&mut self, leader: ReplicaId) {
         if matches!(self.role, Role::PreCandidate(_)) {
             self.role = Role::Follower;
@@ -137,7 +150,7 @@ impl<C> Raft<C> {
         }
     }
 
-    /// Somebody asks whether this replica would vote for it.
+    /// Grants a pre-vote if the candidate's log is at least as up to date as the local one.
     pub(super) fn handle_pre_vote(&mut self, from: &ReplicaId, round: u64, last_entry: EntryId) {
         if last_entry >= self.log.last_entry_id() {
             self.send(from, ImmediateMessage::PreVoteGranted(round));
@@ -159,8 +172,8 @@ impl<C> Raft<C> {
         }
     }
 
-    /// Wants to be leader, and begins a term for that (thesis, 3.4): since nobody leads, or the
-    /// leader wants it so.
+    /// Increments the term and requests votes (thesis, 3.4), after a successful pre-vote or a
+    /// `TimeoutNow` with `transfer_seq`.
     pub(super) fn campaign(&mut self, now: Duration, transfer_seq: Option<u64>) {
         self.become_follower(now, self.hard_state.term + 1);
         self.hard_state.voted_for = Some(self.local_id.clone());
@@ -180,8 +193,9 @@ impl<C> Raft<C> {
         });
     }
 
-    /// Somebody wants to be leader. It gets the vote if there was none in this term, and its log is
-    /// as up to date: so who is elected has all that was committed (thesis, 3.6.1).
+    /// Grants the vote if this replica has not voted for another candidate in this term and the
+    /// candidate's log is at least as up to date. This ensures that a new leader has every
+    /// committed entry (thesis, 3.6.1).
     pub(super) fn handle_request_vote(
         &mut self,
         now: Duration,
@@ -219,13 +233,13 @@ impl<C> Raft<C> {
         }
     }
 
-    /// Something is durable: of a candidate perhaps its own vote, of a leader its entries.
+    /// Handles a completed write: a candidate counts its own vote once it is durable, and a leader
+    /// tries to advance the commit index.
     pub(super) fn handle_persisted(&mut self, now: Duration) {
         match &self.role {
-            Role::Candidate {
-                vote_seq: ballot,
-                votes,
-            } if *ballot <= self.outputs.persisted_seq() && !votes.contains(&self.local_id) => {
+            Role::Candidate { vote_seq, votes }
+                if *vote_seq <= self.outputs.persisted_seq() && !votes.contains(&self.local_id) =>
+            {
                 self.handle_vote_response(now, self.local_id.clone());
             }
             Role::Leader(_) => self.maybe_commit(),

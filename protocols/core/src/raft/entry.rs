@@ -1,51 +1,51 @@
-//! [`Entry`]: what a log is made of.
+//! Raft log entries.
 
 use serde::{Deserialize, Serialize};
 
 use super::membership::Configuration;
 
-/// The place of an entry, and the term of the leader that has put it there.
+/// The term and index that identify a log entry.
 ///
-/// A position that is greater than another one belongs to a log that is more up to date (Ongaro's
-/// thesis, 3.6.1): the term counts first, then the index.
+/// IDs are ordered by term and then by index, so the log with the greater last ID is the more
+/// up-to-date one (Ongaro's thesis, 3.6.1).
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
 pub struct EntryId {
-    /// The term, from 1; 0 before the first entry.
+    /// The term in which the entry was created, starting at 1. It is 0 for an empty log.
     pub term: u64,
-    /// The index, from 1; 0 before the first entry.
+    /// The position of the entry in the log, starting at 1. It is 0 for an empty log.
     pub index: u64,
 }
 
-/// One entry of a log. It is shared by all who handle it, and never copied.
+/// A Raft log entry. Entries are shared through `Arc` rather than copied.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Entry<C> {
-    /// Where it stands.
+    /// The term and index of the entry.
     pub id: EntryId,
-    /// How many bytes the command has, as who has proposed it said.
+    /// The size of the command in bytes, as declared by the proposer.
     pub command_size: u32,
-    /// What it says.
+    /// The contents of the entry.
     pub payload: Payload<C>,
 }
 
-/// What an entry says.
+/// The contents of a log entry.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Payload<C> {
-    /// Nothing. A leader begins its term with it, since it may commit what others have left only
-    /// with an entry of its own (thesis, 3.6.2).
+    /// The empty entry that a leader appends at the start of its term. Entries from earlier terms
+    /// can be committed only together with one from the current term (thesis, 3.6.2).
     Noop,
-    /// A command for the application.
+    /// A command for the replicated state machine.
     Command(C),
-    /// These keep the log from here on.
+    /// The group's membership from this entry onward.
     Configuration(Configuration),
 }
 
 impl<C> Entry<C> {
-    /// What an entry takes besides its command.
+    /// The estimated size of an entry excluding its command, in bytes.
     const OVERHEAD: usize = 32;
 
-    /// About how many bytes it takes in a message or a journal.
+    /// Returns the approximate size of the entry in a message or journal, in bytes.
     pub(super) const fn size(&self) -> usize {
         self.command_size as usize + Self::OVERHEAD
     }

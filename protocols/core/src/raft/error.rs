@@ -1,42 +1,43 @@
-//! [`Refusal`]: why something was not done.
+//! Errors for refused client requests.
 
 use thiserror::Error;
 
 use super::id::ReplicaId;
 
-/// Why something was not done.
+/// The reason why a replica refused a proposal, read or membership change.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Error)]
 pub enum RequestError {
-    /// Somebody else leads, or nobody.
-    #[error("this replica does not lead")]
+    /// This replica is not the leader. Contains the current leader, if known.
+    #[error("this replica is not the leader")]
     NotLeader(Option<ReplicaId>),
-    /// It has more bytes than one may have.
-    #[error("a command of {size} bytes is over the limit of {limit}")]
+    /// The command exceeds `max_command_size`.
+    #[error("command of {size} bytes exceeds `max_command_size` ({limit} bytes)")]
     TooLarge {
-        /// How many it has.
+        /// The size of the command, in bytes.
         size: u32,
-        /// The limit.
+        /// The value of `max_command_size`, in bytes.
         limit: u32,
     },
-    /// Another one is about to lead.
-    #[error("{0} is about to lead")]
+    /// Leadership is being transferred to the given replica.
+    #[error("leadership transfer to replica {0} is in progress")]
     TransferInProgress(ReplicaId),
-    /// The members change already, or have changed, and that is not committed.
-    #[error("the last change of the members is not committed")]
+    /// An earlier membership change, or the leader's first entry, is not yet committed.
+    #[error("an earlier membership change may still be uncommitted: retry later")]
     MembershipChangeInProgress,
-    /// It can't have a voice before it has caught up: add it as a learner first (thesis, 4.2.1).
-    #[error("{0} has not caught up")]
+    /// The replica cannot become a voter until it has caught up. Add it as a learner first (thesis,
+    /// 4.2.1).
+    #[error("cannot make replica {0} a voter: it has not caught up with the leader's log")]
     LearnerNotCaughtUp(ReplicaId),
-    /// A witness is one from the beginning, and stays one: it does not know what the log has come
-    /// to. It can be taken out, and begin anew with a new journal.
-    #[error("{0} can't become a witness, or cease to be one")]
+    /// The change would turn a witness into another kind of member, or the reverse. A witness has
+    /// no state machine, so the replica must be removed and rejoin with an empty journal instead.
+    #[error("cannot change replica {0} to or from a witness: remove it and add a new replica")]
     WitnessKindChange(ReplicaId),
-    /// Too much waits to be committed.
-    #[error("{size} bytes wait to be committed, and {limit} may")]
+    /// The proposal would bring the uncommitted entries above `max_uncommitted_size`.
+    #[error("proposal rejected: {size} bytes are uncommitted, `max_uncommitted_size` is {limit}")]
     UncommittedLimit {
-        /// How many.
+        /// The current size of the uncommitted proposals, in bytes.
         size: usize,
-        /// The limit.
+        /// The value of `max_uncommitted_size`, in bytes.
         limit: usize,
     },
 }

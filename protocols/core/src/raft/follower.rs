@@ -1,4 +1,4 @@
-//! How a [`Raft`] follows a leader.
+//! The follower side of log replication: AppendEntries and heartbeats.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,8 @@ use super::output::{Event, FatalError};
 use super::role::Role;
 
 impl<C> Raft<C> {
-    /// The leader of this term was heard. False if there are two, which can't be.
+    /// Records `from` as the leader of the current term and resets the election timeout. Halts and
+    /// returns `false` if the term already has another leader, which violates election safety.
     pub(super) fn accept_leader(&mut self, now: Duration, from: &ReplicaId) -> bool {
         match &self.leader {
             Some(leader) if leader == from => {}
@@ -29,7 +30,8 @@ impl<C> Raft<C> {
         true
     }
 
-    /// The leader has entries for this replica (thesis, 3.5).
+    /// Handles `AppendEntries`: checks that the log matches at `prev`, replaces conflicting entries
+    /// and advances the commit index (thesis, 3.5).
     pub(super) fn handle_append_entries(
         &mut self,
         now: Duration,
@@ -42,7 +44,7 @@ impl<C> Raft<C> {
             return;
         }
         let compacted_index = self.log.compacted().index;
-        // What is before the base is committed, so the leader has the same there.
+        // Compacted entries are committed, so they are known to match the leader's.
         if prev.index >= compacted_index && self.log.term(prev.index) != Some(prev.term) {
             let hint = self.log.find_conflict(prev);
             self.send(&from, ImmediateMessage::AppendRejected { prev, hint });
@@ -68,8 +70,9 @@ impl<C> Raft<C> {
             .send_after_persist(self.hard_state.term, &from, response);
     }
 
-    /// Returns whether the log lacks the last entry that this replica acknowledged to the leader. An
-    /// old copy of the log can be long enough and yet hold uncommitted entries of an earlier term.
+    /// Returns whether the log lacks the last entry that this replica acknowledged to the leader.
+    /// An old copy of the log can be long enough and yet hold uncommitted entries of an earlier
+    /// term.
     fn has_lost_entries(&self, heartbeat: &Heartbeat) -> bool {
         let terms = self
             .log
@@ -79,7 +82,8 @@ impl<C> Raft<C> {
             || terms.is_some_and(|(local_term, leader_term)| local_term != leader_term)
     }
 
-    /// The leader leads still.
+    /// Acknowledges a heartbeat, advances the commit index, and repeats `AppendAccepted` if the
+    /// leader's match index is behind.
     pub(super) fn handle_heartbeat(
         &mut self,
         now: Duration,
@@ -116,7 +120,7 @@ impl<C> Raft<C> {
     }
 }
 
-/// Whether these entries can come after that position.
+/// Returns whether `entries` follow `prev` with consecutive indexes and non-decreasing terms.
 fn is_contiguous<C>(prev: EntryId, entries: &[Arc<Entry<C>>]) -> bool {
     let mut last = prev;
     entries.iter().all(|entry| {

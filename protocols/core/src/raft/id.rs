@@ -1,32 +1,31 @@
-//! [`ReplicaId`] and [`LogId`]: who keeps a copy of which log.
+//! Identifiers of Raft groups and replicas.
 
 use std::fmt;
 
 use greenroom_machine::NodeName;
 use serde::{Deserialize, Serialize};
 
-/// Which log is meant: a number that is drawn when the log is founded, and no other log has.
+/// The unique ID of a Raft group (one replicated log), chosen at random when it is bootstrapped.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
 pub struct GroupId(pub u64);
 
-/// One copy of a log: a node, and the journal that it keeps the copy in.
+/// The identity of a replica: a node and the journal that holds its copy of the log.
 ///
-/// Whoever loses its journal has forgotten whom it has voted for, and what it has said to be
-/// durable. So a node that comes back with an empty disk is not the one that was there before, but
-/// somebody new under the same name.
+/// A node that loses its journal forgets its votes and the entries that it has acknowledged. It
+/// therefore rejoins as a new replica, with the same node name and a different `journal_id`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ReplicaId {
-    /// The node.
+    /// The node that hosts the replica.
     pub node: NodeName,
-    /// The number of its journal, drawn when the journal was made.
+    /// The ID of the journal, chosen at random when the journal is created.
     pub journal_id: u64,
 }
 
 impl fmt::Display for GroupId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "log {:x}", self.0)
+        write!(f, "group {:x}", self.0)
     }
 }
 

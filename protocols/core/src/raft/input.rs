@@ -1,4 +1,4 @@
-//! [`Input`]: what happens to a replica.
+//! Inputs to the Raft state machine.
 
 use std::sync::Arc;
 
@@ -10,52 +10,57 @@ use super::output::Output;
 use super::output::SnapshotChunkRequest;
 use super::snapshot::SnapshotDigest;
 
-/// What happens to a [`Raft`](super::Raft).
+/// An input to [`Raft`](super::Raft).
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Input<C> {
-    /// A message has come.
+    /// A message arrived from another replica.
     Received(Message<C>),
-    /// All writes up to this number are durable.
+    /// All writes up to and including this sequence number are durable.
     Persisted(u64),
-    /// This write has failed, or may have. The replica stops: what a disk holds after a failure is
-    /// not known.
+    /// The write with this sequence number failed or may have failed. The replica halts, because
+    /// the contents of the disk are now unknown.
     PersistFailed(u64),
-    /// Somebody wants this command in the log. The answer is [`Output::Commit`],
-    /// [`Output::Refused`] or [`Output::Unknown`], with this id.
+    /// Proposes a command. The outcome is reported under `id` in [`Output::Apply`],
+    /// [`Output::Refused`] or [`Output::Unknown`].
     Propose {
-        /// For the answer.
+        /// The request ID, chosen by the host.
         id: u64,
-        /// How many bytes the command takes.
+        /// The size of the command, in bytes.
         size: u32,
-        /// The command.
+        /// The command to replicate.
         command: C,
     },
-    /// Somebody wants to read what the log has come to, with all that was committed before now. The
-    /// answer is [`Output::Readable`], [`Output::Refused`] or [`Output::Unknown`], with this id.
+    /// Requests a linearizable read, using ReadIndex or the leader lease. The outcome is reported
+    /// under the given request ID in [`Output::ReadsReady`], [`Output::Refused`] or
+    /// [`Output::Unknown`].
     Read(u64),
-    /// These are to keep the log from now on. The answer is [`Output::Commit`], once the change is
-    /// complete, [`Output::Refused`] or [`Output::Unknown`], with this id.
+    /// Changes the membership using joint consensus. The outcome is reported under `id` in
+    /// [`Output::Apply`] once the change is complete, or in [`Output::Refused`] or
+    /// [`Output::Unknown`].
     ChangeMembership {
-        /// For the answer.
+        /// The request ID, chosen by the host.
         id: u64,
-        /// All of them, also those that stay.
+        /// The complete new membership, including unchanged members.
         members: Configuration,
     },
-    /// This voter is to lead. Either this replica [steps down](super::Event::SteppedDown), or that
-    /// one is [not there](super::Event::TransferFailed) in time.
+    /// Transfers leadership to the given voter. Either this replica [steps
+    /// down](super::Event::SteppedDown), or the transfer [fails](super::Event::TransferFailed)
+    /// because the target does not take over in time.
     TransferLeader(ReplicaId),
-    /// The application has written down what it has come to, with all entries up to this index, and
-    /// it is durable. Nothing happens if there is a later one, or the entry was not given out.
+    /// The host has durably stored a snapshot of the state machine, so the log can be compacted.
+    /// Ignored if a later snapshot exists or the entry at `index` has not been applied.
     ///
-    /// The host keeps the former snapshot too: it may be on its way to another replica.
+    /// The host must also keep the previous snapshot, which may still be in transfer to a follower.
     SnapshotTaken {
-        /// The last entry that is in it.
+        /// The index of the last entry included in the snapshot.
         index: u64,
-        /// What it holds. A [witness](super::MemberKind::Witness) says that it is nothing.
+        /// The length and checksum of the snapshot data. A [witness](super::MemberKind::Witness)
+        /// passes an empty digest.
         digest: SnapshotDigest,
     },
-    /// What [`Output::Fetch`] has asked for; `None` if the snapshot is not there any more. If that
-    /// is the last one, the leader [stops](super::Event::Fenced): nobody could begin with its
-    /// journal again.
+    /// The response to [`Output::LoadSnapshotChunk`], with `None` if the snapshot no longer exists.
+    ///
+    /// If the missing snapshot is the latest one, the leader [halts](super::Event::Halted), because
+    /// it could not recover from its journal after a restart.
     SnapshotChunkLoaded(SnapshotChunkRequest, Option<Arc<[u8]>>),
 }

@@ -1,4 +1,4 @@
-//! How a [`Raft`] leads: it takes commands, and sees to it that the others have them.
+//! The leader: proposals, log replication, heartbeats and linearizable reads.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use super::role::Role;
 use crate::Epoch;
 
 impl<C> Raft<C> {
-    /// It was elected.
+    /// Takes over after winning an election: appends a no-op entry and starts sending heartbeats.
     pub(super) fn become_leader(&mut self, now: Duration) {
         let term_start_index = self.log.last_entry_id().index + 1;
         self.role = Role::Leader(Box::new(LeaderState::new(
@@ -35,7 +35,8 @@ impl<C> Raft<C> {
         self.tick_heartbeat(now);
     }
 
-    /// It is time for the next heartbeat, and to look whom something was lost for.
+    /// Handles the heartbeat timer: checks for lost messages, sends heartbeats and promotes a
+    /// staging member that has caught up.
     pub(super) fn tick_heartbeat(&mut self, now: Duration) {
         let next_heartbeat = now.saturating_add(self.config.heartbeat_interval);
         self.timers.set(Timer::Heartbeat, next_heartbeat);
@@ -46,7 +47,7 @@ impl<C> Raft<C> {
         self.maybe_promote_staging();
     }
 
-    /// Leads those that the configuration names, and nobody else.
+    /// Adds and removes [`Progress`] records to match the current configuration.
     pub(super) fn sync_progress(&mut self) {
         let Role::Leader(leader) = &mut self.role else {
             return;
@@ -65,7 +66,7 @@ impl<C> Raft<C> {
         }
     }
 
-    /// Adds an entry to the log, and gives its index.
+    /// Appends an entry in the current term and returns its index.
     pub(super) fn append_entry(&mut self, command_size: u32, payload: Payload<C>) -> u64 {
         let id = EntryId {
             term: self.hard_state.term,
@@ -81,7 +82,7 @@ impl<C> Raft<C> {
         id.index
     }
 
-    /// Somebody wants a command in the log.
+    /// Appends `command` to the log, or refuses request `id`.
     pub(super) fn propose(&mut self, id: u64, size: u32, command: C) {
         let leader = match &self.role {
             Role::Leader(leader) if !leader.lacks_state_machine => leader,
@@ -114,8 +115,8 @@ impl<C> Raft<C> {
         }
     }
 
-    /// Begins a round of heartbeats, and relies on it as long as its answers can tell that nobody
-    /// else leads.
+    /// Starts a heartbeat round. Responses to it can extend the lease or satisfy the quorum check
+    /// only within `election_timeout_max`.
     pub(super) fn broadcast_heartbeat(&mut self, now: Duration) {
         let Role::Leader(leader) = &mut self.role else {
             return;
@@ -137,9 +138,9 @@ impl<C> Raft<C> {
         self.confirm_leadership(now);
     }
 
-    /// Looks which heartbeats a majority has heard. From when the last of them was sent, nobody
-    /// else can be elected for a while (thesis, 6.4.1), and who has heard of no majority for longer
-    /// gives up (thesis, 6.2).
+    /// Finds the latest heartbeat round that a quorum has acknowledged, and confirms the reads that
+    /// wait for it. Extends the lease (thesis, 6.4.1) and the CheckQuorum deadline (thesis, 6.2),
+    /// both measured from when that round was sent.
     fn confirm_leadership(&mut self, now: Duration) {
         let Role::Leader(leader) = &mut self.role else {
             return;
@@ -169,9 +170,9 @@ impl<C> Raft<C> {
         leader.reads.confirm_round(round);
     }
 
-    /// Somebody wants to read. What was committed by now has to be applied by then, and that nobody
-    /// else led by now is told by the next round of heartbeats (thesis, 6.4), or by the lease
-    /// (6.4.1).
+    /// Queues a linearizable read. It becomes ready when the current commit index has been applied
+    /// and leadership is confirmed, by the next heartbeat round (ReadIndex; thesis, 6.4) or by the
+    /// lease (thesis, 6.4.1).
     pub(super) fn handle_read(&mut self, now: Duration, id: u64) {
         if let Role::Leader(leader) = &mut self.role
             && !leader.lacks_state_machine
@@ -187,7 +188,8 @@ impl<C> Raft<C> {
         }
     }
 
-    /// Somebody else is to be asked, if it is known whom: a witness leads for a moment only.
+    /// Refuses request `id` with a leader hint. A witness that is temporarily the leader does not
+    /// name itself.
     fn refuse_not_leader(&mut self, id: u64) {
         let leader = self
             .leader
@@ -196,8 +198,8 @@ impl<C> Raft<C> {
         self.outputs.refuse(id, RequestError::NotLeader(leader));
     }
 
-    /// Does what a leader has to do by now. While a round is on its way for those who want to read,
-    /// the next one waits, and takes all that come meanwhile.
+    /// Advances pending reads, membership changes and leadership transfers. Reads that arrive while
+    /// a heartbeat round is in flight are batched into the next round.
     pub(super) fn advance_leader(&mut self, now: Duration) {
         let Role::Leader(leader) = &self.role else {
             return;
@@ -213,10 +215,11 @@ impl<C> Raft<C> {
         self.send_timeout_now(now);
     }
 
-    /// Sends the others what they don't have: several messages, one after the other, without
-    /// waiting for answers (thesis, 10.2.2), and while it is written to the own journal (thesis,
-    /// 10.2.1). What that has no time for yet can wait: nobody is answered before it is there, and
-    /// so the others get in one message what is one write.
+    /// Sends each follower the entries that it lacks, pipelined (thesis, 10.2.2) and in parallel
+    /// with the leader's own journal write (thesis, 10.2.1).
+    ///
+    /// Entries whose local write cannot start yet are held back. Clients are not answered before
+    /// that write completes anyway, and this way each write batch goes out as one message.
     pub(super) fn replicate(&mut self) {
         let Role::Leader(leader) = &mut self.role else {
             return;
@@ -225,7 +228,7 @@ impl<C> Raft<C> {
             None => self
                 .outputs
                 .submitted_index(self.config.max_inflight_writes),
-            // Who takes over needs all, however slow the disk is here.
+            // The transfer target needs the whole log, however slow the local disk is.
             Some(_) => self.log.last_entry_id().index,
         };
         let term = self.hard_state.term;
@@ -250,13 +253,13 @@ impl<C> Raft<C> {
                 self.outputs.send(term, peer, append);
             }
         }
-        // What these lack is gone.
+        // These followers need entries that have been compacted.
         need_snapshot
             .iter()
             .for_each(|peer| self.send_snapshot(peer));
     }
 
-    /// A replica has all up to this index in its journal.
+    /// Records that `from` has persisted the log up to `index`.
     pub(super) fn handle_append_accepted(&mut self, from: &ReplicaId, index: u64) {
         if let Role::Leader(leader) = &mut self.role
             && let Some(progress) = leader.peers.get_mut(from)
@@ -266,7 +269,8 @@ impl<C> Raft<C> {
         }
     }
 
-    /// What a majority has is committed, if it is of this term (thesis, 3.6.2).
+    /// Advances the commit index to the highest entry that a quorum has persisted, if that entry is
+    /// from the current term (thesis, 3.6.2).
     pub(super) fn maybe_commit(&mut self) {
         let Role::Leader(leader) = &self.role else {
             return;
@@ -282,8 +286,8 @@ impl<C> Raft<C> {
         }
     }
 
-    /// A replica has something else there. Both look for the last entry that they can have in
-    /// common, a whole term at a time (thesis, 3.5).
+    /// Moves a follower's next index back after a log mismatch. Both sides skip a whole term at a
+    /// time in the search for the last common entry (thesis, 3.5).
     pub(super) fn handle_append_rejected(
         &mut self,
         from: &ReplicaId,
@@ -298,7 +302,7 @@ impl<C> Raft<C> {
         }
     }
 
-    /// A replica has heard a heartbeat.
+    /// Records that `from` has acknowledged heartbeat `round`.
     pub(super) fn handle_heartbeat_response(
         &mut self,
         now: Duration,

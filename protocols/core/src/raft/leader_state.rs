@@ -1,43 +1,44 @@
-//! [`Leader`]: what a leader keeps in mind about the others, and about who waits for it.
+//! The leader's volatile state: follower progress and pending requests.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use super::id::ReplicaId;
 use super::progress::Progress;
 
-/// What a leader keeps in mind.
+/// The volatile state of a leader for one term.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct LeaderState {
-    /// All others that keep the log.
+    /// The replication progress of every other member.
     pub(super) peers: BTreeMap<ReplicaId, Progress>,
-    /// The index of its first entry. What is committed by then, it knows to be.
+    /// The index of this term's first entry. Once it commits, the leader's commit index covers
+    /// everything that earlier leaders committed.
     pub(super) term_start_index: u64,
-    /// Whether nobody here knows what the log has come to: that stays so as long as it leads.
+    /// Whether this leader is or was a witness. Fixed for the duration of the term.
     pub(super) lacks_state_machine: bool,
-    /// The last round of heartbeats that was sent, and the last that a majority has heard.
+    /// The last heartbeat round sent.
     pub(super) heartbeat_round: u64,
+    /// The last heartbeat round that a quorum has acknowledged.
     pub(super) confirmed_round: u64,
     pub(super) proposals: PendingProposals,
     pub(super) reads: PendingReads,
-    /// Who waits for the members to change.
+    /// The request ID of the membership change in progress.
     pub(super) pending_change: Option<u64>,
     pub(super) transfer: Option<LeaderTransfer>,
-    /// How often it has told somebody to take over.
+    /// The number of `TimeoutNow` messages sent in this term.
     pub(super) transfer_seq: u64,
-    /// From this round of heartbeats on a lease can be had.
+    /// The first heartbeat round that may extend the lease. Advanced when a transfer is aborted.
     pub(super) first_lease_round: u64,
 }
 
-/// Somebody is to take over.
+/// A leadership transfer in progress.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct LeaderTransfer {
     pub(super) to: ReplicaId,
-    /// Whether it was told to.
     pub(super) timeout_now_sent: bool,
 }
 
 impl LeaderState {
-    /// One that begins with this index.
+    /// Creates the state for a term whose first entry is at `term_start_index`.
     pub(super) fn new(term_start_index: u64, lacks_state_machine: bool) -> Self {
         Self {
             peers: BTreeMap::new(),
@@ -54,14 +55,14 @@ impl LeaderState {
         }
     }
 
-    /// The ids of all who wait for something.
+    /// Returns the IDs of all pending proposals, reads and membership changes.
     pub(super) fn pending_request_ids(&self) -> Vec<u64> {
         let proposals = self.proposals.queue.iter().map(|proposal| proposal.id);
         let reads = self.reads.0.iter().map(|read| read.id);
         proposals.chain(reads).chain(self.pending_change).collect()
     }
 
-    /// Whether a lease can rest on this round of heartbeats.
+    /// Returns whether a quorum's acknowledgment of heartbeat `round` may extend the lease.
     pub(super) fn can_extend_lease(&self, round: u64) -> bool {
         let is_transferring = self
             .transfer
@@ -71,11 +72,11 @@ impl LeaderState {
     }
 }
 
-/// Who waits for a command to be committed.
+/// The proposals that are waiting to be committed, in log order.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub(super) struct PendingProposals {
     queue: VecDeque<PendingProposal>,
-    /// How many bytes they have.
+    /// The total size of the pending proposals, in bytes.
     pub(super) uncommitted_size: usize,
 }
 
@@ -86,16 +87,16 @@ struct PendingProposal {
     size: usize,
 }
 
-/// Who waits to read.
+/// The reads that are waiting for leadership confirmation or for their read index to be applied.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub(super) struct PendingReads(VecDeque<PendingRead>);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct PendingRead {
     id: u64,
-    /// The round of heartbeats that has to be heard, or none any more.
+    /// The heartbeat round that a quorum must acknowledge, or `None` if leadership is confirmed.
     round: Option<u64>,
-    /// What was committed when it came: that has to be applied.
+    /// The commit index when the read arrived. It must be applied before the read is served.
     read_index: u64,
 }
 
@@ -105,7 +106,7 @@ impl PendingProposals {
         self.uncommitted_size += size;
     }
 
-    /// All up to this index is committed: the indices and ids of those that are.
+    /// Removes the proposals up to `commit_index` and returns them as `(index, request ID)` pairs.
     pub(super) fn take_committed(&mut self, commit_index: u64) -> Vec<(u64, u64)> {
         let count = self
             .queue
@@ -120,7 +121,8 @@ impl PendingProposals {
 }
 
 impl PendingReads {
-    /// Adds one that waits for this round of heartbeats, if for any, and for this index.
+    /// Queues a read that waits for heartbeat `round`, if given, and for `read_index` to be
+    /// applied.
     pub(super) fn push(&mut self, id: u64, round: Option<u64>, read_index: u64) {
         self.0.push_back(PendingRead {
             id,
@@ -129,19 +131,19 @@ impl PendingReads {
         });
     }
 
-    /// The last round that somebody waits for.
+    /// Returns the latest heartbeat round that a read is waiting for.
     pub(super) fn last_awaited_round(&self) -> Option<u64> {
         self.0.iter().rev().find_map(|read| read.round)
     }
 
-    /// A majority has heard this round.
+    /// Confirms leadership for the reads that wait for `round` or an earlier one.
     pub(super) fn confirm_round(&mut self, round: u64) {
         for read in &mut self.0 {
             read.round = read.round.filter(|awaited| *awaited > round);
         }
     }
 
-    /// Those that wait for nothing any more, with all up to this index applied.
+    /// Removes the reads that can be served at `applied_index` and returns their request IDs.
     pub(super) fn take_ready(&mut self, applied_index: u64) -> Vec<u64> {
         let is_ready =
             |read: &PendingRead| read.round.is_none() && read.read_index <= applied_index;

@@ -1,4 +1,4 @@
-//! [`Log`]: the entries that a replica has in memory.
+//! The in-memory Raft log.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -6,20 +6,21 @@ use std::sync::Arc;
 use super::entry::{Entry, EntryId, Payload};
 use super::membership::Configuration;
 
-/// The entries after the last snapshot, without a gap.
+/// The contiguous entries that follow the compaction point.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct RaftLog<C> {
-    /// The position before the first entry.
+    /// The compaction point: the ID of the entry just before the first one in `entries`.
     compacted: EntryId,
     entries: VecDeque<Arc<Entry<C>>>,
-    /// About how many bytes they have.
+    /// The approximate total size of `entries`, in bytes.
     total_size: usize,
-    /// From which index which configuration holds: that at the base first.
+    /// Each configuration with the index at which it takes effect, starting with the one at the
+    /// compaction point.
     configurations: VecDeque<(u64, Arc<Configuration>)>,
 }
 
 impl<C> RaftLog<C> {
-    /// A log that goes on after this position, where this configuration held.
+    /// Creates an empty log that continues after `compacted`, where `configuration` is in effect.
     pub(super) fn new(compacted: EntryId, configuration: Arc<Configuration>) -> Self {
         Self {
             compacted,
@@ -33,34 +34,34 @@ impl<C> RaftLog<C> {
         self.compacted
     }
 
-    /// About how many bytes all entries take.
+    /// Returns the approximate total size of the entries, in bytes.
     pub(super) const fn total_size(&self) -> usize {
         self.total_size
     }
 
-    /// The position of the last entry.
+    /// Returns the ID of the last entry, or the compaction point if the log is empty.
     pub(super) fn last_entry_id(&self) -> EntryId {
         self.entries.back().map_or(self.compacted, |last| last.id)
     }
 
-    /// The configuration in use: the last one in the log, committed or not (thesis, 4.1).
+    /// Returns the active configuration: the latest in the log, committed or not (thesis, 4.1).
     pub(super) fn configuration(&self) -> &Arc<Configuration> {
         &self.configurations[self.configurations.len() - 1].1
     }
 
-    /// Where the configuration in use stands.
+    /// Returns the index at which the active configuration took effect.
     pub(super) fn configuration_index(&self) -> u64 {
         self.configurations[self.configurations.len() - 1].0
     }
 
-    /// All configurations since the base, and that at the base.
+    /// Returns the configuration at the compaction point and all later ones.
     pub(super) fn configurations(&self) -> impl Iterator<Item = &Configuration> {
         self.configurations
             .iter()
             .map(|(_, configuration)| &**configuration)
     }
 
-    /// The configuration at this index.
+    /// Returns the configuration in effect at `index`.
     pub(super) fn configuration_at(&self, index: u64) -> &Arc<Configuration> {
         let count = self
             .configurations
@@ -73,7 +74,7 @@ impl<C> RaftLog<C> {
         usize::try_from(offset).ok()
     }
 
-    /// The term of the entry at this index, if it is known.
+    /// Returns the term at `index`, or `None` before the compaction point or past the end.
     pub(super) fn term(&self, index: u64) -> Option<u64> {
         match self.offset(index) {
             Some(offset) => Some(self.entries.get(offset)?.id.term),
@@ -81,13 +82,13 @@ impl<C> RaftLog<C> {
         }
     }
 
-    /// The position at this index, if it is known.
+    /// Returns the entry ID at `index`, or `None` before the compaction point or past the end.
     pub(super) fn entry_id(&self, index: u64) -> Option<EntryId> {
         let term = self.term(index)?;
         Some(EntryId { term, index })
     }
 
-    /// About how many bytes the entry at this index takes.
+    /// Returns the approximate size in bytes of the entry at `index`, or 0 if there is none.
     pub(super) fn entry_size(&self, index: u64) -> usize {
         let entry = self
             .offset(index)
@@ -95,8 +96,8 @@ impl<C> RaftLog<C> {
         entry.map_or(0, |entry| entry.size())
     }
 
-    /// The last position that is neither later nor of a higher term than this one: where two logs
-    /// may agree at the best.
+    /// Returns the last entry ID whose index and term do not exceed those of `id`. This is the
+    /// latest point at which this log can match one that contains `id`.
     pub(super) fn find_conflict(&self, id: EntryId) -> EntryId {
         let max_count = id.index.saturating_sub(self.compacted.index);
         let max_count = usize::try_from(max_count).unwrap_or(usize::MAX);
@@ -119,8 +120,8 @@ impl<C> RaftLog<C> {
         }
     }
 
-    /// The entries from this index on: at least one if there is any, and no more than so many bytes
-    /// or up to the other index.
+    /// Returns the entries in `from..=last_index`, limited to `max_size` bytes. The first entry is
+    /// included regardless of its size.
     pub(super) fn range(&self, from: u64, last_index: u64, max_size: usize) -> Vec<Arc<Entry<C>>> {
         let Some(offset) = self.offset(from) else {
             return Vec::new();
@@ -137,7 +138,8 @@ impl<C> RaftLog<C> {
         self.entries.range(first..first + count).cloned().collect()
     }
 
-    /// Whether all after this index takes no more than so many bytes.
+    /// Returns whether the entries after `index` are all present and total at most `max_size`
+    /// bytes.
     pub(super) fn is_lag_within(&self, index: u64, max_size: usize) -> bool {
         let lag = self.last_entry_id().index.saturating_sub(index) as usize;
         let entries = self.entries.iter().rev().take(lag);
@@ -148,12 +150,12 @@ impl<C> RaftLog<C> {
         index >= self.compacted.index && sizes.all(|total| total <= max_size)
     }
 
-    /// Adds an entry after the last one.
+    /// Appends `entry`. Panics unless it has the next index and its term does not decrease.
     pub(super) fn push(&mut self, entry: Arc<Entry<C>>) {
         let last = self.last_entry_id();
         assert!(
             entry.id.index == last.index + 1 && entry.id.term >= last.term,
-            "{:?} can't follow {last:?}",
+            "log must be contiguous: {:?} cannot follow {last:?}",
             entry.id
         );
         if let Payload::Configuration(configuration) = &entry.payload {
@@ -165,7 +167,7 @@ impl<C> RaftLog<C> {
         self.entries.push_back(entry);
     }
 
-    /// Removes the entries from this index on, and what they configured.
+    /// Removes the entries from index `from` onward, and reverts their configuration changes.
     pub(super) fn truncate(&mut self, from: u64) {
         if let Some(offset) = self.offset(from)
             && offset < self.entries.len()
@@ -178,7 +180,7 @@ impl<C> RaftLog<C> {
         }
     }
 
-    /// Forgets the entries up to this index.
+    /// Discards the entries up to and including `last_index`.
     pub(super) fn compact(&mut self, last_index: u64) {
         let Some(compacted) = self
             .entry_id(last_index)

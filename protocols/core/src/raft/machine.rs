@@ -1,4 +1,4 @@
-//! [`Raft`]: one replica of a log.
+//! The Raft state machine: construction, accessors and input dispatch.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,25 +21,27 @@ use super::storage::{HardState, LogGapError, PersistentState};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Timer {
-    /// Nobody leads, and this replica wants to.
+    /// The election timeout. Starts a pre-vote when it fires.
     Election,
-    /// Until then it votes for nobody.
+    /// The end of the period after contact with a leader in which vote requests are ignored.
     LeaderLease,
-    /// What it hears until then can be from before its start, and out of date.
+    /// The end of the period after startup in which received messages may predate the restart.
     StartupGrace,
-    /// The leader's next round of heartbeats.
+    /// The time of the leader's next heartbeat round.
     Heartbeat,
-    /// Until then a heartbeat that was sent is worth something.
+    /// The time after which responses to this heartbeat round no longer extend any deadline.
     HeartbeatRound(u64),
-    /// Until then nobody else can have been elected.
+    /// The end of this leader's lease, before which no other leader can be elected.
     LeaseExpiry,
-    /// The leader has not heard of a majority for too long.
+    /// The time at which the leader steps down unless a quorum has responded.
     CheckQuorum,
-    /// Nobody has taken over.
+    /// The time at which a leadership transfer is aborted.
     Transfer,
 }
 
-/// One replica of a log.
+/// One replica of a Raft group, as a sans-I/O state machine. `C` is the command type.
+///
+/// See the [module documentation](super) for an example.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Raft<C> {
     pub(super) local_id: ReplicaId,
@@ -48,54 +50,59 @@ pub struct Raft<C> {
     pub(super) rng: SeededRng,
     pub(super) hard_state: HardState,
     pub(super) log: RaftLog<C>,
-    /// The last snapshot.
+    /// The latest snapshot.
     pub(super) snapshot: Option<Arc<SnapshotMeta>>,
-    /// The snapshot that is about to come.
+    /// The snapshot being received from the leader.
     pub(super) partial_snapshot: Option<PartialSnapshot>,
-    /// Up to here all entries are committed.
+    /// The highest index known to be committed.
     pub(super) commit_index: u64,
-    /// Up to here they were given out.
+    /// The highest index handed to the host to apply.
     pub(super) applied_index: u64,
-    /// Who leads in this term.
+    /// The leader of the current term, if known.
     pub(super) leader: Option<ReplicaId>,
-    /// Up to here the log is known to be the leader's.
+    /// The highest index up to which the log is known to match the current leader's.
     pub(super) received_index: u64,
-    /// The last transfer that nobody may go on with, if the leader was heard on that.
+    /// The sequence number of the last revoked leadership transfer, or `None` before the first
+    /// heartbeat of this term.
     pub(super) revoked_transfer: Option<u64>,
     pub(super) role: Role,
-    /// How often it has asked who would vote for it.
+    /// The number of pre-votes started. Used to discard stale responses.
     pub(super) pre_vote_round: u64,
     pub(super) timers: Timers<Timer>,
     pub(super) outputs: OutputQueue<C>,
 }
 
-/// A replica that can't begin.
+/// The error returned by [`Raft::open`].
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum RaftOpenError {
-    /// The settings can't work.
+    /// The [`RaftConfig`] is invalid.
     #[error(transparent)]
     InvalidConfig(#[from] RaftConfigError),
-    /// The journal lacks entries.
+    /// Entries are missing from the journal.
     #[error(transparent)]
     LogGap(#[from] LogGapError),
-    /// The journal is another log's.
-    #[error("this is a journal of {found}, not of {expected}")]
+    /// The journal belongs to a different Raft group.
+    #[error("cannot open replica: the journal belongs to {found}, expected {expected}")]
     GroupMismatch {
-        /// Whose it is.
+        /// The group recorded in the journal.
         found: GroupId,
-        /// Whose it was to be.
+        /// The group passed to [`Raft::open`].
         expected: GroupId,
     },
 }
 
 impl<C> Raft<C> {
-    /// Begins with what the journal holds. For a while it votes for nobody, since it may have
-    /// forgotten that it hears a leader, and what that has said.
+    /// Creates a replica of `group` from the `state` recovered from its journal.
+    ///
+    /// The replica starts as a follower and ignores vote requests for `election_timeout_min`. It
+    /// may have acknowledged a heartbeat just before the restart, and the leader's lease depends on
+    /// that acknowledgment.
     ///
     /// # Errors
     ///
-    /// [`RaftOpenError`], if the settings can't work, or the journal is another log's or not whole.
+    /// Returns [`RaftOpenError`] if `config` is invalid, or if `state` belongs to another group or
+    /// has a gap in its log.
     pub fn open(
         now: Duration,
         group: GroupId,
@@ -142,63 +149,63 @@ impl<C> Raft<C> {
         Ok(raft)
     }
 
-    /// Who it is.
+    /// Returns the ID of this replica.
     #[must_use]
     pub const fn id(&self) -> &ReplicaId {
         &self.local_id
     }
 
-    /// The latest term that it knows of.
+    /// Returns the current term.
     #[must_use]
     pub const fn term(&self) -> u64 {
         self.hard_state.term
     }
 
-    /// Who leads, as far as it knows.
+    /// Returns the leader of the current term, if known.
     #[must_use]
     pub const fn leader(&self) -> Option<&ReplicaId> {
         self.leader.as_ref()
     }
 
-    /// Whether it leads. It may not know yet that it does no more.
+    /// Returns whether this replica considers itself the leader. A newer leader may already exist.
     #[must_use]
     pub const fn is_leader(&self) -> bool {
         matches!(self.role, Role::Leader(_))
     }
 
-    /// Whether it knows of no time at which it kept the log: it waits to be
-    /// [taken in](super::Input::Change).
+    /// Returns whether no configuration in the log includes this replica, which means that it is
+    /// waiting to be [added to the group](super::Input::ChangeMembership).
     #[must_use]
     pub fn is_awaiting_join(&self) -> bool {
         let mut configurations = self.log.configurations();
         configurations.all(|configuration| configuration.kind_of(&self.local_id).is_none())
     }
 
-    /// Whether it has [stopped](Event::Fenced).
+    /// Returns whether the replica has [halted](Event::Halted) after a fatal error.
     #[must_use]
     pub const fn is_halted(&self) -> bool {
         matches!(self.role, Role::Halted)
     }
 
-    /// The position of its last entry.
+    /// Returns the ID of the last log entry.
     #[must_use]
     pub fn last_entry_id(&self) -> EntryId {
         self.log.last_entry_id()
     }
 
-    /// The number of the last entry of which it knows that it is committed.
+    /// Returns the commit index: the highest log index known to be committed.
     #[must_use]
     pub const fn commit_index(&self) -> u64 {
         self.commit_index
     }
 
-    /// The number of the last write that is durable.
+    /// Returns the sequence number of the last durable journal write. This is not a log index.
     #[must_use]
     pub const fn persisted_seq(&self) -> u64 {
         self.outputs.persisted_seq()
     }
 
-    /// Who keeps the log, by its last entry on that.
+    /// Returns the latest membership configuration in the log, whether or not it is committed.
     #[must_use]
     pub fn configuration(&self) -> &Configuration {
         self.log.configuration()
@@ -208,7 +215,7 @@ impl<C> Raft<C> {
         self.log.configuration().kind_of(&self.local_id) == Some(MemberKind::Witness)
     }
 
-    /// Whether it is a witness or was one, and so nobody here knows what the log has come to.
+    /// Returns whether this replica is or was a witness, and therefore has no state machine.
     pub(super) fn lacks_state_machine(&self) -> bool {
         let snapshot = self.snapshot.as_ref();
         let mut configurations = self.log.configurations();
@@ -222,7 +229,7 @@ impl<C> Raft<C> {
         self.outputs.send(self.hard_state.term, to, message);
     }
 
-    /// The replica stops, before it says anything that it can't stand by.
+    /// Stops the replica permanently, so that it cannot send messages that would violate safety.
     pub(super) fn halt(&mut self, error: FatalError) {
         self.role = Role::Halted;
         self.timers = Timers::new();
@@ -241,12 +248,12 @@ impl<C> Raft<C> {
             Body::Immediate(ImmediateMessage::PreVote { .. })
                 | Body::AfterPersist(PersistedMessage::RequestVote { .. })
         );
-        // Who hears a leader does not even listen to who wants to be one, unless the leader has
-        // asked for that (thesis, 4.2.3).
+        // A replica with a live leader ignores vote requests and their terms, unless the election
+        // is part of a leadership transfer (thesis, 4.2.3).
         let is_transfer_vote = matches!(
             body,
-            Body::AfterPersist(PersistedMessage::RequestVote { transfer_seq: Some(transfer_seq), .. })
-                if term == self.hard_state.term + 1 && self.is_transfer_valid(now, transfer_seq)
+            Body::AfterPersist(PersistedMessage::RequestVote { transfer_seq: Some(seq), .. })
+                if term == self.hard_state.term + 1 && self.is_transfer_valid(now, seq)
         );
         let should_ignore = is_vote_request && !is_transfer_vote && self.in_leader_lease(now);
         if should_ignore {
@@ -291,18 +298,17 @@ impl<C> Raft<C> {
 
     fn handle_immediate(&mut self, now: Duration, from: ReplicaId, message: ImmediateMessage<C>) {
         match message {
-            ImmediateMessage::PreVote {
-                round: ask,
-                last_entry,
-            } => self.handle_pre_vote(&from, ask, last_entry),
+            ImmediateMessage::PreVote { round, last_entry } => {
+                self.handle_pre_vote(&from, round, last_entry)
+            }
             ImmediateMessage::PreVoteGranted(round) => {
                 self.handle_pre_vote_response(now, from, round)
             }
             ImmediateMessage::AppendEntries {
                 prev,
                 entries,
-                leader_commit: commit,
-            } => self.handle_append_entries(now, from, prev, entries, commit),
+                leader_commit,
+            } => self.handle_append_entries(now, from, prev, entries, leader_commit),
             ImmediateMessage::AppendRejected { prev, hint } => {
                 self.handle_append_rejected(&from, prev, hint)
             }
@@ -312,19 +318,19 @@ impl<C> Raft<C> {
             }
             ImmediateMessage::HeartbeatResponse {
                 round,
-                received_index: received,
-            } => self.handle_heartbeat_response(now, &from, round, received),
+                received_index,
+            } => self.handle_heartbeat_response(now, &from, round, received_index),
             ImmediateMessage::TimeoutNow(transfer_seq) => {
                 self.handle_timeout_now(now, &from, transfer_seq)
             }
             ImmediateMessage::NotAMember => self.handle_not_a_member(from),
-            // Its term was all there was to say.
+            // Carries only a term, which `handle_message` has already processed.
             ImmediateMessage::StaleTerm => {}
         }
     }
 
-    /// Lets entries go: to the others, to the journal, and to the application. Not before somebody
-    /// asks for what is to be done, so that all that has come by then goes together.
+    /// Replicates, persists and applies pending entries. Runs only when the host polls for output,
+    /// so that all inputs since the last poll are batched.
     fn flush(&mut self) {
         if !matches!(self.role, Role::Halted) {
             self.replicate();
@@ -333,8 +339,8 @@ impl<C> Raft<C> {
         }
     }
 
-    /// Gives out what is committed. Only what is in the own journal too: what the application has
-    /// seen of the log, it finds there again.
+    /// Emits the committed entries and the reads that are ready. Only locally persisted entries are
+    /// applied, so that everything the state machine has seen is still in the log after a restart.
     fn apply_committed(&mut self) {
         let applicable_index = self.commit_index.min(self.outputs.persisted_index());
         let compacted_index = self.log.compacted().index;
@@ -387,15 +393,12 @@ impl<C> Machine for Raft<C> {
                 self.handle_persisted(now);
             }
             Input::PersistFailed(seq) => self.halt(FatalError::PersistFailed(seq)),
-            // There is nothing in it that a leader has to act on by now.
+            // A proposal creates no work for `advance_leader`.
             Input::Propose { id, size, command } => return self.propose(id, size, command),
             Input::Read(id) => self.handle_read(now, id),
             Input::ChangeMembership { id, members } => self.change_membership(id, members),
             Input::TransferLeader(to) => self.transfer_leader(now, to),
-            Input::SnapshotTaken {
-                index,
-                digest: content,
-            } => self.compact(index, content),
+            Input::SnapshotTaken { index, digest } => self.compact(index, digest),
             Input::SnapshotChunkLoaded(request, bytes) => self.handle_chunk_loaded(request, bytes),
         }
         self.advance_leader(now);

@@ -1,4 +1,4 @@
-//! [`Configuration`]: who keeps the log, and when enough of them agree.
+//! Membership configurations and quorum computation, including joint consensus.
 
 use std::collections::BTreeMap;
 
@@ -7,55 +7,60 @@ use thiserror::Error;
 
 use super::id::ReplicaId;
 
-/// What a replica is there for.
+/// The kind of a member, which determines whether it votes and whether it applies entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum MemberKind {
-    /// It keeps the log, applies it, votes, and can lead.
+    /// A full member, which stores and applies the log, votes, and can become leader.
     Voter,
-    /// It keeps the log and votes, and applies nothing: a third place for two sites. Should it
-    /// alone have what was committed last, it leads for as long as it takes to hand that over. It
-    /// is one from the beginning, and stays one.
+    /// A member that stores the log and votes, but applies nothing. Typically a tiebreaker between
+    /// two sites, placed in a third location.
+    ///
+    /// If only the witness has the latest committed entries, it becomes leader just long enough to
+    /// replicate them and transfer leadership. A member cannot change to or from this kind.
     Witness,
-    /// It keeps the log and applies it, and nobody counts on it: for reading. One that was a voter
-    /// until the last change leads for a moment if nobody else does, to see that change through.
+    /// A non-voting member that stores and applies the log, for example as a read replica.
+    ///
+    /// A learner that the latest change demoted from voter may briefly become leader to complete
+    /// that change, if no other replica does.
     Learner,
-    /// As a learner, until it has caught up: then the leader makes it a voter (thesis, 4.2.1).
+    /// A learner that the leader promotes to voter once it has caught up (thesis, 4.2.1).
     Staging,
 }
 
 impl MemberKind {
-    /// Whether its voice counts.
+    /// Returns whether members of this kind count toward a quorum.
     #[must_use]
     pub const fn is_voting(self) -> bool {
         matches!(self, Self::Voter | Self::Witness)
     }
 }
 
-/// Who keeps a log.
+/// The membership of a Raft group.
 ///
-/// While it changes it is *joint* (thesis, 4.3): a majority of those before and one of those after
-/// have to agree, so that there is no moment at which two groups could decide without each other.
+/// During a membership change the configuration is *joint* (joint consensus; thesis, 4.3).
+/// Decisions then require majorities of both the old and the new members, so the two sets can never
+/// decide independently.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Configuration {
     members: BTreeMap<ReplicaId, MemberKind>,
-    /// Those before; empty unless it is joint.
+    /// The members before the change. Empty unless the configuration is joint.
     outgoing: BTreeMap<ReplicaId, MemberKind>,
 }
 
-/// Members that can't keep a log.
+/// The error returned by [`Configuration::new`] for an invalid set of members.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Error)]
 #[non_exhaustive]
 pub enum ConfigurationError {
-    /// Nobody could lead.
-    #[error("there is no voter that can lead")]
+    /// No member is a [`MemberKind::Voter`], so the group could not have a lasting leader.
+    #[error("invalid membership: at least one member must be a voter")]
     NoVoter,
-    /// One node has two places. It would be heard twice, and be lost twice.
-    #[error("{0} and {1} are the same node")]
+    /// Two replicas are on the same node, which would vote twice and lose both in one failure.
+    #[error("invalid membership: replicas {0} and {1} are on the same node")]
     DuplicateNode(ReplicaId, ReplicaId),
 }
 
 impl Configuration {
-    /// That of a replica which has yet to hear of a leader.
+    /// Creates the configuration of a joining replica that no leader has contacted yet.
     pub(super) const fn empty() -> Self {
         Self {
             members: BTreeMap::new(),
@@ -63,23 +68,25 @@ impl Configuration {
         }
     }
 
-    /// These members.
+    /// Creates a configuration from `members`.
     ///
     /// ```
     /// use greenroom_protocols_core::raft::{Configuration, MemberKind, ReplicaId};
     ///
-    /// let replica = |node: &str, journal| ReplicaId { node: node.parse().unwrap(), journal_id: journal };
-    /// let (a, b) = (replica("a", 7), replica("b", 8));
-    /// assert!(Configuration::new([(a.clone(), MemberKind::Voter), (b.clone(), MemberKind::Voter)]).is_ok());
+    /// let replica = |node: &str, journal_id| ReplicaId { node: node.parse().unwrap(), journal_id
+    /// };
+    /// let a = (replica("a", 7), MemberKind::Voter);
+    /// let b = (replica("b", 8), MemberKind::Voter);
+    /// assert!(Configuration::new([a.clone(), b.clone()]).is_ok());
     ///
-    /// // The disk of a was lost, and it is not taken out before it is there again.
-    /// let again = [(a, MemberKind::Voter), (b, MemberKind::Voter), (replica("a", 9), MemberKind::Learner)];
-    /// assert!(Configuration::new(again).is_err());
+    /// // Node `a` lost its disk. Its new replica cannot be listed alongside the old one.
+    /// let replacement = (replica("a", 9), MemberKind::Learner);
+    /// assert!(Configuration::new([a, b, replacement]).is_err());
     /// ```
     ///
     /// # Errors
     ///
-    /// [`ConfigurationError`], if there is nobody to lead or a node is there twice.
+    /// Returns [`ConfigurationError`] if there is no voter or a node appears twice.
     pub fn new(
         members: impl IntoIterator<Item = (ReplicaId, MemberKind)>,
     ) -> Result<Self, ConfigurationError> {
@@ -99,40 +106,42 @@ impl Configuration {
         })
     }
 
-    /// The members, those of before a change last. Who is in both is there twice.
+    /// Returns the members. A joint configuration yields the new members and then the old ones, so
+    /// a replica in both sets appears twice.
     pub fn members(&self) -> impl Iterator<Item = (&ReplicaId, MemberKind)> {
         let members = self.members.iter().chain(&self.outgoing);
         members.map(|(replica, kind)| (replica, *kind))
     }
 
-    /// Whether a change is under way.
+    /// Returns whether this is a joint configuration, that is, a membership change is in progress.
     #[must_use]
     pub fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()
     }
 
-    /// What a replica is there for; `None` for a stranger. During a change, what it will be there
-    /// for, or was if it goes.
+    /// Returns the kind of `replica`, or `None` if it is not a member. In a joint configuration,
+    /// returns its new kind, or its old kind if it is being removed.
     #[must_use]
     pub fn kind_of(&self, replica: &ReplicaId) -> Option<MemberKind> {
         let kind = self.members.get(replica);
         kind.or_else(|| self.outgoing.get(replica)).copied()
     }
 
-    /// Whether its voice counts, now or before the change.
+    /// Returns whether `replica` votes in either the old or the new member set.
     pub(super) fn is_voting(&self, replica: &ReplicaId) -> bool {
         let halves = [&self.members, &self.outgoing];
         let mut kinds = halves.iter().filter_map(|half| half.get(replica));
         kinds.any(|kind| kind.is_voting())
     }
 
-    /// Whether it can lead, now or before the change.
+    /// Returns whether `replica` is a [`MemberKind::Voter`] in either the old or the new member
+    /// set.
     pub(super) fn can_lead(&self, replica: &ReplicaId) -> bool {
         let mut members = self.members();
         members.any(|(member, kind)| member == replica && kind == MemberKind::Voter)
     }
 
-    /// The joint one, on the way to these members.
+    /// Returns the joint configuration for a change from this configuration to `next`.
     pub(super) fn enter_joint(&self, next: Self) -> Self {
         Self {
             members: next.members,
@@ -140,14 +149,14 @@ impl Configuration {
         }
     }
 
-    /// The same, with this newcomer as a voter.
+    /// Returns a non-joint copy of this configuration in which `replica` is a voter.
     pub(super) fn with_promoted(&self, replica: ReplicaId) -> Self {
         let mut next = self.leave_joint();
         next.members.insert(replica, MemberKind::Voter);
         next
     }
 
-    /// The one after the change.
+    /// Returns the final configuration, which contains only the new members.
     pub(super) fn leave_joint(&self) -> Self {
         Self {
             members: self.members.clone(),
@@ -155,8 +164,9 @@ impl Configuration {
         }
     }
 
-    /// The highest value that a majority has reached; of a joint one, that both have. Everything
-    /// that needs a quorum asks here: votes, what is committed, who still hears the leader.
+    /// Returns the highest `value` that a majority has reached, or that both majorities have
+    /// reached in a joint configuration. All quorum decisions use this: elections, the commit index
+    /// and heartbeat acknowledgments.
     pub(super) fn quorum_value<V: Ord + Copy + Default>(
         &self,
         value: impl Fn(&ReplicaId) -> V,
@@ -169,7 +179,8 @@ impl Configuration {
     }
 }
 
-/// The highest value that more than half of the voters have reached; the least, if there are none.
+/// Returns the highest `value` that a majority of the voting members has reached, or `V::default()`
+/// if there are none.
 fn majority_value<V: Ord + Copy + Default>(
     members: &BTreeMap<ReplicaId, MemberKind>,
     value: impl Fn(&ReplicaId) -> V,
@@ -190,7 +201,7 @@ mod tests {
 
     fn configuration_of(kinds: &[MemberKind]) -> Configuration {
         let replica = |number| ReplicaId {
-            node: format!("n{number}").parse().expect("a name"),
+            node: format!("n{number}").parse().expect("valid node name"),
             journal_id: 0,
         };
         let members = kinds.iter().enumerate();
@@ -224,7 +235,7 @@ mod tests {
                 outgoing: configuration_of(&outgoing).members,
             };
             let value = |replica: &ReplicaId| {
-                let number: usize = replica.node.as_str()[1..].parse().expect("a number");
+                let number: usize = replica.node.as_str()[1..].parse().expect("numeric suffix");
                 values[number]
             };
             let quorum_value = joint.quorum_value(value);

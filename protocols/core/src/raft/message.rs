@@ -1,4 +1,4 @@
-//! [`Message`]: what one replica says to another.
+//! Messages exchanged between Raft replicas.
 
 use std::sync::Arc;
 
@@ -8,27 +8,28 @@ use super::entry::{Entry, EntryId};
 use super::id::{GroupId, ReplicaId};
 use super::snapshot::SnapshotChunk;
 
-/// What one replica says to another.
+/// A message from one Raft replica to another.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Message<C> {
-    /// The log that it is about.
+    /// The Raft group that the message belongs to.
     pub group: GroupId,
-    /// Who says it.
+    /// The sender.
     pub from: ReplicaId,
-    /// To whom.
+    /// The recipient.
     pub to: ReplicaId,
-    /// The term of the sender.
+    /// The sender's current term.
     pub term: u64,
-    /// What it says.
+    /// The contents of the message.
     pub body: Body<C>,
 }
 
-/// More entries and terms than there will ever be. Up to here numbers can be counted on from.
+/// The exclusive limit on received terms and indexes. No real log reaches it, and incrementing
+/// values below it cannot overflow.
 const MAX_TERM_OR_INDEX: u64 = 1 << 44;
 
 impl<C> Message<C> {
-    /// Whether there can be what it speaks of. Who speaks of anything else is broken, or means
-    /// harm.
+    /// Returns whether the terms and indexes in the message are plausible. Only a faulty or
+    /// malicious peer sends others.
     pub(super) fn is_valid(&self) -> bool {
         let zero = EntryId::default();
         let ids = match &self.body {
@@ -59,100 +60,103 @@ impl<C> Message<C> {
     }
 }
 
-/// What a message says.
+/// The contents of a [`Message`], classified by whether it must wait for a journal write.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Body<C> {
-    /// Something that the sender may forget.
+    /// A message that does not wait for a journal write.
     Immediate(ImmediateMessage<C>),
-    /// Something that the sender has to remember. It leaves the machine once what it rests on is
-    /// in the journal.
+    /// A message that is sent only after the state it depends on is durable.
     AfterPersist(PersistedMessage),
 }
 
-/// What a replica may say at any time.
+/// A message that can be sent without waiting for a journal write.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ImmediateMessage<C> {
-    /// I hear no leader. Would you vote for me (thesis, 9.6)?
+    /// Asks whether the recipient would vote for the sender, whose election timeout has expired
+    /// (thesis, 9.6).
     PreVote {
-        /// The number of the question.
+        /// The sender's pre-vote round, echoed in the response.
         round: u64,
-        /// The last entry of the sender.
+        /// The ID of the sender's last log entry.
         last_entry: EntryId,
     },
-    /// I would: the answer to this question.
+    /// Grants the pre-vote with this round number.
     PreVoteGranted(u64),
-    /// These entries come after that position (thesis, 3.5).
+    /// Replicates log entries from the leader to a follower (thesis, 3.5).
     AppendEntries {
-        /// What is before the first of them.
+        /// The ID of the entry that immediately precedes `entries`.
         prev: EntryId,
-        /// The entries.
+        /// The entries to append.
         entries: Vec<Arc<Entry<C>>>,
-        /// Up to here all are committed.
+        /// The leader's commit index.
         leader_commit: u64,
     },
-    /// I have not what was before those entries.
+    /// Rejects an `AppendEntries` because the follower's log does not match at `prev`.
     AppendRejected {
-        /// The position that was asked for.
+        /// The `prev` of the rejected message.
         prev: EntryId,
-        /// The last one at which both may agree.
+        /// The follower's last entry at which the two logs may match.
         hint: EntryId,
     },
-    /// I lead still.
+    /// Asserts the sender's leadership and carries its commit index.
     Heartbeat(Heartbeat),
-    /// I have heard this heartbeat.
+    /// Acknowledges a heartbeat.
     HeartbeatResponse {
-        /// Its number.
+        /// The round of the acknowledged heartbeat.
         round: u64,
-        /// The last index that has come from this leader, in the journal or not.
+        /// The highest index received from the current leader, whether or not it is durable yet.
         received_index: u64,
     },
-    /// You lack entries that are gone here. This is a part of what they came to (thesis, 5.3).
+    /// Sends a snapshot chunk to a follower that needs compacted entries (thesis, 5.3).
     InstallSnapshot(SnapshotChunk),
-    /// Lead: you have all that I have (thesis, 3.10). It is the so many-th time that I say so to
-    /// anybody.
+    /// Tells a caught-up follower to start an election at once (leadership transfer; thesis, 3.10).
+    /// Carries the transfer's sequence number within the term.
     TimeoutNow(u64),
-    /// Your term is over: see mine.
+    /// Rejects a message from an earlier term, so that its sender learns the current one.
     StaleTerm,
-    /// I lead, and you don't keep this log.
+    /// Tells a campaigning replica that it is not in the leader's committed configuration.
     NotAMember,
 }
 
-/// That a leader leads still.
+/// A heartbeat from the leader to one follower.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Heartbeat {
-    /// Counts those of this leader.
+    /// The heartbeat round, which increases within the leader's term.
     pub round: u64,
-    /// Up to here all are committed.
+    /// The leader's commit index.
     pub leader_commit: u64,
-    /// Up to here the receiver is known to have all. If it has more, its word on that was lost.
+    /// The highest index that the recipient is known to have persisted. A recipient that has more
+    /// entries acknowledges them again, in case the first acknowledgment was lost.
     pub match_index: u64,
-    /// The term of the entry at `matched`, unless the leader has compacted it.
+    /// The term of the entry at `match_index`, unless the leader has compacted it.
     pub match_term: Option<u64>,
-    /// The last transfer that nobody may go on with.
+    /// The sequence number of the last aborted leadership transfer, or 0. Transfers up to this
+    /// number must not trigger an election.
     pub revoked_transfer: u64,
 }
 
-/// What a replica has to remember, and so may say only once it is in its journal (thesis, 3.8).
+/// A message that is sent only after the hard state, entries or snapshot chunks that it depends on
+/// are durable (thesis, 3.8).
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum PersistedMessage {
-    /// I vote for myself in this term, and ask you to do so too (thesis, 3.4).
+    /// Requests a vote for the sender, which has voted for itself in this term (thesis, 3.4).
     RequestVote {
-        /// The last entry of the sender.
+        /// The ID of the candidate's last log entry.
         last_entry: EntryId,
-        /// The transfer by which the leader has asked for that, if it has.
+        /// The sequence number of the leadership transfer that triggered the election, if any.
         transfer_seq: Option<u64>,
     },
-    /// I vote for you in this term, and for nobody else.
+    /// Grants the sender's only vote in this term to the recipient.
     VoteGranted,
-    /// I have all that you have, up to this index.
+    /// Confirms that the follower's log matches the leader's and is durable up to this index.
     AppendAccepted(u64),
-    /// I have so much of this snapshot.
+    /// Reports how much of a snapshot the follower has persisted.
     InstallSnapshotResponse {
-        /// The last entry in it.
+        /// The ID of the last entry included in the snapshot.
         last_included: EntryId,
-        /// How many of its bytes.
+        /// The number of bytes persisted, counted from the start of the snapshot.
         length: u64,
-        /// Whether a part has come that is not the next one: what is before it was lost.
+        /// Whether the chunk started beyond `length`, which indicates that an earlier one was lost.
         has_gap: bool,
     },
 }

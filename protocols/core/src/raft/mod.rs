@@ -1,4 +1,5 @@
-//! A log that several replicas keep alike: Raft.
+//! The Raft consensus algorithm: leader election, log replication, membership changes and
+//! snapshots.
 //!
 #![doc = include_str!("../../docs/raft.md")]
 

@@ -1,4 +1,11 @@
-//! [`Output`]: what a replica wants done or known.
+//! Outputs of the Raft state machine, and the queue that enforces persist-before-send.
+//!
+//! # Design
+//!
+//! Messages and writes are built only when the host polls for outputs, so that inputs that arrive
+//! together are batched. By default one write is in flight at a time, and its entries go to each
+//! follower in one message. This adds no latency, because no client is answered before that write
+//! completes.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,144 +25,152 @@ use super::snapshot::{SnapshotChunk, SnapshotMeta};
 use super::storage::{Compaction, HardState, StorageWrite};
 use crate::Epoch;
 
-/// What a [`Raft`](super::Raft) wants done or known.
+/// An output of [`Raft`](super::Raft): an action for the host to execute, or a notification.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Output<C> {
-    /// To send this.
+    /// Send the message to its recipient.
     Send(Message<C>),
-    /// To write this to the journal, after those before it, and to say when it is durable.
+    /// Write the batch to the journal after all earlier ones, and pass in [`Input::Persisted`] once
+    /// it is durable.
     Persist(StorageWrite<C>),
-    /// To apply these.
+    /// Apply the committed entries to the state machine.
     Apply(CommittedEntries<C>),
-    /// Who wanted to read may do so now: all that they have to see was in a [`Output::Commit`].
+    /// Serve the reads with these request IDs. Every entry that they must observe was in an earlier
+    /// [`Output::Apply`].
     ReadsReady(Vec<u64>),
-    /// To read a part of a snapshot, and to hand it in by [`Input::SnapshotChunkLoaded`].
+    /// Read a snapshot chunk from storage and pass it in with [`Input::SnapshotChunkLoaded`].
     LoadSnapshotChunk(SnapshotChunkRequest),
-    /// To forget all that the application has come to, and to go on from this snapshot, which has
-    /// come in the [`Chunk`](super::Chunk)s of earlier writes.
+    /// Replace the state machine's state with this snapshot, whose data arrived as the
+    /// [`SnapshotChunk`]s of earlier writes.
     RestoreSnapshot(Arc<SnapshotMeta>),
-    /// This was not done, and will not be.
+    /// The request was refused and will never take effect.
     Refused {
-        /// Of the proposal or the read.
+        /// The request ID of the proposal, read or membership change.
         id: u64,
-        /// Why not.
+        /// The reason for the refusal.
         reason: RequestError,
     },
-    /// These may have been done, or will be, or not: the replica leads no more.
+    /// The outcome of the requests with these IDs is unknown, because the replica lost leadership.
+    /// They may have taken effect, or may still do so.
     Unknown(Vec<u64>),
-    /// To know this.
+    /// A notification about a change in the replica's state.
     Event(Event),
 }
 
-/// Entries that are committed: nothing takes them back.
+/// A batch of committed entries to apply. Committed entries are never rolled back.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct CommittedEntries<C> {
-    /// Those after the ones before, in their order.
+    /// The entries in log order, continuing from the previous batch.
     pub entries: Vec<Arc<Entry<C>>>,
-    /// Which of them answer proposals of this replica: index and id.
+    /// The `(index, request ID)` pairs of the entries that complete requests made on this replica.
     pub proposals: Vec<(u64, u64)>,
 }
 
-/// A part of a snapshot that another replica needs.
+/// A request to the host to load a snapshot chunk for a follower.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct SnapshotChunkRequest {
-    /// Who needs it.
+    /// The follower that needs the chunk.
     pub to: ReplicaId,
-    /// The snapshot.
+    /// The snapshot to read from.
     pub snapshot: Arc<SnapshotMeta>,
-    /// How many bytes are before the part.
+    /// The byte offset of the chunk within the snapshot.
     pub offset: u64,
-    /// How many are wanted; fewer are as well, but not none.
+    /// The number of bytes to read. The host may return fewer, but at least one.
     pub length: usize,
 }
 
-/// What has changed at a replica.
+/// A notification about a change in a replica's state.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Event {
-    /// It leads. What it does as leader has to bear this epoch, so that who is told refuses what
-    /// comes from an earlier one.
+    /// This replica became the leader. Attach the epoch to its actions as a fencing token, so that
+    /// receivers can reject those of earlier leaders.
     BecameLeader(Epoch<GroupId>),
-    /// Until then, by its own clock, nobody else leads. To be told again and again.
+    /// The leader lease now ends at this time on the local clock; until then no other replica can
+    /// become leader. Emitted on every renewal, and with the current time when a leadership
+    /// transfer ends the lease early.
     LeaseExtended(Duration),
-    /// It leads no more, for this reason.
+    /// This replica is no longer the leader.
     SteppedDown(StepDownReason),
-    /// It follows this one.
+    /// This replica now follows the given leader.
     LeaderChanged(ReplicaId),
-    /// This one did not take over, or can't.
+    /// The leadership transfer to the given replica timed out or could not be started.
     TransferFailed(ReplicaId),
-    /// This leader does not know it: it was taken out while it was away, or another replica has
-    /// come in its place. It does nothing until it is taken in again.
+    /// The given leader reported that this replica is not a member: it was removed while
+    /// unreachable, or replaced by another replica. It stays idle until it is added again.
     Removed(ReplicaId),
-    /// All parts of a snapshot came as this leader has sent them, and the whole is not what it
-    /// should be: it is damaged there. It is asked for again.
+    /// A snapshot from the given leader failed its checksum although every chunk arrived intact, so
+    /// the leader's copy is corrupt. The replica requests the snapshot again.
     CorruptSnapshot(ReplicaId),
-    /// It has stopped, for this reason, and does nothing more. A new machine can begin with what
-    /// the journal holds, if that can be read.
+    /// The replica stopped after a fatal error and ignores all further input. It can be reopened
+    /// from its journal, if the journal is still readable.
     Halted(FatalError),
 }
 
-/// Why a leader leads no more.
+/// The reason why a leader stepped down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Error)]
 pub enum StepDownReason {
-    /// Others have come further.
-    #[error("there is a later term")]
+    /// The leader received a message with a higher term.
+    #[error("received a message with a higher term")]
     HigherTerm,
-    /// It can't tell whether the others have another leader (thesis, 6.2).
-    #[error("no majority answers")]
+    /// No quorum acknowledged heartbeats in time, so another leader may exist (thesis, 6.2).
+    #[error("no quorum acknowledged heartbeats within the election timeout")]
     QuorumLost,
 }
 
-/// Why a replica has stopped.
+/// The error that caused a replica to halt.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Error)]
 pub enum FatalError {
-    /// Its journal has failed.
-    #[error("write {0} to the journal has failed")]
+    /// The journal write with this sequence number failed.
+    #[error("failed to persist journal write {0}")]
     PersistFailed(u64),
-    /// Its last snapshot can't be read: nobody could begin with its journal again.
-    #[error("its last snapshot can't be read")]
+    /// The latest snapshot cannot be read, so the replica could not recover after a restart.
+    #[error("failed to read the replica's latest snapshot")]
     SnapshotUnreadable,
-    /// It was a witness, and is to be something else. For that it has to begin with a new journal:
-    /// what entries have done that it has no more, it does not know.
-    #[error("a witness can't become anything else")]
+    /// A committed configuration turned this witness into another kind of member. A witness cannot
+    /// rebuild the state machine from a compacted log, so it must rejoin with an empty journal.
+    #[error("a witness cannot become a voter or learner: restart it with an empty journal")]
     WitnessPromoted,
-    /// Two lead in one term, or what was committed is to be replaced: somebody has forgotten what
-    /// they have promised.
-    #[error("{0} contradicts what was committed, or another leader of its term")]
+    /// The given replica acted as a second leader in one term, or tried to overwrite a committed
+    /// entry. This means that some replica has lost a persisted vote or entry.
+    #[error(
+        "safety violation: replica {0} tried to overwrite a committed entry, or is a second \
+         leader in its term"
+    )]
     SafetyViolation(ReplicaId),
     /// The journal lacks the entry at this index, which the replica has acknowledged. It may have
     /// lost votes too, so it must not be used again.
     #[error(
-        "the journal has lost acknowledged entry {0}: it was restored from an old copy, or the disk \
-         dropped synced writes; start this node with an empty journal to rejoin the log"
+        "the journal has lost acknowledged entry {0}: it was restored from an old copy, or the \
+         disk dropped synced writes; start this node with an empty journal to rejoin the log"
     )]
     JournalRolledBack(u64),
 }
 
-/// What a replica wants done.
+/// The queue through which all outputs of a replica pass. It also batches journal writes.
 ///
-/// It is the only way out, and the type of what is said decides which door it takes: a
-/// [`Statement`] leaves at once, a [`Promise`] once all is in the journal that was written before
-/// it was made.
+/// The message type enforces persist-before-send: an [`ImmediateMessage`] is queued at once, and a
+/// [`PersistedMessage`] only when everything staged before it is durable.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct OutputQueue<C> {
     group: GroupId,
     local_id: ReplicaId,
     queue: VecDeque<Output<C>>,
-    /// Promises, each with the number of the write that it rests on.
+    /// The held-back messages, each with the sequence number of the write that it waits for.
     awaiting_persist: VecDeque<(u64, Message<C>)>,
-    /// The next write, as far as it is known.
+    /// The changes accumulated for the next write.
     staged: StorageWrite<C>,
-    /// Those under way, each with the last index that the journal has after it.
+    /// The sequence number of each in-flight write, with the last log index that it makes durable.
     inflight_writes: VecDeque<(u64, u64)>,
-    /// The last write that is durable.
+    /// The sequence number of the last durable write.
     persisted_seq: u64,
-    /// The last index in the journal, and the one after the staged write.
+    /// The highest index up to which the journal matches the in-memory log.
     persisted_index: u64,
+    /// The last log index, including staged entries.
     last_index: u64,
 }
 
 impl<C> OutputQueue<C> {
-    /// That of a replica whose journal ends at this index.
+    /// Creates the queue for a replica whose journal ends at `persisted_index`.
     pub(super) fn new(group: GroupId, local_id: ReplicaId, persisted_index: u64) -> Self {
         Self {
             group,
@@ -233,7 +248,7 @@ impl<C> OutputQueue<C> {
         self.staged.hard_state = Some(hard_state.clone());
     }
 
-    /// Writes an entry, in place of all that are there from its index on.
+    /// Stages `entry`, replacing any existing entries from its index onward.
     pub(super) fn write_entry(&mut self, entry: Arc<Entry<C>>) {
         let prev_index = entry.id.index - 1;
         if prev_index < self.last_index {
@@ -253,7 +268,7 @@ impl<C> OutputQueue<C> {
         self.staged.chunks.push(chunk);
     }
 
-    /// There is a snapshot, and the log was cut.
+    /// Stages the metadata of a new snapshot and the compaction point of `log`.
     pub(super) fn write_snapshot(&mut self, snapshot: &Arc<SnapshotMeta>, log: &RaftLog<C>) {
         let compacted = log.compacted();
         self.staged.compaction = Some(Compaction {
@@ -263,7 +278,7 @@ impl<C> OutputQueue<C> {
         });
     }
 
-    /// This log begins anew after this snapshot.
+    /// Stages a snapshot received from the leader, which replaces the entire log.
     pub(super) fn install_snapshot(&mut self, snapshot: &Arc<SnapshotMeta>, log: &RaftLog<C>) {
         self.staged.entries.clear();
         self.persisted_index = 0;
@@ -276,17 +291,17 @@ impl<C> OutputQueue<C> {
 
     fn has_staged(&self) -> bool {
         let StorageWrite {
-            hard_state: ballot,
+            hard_state,
             chunks,
             compaction,
             entries,
             ..
         } = &self.staged;
         let is_empty = chunks.is_empty() && entries.is_empty();
-        ballot.is_some() || compaction.is_some() || !is_empty
+        hard_state.is_some() || compaction.is_some() || !is_empty
     }
 
-    /// The number of the last write that there is anything for.
+    /// Returns the sequence number of the write that contains the most recent change.
     pub(super) fn last_write_seq(&self) -> u64 {
         match self.has_staged() {
             true => self.staged.seq,
@@ -294,14 +309,14 @@ impl<C> OutputQueue<C> {
         }
     }
 
-    /// Whether the next write can begin: not while so many are under way, so that what comes
-    /// meanwhile goes together (thesis, 10.2.2).
+    /// Returns whether the staged write can start. At the in-flight limit, changes keep
+    /// accumulating into one batch (thesis, 10.2.2).
     fn can_flush(&self, max_inflight_writes: usize) -> bool {
         self.has_staged() && self.inflight_writes.len() < max_inflight_writes
     }
 
-    /// The last index that the journal has, or will have after the writes that are under way and
-    /// the one that can begin.
+    /// Returns the last log index that will be durable after the in-flight writes, and after the
+    /// staged write if it can start now.
     pub(super) fn submitted_index(&self, max_inflight_writes: usize) -> u64 {
         match self.inflight_writes.back() {
             _ if self.can_flush(max_inflight_writes) => self.last_index,
@@ -310,19 +325,19 @@ impl<C> OutputQueue<C> {
         }
     }
 
-    /// Lets the next write begin, if it can.
+    /// Emits the staged write if it can start.
     pub(super) fn flush(&mut self, max_inflight_writes: usize) {
         if !self.can_flush(max_inflight_writes) {
             return;
         }
-        // The next one has about as many.
+        // Assume that the next batch will be about the same size.
         let next = StorageWrite::with_capacity(self.staged.seq + 1, self.staged.entries.len());
         let write = std::mem::replace(&mut self.staged, next);
         self.inflight_writes.push_back((write.seq, self.last_index));
         self.queue.push_back(Output::Persist(write));
     }
 
-    /// All writes up to this one are durable, and what rests on them can be said.
+    /// Marks the writes up to `seq` as durable and releases the messages that waited for them.
     pub(super) fn handle_persisted(&mut self, seq: u64) {
         while let Some((write_seq, last_index)) = self.inflight_writes.front()
             && *write_seq <= seq
@@ -338,12 +353,12 @@ impl<C> OutputQueue<C> {
         }
     }
 
-    /// The last write that is durable.
+    /// Returns the sequence number of the last durable write.
     pub(super) const fn persisted_seq(&self) -> u64 {
         self.persisted_seq
     }
 
-    /// The last index up to which the log is in the journal as it is in memory.
+    /// Returns the highest index up to which the journal matches the in-memory log.
     pub(super) const fn persisted_index(&self) -> u64 {
         self.persisted_index
     }

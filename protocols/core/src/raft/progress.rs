@@ -1,4 +1,12 @@
-//! [`Progress`]: how much of the log another replica has, as its leader knows it.
+//! The leader's per-follower replication progress and flow control.
+//!
+//! # Design
+//!
+//! Heartbeats use a separate channel and can overtake entries, so a heartbeat response does not
+//! prove that earlier entries were lost. Loss is detected by a timer instead.
+//!
+//! Snapshot chunks are pipelined, but are sent one at a time after a loss. Otherwise every chunk
+//! that arrives after the gap would be sent twice.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -6,46 +14,46 @@ use std::sync::Arc;
 use super::entry::EntryId;
 use super::snapshot::SnapshotMeta;
 
-/// After so many times between heartbeats in which nothing has arrived, what was sent is lost: half
-/// a second, since a slow link may be busy with a large message for that long.
+/// The number of heartbeat intervals without progress after which in-flight messages are presumed
+/// lost. This is 500 ms by default, because a large message can occupy a slow link for that long.
 const RETRANSMIT_TICKS: u32 = 10;
 
-/// How much of the log another replica has.
+/// The replication state of one follower.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Progress {
-    /// Up to here it has all, in its journal.
+    /// The highest index that the follower is known to have persisted.
     pub(super) match_index: u64,
-    /// What it is sent next.
+    /// The index of the next entry to send.
     pub(super) next_index: u64,
-    /// Whether it is not known where its log agrees with the leader's: then one message at a time
-    /// is to find out.
+    /// Whether the leader is still searching for the point at which the logs match. While probing,
+    /// only one message is in flight.
     is_probing: bool,
-    /// The last index of each message that it has not answered.
+    /// The last index of each unacknowledged `AppendEntries`.
     inflight: VecDeque<u64>,
-    /// For how many times between heartbeats nothing of what is under way has arrived.
+    /// The number of heartbeat intervals for which in-flight messages have made no progress.
     stalled_ticks: u32,
-    /// The last heartbeat that it has heard.
+    /// The latest heartbeat round that the follower has acknowledged.
     pub(super) acked_round: u64,
-    /// The snapshot that it is sent, since it lacks entries that are gone.
+    /// The snapshot being sent, if the follower needs compacted entries.
     pub(super) snapshot_transfer: Option<SnapshotTransfer>,
 }
 
-/// A snapshot on its way, in parts.
+/// The state of a chunked snapshot transfer to one follower.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct SnapshotTransfer {
     snapshot: Arc<SnapshotMeta>,
-    /// How much of it is there.
+    /// The number of bytes that the follower has acknowledged.
     acked_bytes: u64,
-    /// How much of it was sent.
+    /// The number of bytes sent, which is also the offset of the next chunk.
     sent_bytes: u64,
-    /// Whether the part after that is being read; one that has no bytes, whether it was sent.
+    /// Whether the host is loading the next chunk. For an empty snapshot, whether it has been sent.
     is_loading: bool,
-    /// What is before this was on its way when some was last sent again.
+    /// The highest offset sent before the last rewind. Pipelining resumes once it is acknowledged.
     recovery_offset: u64,
 }
 
 impl SnapshotTransfer {
-    /// A part of so many bytes was read, and sent.
+    /// Records that a chunk of `bytes` bytes was loaded and sent.
     pub(super) const fn record_sent(&mut self, bytes: u64) {
         self.sent_bytes += bytes;
         self.is_loading = false;
@@ -55,7 +63,7 @@ impl SnapshotTransfer {
         self.is_loading || self.sent_bytes > self.acked_bytes
     }
 
-    /// Goes on after what is there.
+    /// Restarts sending from the last acknowledged byte.
     fn rewind(&mut self) {
         self.recovery_offset = self.recovery_offset.max(self.sent_bytes);
         (self.sent_bytes, self.is_loading) = (self.acked_bytes, false);
@@ -63,7 +71,7 @@ impl SnapshotTransfer {
 }
 
 impl Progress {
-    /// Nothing is known yet: it may have all before this index.
+    /// Creates the state for a new follower, which is probed starting at `next_index`.
     pub(super) const fn new(next_index: u64) -> Self {
         Self {
             match_index: 0,
@@ -76,7 +84,7 @@ impl Progress {
         }
     }
 
-    /// Whether it is to be sent something of a log that ends at this index.
+    /// Returns whether another `AppendEntries` should be sent for a log that ends at `last_index`.
     pub(super) fn should_send(&self, last_index: u64, max_inflight_msgs: usize) -> bool {
         match self.is_probing {
             true => self.inflight.is_empty(),
@@ -84,7 +92,7 @@ impl Progress {
         }
     }
 
-    /// It was sent what comes next, up to this index.
+    /// Records that an `AppendEntries` ending at `last_index` was sent.
     pub(super) fn record_sent(&mut self, last_index: u64) {
         self.inflight.push_back(last_index);
         if !self.is_probing {
@@ -92,7 +100,7 @@ impl Progress {
         }
     }
 
-    /// It has all up to this index.
+    /// Records that the follower has persisted the log up to `index`, and stops probing.
     pub(super) fn handle_append_accepted(&mut self, index: u64) {
         if index > self.match_index {
             self.stalled_ticks = 0;
@@ -114,26 +122,29 @@ impl Progress {
         }
     }
 
-    /// Whether it gets what it is sent, if not each time.
+    /// Returns whether the follower has made progress within the last three retransmission periods.
     pub(super) const fn is_progressing(&self) -> bool {
         self.stalled_ticks < 3 * RETRANSMIT_TICKS
     }
 
-    /// Whether a message in which this came before the entries is one that it can have refused now.
+    /// Returns whether a rejection at `prev_index` refers to a current message rather than a stale
+    /// one.
     pub(super) const fn is_rejection_current(&self, prev_index: u64) -> bool {
         prev_index > self.match_index && (!self.is_probing || prev_index == self.next_index - 1)
     }
 
-    /// Goes back to what may be the last index at which both logs agree.
+    /// Resumes probing after `index`, the highest index at which the logs may match.
     pub(super) fn become_probe(&mut self, index: u64) {
         self.next_index = self.match_index.max(index) + 1;
         self.is_probing = true;
         self.inflight.clear();
     }
 
-    /// The part of a snapshot that is to be read for it now, of this one if of none yet: while one
-    /// is read none, and none with so many bytes on their way. With any, where it may not be there
-    /// or has missed a part.
+    /// Returns the snapshot and offset of the next chunk to load, starting a transfer of `latest`
+    /// if none is in progress.
+    ///
+    /// Returns `None` while a chunk is loading or the window is full. The window is
+    /// `max_inflight_bytes`, or a single chunk if the follower is unresponsive or has missed one.
     pub(super) fn next_chunk(
         &mut self,
         latest: &Arc<SnapshotMeta>,
@@ -163,7 +174,7 @@ impl Progress {
         should_load.then(|| (Arc::clone(&transfer.snapshot), transfer.sent_bytes))
     }
 
-    /// The snapshot, if this part of it is the next one.
+    /// Returns the transfer if it is waiting for the chunk of `snapshot` at `offset` to be loaded.
     pub(super) fn transfer_awaiting_chunk(
         &mut self,
         snapshot: &SnapshotMeta,
@@ -174,7 +185,8 @@ impl Progress {
         (is_next && transfer.is_loading).then_some(transfer)
     }
 
-    /// It has so much of the snapshot whose last entry is this, and may have missed a part.
+    /// Records that the follower has `length` bytes of the snapshot ending at `last_included`, and
+    /// rewinds the transfer if data was lost.
     pub(super) fn handle_snapshot_response(
         &mut self,
         last_included: EntryId,
@@ -190,7 +202,7 @@ impl Progress {
         if length >= transfer.snapshot.length() {
             return;
         }
-        // All parts that were on their way behind the one that it has missed say so.
+        // Every in-flight chunk after a lost one reports the gap, so rewind only for the first.
         let has_missed_chunk =
             has_gap && length == transfer.acked_bytes && length >= transfer.recovery_offset;
         let has_lost_all = length == 0 && (transfer.acked_bytes > 0 || !has_gap);
@@ -200,16 +212,17 @@ impl Progress {
         if length > transfer.acked_bytes || has_lost_all {
             transfer.acked_bytes = length;
         }
-        // Another leader may have sent it more.
+        // `length` can exceed `sent_bytes` if a previous leader sent part of the same snapshot.
         if has_missed_chunk || has_lost_all || length > transfer.sent_bytes {
             transfer.rewind();
         }
     }
 
-    /// It has heard a heartbeat, and up to here all that it was sent.
+    /// Records that the follower has acknowledged heartbeat `round` and has received the log up to
+    /// `received_index`.
     pub(super) fn handle_heartbeat_response(&mut self, round: u64, received_index: u64) {
         self.acked_round = self.acked_round.max(round);
-        // What has arrived can wait for a slow disk without being lost.
+        // Entries that have arrived but are waiting for a slow disk need no retransmission.
         if self
             .inflight
             .front()
@@ -219,8 +232,8 @@ impl Progress {
         }
     }
 
-    /// The time between two heartbeats is over. What has not arrived for long was lost, and is sent
-    /// again.
+    /// Advances the retransmission timer by one heartbeat interval. Messages that have stalled for
+    /// `RETRANSMIT_TICKS` intervals are presumed lost and sent again.
     pub(super) fn tick(&mut self) {
         let transfer = self
             .snapshot_transfer
@@ -232,12 +245,12 @@ impl Progress {
         self.stalled_ticks = self.stalled_ticks.saturating_add(1);
         if self.stalled_ticks.is_multiple_of(RETRANSMIT_TICKS) {
             if let Some(transfer) = transfer {
-                // It says what it has.
+                // Resend the first chunk; the response reports where to resume.
                 transfer.acked_bytes = 0;
                 transfer.rewind();
             }
             match self.is_probing {
-                // It is not known to have anything, and may have all before this.
+                // The match point is still unknown, so repeat the probe at the same index.
                 true => self.inflight.clear(),
                 false => self.become_probe(self.match_index),
             }

@@ -1,26 +1,26 @@
-//! [`Role`]: what a replica does at the moment.
+//! The roles of a Raft replica.
 
 use std::collections::BTreeSet;
 
 use super::id::ReplicaId;
 use super::leader_state::LeaderState;
 
-/// What a replica does at the moment (thesis, 3.3).
+/// The current role of a replica (thesis, 3.3).
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) enum Role {
-    /// It follows a leader, or waits for one.
+    /// Following a leader, or waiting for one.
     Follower,
-    /// It asks who would vote for it, and these would (thesis, 9.6).
+    /// Running a pre-vote (thesis, 9.6). Contains the replicas that have granted it.
     PreCandidate(BTreeSet<ReplicaId>),
-    /// It wants to be leader.
+    /// Running an election.
     Candidate {
-        /// The write with its vote for itself.
+        /// The sequence number of the write that persists the candidate's own vote.
         vote_seq: u64,
-        /// Who has voted for it.
+        /// The replicas that have granted their vote.
         votes: BTreeSet<ReplicaId>,
     },
-    /// It leads.
+    /// Acting as the leader of the current term.
     Leader(Box<LeaderState>),
-    /// It has stopped for ever.
+    /// Stopped permanently after a fatal error.
     Halted,
 }

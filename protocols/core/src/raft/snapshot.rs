@@ -1,4 +1,4 @@
-//! [`Snapshot`]: what an application has made of the log, in place of its first entries.
+//! Snapshot metadata, chunks and checksums.
 
 use std::sync::Arc;
 
@@ -8,51 +8,52 @@ use serde::{Deserialize, Serialize};
 use super::entry::EntryId;
 use super::membership::Configuration;
 
-/// Describes what an application has made of the log up to some entry (thesis, 5.1). Its bytes are
-/// the host's to keep: replicas see them only in [`Chunk`]s.
+/// The metadata of a state machine snapshot (thesis, 5.1). The host stores the snapshot data;
+/// replicas see it only as [`SnapshotChunk`]s.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SnapshotMeta {
-    /// The last entry that is in it.
+    /// The ID of the last entry included in the snapshot.
     pub last_included: EntryId,
-    /// Who keeps the log at that entry.
+    /// The membership as of `last_included`.
     pub configuration: Configuration,
-    /// What it holds; nothing, for a [witness](super::MemberKind::Witness).
+    /// The length and checksum of the data, or `None` for a [witness](super::MemberKind::Witness),
+    /// which stores no data.
     pub digest: Option<SnapshotDigest>,
 }
 
-/// The bytes of a snapshot, or those of them that have come.
+/// The length and checksum of a snapshot's data, or of the prefix received so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct SnapshotDigest {
-    /// How many there are.
+    /// The length of the data, in bytes.
     pub length: u64,
-    /// Their CRC-32C.
+    /// The CRC-32C of the data.
     pub checksum: u32,
 }
 
-/// A part of a snapshot.
+/// A chunk of snapshot data, as sent in an `InstallSnapshot` message.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SnapshotChunk {
-    /// The snapshot.
+    /// The snapshot that the chunk belongs to.
     pub snapshot: Arc<SnapshotMeta>,
-    /// How many bytes are before it.
+    /// The byte offset of the chunk within the snapshot.
     pub offset: u64,
-    /// The bytes.
+    /// The data of the chunk.
     pub bytes: Arc<[u8]>,
-    /// Their CRC-32C.
+    /// The CRC-32C of `bytes`.
     pub checksum: u32,
 }
 
-/// The part of a snapshot that has come so far.
+/// The progress of a snapshot that a follower has only partly received.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PartialSnapshot {
-    /// The snapshot.
+    /// The snapshot being received.
     pub snapshot: Arc<SnapshotMeta>,
-    /// What is there of it.
+    /// The length and checksum of the data received so far.
     pub digest: SnapshotDigest,
 }
 
 impl SnapshotMeta {
-    /// How many bytes it has.
+    /// Returns the length of the snapshot data, in bytes.
     pub(super) fn length(&self) -> u64 {
         self.digest.map_or(0, |digest| digest.length)
     }
@@ -68,7 +69,6 @@ impl SnapshotChunk {
         }
     }
 
-    /// Whether it has come as it was sent.
     pub(super) fn has_valid_checksum(&self) -> bool {
         crc32c(&self.bytes) == self.checksum
     }
@@ -85,16 +85,13 @@ impl PartialSnapshot {
         }
     }
 
-    /// Goes on with this part. False if it is not the next one.
+    /// Adds `chunk` to the digest. Returns `false` if it is not the next chunk of this snapshot.
     pub(super) fn append(&mut self, chunk: &SnapshotChunk) -> bool {
-        let SnapshotDigest {
-            length,
-            checksum: sum,
-        } = &mut self.digest;
+        let SnapshotDigest { length, checksum } = &mut self.digest;
         let is_next = chunk.offset == *length && chunk.snapshot == self.snapshot;
         if is_next {
             *length += chunk.bytes.len() as u64;
-            *sum = crc32c_append(*sum, &chunk.bytes);
+            *checksum = crc32c_append(*checksum, &chunk.bytes);
         }
         is_next
     }

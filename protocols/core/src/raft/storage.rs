@@ -1,4 +1,4 @@
-//! [`Write`] and [`Saved`]: what a replica writes to its journal, and what it finds there again.
+//! The persistent state of a replica, and the journal writes that update it.
 
 use std::sync::Arc;
 
@@ -10,79 +10,79 @@ use super::id::{GroupId, ReplicaId};
 use super::membership::Configuration;
 use super::snapshot::{PartialSnapshot, SnapshotChunk, SnapshotMeta};
 
-/// The term of a replica, and whom it has voted for in it.
+/// The hard state of a replica: its current term and vote, which must survive restarts.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct HardState {
-    /// The latest term that it knows of.
+    /// The latest term that the replica has seen.
     pub term: u64,
-    /// Whom it has voted for.
+    /// The candidate that the replica voted for in `term`, if any.
     pub voted_for: Option<ReplicaId>,
 }
 
-/// What is to be written to the journal: as a whole or not at all, and after those with lower
-/// numbers.
+/// A batch of changes to write to the journal, atomically and in order of `seq`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct StorageWrite<C> {
-    /// Counts the writes since the replica was opened, from 1.
+    /// The sequence number of the write. Starts at 1 each time the replica is opened.
     pub seq: u64,
-    /// The ballot, if it has changed.
+    /// The new hard state, if it has changed.
     pub hard_state: Option<HardState>,
-    /// Parts of snapshots that come from others. The bytes are to be kept until the snapshot is
-    /// complete and there is a later one, or another one begins.
+    /// Snapshot chunks received from the leader. The host must keep the data until the completed
+    /// snapshot is superseded, or until the transfer of another snapshot starts.
     pub chunks: Vec<SnapshotChunk>,
-    /// There is a new snapshot, and the log is cut.
+    /// A new snapshot and the resulting log compaction, if any.
     pub compaction: Option<Compaction>,
-    /// New entries. They replace all that are there from the index of the first one on.
+    /// The entries to append. They replace all existing entries from the first one's index onward.
     pub entries: Vec<Arc<Entry<C>>>,
 }
 
-/// A snapshot is there for what the log began with.
+/// A journal record stating that a snapshot replaces a prefix of the log.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Compaction {
-    /// The snapshot.
+    /// The new snapshot.
     pub snapshot: Arc<SnapshotMeta>,
-    /// The log goes on after this position. If it has something else there, all of it goes.
+    /// The new compaction point. Entries up to it are discarded; if the log does not contain this
+    /// entry, the whole log is discarded.
     pub compacted: EntryId,
-    /// Who keeps the log at that position.
+    /// The membership as of `compacted`.
     pub configuration: Configuration,
 }
 
-/// What a journal holds: what all writes come to, one after the other.
+/// The persistent state of a replica: the result of applying all its journal writes in order.
 ///
-/// Whoever keeps a journal folds its records with [`apply`](Self::apply) when it is opened.
+/// On startup, the host rebuilds it by replaying the journal through [`apply`](Self::apply).
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PersistentState<C> {
-    /// Which log it is.
+    /// The Raft group that the replica belongs to.
     pub group: GroupId,
-    /// Whose copy.
+    /// The replica that owns the journal.
     pub replica: ReplicaId,
-    /// The ballot.
+    /// The current term and vote.
     pub hard_state: HardState,
-    /// The last snapshot: what the application begins with.
+    /// The latest snapshot, from which the host restores the state machine.
     pub snapshot: Option<Arc<SnapshotMeta>>,
-    /// The snapshot that was about to come from another replica.
+    /// The snapshot that was being received from the leader, if any.
     pub partial_snapshot: Option<PartialSnapshot>,
-    /// The position before the first entry.
+    /// The compaction point: the ID of the entry just before the first one in `entries`.
     pub compacted: EntryId,
-    /// Who keeps the log at that position.
+    /// The membership as of `compacted`.
     pub configuration: Configuration,
-    /// The entries after it.
+    /// The log entries after `compacted`.
     pub entries: Vec<Arc<Entry<C>>>,
 }
 
-/// A journal that contradicts itself. Nothing can be concluded from it: what is missing may have
-/// been a vote.
+/// The error returned when entries or snapshot bytes are missing from a journal. The journal must
+/// not be used, because the lost write may also have contained a vote.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Error)]
-#[error("the journal has nothing between {last} and {next}")]
+#[error("corrupt journal: gap between log indexes or snapshot offsets {last} and {next}")]
 pub struct LogGapError {
-    /// The index of the last entry before the gap, or the bytes of a snapshot.
+    /// The index of the last entry before the gap, or the number of snapshot bytes before it.
     pub last: u64,
-    /// The index of the first one after it, or where more bytes begin.
+    /// The index of the first entry after the gap, or the offset of the next snapshot chunk.
     pub next: u64,
 }
 
 impl<C> StorageWrite<C> {
-    /// One of this number with nothing in it yet, and room for so many entries.
+    /// Creates an empty write with sequence number `seq` and space for `capacity` entries.
     pub(super) fn with_capacity(seq: u64, capacity: usize) -> Self {
         Self {
             seq,
@@ -95,8 +95,11 @@ impl<C> StorageWrite<C> {
 }
 
 impl<C> PersistentState<C> {
-    /// The journal of a log that begins with these members. Each of them begins with the same, or
-    /// one alone, which lets the others join; never some of them with something else.
+    /// Creates the initial state of a replica in a new group that consists of `members`.
+    ///
+    /// Either bootstrap every initial member with the same `members`, or bootstrap a single member
+    /// and let the others [`join`](Self::join). Never bootstrap replicas of one group with
+    /// different configurations.
     #[must_use]
     pub const fn bootstrap(group: GroupId, replica: ReplicaId, members: Configuration) -> Self {
         Self {
@@ -114,18 +117,19 @@ impl<C> PersistentState<C> {
         }
     }
 
-    /// The journal of a replica that waits for the leader of a log to find it, once that was told
-    /// to [change the members](super::Input::Change).
+    /// Creates the initial state of a replica that joins an existing group. The replica stays idle
+    /// until the leader adds it through a [membership change](super::Input::ChangeMembership).
     #[must_use]
     pub fn join(group: GroupId, replica: ReplicaId) -> Self {
         Self::bootstrap(group, replica, Configuration::empty())
     }
 
-    /// What the journal holds after this write.
+    /// Applies `write` to this state.
     ///
     /// # Errors
     ///
-    /// [`Gap`], if the write does not go on where the last one has ended.
+    /// Returns [`LogGapError`] if the entries or snapshot chunks in `write` are not contiguous with
+    /// the existing ones.
     pub fn apply(&mut self, write: StorageWrite<C>) -> Result<(), LogGapError> {
         if let Some(hard_state) = write.hard_state {
             self.hard_state = hard_state;
@@ -158,7 +162,7 @@ impl<C> PersistentState<C> {
         Ok(())
     }
 
-    /// Whether all entries follow each other.
+    /// Checks that the entry indexes are consecutive, starting after the compaction point.
     pub(super) fn validate(&self) -> Result<(), LogGapError> {
         let mut last = self.compacted.index;
         for entry in &self.entries {
@@ -171,7 +175,7 @@ impl<C> PersistentState<C> {
         Ok(())
     }
 
-    /// The position at this index, if it is known.
+    /// Returns the entry ID at `index`, or `None` before the compaction point or past the end.
     #[must_use]
     pub fn entry_id(&self, index: u64) -> Option<EntryId> {
         match index.checked_sub(self.compacted.index + 1) {
@@ -183,17 +187,17 @@ impl<C> PersistentState<C> {
     fn compact(&mut self, compaction: Compaction) {
         let Compaction {
             snapshot,
-            compacted: base,
+            compacted,
             configuration,
         } = compaction;
-        match self.entry_id(base.index) {
-            Some(id) if id == base => {
-                let discarded = base.index - self.compacted.index;
+        match self.entry_id(compacted.index) {
+            Some(id) if id == compacted => {
+                let discarded = compacted.index - self.compacted.index;
                 self.entries.drain(..discarded as usize);
             }
             _ => self.entries.clear(),
         }
-        self.compacted = base;
+        self.compacted = compacted;
         self.configuration = configuration;
         self.partial_snapshot = self
             .partial_snapshot

@@ -1,23 +1,27 @@
-//! [`Settings`]: how often a saga tries something.
+//! Retry and timeout configuration for sagas.
 
 use std::time::Duration;
 
 use crate::exponential_backoff;
 
-/// How often a saga tries something, and for how long.
+/// Retry limits and timeouts of a saga.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct SagaConfig {
-    /// Before something is tried again, then twice as long, and so on up to 1,024 times. 100 ms.
+    /// The delay before the first retry. It doubles with each attempt, up to 1,024 times this
+    /// value. Default: 100 ms.
     pub initial_backoff: Duration,
-    /// After so many attempts of which nobody knows what has come, a step that can be undone is
-    /// given up. Ten: that is after a minute.
+    /// The number of attempts with an unknown outcome after which a compensatable step is abandoned
+    /// and the saga compensates. A pivot is resolved or rejected instead. Default: 10, which is
+    /// about a minute of backoff.
     pub max_attempts: u32,
-    /// After so many attempts to undo a step it is left for somebody to look after. 45: an hour.
+    /// The number of failed attempts after which a compensation is stuck and needs an operator.
+    /// Default: 45, which is about an hour of backoff.
     pub max_compensation_attempts: u32,
-    /// After so long an attempt counts as one without an answer. A minute: what takes longer is to
-    /// be begun by one step, and to be asked after by the next.
+    /// The time after which the outcome of an attempt counts as unknown. For longer work, start it
+    /// in one step and poll for it in the next. Default: 60 s.
     pub attempt_timeout: Duration,
-    /// A saga that is not decided by then is undone. None, unless set.
+    /// The time, measured from the start of the saga, at which it is compensated unless it has
+    /// passed its pivot. Default: `None`.
     pub deadline: Option<Duration>,
 }
 
@@ -34,7 +38,7 @@ impl Default for SagaConfig {
 }
 
 impl SagaConfig {
-    /// How long is waited after so many attempts.
+    /// Returns the retry delay after `attempts` attempts.
     pub(super) fn backoff(&self, attempts: u32) -> Duration {
         let exponent = attempts.saturating_sub(1).min(10);
         exponential_backoff(self.initial_backoff, exponent)

@@ -1,4 +1,4 @@
-//! [`IdempotencyTable`]: what the receiver of steps remembers, so that it does each of them once.
+//! Receiver-side deduplication of saga steps.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,28 +7,30 @@ use thiserror::Error;
 
 use super::key::IdempotencyKey;
 
-/// What the receiver of steps remembers, so that it does each of them once. It is to be kept
-/// together with what the steps change, in one write; and it forgets by itself what nobody will ask
-/// for again.
+/// The step outcomes that a receiver records so that it executes each step at most once.
+///
+/// Persist the table in the same atomic write as the effects of the steps. Entries of finished
+/// sagas are pruned automatically.
 ///
 /// ```
 /// use greenroom_protocols_core::saga::{IdempotencyKey, IdempotencyTable};
 ///
 /// # let key = IdempotencyKey {
-/// #     executor: "trips".into(), saga: 7, step: "hotel".into(), epoch: 1, watermark: 8, open_below_watermark: vec![7]
+/// #     executor: "trips".into(), saga: 7, step: "hotel".into(), epoch: 1,
+/// #     watermark: 8, open_below_watermark: vec![7],
 /// # };
 /// # let demo = async {
-/// let (mut rooms, mut receipts) = (1, IdempotencyTable::default());
+/// let (mut rooms, mut table) = (1, IdempotencyTable::default());
 /// for attempt in 0..3 {
 ///     let reserve = async {
 ///         rooms -= 1;
 ///         Ok(rooms)
 ///     };
-///     assert_eq!(receipts.execute_once(&key, reserve).await, Ok(0));
+///     assert_eq!(table.execute_once(&key, reserve).await, Ok(0));
 /// }
 /// for attempt in 0..3 {
-///     let free = async |_room| Ok(rooms += 1);
-///     assert_eq!(receipts.compensate(&key, free).await, Ok(()));
+///     let release = async |_room| Ok(rooms += 1);
+///     assert_eq!(table.compensate(&key, release).await, Ok(()));
 /// }
 /// assert_eq!(rooms, 1);
 /// # };
@@ -44,21 +46,21 @@ struct ExecutorState<R> {
     epoch: u64,
     watermark: u64,
     open_below_watermark: BTreeSet<u64>,
-    /// What has become of which step of which saga.
+    /// Step outcomes by saga number and step name.
     outcomes: BTreeMap<(u64, String), Result<R, String>>,
 }
 
-/// Why a receiver has not done a step.
+/// The reason why a receiver did not execute or compensate a step.
 #[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum ReceiverError {
-    /// It refuses, and will for ever.
+    /// The receiver permanently refused the step, for the given reason.
     #[error("{0}")]
     Refused(String),
-    /// It could not be undone, and has to be tried again.
-    #[error("it can't be undone now: {0}")]
+    /// The compensation failed and must be retried.
+    #[error("compensation failed: {0}")]
     CompensationFailed(String),
-    /// Somebody else runs the saga by now, or it is over.
-    #[error("the saga is over, or somebody else runs it now")]
+    /// The saga has finished, or an executor with a later epoch has taken it over.
+    #[error("stale request: the saga has finished or a newer executor has taken it over")]
     Stale,
 }
 
@@ -69,7 +71,8 @@ impl<R> Default for IdempotencyTable<R> {
 }
 
 impl<R: Clone> IdempotencyTable<R> {
-    /// What is known for the executor of this step, unless it is too late for that.
+    /// Returns the state for the executor of `key`, after advancing its epoch and watermark. Fails
+    /// if `key` is stale.
     fn executor_state(
         &mut self,
         key: &IdempotencyKey,
@@ -93,26 +96,29 @@ impl<R: Clone> IdempotencyTable<R> {
                 key.open_below_watermark.iter().copied().collect(),
             );
             let ExecutorState {
-                watermark: mark,
+                watermark,
                 open_below_watermark: open,
                 ..
             } = state;
             state
                 .outcomes
-                .retain(|(saga, _), _| *saga >= *mark || open.contains(saga));
+                .retain(|(saga, _), _| *saga >= *watermark || open.contains(saga));
         }
         Ok(state)
     }
 
-    /// Does a step, unless it was done or refused before: then it says the same again.
+    /// Runs `action` and records its outcome. If `key` already has an outcome, returns that
+    /// instead.
     ///
     /// # Errors
     ///
-    /// [`ReceiverError`]
+    /// Returns [`ReceiverError::Refused`] if `action` fails or the step was already refused or
+    /// compensated, and [`ReceiverError::Stale`] if `key` is stale.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, nothing is remembered, and what `act` has done by then is to be dropped too.
+    /// If the future is dropped, no outcome is recorded, and the caller must discard any partial
+    /// effects of `action`.
     pub async fn execute_once(
         &mut self,
         key: &IdempotencyKey,
@@ -133,11 +139,12 @@ impl<R: Clone> IdempotencyTable<R> {
         result.map_err(ReceiverError::Refused)
     }
 
-    /// What has become of a step.
+    /// Returns the recorded outcome of the step that `key` identifies.
     ///
     /// # Errors
     ///
-    /// [`ReceiverError`]; it is late if nothing is remembered.
+    /// Returns [`ReceiverError::Refused`] if the step was refused or compensated, and
+    /// [`ReceiverError::Stale`] if no outcome is recorded.
     pub fn outcome(&self, key: &IdempotencyKey) -> Result<R, ReceiverError> {
         let outcomes = self.0.get(&key.executor).map(|state| &state.outcomes);
         let outcome = outcomes.and_then(|outcomes| outcomes.get(&(key.saga, key.step.clone())));
@@ -146,32 +153,36 @@ impl<R: Clone> IdempotencyTable<R> {
         })
     }
 
-    /// Says what has become of a step, and if nothing has, refuses it for ever.
+    /// Returns the recorded outcome of a step. If there is none, permanently refuses the step.
     ///
     /// # Errors
     ///
-    /// [`ReceiverError`]
+    /// Returns [`ReceiverError::Refused`] if the step was never executed, was refused or was
+    /// compensated, and [`ReceiverError::Stale`] if `key` is stale.
     pub fn resolve_or_reject(&mut self, key: &IdempotencyKey) -> Result<R, ReceiverError> {
         let entry = self
             .executor_state(key)?
             .outcomes
             .entry((key.saga, key.step.clone()));
-        let refused = || Err("it was asked whether it is done, and was not".to_owned());
+        let refused = || Err("step was rejected before it was executed".to_owned());
         entry
             .or_insert_with(refused)
             .clone()
             .map_err(ReceiverError::Refused)
     }
 
-    /// Undoes a step, if there is anything to undo. From then on it is refused.
+    /// Runs `compensation` on the step's result if the step was executed, and refuses the step from
+    /// then on.
     ///
     /// # Errors
     ///
-    /// [`ReceiverError`]: it is [late](ReceiverError::Late), or `undo` has failed, and is to be called again.
+    /// Returns [`ReceiverError::Stale`] if `key` is stale, and
+    /// [`ReceiverError::CompensationFailed`] if `compensation` fails, in which case the call must
+    /// be retried.
     ///
     /// # Cancel safety
     ///
-    /// As of [`perform`](Self::perform).
+    /// The same as for [`execute_once`](Self::execute_once).
     pub async fn compensate<F: Future<Output = Result<(), String>>>(
         &mut self,
         key: &IdempotencyKey,
@@ -183,7 +194,7 @@ impl<R: Clone> IdempotencyTable<R> {
                 .await
                 .map_err(ReceiverError::CompensationFailed)?;
         }
-        let compensated = Err("it was undone".to_owned());
+        let compensated = Err("step was compensated".to_owned());
         self.executor_state(key)?
             .outcomes
             .insert(step_key, compensated);

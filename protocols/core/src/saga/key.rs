@@ -1,25 +1,25 @@
-//! [`Key`]: how the receiver of a step knows it again.
+//! The idempotency key of a saga step.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Names a step of a saga: the same for each attempt at it, and no other step's. As a text it is
-/// what other services call an idempotency key.
+/// The unique identifier of a saga step, which is the same for every attempt. Its `Display` form
+/// can be passed to external services as their idempotency key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct IdempotencyKey {
-    /// Who runs the saga.
+    /// The name of the executor that runs the saga.
     pub executor: String,
-    /// The saga, by a number that rises.
+    /// The saga's number, which increases monotonically per executor.
     pub saga: u64,
-    /// The step.
+    /// The name of the step.
     pub step: String,
-    /// In which life the executor is. Who has heard of a later one does nothing for an earlier one.
+    /// The executor's epoch. A receiver that has seen a later epoch rejects earlier ones.
     pub epoch: u64,
-    /// Sagas with lower numbers are over, but those that are open still. So nobody has to remember
-    /// what was done for others.
+    /// The number below which all sagas have finished, except those in `open_below_watermark`.
+    /// Receivers can discard the outcomes of finished sagas.
     pub watermark: u64,
-    /// Those that are open, although their numbers are lower.
+    /// The unfinished sagas with numbers below `watermark`.
     pub open_below_watermark: Vec<u64>,
 }
 

@@ -1,4 +1,4 @@
-//! [`Saga`]: one saga, from its first step to its end.
+//! The state machine of one orchestrated saga.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,38 +10,38 @@ use super::output::{Output, OutputQueue, SagaLogRecord, SagaOutcome};
 use super::state::{StepOutcome, StepState};
 use super::step_graph::{StepGraph, StepKind};
 
-/// What happens to a [`Saga`].
+/// An input to [`Saga`]. Steps are identified by their index in the [`StepGraph`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Input<R> {
-    /// This has come of a step.
+    /// An attempt to execute or resolve the step finished with this outcome.
     StepFinished(usize, StepOutcome<R>),
-    /// A step is undone, or that has failed.
+    /// An attempt to compensate the step succeeded (`true`) or failed (`false`).
     CompensationFinished(usize, bool),
-    /// The write of this number is durable.
+    /// The write with this sequence number is durable.
     Persisted(u64),
-    /// Somebody wants it undone. Nothing happens once it is decided.
+    /// Requests compensation of the saga. Has no effect once the saga has passed its pivot.
     Cancel,
-    /// Somebody has looked after what could not be undone: it is tried again.
+    /// Retries all stuck compensations, after an operator has fixed the cause.
     Resume,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Timer {
-    /// A step is to be tried again, or to be undone.
+    /// The backoff before the next attempt to execute, resolve or compensate a step.
     Retry(usize),
     Deadline,
 }
 
-/// One saga: it does its steps, each once all those before it are done, and undoes them in the
-/// reverse order if one is refused.
+/// The sans-I/O state machine of one saga. It executes each step once its dependencies have
+/// completed, and compensates the steps in reverse order if one is refused.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Saga<R> {
     graph: Arc<StepGraph>,
     config: SagaConfig,
     steps: Vec<StepState<R>>,
-    /// Whether everything is to be undone: as soon as it is sure that it still can be.
+    /// Whether compensation should start as soon as the pivot is known not to have completed.
     abort_requested: bool,
-    /// Whether everything is undone from now on.
+    /// Whether compensation has started. This is irreversible.
     is_compensating: bool,
     outcome: Option<SagaOutcome>,
     timers: Timers<Timer>,
@@ -49,8 +49,8 @@ pub struct Saga<R> {
 }
 
 impl<R: Clone> Saga<R> {
-    /// Begins, or goes on with what was written down. The clock is that of the saga: it began at
-    /// zero.
+    /// Starts a saga, or recovers it from its persisted `records`. `now` is measured from the
+    /// original start of the saga.
     #[must_use]
     pub fn open(
         now: Duration,
@@ -92,7 +92,7 @@ impl<R: Clone> Saga<R> {
             }
         }
         if saga.outcome.is_none() {
-            // Before anything is tried again that is to be undone.
+            // Check this first, to avoid retrying steps that are about to be compensated.
             if saga.abort_requested && !saga.is_compensating {
                 saga.maybe_start_compensation();
             }
@@ -109,13 +109,13 @@ impl<R: Clone> Saga<R> {
         saga
     }
 
-    /// How it has ended, if it has.
+    /// Returns the outcome of the saga, or `None` if it has not finished.
     #[must_use]
     pub const fn outcome(&self) -> Option<SagaOutcome> {
         self.outcome
     }
 
-    /// The result of a step that is done.
+    /// Returns the result of `step`, or `None` unless the step is in the completed state.
     #[must_use]
     pub fn result(&self, step: usize) -> Option<&R> {
         match self.steps.get(step) {
@@ -128,7 +128,7 @@ impl<R: Clone> Saga<R> {
         self.graph.as_slice()[step].kind
     }
 
-    /// Tries a step, or tries it again.
+    /// Requests the next attempt to execute, resolve or compensate `step`.
     fn attempt(&mut self, step: usize) {
         match &mut self.steps[step] {
             StepState::Executing(attempts) => {
@@ -154,7 +154,7 @@ impl<R: Clone> Saga<R> {
             .set(Timer::Retry(step), now.saturating_add(backoff));
     }
 
-    /// Does what can be done by now.
+    /// Starts every step or compensation that is ready, and finishes the saga if none remains.
     fn advance(&mut self) {
         if self.outcome.is_some() {
             return;
@@ -185,8 +185,8 @@ impl<R: Clone> Saga<R> {
         }
     }
 
-    /// Begins a step, once all before it are done. That it has to be undone then, is durable before
-    /// it is done.
+    /// Starts `step` if all its dependencies have completed. The start is persisted before the step
+    /// executes, so that recovery knows to compensate it.
     fn maybe_start_step(&mut self, step: usize) {
         let dependencies = &self.graph.as_slice()[step].dependencies;
         let is_completed =
@@ -200,7 +200,7 @@ impl<R: Clone> Saga<R> {
         }
     }
 
-    /// Undoes a step that was done, or may have been, once all after it are undone.
+    /// Compensates `step` if it may have executed and all its dependents are compensated.
     fn maybe_compensate_step(&mut self, step: usize) {
         let is_compensated = |dependent: &usize| {
             matches!(
@@ -224,7 +224,8 @@ impl<R: Clone> Saga<R> {
         }
     }
 
-    /// Begins to undo everything, unless it is decided. Who may be deciding it is asked first.
+    /// Starts compensation unless the saga has passed its pivot. A pivot in flight is resolved
+    /// first.
     fn maybe_start_compensation(&mut self) {
         let steps = 0..self.steps.len();
         let mut irreversible = steps.filter(|step| self.kind(*step) != StepKind::Compensatable);
@@ -245,7 +246,7 @@ impl<R: Clone> Saga<R> {
                     self.timers.cancel(&Timer::Retry(step));
                     self.attempt(step);
                 }
-                // Too late.
+                // Once the pivot has completed, it is too late to abort.
                 self.abort_requested = !matches!(self.steps[step], StepState::Completed(_));
             }
             Some(_) => self.abort_requested = false,
@@ -256,11 +257,11 @@ impl<R: Clone> Saga<R> {
         let (attempts, is_resolving) = match self.steps.get(step) {
             Some(StepState::Executing(attempts)) => (*attempts, false),
             Some(StepState::Resolving(attempts)) => (*attempts, true),
-            // It has come too late.
+            // A late response to an earlier attempt.
             _ => return,
         };
         match (outcome, self.kind(step)) {
-            (StepOutcome::Done(result), _) => {
+            (StepOutcome::Completed(result), _) => {
                 self.timers.cancel(&Timer::Retry(step));
                 self.steps[step] = StepState::Completed(result.clone());
                 self.outputs

@@ -1,5 +1,5 @@
-//! Sagas: several steps, each done for itself, that end all done or all undone (Garcia-Molina and
-//! Salem, *Sagas*, 1987).
+//! Sagas: independently committed steps that either all complete or are all compensated
+//! (Garcia-Molina and Salem, *Sagas*, 1987).
 //!
 #![doc = include_str!("../../docs/saga.md")]
 
@@ -21,7 +21,7 @@ pub use output::{Output, SagaLogRecord, SagaOutcome};
 pub use progress::{Progress, StepAction, StepStatus};
 pub use semantic_locks::{LockConflict, SemanticLocks};
 pub use state::StepOutcome;
-pub use step_graph::{InvalidDefinition, StepGraph, StepGraphBuilder, StepKind};
+pub use step_graph::{StepGraph, StepGraphBuilder, StepGraphError, StepKind};
 
 #[cfg(test)]
 mod tests;

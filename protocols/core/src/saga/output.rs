@@ -1,63 +1,67 @@
-//! [`Outbox`]: what a saga wants done, and what has to wait for the journal.
+//! Saga outputs and log records, and the queue that holds outputs until the log is durable.
 
 use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-/// What a saga writes down. Steps are named by their numbers.
+/// A record in the log of a saga. Steps are identified by index.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum SagaLogRecord<R> {
-    /// The step may be done from now on, and has to be undone if the saga is.
+    /// The step may execute from now on, and must be compensated if the saga aborts.
     StepStarted(usize),
-    /// It is done, with this result.
+    /// The step completed with this result.
     StepCompleted(usize, R),
-    /// It is not done, or not any more.
+    /// The step was refused or has been compensated.
     StepCompensated(usize),
-    /// It is to be undone, if it is not decided.
+    /// Cancellation was requested. The saga compensates unless it has passed its pivot.
     Cancelled,
-    /// From now on everything is undone.
+    /// The saga started to compensate all of its steps.
     CompensationStarted,
-    /// That is the end.
+    /// The saga finished with this outcome.
     Finished(SagaOutcome),
 }
 
-/// How a saga ends.
+/// The final outcome of a saga.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum SagaOutcome {
-    /// All steps are done.
+    /// All steps completed.
     Completed,
-    /// None is, or none any more.
+    /// Every step was compensated or never took effect.
     Compensated,
 }
 
-/// What a saga wants done or known. Each step has one key, however often it is tried: by that its
-/// receiver knows it again.
+/// An output of [`Saga`](super::Saga). All attempts of a step use the same idempotency key, which
+/// lets the receiver deduplicate them.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Output<R> {
-    /// To write these down together, and to say when they are durable, by this number.
+    /// Persist these records atomically, then report the sequence number with
+    /// [`Input::Persisted`](super::Input::Persisted).
     Persist(u64, Vec<SagaLogRecord<R>>),
-    /// To do this step. The answer is [`Input::Answered`](super::Input::Answered).
+    /// Execute the step, and report the outcome with
+    /// [`Input::StepFinished`](super::Input::StepFinished).
     Execute(usize),
-    /// To ask whether this step is done, and to refuse it for ever if it is not, in one. The answer
-    /// is the same.
+    /// Ask the receiver to atomically return the step's result or, if it has not executed the step,
+    /// refuse it permanently. Report the outcome with
+    /// [`Input::StepFinished`](super::Input::StepFinished).
     ResolveOrReject(usize),
-    /// To undo this step. If it was never done, it is refused for ever, and that is as good. The
-    /// answer is [`Input::Undone`](super::Input::Undone).
+    /// Compensate the step. If the step never executed, the receiver refuses it permanently, which
+    /// counts as success. Report the outcome with
+    /// [`Input::CompensationFinished`](super::Input::CompensationFinished).
     Compensate(usize),
-    /// This step can't be undone: somebody has to look after it, and to
-    /// [resume](super::Input::Resume).
+    /// The step's compensation exhausted its retries. An operator must fix the cause and
+    /// [resume](super::Input::Resume) the saga.
     CompensationStuck(usize),
-    /// That is the end.
+    /// The saga finished with this outcome.
     Finished(SagaOutcome),
 }
 
-/// What a saga wants done: in its order, and nothing before all is durable that was written before.
+/// A FIFO queue that releases each output once all records written before it are durable.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct OutputQueue<R> {
-    /// Each with the write that it waits for.
+    /// The outputs, each with the sequence number of the write that it waits for.
     queue: VecDeque<(u64, Output<R>)>,
     staged: Vec<SagaLogRecord<R>>,
-    /// The number of the staged write, and the last one that is durable.
+    /// The sequence number that the staged records will be written with.
     next_seq: u64,
     persisted_seq: u64,
     is_writing: bool,

@@ -1,48 +1,50 @@
-//! [`Progress`]: how far a saga is that nobody leads.
+//! Progress tracking for choreographed sagas.
 
 use serde::{Deserialize, Serialize};
 
 use super::output::SagaOutcome;
 use super::step_graph::StepGraph;
 
-/// What has become of a step.
+/// The status of a step in a choreographed saga.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum StepStatus<R> {
-    /// It is done, with this result.
+    /// The step completed with this result.
     Completed(R),
-    /// It is not done, and will not be, or not any more.
+    /// The step was permanently refused or has been compensated.
     Compensated,
 }
 
-/// What is to be done about a step.
+/// The next action for a step in a choreographed saga.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum StepAction {
-    /// To do it.
+    /// Execute the step.
     Execute,
-    /// To undo it, or to refuse it for ever if it was not done.
+    /// Compensate the step, or refuse it permanently if it never executed.
     Compensate,
 }
 
-/// How far a saga is that nobody leads (*choreography*), as one of those knows who do its steps.
-/// They tell each other what they know. It can be put together in any order, and again and again:
-/// so nothing has to arrive but the last word.
+/// One participant's view of a saga that has no orchestrator (*choreography*).
+///
+/// Participants exchange their views. Merging is commutative and idempotent, so only the latest
+/// view has to be delivered.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Progress<R>(Vec<Option<StepStatus<R>>>);
 
 impl<R: Clone> Progress<R> {
-    /// Of a saga that begins.
+    /// Creates the view of a new saga, in which no step has a status.
     #[must_use]
     pub fn new(graph: &StepGraph) -> Self {
         Self(graph.steps().map(|_| None).collect())
     }
 
-    /// What is known of a step.
+    /// Returns the status of `step`, if it is known.
     #[must_use]
     pub fn get(&self, step: usize) -> Option<&StepStatus<R>> {
         self.0.get(step)?.as_ref()
     }
 
-    /// Something has become of a step; false if that was known. What is undone stays so.
+    /// Records the status of `step`, and returns `false` if nothing changed. `Compensated` is
+    /// final.
     pub fn record(&mut self, step: usize, status: StepStatus<R>) -> bool {
         let Some(current) = self.0.get_mut(step) else {
             return false;
@@ -58,7 +60,7 @@ impl<R: Clone> Progress<R> {
         is_new
     }
 
-    /// Learns all that somebody else knows; false if that was known.
+    /// Merges `other` into this view, and returns `false` if nothing changed.
     pub fn merge(&mut self, other: &Self) -> bool {
         let statuses = other.0.iter().enumerate();
         let statuses = statuses.filter_map(|(step, status)| Some((step, status.clone()?)));
@@ -67,8 +69,9 @@ impl<R: Clone> Progress<R> {
         })
     }
 
-    /// What is to be done about a step now, by whom it concerns: nothing before all is done that
-    /// comes before it, and nothing undone before all is that comes after it.
+    /// Returns the action that the participant responsible for `step` should take now, if any. A
+    /// step executes only after its dependencies have completed, and is compensated only after its
+    /// dependents are.
     #[must_use]
     pub fn next_action(&self, graph: &StepGraph, step: usize) -> Option<StepAction> {
         let node = graph.as_slice().get(step)?;
@@ -97,7 +100,7 @@ impl<R: Clone> Progress<R> {
         }
     }
 
-    /// How it has ended, if it has.
+    /// Returns the outcome of the saga, or `None` if it has not finished.
     #[must_use]
     pub fn outcome(&self) -> Option<SagaOutcome> {
         let all_steps = |predicate: fn(&StepStatus<R>) -> bool| {

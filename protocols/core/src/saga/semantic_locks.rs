@@ -1,4 +1,4 @@
-//! [`Claims`]: what sagas have taken for themselves.
+//! Semantic locks, which isolate sagas from each other.
 
 use std::collections::BTreeMap;
 
@@ -7,20 +7,22 @@ use thiserror::Error;
 
 use super::key::IdempotencyKey;
 
-/// What sagas have taken for themselves until they end, so that others don't build on what may be
-/// undone (a *semantic lock*; Frank and Zahle, *Semantic ACID properties in multidatabases using
-/// remote procedure calls and update propagations*, 1998). The first step takes it; its undoing,
-/// and the last step, free it.
+/// Application-level locks that a saga holds until it finishes, so that other sagas do not depend
+/// on changes that may be compensated.
+///
+/// The first step acquires the lock. Its compensation and the last step release it. See Frank and
+/// Zahle, *Semantic ACID properties in multidatabases using remote procedure calls and update
+/// propagations*, 1998.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SemanticLocks<K: Ord>(BTreeMap<K, (String, u64)>);
 
-/// Another saga has it.
+/// The error returned when another saga holds the lock.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("the saga {saga} of {executor} has it, and has not ended")]
+#[error("resource is locked by unfinished saga {saga} of executor {executor}")]
 pub struct LockConflict {
-    /// Who runs that saga.
+    /// The executor of the saga that holds the lock.
     pub executor: String,
-    /// Its number.
+    /// The number of the saga that holds the lock.
     pub saga: u64,
 }
 
@@ -31,11 +33,12 @@ impl<K: Ord> Default for SemanticLocks<K> {
 }
 
 impl<K: Ord> SemanticLocks<K> {
-    /// Takes something for the saga of this step, which may have it already.
+    /// Locks `resource` for the saga that `key` belongs to. Succeeds if that saga already holds the
+    /// lock.
     ///
     /// # Errors
     ///
-    /// [`Claimed`]
+    /// Returns [`LockConflict`] if another saga holds the lock.
     pub fn try_lock(&mut self, resource: K, key: &IdempotencyKey) -> Result<(), LockConflict> {
         let owner = || (key.executor.clone(), key.saga);
         let (executor, saga) = self.0.entry(resource).or_insert_with(owner).clone();
@@ -45,7 +48,7 @@ impl<K: Ord> SemanticLocks<K> {
         }
     }
 
-    /// Frees it, if the saga of this step has it.
+    /// Unlocks `resource` if the saga that `key` belongs to holds the lock.
     pub fn unlock(&mut self, resource: &K, key: &IdempotencyKey) {
         let owner = (key.executor.clone(), key.saga);
         if self.0.get(resource) == Some(&owner) {
@@ -53,7 +56,7 @@ impl<K: Ord> SemanticLocks<K> {
         }
     }
 
-    /// Whether a saga has it.
+    /// Returns `true` if any saga holds the lock on `resource`.
     #[must_use]
     pub fn is_locked(&self, resource: &K) -> bool {
         self.0.contains_key(resource)

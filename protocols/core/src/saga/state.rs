@@ -1,32 +1,32 @@
-//! [`State`]: how far a step is.
+//! Step outcomes and step states.
 
 use serde::{Deserialize, Serialize};
 
-/// What has come of a step, or of an attempt to undo it.
+/// The outcome of one attempt of a step or of its compensation.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum StepOutcome<R> {
-    /// It is done, with this result.
-    Done(R),
-    /// It is not done, and will not be.
+    /// The attempt succeeded with this result.
+    Completed(R),
+    /// The receiver refused the step, which had no effect and never will.
     Refused,
-    /// Nobody knows: there was no answer, or none in time.
+    /// The attempt may or may not have taken effect, because no response arrived in time.
     Unknown,
 }
 
-/// How far a step is.
+/// The state of a step. The counters are the number of attempts so far.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) enum StepState<R> {
-    /// It was not begun.
+    /// The step has not started.
     Pending,
-    /// It was tried so often. It may be done.
+    /// The step has started and may have taken effect.
     Executing(u32),
-    /// It is asked whether it is done, and never will be if it is not.
+    /// The receiver is being asked to return the result or refuse the step permanently.
     Resolving(u32),
     Completed(R),
-    /// It is not done, or not any more.
+    /// The step was refused or has been compensated.
     Compensated,
-    /// It was tried so often to undo it.
+    /// The compensation is in progress.
     Compensating(u32),
-    /// Somebody has to look after it.
+    /// The compensation exhausted its retries and needs an operator.
     Stuck,
 }

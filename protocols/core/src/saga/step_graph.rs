@@ -1,4 +1,4 @@
-//! [`StepGraph`]: which steps a saga has, and which comes after which.
+//! The dependency graph of a saga's steps, and its validation.
 
 use std::collections::BTreeSet;
 
@@ -6,19 +6,20 @@ use crc32c::crc32c;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// What can be done about a step.
+/// The role of a step in failure recovery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum StepKind {
-    /// It can be undone.
+    /// A step whose effect can be compensated.
     Compensatable,
-    /// With it the saga is decided: before it everything can be undone, after it nothing has to be.
+    /// The point of no return. Until it completes the saga can be compensated, and afterwards it
+    /// runs to completion.
     Pivot,
-    /// It succeeds in the end, if it is tried often enough.
+    /// A step that eventually succeeds if it is retried.
     Retriable,
 }
 
-/// Which steps a saga has, and which comes after which. Those that don't wait for each other are
-/// done side by side.
+/// The steps of a saga and their dependencies, as a directed acyclic graph. Independent steps run
+/// concurrently.
 ///
 /// ```
 /// use greenroom_protocols_core::saga::{StepGraph, StepKind};
@@ -31,15 +32,15 @@ pub enum StepKind {
 ///     .build()?;
 /// assert_eq!(trip.steps().count(), 4);
 ///
-/// let wrong = StepGraph::builder("trip")
+/// let invalid = StepGraph::builder("trip")
 ///     .step("payment", StepKind::Pivot, [])
 ///     .step("hotel", StepKind::Compensatable, ["payment"])
 ///     .build();
 /// assert_eq!(
-///     wrong.unwrap_err().to_string(),
-///     "`hotel` has to come before `payment`: after that nothing is undone"
+///     invalid.unwrap_err().to_string(),
+///     "step `hotel` must precede step `payment`, which cannot be compensated"
 /// );
-/// # Ok::<(), greenroom_protocols_core::saga::InvalidDefinition>(())
+/// # Ok::<(), greenroom_protocols_core::saga::StepGraphError>(())
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct StepGraph {
@@ -51,55 +52,57 @@ pub struct StepGraph {
 pub(super) struct Step {
     name: String,
     pub(super) kind: StepKind,
-    /// The steps that have to be done before it, and the steps that wait for it.
+    /// The steps that must complete before this one starts.
     pub(super) dependencies: BTreeSet<usize>,
+    /// The steps that depend on this one.
     pub(super) dependents: BTreeSet<usize>,
 }
 
-/// A definition being written; see [`StepGraph::named`].
+/// A builder for a [`StepGraph`], created by [`StepGraph::builder`].
 #[derive(Debug, Clone)]
-#[must_use = "it is checked by `build`"]
+#[must_use = "call `build` to validate the steps and create the graph"]
 pub struct StepGraphBuilder {
     name: String,
     steps: Vec<(String, StepKind, Vec<String>)>,
 }
 
-/// Steps that can't be a saga.
+/// The reason why a set of steps does not form a valid saga.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
-pub enum InvalidDefinition {
-    /// There is nothing to do.
-    #[error("a saga has at least one step")]
+pub enum StepGraphError {
+    /// The saga has no steps.
+    #[error("a saga must have at least one step")]
     Empty,
-    /// Two steps have one name.
-    #[error("there are two steps `{0}`")]
+    /// Two steps have the same name.
+    #[error("duplicate step name `{0}`")]
     DuplicateStep(String),
-    /// A step waits for one that there is not.
-    #[error("`{step}` comes after `{dependency}`, and there is no such step")]
+    /// A step depends on a step that does not exist.
+    #[error("step `{step}` depends on unknown step `{dependency}`")]
     UnknownDependency {
-        /// The step.
+        /// The name of the dependent step.
         step: String,
-        /// What it waits for.
+        /// The name of the missing step.
         dependency: String,
     },
-    /// Steps wait for each other.
-    #[error("these steps wait for each other: {}", .0.join(", "))]
+    /// The dependencies form a cycle. Contains the steps that are in it or depend on it.
+    #[error("dependency cycle blocks steps: {}", .0.join(", "))]
     Cycle(Vec<String>),
-    /// A saga is decided once.
-    #[error("`{0}` and `{1}` are both pivots: with one of them everything is decided")]
+    /// The saga has more than one pivot.
+    #[error("steps `{0}` and `{1}` are both pivots: a saga can have only one")]
     MultiplePivots(String, String),
-    /// A step that is to be undone may have to be when nothing can be any more.
-    #[error("`{earlier}` has to come before `{later}`: after that nothing is undone")]
+    /// The dependencies do not order compensatable steps before the pivot, and both before
+    /// retriable steps. The saga could have to abort after an irreversible step.
+    #[error("step `{earlier}` must precede step `{later}`, which cannot be compensated")]
     InvalidOrder {
-        /// What has to come first.
+        /// The step that must come first.
         earlier: String,
-        /// What it does not come before.
+        /// The step that must depend on `earlier`, directly or transitively.
         later: String,
     },
 }
 
 impl StepGraph {
-    /// Begins a definition.
+    /// Returns a builder for a graph called `name`.
     pub fn builder(name: impl Into<String>) -> StepGraphBuilder {
         StepGraphBuilder {
             name: name.into(),
@@ -107,30 +110,30 @@ impl StepGraph {
         }
     }
 
-    /// Its name.
+    /// Returns the name of the graph.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The names of its steps, by their numbers from 0.
+    /// Returns the step names in index order, starting at index 0.
     pub fn steps(&self) -> impl Iterator<Item = &str> {
         self.steps.iter().map(|step| &*step.name)
     }
 
-    /// The name of the step of this number; empty, if there is none.
+    /// Returns the name of the step at index `step`, or an empty string if there is none.
     #[must_use]
     pub fn name_of(&self, step: usize) -> &str {
         self.steps.get(step).map_or("", |step| &step.name)
     }
 
-    /// What can be done about the step of this number.
+    /// Returns the kind of the step at index `step`, or `None` if there is none.
     #[must_use]
     pub fn kind_of(&self, step: usize) -> Option<StepKind> {
         self.steps.get(step).map(|step| step.kind)
     }
 
-    /// Its steps, by their numbers: the name, the kind, and the names of those that come before it.
+    /// Returns the name, kind and dependency names of each step, in index order.
     pub fn describe(&self) -> impl Iterator<Item = (&str, StepKind, Vec<&str>)> {
         self.steps.iter().map(|step| {
             let dependencies = step.dependencies.iter().map(|i| &*self.steps[*i].name);
@@ -138,11 +141,12 @@ impl StepGraph {
         })
     }
 
-    /// Another one for each change of it: what was begun with one can't go on with another.
-    #[expect(clippy::missing_panics_doc, reason = "it has a form")]
+    /// Returns a checksum that changes with the graph. A saga that started with one graph cannot be
+    /// resumed with another.
+    #[expect(clippy::missing_panics_doc, reason = "serialization cannot fail")]
     #[must_use]
     pub fn fingerprint(&self) -> u32 {
-        crc32c(&postcard::to_allocvec(self).expect("it has a form"))
+        crc32c(&postcard::to_allocvec(self).expect("a step graph is always serializable"))
     }
 
     pub(super) fn as_slice(&self) -> &[Step] {
@@ -151,7 +155,7 @@ impl StepGraph {
 }
 
 impl StepGraphBuilder {
-    /// Adds a step that is done once all of these are.
+    /// Adds a step that executes once all of `dependencies` have completed.
     pub fn step<'a>(
         mut self,
         name: impl Into<String>,
@@ -163,14 +167,14 @@ impl StepGraphBuilder {
         self
     }
 
-    /// Checks it.
+    /// Validates the steps and builds the graph.
     ///
     /// # Errors
     ///
-    /// [`InvalidDefinition`], which names the steps.
-    pub fn build(self) -> Result<StepGraph, InvalidDefinition> {
+    /// Returns a [`StepGraphError`] that names the offending steps.
+    pub fn build(self) -> Result<StepGraph, StepGraphError> {
         if self.steps.is_empty() {
-            return Err(InvalidDefinition::Empty);
+            return Err(StepGraphError::Empty);
         }
         let index_of = |name: &str| {
             self.steps
@@ -180,10 +184,10 @@ impl StepGraphBuilder {
         let mut steps = Vec::new();
         for (index, (name, kind, names)) in self.steps.iter().enumerate() {
             if index_of(name) != Some(index) {
-                return Err(InvalidDefinition::DuplicateStep(name.clone()));
+                return Err(StepGraphError::DuplicateStep(name.clone()));
             }
             let dependencies = names.iter().map(|dependency| {
-                index_of(dependency).ok_or_else(|| InvalidDefinition::UnknownDependency {
+                index_of(dependency).ok_or_else(|| StepGraphError::UnknownDependency {
                     step: name.clone(),
                     dependency: dependency.clone(),
                 })
@@ -206,9 +210,10 @@ impl StepGraphBuilder {
     }
 }
 
-/// Whether each step can be undone for as long as it may have to be.
-fn validate(steps: &[Step]) -> Result<(), InvalidDefinition> {
-    // All that come before each step, found in an order in which they can be done.
+/// Checks that the graph is acyclic, has at most one pivot, and never needs to abort after an
+/// irreversible step.
+fn validate(steps: &[Step]) -> Result<(), StepGraphError> {
+    // The transitive dependencies of each step, computed in topological order.
     let mut ancestors: Vec<Option<BTreeSet<usize>>> = vec![None; steps.len()];
     loop {
         let is_ready = |index: &usize| {
@@ -232,7 +237,7 @@ fn validate(steps: &[Step]) -> Result<(), InvalidDefinition> {
     let cyclic = (0..steps.len()).filter(|i| ancestors[*i].is_none());
     let cyclic: Vec<_> = cyclic.map(name).collect();
     if !cyclic.is_empty() {
-        return Err(InvalidDefinition::Cycle(cyclic));
+        return Err(StepGraphError::Cycle(cyclic));
     }
     let is_before = |first: usize, second: usize| {
         ancestors[second]
@@ -241,14 +246,14 @@ fn validate(steps: &[Step]) -> Result<(), InvalidDefinition> {
     };
     let mut pivots = (0..steps.len()).filter(|i| steps[*i].kind == StepKind::Pivot);
     if let (Some(first), Some(second)) = (pivots.next(), pivots.next()) {
-        return Err(InvalidDefinition::MultiplePivots(name(first), name(second)));
+        return Err(StepGraphError::MultiplePivots(name(first), name(second)));
     }
-    // First what can be undone, then the pivot, then what succeeds in the end.
+    // Compensatable steps come first, then the pivot, then retriable steps.
     for later in 0..steps.len() {
         for first in 0..steps.len() {
             if steps[first].kind < steps[later].kind && !is_before(first, later) {
                 let (earlier, later) = (name(first), name(later));
-                return Err(InvalidDefinition::InvalidOrder { earlier, later });
+                return Err(StepGraphError::InvalidOrder { earlier, later });
             }
         }
     }

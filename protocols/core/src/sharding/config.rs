@@ -1,21 +1,21 @@
-//! [`Settings`] of a placement.
+//! Sharding configuration.
 
 use std::time::Duration;
 
 use super::Hashing;
 
-/// How shards are spread. All nodes have to have the same.
+/// The sharding configuration, which must be identical on all nodes.
 #[doc(alias = "ClusterShardingSettings")]
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ShardingConfig {
-    /// How many shards there are: 256 unless set, enough that each of a dozen nodes has its share
-    /// to within a tenth. They can't be more or fewer later.
+    /// The number of shards, which cannot be changed later. Default: 256, enough to keep each of 12
+    /// nodes within 10% of its fair share.
     pub shard_count: u32,
-    /// For how long a node may rely on what it was told: three seconds unless set. Who does not
-    /// answer for so long has lost its shards, and who stands still for so long on a busy machine
-    /// too. It has to be five times as long as the slowest round trip.
+    /// The duration of a node's lease on its shards. A node that is unreachable for this long, or
+    /// is paused for this long on a busy host, loses its shards. Must be at least five times the
+    /// slowest round trip. Default: 3 s.
     pub lease_duration: Duration,
-    /// How shards choose among nodes.
+    /// The algorithm that ranks the nodes for each shard. Default: [`Hashing::Rendezvous`].
     pub hashing: Hashing,
 }
 
@@ -30,23 +30,23 @@ impl Default for ShardingConfig {
 }
 
 impl ShardingConfig {
-    /// For how long a node relies on it, from when it has asked: a little less long than the leader
-    /// waits, since no two clocks are the same.
+    /// Returns how long a region trusts its lease, measured from when it sent the renewal. This is
+    /// 10% less than the coordinator waits, to allow for clock drift.
     pub(super) fn local_lease_duration(&self) -> Duration {
         self.lease_duration.mul_f64(0.9)
     }
 
-    /// For how long the leader keeps an answer that says nothing new.
+    /// Returns how long the coordinator delays a grant that contains no changes.
     pub(super) fn long_poll_timeout(&self) -> Duration {
         self.lease_duration / 10
     }
 
-    /// After which a node asks again.
+    /// Returns how long a region waits for a grant before it sends another renewal.
     pub(super) fn renewal_timeout(&self) -> Duration {
         self.lease_duration / 3
     }
 
-    /// For how long others may come or go, too, before something is done about it.
+    /// Returns how long the coordinator waits for further membership changes before it rebalances.
     pub(super) fn rebalance_delay(&self) -> Duration {
         self.lease_duration / 10
     }

@@ -1,4 +1,13 @@
-//! [`ShardCoordinator`]: the leader, who gives shards to nodes.
+//! The shard coordinator, which grants leases and assigns shards to nodes.
+//!
+//! # Design
+//!
+//! Shard ownership is replicated, but leases are held only in the leader's memory. Renewing them
+//! through the log would cost one write per node per second.
+//!
+//! Assignments are fenced by an epoch that the coordinator claims through the log. The Raft term
+//! would not be enough, because a command that the old leader's node proposes is forwarded to the
+//! new leader.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::Hash;
@@ -11,55 +20,59 @@ use super::message::{Handoff, HandoffPhase, HandoffStep, LeaseGrant, LeaseRenewa
 use super::shard_map::{ShardMap, ShardMapCommand};
 use super::{WeightedNode, rebalance};
 
-/// Gives shards to the nodes that are there, as long as it leads: who has one has to be gone from
-/// it, or not been heard for a lease, before another node gets it.
+/// The sans-I/O state machine that assigns shards to nodes. It runs on the leader of the replicated
+/// log.
 ///
-/// It begins with a [`Table`] in which it is the [latest leader](Change::Lead), and whoever drives
-/// it hands out its grants only while the node leads the log. It remembers nothing: the next leader
-/// waits as long as those before it may have promised anything.
+/// A shard is reassigned only after its owner has drained it or the owner's lease has expired.
+///
+/// The coordinator starts from a [`ShardMap`] in which it holds the [latest
+/// epoch](ShardMapCommand::ClaimCoordinator). The driver must deliver its grants only while the
+/// node is the log's leader. Leases are not persisted: a new coordinator waits until all leases
+/// that its predecessors may have granted have expired.
 #[doc(alias = "ClusterSharding", alias = "placement")]
 #[derive(Debug, Clone)]
 pub struct ShardCoordinator<N> {
     config: ShardingConfig,
     epoch: u64,
     shard_map: ShardMap<N>,
-    /// Those that may rely on what they were told.
+    /// The nodes whose leases may still be valid.
     nodes: BTreeMap<N, NodeState>,
-    /// Until when there can be others, which the leader before has heard.
+    /// The time until which unknown nodes may hold leases from the previous coordinator.
     previous_leases_expiry: Duration,
     handoff: Option<ActiveHandoff<N>>,
-    /// How many moves it has begun.
+    /// The number of handoffs started.
     handoff_seq: u64,
-    /// When it looks whether all is well spread.
+    /// The time of the next rebalance, if one is scheduled.
     rebalance_at: Option<Duration>,
     outputs: VecDeque<Output<N>>,
 }
 
-/// What happens to an [`ShardCoordinator`].
+/// An input to [`ShardCoordinator`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Input<N> {
-    /// A node says that it is there.
+    /// A node requests a renewal of its lease.
     RenewLease(N, LeaseRenewal),
-    /// What was to be [assigned](Output::Assign) is, in the log.
+    /// The command from [`Output::Assign`] has been committed to the log.
     Assigned,
 }
 
-/// What an [`ShardCoordinator`] wants done.
+/// An output of [`ShardCoordinator`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Output<N> {
-    /// Answer this node.
+    /// Send this grant in reply to the node's renewal.
     Grant(N, LeaseGrant<N>),
-    /// Write this into the log. If that fails somebody else leads, or this one has to begin anew.
+    /// Propose this command to the log. If the proposal fails, either another node is the leader or
+    /// this coordinator must be restarted.
     Assign(ShardMapCommand<N>),
 }
 
 #[derive(Debug, Clone)]
 struct NodeState {
-    /// Until when it may rely on something, at the latest.
+    /// The latest time at which the node's lease can expire.
     lease_expiry: Duration,
-    /// What it has said last; nothing yet to this leader.
+    /// The node's latest renewal, or `None` if this coordinator has not received one.
     last_renewal: Option<LeaseRenewal>,
-    /// Until when it is answered, also if there is nothing new; nothing if it waits for no answer.
+    /// The time at which to reply even if nothing has changed, or `None` if no renewal is pending.
     reply_deadline: Option<Duration>,
 }
 
@@ -70,10 +83,10 @@ struct ActiveHandoff<N> {
 }
 
 impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
-    /// The leader of this number, who has just begun.
+    /// Creates a coordinator for `epoch`, which it has just claimed in `shard_map`.
     #[must_use]
     pub fn new(now: Duration, epoch: u64, shard_map: ShardMap<N>, config: ShardingConfig) -> Self {
-        // Before anybody had anything, nobody was promised any of it.
+        // If no shard was ever assigned, there are no earlier leases to wait for.
         let is_first = shard_map.owners().is_empty();
         let previous_leases_expiry = now + config.lease_duration * u32::from(!is_first);
         let owners = shard_map.owners().iter().map(|owner| owner.node.clone());
@@ -95,19 +108,19 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
         }
     }
 
-    /// The table, as it knows it.
+    /// Returns the coordinator's copy of the shard map.
     #[must_use]
     pub const fn shard_map(&self) -> &ShardMap<N> {
         &self.shard_map
     }
 
-    /// What all nodes have to have.
+    /// Returns the configuration, which all nodes must share.
     #[must_use]
     pub const fn config(&self) -> &ShardingConfig {
         &self.config
     }
 
-    /// Those that are there, and what they bear.
+    /// Returns the nodes that hold a lease from this coordinator, with their weights.
     pub fn nodes(&self) -> impl Iterator<Item = WeightedNode<N>> {
         self.nodes.iter().filter_map(|(node, state)| {
             let weight = state.last_renewal.as_ref()?.weight;
@@ -121,14 +134,14 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
             .nodes
             .get(&node)
             .and_then(|state| state.last_renewal.as_ref());
-        // One that had another leader before may have waited for long.
+        // Answer a node's first renewal immediately: it may have waited through a leader change.
         let reply_deadline = previous.map_or(now, |_| now + self.config.long_poll_timeout());
         if previous.map(|previous| previous.weight) != Some(renewal.weight) {
             let rebalance_at = now + self.config.rebalance_delay();
             self.rebalance_at.get_or_insert(rebalance_at);
         }
         let state = NodeState {
-            // The node counts from when it has said this, which was before now.
+            // The node measures its lease from when it sent the renewal, so it expires earlier.
             lease_expiry: now + self.config.lease_duration,
             last_renewal: Some(renewal),
             reply_deadline: Some(reply_deadline),
@@ -141,9 +154,9 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
             let assigned = self
                 .shard_map
                 .apply(ShardMapCommand::Assign(self.epoch, targets));
-            debug_assert!(assigned.is_ok(), "the log has taken it");
+            debug_assert!(assigned.is_ok(), "a committed assignment must apply");
         }
-        // Something may have changed meanwhile.
+        // Nodes or weights may have changed during the handoff.
         self.rebalance_at = Some(now);
     }
 
@@ -152,7 +165,8 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
         self.nodes.retain(|_, node| now < node.lease_expiry);
         if self.nodes.len() < before {
             self.rebalance_at.get_or_insert(now);
-            // What nobody has now does not wait for that; the rest begins anew.
+            // Cancel the handoff so that it does not delay reassigning the expired node's shards.
+            // The remaining moves are planned again afterwards.
             self.handoff
                 .take_if(|handoff| handoff.step.phase != HandoffPhase::Assign);
         }
@@ -166,7 +180,8 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
         self.send_grants(now);
     }
 
-    /// Whether all have done their part of a move. Who is not there any more has no part.
+    /// Returns `true` if every involved node with a valid lease has completed the current handoff
+    /// step.
     fn is_step_done(&self) -> bool {
         let Some(ActiveHandoff { step, targets }) = &self.handoff else {
             return false;
@@ -197,14 +212,14 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
             HandoffPhase::Drain | HandoffPhase::Assign => HandoffPhase::Assign,
         };
         if step.phase == HandoffPhase::Assign {
-            // A node may have gone that was to get some: they stay where they were.
+            // Shards whose target node has been lost stay with their current owner.
             targets.retain(|_, node| self.nodes.contains_key(node));
             let assign = ShardMapCommand::Assign(self.epoch, targets.clone());
             self.outputs.push_back(Output::Assign(assign));
         }
     }
 
-    /// Looks who is to have what, and begins to move what has to.
+    /// Computes the target assignment and starts a handoff for the shards that must move.
     fn start_rebalance(&mut self, now: Duration) {
         let members: Vec<_> = self.nodes().collect();
         let current = self
@@ -229,7 +244,7 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
         let (moves, unowned): (BTreeMap<_, _>, BTreeMap<_, _>) =
             changed.partition(|(shard, _)| has_owner(*shard));
         if !unowned.is_empty() {
-            // The others have their turn after that.
+            // Assign unowned shards first. The other moves follow in the next rebalance.
             self.start_handoff(HandoffPhase::Assign, unowned);
         } else if !moves.is_empty() && now < self.previous_leases_expiry {
             self.rebalance_at = Some(self.previous_leases_expiry);
@@ -252,7 +267,7 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
         self.handoff = Some(ActiveHandoff { step, targets });
     }
 
-    /// Answers those for whom there is something new, and those who have waited long enough.
+    /// Answers each pending renewal for which there are changes or whose long poll has timed out.
     fn send_grants(&mut self, now: Duration) {
         let (version, step) = (
             self.shard_map.version(),
@@ -269,14 +284,14 @@ impl<N: Clone + Ord + Hash> ShardCoordinator<N> {
                 continue;
             }
             node.reply_deadline = None;
-            let moving = self.handoff.as_ref().map(|handoff| Handoff {
+            let handoff = self.handoff.as_ref().map(|handoff| Handoff {
                 step: handoff.step,
                 shards: handoff.targets.keys().copied().collect(),
             });
             let grant = LeaseGrant {
                 version,
                 owners: self.shard_map.changes_since(renewal.version),
-                handoff: moving,
+                handoff,
                 has_eligible_owner,
             };
             self.outputs.push_back(Output::Grant(name.clone(), grant));

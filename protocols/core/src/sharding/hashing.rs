@@ -1,4 +1,4 @@
-//! [`Hashing`]: which nodes a shard would like best.
+//! Hashing of keys to shards and of shards to nodes.
 
 use std::hash::{Hash, Hasher};
 
@@ -6,32 +6,39 @@ use siphasher::sip::SipHasher13;
 
 use super::rebalance::{Assignment, WeightedNode};
 
-/// How shards choose among nodes. With either, most of them choose alike after a node has come or
-/// gone.
+/// The algorithm that ranks the nodes for each shard. With either one, most shards keep their
+/// preferred node when a node joins or leaves.
 #[doc(alias = "ShardAllocationStrategy", alias = "PlacementStrategy")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Hashing {
-    /// A shard likes the node best that draws the highest number for it (Thaler and Ravishankar,
-    /// *Using name-based mappings to increase hit rates*, 1998). Even, and needs no more than that.
+    /// Rendezvous hashing: a shard prefers the node with the highest hash score for it (Thaler and
+    /// Ravishankar, *Using name-based mappings to increase hit rates*, 1998). Distributes evenly
+    /// and needs no tuning.
     #[default]
     Rendezvous,
-    /// Nodes have so many places on a ring for each unit of weight, and a shard likes those best
-    /// that come next after its own (Karger and others, *Consistent hashing and random trees*,
-    /// 1997). With a hundred places or so, loads differ by a tenth.
+    /// Consistent hashing with this many virtual nodes per unit of weight: a shard prefers the
+    /// nodes that follow it on the ring (Karger et al., *Consistent hashing and random trees*,
+    /// 1997). With about 100 virtual nodes, loads differ by about 10%.
     Ring(u32),
 }
 
-/// The shard of a key, among so many. All nodes have to have as many.
+/// Returns the shard of `key`, in `0..shard_count`. All nodes must use the same `shard_count`.
 #[doc(alias = "extractShardId")]
-pub fn shard_of(key: &(impl Hash + ?Sized), shard_count: u32) -> u32 {
-    // Not the remainder, which would need a number of shards without small factors.
-    ((u128::from(hash(&key)) * u128::from(shard_count)) >> 64) as u32
+#[must_use]
+pub fn shard_of(key: &str, shard_count: u32) -> u32 {
+    // Multiply and shift instead of taking the remainder, which would need a shard count without
+    // small factors.
+    ((u128::from(stable_hash(key)) * u128::from(shard_count)) >> 64) as u32
 }
 
-/// A number of a text, which is the same at all nodes and for all time.
+/// Returns a hash of `text` that is the same on all nodes and never changes.
 #[must_use]
 pub fn stable_hash(text: &str) -> u64 {
-    hash(&text)
+    // Stored data depends on these bytes, and `Hash for str` does not guarantee them.
+    let mut hasher = SipHasher13::new();
+    hasher.write(text.as_bytes());
+    hasher.write_u8(0xff);
+    hasher.finish()
 }
 
 fn hash(value: &impl Hash) -> u64 {
@@ -41,7 +48,7 @@ fn hash(value: &impl Hash) -> u64 {
 }
 
 impl Hashing {
-    /// For each shard the places of these nodes, from the one on that it likes best.
+    /// Returns, for each shard, the indexes of `members` from most to least preferred.
     pub(super) fn preference_lists<N: Hash>(
         self,
         shard_count: u32,
@@ -68,10 +75,12 @@ impl Hashing {
     }
 }
 
-/// Gives each of so many shards the node that it likes best by
-/// [rendezvous hashing](Hashing::Rendezvous), whoever had it before. So all who know the same
-/// members give alike, without a word to each other, and only shards of nodes that come or go move.
-/// What a node has differs from its share by luck. Nothing, if no node has any weight.
+/// Assigns each of `shard_count` shards to its preferred node by [rendezvous
+/// hashing](Hashing::Rendezvous), ignoring current owners.
+///
+/// Nodes with the same `members` compute the same assignment without communicating, and shards move
+/// only to joining nodes or from leaving ones. Loads deviate randomly from the fair share. The
+/// result is empty if no node has a positive weight.
 ///
 /// ```
 /// use greenroom_protocols_core::sharding::{WeightedNode, rendezvous_assignment};
@@ -95,9 +104,9 @@ pub fn rendezvous_assignment<N: Hash + Clone>(
     (0..shard_count).filter_map(owner).collect()
 }
 
-/// All places on the ring, each with its node.
+/// Returns the sorted tokens of all virtual nodes, each with its index in `members`.
 fn build_ring<N: Hash>(virtual_nodes: u32, members: &[WeightedNode<N>]) -> Vec<(u64, usize)> {
-    /// More make it no more even.
+    /// The limit per member. More virtual nodes do not improve the balance.
     const MAX_VIRTUAL_NODES: u32 = 10_000;
     let mut ring = Vec::new();
     for (index, member) in members.iter().enumerate() {
@@ -112,7 +121,7 @@ fn build_ring<N: Hash>(virtual_nodes: u32, members: &[WeightedNode<N>]) -> Vec<(
     ring
 }
 
-/// The nodes whose places come after that of a shard, in their order.
+/// Returns the member indexes in the order in which they follow `shard` on the ring.
 fn ring_successors(shard: u32, ring: &[(u64, usize)], node_count: usize) -> Vec<usize> {
     let shard_token = hash(&shard);
     let first = ring.partition_point(|(token, _)| *token < shard_token);
@@ -128,9 +137,10 @@ fn ring_successors(shard: u32, ring: &[(u64, usize)], node_count: usize) -> Vec<
     order
 }
 
-/// A number that is the highest of all for a share of all shards that is the node's weight.
+/// Returns the weighted rendezvous score. A node has the highest score for a fraction of the shards
+/// that is proportional to its weight.
 fn rendezvous_score<N: Hash>(shard: u32, member: &WeightedNode<N>) -> f64 {
-    // Between 0 and 1, and neither of them.
+    // Uniform in the open interval (0, 1).
     let uniform = ((hash(&(shard, &member.node)) >> 12) as f64 + 0.5) / (1_u64 << 52) as f64;
     -f64::from(member.weight) / uniform.ln()
 }

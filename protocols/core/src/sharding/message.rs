@@ -1,66 +1,71 @@
-//! What a node and the leader say to each other about shards.
+//! Messages between shard regions and the shard coordinator.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// That a node is there, and how far it is: said again and again to whoever leads.
+/// A lease renewal request, which a region sends repeatedly to the coordinator. It also reports the
+/// region's handoff progress.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LeaseRenewal {
-    /// Its [settings](super::Settings), which all have to have alike.
+    /// The sender's [`shard_count`](super::ShardingConfig::shard_count), which must match on all
+    /// nodes.
     pub shard_count: u32,
-    /// The same.
+    /// The sender's [`lease_duration`](super::ShardingConfig::lease_duration), which must match on
+    /// all nodes.
     pub lease_duration: Duration,
-    /// How much it bears, beside the others; nothing for one that only asks, or is about to leave.
+    /// The sender's capacity relative to other nodes. Zero if it only routes messages or is about
+    /// to leave.
     pub weight: u32,
-    /// The version of the [`Table`](super::Table) that it knows.
+    /// The version of the [`ShardMap`](super::ShardMap) that the sender has.
     pub version: u64,
-    /// The step of a move that it knows to be under way.
+    /// The handoff step that the sender knows to be in progress.
     pub seen_step: Option<HandoffStep>,
-    /// The last step that it has done its part of.
+    /// The latest handoff step that the sender has completed.
     pub completed_step: Option<HandoffStep>,
 }
 
-/// The answer: the node may rely on what it knows for another while.
+/// The coordinator's reply to a [`LeaseRenewal`], which extends the region's lease.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LeaseGrant<N> {
-    /// The version of the table.
+    /// The current version of the shard map.
     pub version: u64,
-    /// What is new in it: the nodes that have got shards, which ones, and in which epochs.
+    /// The changes since the region's version: each new owner with its `(shard, epoch)` pairs.
     pub owners: Vec<(N, Vec<(u32, u64)>)>,
-    /// What is on its way.
+    /// The handoff in progress, if any.
     pub handoff: Option<Handoff>,
-    /// Whether there is a node that can have shards.
+    /// Whether any node has a positive weight and can own shards.
     pub has_eligible_owner: bool,
 }
 
-/// Shards that are to have other owners.
+/// A transfer of shards to new owners.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Handoff {
-    /// How far it is.
+    /// The current step.
     pub step: HandoffStep,
-    /// Which ones.
+    /// The shards being moved, in ascending order.
     pub shards: Vec<u32>,
 }
 
-/// A step of a move, which later ones are higher than.
+/// One phase of one handoff. Later steps compare greater than earlier ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct HandoffStep {
-    /// The number of the leader that has begun the move.
+    /// The epoch of the coordinator that started the handoff.
     pub coordinator_epoch: u64,
-    /// The number of the move among its own.
+    /// The sequence number of the handoff within that epoch.
     pub seq: u64,
-    /// How far it is.
+    /// The phase of the handoff.
     pub phase: HandoffPhase,
 }
 
-/// What the nodes have to do before a shard has another owner.
+/// A phase of a shard handoff.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum HandoffPhase {
-    /// All keep what is to go there, and make sure that what they have sent has arrived.
+    /// All nodes buffer new messages for the shards, and ensure that messages already sent have
+    /// arrived.
     Buffer,
-    /// The owner ends what is there, after what has arrived.
+    /// The owner processes the messages that have arrived, then stops the shards' entities.
     Drain,
-    /// Nobody has the shard, and the next owner is being written down.
+    /// The shards have no active owner while the new assignment is committed.
     Assign,
 }

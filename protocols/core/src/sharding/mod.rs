@@ -1,4 +1,4 @@
-//! Which node has which part of what is spread over a cluster.
+//! Cluster sharding: shard assignment, leases, handoff and rebalancing.
 //!
 #![doc = include_str!("../../docs/sharding.md")]
 

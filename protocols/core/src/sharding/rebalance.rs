@@ -1,23 +1,23 @@
-//! [`plan`]: gives each shard a node, and moves as few as it can.
+//! Sticky shard assignment, which balances load while moving few shards.
 
 use std::hash::Hash;
 
 use super::hashing::Hashing;
 
-/// A node that can have shards.
+/// A candidate owner of shards.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct WeightedNode<N> {
-    /// Which one.
+    /// The node's identifier.
     pub node: N,
-    /// How much it bears, beside the others. One with no weight has no shards: it is about to
-    /// leave.
+    /// The node's capacity relative to other nodes. A node with weight zero, such as one that is
+    /// about to leave, gets no shards.
     pub weight: u32,
 }
 
-/// Which node has each shard, by their numbers.
+/// The owner of each shard, indexed by shard number.
 pub type Assignment<N> = Vec<N>;
 
-/// What a node may have, and has to.
+/// A node's allowed range of shard counts, and its count so far.
 struct Load {
     min: u32,
     max: u32,
@@ -25,7 +25,7 @@ struct Load {
 }
 
 impl Load {
-    /// For its share of all shards, to within a tenth.
+    /// Creates an empty load that allows `fair_share` plus or minus 10%.
     fn from_fair_share(fair_share: f64) -> Self {
         Self {
             min: (fair_share * 0.9).floor() as u32,
@@ -35,12 +35,15 @@ impl Load {
     }
 }
 
-/// Gives each of so many shards a node: the one that it has, as long as that is there and no node
-/// has a tenth more or less than its share, and else the one that it likes best among those with
-/// room. Nothing, if no node has any weight.
+/// Assigns each of `shard_count` shards to one of `members`, changing `current` as little as
+/// possible.
 ///
-/// So when a node goes its shards move and no others, and when one comes, it gets its share, and
-/// nothing else moves.
+/// A shard keeps its owner as long as that node is a member and all nodes are within 10% of their
+/// fair share. Otherwise it moves to the node that `hashing` ranks highest among those with spare
+/// capacity. The result is empty if no node has a positive weight.
+///
+/// When a node leaves, only its shards move. When a node joins, only the shards that it receives
+/// move.
 ///
 /// ```
 /// use greenroom_protocols_core::sharding::{Hashing, WeightedNode, rebalance};
@@ -80,7 +83,7 @@ pub fn rebalance<N: Hash + Eq + Clone>(
     let index_of = |node: &N| members.iter().position(|member| member.node == *node);
     let preferences = hashing.preference_lists(shard_count, &members);
 
-    // All stay where they are, if there is room. Those that like another node better go first.
+    // Shards stay with their owner up to its capacity. Those that rank it lowest are evicted first.
     let mut assignment: Vec<Option<usize>> = vec![None; shard_count as usize];
     let mut existing: Vec<_> = (0..shard_count as usize)
         .filter_map(|shard| Some((shard, index_of(current.get(shard)?)?)))
@@ -101,7 +104,7 @@ pub fn rebalance<N: Hash + Eq + Clone>(
     }
     for (shard, preferences) in preferences.iter().enumerate() {
         if assignment[shard].is_none() {
-            // First to those that have too little, or more would have to move.
+            // Fill underloaded nodes first, or more shards would have to move later.
             let underloaded = preferences
                 .iter()
                 .find(|index| loads[**index].assigned < loads[**index].min);
@@ -124,7 +127,7 @@ pub fn rebalance<N: Hash + Eq + Clone>(
         .collect()
 }
 
-/// Gives those that have too little what others have more of: what likes them best.
+/// Moves shards from nodes above their minimum load to nodes below it.
 fn fill_underloaded(
     assignment: &mut [Option<usize>],
     preferences: &[Vec<usize>],
@@ -143,7 +146,8 @@ fn fill_underloaded(
             };
             let best = (0..assignment.len()).filter_map(|shard| {
                 let donor = donor_of(shard)?;
-                // From who has most, and then what would like to come.
+                // Prefer the donor with the largest surplus, then the shard that ranks the
+                // recipient highest.
                 Some((std::cmp::Reverse(surplus(donor)), rank(shard), shard, donor))
             });
             let Some((_, _, shard, donor)) = best.min() else {

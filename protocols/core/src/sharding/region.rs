@@ -1,4 +1,4 @@
-//! [`ShardRegion`]: a node, and what it knows of who has which shard.
+//! The shard region: a node's lease and its copy of the shard owners.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,56 +9,58 @@ use super::config::ShardingConfig;
 use super::message::{Handoff, HandoffPhase, HandoffStep, LeaseGrant, LeaseRenewal};
 use super::shard_map::Owner;
 
-/// A node that has shards, or asks those that have: it says again and again that it is there, and
-/// relies on what it was told for as long as it may.
+/// The sans-I/O state machine on each node that owns shards or routes to them. It keeps renewing
+/// its lease with the coordinator, and trusts its copy of the shard owners only while the lease is
+/// valid.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ShardRegion<N> {
     local_id: N,
     config: ShardingConfig,
     owners: Vec<Option<Owner<N>>>,
-    /// Until when it may rely on that.
+    /// The time until which `owners` can be trusted.
     lease_expiry: Duration,
-    /// Whether there may be something here that has to end then.
+    /// Whether local entities may exist that must be evicted when the lease expires.
     holds_lease: bool,
     handoff: Option<Handoff>,
     has_eligible_owner: bool,
-    /// What it says next.
+    /// The next renewal to send.
     renewal: LeaseRenewal,
-    /// The number of what it has said last, and when that was.
+    /// The sequence number and send time of the latest renewal.
     last_sent: (u64, Duration),
-    /// When it says something again.
+    /// The time at which to send another renewal if no grant has arrived.
     next_renewal: Duration,
     outputs: VecDeque<RegionOutput>,
 }
 
-/// What happens to a [`ShardRegion`].
+/// An input to [`ShardRegion`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum RegionInput<N> {
-    /// The leader has answered what has this number.
+    /// The coordinator granted the renewal with this sequence number.
     Granted(u64, LeaseGrant<N>),
-    /// Who was asked does not lead.
+    /// The recipient of the renewal with this sequence number is not the leader.
     NotLeader(u64),
-    /// The node has done its part of a step.
+    /// The node has completed its part of this handoff step.
     HandoffStepDone(HandoffStep),
-    /// It bears so much from now on.
+    /// Sets the node's weight.
     SetWeight(u32),
 }
 
-/// What a [`ShardRegion`] wants done.
+/// An output of [`ShardRegion`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum RegionOutput {
-    /// Say this to whoever leads, under this number.
+    /// Send this renewal, with its sequence number, to the coordinator.
     RenewLease(u64, LeaseRenewal),
-    /// Do this node's part of a move, and say so.
+    /// Perform this node's part of the handoff step, then report [`RegionInput::HandoffStepDone`].
     Handoff(Handoff),
-    /// End at once what is in any shard: another node may have it by now.
+    /// Stop the entities of all local shards immediately. The lease has expired, so other nodes may
+    /// own them.
     Evict,
-    /// Look again where shards are.
+    /// Look up shard owners again, because routing may have changed.
     RefreshRoutes,
 }
 
 impl<N: Clone + Ord> ShardRegion<N> {
-    /// A node that begins to say that it is there. It has nothing yet.
+    /// Creates a region that owns no shards, and queues its first lease renewal.
     #[must_use]
     pub fn new(now: Duration, local_id: N, weight: u32, config: ShardingConfig) -> Self {
         let renewal = LeaseRenewal {
@@ -84,17 +86,19 @@ impl<N: Clone + Ord> ShardRegion<N> {
         region
     }
 
-    /// Where to send what is for a shard: `None` while it is on its way, and when this node was not
-    /// told for too long. Ask at each use: a node that has stood still knows that only when it
-    /// looks at its clock.
+    /// Returns the owner to route messages for `shard` to, or `None` if the owner is unknown, the
+    /// shard is being handed off or the lease has expired.
+    ///
+    /// Call this for every use, with the current time: a paused node detects an expired lease only
+    /// by reading its clock.
     #[must_use]
     pub fn owner(&self, now: Duration, shard: u32) -> Option<&Owner<N>> {
         let is_known = now < self.lease_expiry && self.handoff_of(shard).is_none();
         self.last_owner(shard).filter(|_| is_known)
     }
 
-    /// The epoch in which this node has a shard, if it has it. Of one that is on its way that is so
-    /// until the node has given it up.
+    /// Returns the ownership epoch of `shard` if this node owns it and its lease is valid. During a
+    /// handoff, the node owns the shard until it has drained it.
     #[must_use]
     pub fn owned_epoch(&self, now: Duration, shard: u32) -> Option<u64> {
         let owner = self
@@ -106,14 +110,14 @@ impl<N: Clone + Ord> ShardRegion<N> {
         (now < self.lease_expiry && !has_released).then_some(owner.epoch)
     }
 
-    /// Who had a shard when this node was told last.
+    /// Returns the owner of `shard` according to the latest grant, even if the lease has expired.
     #[must_use]
     pub fn last_owner(&self, shard: u32) -> Option<&Owner<N>> {
         self.owners.get(shard as usize)?.as_ref()
     }
 
-    /// Whether it is of no use to wait any longer before the node leaves: it has nothing, or there
-    /// is nobody who could have it, or it was not told for too long.
+    /// Returns `true` if the node need not wait for a handoff before leaving: it owns no shards, no
+    /// node can take them, or its lease has expired.
     #[must_use]
     pub fn can_leave(&self, now: Duration) -> bool {
         let owns_any = self
@@ -129,13 +133,13 @@ impl<N: Clone + Ord> ShardRegion<N> {
         handoff.filter(|handoff| handoff.shards.binary_search(&shard).is_ok())
     }
 
-    /// Until when the node may rely on what it knows.
+    /// Returns the time at which the current lease expires.
     #[must_use]
     pub const fn lease_expiry(&self) -> Duration {
         self.lease_expiry
     }
 
-    /// Whether it has given up what is on its way.
+    /// Returns `true` if this node has released the shards of the handoff that `step` belongs to.
     fn has_released(&self, step: HandoffStep) -> bool {
         let drain = HandoffStep {
             phase: HandoffPhase::Drain,
@@ -151,7 +155,7 @@ impl<N: Clone + Ord> ShardRegion<N> {
         self.outputs.push_back(renew);
     }
 
-    /// Whether it was not told for too long, and finds that out now.
+    /// Emits `Evict` and returns `true` if the lease has expired since the last check.
     fn check_lease_expiry(&mut self, now: Duration) -> bool {
         let has_expired = self.holds_lease && now >= self.lease_expiry;
         if has_expired {
@@ -197,13 +201,13 @@ impl<N: Clone + Ord> Machine for ShardRegion<N> {
         let has_expired = self.check_lease_expiry(now);
         match input {
             RegionInput::Granted(seq, grant) if seq == self.last_sent.0 => {
-                // What is here has to end before anything counts again.
+                // After an expiry, local entities must be evicted before a grant is accepted.
                 if !has_expired {
                     self.handle_grant(now, grant);
                 }
                 self.renew(now);
             }
-            // Somebody else may lead in a moment.
+            // Retry soon, since another node may be about to become the leader.
             RegionInput::NotLeader(seq) if seq == self.last_sent.0 => {
                 self.next_renewal = self
                     .next_renewal

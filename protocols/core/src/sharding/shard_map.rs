@@ -1,69 +1,73 @@
-//! [`Table`]: which node has which shard.
+//! The replicated map from shards to their owners.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// Which node has which shard, and who may change that: the state of a replicated log.
+/// The owner of each shard and the current coordinator's epoch. This is the state machine of a
+/// replicated log.
 #[doc(alias = "GrainDirectory")]
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ShardMap<N> {
-    /// The number of who leads.
+    /// The epoch of the only coordinator that may assign shards.
     coordinator_epoch: u64,
     version: u64,
-    /// By shard; none before the first nodes have come.
+    /// The owners, indexed by shard. Empty until the first assignment.
     owners: Vec<Owner<N>>,
 }
 
-/// Who has a shard.
+/// The owner of a shard.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Owner<N> {
-    /// The node.
+    /// The owning node.
     pub node: N,
-    /// Higher than that of each owner before it, whose wishes are refused from now on.
+    /// The fencing token, which is higher than that of every previous owner. Requests with a lower
+    /// epoch must be rejected.
     pub epoch: u64,
 }
 
-/// What a leader does to a [`Table`].
+/// A command that a coordinator applies to a [`ShardMap`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ShardMapCommand<N> {
-    /// Begins, and gets a number. What others want who have begun before is refused from now on.
+    /// Starts a new coordinator epoch. Commands from earlier epochs are rejected from then on.
     ClaimCoordinator,
-    /// Gives shards to nodes, as the leader of this number. The first time it is all of them.
+    /// Assigns shards to nodes as the coordinator of this epoch. The first assignment must cover
+    /// all shards.
     Assign(u64, BTreeMap<u32, N>),
 }
 
-/// Why a table was not changed.
+/// The reason why a [`ShardMapCommand`] was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ShardMapError {
-    /// There is a later leader.
-    #[error("there is a later leader")]
+    /// A newer coordinator has claimed the shard map.
+    #[error("shard assignment rejected: a newer coordinator has claimed the shard map")]
     StaleCoordinator,
-    /// There is no such shard, or not all have an owner then.
-    #[error("it names other shards than there are")]
+    /// A shard does not exist, or the first assignment leaves a shard without an owner.
+    #[error("shard assignment rejected: its shards do not match those of the shard map")]
     ShardMismatch,
 }
 
 impl<N: Clone + Ord> ShardMap<N> {
-    /// Rises with each change of an owner.
+    /// Returns the version, which increases with each assignment.
     #[must_use]
     pub const fn version(&self) -> u64 {
         self.version
     }
 
-    /// Who has which shard.
+    /// Returns the owners, indexed by shard.
     #[must_use]
     pub fn owners(&self) -> &[Owner<N>] {
         &self.owners
     }
 
-    /// Changes it, and says the number of the leader.
+    /// Applies `command` and returns the current coordinator epoch.
     ///
     /// # Errors
     ///
-    /// [`ShardMapError`].
+    /// Returns a [`ShardMapError`] if an assignment comes from a stale coordinator or names invalid
+    /// shards.
     pub fn apply(&mut self, command: ShardMapCommand<N>) -> Result<u64, ShardMapError> {
         match command {
             ShardMapCommand::ClaimCoordinator => self.coordinator_epoch += 1,
@@ -96,7 +100,8 @@ impl<N: Clone + Ord> ShardMap<N> {
         Ok(())
     }
 
-    /// Who has got shards since this version: which ones, and in which epochs.
+    /// Returns the nodes that were assigned shards after `version`, each with its `(shard, epoch)`
+    /// pairs.
     #[must_use]
     pub fn changes_since(&self, version: u64) -> Vec<(N, Vec<(u32, u64)>)> {
         let mut changes: BTreeMap<N, Vec<_>> = BTreeMap::new();

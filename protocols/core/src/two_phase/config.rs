@@ -1,27 +1,29 @@
-//! [`Settings`]: how long is waited for what.
+//! Two-phase commit configuration.
 
 use std::time::Duration;
 
 use super::transaction::Presumption;
 use crate::exponential_backoff;
 
-/// How long coordinators and participants wait for what.
+/// Timeouts, limits and protocol options for coordinators and participants.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct TwoPhaseConfig {
-    /// After so long without an answer somebody is asked again, then after twice as long, and so on
-    /// up to 16 times. 100 ms: far longer than an answer takes within a data centre.
+    /// The delay before an unanswered message is resent. It doubles with each attempt, up to 16
+    /// times this value. Default: 100 ms, far longer than a round trip within a data center.
     pub resend_interval: Duration,
-    /// Who has not voted by then does not have to any more: the transaction is aborted. 5 s, as for
-    /// an ask.
+    /// The time that the coordinator waits for votes before it aborts the transaction. Default: 5
+    /// s, the same as the `ask` timeout.
     pub prepare_timeout: Duration,
-    /// What a coordinator presumes.
+    /// The protocol variant that the coordinator uses. Default: [`Presumption::Abort`].
     pub presumption: Presumption,
-    /// Whether a participant writes nothing down if it votes [`ReadOnly`](super::Vote::ReadOnly)
-    /// under presumed abort. Then it can't tell others in doubt that it has not voted, since it may
-    /// have forgotten it. Not by default; and who has done so once has to stay with it.
+    /// Whether a participant skips the log write for a [`ReadOnly`](super::Vote::ReadOnly) vote
+    /// under presumed abort. Default: `false`.
+    ///
+    /// Such a participant may forget that it voted, so it cannot tell in-doubt participants that it
+    /// has not. Once enabled for a participant, this option must stay enabled.
     pub read_only_optimization: bool,
-    /// How many transactions a coordinator decides at a time, or a participant takes part in,
-    /// before more are refused. 5,000.
+    /// The maximum number of concurrent transactions per coordinator or participant. Further
+    /// transactions are refused. Default: 5,000.
     pub max_in_flight: usize,
 }
 
@@ -38,7 +40,7 @@ impl Default for TwoPhaseConfig {
 }
 
 impl TwoPhaseConfig {
-    /// How long is waited after so many attempts.
+    /// Returns the resend delay after `attempts` attempts.
     pub(super) fn backoff(&self, attempts: u32) -> Duration {
         exponential_backoff(self.resend_interval, attempts.min(4))
     }

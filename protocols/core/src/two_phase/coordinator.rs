@@ -1,4 +1,4 @@
-//! [`Coordinator`]: asks for votes, and decides.
+//! The two-phase commit coordinator.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -10,96 +10,99 @@ use super::log::{CoordinatorLog, CoordinatorRecord};
 use super::message::{Message, PrepareInfo};
 use super::transaction::{CommitError, Decision, NoVoteReason, Presumption, TransactionId, Vote};
 
-/// What happens to a [`Coordinator`].
+/// An input to [`Coordinator`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum CoordinatorInput<N: Ord, W> {
-    /// Somebody wants each of these to do its part, or none. The answer is [`Output::Decided`],
-    /// with this id.
+    /// Starts a transaction. The result is reported as [`CoordinatorOutput::Decided`] with the same
+    /// `id`.
     Begin {
-        /// For the answer.
+        /// The caller's request ID.
         id: u64,
-        /// See [`Terms::age`](super::Terms::age).
+        /// See [`PrepareInfo::conflict_retries`].
         conflict_retries: u32,
-        /// What each participant is to do.
+        /// The operation for each participant.
         operations: BTreeMap<N, W>,
     },
-    /// A participant has sent a message.
+    /// A message was received from a participant.
     Received(N, Message<N, W>),
-    /// The record of this number is durable.
+    /// The record with this sequence number is durable.
     Persisted(u64),
 }
 
-/// What a [`Coordinator`] wants done or known.
+/// An output of [`Coordinator`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum CoordinatorOutput<N: Ord, W> {
-    /// To send this.
+    /// Send this message to the given participant.
     Send(N, Message<N, W>),
-    /// To write this down after those before it. What is *forced* has to be durable before anything
-    /// else comes of it: then [`Input::Persisted`] says so. The others may wait for the next one.
+    /// Append a record to the log. Report a *forced* record with [`CoordinatorInput::Persisted`]
+    /// once it is durable, because the transaction waits for it. Other records may be flushed with
+    /// the next write.
     Persist {
-        /// Counts the records, from 1.
+        /// The record's sequence number, starting at 1.
         seq: u64,
-        /// The record.
+        /// The record to append.
         record: CoordinatorRecord<N>,
-        /// Whether something waits for it.
+        /// Whether the transaction waits for the record to be durable.
         is_forced: bool,
     },
-    /// What was [begun](Input::Begin) with this id is committed, or aborted for this reason. Under
-    /// presumed abort all have committed it by then, but who is silent for long.
+    /// The result of the [`Begin`](CoordinatorInput::Begin) request with this ID. Under presumed
+    /// abort, `Ok` means that all participants have committed, except any that did not acknowledge
+    /// in time.
     Decided(u64, Result<(), CommitError<N>>),
 }
 
-/// Asks participants for their votes, decides, and sees to it that all know it.
+/// The sans-I/O state machine that collects votes, decides each transaction and delivers the
+/// decision to the participants.
 ///
-/// Each start of a coordinator has a higher epoch than all before. The [module](super) says what it
-/// does when.
+/// Every start of a coordinator must use a higher epoch than all earlier ones. See the [module
+/// documentation](super) for the protocol.
 #[doc(alias = "2PC", alias = "TransactionManager")]
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Coordinator<N: Ord + Clone, W> {
     local_id: N,
     epoch: u64,
     config: TwoPhaseConfig,
-    /// The number of the next transaction.
     next_number: u64,
     transactions: BTreeMap<TransactionId<N>, Transaction<N, W>>,
-    /// Which one waits for which record.
+    /// The transaction that waits for each forced record, by sequence number.
     awaiting_persist: BTreeMap<u64, TransactionId<N>>,
     last_write_seq: u64,
     timers: Timers<TransactionId<N>>,
     outputs: VecDeque<CoordinatorOutput<N, W>>,
 }
 
-/// A transaction that has no end yet, or not for all.
+/// A transaction that is undecided, or whose decision has not reached all participants.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Transaction<N: Ord, W> {
-    /// Who wants to know its end. Nobody, after a restart.
+    /// The ID of the request to answer. `None` once it is answered, and after recovery.
     client: Option<u64>,
     conflict_retries: u32,
     participants: BTreeSet<N>,
-    /// Those who have not voted, and what each is to do.
+    /// The participants that have not voted, each with its operation.
     missing_votes: BTreeMap<N, W>,
-    /// Who has voted yes, and later who has to be told.
+    /// The participants that voted yes and, after the decision, those still to be notified.
     to_notify: BTreeSet<N>,
     phase: Phase,
-    /// How often somebody was asked or told in this stage.
+    /// The number of times messages were sent in the current phase.
     attempts: u32,
 }
 
-/// How far a transaction is.
+/// The phase of a transaction at the coordinator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Phase {
-    /// That it has begun is written down.
+    /// The initial record of presumed commit is being persisted.
     Initiating,
-    /// Who has not voted by then does not have to.
+    /// Votes are being collected until this deadline.
     Voting(Duration),
-    /// That it is committed is written down.
+    /// The commit decision is being persisted.
     Committing,
-    /// All who have voted yes are told, until they say that they have done so.
+    /// The decision is resent until every participant in `to_notify` acknowledges it.
     Notifying(Decision),
 }
 
 impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
-    /// Begins with what the journal holds, in an epoch after all before.
+    /// Recovers a coordinator from `log` and resends its pending decisions. `epoch` must be higher
+    /// than all earlier epochs of `local_id`.
     #[must_use]
     pub fn open(
         now: Duration,
@@ -173,7 +176,7 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
         };
         self.next_number += 1;
         let participants: BTreeSet<_> = operations.keys().cloned().collect();
-        // Of one participant nothing has to be known here: it decides.
+        // A sole participant decides by itself (one-phase commit), so no initial record is needed.
         let needs_initial_record =
             self.config.presumption == Presumption::Commit && participants.len() > 1;
         let transaction = Transaction {
@@ -208,7 +211,8 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
         }
     }
 
-    /// All below are decided, and whoever had to be told was.
+    /// Returns the number below which all transactions of this epoch are decided and need no
+    /// further notifications.
     fn low_watermark(&self) -> u64 {
         let current_epoch = self.transactions.keys();
         let mut current_epoch =
@@ -218,7 +222,8 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
             .map_or(self.next_number, |id| id.number)
     }
 
-    /// Asks, or tells, those who have said nothing yet.
+    /// Sends or resends the current phase's message to the participants that have not responded,
+    /// and handles the prepare timeout.
     fn send_pending(&mut self, now: Duration, id: &TransactionId<N>) {
         let low_watermark = self.low_watermark();
         let Some(transaction) = self.transactions.get_mut(id) else {
@@ -242,7 +247,8 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
                     self.send(&to, Message::Prepare(id.clone(), info, operation));
                 }
             }
-            // It may have decided. If it has not begun, it never will now.
+            // The sole participant may already have decided. If it has not started, the inquiry
+            // makes it abort.
             Phase::Voting(deadline) if transaction.participants.len() == 1 => {
                 if now >= deadline.saturating_add(self.config.prepare_timeout) {
                     let sole_participant = transaction.participants.into_iter().next();
@@ -264,7 +270,7 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
             }
             Phase::Notifying(decision) => {
                 if transaction.attempts > 1 {
-                    // It is decided, and somebody can't say yet that it has done so.
+                    // The decision is final, so do not keep the client waiting for a slow ack.
                     self.reply_to_client(id, Ok(()));
                 }
                 let message = Message::Decision(id.clone(), decision);
@@ -291,7 +297,8 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
             Vote::Yes => drop(transaction.to_notify.insert(from.clone())),
             Vote::ReadOnly => {}
             Vote::No(reason) => {
-                // It has written nothing down, and may yet prepare what it is asked for again.
+                // The participant logged nothing and may still prepare on a resent request, so it
+                // must be told to abort.
                 if reason == NoVoteReason::Overloaded
                     && self.config.presumption == Presumption::Commit
                 {
@@ -303,7 +310,7 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
         self.maybe_commit(id);
     }
 
-    /// Commits, if all have voted, and none has voted no.
+    /// Commits the transaction if all participants have voted and none voted no.
     fn maybe_commit(&mut self, id: &TransactionId<N>) {
         let presumption = self.config.presumption;
         let Some(transaction) = self
@@ -315,7 +322,7 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
         };
         let yes_voters = transaction.to_notify.clone();
         let record = match presumption {
-            // Nobody has anything to do any more.
+            // All participants are read-only, so there is no second phase.
             Presumption::Abort if yes_voters.is_empty() => return self.finish(id, Ok(())),
             Presumption::Abort => {
                 CoordinatorRecord::Decision(id.clone(), Decision::Commit, yes_voters)
@@ -327,7 +334,7 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
         self.persist(record, Some(id));
     }
 
-    /// What something waited for is durable.
+    /// Continues the transaction that was waiting for record `seq`.
     fn handle_persisted(&mut self, now: Duration, seq: u64) {
         let Some(id) = self.awaiting_persist.remove(&seq) else {
             return;
@@ -339,7 +346,7 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
                 self.set_phase(&id, Phase::Notifying(Decision::Commit));
                 self.send_pending(now, &id);
                 if presumption == Presumption::Commit {
-                    // Nobody says that it has done so.
+                    // Under presumed commit, participants do not acknowledge a commit.
                     self.finish(&id, Ok(()));
                 }
             }
@@ -358,7 +365,7 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
         self.set_phase(id, Phase::Notifying(Decision::Abort));
         self.send_pending(now, id);
         match self.config.presumption {
-            // Who has not heard it will ask, and hear that nobody knows of it.
+            // A participant that misses the abort will inquire and get the presumed decision.
             Presumption::Abort => self.remove(id),
             Presumption::Commit if is_one_phase => self.remove(id),
             Presumption::Commit => self.maybe_end(id),
@@ -383,7 +390,7 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
         self.remove(id);
     }
 
-    /// A participant has done what it was told to.
+    /// Records that `from` has applied the decision.
     fn handle_ack(&mut self, from: &N, id: &TransactionId<N>) {
         let transaction = self.transactions.get_mut(id);
         let Some(transaction) = transaction.filter(|txn| matches!(txn.phase, Phase::Notifying(_)))
@@ -394,7 +401,7 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
         self.maybe_end(id);
     }
 
-    /// Forgets it once all have been told.
+    /// Removes the transaction and logs its end once all participants have acknowledged.
     fn maybe_end(&mut self, id: &TransactionId<N>) {
         if self
             .transactions
@@ -406,7 +413,8 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
         }
     }
 
-    /// Somebody is in doubt.
+    /// Answers an in-doubt participant with the decision, or with the presumed one if the
+    /// transaction is unknown.
     fn handle_inquiry(&mut self, from: &N, id: TransactionId<N>, presumption: Presumption) {
         let is_own = id.coordinator == self.local_id && id.epoch <= self.epoch;
         let decision = match self.transactions.get(&id).map(|txn| txn.phase) {
@@ -422,7 +430,7 @@ impl<N: Ord + Clone, W: Clone> Coordinator<N, W> {
             Message::Vote(id, vote) => self.handle_vote(now, from, &id, vote),
             Message::Ack(id) => self.handle_ack(from, &id),
             Message::Inquiry(id, presumption) => self.handle_inquiry(from, id, presumption),
-            // The only participant has decided.
+            // One-phase commit: the sole participant reports its decision.
             Message::Decision(id, decision) => {
                 let transaction = self.transactions.get(&id);
                 if transaction.is_some_and(|txn| txn.participants.iter().eq([from])) {
@@ -449,9 +457,9 @@ impl<N: Ord + Clone, W: Clone> Machine for Coordinator<N, W> {
         match input {
             CoordinatorInput::Begin {
                 id,
-                conflict_retries: age,
-                operations: works,
-            } => self.begin(now, id, age, works),
+                conflict_retries,
+                operations,
+            } => self.begin(now, id, conflict_retries, operations),
             CoordinatorInput::Received(from, message) => self.handle_message(now, &from, message),
             CoordinatorInput::Persisted(seq) => self.handle_persisted(now, seq),
         }

@@ -1,4 +1,4 @@
-//! [`Ledger`] and [`Record`]: what a coordinator writes down, and finds again.
+//! Log records of coordinators and participants, and the state recovered from them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,18 +7,18 @@ use serde::{Deserialize, Serialize};
 use super::message::PrepareInfo;
 use super::transaction::{BranchOutcome, Decision, TransactionId};
 
-/// What a coordinator writes down.
+/// A record in a coordinator's log.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum CoordinatorRecord<N: Ord> {
-    /// This is the decision, and these have to be told. Under presumed commit that is written
-    /// before anybody votes: until there is another record, the transaction is aborted.
+    /// A decision and the participants to notify. Under presumed commit, an abort is logged before
+    /// voting starts, and stands unless an `End` record follows.
     Decision(TransactionId<N>, Decision, BTreeSet<N>),
-    /// Nobody has to be told any more: what is presumed is so.
+    /// No participant needs to be notified anymore, and the presumed decision applies from now on.
     End(TransactionId<N>),
 }
 
-/// What a coordinator has to remember: the decisions that somebody may not know, who that is, and
-/// could not presume.
+/// The durable state of a coordinator: each decision that differs from the presumption, with the
+/// participants that may not know it yet.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct CoordinatorLog<N: Ord>(pub(super) BTreeMap<TransactionId<N>, (Decision, BTreeSet<N>)>);
 
@@ -29,7 +29,7 @@ impl<N: Ord> Default for CoordinatorLog<N> {
 }
 
 impl<N: Ord + Clone> CoordinatorLog<N> {
-    /// What is to be remembered after this record.
+    /// Applies `record` to the state.
     pub fn apply(&mut self, record: &CoordinatorRecord<N>) {
         match record {
             CoordinatorRecord::Decision(transaction, decision, to_notify) => {
@@ -41,25 +41,26 @@ impl<N: Ord + Clone> CoordinatorLog<N> {
     }
 }
 
-/// So many finished transactions of a coordinator are remembered, also if one that is older has no
-/// end yet: several minutes of a busy one.
+/// The maximum number of finished transactions remembered per coordinator while an older one is
+/// unfinished. This covers several minutes of a busy coordinator.
 const MAX_FINISHED_TRANSACTIONS: usize = 100_000;
 
-/// So many coordinators are remembered: of more, who has said nothing for the longest time is
-/// forgotten, unless something of it is in doubt.
+/// The maximum number of coordinators remembered. Beyond it, the least recently active coordinator
+/// with no in-doubt transaction is evicted.
 const MAX_COORDINATORS: usize = 5_000;
 
-/// What a participant writes down, always together with what it does for the transaction.
+/// A record in a participant's log. It must be persisted atomically with the participant's changes
+/// for the transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ParticipantRecord<N: Ord> {
-    /// It can commit its part.
+    /// The participant has prepared and can commit its branch.
     Prepared(TransactionId<N>, PrepareInfo<N>),
-    /// This has become of it.
+    /// The branch finished with this outcome.
     Finished(TransactionId<N>, BranchOutcome),
 }
 
 impl<N: Ord> ParticipantRecord<N> {
-    /// Of which transaction it is.
+    /// Returns the ID of the transaction that the record belongs to.
     #[must_use]
     pub const fn id(&self) -> &TransactionId<N> {
         let (Self::Prepared(id, _) | Self::Finished(id, _)) = self;
@@ -67,27 +68,28 @@ impl<N: Ord> ParticipantRecord<N> {
     }
 }
 
-/// What a participant has to remember.
+/// The durable state of a participant.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ParticipantLog<N: Ord> {
-    /// Of each coordinator.
+    /// The transaction history of each coordinator.
     pub(super) coordinators: BTreeMap<N, CoordinatorHistory>,
-    /// Counts the entries.
+    /// The number of records applied, used as a logical clock for eviction.
     record_count: u64,
-    /// What it has voted yes to, and does not know the end of.
+    /// The in-doubt transactions: the participant voted yes and does not know the decision.
     pub(super) prepared: BTreeMap<TransactionId<N>, PrepareInfo<N>>,
 }
 
-/// What a participant remembers of a coordinator, so that it never prepares anything twice.
+/// A participant's history of one coordinator's transactions, which keeps it from preparing a
+/// transaction twice.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct CoordinatorHistory {
-    /// The last entry that was of it.
+    /// The `record_count` of the latest record for this coordinator.
     last_record: u64,
-    /// The last one that it has heard of. Those before are over.
+    /// The highest epoch seen. Earlier epochs can start no more transactions.
     pub(super) epoch: u64,
-    /// All transactions with lower numbers are decided, or will not begin here.
+    /// The number below which all transactions are decided or can no longer start here.
     pub(super) low_watermark: u64,
-    /// What has become of others.
+    /// The outcomes of finished transactions at or above the watermark.
     pub(super) finished: BTreeMap<u64, BranchOutcome>,
 }
 
@@ -101,7 +103,7 @@ impl CoordinatorHistory {
         }
     }
 
-    /// There is a transaction of this epoch, and all are decided below this mark.
+    /// Advances the epoch and the low watermark, and prunes the outcomes that they supersede.
     pub(super) fn observe(&mut self, epoch: u64, low_watermark: u64) {
         if epoch > self.epoch {
             let last_record = self.last_record;
@@ -116,7 +118,7 @@ impl CoordinatorHistory {
         }
     }
 
-    /// Whether a transaction of this epoch and number can't begin any more.
+    /// Returns `true` if the transaction with this `epoch` and `number` can no longer start.
     pub(super) const fn is_stale(&self, epoch: u64, number: u64) -> bool {
         epoch < self.epoch || epoch == self.epoch && number < self.low_watermark
     }
@@ -124,18 +126,19 @@ impl CoordinatorHistory {
     pub(super) fn record_outcome(&mut self, epoch: u64, number: u64, outcome: BranchOutcome) {
         self.observe(epoch, 0);
         if !self.is_stale(epoch, number) {
-            // An answer that comes late, when nobody knows of it any more, may say something else.
+            // Keep the first outcome. A late reply from a coordinator that has forgotten the
+            // transaction may differ.
             self.finished.entry(number).or_insert(outcome);
         }
         if self.finished.len() > MAX_FINISHED_TRANSACTIONS
             && let Some((oldest, _)) = self.finished.pop_first()
         {
-            // What has not been prepared by now never is.
+            // Older transactions that have not been prepared yet are refused from now on.
             self.low_watermark = oldest + 1;
         }
     }
 
-    /// What has become of it, if that is known.
+    /// Returns the outcome of the transaction, if it is recorded.
     pub(super) fn outcome(&self, epoch: u64, number: u64) -> Option<BranchOutcome> {
         let outcome = self.finished.get(&number);
         outcome.filter(|_| epoch == self.epoch).copied()
@@ -153,7 +156,7 @@ impl<N: Ord> Default for ParticipantLog<N> {
 }
 
 impl<N: Ord + Clone> ParticipantLog<N> {
-    /// What is to be remembered after this entry.
+    /// Applies `record` to the state.
     pub fn apply(&mut self, record: &ParticipantRecord<N>) {
         self.record_count += 1;
         self.history_mut(record.id()).last_record = self.record_count;

@@ -1,4 +1,4 @@
-//! [`Message`]: what a coordinator and its participants say to each other.
+//! Messages between coordinators and participants.
 
 use std::collections::BTreeSet;
 
@@ -6,36 +6,38 @@ use serde::{Deserialize, Serialize};
 
 use super::transaction::{Decision, Presumption, TransactionId, Vote};
 
-/// What a coordinator and its participants say to each other. It may be lost, come twice, or come
-/// late.
+/// A two-phase commit message. The protocol tolerates loss, duplication and delay.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Message<N: Ord, W> {
-    /// Do this, so that it can be committed or aborted later, and say whether it can.
+    /// A request to perform the operation so that it can later be committed or aborted, and to
+    /// vote.
     Prepare(TransactionId<N>, PrepareInfo<N>, W),
-    /// That is my vote.
+    /// A participant's vote.
     Vote(TransactionId<N>, Vote),
-    /// This has become of it.
+    /// The decision for the transaction.
     Decision(TransactionId<N>, Decision),
-    /// I have done so, and will not forget it.
+    /// A participant's confirmation that it has durably applied the decision.
     Ack(TransactionId<N>),
-    /// What has become of it? Who decides over it presumes this, if it knows nothing of it. Who
-    /// does not know says nothing.
+    /// A request for the decision. A coordinator with no record of the transaction answers
+    /// according to the presumption. A recipient that does not know the decision does not reply.
     Inquiry(TransactionId<N>, Presumption),
 }
 
-/// What a participant has to know of a transaction for as long as it is in doubt.
+/// The transaction details that a participant needs while it is in doubt.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PrepareInfo<N: Ord> {
-    /// All transactions of this epoch of the coordinator with lower numbers are decided.
+    /// The number below which all transactions of this coordinator epoch are decided.
     pub low_watermark: u64,
-    /// How often it was begun before, and refused for a [conflict](super::Refusal::Conflict). Who
-    /// locks things lets only the older of two wait for the other, so that no two wait for each
+    /// The number of earlier attempts that were refused with a [lock
+    /// conflict](super::NoVoteReason::LockConflict), which serves as the transaction's age.
+    ///
+    /// To prevent deadlock, a participant lets only the older of two transactions wait for the
     /// other (wait-die; Rosenkrantz, Stearns and Lewis, *System level concurrency control for
-    /// distributed database systems*, 1978). Since it counts attempts, it needs no clock, and who
-    /// is refused wins the next time.
+    /// distributed database systems*, 1978). Counting attempts needs no clock, and gives a refused
+    /// transaction priority on its next attempt.
     pub conflict_retries: u32,
-    /// What is presumed.
+    /// The protocol variant that the coordinator uses.
     pub presumption: Presumption,
-    /// The other participants. Without any, this one decides.
+    /// The other participants. If there are none, the recipient decides alone (one-phase commit).
     pub other_participants: BTreeSet<N>,
 }

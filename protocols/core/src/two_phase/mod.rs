@@ -1,6 +1,5 @@
-//! Transactions that all participants commit or none of them: two-phase commit with presumed abort
-//! or presumed commit (Mohan, Lindsay and Obermarck, *Transaction management in the R\* distributed
-//! database management system*, 1986).
+//! Atomic commitment by two-phase commit with presumed abort or presumed commit (Mohan, Lindsay and
+//! Obermarck, *Transaction management in the R\* distributed database management system*, 1986).
 //!
 #![doc = include_str!("../../docs/two_phase.md")]
 

@@ -1,4 +1,4 @@
-//! [`Participant`]: does its part of transactions, as it is told.
+//! The two-phase commit participant.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -10,43 +10,49 @@ use super::log::{ParticipantLog, ParticipantRecord};
 use super::message::{Message, PrepareInfo};
 use super::transaction::{BranchOutcome, Decision, NoVoteReason, Presumption, TransactionId, Vote};
 
-/// What happens to a [`Participant`].
+/// An input to [`Participant`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum ParticipantInput<N: Ord, W> {
-    /// A coordinator or another participant has sent a message.
+    /// A message was received from a coordinator or another participant.
     Received(N, Message<N, W>),
-    /// This is what [`Task::Prepare`] has come to. After yes it is durable.
+    /// The result of [`ParticipantOutput::Prepare`]. For a yes vote, the prepared state must
+    /// already be durable.
     Prepared(TransactionId<N>, Vote),
-    /// What [`Task::Finish`] has wanted is durable.
+    /// The write requested by [`ParticipantOutput::Finish`] is durable.
     Finished(TransactionId<N>),
-    /// Somebody who looks after it says that this is the end, since nobody else can.
+    /// An operator's decision for a transaction that the protocol cannot resolve.
     HeuristicDecision(TransactionId<N>, Decision),
 }
 
-/// What a [`Participant`] wants done.
+/// An output of [`Participant`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum ParticipantOutput<N: Ord, W> {
-    /// To send this.
+    /// Send this message to the given coordinator or participant.
     Send(N, Message<N, W>),
-    /// To do this in such a way that it can be committed or aborted later, and to write it down
-    /// with the entry, in one. If that is [finished](Entry::Finished), it is committed at once. The
-    /// answer is [`Told::Prepared`]; if it can't be done, nothing has to be written.
+    /// Perform the operation so that it can later be committed or aborted, and persist it
+    /// atomically with the record. If the record is [`Finished`](ParticipantRecord::Finished),
+    /// commit immediately (one-phase commit). Report the vote with [`ParticipantInput::Prepared`].
+    /// If the operation fails, nothing needs to be persisted.
     Prepare(ParticipantRecord<N>, W),
-    /// To commit or abort what was prepared, if anything was, and to write down the entry, in one.
+    /// Commit or abort the prepared operation, if there is one, and persist the record atomically
+    /// with that.
     Finish {
-        /// The entry, which tells what to do.
+        /// The record to persist, which contains the outcome to apply.
         record: ParticipantRecord<N>,
-        /// Whether something waits for it: then [`Told::Finished`] says that it is durable.
+        /// Whether the participant waits for [`ParticipantInput::Finished`] to confirm that the
+        /// record is durable.
         is_forced: bool,
     },
-    /// To tell whoever looks after it that it was to commit something of which it knows nothing. It
-    /// has voted for that, or its coordinator is mistaken: what was kept here is lost, or older.
+    /// Alert an operator: the participant was told to commit a transaction that it has no record
+    /// of. Either it voted yes and its storage was since lost or restored from an older copy, or
+    /// the coordinator is faulty.
     PreparedStateLost(TransactionId<N>),
 }
 
-/// Does its part of transactions.
+/// The sans-I/O state machine that prepares, commits and aborts one resource's branches of
+/// transactions.
 ///
-/// The [module](super) says what it does when.
+/// See the [module documentation](super) for the protocol.
 #[doc(alias = "ResourceManager")]
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Participant<N: Ord + Clone, W> {
@@ -57,37 +63,37 @@ pub struct Participant<N: Ord + Clone, W> {
     outputs: VecDeque<ParticipantOutput<N, W>>,
 }
 
-/// A transaction that a participant has voted yes to, and does not know the end of.
+/// A transaction for which a participant has voted yes but does not know the decision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct InDoubt<'a, N: Ord> {
-    /// Which one. Its coordinator knows its end, or will decide it.
+    /// The transaction's ID. Its coordinator knows the decision or will make it.
     pub id: &'a TransactionId<N>,
-    /// The other participants, which may know it too.
+    /// The other participants, which may also know the decision.
     pub other_participants: &'a BTreeSet<N>,
-    /// When it has voted, or was started again after that.
+    /// The time of the vote, or of the participant's latest restart if that was later.
     pub since: Duration,
 }
 
-/// What it does for a transaction.
+/// The state of the participant's branch of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum BranchState<N: Ord> {
-    /// It tries whether it can commit.
+    /// The operation is being prepared.
     Preparing(PrepareInfo<N>),
-    /// It has voted yes then, and asked so often what has become of it.
+    /// The participant voted yes. Holds the time of the vote and the number of inquiries sent.
     InDoubt(PrepareInfo<N>, Duration, u32),
-    /// The end is written down.
+    /// The outcome is being persisted.
     Finishing(PendingOutcome<N>),
 }
 
-/// How a part ends, and who is told once that is durable.
+/// The outcome of a branch, and the replies to send once it is durable.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct PendingOutcome<N: Ord> {
     outcome: BranchOutcome,
-    /// The coordinator waits for this vote.
+    /// The vote to send to the coordinator.
     vote: Option<Vote>,
-    /// The coordinator has decided so, and waits until it is done.
+    /// Whether the coordinator sent the decision and waits for an ack.
     needs_ack: bool,
-    /// They have asked.
+    /// The nodes that have asked for the decision.
     inquirers: BTreeSet<N>,
 }
 
@@ -103,7 +109,7 @@ impl<N: Ord> PendingOutcome<N> {
 }
 
 impl<N: Ord + Clone, W> Participant<N, W> {
-    /// Begins with what it has written down.
+    /// Recovers a participant from `log`, and schedules inquiries for its in-doubt transactions.
     #[must_use]
     pub fn open(now: Duration, log: ParticipantLog<N>, config: TwoPhaseConfig) -> Self {
         let prepared = log.prepared.iter();
@@ -122,7 +128,7 @@ impl<N: Ord + Clone, W> Participant<N, W> {
         participant
     }
 
-    /// What it has voted yes to, and does not know the end of: what they have locked, stays so.
+    /// Returns the in-doubt transactions. They hold their locks until they are decided.
     pub fn in_doubt(&self) -> impl Iterator<Item = InDoubt<'_, N>> {
         self.branches
             .iter()
@@ -142,7 +148,7 @@ impl<N: Ord + Clone, W> Participant<N, W> {
             })
     }
 
-    /// Whether it does nothing, and has nothing to do.
+    /// Returns `true` if there are no active transactions and no pending outputs.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.branches.is_empty() && self.outputs.is_empty()
@@ -184,7 +190,7 @@ impl<N: Ord + Clone, W> Participant<N, W> {
             return self.send(&coordinator, message);
         }
         if history.is_some_and(|seen| seen.is_stale(id.epoch, id.number)) {
-            // What it has decided alone, and forgotten, it can't refuse any more.
+            // A forgotten one-phase transaction may have committed, so it must not be refused.
             if !is_one_phase {
                 self.send(
                     &coordinator,
@@ -195,8 +201,8 @@ impl<N: Ord + Clone, W> Participant<N, W> {
         }
         if self.branches.len() >= max_in_flight {
             if is_one_phase {
-                // It may have room when it is asked again, and must not do then what it refuses
-                // now.
+                // Record the abort, so that a resent request does not commit once capacity is
+                // available.
                 self.record_outcome(&id, BranchOutcome::Decided(Decision::Abort));
             }
             return self.send(
@@ -218,7 +224,7 @@ impl<N: Ord + Clone, W> Participant<N, W> {
             .push_back(ParticipantOutput::Prepare(record, operation));
     }
 
-    /// It has tried whether it can commit.
+    /// Sends the vote for a finished prepare, after persisting the outcome if that is required.
     fn handle_prepared(&mut self, now: Duration, id: TransactionId<N>, vote: Vote) {
         let info = match self.branches.remove(&id) {
             Some(BranchState::Preparing(info)) => info,
@@ -254,8 +260,9 @@ impl<N: Ord + Clone, W> Participant<N, W> {
                 self.record_outcome(&id, outcome);
                 self.send(&coordinator, Message::Vote(id, vote));
             }
-            // If it forgot that, it could refuse what others have committed; and under presumed
-            // commit, if asked for its vote once more, it would be told that all have committed.
+            // Persist the outcome before voting. A participant that forgot its vote could refuse a
+            // transaction that others have committed. Under presumed commit, it could also prepare
+            // again and be told that the transaction committed.
             _ => {
                 let vote = Some(vote);
                 let pending = PendingOutcome::new(outcome);
@@ -269,7 +276,7 @@ impl<N: Ord + Clone, W> Participant<N, W> {
             .apply(&ParticipantRecord::Finished(id.clone(), outcome));
     }
 
-    /// Writes down how it ends, which somebody waits for.
+    /// Requests a forced write of the outcome, and holds the replies until it is durable.
     fn finish(&mut self, id: &TransactionId<N>, pending: PendingOutcome<N>) {
         self.outputs.push_back(ParticipantOutput::Finish {
             record: ParticipantRecord::Finished(id.clone(), pending.outcome),
@@ -280,7 +287,7 @@ impl<N: Ord + Clone, W> Participant<N, W> {
             .insert(id.clone(), BranchState::Finishing(pending));
     }
 
-    /// How it ends is durable: whoever waits for that is told.
+    /// Sends the replies that were waiting for the outcome to be durable.
     fn handle_finished(&mut self, id: &TransactionId<N>) {
         let pending = match self.branches.remove(id) {
             Some(BranchState::Finishing(pending)) => pending,
@@ -299,14 +306,14 @@ impl<N: Ord + Clone, W> Participant<N, W> {
         }
     }
 
-    /// Answers who is in doubt, if it knows more.
+    /// Sends the decision to an inquirer, unless the branch was read-only and does not know it.
     fn send_decision(&mut self, to: &N, id: &TransactionId<N>, outcome: BranchOutcome) {
         if let Some(decision) = outcome.decision() {
             self.send(to, Message::Decision(id.clone(), decision));
         }
     }
 
-    /// Somebody knows what has become of it.
+    /// Applies a decision received from the coordinator or another participant.
     fn handle_decision(&mut self, from: &N, id: &TransactionId<N>, decision: Decision) {
         let is_from_coordinator = *from == id.coordinator;
         let pending = PendingOutcome::new(BranchOutcome::Decided(decision));
@@ -315,7 +322,7 @@ impl<N: Ord + Clone, W> Participant<N, W> {
             ..pending
         };
         match self.branches.get_mut(id) {
-            // What would be presumed anyhow need not be durable at once.
+            // The presumed decision needs no forced write, since an inquiry would recover it.
             Some(BranchState::InDoubt(info, ..)) if info.presumption.decision() == decision => {
                 self.timers.cancel(id);
                 self.branches.remove(id);
@@ -330,7 +337,7 @@ impl<N: Ord + Clone, W> Participant<N, W> {
             }
             Some(BranchState::InDoubt(..)) => self.finish(id, pending),
             Some(BranchState::Finishing(pending)) => pending.needs_ack |= is_from_coordinator,
-            // It will vote first.
+            // Ignore the decision until this participant has voted.
             Some(BranchState::Preparing(_)) => {}
             None if is_from_coordinator => {
                 let history = self.log.coordinators.get(&id.coordinator);
@@ -339,9 +346,11 @@ impl<N: Ord + Clone, W> Participant<N, W> {
                         || seen.outcome(id.epoch, id.number).is_some()
                 });
                 match decision {
-                    // It has come before its question, which is refused then.
+                    // The abort overtook the prepare request. Record it so that the request is
+                    // refused.
                     Decision::Abort if !is_known => self.finish(id, pending),
-                    // Its coordinator is not to forget it: what is lost may be found.
+                    // Do not ack: the coordinator must keep the decision in case the lost state is
+                    // restored.
                     Decision::Commit if !is_known => self
                         .outputs
                         .push_back(ParticipantOutput::PreparedStateLost(id.clone())),
@@ -352,7 +361,7 @@ impl<N: Ord + Clone, W> Participant<N, W> {
         }
     }
 
-    /// Somebody has decided for the coordinator.
+    /// Applies an operator's decision to a transaction that is in doubt or unknown.
     fn handle_heuristic_decision(&mut self, id: &TransactionId<N>, decision: Decision) {
         let history = self.log.coordinators.get(&id.coordinator);
         let is_known = history.is_some_and(|seen| {
@@ -367,8 +376,8 @@ impl<N: Ord + Clone, W> Participant<N, W> {
         }
     }
 
-    /// Somebody is in doubt. If this one has not voted, it never will, and so the others can end
-    /// (cooperative termination).
+    /// Answers an inquiry. A participant that has not voted aborts the transaction, which lets the
+    /// in-doubt participants abort too (cooperative termination).
     fn handle_inquiry(&mut self, from: N, id: &TransactionId<N>) {
         if let Some(branch) = self.branches.get_mut(id) {
             if let BranchState::Finishing(pending) = branch {
@@ -382,7 +391,7 @@ impl<N: Ord + Clone, W> Participant<N, W> {
         }
         let is_stale = history.is_some_and(|seen| seen.is_stale(id.epoch, id.number));
         let is_full = self.branches.len() >= self.config.max_in_flight;
-        // Who decides alone has not forgotten anything that matters.
+        // The read-only optimization loses no outcome that matters for a one-phase commit.
         let is_one_phase = from == id.coordinator;
         if !is_stale && !is_full && (is_one_phase || !self.config.read_only_optimization) {
             let pending = PendingOutcome::new(BranchOutcome::Decided(Decision::Abort));
@@ -397,7 +406,8 @@ impl<N: Ord + Clone, W> Participant<N, W> {
         }
     }
 
-    /// It is in doubt for long: it asks who decides, and then the others too.
+    /// Asks the coordinator for the decision and, from the second attempt on, the other
+    /// participants too.
     fn send_inquiries(&mut self, now: Duration, id: &TransactionId<N>) {
         let Some(BranchState::InDoubt(info, _, attempts)) = self.branches.get_mut(id) else {
             return;

@@ -1,4 +1,4 @@
-//! [`TransactionId`], and what can become of a transaction.
+//! Transaction IDs, votes, decisions and errors.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -6,14 +6,14 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// Names a transaction.
+/// The unique identifier of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TransactionId<N> {
-    /// Who asks for votes, and decides.
+    /// The coordinator of the transaction.
     pub coordinator: N,
-    /// Rises with each start of the coordinator.
+    /// The coordinator's epoch, which increases each time it starts.
     pub epoch: u64,
-    /// Rises within the epoch.
+    /// The transaction's sequence number within the epoch.
     pub number: u64,
 }
 
@@ -23,68 +23,69 @@ impl<N: fmt::Display> fmt::Display for TransactionId<N> {
     }
 }
 
-/// What a participant says to a transaction.
+/// A participant's vote on a transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Vote {
-    /// It can commit its part, and will if it is told to, whatever happens to it meanwhile.
+    /// The participant has prepared, and will commit if told to, even after a crash.
     Yes,
-    /// It will not commit its part.
+    /// The participant will not commit.
     No(NoVoteReason),
-    /// Its part has changed nothing, so it does not matter to it what becomes of the others.
+    /// The participant changed nothing, so the decision does not affect it.
     ReadOnly,
 }
 
-/// Why a participant votes no.
+/// The reason why a participant votes no.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Error, Serialize, Deserialize)]
 pub enum NoVoteReason {
-    /// What it was to do can't be done, for this reason.
+    /// The participant declined the operation for the given reason.
     #[error("{0}")]
     Declined(String),
-    /// Something that it needs is locked, for an older transaction or for too long. To begin again
-    /// helps, with a higher [age](super::Terms::age).
-    #[error("another transaction has locked what this one needs")]
+    /// A required lock is held by an older transaction or was held for too long. Retry with a
+    /// higher [`conflict_retries`](super::PrepareInfo::conflict_retries).
+    #[error("lock conflict: another transaction holds a required lock")]
     LockConflict,
-    /// It takes part in as many transactions as it may.
-    #[error("it takes part in as many transactions as it may")]
+    /// The participant has reached its `max_in_flight` limit.
+    #[error("participant is overloaded: the `max_in_flight` limit is reached")]
     Overloaded,
-    /// It was asked too late, or has refused already.
-    #[error("it was asked too late, or has refused already")]
+    /// The prepare request arrived too late, or the participant had already refused the
+    /// transaction.
+    #[error("prepare request is stale or the participant has already aborted the transaction")]
     AlreadyFinished,
 }
 
-/// Why a transaction was not committed, or not as far as anybody knows.
+/// The reason why a transaction was aborted or has an unknown outcome.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum CommitError<N: Ord> {
-    /// This participant has voted no.
+    /// This participant voted no.
     Refused(N, NoVoteReason),
-    /// The coordinator decides as many as it may. Nobody was asked.
+    /// The coordinator has reached its `max_in_flight` limit. No participant was contacted.
     Overloaded,
-    /// These have not voted in time.
+    /// These participants did not vote within `prepare_timeout`.
     PrepareTimeout(BTreeSet<N>),
-    /// It may be committed or not: this participant decides alone, and does not answer.
+    /// The outcome is unknown: this sole participant decides alone and did not respond.
     Unknown(N),
 }
 
-/// What becomes of a transaction.
+/// The decision for a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Decision {
-    /// All of it is done.
+    /// All participants apply their operations.
     Commit,
-    /// Nothing of it is done.
+    /// No participant applies its operation.
     Abort,
 }
 
-/// How a participant's part of a transaction has ended.
+/// The outcome of one participant's branch of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum BranchOutcome {
-    /// As was decided.
+    /// The branch was committed or aborted.
     Decided(Decision),
-    /// It has changed nothing, and so does not know how the others have ended.
+    /// The branch changed nothing, so the participant does not learn the decision.
     ReadOnly,
 }
 
 impl BranchOutcome {
-    /// What was decided, if it is known.
+    /// Returns the decision, or `None` for a read-only branch.
     #[must_use]
     pub const fn decision(self) -> Option<Decision> {
         match self {
@@ -94,21 +95,22 @@ impl BranchOutcome {
     }
 }
 
-/// What has become of a transaction of which its coordinator knows nothing any more. It decides who
-/// has to remember what, and so what a transaction costs.
+/// The decision presumed for a transaction that its coordinator has no record of. It determines
+/// what must be logged and acknowledged, and therefore the cost of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub enum Presumption {
-    /// It was aborted: a coordinator remembers those that it has committed, until all know it.
+    /// Presumed abort: the coordinator remembers a commit until all participants have acknowledged
+    /// it.
     #[default]
     Abort,
-    /// It was committed: a coordinator remembers those that it has begun. Cheaper if there are many
-    /// participants and few aborts. One that is asked and never there has a place with its
-    /// coordinator for good, since it would take what was aborted for committed.
+    /// Presumed commit: the coordinator logs each transaction before voting starts. Cheaper with
+    /// many participants and few aborts. If a participant never responds, the coordinator must keep
+    /// the aborted transaction forever, because the participant would otherwise presume a commit.
     Commit,
 }
 
 impl Presumption {
-    /// What is presumed.
+    /// Returns the presumed decision.
     #[must_use]
     pub const fn decision(self) -> Decision {
         match self {

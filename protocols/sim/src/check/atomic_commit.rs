@@ -1,20 +1,20 @@
-//! Atomic commitment: whether all parts of a transaction have come to one end.
+//! Checkers for atomic commitment: all participants of a transaction reach the same decision.
 
 use std::fmt;
 
 use super::Violation;
 use crate::node::NodeId;
 
-/// What a node says or does for a transaction.
+/// A node's vote or decision in a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum CommitEvent {
-    /// It can commit, and will if it is told to.
+    /// The node voted yes: it is prepared, and will commit if instructed to.
     VotedYes,
-    /// It will not commit.
+    /// The node voted no: it will not commit.
     VotedNo,
-    /// It has committed.
+    /// The node committed.
     Committed,
-    /// It has aborted.
+    /// The node aborted.
     Aborted,
 }
 
@@ -35,29 +35,29 @@ impl fmt::Display for CommitEvent {
     }
 }
 
-/// Checks what holds of one transaction at any time, whatever fails. The numbers are those of
-/// Bernstein, Hadzilacos and Goodman:
+/// Checks the safety properties of one transaction, which must hold at all times and under any
+/// faults. The rule numbers are those of Bernstein, Hadzilacos and Goodman:
 ///
-/// - AC1: all that decide decide the same.
-/// - AC2: nobody takes a decision back.
-/// - AC3: it is committed only after all participants have voted yes.
+/// - AC1: all nodes that decide reach the same decision.
+/// - AC2: no node reverses its decision.
+/// - AC3: the transaction commits only after all `participants` have voted yes.
 ///
-/// `ballots` are in the order in which they were cast. Others than participants can decide too, as
-/// a coordinator does.
+/// `events` must be in the order in which they occurred. Nodes other than participants, such as a
+/// coordinator, may also decide.
 ///
 /// # Errors
 ///
-/// Names the rule, and what breaks it.
+/// Returns a [`Violation`] that names the rule and the nodes that break it.
 ///
 /// ```
 /// use greenroom_sim::NodeId;
 /// use greenroom_sim::check::{CommitEvent, check_commit_safety};
 ///
 /// let (a, b) = (NodeId(1), NodeId(2));
-/// let ballots = [(a, CommitEvent::VotedYes), (a, CommitEvent::Committed)];
+/// let events = [(a, CommitEvent::VotedYes), (a, CommitEvent::Committed)];
 /// assert_eq!(
-///     check_commit_safety(&[a, b], &ballots).unwrap_err().to_string(),
-///     "AC3: node 1 has committed, and node 2 had not voted yes"
+///     check_commit_safety(&[a, b], &events).unwrap_err().to_string(),
+///     "AC3: node 1 committed before node 2 voted yes"
 /// );
 /// ```
 pub fn check_commit_safety(
@@ -69,20 +69,20 @@ pub fn check_commit_safety(
         if !event.is_decision() {
             continue;
         }
-        // What it has said itself is the plainer contradiction.
+        // Look at the node's own decisions first: a reversal (AC2) is the more specific diagnosis.
         let same_node = decided.iter().filter(|(decider, _)| decider == node);
         let mut earlier = same_node.chain(&decided);
         if let Some((decider, other)) = earlier.find(|(_, earlier_event)| earlier_event != event) {
             let rule = if decider == node { "AC2" } else { "AC1" };
             return Err(Violation(format!(
-                "{rule}: {decider} has {other}, and then {node} has {event}"
+                "{rule}: conflicting decisions: {decider} {other}, and then {node} {event}"
             )));
         }
         let voted_yes = |voter: &NodeId| events[..index].contains(&(*voter, CommitEvent::VotedYes));
         let missing = participants.iter().find(|voter| !voted_yes(voter));
         if let Some(missing) = missing.filter(|_| *event == CommitEvent::Committed) {
             return Err(Violation(format!(
-                "AC3: {node} has committed, and {missing} had not voted yes"
+                "AC3: {node} committed before {missing} voted yes"
             )));
         }
         decided.push((*node, *event));
@@ -90,14 +90,16 @@ pub fn check_commit_safety(
     Ok(())
 }
 
-/// Checks what holds of one transaction at the end, once nothing has failed for long enough.
+/// Checks the liveness properties of one transaction. Call it at the end of a run, after a
+/// sufficiently long period without faults.
 ///
-/// - AC4: if all have voted yes and nothing has failed at all, it is committed: `is_faultless`.
+/// - AC4: if all `participants` voted yes and no fault occurred at all (`is_faultless`), the
+///   transaction commits.
 /// - AC5: all participants that are up have decided.
 ///
 /// # Errors
 ///
-/// Names the rule, and what breaks it.
+/// Returns a [`Violation`] that names the rule and the node that breaks it.
 pub fn check_commit_termination(
     participants: &[NodeId],
     events: &[(NodeId, CommitEvent)],
@@ -112,7 +114,7 @@ pub fn check_commit_termination(
         .find(|node| has(node, CommitEvent::Aborted));
     if let Some(node) = aborted.filter(|_| all_yes && is_faultless) {
         return Err(Violation(format!(
-            "AC4: {node} has aborted, though all have voted yes and nothing has failed"
+            "AC4: {node} aborted although all participants voted yes and no fault occurred"
         )));
     }
     let is_decided =
@@ -164,7 +166,7 @@ mod tests {
             violated_rule(&[(A, VotedYes), (B, VotedNo), (A, Committed)], false),
             "AC3"
         );
-        // One that has voted too late.
+        // B's vote comes after the commit.
         assert_eq!(
             violated_rule(&[(A, VotedYes), (A, Committed), (B, VotedYes)], false),
             "AC3"

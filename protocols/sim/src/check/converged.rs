@@ -1,4 +1,4 @@
-//! Whether all nodes have come to see the same.
+//! Convergence checker: all nodes have the same view.
 
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Write};
@@ -6,11 +6,12 @@ use std::fmt::{Debug, Write};
 use super::Violation;
 use crate::node::NodeId;
 
-/// Checks that all these nodes see the same.
+/// Checks that all nodes in `views` have the same view.
 ///
 /// # Errors
 ///
-/// Says which nodes see what, those that are alone with it last.
+/// Returns a [`Violation`] that lists each distinct view with its nodes, the most common view
+/// first.
 ///
 /// ```
 /// use greenroom_sim::{NodeId, check::converged};
@@ -18,7 +19,7 @@ use crate::node::NodeId;
 /// let views = [(NodeId(0), ["a", "b"]), (NodeId(1), ["a", "c"]), (NodeId(2), ["a", "b"])];
 /// assert_eq!(
 ///     converged(views).unwrap_err().to_string(),
-///     "nodes see different things:\n  0, 2: [\"a\", \"b\"]\n  1: [\"a\", \"c\"]\n"
+///     "nodes have not converged:\n  0, 2: [\"a\", \"b\"]\n  1: [\"a\", \"c\"]\n"
 /// );
 /// ```
 pub fn converged<V: Ord + Debug>(
@@ -36,9 +37,9 @@ pub fn converged<V: Ord + Debug>(
     }
     let mut nodes_by_view: Vec<_> = nodes_by_view.into_iter().collect();
     nodes_by_view.sort_by_key(|(_, nodes)| usize::MAX - nodes.len());
-    let mut text = "nodes see different things:\n".to_owned();
+    let mut text = "nodes have not converged:\n".to_owned();
     for (view, nodes) in nodes_by_view {
-        writeln!(text, "  {}: {view:?}", nodes.join(", ")).expect("a text takes everything");
+        writeln!(text, "  {}: {view:?}", nodes.join(", ")).expect("writing to a String succeeds");
     }
     Err(Violation(text))
 }

@@ -1,28 +1,31 @@
-//! Whether each call has had its effect once.
+//! Exactly-once checker: compares the outcomes of calls with their effects.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
 use super::Violation;
 
-/// What a caller knows of its call at the end.
+/// The outcome of a call, as known to its caller at the end of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Outcome {
-    /// It was done.
+    /// The call succeeded (Jepsen's `:ok`).
     Done,
-    /// It was certainly not done, and will not be.
+    /// The call definitely did not take effect, and never will (Jepsen's `:fail`).
     Refused,
-    /// It may have been done.
+    /// The call may or may not have taken effect (Jepsen's `:info`).
     Unknown,
 }
 
-/// Checks that each call that was done has had its effect once, whatever was lost or repeated on
-/// the way; one of which nobody knows, once at most; and one that was refused, or never made, not
-/// at all.
+/// Checks that each call took effect as often as its outcome allows, regardless of message loss and
+/// retries.
+///
+/// A call that is [`Done`](Outcome::Done) must appear in `effects` exactly once, and one that is
+/// [`Unknown`](Outcome::Unknown) at most once. A call that is [`Refused`](Outcome::Refused), or is
+/// not in `calls`, must not appear.
 ///
 /// # Errors
 ///
-/// Names the first call for which it is not so.
+/// Returns a [`Violation`] that names the first call with a wrong number of effects.
 ///
 /// ```
 /// use greenroom_sim::check::{Outcome, exactly_once};
@@ -31,7 +34,7 @@ pub enum Outcome {
 /// assert!(exactly_once(calls, ["debit 1"]).is_ok());
 /// assert_eq!(
 ///     exactly_once(calls, ["debit 1", "debit 2", "debit 1"]).unwrap_err().to_string(),
-///     "\"debit 1\" has taken effect 2 times, and its caller knows: Done"
+///     "\"debit 1\" took effect 2 times, but its outcome is Done"
 /// );
 /// ```
 pub fn exactly_once<K: Ord + Debug>(
@@ -53,14 +56,14 @@ pub fn exactly_once<K: Ord + Debug>(
         };
         if !is_valid {
             return Err(Violation(format!(
-                "{call:?} has taken effect {count} times, and its caller knows: {outcome:?}"
+                "{call:?} took effect {count} times, but its outcome is {outcome:?}"
             )));
         }
     }
     match effects.pop_first() {
         None => Ok(()),
         Some((call, count)) => Err(Violation(format!(
-            "{call:?} has taken effect {count} times, and nobody has called"
+            "{call:?} took effect {count} times, but was never invoked"
         ))),
     }
 }

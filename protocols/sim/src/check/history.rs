@@ -1,15 +1,16 @@
-//! [`History`]: who asked for what, when, and what was answered.
+//! [`History`]: the invocations and responses recorded during a run.
 
 use std::fmt::{self, Debug};
 use std::hash::Hash;
 use std::time::Duration;
 
-/// What a service would do if it were one thing that does one call after the other.
+/// The sequential specification of a service: its behavior when it executes one operation at a
+/// time.
 ///
 /// ```
 /// use greenroom_sim::check::Model;
 ///
-/// /// Counts calls, and answers with how many there were before.
+/// /// A counter that returns the number of earlier calls.
 /// #[derive(Clone, Default, PartialEq, Eq, Hash)]
 /// struct Tickets(u64);
 ///
@@ -24,34 +25,36 @@ use std::time::Duration;
 /// }
 /// ```
 pub trait Model: Clone + Default + Eq + Hash {
-    /// What it can be asked for.
+    /// An operation on the service.
     type Op: Clone + Debug;
 
-    /// What it answers.
+    /// The return value of an operation.
     type Ret: Clone + PartialEq + Debug;
 
-    /// Does this, and answers.
+    /// Applies `op` to this sequential model of the service, and returns the expected result.
     fn apply(&mut self, op: &Self::Op) -> Self::Ret;
 
-    /// Calls with different numbers here don't concern each other, as those for different keys, and
-    /// are checked apart, which takes far less time. By default all concern each other.
+    /// Returns the partition that `op` belongs to, such as a hash of its key.
+    ///
+    /// Operations in different partitions must be independent. Each partition is checked
+    /// separately, which is much faster. By default, all operations are in one partition.
     fn partition(_op: &Self::Op) -> u64 {
         0
     }
 }
 
-/// The calls of one run, for [`linearizable`](super::linearizable).
+/// The calls recorded during one run, as input for [`linearizable`](super::linearizable).
 #[derive(Debug, Clone)]
 pub struct History<M: Model> {
     pub(crate) calls: Vec<Call<M>>,
     last_seq: u64,
 }
 
-/// A call of a [`History`].
+/// The identifier of a call in a [`History`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CallId(usize);
 
-/// What is recorded at the same time is ordered by the number of the record.
+/// A time, and a sequence number that orders events recorded at the same time.
 pub(crate) type Timestamp = (Duration, u64);
 
 #[derive(Clone)]
@@ -69,7 +72,7 @@ pub(crate) enum Completion<A> {
 }
 
 impl<M: Model> History<M> {
-    /// No calls yet.
+    /// Creates an empty history.
     #[must_use]
     pub const fn new() -> Self {
         Self {
@@ -78,8 +81,10 @@ impl<M: Model> History<M> {
         }
     }
 
-    /// Somebody asks for this. As long as no answer is recorded, it may have been done, or not, or
-    /// may still be.
+    /// Records the invocation of `op` at time `at`.
+    ///
+    /// Until [`ok`](Self::ok) or [`fail`](Self::fail) is recorded, the call is indeterminate: it
+    /// may take effect at any later time, or never.
     pub fn invoke(&mut self, at: Duration, op: M::Op) -> CallId {
         let invoked_at = self.next_timestamp(at);
         self.calls.push(Call {
@@ -90,14 +95,15 @@ impl<M: Model> History<M> {
         CallId(self.calls.len() - 1)
     }
 
-    /// How many calls were answered. Where there are few, little is shown.
+    /// Returns the number of calls that returned a result. A history with few of them proves
+    /// little.
     #[must_use]
     pub fn ok_count(&self) -> usize {
         let has_returned = |call: &&Call<M>| matches!(call.completion, Completion::Returned(..));
         self.calls.iter().filter(has_returned).count()
     }
 
-    /// This call was answered.
+    /// Records that call `id` returned `ret` at time `at`.
     pub fn ok(&mut self, at: Duration, id: CallId, ret: M::Ret) {
         let returned_at = self.next_timestamp(at);
         if let Some(call) = self.calls.get_mut(id.0) {
@@ -105,7 +111,7 @@ impl<M: Model> History<M> {
         }
     }
 
-    /// This call was certainly not done, and will not be.
+    /// Records that call `id` definitely did not take effect, and never will.
     pub fn fail(&mut self, id: CallId) {
         if let Some(call) = self.calls.get_mut(id.0) {
             call.completion = Completion::Refused;
@@ -128,14 +134,14 @@ impl<M: Model> Debug for Call<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
             op,
-            invoked_at: begun,
-            completion: ended,
+            invoked_at,
+            completion,
         } = self;
-        write!(f, "{:?}", begun.0)?;
-        match ended {
+        write!(f, "{:?}", invoked_at.0)?;
+        match completion {
             Completion::Returned(at, ret) => write!(f, " to {:?}: {op:?} -> {ret:?}", at.0),
             Completion::Refused => write!(f, ": {op:?}, refused"),
-            Completion::Unknown => write!(f, ": {op:?}, without an answer"),
+            Completion::Unknown => write!(f, ": {op:?}, indeterminate"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Whether a service looked as if it did one call after the other.
+//! Linearizability checker.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, HashMap};
@@ -11,23 +11,26 @@ use super::{History, Model, Violation};
 use crate::faults::shrink;
 use crate::trace::TraceHasher;
 
-/// So many orders of calls are tried; more would take minutes, and all memory.
+/// Maximum number of search states per partition. More would take minutes and exhaust memory.
 const MAX_STATES: usize = 1_000_000;
 
-/// So many are tried to find out whether a part of the calls is enough for a contradiction.
+/// Maximum number of search states for each candidate while shrinking a counterexample.
 const MAX_SHRINK_STATES: usize = 10_000;
 
-/// Checks that there is an order of the calls in which the model gives the same answers, and in
-/// which each call comes after all that had been answered before it began (Herlihy and Wing).
+/// Checks that `history` is linearizable (Herlihy and Wing).
 ///
-/// A call without an answer can come anywhere after its beginning, or not at all.
+/// A history is linearizable if its calls can be ordered so that the model returns the recorded
+/// results, and each call comes after all calls that returned before it was invoked. An
+/// indeterminate call (one with no recorded result) may take effect at any point after its
+/// invocation, or never.
 ///
 /// # Errors
 ///
-/// Says which calls contradict each other. Calls whose answers don't matter are left out; they may
-/// have been done or not, and there is no such order all the same. An error is also that the
-/// search was given up, after a million orders: fewer calls at once, or fewer without an answer,
-/// can be checked.
+/// Returns a [`Violation`] that lists the conflicting calls. Calls whose results are irrelevant are
+/// omitted: no valid order exists whether or not they took effect.
+///
+/// Also returns a violation if the search gives up after a million states. In that case, reduce the
+/// number of concurrent or indeterminate calls.
 ///
 /// # Examples
 ///
@@ -48,7 +51,7 @@ const MAX_SHRINK_STATES: usize = 10_000;
 /// history.ok(at(6), read, RegisterRet::Value(Some(2)));
 /// assert_eq!(
 ///     linearizable(&history).unwrap_err().to_string(),
-///     "no order of these calls explains their answers, whatever became of 1 other:\n  \
+///     "these calls are not linearizable, whatever the outcome of 1 more:\n  \
 ///        2s to 2s: Write(2) -> Written\n  \
 ///        3s to 3s: Write(3) -> Written\n  \
 ///        5s to 6s: Read -> Value(Some(2))\n"
@@ -70,7 +73,10 @@ pub fn linearizable<M: Model>(history: &History<M>) -> Result<(), Violation> {
             Some(true) => {}
             Some(false) => return Err(minimal_violation(&calls)),
             None => {
-                let text = format!("gave up after {MAX_STATES} orders of {} calls", calls.len());
+                let text = format!(
+                    "linearizability check of {} calls gave up after {MAX_STATES} states",
+                    calls.len()
+                );
                 return Err(Violation(text));
             }
         }
@@ -78,8 +84,9 @@ pub fn linearizable<M: Model>(history: &History<M>) -> Result<(), Violation> {
     Ok(())
 }
 
-/// What is left when each answer is forgotten that is not needed for the contradiction. To forget
-/// an answer allows more orders and forbids none, so what is left contradicts itself.
+/// Shrinks a non-linearizable history by making each call indeterminate whose result is not needed
+/// for the violation. This only permits more orders, so the remaining calls are a valid
+/// counterexample.
 fn minimal_violation<M: Model>(calls: &[Call<M>]) -> Violation {
     let completed: Vec<usize> = (0..calls.len())
         .filter(|index| matches!(calls[*index].completion, Completion::Returned(..)))
@@ -93,36 +100,58 @@ fn minimal_violation<M: Model>(calls: &[Call<M>]) -> Violation {
         }
         is_linearizable(&calls, MAX_SHRINK_STATES) == Some(false)
     });
-    let mut text = "no order of these calls explains their answers".to_owned();
+    let mut text = "these calls are not linearizable".to_owned();
     match calls.len() - needed.len() {
         0 => {}
-        omitted => text += &format!(", whatever became of {omitted} other"),
+        omitted => text += &format!(", whatever the outcome of {omitted} more"),
     }
     text += ":\n";
     for index in needed {
-        writeln!(text, "  {:?}", calls[index]).expect("a text takes everything");
+        writeln!(text, "  {:?}", calls[index]).expect("writing to a String succeeds");
     }
     Violation(text)
 }
 
-/// A set of calls, by their places.
+/// A set of calls in a history, with one bit per call index.
 type BitSet = Vec<u64>;
 
-/// Calls that were done in some order.
+/// The calls linearized so far, and the resulting model state.
 struct SearchState<M> {
-    /// Those that were answered, and the first place that is not among them.
+    /// The completed calls linearized so far. `first_remaining` is the lowest index not in the set.
     completed: BitSet,
     first_remaining: usize,
-    /// Those without an answer. To have done fewer of them is never worse.
+    /// The indeterminate calls (those with no recorded result) linearized so far. A search state
+    /// that has used only a subset of them can reach every order that this one can.
     indeterminate: BitSet,
     state: M,
 }
 
-/// The search of Wing and Gong with Lowe's memory of what was tried: from the calls that were done,
-/// go on with each that may be next. Those that need the fewest calls without an answer are tried
-/// first, so that those of which there are many don't matter where they are not needed.
+impl<M> SearchState<M> {
+    /// Returns the search state after linearizing the call at `position`, which yields `state`.
+    fn successor(&self, is_completed: bool, position: usize, state: M) -> Self {
+        let mut successor = Self {
+            completed: self.completed.clone(),
+            first_remaining: self.first_remaining,
+            indeterminate: self.indeterminate.clone(),
+            state,
+        };
+        if is_completed {
+            insert(&mut successor.completed, position);
+            while contains(&successor.completed, successor.first_remaining) {
+                successor.first_remaining += 1;
+            }
+        } else {
+            insert(&mut successor.indeterminate, position);
+        }
+        successor
+    }
+}
+
+/// Searches for a linearization with the algorithm of Wing and Gong and Lowe's memoization: each
+/// state is extended with every call that may come next. States that use the fewest indeterminate
+/// calls are explored first, so such calls cost little unless they are needed.
 ///
-/// `None` after so many tries.
+/// Returns `None` if the search exceeds `max_states`.
 fn is_linearizable<M: Model>(calls: &[Call<M>], max_states: usize) -> Option<bool> {
     let (completed, indeterminate): (Vec<_>, Vec<_>) = calls
         .iter()
@@ -157,20 +186,7 @@ fn is_linearizable<M: Model>(calls: &[Call<M>], max_states: usize) -> Option<boo
             if !is_consistent {
                 continue;
             }
-            let mut successor = SearchState {
-                completed: current.completed.clone(),
-                first_remaining: current.first_remaining,
-                indeterminate: current.indeterminate.clone(),
-                state,
-            };
-            if is_completed {
-                insert(&mut successor.completed, position);
-                while contains(&successor.completed, successor.first_remaining) {
-                    successor.first_remaining += 1;
-                }
-            } else {
-                insert(&mut successor.indeterminate, position);
-            }
+            let successor = current.successor(is_completed, position, state);
             let seen_sets = visited
                 .entry((successor.completed.clone(), successor.state.clone()))
                 .or_default();
@@ -199,7 +215,8 @@ fn is_linearizable<M: Model>(calls: &[Call<M>], max_states: usize) -> Option<boo
     Some(false)
 }
 
-/// Which calls may be next: those that had begun before the first end of one that is not done.
+/// Returns the calls that may be linearized next, as `(is_completed, index)`: those invoked before
+/// the earliest return among the remaining calls.
 fn candidates<M: Model>(
     current: &SearchState<M>,
     completed: &[&Call<M>],

@@ -1,7 +1,7 @@
-//! What has to hold of a run, as functions over what was recorded of it.
+//! Checkers that verify properties of the history recorded during a run.
 //!
-//! Each returns a [`Violation`] that says what contradicts what, and no more: `unwrap()` it in a
-//! scenario.
+//! On failure, a checker returns a [`Violation`] that describes only the conflicting events. Call
+//! `unwrap()` on the result in a scenario.
 
 mod atomic_commit;
 mod converged;

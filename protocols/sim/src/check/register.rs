@@ -1,4 +1,4 @@
-//! [`Register`] and [`KeyValue`]: models of what many services are.
+//! [`Register`] and [`KeyValue`]: common models for the linearizability checker.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -7,32 +7,32 @@ use std::hash::{Hash, Hasher};
 use super::Model;
 use crate::trace::TraceHasher;
 
-/// A place that holds one value, or none yet.
+/// A model of a compare-and-swap register, initially empty.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Register<V>(Option<V>);
 
-/// Many registers, each with its key.
+/// A model of a key-value store, with an independent register for each key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct KeyValue<K, V>(BTreeMap<K, V>);
 
-/// What a register can be asked for.
+/// An operation on a register.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum RegisterOp<V> {
-    /// Its value: [`RegisterRet::Value`].
+    /// Reads the value. Returns [`RegisterRet::Value`].
     Read,
-    /// To hold this value: [`RegisterRet::Written`].
+    /// Writes the value. Returns [`RegisterRet::Written`].
     Write(V),
-    /// To hold the second value if it holds the first: [`RegisterRet::Written`], or else
-    /// [`RegisterRet::Value`].
+    /// Compare-and-swap: writes the second value if the register holds the first. Returns
+    /// [`RegisterRet::Written`] on success, and [`RegisterRet::Value`] otherwise.
     CompareAndSwap(Option<V>, V),
 }
 
-/// What a register answers.
+/// The result of a [`RegisterOp`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum RegisterRet<V> {
-    /// It holds this.
+    /// The current value, or `None` if the register is empty.
     Value(Option<V>),
-    /// It holds the new value.
+    /// The new value was written.
     Written,
 }
 

@@ -1,9 +1,10 @@
-//! [`Violation`]: why a check has failed.
+//! [`Violation`]: the error returned by checkers.
 
 use std::error::Error;
 use std::fmt;
 
-/// What contradicts what. It reads the same as a panic of `unwrap()` and when it is printed.
+/// A description of a violated property. `Debug` prints the same text as `Display`, so the panic
+/// message of `unwrap()` is readable.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Violation(pub(crate) String);
 

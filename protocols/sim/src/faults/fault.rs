@@ -1,4 +1,4 @@
-//! [`Fault`]: what can go wrong in a world.
+//! [`Fault`]: the faults that can be injected into a world.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -6,64 +6,68 @@ use std::time::Duration;
 
 use crate::node::NodeId;
 
-/// Something that goes wrong: [`World::inject`](crate::World::inject) lets it begin, and
-/// [`World::lift`](crate::World::lift) lets it end.
+/// A node, network, disk or clock fault. [`World::inject`](crate::World::inject) starts it, and
+/// [`World::clear`](crate::World::clear) ends it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Fault {
-    /// The node stops. It loses its memory, its streams, and by chance what it has not yet heard to
-    /// be durable. It starts again when this is lifted.
+    /// The node crashes. It loses its memory and its streams, and may lose writes that were not yet
+    /// acknowledged as durable. It restarts when the fault is cleared.
     Crash(NodeId),
-    /// As a crash, and what starts again has an empty disk.
+    /// The node crashes, and restarts with an empty disk when the fault is cleared.
     Wipe(NodeId),
-    /// The node is gone for ever: nothing brings it back.
+    /// The node crashes and never restarts.
     Removal(NodeId),
-    /// The node stands still and keeps its memory, as one that is not given a processor. What comes
-    /// waits for it, and so do its timers.
+    /// The node is paused and keeps its memory, like a process that gets no CPU time. Its inputs
+    /// and timers are deferred until it resumes.
     Pause(NodeId),
 
-    /// The stream between these two is cut, if one is open. Both learn it at this very time.
+    /// The stream between the two nodes is reset, if one is open. Both are notified immediately.
     ConnectionReset(NodeId, NodeId),
-    /// Nothing comes through from the first node to the second: datagrams are lost, and streams
-    /// hold everything until the way is free. What is under way already arrives.
+    /// Traffic from the first node to the second is blocked: datagrams are dropped, and stream
+    /// messages are buffered until the fault is cleared. Messages already in flight still arrive.
     Clog(NodeId, NodeId),
-    /// Nothing comes through between these nodes and all others.
+    /// A network partition that blocks traffic in both directions between these nodes and all
+    /// others.
     Partition(BTreeSet<NodeId>),
-    /// Nothing that these nodes send comes through to the others, whom they hear all the same.
+    /// An asymmetric partition: these nodes can receive from the other nodes, but cannot send to
+    /// them.
     OneWay(BTreeSet<NodeId>),
-    /// Nothing comes through between these nodes and all others, but this one reaches both sides.
+    /// A partition between the set of nodes and all others, in which the given bridge node can
+    /// still communicate with both sides.
     Bridge(NodeId, BTreeSet<NodeId>),
-    /// Each node reaches only the one before it and the one after it, by their numbers.
+    /// A partial partition in which each node can only reach the nodes with adjacent IDs.
     Chain,
 
-    /// The next record that the node persists is damaged, since the node crashes while it is
-    /// written. It starts again at once.
+    /// The node crashes during its next write, which leaves that record corrupt. It restarts
+    /// immediately.
     TornWrite(NodeId),
-    /// One record on the node's disk is damaged, of whatever age.
+    /// A random record of any age on the node's disk is corrupted.
     BitRot(NodeId),
-    /// The next record that the node persists is written over another one, which is then damaged,
-    /// and is missing in its own place. The node is told that all went well.
+    /// The node's next write goes to the wrong location: it corrupts another record and is missing
+    /// at its own index. The write is reported as successful.
     MisdirectedWrite(NodeId),
-    /// Each write of the node's takes so much longer.
+    /// Each of the node's writes takes longer by the given duration.
     SlowDisk(NodeId, Duration),
-    /// No write of the node's succeeds. Chance decides whether the record is there all the same.
+    /// Each of the node's writes reports failure, but may have reached the disk anyway.
     FailingDisk(NodeId),
-    /// There is no room on the node's disk: no write succeeds, and what is there is kept.
+    /// The node's disk is full: every write fails, and existing records are preserved.
     FullDisk(NodeId),
 
-    /// The node's clock jumps ahead. At the beginning of a world, it is ahead of the others.
+    /// The node's clock jumps forward by the given duration. Injected at the start of a run, this
+    /// models clock skew.
     ClockJump(NodeId, Duration),
-    /// The node's clock goes too fast by so many millionths, or too slow, if it is less than 0.
+    /// The node's clock drifts by the given parts per million: fast if positive, slow if negative.
     ClockDrift(NodeId, i32),
 
-    /// What the scenario itself does with this node, under a name of its own: nobody asks it for
-    /// anything or all do, it joins or leaves, another version runs there. The scenario looks for
-    /// it in [`World::lasting`](crate::World::lasting).
+    /// A named fault that the scenario implements itself, such as idle or peak load on the node, a
+    /// join or leave, or a different software version. The scenario reads it with
+    /// [`World::active_custom`](crate::World::active_custom).
     Custom(&'static str, NodeId),
 }
 
 impl Fault {
-    /// Under which name [`Counts`](crate::Counts) has it.
+    /// Returns the name of this fault's counter in [`Coverage`](crate::Coverage).
     #[must_use]
     pub const fn name(&self) -> &'static str {
         match self {
@@ -71,7 +75,7 @@ impl Fault {
             Self::Wipe(_) => "wipe",
             Self::Removal(_) => "removal",
             Self::Pause(_) => "pause",
-            Self::ConnectionReset(..) => "cut",
+            Self::ConnectionReset(..) => "connection reset",
             Self::Clog(..) => "clog",
             Self::Partition(_) => "partition",
             Self::OneWay(_) => "one way",
@@ -89,7 +93,7 @@ impl Fault {
         }
     }
 
-    /// Whether it is over as soon as it has begun.
+    /// Returns whether the fault is a single event with no duration.
     pub(crate) const fn is_instantaneous(&self) -> bool {
         matches!(
             self,
@@ -97,7 +101,8 @@ impl Fault {
         )
     }
 
-    /// Whether it counts when it strikes: a stream has to be open, a disk to be written to.
+    /// Returns whether the fault is counted when it takes effect rather than when it is injected,
+    /// because it needs an open stream or a disk in use.
     pub(crate) const fn is_counted_on_trigger(&self) -> bool {
         matches!(
             self,
@@ -111,12 +116,15 @@ impl Fault {
         )
     }
 
-    /// Whether this node can't run while it lasts.
+    /// Returns whether the fault prevents `node` from restarting while it is active.
     pub(crate) fn keeps_down(&self, node: NodeId) -> bool {
-        matches!(self, Self::Crash(target) | Self::Wipe(target) | Self::Removal(target) if *target == node)
+        matches!(
+            self,
+            Self::Crash(target) | Self::Wipe(target) | Self::Removal(target) if *target == node
+        )
     }
 
-    /// Whether nothing comes through this way while it lasts.
+    /// Returns whether the fault blocks traffic from `from` to `to` while it is active.
     pub(crate) fn blocks(&self, from: NodeId, to: NodeId) -> bool {
         match self {
             Self::Clog(a, b) => (*a, *b) == (from, to),
@@ -135,38 +143,35 @@ impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Crash(node) => write!(f, "{node} is down"),
-            Self::Wipe(node) => write!(f, "{node} is down, and its disk is lost"),
-            Self::Removal(node) => write!(f, "{node} is gone for ever"),
-            Self::Pause(node) => write!(f, "{node} stands still"),
-            Self::ConnectionReset(a, b) => write!(f, "the stream between {a} and {b} is cut"),
-            Self::Clog(from, to) => write!(f, "nothing gets from {from} to {to}"),
-            Self::Partition(side) => write!(f, "{} cut off", NodeList(side)),
-            Self::OneWay(senders) => write!(f, "{} not heard by the others", NodeList(senders)),
+            Self::Wipe(node) => write!(f, "{node} is down, and its disk is wiped"),
+            Self::Removal(node) => write!(f, "{node} is removed permanently"),
+            Self::Pause(node) => write!(f, "{node} is paused"),
+            Self::ConnectionReset(a, b) => write!(f, "the stream between {a} and {b} is reset"),
+            Self::Clog(from, to) => write!(f, "the link from {from} to {to} is clogged"),
+            Self::Partition(side) => write!(f, "{} partitioned", NodeList(side)),
+            Self::OneWay(senders) => write!(f, "{} partitioned outbound only", NodeList(senders)),
             Self::Bridge(bridge, side) => {
-                write!(f, "{} cut off, but for {bridge}", NodeList(side))
+                write!(f, "{} partitioned, with {bridge} as bridge", NodeList(side))
             }
-            Self::Chain => f.write_str("each node reaches its neighbours alone"),
-            Self::TornWrite(node) => write!(f, "{node} crashes while it writes to its disk"),
-            Self::BitRot(node) => write!(f, "a record on the disk of {node} is damaged"),
-            Self::MisdirectedWrite(node) => write!(f, "{node} writes to the wrong place"),
-            Self::SlowDisk(node, delay) => write!(f, "each write of {node} takes {delay:?} more"),
-            Self::FailingDisk(node) => write!(f, "no write of {node} succeeds"),
+            Self::Chain => f.write_str("each node can reach only its neighbors"),
+            Self::TornWrite(node) => write!(f, "{node} crashes during a write (torn write)"),
+            Self::BitRot(node) => write!(f, "a record on the disk of {node} is corrupted"),
+            Self::MisdirectedWrite(node) => write!(f, "the next write of {node} is misdirected"),
+            Self::SlowDisk(node, delay) => write!(f, "writes of {node} are delayed by {delay:?}"),
+            Self::FailingDisk(node) => write!(f, "all writes of {node} fail"),
             Self::FullDisk(node) => write!(f, "the disk of {node} is full"),
             Self::ClockJump(node, offset) => {
-                write!(f, "the clock of {node} jumps ahead by {offset:?}")
+                write!(f, "the clock of {node} jumps forward by {offset:?}")
             }
             Self::ClockDrift(node, drift_ppm) => {
-                write!(
-                    f,
-                    "the clock of {node} goes wrong by {drift_ppm:+} millionths"
-                )
+                write!(f, "the clock of {node} drifts by {drift_ppm:+} ppm")
             }
             Self::Custom(name, node) => write!(f, "{name} at {node}"),
         }
     }
 }
 
-/// `nodes 1 and 4 are`
+/// Formats a set of nodes as the subject of a sentence, such as `nodes 1 and 4 are`.
 struct NodeList<'a>(&'a BTreeSet<NodeId>);
 
 impl fmt::Display for NodeList<'_> {

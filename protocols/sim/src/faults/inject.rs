@@ -1,4 +1,4 @@
-//! How faults begin and end in a [`World`].
+//! Injecting and clearing faults in a [`World`].
 
 use std::hash::Hash;
 
@@ -8,7 +8,7 @@ use crate::node::{Node, NodeId};
 use crate::world::{SimEvent, World};
 
 impl<N: Node> World<N> {
-    /// The nodes for which an [own fault](Fault::Own) of this name lasts.
+    /// Returns the nodes on which a [custom fault](Fault::Custom) called `name` is active.
     pub fn active_custom(&self, name: &str) -> impl Iterator<Item = NodeId> {
         self.faults.iter().filter_map(move |fault| match fault {
             Fault::Custom(fault_name, node) if *fault_name == name => Some(*node),
@@ -16,10 +16,10 @@ impl<N: Node> World<N> {
         })
     }
 
-    /// Lets something go wrong from now on, until it is [lifted](Self::lift).
+    /// Injects `fault`, which stays active until it is [cleared](Self::clear).
     ///
-    /// The same fault can be injected several times, and then has to be lifted as often. Nodes that
-    /// don't exist are no error: nothing happens to them.
+    /// A fault that is injected several times must be cleared as many times. A fault on a node that
+    /// does not exist has no effect.
     pub fn inject(&mut self, fault: Fault) {
         fault.hash(&mut self.trace);
         if !fault.is_counted_on_trigger() {
@@ -50,7 +50,7 @@ impl<N: Node> World<N> {
         }
     }
 
-    /// Ends a fault that was injected; if it was not, or is over, nothing happens, nor if it is a
+    /// Clears one injection of `fault`. Does nothing if the fault is not active or is a
     /// [`Removal`](Fault::Removal).
     pub fn clear(&mut self, fault: &Fault) {
         let position = self.faults.iter().position(|active| active == fault);
@@ -76,15 +76,15 @@ impl<N: Node> World<N> {
         }
     }
 
-    /// [Lifts](Self::lift) all faults. What was planned by [`follow`](Self::follow) and has not
-    /// begun begins all the same.
+    /// [Clears](Self::clear) all active faults. Faults scheduled for later with
+    /// [`apply_schedule`](Self::apply_schedule) are still injected.
     pub fn heal(&mut self) {
         for fault in self.faults.clone() {
             self.clear(&fault);
         }
     }
 
-    /// Lets the faults of this schedule happen, whose times are counted from now.
+    /// Schedules the faults in `schedule`, with times relative to now.
     pub fn apply_schedule(&mut self, schedule: &Schedule) {
         for scheduled in schedule {
             let start = self.now + scheduled.at;
@@ -96,7 +96,7 @@ impl<N: Node> World<N> {
         }
     }
 
-    /// Uses up a fault that strikes once.
+    /// Consumes one injection of a one-shot fault. Returns whether it was active.
     pub(crate) fn take_one_shot(&mut self, fault: &Fault) -> bool {
         let position = self.faults.iter().position(|active| active == fault);
         if let Some(position) = position {

@@ -1,4 +1,4 @@
-//! What goes wrong: faults as data, schedules of them, and how they are drawn and shrunk.
+//! Fault injection: fault types, and the sampling and shrinking of fault schedules.
 
 mod fault;
 mod inject;

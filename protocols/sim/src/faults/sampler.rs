@@ -1,4 +1,4 @@
-//! [`FaultMix`]: what kinds of faults a scenario wants, and [`Draw`], by which they come from a seed.
+//! [`FaultMix`] and [`FaultSampler`]: generating a random fault schedule from a seed.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -10,13 +10,11 @@ use greenroom_machine::SeededRng;
 use super::{Fault, Schedule, ScheduledFault};
 use crate::node::NodeId;
 
-/// How a fault is drawn.
 type FaultGenerator = Box<dyn Fn(&mut FaultSampler) -> Fault>;
 
-/// The shortest time of a fault.
 const MIN_FAULT_DURATION: Duration = Duration::from_millis(1);
 
-/// What schedules of faults are made of: so many at most of each kind.
+/// A generator of random fault schedules: the kinds of faults, and the maximum count of each.
 ///
 /// ```
 /// use std::time::Duration;
@@ -24,9 +22,9 @@ const MIN_FAULT_DURATION: Duration = Duration::from_millis(1);
 /// use greenroom_sim::{Fault, FaultMix};
 ///
 /// let mix = FaultMix::new(5, Duration::from_secs(60))
-///     .with(3, |draw| Fault::Crash(draw.node()))
-///     .with(2, |draw| Fault::Partition(draw.partition_side()))
-///     .with(1, |draw| Fault::ClockDrift(draw.node(), draw.integer(-200..200)));
+///     .with(3, |sampler| Fault::Crash(sampler.node()))
+///     .with(2, |sampler| Fault::Partition(sampler.partition_side()))
+///     .with(1, |sampler| Fault::ClockDrift(sampler.node(), sampler.integer(-200..200)));
 /// println!("{}", mix.sample(7));
 /// assert_eq!(mix.sample(7), mix.sample(7));
 /// ```
@@ -37,8 +35,8 @@ pub struct FaultMix {
 }
 
 impl FaultMix {
-    /// No faults yet. They will hit the first nodes of a world, so many, and all are over after
-    /// this time.
+    /// Creates an empty fault mix whose faults target the first `node_count` nodes of the simulated
+    /// cluster and end within `duration`.
     #[must_use]
     pub const fn new(node_count: u32, duration: Duration) -> Self {
         Self {
@@ -48,8 +46,8 @@ impl FaultMix {
         }
     }
 
-    /// A little of everything that a world can do to a node. What destroys durable records hits a
-    /// minority.
+    /// Creates a mix with a few faults of every built-in kind. Faults that destroy durable records
+    /// target only a minority of the nodes.
     #[must_use]
     pub fn all(node_count: u32, duration: Duration) -> Self {
         let second = Duration::from_secs(1);
@@ -86,7 +84,7 @@ impl FaultMix {
             })
     }
 
-    /// Up to so many faults that are drawn like this.
+    /// Adds between 0 and `max_count` faults to each schedule, each created by `generator`.
     #[must_use]
     pub fn with(
         mut self,
@@ -98,12 +96,15 @@ impl FaultMix {
         self
     }
 
-    /// The schedule of this seed. Most of its faults are short, and some last for up to a third of
-    /// the time. Half of them begin while another one lasts: together they do what none does alone,
-    /// and ways that are clogged one after another are freed in another order.
+    /// Samples the schedule for `seed`.
+    ///
+    /// Most faults are short, and the longest last a third of the mix's duration. Half of them
+    /// start while another fault is active, because some bugs need a combination of faults. The
+    /// overlap also unclogs links in a different order than they were clogged (FoundationDB's
+    /// swizzle-clogging).
     #[must_use]
     pub fn sample(&self, seed: u64) -> Schedule {
-        // Another stream than that of the world which has the same seed.
+        // Invert the seed to get a different random sequence than the world with the same seed.
         let mut sampler = FaultSampler {
             rng: SeededRng::new(!seed),
             node_count: self.node_count,
@@ -134,23 +135,25 @@ impl fmt::Debug for FaultMix {
     }
 }
 
-/// Draws faults for one [`Schedule`].
+/// A source of random fault parameters for one [`Schedule`].
 #[derive(Debug)]
 pub struct FaultSampler {
     rng: SeededRng,
     node_count: u32,
-    /// Those that may lose what was durable.
+    /// The nodes that may lose durable records.
     minority: Vec<NodeId>,
 }
 
 impl FaultSampler {
-    /// Any node.
+    /// Returns a random node.
     pub fn node(&mut self) -> NodeId {
         NodeId(self.rng.random_below(u64::from(self.node_count)) as u32)
     }
 
-    /// A node out of a minority that is the same for the whole schedule: for faults that destroy
-    /// what was durable, which no protocol survives on a majority. Any node, if there are but two.
+    /// Returns a random node from a minority that is fixed for the whole schedule, or any node if
+    /// there are at most two.
+    ///
+    /// Use this for faults that destroy durable data, which no protocol tolerates on a majority.
     pub fn minority_node(&mut self) -> NodeId {
         match self.rng.random_below(self.minority.len() as u64) {
             _ if self.minority.is_empty() => self.node(),
@@ -158,7 +161,8 @@ impl FaultSampler {
         }
     }
 
-    /// Some nodes, at least one and not all, if there are two or more.
+    /// Returns one side of a partition: a random set with at least one node and, if there are two
+    /// or more, not all of them.
     pub fn partition_side(&mut self) -> BTreeSet<NodeId> {
         let count = 1 + self
             .rng
@@ -169,12 +173,12 @@ impl FaultSampler {
             .collect()
     }
 
-    /// A time in this range.
+    /// Returns a random duration in `range`.
     pub fn duration(&mut self, range: Range<Duration>) -> Duration {
         self.rng.duration_in(&range)
     }
 
-    /// A whole number in this range.
+    /// Returns a random integer in `range`.
     pub fn integer(&mut self, range: Range<i32>) -> i32 {
         let span = i64::from(range.end) - i64::from(range.start);
         range.start + self.rng.random_below(span.max(0) as u64) as i32
@@ -188,8 +192,8 @@ impl FaultSampler {
         nodes
     }
 
-    /// A fault with its time. How long it lasts is drawn by its order of magnitude, so that what is
-    /// shorter than a time-out, and what is longer, both come up.
+    /// Samples a fault with its start time and duration. The duration is log-uniform, so that
+    /// faults both shorter and longer than a protocol's timeouts occur.
     fn schedule_fault(
         &mut self,
         horizon: Duration,
@@ -208,7 +212,7 @@ impl FaultSampler {
         };
         let at = self.rng.duration_in(&start_range).min(latest_start);
         ScheduledFault {
-            // Whole milliseconds are easier to read, and as good.
+            // Whole milliseconds are easier to read and precise enough.
             at: Duration::from_millis(at.as_millis() as u64),
             duration,
             fault: generator(self),

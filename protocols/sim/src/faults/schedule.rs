@@ -1,4 +1,4 @@
-//! [`Schedule`]: which faults happen when.
+//! [`Schedule`]: a list of faults with their start times and durations.
 
 use std::fmt;
 use std::slice;
@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use super::Fault;
 
-/// Which faults happen when, to be [followed](crate::World::follow) by a world.
+/// A list of timed faults, for [`World::apply_schedule`](crate::World::apply_schedule).
 ///
-/// It is drawn from a [`FaultMix`](super::FaultMix), or written down:
+/// Sample a schedule from a [`FaultMix`](super::FaultMix), or write one by hand:
 ///
 /// ```
 /// use std::time::Duration;
@@ -22,19 +22,20 @@ use super::Fault;
 /// }]
 /// .into_iter()
 /// .collect();
-/// assert_eq!(schedule.to_string(), "  at 2.4s for 350ms: nodes 0 and 2 are cut off\n");
+/// assert_eq!(schedule.to_string(), "  at 2.4s for 350ms: nodes 0 and 2 are partitioned\n");
 /// ```
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Schedule(pub(crate) Vec<ScheduledFault>);
 
-/// A fault, and its time.
+/// A fault with its start time and duration.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct ScheduledFault {
-    /// When it begins, from the beginning of the schedule.
+    /// Start time, relative to the start of the schedule.
     pub at: Duration,
-    /// How long it lasts. It says nothing where a fault is over at once, such as a cut.
+    /// Time until the fault is cleared. Irrelevant for instantaneous faults such as a connection
+    /// reset.
     pub duration: Duration,
-    /// What goes wrong.
+    /// The fault to inject.
     pub fault: Fault,
 }
 
@@ -53,7 +54,7 @@ impl<'a> IntoIterator for &'a Schedule {
     }
 }
 
-/// A line for each fault.
+/// Prints one fault per line.
 impl fmt::Display for Schedule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0
@@ -66,13 +67,13 @@ impl fmt::Display for ScheduledFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
             at,
-            duration: lasts,
+            duration,
             fault,
         } = self;
         if fault.is_instantaneous() || matches!(fault, Fault::Removal(_)) {
             write!(f, "at {at:?}: {fault}")
         } else {
-            write!(f, "at {at:?} for {lasts:?}: {fault}")
+            write!(f, "at {at:?} for {duration:?}: {fault}")
         }
     }
 }

@@ -1,7 +1,7 @@
-//! Delta debugging: of what fails, the little that fails still.
+//! Delta debugging: shrinking a failing input to a minimal one.
 
-/// Takes away what is not needed for a failure, as long as it `fails` without it: halves first,
-/// then smaller and smaller parts, at last each one alone (Zeller's ddmin, complements only).
+/// Returns a minimal subsequence of `items` for which `fails` still returns `true`. Removes halves
+/// first, then smaller chunks, and finally single items (Zeller's ddmin, complements only).
 pub(crate) fn shrink<T: Clone>(items: &[T], mut fails: impl FnMut(&[T]) -> bool) -> Vec<T> {
     let mut remaining = items.to_vec();
     let mut chunk_size = remaining.len().div_ceil(2);
@@ -17,7 +17,7 @@ pub(crate) fn shrink<T: Clone>(items: &[T], mut fails: impl FnMut(&[T]) -> bool)
                 start += chunk_size;
             }
         }
-        // What is left may have become needless by what went after it.
+        // Repeat the single-item pass after a removal, which may have made earlier items redundant.
         if chunk_size > 1 || !has_shrunk {
             chunk_size /= 2;
         }
@@ -39,7 +39,8 @@ mod tests {
         ) {
             let items: Vec<_> = (0..count).collect();
             prop_assume!(needed.iter().all(|item| *item < count));
-            let remaining = shrink(&items, |remaining| needed.iter().all(|item| remaining.contains(item)));
+            let remaining =
+                shrink(&items, |remaining| needed.iter().all(|item| remaining.contains(item)));
             prop_assert_eq!(remaining, needed.into_iter().collect::<Vec<_>>());
         }
     }

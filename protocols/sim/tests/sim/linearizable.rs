@@ -1,4 +1,4 @@
-//! The checker against all orders tried one by one, and what it says.
+//! Tests of the linearizability checker: agreement with brute force, and its error reports.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ const fn at(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-/// Begin, end, what for, and the answer, if there was one.
+/// Invocation time, return time, operation, and result (`None` if indeterminate).
 type CallRecord = (u64, u64, RegisterOp<u8>, Option<RegisterRet<u8>>);
 
 fn history(records: &[CallRecord]) -> History<Register<u8>> {
@@ -28,7 +28,7 @@ fn history(records: &[CallRecord]) -> History<Register<u8>> {
     history
 }
 
-/// Whether some order of the calls that are left explains their answers, by trying them all.
+/// Returns whether any order of the `remaining` calls is a valid linearization, by trying them all.
 fn brute_force_linearizable(register: &Register<u8>, remaining: &[CallRecord]) -> bool {
     remaining.iter().all(|(.., ret)| ret.is_none())
         || (0..remaining.len()).any(|next| {
@@ -58,7 +58,7 @@ fn any_record() -> impl Strategy<Value = CallRecord> {
                 CompareAndSwap(..) if !is_written => Value(value),
                 Write(_) | CompareAndSwap(..) => Written,
             };
-            // Nothing ends when something begins: then the order of the records would count.
+            // Use even start and odd end times, because ties would be broken by recording order.
             let (start, end) = (2 * start, 2 * (start + duration) + 1);
             (start, end, op, (returns > 0).then_some(ret))
         },
@@ -73,7 +73,12 @@ proptest! {
         records in proptest::collection::vec(any_record(), 0..6),
     ) {
         let found = linearizable(&history(&records));
-        prop_assert_eq!(found.is_ok(), brute_force_linearizable(&Register::default(), &records), "{:?}", found);
+        prop_assert_eq!(
+            found.is_ok(),
+            brute_force_linearizable(&Register::default(), &records),
+            "{:?}",
+            found
+        );
     }
 }
 
@@ -100,13 +105,13 @@ fn both_orders_of_indeterminate_calls_are_explored() {
         (3, 0, CompareAndSwap(Some(1), 2), None),
         (4, 5, Read, Some(Value(Some(2)))),
         (6, 7, Write(3), Some(Written)),
-        // Only the write can have come so late.
+        // Only the indeterminate write, not the compare-and-swap, can take effect this late.
         (8, 9, Read, Some(Value(Some(2)))),
     ]);
     linearizable(&history).unwrap();
 }
 
-/// Four clients at 25 keys, each of which sees what it should; some never hear of their writes.
+/// Builds a linearizable history of four clients and 25 keys, with some indeterminate writes.
 fn large_history(calls: u64) -> History<KeyValue<u64, u64>> {
     let mut history = History::new();
     let mut values = vec![None; 25];
@@ -130,6 +135,6 @@ fn large_history_is_checked_and_one_stale_read_is_found() {
     let read = history.invoke(at(9_000), (3, Read));
     history.ok(at(9_001), read, Value(Some(4)));
     let error = linearizable(&history).unwrap_err().to_string();
-    // The write of the value that was read, one after it, and the read.
+    // A header, then the write of the stale value, a later write, and the read.
     assert_eq!(error.lines().count(), 4, "{error}");
 }

@@ -1,9 +1,9 @@
-//! How two nodes find what one of them has missed, and what it costs them.
+//! Correctness and cost of anti-entropy between two nodes.
 
 use super::test_node::{TestNode, member, member_id};
 use super::*;
 
-/// What a comparison took.
+/// The traffic caused by one sync.
 #[derive(Debug, Default)]
 struct Cost {
     messages: usize,
@@ -11,7 +11,7 @@ struct Cost {
     max_message_size: usize,
 }
 
-/// Lets the first node compare itself with the second, until neither has more to say.
+/// Starts a sync from `first` to `second` and delivers messages until both are quiet.
 fn run_sync(first: &mut TestNode, second: &mut TestNode) -> Cost {
     let (mut cost, to) = (Cost::default(), second.gossip.local_member().address);
     first.take_sent();
@@ -65,7 +65,7 @@ fn syncing_one_difference_in_2000_members_takes_few_small_messages() {
 
 #[test]
 fn joining_node_learns_all_members_in_bounded_messages() {
-    // As long as it gets: the connection for control takes 16 KiB.
+    // Names and metadata are near their maximum size. The control connection accepts 16 KiB.
     let large_member = |index: u64| {
         let mut member = Member::clone(&member(index));
         let label = format!("n{index:062}");
@@ -80,7 +80,7 @@ fn joining_node_learns_all_members_in_bounded_messages() {
     let cost = run_sync(&mut joiner, &mut existing);
     assert_eq!(joiner.gossip.members().count(), 592);
     assert!(cost.max_message_size < 12_000, "{cost:?}");
-    // They differ in everything again.
+    // Make the two tables differ in every large entry again.
     let known_members = joiner.gossip.members().cloned().collect::<Vec<_>>();
     for member in known_members {
         if member.id.name.as_str().len() > 10 {

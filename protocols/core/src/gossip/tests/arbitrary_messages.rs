@@ -1,4 +1,4 @@
-//! Any messages in any order, from nodes of a few names, and what holds whatever is heard.
+//! Property test: invariants hold for arbitrary message sequences from a few nodes.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -7,7 +7,7 @@ use super::event_checker::EventChecker;
 use super::test_node::{TestNode, member_id};
 use super::*;
 
-/// Of this many nodes, each with some lives.
+/// The number of distinct node names. Each name has several generations.
 const NODE_COUNT: u64 = 6;
 
 fn any_member_id() -> impl Strategy<Value = MemberId> {
@@ -24,7 +24,7 @@ fn any_counter() -> impl Strategy<Value = u32> {
 fn any_member() -> impl Strategy<Value = Arc<Member<u64>>> {
     (any_member_id(), 0_u64..2, 0..NODE_COUNT).prop_map(|(id, version, address)| {
         let metadata = Metadata::default().set("version", version.to_string());
-        let metadata = metadata.expect("small");
+        let metadata = metadata.expect("metadata is within the size limit");
         Arc::new(Member {
             id,
             address,
@@ -35,12 +35,14 @@ fn any_member() -> impl Strategy<Value = Arc<Member<u64>>> {
 
 fn any_update() -> impl Strategy<Value = Update<u64>> {
     let accusers = vec((0..NODE_COUNT as usize).prop_map(name), 0..6);
-    let payload = BroadcastPayload::new("hear").expect("short");
+    let payload = BroadcastPayload::new("hear").expect("payload is within the size limit");
     prop_oneof![
-        4 => (any_counter(), any_member()).prop_map(|(incarnation, member)| Update::Alive(incarnation, member)),
+        4 => (any_counter(), any_member())
+            .prop_map(|(incarnation, member)| Update::Alive(incarnation, member)),
         3 => (any_counter(), any_member_id(), accusers)
-            .prop_map(|(incarnation, id, suspected_by)| Update::Suspect(incarnation, id, suspected_by)),
-        1 => (any_counter(), any_member_id()).prop_map(|(incarnation, id)| Update::Down(incarnation, id)),
+            .prop_map(|(incarnation, id, accusers)| Update::Suspect(incarnation, id, accusers)),
+        1 => (any_counter(), any_member_id())
+            .prop_map(|(incarnation, id)| Update::Down(incarnation, id)),
         1 => any_member_id().prop_map(Update::Left),
         1 => (any_member_id(), any_counter()).prop_map(move |(from, seq)| {
             let payload = payload.clone();
@@ -89,7 +91,7 @@ fn any_body() -> impl Strategy<Value = Body<u64>> {
 enum Step {
     Receive(MemberId, Body<u64>, Vec<Update<u64>>),
     Run(u64),
-    /// Somebody answers no more, or again.
+    /// Makes a peer stop or resume responding.
     ToggleUnresponsive(u64),
 }
 
@@ -125,8 +127,9 @@ proptest! {
             node.take_events().iter().for_each(|event| checker.observe(1, event));
             node.gossip.table.check_invariants();
             node.gossip.broadcast_queue.check_invariants();
-            let bytes: usize = node.take_sent().iter().map(|(_, message)| message.encode().len()).sum();
-            prop_assert!(bytes < 100_000, "{} bytes at once", bytes);
+            let bytes: usize =
+                node.take_sent().iter().map(|(_, message)| message.encode().len()).sum();
+            prop_assert!(bytes < 100_000, "expected under 100 kB per step, sent {} bytes", bytes);
             sent += bytes;
         }
         prop_assert!(sent > 0);

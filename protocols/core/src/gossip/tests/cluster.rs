@@ -1,21 +1,21 @@
-//! [`Cluster`]: many machines in the simulator.
+//! A simulated cluster of gossip nodes.
 
 use greenroom_sim::{Boot, Effect, Fault, Link, Node, Received, World};
 
 use super::event_checker::EventChecker;
 use super::*;
 
-/// A node of the simulator, whose address is its number.
+/// A simulated node that uses its `NodeId` as its address.
 pub(super) struct Peer {
     gossip: Gossip<NodeId>,
     boot_count: u32,
-    /// About how many bytes it has sent.
+    /// The approximate number of bytes sent.
     sent_bytes: usize,
 }
 
 pub(super) enum PeerInput {
     Gossip(Input<NodeId>),
-    /// It turns out to have known these for long.
+    /// Preloads the member table, as if the cluster had already converged.
     SetMembers(Vec<Arc<Member<NodeId>>>),
     Noop,
 }
@@ -41,7 +41,7 @@ impl Machine for Peer {
     fn poll_output(&mut self) -> Option<Output<NodeId>> {
         let output = self.gossip.poll_output()?;
         if let Output::Send(_, message) = &output {
-            /// Of what each message has.
+            /// The approximate size of a message without its updates.
             const HEADER_SIZE: usize = 48;
             self.sent_bytes +=
                 HEADER_SIZE + message.updates.iter().map(Update::size).sum::<usize>();
@@ -76,7 +76,7 @@ impl Node for Peer {
     }
 }
 
-/// Many machines, by their numbers, and what each has told.
+/// Simulated nodes, addressed by index, each with a checker for its events.
 pub(super) struct Cluster {
     pub(super) world: World<Peer>,
     pub(super) nodes: Vec<NodeId>,
@@ -89,7 +89,7 @@ pub(super) fn link(loss: f64) -> Link {
 }
 
 impl Cluster {
-    /// So many nodes that know the first, and have found each other.
+    /// Creates `count` nodes that join through node 0, and runs them for 60 s.
     pub(super) fn new(seed: u64, count: usize, loss: f64) -> Self {
         let mut cluster = Self::with_config(seed, count, loss, GossipConfig::default());
         for node in 0..count {
@@ -100,7 +100,7 @@ impl Cluster {
         cluster
     }
 
-    /// So many nodes that have known each other for long.
+    /// Creates `count` nodes that already know each other.
     pub(super) fn converged(seed: u64, count: usize, loss: f64, config: GossipConfig) -> Self {
         let mut cluster = Self::with_config(seed, count, loss, config);
         let members = (0..count).map(|node| Arc::new(cluster.gossip(node).local_member().clone()));
@@ -130,7 +130,7 @@ impl Cluster {
         cluster
     }
 
-    /// Adds a node, which knows nobody yet.
+    /// Adds a node that has not joined yet.
     pub(super) fn add_node(&mut self) {
         let config = self.config.clone();
         let seeds: Vec<_> = self.nodes.iter().copied().take(2).collect();
@@ -145,7 +145,7 @@ impl Cluster {
         self.world.inject(Fault::Crash(self.nodes[node]));
     }
 
-    /// Starts a node again, which remembers nothing but where the others were to be found.
+    /// Restarts `node` with no state except `seeds`.
     pub(super) fn restart(&mut self, node: usize, seeds: &[usize]) {
         if self.world.is_up(self.nodes[node]) {
             self.crash(node);
@@ -160,13 +160,14 @@ impl Cluster {
         self.world.input(self.nodes[node], PeerInput::Gossip(input));
     }
 
-    /// Cuts some off from the others, for so long.
+    /// Partitions `isolated` from the other nodes and runs for `duration`, then heals the
+    /// partition.
     pub(super) fn partition_for(&mut self, isolated: &[usize], duration: Duration) {
         let isolated = isolated.iter().map(|node| self.nodes[*node]);
         self.inject_for(&Fault::Partition(isolated.collect()), duration);
     }
 
-    /// Something goes wrong, for so long.
+    /// Injects `fault`, runs for `duration` and clears the fault.
     pub(super) fn inject_for(&mut self, fault: &Fault, duration: Duration) {
         self.world.inject(fault.clone());
         self.run(duration);
@@ -177,7 +178,7 @@ impl Cluster {
         self.world.coverage()["sent"]
     }
 
-    /// About how many bytes each node has sent, in the mean.
+    /// Returns the approximate mean number of bytes sent per node.
     pub(super) fn mean_bytes_sent(&self) -> f64 {
         let sent_bytes = self
             .nodes
@@ -186,7 +187,7 @@ impl Cluster {
         sent_bytes.sum::<usize>() as f64 / self.nodes.len() as f64
     }
 
-    /// Lets time go on, and gives what was told meanwhile.
+    /// Runs the simulation for `duration` and returns the events emitted.
     pub(super) fn run(&mut self, duration: Duration) -> Vec<(Duration, usize, Event<NodeId>)> {
         let (checkers, mut events) = (&mut self.checkers, Vec::new());
         let mut observe = |world: &mut World<Peer>| {
@@ -207,12 +208,9 @@ impl Cluster {
 
     pub(super) fn view(&self, node: usize) -> BTreeSet<(NodeName, [u64; 2])> {
         let ids = self.gossip(node).members().map(|member| &member.id);
-        ids.map(
-            |MemberId {
-                 name,
-                 generation: epoch,
-             }| (name.clone(), [epoch.number(), epoch.nonce()]),
-        )
+        ids.map(|MemberId { name, generation }| {
+            (name.clone(), [generation.number(), generation.nonce()])
+        })
         .collect()
     }
 
@@ -220,7 +218,7 @@ impl Cluster {
         self.view(node).into_iter().map(|(name, _)| name).collect()
     }
 
-    /// Whether these know each other, in the same lives, and nobody else.
+    /// Returns `true` if `nodes` see exactly each other, with the same generations.
     pub(super) fn has_converged(&self, nodes: impl IntoIterator<Item = usize>) -> bool {
         let nodes: Vec<_> = nodes.into_iter().collect();
         let names: BTreeSet<_> = nodes.iter().copied().map(name).collect();
@@ -228,12 +226,12 @@ impl Cluster {
         self.names(nodes[0]) == names && nodes.iter().all(|node| self.view(*node) == view)
     }
 
-    /// How long it takes until these agree; panics after this time.
+    /// Runs until `nodes` converge and returns the elapsed time. Panics after `timeout`.
     pub(super) fn run_until_converged(&mut self, nodes: &[usize], timeout: Duration) -> Duration {
         let start = self.world.now();
         while !self.has_converged(nodes.iter().copied()) {
             let elapsed = self.world.now() - start;
-            assert!(elapsed < timeout, "they don't agree after {elapsed:?}");
+            assert!(elapsed < timeout, "views did not converge in {elapsed:?}");
             self.run(secs(1));
         }
         self.world.now() - start
@@ -250,7 +248,7 @@ fn boot_peer(boot: &Boot<()>, config: &GossipConfig, seeds: &[NodeId]) -> Peer {
         metadata: Metadata::default(),
     };
     let rng = ChaCha8Rng::seed_from_u64(boot.seed);
-    let mut gossip = Gossip::new(local_member, config.clone(), rng).expect("they fit");
+    let mut gossip = Gossip::new(local_member, config.clone(), rng).expect("config is valid");
     let boot_count = boot.boot_count;
     if boot_count > 1 {
         gossip.handle(boot.now, Input::Join(seeds.to_vec()));

@@ -1,4 +1,4 @@
-//! Clusters that come together, and know who is gone.
+//! Convergence and failure detection in simulated clusters.
 
 use super::*;
 
@@ -32,7 +32,7 @@ fn healed_partition_merges_and_only_the_minority_rejoins() {
         for node in 1..12 {
             assert_eq!(cluster.view(node), after, "node {node}");
         }
-        // Only those of the smaller part have another life.
+        // Only the minority side has new generations.
         let unchanged: BTreeSet<_> = before.intersection(&after).map(|(name, _)| name).collect();
         assert_eq!(
             unchanged,
@@ -54,7 +54,7 @@ fn packet_loss_alone_marks_no_member_down() {
             }
         }
     });
-    assert!(suspected > 0, "nothing was put to the test");
+    assert!(suspected > 0, "expected packet loss to cause suspicions");
 }
 
 #[test]

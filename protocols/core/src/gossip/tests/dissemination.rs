@@ -1,10 +1,10 @@
-//! What is told on: how often, in which order, and that all hear it.
+//! Dissemination of updates: retransmit limits, ordering and delivery.
 
 use super::test_node::{TestNode, member, member_id, restarted_id, restarted_member};
 use super::*;
 
 fn payload(text: &str) -> BroadcastPayload {
-    BroadcastPayload::new(text).expect("short")
+    BroadcastPayload::new(text).expect("payload is within the size limit")
 }
 
 fn broadcast(from: u64, seq: u32) -> Update<u64> {
@@ -15,7 +15,7 @@ fn broadcast(from: u64, seq: u32) -> Update<u64> {
     })
 }
 
-/// How often it has sent these news.
+/// Returns the number of messages in `sent` that carry `update`.
 fn count_transmits(sent: &[(u64, Message<u64>)], update: &Update<u64>) -> usize {
     let matching = sent
         .iter()
@@ -38,7 +38,7 @@ fn updates_are_retransmitted_exactly_up_to_the_limit() {
             assert_eq!(
                 count_transmits(&sent, update),
                 retransmit_limit,
-                "among {peer_count}"
+                "wrong transmit count with {peer_count} peers"
             );
         }
         let gossiped = sent
@@ -72,7 +72,7 @@ fn first_update_is_gossiped_at_once_and_later_ones_next_round() {
 
 #[test]
 fn least_transmitted_then_newest_update_is_sent_first() {
-    // Each message has room for one.
+    // Only one update fits in each message.
     let config = GossipConfig {
         max_piggyback_bytes: 1,
         fanout: 1,
@@ -106,7 +106,7 @@ fn duplicate_broadcast_is_delivered_once() {
         node.receive_update(broadcast(3, seq));
     }
     assert_eq!(node.take_events(), [received(), received()]);
-    // Its own, and those of nobody known.
+    // The node's own broadcasts and those of unknown members are not delivered.
     node.receive_update(broadcast(0, 1));
     node.receive_update(broadcast(77, 1));
     assert_eq!(node.take_events(), []);
@@ -150,8 +150,8 @@ fn many_broadcasts_reach_almost_all_nodes_without_duplicates() {
                 let text = format!("{from}: {seq}");
                 let data = payload(&text);
                 cluster.input(from, Input::Broadcast(data));
-                let peer_count = cluster.nodes.iter().filter(|other| **other != node);
-                expected.extend(peer_count.map(|other| (other.index(), text.clone().into_bytes())));
+                let peers = cluster.nodes.iter().filter(|other| **other != node);
+                expected.extend(peers.map(|other| (other.index(), text.clone().into_bytes())));
             }
         }
         let events = cluster.run(secs(30)).into_iter();
@@ -162,15 +162,16 @@ fn many_broadcasts_reach_almost_all_nodes_without_duplicates() {
             })
             .collect();
         let distinct: BTreeSet<_> = received.iter().cloned().collect();
-        assert_eq!(received.len(), distinct.len(), "something was heard twice");
+        assert_eq!(received.len(), distinct.len(), "expected no duplicates");
         assert!(distinct.is_subset(&expected));
         expected_count += expected.len();
         missed += expected.len() - distinct.len();
     });
-    // Chance leaves one out in some thousand, and those that travel together are missed together.
+    // Gossip misses about one delivery in several thousand, and broadcasts that share a message are
+    // missed together.
     assert!(
         missed < expected_count / 200,
-        "of {expected_count}, {missed} were missed"
+        "expected under 0.5% of {expected_count} deliveries to be missed, got {missed}"
     );
 }
 

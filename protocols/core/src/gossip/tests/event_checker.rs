@@ -1,21 +1,21 @@
-//! [`Told`]: who is there, by what a node has told alone.
+//! A consistency checker for the event stream of one node.
 
 use std::collections::BTreeMap;
 
 use super::*;
 
-/// Who is there to a node, by its events alone. It panics when these make no sense: who joins was
-/// not there, who goes was, and no life of a node comes back after it was gone.
+/// A membership view rebuilt from one node's events. Panics if a member joins while present,
+/// departs while absent, or returns with a generation that has already departed.
 #[derive(Debug, Default)]
 pub(super) struct EventChecker {
-    /// Its process.
+    /// The boot count of the observed process.
     boot_count: u32,
     active: BTreeMap<NodeName, MemberId>,
     departed: Vec<MemberId>,
 }
 
 impl EventChecker {
-    /// To a node that knew these from the beginning.
+    /// Creates a checker for a node that starts with the members `ids`.
     pub(super) fn with_members(ids: impl IntoIterator<Item = MemberId>) -> Self {
         let active = ids.into_iter().map(|id| (id.name.clone(), id));
         Self {
@@ -25,7 +25,7 @@ impl EventChecker {
         }
     }
 
-    /// This process of the node tells something. A new one knows nothing of the one before.
+    /// Checks and applies `event`. A change of `boot_count` resets the view.
     pub(super) fn observe<A: std::fmt::Debug>(&mut self, boot_count: u32, event: &Event<A>) {
         if boot_count != self.boot_count {
             *self = Self {
@@ -37,7 +37,7 @@ impl EventChecker {
             Event::Joined(member) => {
                 assert!(
                     !self.departed.contains(&member.id),
-                    "resurrected: {event:?}"
+                    "departed generation joined again: {event:?}"
                 );
                 let previous = self
                     .active
@@ -55,12 +55,12 @@ impl EventChecker {
                     "{event:?}"
                 );
             }
-            // Its next life knows nothing of what this one thought of others.
+            // A new generation starts with an empty view.
             Event::Rejoining(_) => {
                 assert!(self.active.is_empty());
                 self.departed.clear();
             }
-            // What somebody said before it went may be heard after that.
+            // A broadcast may arrive after its sender has departed.
             Event::BroadcastReceived(..)
             | Event::Refused(..)
             | Event::Malformed(..)

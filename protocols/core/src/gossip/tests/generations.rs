@@ -1,9 +1,9 @@
-//! Lives of a node: that one ends, and another begins.
+//! Generation changes: restarts, rejoining, name conflicts and leaving.
 
 use super::test_node::{TestNode, member, member_id, restarted_id, restarted_member, suspect};
 use super::*;
 
-/// A node to which this one is down.
+/// Returns a node that has marked the peers in `down` as down.
 fn node_with_down_peers(peer_count: u64, down: &[u64]) -> TestNode {
     let mut node = TestNode::with_peers(peer_count);
     for index in down {
@@ -40,7 +40,7 @@ fn down_is_final_for_a_generation_but_a_newer_one_can_join() {
     node.receive_update(Update::Alive(0, restarted_member(4)));
     assert_eq!(node.state(4), Some(MemberState::Alive));
     assert_eq!(node.take_events(), [Event::Joined(restarted_member(4))]);
-    // What is said of the earlier life does not concern it.
+    // Updates about the earlier generation are ignored.
     node.receive_update(Update::Down(9, member_id(4)));
     node.receive_update(suspect(4, 9, &[1]));
     node.receive_update(Update::Left(member_id(4)));
@@ -84,10 +84,10 @@ fn node_declared_down_rejoins_with_new_generation() {
     let mut node = TestNode::with_peers(9);
     node.take_events();
     node.take_sent();
-    // Of an earlier life.
+    // A declaration for another generation is ignored.
     node.receive(1, declared_down(restarted_id(0).generation, 9), Vec::new());
     assert_eq!(node.take_events(), []);
-    // One alone may have missed something.
+    // A single peer is not believed, since it may have missed an update.
     node.receive(2, declared_down(member_id(0).generation, 9), Vec::new());
     node.receive(2, declared_down(member_id(0).generation, 9), Vec::new());
     assert_eq!(node.take_events(), []);
@@ -102,7 +102,7 @@ fn node_declared_down_rejoins_with_new_generation() {
     assert_eq!(node.gossip.members().count(), 1);
     let (to, message) = node.take_sent().remove(0);
     assert!(matches!((to, message.body), (1, Body::Sync(_))));
-    // That may be lost.
+    // The first sync may be lost, so the node also contacts other former peers.
     node.run(secs(1));
     let contacted: BTreeSet<_> = node.take_sent().into_iter().map(|(to, _)| to).collect();
     assert!(
@@ -125,23 +125,26 @@ fn lone_peer_declaring_a_healthy_node_down_is_told_to_rejoin() {
     node.receive(4, declared_down(member_id(0).generation, 9), Vec::new());
     let (to, message) = node.take_sent().remove(0);
     let Body::DeclaredDown {
-        generation: epoch,
-        member_count: members,
+        generation,
+        member_count,
         ..
     } = message.body
     else {
         panic!("{message:?}");
     };
-    assert_eq!((to, epoch, members), (4, member_id(4).generation, 10));
+    assert_eq!(
+        (to, generation, member_count),
+        (4, member_id(4).generation, 10)
+    );
     assert_eq!(node.take_events(), []);
 
-    // Of two, none can ask a third.
+    // In a two-node cluster there is no third member to confirm.
     let mut node = TestNode::with_peers(1);
     node.receive(1, declared_down(member_id(0).generation, 1), Vec::new());
     assert!(node.take_events().iter().any(is_rejoining));
 }
 
-/// Lets two talk that are each down to the other's part, and says who begins another life.
+/// Connects two nodes from opposite sides of a partition, and returns the ones that rejoin.
 fn heal_partition(first: u64, first_side: &[u64], second: u64, second_side: &[u64]) -> Vec<u64> {
     let node_in_partition = |local_index, reachable: &[u64], unreachable: &[u64]| {
         let all = [reachable, unreachable].concat();
@@ -172,7 +175,7 @@ fn heal_partition(first: u64, first_side: &[u64], second: u64, second_side: &[u6
         for (_, message) in
             sent.filter(|(_, sent_message)| matches!(sent_message.body, Body::DeclaredDown { .. }))
         {
-            assert!(round < 4, "they deny each other for ever");
+            assert!(round < 4, "expected the `DeclaredDown` exchange to end");
             receiver.receive(*from, message.body, Vec::new());
         }
         nodes.reverse();
@@ -213,7 +216,7 @@ fn exactly_one_of_two_equal_partitions_rejoins() {
 
 #[test]
 fn node_restarted_with_earlier_clock_supersedes_its_old_generation() {
-    // The node was started again with its clock set back, at the same address.
+    // The node restarted at the same address with its clock set back.
     for update in [
         Update::Alive(3, restarted_member(0)),
         Update::Down(3, restarted_id(0)),
@@ -223,11 +226,11 @@ fn node_restarted_with_earlier_clock_supersedes_its_old_generation() {
         assert!(node.gossip.local_member().id.generation > restarted_id(0).generation);
         assert!(node.take_events().iter().any(is_rejoining));
     }
-    // A suspicion does not tell whether it was this node or another one of that name.
+    // A suspicion does not show whether it refers to this node or to another with the same name.
     let mut node = TestNode::with_peers(3);
     node.receive_update(Update::Suspect(3, restarted_id(0), vec![name(1)]));
     assert_eq!(node.gossip.local_member().id, member_id(0));
-    // But whom it asks knows more.
+    // A peer answers a ping from the older generation with the newer generation's full entry.
     let mut second = TestNode::with_peers(3);
     second.receive_update(Update::Alive(0, restarted_member(1)));
     second.receive_update(Update::Suspect(0, restarted_id(1), vec![name(2)]));
@@ -276,7 +279,7 @@ fn nodes_with_conflicting_views_do_not_reply_in_a_loop() {
                 .filter(|(destination, _)| *destination == to)
             {
                 messages += 1;
-                assert!(messages < 30, "without end");
+                assert!(messages < 30, "expected the exchange to end");
                 nodes[0].receive_from(from.clone(), message.body, message.updates);
             }
             nodes.reverse();
@@ -297,24 +300,24 @@ fn restarted_member_is_probed_at_its_new_address() {
 
 #[test]
 fn name_conflict_stops_the_older_generation() {
-    let mut rival = Member::clone(&restarted_member(0));
-    rival.address = 77;
-    let rival = Arc::new(rival);
+    let mut conflicting = Member::clone(&restarted_member(0));
+    conflicting.address = 77;
+    let conflicting = Arc::new(conflicting);
     let mut node = TestNode::with_peers(3);
     node.take_events();
     node.take_sent();
     let updates = vec![
         Update::Alive(0, member(8)),
-        Update::Alive(0, Arc::clone(&rival)),
+        Update::Alive(0, Arc::clone(&conflicting)),
         Update::Alive(0, member(9)),
     ];
     let generation = member_id(0).generation;
     node.receive(1, Body::Ping { seq: 1, generation }, updates);
     assert_eq!(
         node.take_events(),
-        [Event::Joined(member(9)), Event::NameConflict(rival)]
+        [Event::Joined(member(9)), Event::NameConflict(conflicting)]
     );
-    // It says nothing more.
+    // The stopped node produces no further output.
     assert_eq!(node.gossip.poll_timeout(), None);
     node.receive_update(Update::Alive(0, member(7)));
     node.run(secs(60));
@@ -348,7 +351,7 @@ fn leaving_node_announces_leave_and_then_stops() {
     node.take_events();
     node.input(Input::Leave);
     for incarnation in 1..=20 {
-        // Others have much to tell meanwhile, and one of them takes it for dead.
+        // Meanwhile, other updates keep arriving and one peer declares the node down.
         node.receive_update(Update::Alive(incarnation, member(2)));
         node.receive(3, declared_down(member_id(0).generation, 9), Vec::new());
         node.run(Duration::from_millis(200));

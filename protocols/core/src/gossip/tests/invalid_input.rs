@@ -1,4 +1,4 @@
-//! What no well-behaved node says, or not to this one.
+//! Refused messages, invalid configuration and limits.
 
 use super::test_node::{TestNode, member, member_id, message, restarted_member};
 use super::*;
@@ -10,7 +10,7 @@ fn expect_refused(node: &mut TestNode, message: Message<u64>) -> RejectReason {
     assert_eq!(node.gossip.stats().refused_messages, refused_before + 1);
     let response = node.take_sent().remove(0);
     let (55, Body::Refused(reason)) = (response.0, response.1.body) else {
-        panic!("it was taken");
+        panic!("expected a refusal addressed to the sender");
     };
     assert_eq!(
         node.take_events().pop(),
@@ -50,7 +50,7 @@ fn ineligible_node_is_refused_with_the_reason() {
     assert_eq!(reason, RejectReason::ClusterFull(4));
     assert_eq!(node.gossip.members().count(), 4);
 
-    // One of the members comes back: it has its place still.
+    // A restarted member is accepted even though the cluster is full.
     let cluster = "shop".into();
     let mut restarted = Message {
         cluster,
@@ -94,7 +94,7 @@ fn invalid_config_is_rejected() {
     };
     assert_eq!(validate(|_| {}), Ok(()));
     let error = validate(|invalid| invalid.max_piggyback_bytes = 0).unwrap_err();
-    assert_eq!(error, "`max_piggyback_bytes` can't be zero");
+    assert_eq!(error, "`max_piggyback_bytes` must be greater than zero");
     let error = validate(|invalid| invalid.probe_interval = invalid.probe_timeout).unwrap_err();
     assert!(error.contains("500ms"), "{error}");
     let error = validate(|invalid| invalid.tombstone_timeout = secs(100)).unwrap_err();
@@ -121,11 +121,11 @@ fn newer_protocol_version_is_refused_even_with_unknown_body() {
     let mut node = TestNode::with_peers(3);
     let reason = expect_refused(
         &mut node,
-        Message::decode(&bytes).expect("it is of another version"),
+        Message::decode(&bytes).expect("the header of another version decodes"),
     );
     assert_eq!(reason, RejectReason::VersionMismatch(PROTOCOL_VERSION));
     bytes[0] = PROTOCOL_VERSION;
-    Message::<u64>::decode(&bytes).expect_err("this version does not say that");
+    Message::<u64>::decode(&bytes).expect_err("an unknown body is invalid in the current version");
 }
 
 #[test]
@@ -143,7 +143,7 @@ fn tombstones_are_evicted_to_admit_new_members() {
         assert_eq!(node.state(index), Some(MemberState::Alive));
         node.receive_update(Update::Left(member_id(index)));
     }
-    // The last ones are remembered still.
+    // Only the most recent tombstones remain.
     assert_eq!(
         [node.state(39), node.state(10)],
         [Some(MemberState::Left), None]

@@ -1,5 +1,5 @@
-//! What holds for clusters of any size, whatever happens to them. That no life comes back after it
-//! was down is checked in each run of a [`Cluster`].
+//! Scalability and convergence under faults. Every [`Cluster`] run also checks that no generation
+//! returns after it was declared down.
 
 use greenroom_sim::{Coverage, Fault, FaultMix, for_schedules};
 
@@ -7,7 +7,8 @@ use super::*;
 
 #[test]
 fn crash_detection_time_is_logarithmic_in_cluster_size() {
-    // The least time of a suspicion is 4, 4, 6.4, 8 and 9.9 s: that, and some periods to notice it.
+    // The minimum suspicion timeouts are 4, 4, 6.4, 8 and 9.9 s. Each limit adds a few probe
+    // intervals for detection.
     for (count, seeds, timeout_secs) in [
         (3, 20, 8),
         (10, 20, 10),
@@ -24,8 +25,9 @@ fn crash_detection_time_is_logarithmic_in_cluster_size() {
             let elapsed = cluster.run_until_converged(&rest, secs(timeout_secs));
             let sent =
                 (cluster.messages_sent() - before) as f64 / count as f64 / elapsed.as_secs_f64();
-            // Fifteen in rounds, as long as something is new, and two for probes.
-            assert!(sent < 17.0, "each has sent {sent} messages a second");
+            // Gossip rounds send 15 messages per second while updates are queued, and probes send
+            // 2.
+            assert!(sent < 17.0, "too many messages per node per second: {sent}");
         });
     }
 }
@@ -38,7 +40,7 @@ fn per_node_bandwidth_is_independent_of_cluster_size() {
         let before = cluster.mean_bytes_sent();
         cluster.run(secs(10));
         let bytes = (cluster.mean_bytes_sent() - before) / 10.0;
-        assert!((50.0..110.0).contains(&bytes), "{bytes} a second");
+        assert!((50.0..110.0).contains(&bytes), "{bytes} bytes per second");
     }
 }
 
@@ -61,7 +63,7 @@ fn node_paused_past_suspicion_timeout_rejoins_with_new_generation() {
 fn cluster_reforms_through_seeds_after_full_restart() {
     for_seeds(0..10, |seed| {
         let mut cluster = Cluster::converged(seed, 10, 0.05, GossipConfig::default());
-        // They were all started at once, and each knows the address of another one.
+        // All nodes restart at once, each with one other node as its seed.
         (0..10).for_each(|node| cluster.restart(node, &[(node + 3) % 10]));
         let all: Vec<_> = (0..10).collect();
         cluster.run_until_converged(&all, secs(10));
@@ -73,7 +75,7 @@ fn seed_that_starts_late_is_discovered() {
     let mut cluster = Cluster::converged(1, 2, 0.0, GossipConfig::default());
     (0..2).for_each(|node| cluster.crash(node));
     cluster.run(secs(1));
-    // The first one of its own seeds is itself.
+    // The node's first seed is its own address.
     cluster.restart(1, &[1, 0]);
     cluster.run(secs(100));
     assert_eq!(cluster.names(1).len(), 1);
@@ -81,7 +83,7 @@ fn seed_that_starts_late_is_discovered() {
     cluster.run_until_converged(&[0, 1], secs(5));
 }
 
-/// Whatever goes wrong in clusters of this size, all agree in the end.
+/// Checks that clusters of `count` nodes converge after random faults.
 fn run_with_faults(count: u32, seeds: u64) -> Coverage {
     let mix = FaultMix::all(count, secs(90)).with(2, |sampler| {
         Fault::ClockJump(sampler.node(), sampler.duration(secs(1)..secs(3_600)))

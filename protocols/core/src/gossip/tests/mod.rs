@@ -1,4 +1,4 @@
-//! One machine driven by hand, and clusters in the simulator.
+//! Gossip tests, on a manually driven node and on simulated clusters.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,5 +33,5 @@ const fn secs(secs: u64) -> Duration {
 }
 
 fn name(number: usize) -> NodeName {
-    format!("n{number}").parse().expect("a name")
+    format!("n{number}").parse().expect("node name is valid")
 }

@@ -1,4 +1,4 @@
-//! Who is probed, who helps, and what a node thinks of itself.
+//! Direct probes, indirect probes and local health.
 
 use super::test_node::{
     TestNode, is_ping, member, member_id, restarted_id, restarted_member, suspect,
@@ -12,21 +12,21 @@ const fn is_ping_req(body: &Body<u64>) -> bool {
     matches!(body, Body::PingReq { .. })
 }
 
-/// Lets the probe of this member go unanswered that comes next.
+/// Makes `target` unresponsive, runs until it is probed, and returns the probe's sequence number.
 fn run_until_probe_of(node: &mut TestNode, target: u64) -> u32 {
     node.unresponsive.insert(target);
     for _ in 0..100 {
         node.take_sent();
         node.run(PROBE_INTERVAL);
         for (to, message) in node.take_sent() {
-            if let Body::Ping { seq: number, .. } = message.body
+            if let Body::Ping { seq, .. } = message.body
                 && to == target
             {
-                return number;
+                return seq;
             }
         }
     }
-    panic!("{target} is never probed");
+    panic!("expected member {target} to be probed");
 }
 
 #[test]
@@ -35,7 +35,7 @@ fn each_member_is_probed_once_per_round_in_shuffled_order() {
     node.run(PROBE_INTERVAL * (5 * 40 - 1));
     let probes = node.take_recipients(is_ping);
     let rounds: BTreeSet<_> = probes.chunks(40).collect();
-    assert_eq!(rounds.len(), 5, "an order came twice");
+    assert_eq!(rounds.len(), 5, "expected a new order in each round");
     for round in rounds {
         let mut round = round.to_vec();
         round.sort_unstable();
@@ -93,7 +93,7 @@ fn unresponsive_member_is_suspected_after_the_probe_interval() {
     node.take_events();
     node.run(PROBE_INTERVAL);
     assert_eq!(node.take_events(), [Event::Suspect(member(4))]);
-    // All helpers have said that they tried: it was not this node.
+    // Every indirect prober returned a nack, so local health is unaffected.
     assert_eq!(node.gossip.local_health_multiplier(), 1);
 }
 
@@ -130,24 +130,13 @@ fn ping_req_is_answered_with_ack_or_nack() {
     node.take_sent();
     node.receive(1, ping_req(77, 2), Vec::new());
     let [(2, message)] = &node.take_sent()[..] else {
-        panic!("it asks the other one alone");
+        panic!("expected exactly one message, addressed to the target");
     };
-    let Body::Ping {
-        seq: number,
-        generation: epoch,
-    } = message.body
-    else {
+    let Body::Ping { seq, generation } = message.body else {
         panic!("{message:?}");
     };
-    assert_eq!(epoch, member_id(2).generation);
-    node.receive(
-        2,
-        Body::Ack {
-            seq: number,
-            digest: 0,
-        },
-        Vec::new(),
-    );
+    assert_eq!(generation, member_id(2).generation);
+    node.receive(2, Body::Ack { seq, digest: 0 }, Vec::new());
     let digest = node.gossip.table.digest();
     let (to, message) = node.take_sent().remove(0);
     assert_eq!((to, message.body), (1, Body::Ack { seq: 77, digest }));
@@ -176,7 +165,7 @@ fn only_the_addressed_generation_acks_a_ping() {
     let is_ack = |body: &Body<u64>| matches!(body, Body::Ack { .. });
     assert_eq!(node.take_recipients(is_ack), [1]);
 
-    // Another node had this address, or this one another life.
+    // The ping is for another node that had this address, or for another generation of this node.
     for generation in [member_id(3).generation, restarted_id(0).generation] {
         node.receive(1, Body::Ping { seq, generation }, Vec::new());
         let (to, message) = node.take_sent().remove(0);
@@ -195,7 +184,7 @@ fn ping_to_a_suspect_carries_the_suspicion() {
     node.run(PROBE_INTERVAL * 10);
     let pings = node.take_sent().into_iter();
     let mut pings = pings.filter(|(to, message)| *to == 4 && is_ping(&message.body));
-    let (_, ping) = pings.next().expect("a probe in each round");
+    let (_, ping) = pings.next().expect("every member is probed in each round");
     assert_eq!(ping.updates, [suspect(4, 0, &[2])]);
 }
 

@@ -1,24 +1,24 @@
-//! What has gone wrong in other systems of this kind.
+//! Regression scenarios from bugs reported in other gossip implementations.
 
 use greenroom_sim::Fault;
 
 use super::cluster::link;
 use super::*;
 
-/// All members, and longer than any suspicion of them lasts.
 fn node_indexes(count: usize) -> Vec<usize> {
     (0..count).collect()
 }
 
+/// A partition that outlasts every suspicion timeout.
 const LONG_PARTITION: Duration = secs(100);
 
-/// caio/foca#15: a node that was cut off for long took all others for dead, and never asked them
-/// again.
+/// caio/foca#15: a node that was partitioned for a long time declared all others down and never
+/// contacted them again.
 #[test]
 fn fully_isolated_nodes_reconnect_after_healing() {
     for_seeds(0..5, |seed| {
         let mut cluster = Cluster::converged(seed, 10, 0.05, GossipConfig::default());
-        // Each is alone, and none has a seed.
+        // Isolate every node. None has a seed.
         for node in cluster.nodes.clone() {
             cluster.world.inject(Fault::Partition([node].into()));
         }
@@ -29,7 +29,7 @@ fn fully_isolated_nodes_reconnect_after_healing() {
     });
 }
 
-/// caio/foca#25: nodes that took each other for dead told each other so without end.
+/// caio/foca#25: nodes that had declared each other down notified each other in an endless loop.
 #[test]
 fn mutually_down_partitions_do_not_flood_the_network() {
     for_seeds(0..2, |seed| {
@@ -46,7 +46,7 @@ fn mutually_down_partitions_do_not_flood_the_network() {
     });
 }
 
-/// caio/foca#31: each start of a node left a member behind, so that there were ever more of them.
+/// caio/foca#31: every restart left a stale member behind, so the member list grew without bound.
 #[test]
 fn restarts_leave_no_stale_members() {
     for_seeds(0..3, |seed| {
@@ -62,8 +62,8 @@ fn restarts_leave_no_stale_members() {
     });
 }
 
-/// quickwit-oss/chitchat#155 and #161: nodes forgot a dead member at different times, and had it
-/// from each other again, for ever.
+/// quickwit-oss/chitchat#155 and #161: nodes removed a dead member at different times and kept
+/// relearning it from each other.
 #[test]
 fn expired_tombstones_do_not_resurrect_members() {
     for_seeds(0..5, |seed| {
@@ -76,7 +76,7 @@ fn expired_tombstones_do_not_resurrect_members() {
         cluster.run(secs(20));
         cluster.crash(4);
         cluster.run(secs(115));
-        // One joins while they are being forgotten.
+        // A new node joins while the tombstones are expiring.
         cluster.add_node();
         let seeds = vec![cluster.nodes[0]];
         cluster.input(12, Input::Join(seeds));
@@ -91,8 +91,8 @@ fn expired_tombstones_do_not_resurrect_members() {
     });
 }
 
-/// hashicorp/consul#5567: a few sick nodes took hundreds of others for dead, and these went and
-/// came for minutes.
+/// hashicorp/consul#5567: a few degraded nodes declared hundreds of healthy ones down, which then
+/// flapped for minutes.
 #[test]
 fn degraded_nodes_do_not_bring_healthy_ones_down() {
     for_seeds(0..2, |seed| {
@@ -114,16 +114,19 @@ fn degraded_nodes_do_not_bring_healthy_ones_down() {
             events.count()
         };
         let down_events = count(|observer, event| observer < 3 && matches!(event, Event::Down(_)));
-        assert!(down_events > 3, "they were not that sick");
-        // Two sick ones that say the same are believed.
+        assert!(
+            down_events > 3,
+            "expected degraded nodes to mark peers down"
+        );
+        // A healthy node rejoins if two degraded nodes both declare it down.
         let rejoins =
             count(|observer, event| observer >= 3 && matches!(event, Event::Rejoining(_)));
         assert!(rejoins <= 2, "{rejoins}");
     });
 }
 
-/// grafana/dskit#1034: behind a proxy all ways to a node broke at once, so that those who were to
-/// help got no answer either.
+/// grafana/dskit#1034: all routes to a node behind a proxy broke at once, so indirect probes failed
+/// too.
 #[test]
 fn briefly_isolated_node_is_not_marked_down() {
     for_seeds(0..5, |seed| {
@@ -137,7 +140,8 @@ fn briefly_isolated_node_is_not_marked_down() {
     });
 }
 
-/// The same for a rack, for as long as its nodes are down to some, and the others not yet to them.
+/// A rack is partitioned just long enough for some, but not all, nodes to declare the other side
+/// down.
 #[test]
 fn rack_partition_rarely_makes_majority_nodes_rejoin() {
     for_seeds(0..6, |seed| {
@@ -152,7 +156,7 @@ fn rack_partition_rarely_makes_majority_nodes_rejoin() {
     });
 }
 
-/// A rack that goes is one loss to most, and not one for each of its nodes.
+/// Most nodes report a rack failure as one event, not one per failed node.
 #[test]
 fn rack_failure_is_reported_in_batched_down_events() {
     for_seeds(0..4, |seed| {
@@ -168,6 +172,6 @@ fn rack_failure_is_reported_in_batched_down_events() {
             batch_sizes.by_ref().sum::<usize>(),
         );
         assert_eq!(down_members, 32 * 8);
-        assert!(batches < 32 * 3, "{batches} losses told");
+        assert!(batches < 32 * 3, "too many `Down` events: {batches}");
     });
 }

@@ -1,10 +1,11 @@
-//! How a suspect is judged, and what it says to that.
+//! Suspicion timeouts and refutation.
 
 use super::test_node::{TestNode, member, member_id, suspect};
 use super::*;
 
-/// Among ten nodes, with three others who suspect it and with none.
+/// The suspicion timeout in a 10-node cluster with three confirmations.
 const MIN_TIMEOUT: Duration = secs(4);
+/// The suspicion timeout in a 10-node cluster with no confirmations.
 const MAX_TIMEOUT: Duration = secs(24);
 
 #[test]
@@ -15,7 +16,7 @@ fn suspicion_timeout_shrinks_with_each_confirmation() {
         node.receive_update(suspect(4, 0, accusers));
         timeouts.push(node.suspicion_remaining(4));
     }
-    // From the paper on Lifeguard: most - (most - least) * log(others + 1) / log(expected + 1).
+    // Lifeguard's formula: max - (max - min) * log(confirmations + 1) / log(expected + 1).
     let timeout_for = |confirmations: f64| {
         MAX_TIMEOUT - (MAX_TIMEOUT - MIN_TIMEOUT).mul_f64((confirmations + 1.0).ln() / 4_f64.ln())
     };
@@ -33,9 +34,9 @@ fn suspicion_timeout_grows_with_cluster_size_and_is_minimal_for_two() {
     };
     assert_eq!(timeout_for(99), MAX_TIMEOUT * 2);
     assert_eq!(timeout_for(999), MAX_TIMEOUT * 3);
-    // There is nobody who could confirm it.
+    // With two members, no other node can confirm the suspicion.
     assert_eq!(timeout_for(1), MIN_TIMEOUT);
-    // There were more, who have gone since.
+    // There are more accusers than members, because some have since departed.
     let mut node = TestNode::with_peers(2);
     node.receive_update(suspect(1, 0, &[2, 3, 4, 5]));
     assert_eq!(node.suspicion_remaining(1), MIN_TIMEOUT);
@@ -47,7 +48,7 @@ fn higher_incarnation_resets_suspicion_confirmations() {
     node.receive_update(suspect(4, 0, &[1, 2, 3, 5]));
     node.take_events();
     node.run(MIN_TIMEOUT - secs(1));
-    // It has contradicted, which was not heard here, and did not answer somebody again.
+    // The member refuted the suspicion, this node missed that, and another probe failed.
     node.receive_update(suspect(4, 1, &[6]));
     assert_eq!(node.suspicion_remaining(4), MAX_TIMEOUT);
     assert_eq!(node.take_events(), []);
@@ -102,7 +103,7 @@ fn suspected_node_refutes_and_degrades_its_local_health() {
     node.receive_update(suspect(0, 0, &[1]));
     assert_eq!(node.gossip.incarnation(&name(0)), Some(1));
     assert_eq!(node.gossip.local_health_multiplier(), 2);
-    // That was contradicted already.
+    // Incarnation 0 has already been refuted.
     node.receive_update(suspect(0, 0, &[2]));
     node.receive_update(Update::Down(0, member_id(0)));
     assert_eq!(node.gossip.incarnation(&name(0)), Some(1));
@@ -146,7 +147,7 @@ fn digest_covers_suspicions_and_is_stable_across_nodes() {
     let mut other = TestNode::with_peers(9);
     other.receive_update(refutation);
     let digests = [node, other].map(|replica| replica.gossip.table.digest());
-    // The same at each node, whatever it was built with.
+    // The digest must not depend on the node, platform or compiler version.
     assert_eq!(digests, [12_978_678_740_893_788_660; 2]);
 }
 
@@ -165,7 +166,7 @@ fn concurrent_failures_are_batched_into_one_down_event() {
         [Event::Down([3, 5, 8].map(member).to_vec())]
     );
 
-    // Who is suspected for longer is not waited for.
+    // The batch does not wait for a suspicion with a much longer timeout.
     node.receive_update(confirmed(9));
     node.run(secs(1));
     node.receive_update(suspect(10, 0, &[20]));

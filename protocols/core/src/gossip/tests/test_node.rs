@@ -1,16 +1,16 @@
-//! [`TestNode`]: one machine, driven by hand, message by message.
+//! A single gossip node that tests drive message by message.
 
 use std::collections::BTreeSet;
 
 use super::*;
 use crate::gossip::machine::Timer;
 
-/// One machine on a clock of its own. It is node 0, unless said otherwise. The test plays all the
-/// others: each has its number as its address.
+/// A gossip node with a manual clock, by default node 0. The test acts as all of its peers, and
+/// each node's address is its index.
 pub(super) struct TestNode {
     pub(super) gossip: Gossip<u64>,
     pub(super) now: Duration,
-    /// Those that answer no message.
+    /// The peers that do not respond to any message.
     pub(super) unresponsive: BTreeSet<u64>,
     sent: Vec<(u64, Message<u64>)>,
     events: Vec<Event<u64>>,
@@ -23,7 +23,7 @@ pub(super) fn member_id(node: u64) -> MemberId {
     }
 }
 
-/// The life after that one.
+/// Returns the ID of `node` with a later generation than `member_id` gives.
 pub(super) fn restarted_id(node: u64) -> MemberId {
     let generation = NodeGeneration::new(2_000, 0, node);
     MemberId {
@@ -47,7 +47,7 @@ pub(super) fn restarted_member(node: u64) -> Arc<Member<u64>> {
     })
 }
 
-/// From a node that says who it is.
+/// Returns a message that carries its sender's `Alive` update.
 pub(super) fn message(from: u64, body: Body<u64>) -> Message<u64> {
     Message {
         version: PROTOCOL_VERSION,
@@ -58,7 +58,7 @@ pub(super) fn message(from: u64, body: Body<u64>) -> Message<u64> {
     }
 }
 
-/// That `of` does not answer, as these have found.
+/// Returns an update in which `accusers` suspect `node` at `incarnation`.
 pub(super) fn suspect(node: u64, incarnation: u32, accusers: &[usize]) -> Update<u64> {
     Update::Suspect(
         incarnation,
@@ -68,7 +68,7 @@ pub(super) fn suspect(node: u64, incarnation: u32, accusers: &[usize]) -> Update
 }
 
 impl TestNode {
-    /// A node that knows so many others, and has begun to probe them.
+    /// Creates node 0 with `peer_count` known peers and starts probing.
     pub(super) fn with_peers(peer_count: u64) -> Self {
         Self::with_config(peer_count, GossipConfig::default())
     }
@@ -77,7 +77,7 @@ impl TestNode {
         Self::new(0, (1..=peer_count).map(member).collect(), config)
     }
 
-    /// Another node than 0.
+    /// Creates node `local_index` with the given peers and starts probing.
     pub(super) fn new(
         local_index: u64,
         peers: Vec<Arc<Member<u64>>>,
@@ -85,7 +85,7 @@ impl TestNode {
     ) -> Self {
         let rng = ChaCha8Rng::seed_from_u64(peers.len() as u64);
         let gossip =
-            Gossip::new(Member::clone(&member(local_index)), config, rng).expect("they fit");
+            Gossip::new(Member::clone(&member(local_index)), config, rng).expect("config is valid");
         let mut node = Self {
             gossip: gossip.with_members(peers),
             now: Duration::ZERO,
@@ -103,7 +103,7 @@ impl TestNode {
         self.drain_outputs();
     }
 
-    /// Somebody says this, and has this to tell.
+    /// Delivers a message from peer `from`.
     pub(super) fn receive(&mut self, from: u64, body: Body<u64>, updates: Vec<Update<u64>>) {
         self.receive_from(member_id(from), body, updates);
     }
@@ -114,7 +114,7 @@ impl TestNode {
         body: Body<u64>,
         updates: Vec<Update<u64>>,
     ) {
-        let address = from.name.as_str()[1..].parse().expect("a number");
+        let address = from.name.as_str()[1..].parse().expect("name is `n<index>`");
         let message = Message {
             version: PROTOCOL_VERSION,
             cluster: "".into(),
@@ -132,8 +132,8 @@ impl TestNode {
         self.receive(1, Body::Gossip, vec![update]);
     }
 
-    /// Lets time go on. Who is not [silent](Self::silent) answers pings at once; helpers say that
-    /// they have tried in vain.
+    /// Advances the clock by `duration`. Peers that are not in `unresponsive` immediately answer
+    /// pings with an ack and ping-reqs with a nack.
     pub(super) fn run(&mut self, duration: Duration) {
         let end = self.now + duration;
         while let Some(deadline) = self
@@ -155,11 +155,8 @@ impl TestNode {
             let (to, message) = &self.sent[index];
             let (to, digest) = (*to, self.gossip.table.digest());
             let response = match message.body {
-                Body::Ping { seq: number, .. } => Body::Ack {
-                    seq: number,
-                    digest,
-                },
-                Body::PingReq { seq: number, .. } => Body::Nack(number),
+                Body::Ping { seq, .. } => Body::Ack { seq, digest },
+                Body::PingReq { seq, .. } => Body::Nack(seq),
                 _ => continue,
             };
             if !self.unresponsive.contains(&to) {
@@ -177,19 +174,19 @@ impl TestNode {
         }
     }
 
-    /// What it has sent since the last time, and to whom.
+    /// Drains the sent messages, each with its recipient.
     pub(super) fn take_sent(&mut self) -> Vec<(u64, Message<u64>)> {
         std::mem::take(&mut self.sent)
     }
 
-    /// To whom it has sent such messages since the last time.
+    /// Drains the sent messages and returns the recipients of those that match `predicate`.
     pub(super) fn take_recipients(&mut self, predicate: impl Fn(&Body<u64>) -> bool) -> Vec<u64> {
         let mut sent = self.take_sent();
         sent.retain(|(_, message)| predicate(&message.body));
         sent.into_iter().map(|(to, _)| to).collect()
     }
 
-    /// What it has told since the last time.
+    /// Drains the emitted events.
     pub(super) fn take_events(&mut self) -> Vec<Event<u64>> {
         std::mem::take(&mut self.events)
     }
@@ -198,11 +195,17 @@ impl TestNode {
         self.gossip.state(&name(node as usize))
     }
 
-    /// How long a suspect has from now on.
+    /// Returns the time left until the suspicion of `node` expires.
     pub(super) fn suspicion_remaining(&self, node: u64) -> Duration {
-        let index = self.gossip.table.find(&name(node as usize)).expect("known");
+        let index = self
+            .gossip
+            .table
+            .find(&name(node as usize))
+            .expect("member is known");
         let deadline = self.gossip.timers.get(&Timer::Suspicion(index));
-        deadline.expect("a suspect").saturating_sub(self.now)
+        deadline
+            .expect("member is suspected")
+            .saturating_sub(self.now)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Messages as bytes.
+//! Wire encoding of gossip messages.
 
 use proptest::prelude::*;
 
@@ -53,7 +53,8 @@ fn message_encodings_match_golden_bytes() {
         let mut message = message(2, body);
         message.updates.clear();
         let bytes = message.encode();
-        // Version 1, no cluster, "n2", its life and nonce; no news.
+        // Version 1, empty cluster name, "n2", its generation number and nonce, the body, no
+        // updates.
         assert_eq!(hex(&bytes), format!("0100026e32e80702{expected}00"));
         assert_eq!(Message::decode(&bytes), Ok(message));
     }
@@ -116,7 +117,7 @@ fn oversized_metadata_or_payload_fails_to_decode() {
     ];
     let bytes = large.encode();
     assert_eq!(Message::decode(&bytes), Ok(large));
-    // One byte more of either, with its length (1023 and 1024, in groups of seven bits).
+    // Grow each by one byte and patch its varint length prefix (1023 and 1024).
     for (byte, length) in [(b'x', [0xff, 0x07]), (b'y', [0x80, 0x08])] {
         let mut longer = bytes.clone();
         let start = longer
@@ -129,7 +130,7 @@ fn oversized_metadata_or_payload_fails_to_decode() {
         longer[start - 1] = (longer_length >> 7) as u8;
         longer.insert(start, byte);
         let error = Message::<u64>::decode(&longer).unwrap_err().to_string();
-        assert!(error.contains("no gossip message"), "{error}");
+        assert!(error.contains("failed to decode gossip message"), "{error}");
     }
 }
 
@@ -137,7 +138,7 @@ proptest! {
     #[test]
     fn decoding_arbitrary_bytes_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         let _ = Message::<u64>::decode(&bytes);
-        // With a beginning that is right.
+        // Try the same bytes after a valid prefix.
         let valid = message(2, Body::Gossip).encode();
         for prefix_len in [8, 9, 10, valid.len() - 1] {
             let mixed = [&valid[..prefix_len], &bytes[..]].concat();

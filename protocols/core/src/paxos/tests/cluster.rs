@@ -1,4 +1,4 @@
-//! [`Cluster`]: nodes in the simulator, which all want something else.
+//! A simulated cluster of Paxos nodes that propose distinct values.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -8,10 +8,10 @@ use greenroom_sim::{Fault, Link, NodeId, World};
 use super::peer::{Peer, PeerInput};
 use super::*;
 
-/// Nodes in the simulator, and what they have agreed on.
+/// A simulated cluster and the value that it has chosen.
 pub(super) struct Cluster {
     pub(super) world: World<Peer>,
-    /// Values from 1 to this one were proposed.
+    /// The number of proposals so far. The proposed values are `1..=proposed`.
     proposed: u64,
     chosen: Option<u64>,
 }
@@ -30,25 +30,25 @@ impl Cluster {
         }
     }
 
-    /// A node wants a value that nobody has wanted before.
+    /// Proposes a new, unique value on `node`.
     pub(super) fn propose(&mut self, node: NodeId) {
         self.proposed += 1;
         self.world.input(node, PeerInput::Propose(self.proposed));
     }
 
-    /// Lets time go on, and checks after each step that one value is chosen, which was proposed.
+    /// Runs the simulation for `duration`, checking agreement and validity after every step.
     pub(super) fn run(&mut self, duration: Duration) {
         let (chosen, proposed) = (&mut self.chosen, self.proposed);
         self.world.run_with_check(duration, |world, node| {
             let paxos = world.node(node).paxos.as_ref();
             if let Some(value) = paxos.and_then(Paxos::chosen) {
-                assert_eq!(chosen.get_or_insert(*value), value, "two are chosen");
-                assert!((1..=proposed).contains(value), "nobody has proposed it");
+                assert_eq!(chosen.get_or_insert(*value), value, "nodes must agree");
+                assert!((1..=proposed).contains(value), "expected a proposed value");
             }
         });
     }
 
-    /// Starts those again whose disks have failed.
+    /// Restarts the nodes on which a write has failed.
     pub(super) fn restart_failed(&mut self) {
         let failed = self.world.nodes().filter(|(_, peer)| peer.has_failed);
         let failed: Vec<_> = failed.map(|(node, _)| Fault::Crash(node)).collect();
@@ -58,7 +58,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until all who can take part know what is chosen.
+    /// Runs until every node with a readable journal has learned the value. Panics after `timeout`.
     pub(super) fn expect_agreement(&mut self, timeout: Duration) {
         let start = self.world.now();
         let has_learned = |peer: &Peer| {
@@ -68,7 +68,7 @@ impl Cluster {
         };
         while !self.world.nodes().all(|(_, peer)| has_learned(peer)) {
             let elapsed = self.world.now() - start;
-            assert!(elapsed < timeout, "no agreement in {elapsed:?}");
+            assert!(elapsed < timeout, "no agreement after {elapsed:?}");
             self.run(ms(100));
         }
     }

@@ -1,11 +1,11 @@
-//! Everything that can go wrong, and what is to come of it all the same.
+//! Safety and liveness of Paxos under random faults.
 
 use greenroom_sim::{Coverage, Fault, FaultMix, Link, NodeId, Schedule, for_schedules, for_seeds};
 
 use super::cluster::Cluster;
 use super::*;
 
-/// Nodes that go through these faults, and all want something else again and again.
+/// Runs a cluster through `faults` while its nodes keep proposing distinct values.
 fn run_with_faults(seed: u64, faults: &Schedule, nodes: u32) -> Coverage {
     let link = Link::datagram(ms(1)..ms(20)).loss(0.1).duplicates(0.1);
     let mut cluster = Cluster::new(seed, nodes, link);
@@ -17,7 +17,7 @@ fn run_with_faults(seed: u64, faults: &Schedule, nodes: u32) -> Coverage {
     cluster.world.heal();
     cluster.restart_failed();
     (0..nodes).for_each(|node| cluster.propose(NodeId(node)));
-    // Where just enough are left, each message that is lost costs up to three seconds.
+    // If only a bare majority remains, each lost message costs up to three seconds.
     cluster.expect_agreement(ms(30_000));
     cluster.world.coverage()
 }
@@ -25,7 +25,7 @@ fn run_with_faults(seed: u64, faults: &Schedule, nodes: u32) -> Coverage {
 #[test]
 fn one_value_is_chosen_under_random_faults() {
     for (nodes, seeds) in [(3, 2_000), (5, 1_000), (4, 300)] {
-        // Crashes above all: who has forgotten what is chosen wants something else.
+        // Favor crashes: a restarted node has forgotten the chosen value and proposes another.
         let mix = FaultMix::all(nodes, ms(400))
             .with(6, |sampler| Fault::Crash(sampler.node()))
             .with(6, |sampler| Fault::TornWrite(sampler.node()))
@@ -42,7 +42,7 @@ fn one_value_is_chosen_under_random_faults() {
 #[test]
 fn dueling_proposers_reach_agreement() {
     for_seeds(0..200, |seed| {
-        // So far apart that each has time to go past the one before.
+        // With this latency and spacing, each proposer can preempt the previous one.
         let mut cluster = Cluster::new(seed, 5, Link::datagram(ms(100)..ms(110)));
         for node in 0..5 {
             cluster.propose(NodeId(node));

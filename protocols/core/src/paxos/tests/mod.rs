@@ -1,4 +1,4 @@
-//! Nodes in the simulator, checked after every step, and one machine driven by hand.
+//! Paxos tests: simulated clusters checked after every step, and manually driven single nodes.
 
 use std::time::Duration;
 

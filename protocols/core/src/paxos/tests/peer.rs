@@ -1,4 +1,4 @@
-//! [`Peer`]: a machine with its journal, as a node of the simulator.
+//! The adapter that runs [`Paxos`] as a simulator node.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -10,15 +10,15 @@ use rand_core::SeedableRng;
 use super::*;
 use crate::Quorum;
 
-/// What a node keeps on its disk.
+/// The record type of the simulated disk.
 type Record = AcceptorState<NodeId, u64>;
 
-/// A machine with its journal. Without one, if the journal can't be read.
+/// A Paxos node and its journal. `paxos` is `None` if the journal is unreadable.
 pub(super) struct Peer {
     pub(super) paxos: Option<Paxos<NodeId, u64>>,
-    /// The number of the last record that is complete, which outlives the node.
+    /// The sequence number of the last durable record. Survives restarts of the node.
     durable_seq: Rc<Cell<u64>>,
-    /// Whether its disk has failed, so that it has to be started again.
+    /// Whether a write has failed, in which case the node must be restarted.
     pub(super) has_failed: bool,
 }
 
@@ -28,14 +28,14 @@ pub(super) enum PeerInput {
 }
 
 impl Peer {
-    /// One of so many.
+    /// Recovers a node from its disk, in a cluster of `node_count` members.
     pub(super) fn open(boot: &Boot<Record>, durable_seq: &Rc<Cell<u64>>, node_count: u32) -> Self {
         let records = boot.disk.iter().rev();
         let mut records = records.filter_map(|stored| Some((stored.index, stored.record.clone()?)));
         let (seq, state) = records.next().unwrap_or_default();
         let open = || {
             durable_seq.set(seq);
-            let members = Quorum::majority((0..node_count).map(NodeId)).expect("there are some");
+            let members = Quorum::majority((0..node_count).map(NodeId)).expect("node_count > 0");
             let rng = ChaCha8Rng::seed_from_u64(boot.seed);
             Paxos::open(boot.node, members, state, rng)
         };

@@ -1,4 +1,4 @@
-//! The rules of the paper, one by one.
+//! Tests of the individual rules in "Paxos Made Simple".
 
 use super::test_node::{TestNode, ballot, proposal, to_others};
 use super::*;
@@ -27,7 +27,7 @@ fn promise_carries_last_accepted_proposal() {
 
 #[test]
 fn proposer_adopts_value_of_highest_accepted_ballot() {
-    // It has accepted one itself, and hears of another from the first that answers.
+    // The node has accepted one proposal itself, and the first promise reports another.
     for (remote_round, value) in [(3, 'b'), (1, 'a')] {
         let state = AcceptorState {
             promised: Some(ballot(3, 2)),
@@ -79,7 +79,7 @@ fn messages_wait_until_acceptor_state_is_persisted() {
         node.receive_immediate(2, ImmediateMessage::Accept(proposal(2, 1, 'b'))),
         []
     );
-    // The first write is durable, which holds nothing but its own ballot.
+    // The first write, which contains only the node's own ballot, becomes durable.
     assert_eq!(node.input(Input::Persisted), []);
     let promise = Message::AfterPersist(PersistedMessage::Promise(ballot(2, 1), None));
     let accepted = Message::AfterPersist(PersistedMessage::Accepted(ballot(2, 1)));
@@ -101,7 +101,7 @@ fn value_accepted_by_quorum_is_chosen_permanently() {
     node.auto_persist = false;
     node.input(Input::Propose('a'));
     node.input(Input::Persisted);
-    // It has not accepted it itself: that is not durable.
+    // The node's own acceptance does not count, because it is not yet durable.
     node.receive_persisted(1, PersistedMessage::Promise(ballot(1, 0), None));
     for _ in 0..2 {
         node.receive_persisted(1, PersistedMessage::Accepted(ballot(1, 0)));
@@ -126,7 +126,7 @@ fn non_member_can_propose_and_learn() {
     node.input(Input::Propose('a'));
     node.receive_persisted(9, PersistedMessage::Promise(ballot(1, 9), None));
     let sent = node.receive_persisted(1, PersistedMessage::Promise(ballot(1, 9), None));
-    assert_eq!(sent, [], "it has no voice");
+    assert_eq!(sent, [], "a non-member's promise must not count");
     node.receive_persisted(2, PersistedMessage::Promise(ballot(1, 9), None));
     node.receive_persisted(1, PersistedMessage::Accepted(ballot(1, 9)));
     node.receive_persisted(2, PersistedMessage::Accepted(ballot(1, 9)));

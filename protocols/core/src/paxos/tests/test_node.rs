@@ -1,4 +1,4 @@
-//! [`TestNode`]: one machine, driven by hand, message by message.
+//! A harness that drives a single Paxos node one message at a time.
 
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
@@ -8,13 +8,13 @@ use crate::Quorum;
 
 type Sent = (u8, Message<u8, char>);
 
-/// Node 0 of three, unless said otherwise. The test plays the others, and the journal.
+/// A node (by default node 0) of a three-member cluster. The test acts as its peers and journal.
 pub(super) struct TestNode {
     pub(super) paxos: Paxos<u8, char>,
     now: Duration,
-    /// What its journal holds.
+    /// The contents of the journal.
     pub(super) state: AcceptorState<u8, char>,
-    /// Whether what is written is durable at once, or when the test says so.
+    /// Whether writes are acknowledged immediately. If not, the test sends `Input::Persisted`.
     pub(super) auto_persist: bool,
 }
 
@@ -22,7 +22,7 @@ pub(super) const fn ballot(round: u64, node: u8) -> Ballot<u8> {
     Ballot { round, node }
 }
 
-/// The proposal of a value, in the ballot of this round and node.
+/// Creates a proposal of `value` with the ballot `(round, node)`.
 pub(super) const fn proposal(round: u64, node: u8, value: char) -> Proposal<u8, char> {
     let ballot = ballot(round, node);
     Proposal { ballot, value }
@@ -30,7 +30,7 @@ pub(super) const fn proposal(round: u64, node: u8, value: char) -> Proposal<u8, 
 
 impl TestNode {
     pub(super) fn open(id: u8, state: AcceptorState<u8, char>) -> Self {
-        let members = Quorum::majority([0, 1, 2]).expect("there are some");
+        let members = Quorum::majority([0, 1, 2]).expect("the member set is not empty");
         let rng = ChaCha8Rng::seed_from_u64(7);
         Self {
             paxos: Paxos::open(id, members, state.clone(), rng),
@@ -44,7 +44,7 @@ impl TestNode {
         Self::open(0, AcceptorState::default())
     }
 
-    /// What it says to the others about this.
+    /// Handles `input` and returns the messages sent as a result.
     pub(super) fn input(&mut self, input: Input<u8, char>) -> Vec<Sent> {
         self.paxos.handle(self.now, input);
         self.take_sent()
@@ -66,9 +66,9 @@ impl TestNode {
         self.input(Input::Received(from, Message::Immediate(message)))
     }
 
-    /// Lets it wait in vain.
+    /// Advances time to the retry deadline and returns the messages sent as a result.
     pub(super) fn fire_timeout(&mut self) -> Vec<Sent> {
-        self.now = self.paxos.poll_timeout().expect("it waits");
+        self.now = self.paxos.poll_timeout().expect("the retry timer is set");
         self.paxos.handle_timeout(self.now);
         self.take_sent()
     }
@@ -89,7 +89,7 @@ impl TestNode {
     }
 }
 
-/// The same to nodes 1 and 2.
+/// Returns `message` addressed to nodes 1 and 2.
 pub(super) fn to_others(message: &Message<u8, char>) -> [Sent; 2] {
     [1, 2].map(|to| (to, message.clone()))
 }

@@ -1,4 +1,4 @@
-//! Any messages in any order, with any numbers, and what holds whatever is heard.
+//! Property test: invariants that hold for arbitrary messages in any order.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use super::test_node::{TestNode, entries, entry_id, voters};
 use super::*;
 
-/// Mostly what can be, and what nobody can count on from.
+/// Generates mostly small numbers, and some near the validation limit or `u64::MAX`.
 fn any_number() -> impl Strategy<Value = u64> {
     prop_oneof![
         20 => 0_u64..6,
@@ -55,7 +55,7 @@ fn any_chunk() -> impl Strategy<Value = SnapshotChunk> {
 }
 
 fn any_immediate_message() -> impl Strategy<Value = ImmediateMessage<char>> {
-    // Most arbitrary positions halt the replica, which would cut the run short.
+    // Most arbitrary match indexes halt the replica, which would cut the run short.
     let matched =
         prop_oneof![4 => Just((0, Some(0))), 1 => (any_number(), prop::option::of(any_number()))];
     let heartbeat = ([any_number(), any_number(), any_number()], matched);
@@ -124,7 +124,7 @@ enum Step {
     AfterPersist(u32, u64, PersistedMessage),
     Propose,
     Snapshot(u64),
-    /// Time goes on until something is due.
+    /// Advances time to the next deadline.
     FireTimeout,
 }
 
@@ -150,7 +150,8 @@ proptest! {
             0 => TestNode::follower(3),
             1 => TestNode::leader(3),
             _ => {
-                let mut state = PersistentState::bootstrap(cluster::GROUP, replica(0, 1), voters(3));
+                let mut state =
+                    PersistentState::bootstrap(cluster::GROUP, replica(0, 1), voters(3));
                 (state.compacted, state.hard_state.term) = (entry_id(2, 3), 2);
                 TestNode::from_state(state)
             }
@@ -159,7 +160,9 @@ proptest! {
             let (term, commit_index) = (node.raft.term(), node.raft.commit_index);
             match step {
                 Step::Immediate(from, term, message) => node.receive_immediate(from, term, message),
-                Step::AfterPersist(from, term, message) => node.receive_persisted(from, term, message),
+                Step::AfterPersist(from, term, message) => {
+                    node.receive_persisted(from, term, message);
+                }
                 Step::Propose => node.propose(1, 'a'),
                 Step::Snapshot(index) => {
                     let digest = SnapshotDigest { length: 1, checksum: 0 };

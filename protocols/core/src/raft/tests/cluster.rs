@@ -1,4 +1,4 @@
-//! [`Cluster`]: replicas in the simulator, and clients that note what they were told.
+//! A simulated Raft cluster that records the history of client operations.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -18,14 +18,14 @@ use super::*;
 
 pub(super) const GROUP: GroupId = GroupId(7);
 
-/// Replicas in the simulator, and what their clients were told.
+/// A simulated Raft cluster with its invariant checkers and client history.
 pub(super) struct Cluster {
     pub(super) world: World<Peer>,
     pub(super) nodes: Vec<NodeId>,
     invariants: Invariants,
-    /// None, where clocks go wrong by more than replicas were told.
+    /// `None` in tests whose clock faults exceed `max_clock_drift_ppm`.
     pub(super) leases: Option<LeaseChecker>,
-    /// Whether messages go over connections, as between real nodes.
+    /// Whether messages travel over ordered connections, as in production, instead of datagrams.
     uses_connections: bool,
     history: History<KeyValue<u8, u64>>,
     calls: BTreeMap<u64, CallId>,
@@ -39,12 +39,12 @@ pub(super) fn lossy_link(loss: f64) -> Link {
 }
 
 impl Cluster {
-    /// So many voters.
+    /// Creates a cluster of `voters` voters on a lossy datagram network.
     pub(super) fn new(seed: u64, voters: u32, config: &RaftConfig) -> Self {
         Self::with_link(seed, voters, config, lossy_link(0.02), false)
     }
 
-    /// The same over connections that stall and are cut.
+    /// Creates a cluster of `voters` voters on ordered connections that stall and reset.
     pub(super) fn with_connections(seed: u64, voters: u32, config: &RaftConfig) -> Self {
         let link = Link::stream(ms(1)..ms(20)).stalls(0.01, ms(20)..ms(300));
         Self::with_link(seed, voters, config, link, true)
@@ -70,20 +70,20 @@ impl Cluster {
             coverage: Coverage::default(),
         };
         let members = (0..voters).map(|node| (replica(node, 1), MemberKind::Voter));
-        let members = Configuration::new(members).expect("there are some");
+        let members = Configuration::new(members).expect("valid membership");
         for _ in 0..voters {
             cluster.add_node(Some(members.clone()), config.clone());
         }
         cluster
     }
 
-    /// Adds a node, which waits to be a member if it knows of none.
+    /// Adds a node that bootstraps with `members`, or waits to join if that is `None`.
     pub(super) fn add_node(&mut self, members: Option<Configuration>, config: RaftConfig) {
         let durable_seq = Rc::new(Cell::new(0));
         let (mut journal_id, uses_connections) = (1, self.uses_connections);
         let node = self.world.add(move |boot| {
             if boot.disk.is_empty() && durable_seq.get() > 0 {
-                // All is lost, and somebody else begins in its place.
+                // The disk was wiped, so the node restarts as a new replica.
                 durable_seq.set(0);
                 journal_id = boot.boot_count;
             }
@@ -99,7 +99,7 @@ impl Cluster {
         self.nodes.push(node);
     }
 
-    /// Lets time go on, and checks all that has to hold.
+    /// Runs the simulation for `duration`, checking the invariants after every step.
     pub(super) fn run(&mut self, duration: Duration) {
         let (invariants, mut events) = (&mut self.invariants, Vec::new());
         self.world.run_with_check(duration, |world, node| {
@@ -131,15 +131,15 @@ impl Cluster {
                 }
                 PeerEvent::Unknown(ids) => self.coverage.add("unknown", ids.len() as u64),
                 PeerEvent::Raft(Event::BecameLeader(_)) => self.coverage.add("election", 1),
-                PeerEvent::Raft(Event::Halted(_)) => self.coverage.add("fenced", 1),
-                PeerEvent::Raft(Event::Removed(_)) => self.coverage.add("taken out", 1),
+                PeerEvent::Raft(Event::Halted(_)) => self.coverage.add("halted", 1),
+                PeerEvent::Raft(Event::Removed(_)) => self.coverage.add("removed", 1),
                 PeerEvent::SnapshotRestored => self.coverage.add("snapshot", 1),
                 PeerEvent::Raft(_) | PeerEvent::LeaseExtended(_) => {}
             }
         }
     }
 
-    /// Somebody asks this node for something, and gets a number.
+    /// Submits the client operation `op` to `node` and returns its request ID.
     pub(super) fn invoke(&mut self, node: NodeId, op: &RegisterOp<u64>) -> u64 {
         let id = self.calls.len() as u64;
         self.invariants.oracle.invoke(id);
@@ -162,7 +162,7 @@ impl Cluster {
         self.world.input(node, PeerInput::Raft(input));
     }
 
-    /// The node that leads, in the latest term if there are two.
+    /// Returns the leader, or the one with the highest term if several nodes claim leadership.
     pub(super) fn leader(&self) -> Option<NodeId> {
         let nodes = self.nodes.iter().copied();
         let is_leader = |node: &NodeId| self.raft(*node).is_some_and(Raft::is_leader);
@@ -170,7 +170,7 @@ impl Cluster {
         leaders.max_by_key(|node| self.raft(*node).map(Raft::term))
     }
 
-    /// A few calls of all kinds at this node.
+    /// Submits `calls` operations to `node`: a mix of writes, reads and compare-and-swaps.
     pub(super) fn generate_load(&mut self, node: NodeId, calls: u64) {
         for _ in 0..calls {
             let number = self.calls.len() as u64;
@@ -183,9 +183,9 @@ impl Cluster {
         }
     }
 
-    /// Whether the clients were told what one copy of the state would have told them.
+    /// Asserts that the client history is linearizable.
     pub(super) fn check_linearizable(&self) {
-        linearizable(&self.history).expect("it is as if there were one copy");
+        linearizable(&self.history).expect("the client history is linearizable");
     }
 
     pub(super) fn raft(&self, node: NodeId) -> Option<&Raft<Command>> {
@@ -210,6 +210,6 @@ fn open_replica(
         let rng = ChaCha8Rng::seed_from_u64(boot.seed);
         let state = disk.contents.state.clone();
         let raft = Raft::open(boot.now, GROUP, state, config.clone(), rng);
-        (raft.expect("it is this log's"), disk)
+        (raft.expect("the journal and config are valid"), disk)
     })
 }

@@ -1,4 +1,4 @@
-//! [`Streams`]: connections to the other replicas, as a host keeps them.
+//! Connection management for the simulated host.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +10,8 @@ use super::*;
 
 type PeerEffect = Effect<Message<Command>, PeerEvent, Record>;
 
-/// Connections to the other replicas. What is sent while there is none waits for it, and what was
-/// on its way when one is cut is lost.
+/// A node's connections to its peers. Messages are queued while connecting, and in-flight messages
+/// are lost when a connection resets.
 #[derive(Default)]
 pub(super) struct Connections(BTreeMap<NodeId, ConnectionState>);
 
@@ -26,7 +26,7 @@ impl Connections {
             Some(ConnectionState::Connected) => Some(Effect::Send { to, message }),
             Some(ConnectionState::Connecting(queued)) => {
                 queued.push(message);
-                // Nobody tells it when the other side had begun one, and that came to nothing.
+                // Retry periodically: a failed attempt that the peer initiated is never reported.
                 queued.len().is_multiple_of(20).then_some(Effect::Open(to))
             }
             None => {
@@ -37,7 +37,7 @@ impl Connections {
         }
     }
 
-    /// There is one to this node: hands out what has waited for it.
+    /// Marks the connection to `to` as open and returns the sends that were queued for it.
     pub(super) fn handle_opened(&mut self, to: NodeId) -> Vec<PeerEffect> {
         let queued = match self.0.insert(to, ConnectionState::Connected) {
             Some(ConnectionState::Connecting(queued)) => queued,

@@ -1,4 +1,4 @@
-//! [`Disk`]: a journal on a disk of the simulator, as a host would keep one.
+//! A Raft journal on a simulated disk.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -11,31 +11,31 @@ use super::peer::{Command, PeerEvent};
 use super::state_machine::KvStateMachine;
 use super::*;
 
-/// What goes to the disk at once: all that came while the record before was under way.
+/// One atomic disk write, containing all items queued while the previous write was in flight.
 pub(super) type Record = Vec<Item>;
 
 #[derive(Debug, Clone)]
 pub(super) enum Item {
     Write(StorageWrite<Command>),
-    /// What the application has come to with the entry of this index.
+    /// A state machine snapshot: its last included index and its data.
     Snapshot(u64, Arc<[u8]>),
 }
 
-/// A journal. One record is under way at a time, so that none is there after one that has failed.
+/// A journal with at most one write in flight, so that no record can follow a failed one.
 pub(super) struct Disk {
     pub(super) contents: DiskContents,
-    /// The last record that is complete. A real journal knows by a header that it writes after
-    /// each: so it can tell what was torn by a crash from what was damaged later.
+    /// The sequence number of the last durable record. A real journal stores it in a header after
+    /// each write, to distinguish a torn write from later corruption.
     durable_seq: Rc<Cell<u64>>,
     inflight: Record,
     is_writing: bool,
     pending: Record,
 }
 
-/// What is known to be on the disk.
+/// The durable contents of the disk.
 pub(super) struct DiskContents {
     pub(super) state: PersistentState<Command>,
-    /// What snapshots hold, by their last index.
+    /// Snapshot data by last included index.
     snapshots: BTreeMap<u64, Vec<u8>>,
 }
 
@@ -54,7 +54,7 @@ impl DiskContents {
                     }
                     self.state.apply(write.clone())?;
                     if let Some(compaction) = &write.compaction {
-                        // The former one may be on its way to somebody.
+                        // Keep the previous snapshot, which may still be in transfer.
                         let previous_index = compaction.compacted.index;
                         self.snapshots.retain(|index, _| *index >= previous_index);
                     }
@@ -67,14 +67,14 @@ impl DiskContents {
         Ok(())
     }
 
-    /// So many bytes of a snapshot from there on, if it is there.
+    /// Reads the requested chunk, or returns `None` if the snapshot no longer exists.
     pub(super) fn read_chunk(&self, request: &SnapshotChunkRequest) -> Option<Arc<[u8]>> {
         let snapshot = self.snapshots.get(&request.snapshot.last_included.index)?;
         let offset = request.offset as usize;
         Some(snapshot[offset..offset + request.length].into())
     }
 
-    /// What the application begins with.
+    /// Restores the state machine from the latest snapshot.
     pub(super) fn state_machine(&self) -> KvStateMachine {
         match &self.state.snapshot {
             None => KvStateMachine::default(),
@@ -89,7 +89,7 @@ impl DiskContents {
 }
 
 impl Disk {
-    /// Reads the journal; `None` if it is damaged. `begin` makes a new one.
+    /// Replays the journal on top of `initial_state()`. Returns `None` if the journal is corrupt.
     pub(super) fn open(
         boot: &Boot<Record>,
         durable_seq: &Rc<Cell<u64>>,
@@ -123,12 +123,12 @@ impl Disk {
         })
     }
 
-    /// Writes this, or remembers to.
+    /// Queues `item` for the next write.
     pub(super) fn write(&mut self, item: Item) {
         self.pending.push(item);
     }
 
-    /// What is to be written next, if nothing is under way.
+    /// Starts a write of the queued items, unless one is already in flight.
     pub(super) fn poll_write(&mut self) -> Option<Effect<Message<Command>, PeerEvent, Record>> {
         if self.is_writing || self.pending.is_empty() {
             return None;
@@ -141,12 +141,12 @@ impl Disk {
         })
     }
 
-    /// What was under way is durable: what the replica is to be told of it.
+    /// Completes the in-flight write and returns the resulting inputs for the replica.
     pub(super) fn complete_write(&mut self) -> Vec<Input<Command>> {
         self.is_writing = false;
         self.durable_seq.set(self.durable_seq.get() + 1);
         let applied = self.contents.apply(&self.inflight);
-        applied.expect("writes follow each other");
+        applied.expect("journal writes are contiguous");
         let inputs = self.inflight.drain(..).map(|item| match item {
             Item::Write(write) => Input::Persisted(write.seq),
             Item::Snapshot(index, snapshot) => Input::SnapshotTaken {

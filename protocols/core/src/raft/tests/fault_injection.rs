@@ -1,11 +1,11 @@
-//! Everything that can go wrong, and what is to come of it all the same.
+//! Safety and liveness of Raft under random faults.
 
 use std::collections::BTreeSet;
 
 use super::*;
 
 impl Cluster {
-    /// Starts again who has stopped, as an operator would once the disk works.
+    /// Restarts the halted replicas, as an operator would after repairing a disk.
     fn restart_halted(&mut self) {
         for node in self.nodes.clone() {
             if self.raft(node).is_some_and(Raft::is_halted) {
@@ -15,7 +15,8 @@ impl Cluster {
         }
     }
 
-    /// Who has answered may be about to go. Somebody who stays has to lead soon after that.
+    /// Runs until a voter is the leader, since the current leader may have been removed or demoted.
+    /// Panics after 5 s.
     fn expect_voter_leader(&mut self) {
         let is_voter =
             |raft: &Raft<_>| raft.configuration().kind_of(raft.id()) == Some(MemberKind::Voter);
@@ -26,37 +27,37 @@ impl Cluster {
             .is_some_and(is_voter)
         {
             let elapsed = self.world.now() - start;
-            assert!(elapsed < ms(5_000), "no voter has led for {elapsed:?}");
+            assert!(elapsed < ms(5_000), "no voter is leader after {elapsed:?}");
             self.run(ms(100));
         }
     }
 
-    /// Asks here and there until something comes of it, which has to be soon.
+    /// Asserts that the cluster completes requests within 5 s and that all members then converge.
     pub(super) fn expect_progress(&mut self) {
         self.restart_halted();
         let (start, before) = (self.world.now(), self.completed);
         while self.completed < before + 3 {
             let elapsed = self.world.now() - start;
-            assert!(elapsed < ms(5_000), "nothing was answered for {elapsed:?}");
+            assert!(elapsed < ms(5_000), "no progress after {elapsed:?}");
             for node in self.nodes.clone() {
                 self.generate_load(node, 1);
             }
             self.run(ms(100));
         }
         self.expect_voter_leader();
-        // All have the same in the end.
+        // All members must converge on the same commit index.
         self.run(ms(3_000));
         let commits = self.nodes.iter().filter_map(|node| self.raft(*node));
         let leader = self.leader().and_then(|node| self.raft(node));
-        let members = leader.expect("somebody leads").configuration();
+        let members = leader.expect("a leader is elected").configuration();
         let commits = commits.filter(|raft| members.kind_of(raft.id()).is_some());
         let commits: BTreeSet<_> = commits.map(|raft| raft.commit_index).collect();
         assert_eq!(commits.len(), 1, "{commits:?}");
     }
 }
 
-/// A cluster that is used while it goes through these faults, and something is done in each tenth
-/// of a second.
+/// Runs `cluster` under client load and `faults`, calling `on_round` every 100 ms. Then heals the
+/// faults and checks progress and linearizability.
 pub(super) fn run_with_faults(
     seed: u64,
     faults: &Schedule,
@@ -96,17 +97,17 @@ fn committed_entries_are_never_lost_under_random_faults() {
             .with(2, |sampler| Fault::Custom("burst", sampler.node()));
         let coverage = for_schedules(0..seeds, &mix, |seed, faults| {
             let config = RaftConfig {
-                // Snapshots come in many parts, and entries one by one, with every other seed.
+                // Even seeds split snapshots into many chunks and send one entry per message.
                 max_size_per_msg: if seed % 2 == 0 { 50 } else { 1 << 18 },
                 max_inflight_writes: if seed % 8 < 4 { 1 } else { 2 },
                 ..RaftConfig::default()
             };
-            // With every other pair of seeds messages go over connections, in order.
+            // Every other pair of seeds uses ordered connections instead of datagrams.
             let mut cluster = match seed % 4 / 2 {
                 0 => Cluster::new(seed, voters, &config),
                 _ => Cluster::with_connections(seed, voters, &config),
             };
-            // A clock that jumps is none.
+            // Leases are not guaranteed when clocks jump.
             cluster.leases = None;
             run_with_faults(seed, faults, cluster, |_, _| {})
         });
@@ -117,7 +118,7 @@ fn committed_entries_are_never_lost_under_random_faults() {
             ("snapshot", runs / 4),
             ("idle", runs / 2),
             ("burst", runs / 2),
-            ("cut", runs / 4),
+            ("connection reset", runs / 4),
         ]);
     }
 }
@@ -145,7 +146,7 @@ fn lease_reads_are_linearizable_and_leases_never_overlap() {
         .with(6, |sampler| Fault::Pause(sampler.node()))
         .with(4, |sampler| Fault::Partition(sampler.partition_side()))
         .with(3, |sampler| Fault::OneWay(sampler.partition_side()))
-        // Who does not hear the leader asks those who do.
+        // A follower cut off from the leader requests votes from peers that can still reach it.
         .with(9, |sampler| Fault::Clog(sampler.node(), sampler.node()))
         .with(3, |sampler| {
             Fault::ClockDrift(sampler.node(), sampler.integer(-500..500))
@@ -166,7 +167,7 @@ fn restarted_follower_learns_commit_index_in_idle_cluster() {
     for_seeds(0..20, |seed| {
         let mut cluster = Cluster::new(seed, 3, &RaftConfig::default());
         cluster.run(ms(5_000));
-        let leader = cluster.leader().expect("all is well");
+        let leader = cluster.leader().expect("a healthy cluster has a leader");
         cluster.generate_load(leader, 3);
         cluster.run(ms(1_000));
         let follower = NodeId((leader.0 + 1) % 3);

@@ -1,4 +1,4 @@
-//! What nobody should ask for or send, and what comes of it.
+//! Handling of invalid configurations, journals, requests and messages.
 
 use std::sync::Arc;
 
@@ -56,7 +56,7 @@ fn open_rejects_journal_of_another_group() {
         PersistentState::bootstrap(GroupId(0xbad), replica(0, 1), voters(3));
     let rng = ChaCha8Rng::seed_from_u64(0);
     let error = Raft::open(ms(0), GROUP, state, RaftConfig::default(), rng).unwrap_err();
-    let expected = "this is a journal of log bad, not of log 7";
+    let expected = "cannot open replica: the journal belongs to group bad, expected group 7";
     assert_eq!(error.to_string(), expected);
 }
 
@@ -72,10 +72,10 @@ fn log_gap_error_reports_the_indexes() {
     };
     state.apply(write(1, 1)).unwrap();
     let error = state.apply(write(3, 5)).unwrap_err().to_string();
-    let expected = "the journal has nothing between 2 and 5";
+    let expected = "corrupt journal: gap between log indexes or snapshot offsets 2 and 5";
     assert_eq!(error, expected);
 
-    // One that a disk has lost.
+    // `open` detects the same gap in state recovered from disk.
     state.entries.extend(entries(1, 5, "c"));
     let rng = ChaCha8Rng::seed_from_u64(0);
     let error = Raft::open(ms(0), GROUP, state, RaftConfig::default(), rng).unwrap_err();
@@ -105,7 +105,7 @@ fn refused_proposal_reports_the_reason() {
     let (size, limit) = (2 << 20, 1 << 20);
     let too_large = RequestError::TooLarge { size, limit };
     assert_eq!(leader.expect_refused(propose(size)), too_large);
-    // Nobody answers, so all of it waits.
+    // No follower acknowledges, so every proposal stays uncommitted.
     (0..63).for_each(|_| leader.input(propose(limit)));
     assert!(matches!(
         leader.expect_refused(propose(limit)),
@@ -120,7 +120,10 @@ fn invalid_and_concurrent_membership_changes_are_refused() {
         (replica(1, 2), MemberKind::Learner),
     ];
     let error = Configuration::new(duplicates).unwrap_err().to_string();
-    assert_eq!(error, "n1/1 and n1/2 are the same node");
+    assert_eq!(
+        error,
+        "invalid membership: replicas n1/1 and n1/2 are on the same node"
+    );
     let error = Configuration::new([(replica(1, 1), MemberKind::Witness)]);
     assert_eq!(error, Err(ConfigurationError::NoVoter));
 
@@ -134,7 +137,7 @@ fn invalid_and_concurrent_membership_changes_are_refused() {
         RequestError::MembershipChangeInProgress
     );
     leader.receive_persisted(1, 1, PersistedMessage::AppendAccepted(1));
-    // Nobody has heard of the fourth one, though there is next to nothing that it could lack.
+    // The fourth replica has never responded, so it is not caught up even though the log is short.
     assert_eq!(
         leader.expect_refused(change(4)),
         RequestError::LearnerNotCaughtUp(replica(3, 1))
@@ -155,7 +158,7 @@ fn leader_refuses_proposals_until_transfer_times_out() {
     assert_eq!(
         leader.take_outputs(),
         [transfer_failed(7)],
-        "nobody knows it"
+        "a transfer to a non-member must fail"
     );
     leader.input(Input::TransferLeader(replica(1, 1)));
     let propose = |id| Input::Propose {
@@ -165,7 +168,7 @@ fn leader_refuses_proposals_until_transfer_times_out() {
     };
     let in_progress = RequestError::TransferInProgress(replica(1, 1));
     assert_eq!(leader.expect_refused(propose(1)), in_progress);
-    // The others hear it all the while.
+    // The followers keep acknowledging heartbeats, so the leader does not step down.
     let deadline = leader.now + RaftConfig::default().election_timeout_max;
     for round in 1.. {
         (1..3).for_each(|from| {
@@ -185,7 +188,7 @@ fn leader_refuses_proposals_until_transfer_times_out() {
     }
     assert!(leader.take_outputs().contains(&transfer_failed(1)));
     leader.input(propose(2));
-    assert_eq!(leader.raft.last_entry_id().index, 2, "it goes on");
+    assert_eq!(leader.raft.last_entry_id().index, 2, "must accept again");
 }
 
 #[test]
@@ -193,7 +196,7 @@ fn member_cannot_change_to_or_from_witness() {
     let configuration_with = |kind| {
         let second = (replica(1, 1), kind);
         let others = [0, 2].map(|node| (replica(node, 1), MemberKind::Voter));
-        Configuration::new(others.into_iter().chain([second])).expect("there are some")
+        Configuration::new(others.into_iter().chain([second])).expect("valid membership")
     };
     let mut leader = TestNode::leader(3);
     leader.receive_persisted(1, 1, PersistedMessage::AppendAccepted(1));
@@ -201,14 +204,14 @@ fn member_cannot_change_to_or_from_witness() {
     let error = leader.expect_refused(Input::ChangeMembership { id, members });
     assert_eq!(error, RequestError::WitnessKindChange(replica(1, 1)));
 
-    // One that a leader makes a voter all the same has nothing to go on from.
+    // A witness that a leader promotes anyway must halt, because it has no state machine.
     let members = [
         (0, MemberKind::Witness),
         (1, MemberKind::Voter),
         (2, MemberKind::Voter),
     ];
     let members = members.map(|(node, kind)| (replica(node, 1), kind));
-    let members = Configuration::new(members).expect("there are some");
+    let members = Configuration::new(members).expect("valid membership");
     let mut witness =
         TestNode::from_state(PersistentState::bootstrap(GROUP, replica(0, 1), members));
     let entry = Entry {
@@ -252,7 +255,7 @@ fn failed_write_halts_replica_and_drops_pending_messages() {
     let mut node = TestNode::follower(3);
     node.auto_persist = false;
     node.receive_append(1, 1, entry_id(0, 0), "ab");
-    assert!(node.take_sent().is_empty(), "nothing is durable");
+    assert!(node.take_sent().is_empty(), "must persist before sending");
     node.input(Input::PersistFailed(1));
     let halted = Output::Event(Event::Halted(FatalError::PersistFailed(1)));
     assert_eq!(node.take_outputs(), [halted]);

@@ -1,24 +1,27 @@
-//! [`LeaseChecker`]: that no two replicas rely on being the only leader at the same time.
+//! Leader lease tests, and a checker that leases never overlap.
 
 use super::peer::PeerEvent;
 use super::test_node::TestNode;
 use super::*;
 
-/// Who relies on leading, and until when at the least.
+/// The current lease holder and the earliest time at which its lease can expire.
 #[derive(Default)]
 pub(super) struct LeaseChecker(Option<(NodeId, Duration)>);
 
 impl LeaseChecker {
-    /// A node has told something at this time.
+    /// Records `event` from `node`, and panics if it starts a lease that overlaps another node's.
     pub(super) fn observe(&mut self, now: Duration, node: NodeId, event: &PeerEvent) {
         match event {
             PeerEvent::LeaseExtended(remaining) if !remaining.is_zero() => {
                 if let Some((other, expiry)) = self.0
                     && other != node
                 {
-                    assert!(expiry <= now, "{node} and {other} lead at {now:?}");
+                    assert!(
+                        expiry <= now,
+                        "leases of {node} and {other} must not overlap at {now:?}"
+                    );
                 }
-                // By the fastest clock that the tests have.
+                // Assume the fastest clock that the tests simulate.
                 self.0 = Some((node, now + remaining.mul_f64(0.999_5)));
             }
             PeerEvent::LeaseExtended(_)

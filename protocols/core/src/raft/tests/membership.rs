@@ -1,4 +1,4 @@
-//! Members that come and go.
+//! Membership change tests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,11 +10,11 @@ use super::fault_injection::run_with_faults;
 use super::test_node::{TestNode, entry_id};
 use super::*;
 
-/// Ids of changes begin here.
+/// The first request ID for membership changes, well above those of client operations.
 const FIRST_CHANGE_ID: u64 = 1 << 40;
 
 impl Cluster {
-    /// Asks the leader for other members.
+    /// Submits a membership change to the leader, if there is one and `members` is valid.
     fn change_membership(&mut self, id: u64, members: BTreeMap<ReplicaId, MemberKind>) {
         if let (Some(leader), Ok(members)) = (self.leader(), Configuration::new(members)) {
             let id = FIRST_CHANGE_ID + id;
@@ -22,7 +22,7 @@ impl Cluster {
         }
     }
 
-    /// Wants a node to have another duty, or somebody else to lead.
+    /// Requests a membership change or a leadership transfer, selected by `random`.
     fn random_admin_operation(&mut self, random: u64) {
         let Some(leader) = self.leader().and_then(|node| self.raft(node)) else {
             return;
@@ -37,10 +37,10 @@ impl Cluster {
         let voters = voters.count();
         match (members.get(&replica), random % 8) {
             (_, 0) => {
-                let leader = self.leader().expect("there is one");
+                let leader = self.leader().expect("a leader was found above");
                 return self.input(leader, Input::TransferLeader(replica));
             }
-            // Once a witness, always a witness.
+            // Node 4 always joins as a witness, because a witness cannot change its kind.
             (None, _) if node == NodeId(4) => drop(members.insert(replica, MemberKind::Witness)),
             (None, 1) => drop(members.insert(replica, MemberKind::Staging)),
             (None, _) => drop(members.insert(replica, MemberKind::Learner)),
@@ -49,7 +49,7 @@ impl Cluster {
                 members.insert(replica, MemberKind::Learner);
             }
             (Some(_), 3 | 4) if voters > 1 => drop(members.remove(&replica)),
-            // All others give up their votes at once.
+            // Demote all other voters in one change.
             (Some(MemberKind::Voter), 5) => {
                 let others = members.iter_mut().filter(|(id, _)| **id != replica);
                 let others = others.filter(|(_, kind)| **kind == MemberKind::Voter);
@@ -61,13 +61,13 @@ impl Cluster {
     }
 }
 
-/// A witness that leads two voters while the members change to these.
+/// Creates a witness that is the leader of two voters during a joint change to `incoming`.
 fn witness_leader(incoming: [(u32, MemberKind); 2]) -> TestNode {
     let members = |members: &[(u32, MemberKind)]| {
         let members = members
             .iter()
             .map(|(node, kind)| (replica(*node, 1), *kind));
-        Configuration::new(members).expect("there are some")
+        Configuration::new(members).expect("valid membership")
     };
     let outgoing = members(&[
         (0, MemberKind::Witness),
@@ -88,7 +88,7 @@ fn witness_leader(incoming: [(u32, MemberKind); 2]) -> TestNode {
     leader
 }
 
-/// It has applied nothing, and would answer as if the log were empty.
+/// A witness has applied nothing, so it would answer as if the log were empty.
 #[test]
 fn removed_witness_leader_refuses_reads() {
     let mut leader = witness_leader([(1, MemberKind::Voter), (2, MemberKind::Voter)]);
@@ -100,7 +100,7 @@ fn removed_witness_leader_refuses_reads() {
     );
 }
 
-/// The other one may lack entries that are gone, and a witness has no snapshot for it.
+/// The remaining voter may need compacted entries, and a witness has no snapshot data to send.
 #[test]
 fn witness_transfers_leadership_to_caught_up_outgoing_voter() {
     let mut leader = witness_leader([(1, MemberKind::Learner), (2, MemberKind::Voter)]);
@@ -115,7 +115,7 @@ fn removed_leader_transfers_leadership_once_removal_commits() {
     let mut leader = TestNode::leader(3);
     leader.receive_persisted(1, 1, PersistedMessage::AppendAccepted(1));
     let members = [1, 2].map(|node| (replica(node, 1), MemberKind::Voter));
-    let members = Configuration::new(members).expect("there are some");
+    let members = Configuration::new(members).expect("valid membership");
     leader.input(Input::ChangeMembership { id: 1, members });
     let timeout_now = Body::Immediate(ImmediateMessage::TimeoutNow(1));
     for (index, transfers) in [(2, false), (3, true)] {
@@ -127,18 +127,18 @@ fn removed_leader_transfers_leadership_once_removal_commits() {
             .take_sent()
             .iter()
             .any(|(_, body)| *body == timeout_now);
-        assert_eq!(timeout_now_sent, transfers, "with entry {index}");
+        assert_eq!(timeout_now_sent, transfers, "after ack of entry {index}");
     }
 }
 
-/// The other one needs its vote, and has not the entry without which it gets none.
+/// The remaining voter needs the removed leader's vote, but cannot get it with a shorter log.
 #[test]
 fn removed_leader_campaigns_until_removal_commits() {
     for (match_index, campaigns) in [(2, true), (3, false)] {
         let mut leader = TestNode::leader(2);
         leader.receive_persisted(1, 1, PersistedMessage::AppendAccepted(1));
         let members =
-            Configuration::new([(replica(1, 1), MemberKind::Voter)]).expect("there is one");
+            Configuration::new([(replica(1, 1), MemberKind::Voter)]).expect("valid membership");
         leader.input(Input::ChangeMembership { id: 1, members });
         (2..=match_index).for_each(|index| {
             leader.receive_persisted(1, 1, PersistedMessage::AppendAccepted(index))
@@ -152,7 +152,7 @@ fn removed_leader_campaigns_until_removal_commits() {
         assert_eq!(
             leader.take_sent().iter().any(is_pre_vote),
             campaigns,
-            "with entry {match_index}"
+            "after ack of entry {match_index}"
         );
     }
 }
@@ -201,7 +201,7 @@ fn members_with_fourth(kind: Option<MemberKind>) -> BTreeMap<ReplicaId, MemberKi
 #[test]
 fn staging_member_is_promoted_under_load_but_learner_is_not() {
     for_seeds(0..10, |seed| {
-        // Before a snapshot has come in such parts, there are two later ones.
+        // With chunks this small, two newer snapshots are taken during one snapshot transfer.
         let config = RaftConfig {
             max_size_per_msg: 20,
             ..RaftConfig::default()
@@ -213,14 +213,20 @@ fn staging_member_is_promoted_under_load_but_learner_is_not() {
             if number == 50 {
                 cluster.change_membership(0, members_with_fourth(Some(MemberKind::Staging)));
             }
-            let leader = cluster.leader().expect("all is well");
+            let leader = cluster.leader().expect("a healthy cluster has a leader");
             cluster.invoke(leader, &RegisterOp::Write(number));
             cluster.run(ms(20));
         }
-        let last_index = |node| cluster.raft(node).expect("it is up").last_entry_id().index;
+        let last_index = |node| {
+            cluster
+                .raft(node)
+                .expect("node is up")
+                .last_entry_id()
+                .index
+        };
         assert!(
             last_index(NodeId(3)) > 200,
-            "it follows, however much is written"
+            "the new member must catch up under continuous writes"
         );
         let kind = |cluster: &Cluster| {
             let leader = cluster.leader().and_then(|node| cluster.raft(node));
@@ -240,16 +246,16 @@ fn replica_removed_while_down_is_notified_and_can_rejoin() {
         let mut cluster = Cluster::new(seed, 4, &RaftConfig::default());
         cluster.run(ms(5_000));
         cluster.world.inject(Fault::Crash(NodeId(3)));
-        // It may have led.
+        // Allow time for an election, in case the crashed node was the leader.
         cluster.run(ms(10_000));
         cluster.change_membership(0, members_with_fourth(None));
         cluster.run(ms(1_000));
         cluster.world.clear(&Fault::Crash(NodeId(3)));
         cluster.run(ms(20_000));
-        cluster.coverage.require([("taken out", 1)]);
+        cluster.coverage.require([("removed", 1)]);
         cluster.change_membership(1, members_with_fourth(Some(MemberKind::Staging)));
         cluster.run(ms(5_000));
-        let fourth = cluster.raft(NodeId(3)).expect("it is up");
+        let fourth = cluster.raft(NodeId(3)).expect("node is up");
         assert_eq!(
             fourth.configuration().kind_of(fourth.id()),
             Some(MemberKind::Voter)

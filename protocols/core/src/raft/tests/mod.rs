@@ -1,4 +1,4 @@
-//! Clusters in the simulator, checked after every step, and one machine driven by hand.
+//! Raft tests: simulated clusters checked after every step, and manually driven single replicas.
 
 use std::time::Duration;
 
@@ -30,10 +30,10 @@ const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// The replica of a node whose journal was made at its so many-th start.
+/// Returns the replica ID for `node`. `journal_id` is the boot count when its journal was created.
 fn replica(node: u32, journal_id: u32) -> ReplicaId {
     ReplicaId {
-        node: format!("n{node}").parse().expect("a name"),
+        node: format!("n{node}").parse().expect("valid node name"),
         journal_id: journal_id.into(),
     }
 }

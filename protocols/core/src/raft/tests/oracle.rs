@@ -1,4 +1,4 @@
-//! [`Oracle`]: what clients have to be told, known at each step.
+//! A reference model that checks each client response as it is produced.
 
 use std::collections::BTreeMap;
 
@@ -7,25 +7,25 @@ use greenroom_sim::check::{KeyValue, Model, RegisterOp, RegisterRet};
 use super::peer::{Command, key};
 use super::*;
 
-/// One copy of the state, to which each entry is applied when it is committed first.
+/// A single copy of the state machine, to which each entry is applied when it first commits.
 ///
-/// It finds an answer that is wrong when it is given. Whether those that were never given fit too
-/// is looked at in the end.
+/// It detects a wrong response immediately. Operations that never get a response are covered by the
+/// linearizability check at the end of the run.
 #[derive(Default)]
 pub(super) struct Oracle {
     model: KeyValue<u8, u64>,
-    /// The answer of each entry, from the first index on.
+    /// The expected response for each entry, starting at index 1.
     responses: Vec<Option<RegisterRet<u64>>>,
-    /// What each register has had since which index.
+    /// The history of each register, as `(index, value)` pairs.
     values: BTreeMap<u8, Vec<(u64, RegisterRet<u64>)>>,
-    /// The highest index that somebody knows of.
+    /// The highest index reflected in any response so far.
     max_observed_index: u64,
-    /// That when each call began.
+    /// The value of `max_observed_index` when each call was invoked.
     index_at_invoke: BTreeMap<u64, u64>,
 }
 
 impl Oracle {
-    /// The next entry is committed.
+    /// Applies the next committed entry.
     pub(super) fn commit(&mut self, payload: &Payload<Command>) {
         let Payload::Command(command) = payload else {
             return self.responses.push(None);
@@ -40,8 +40,8 @@ impl Oracle {
         self.index_at_invoke.insert(call, self.max_observed_index);
     }
 
-    /// A client was told what a replica had that had applied all up to this index; of a command it
-    /// is its own.
+    /// Checks the `response` to `call`. For a read, `index` is the replica's applied index; for a
+    /// command, it is the index of the command's entry.
     pub(super) fn check_response(
         &mut self,
         call: u64,
@@ -53,7 +53,7 @@ impl Oracle {
         let expected = if is_read {
             assert!(
                 index >= index_at_invoke,
-                "{call} misses what was known before"
+                "read {call} must observe every call completed before it"
             );
             let values = self.values.get(&key(call));
             let values = values.into_iter().flatten();
@@ -62,12 +62,12 @@ impl Oracle {
         } else {
             assert!(
                 index > index_at_invoke,
-                "{call} is before what was known then"
+                "command {call} must be ordered after every call completed before it"
             );
             let response = self.responses[index as usize - 1].clone();
-            response.expect("it is a command")
+            response.expect("the entry is a command")
         };
-        assert_eq!(*response, expected, "{call} at {index}");
+        assert_eq!(*response, expected, "response to {call} at index {index}");
         self.max_observed_index = self.max_observed_index.max(index);
     }
 }
@@ -76,7 +76,7 @@ impl Oracle {
 fn oracle_detects_stale_and_incorrect_responses() {
     use std::panic::{AssertUnwindSafe, catch_unwind};
 
-    // All calls are about the same register.
+    // All three calls map to the same register.
     let [first, second, read] = [0, 8, 16];
     let mut oracle = Oracle::default();
     for (call, value) in [(first, 1), (second, 2)] {
@@ -91,7 +91,7 @@ fn oracle_detects_stale_and_incorrect_responses() {
         let check = || oracle.check_response(read, index, true, response);
         catch_unwind(AssertUnwindSafe(check)).is_err()
     };
-    assert!(is_rejected(1, &value(1)), "somebody knows of the second");
-    assert!(is_rejected(2, &value(1)), "it is not what is there");
+    assert!(is_rejected(1, &value(1)), "a stale read must be rejected");
+    assert!(is_rejected(2, &value(1)), "a wrong value must be rejected");
     assert!(!is_rejected(2, &value(2)));
 }

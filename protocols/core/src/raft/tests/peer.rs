@@ -1,4 +1,4 @@
-//! [`Peer`]: a replica with its journal and an application, as a node of the simulator.
+//! The simulator node that hosts a Raft replica, its journal and its state machine.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,37 +10,37 @@ use super::disk::{Disk, Item, Record};
 use super::state_machine::KvStateMachine;
 use super::*;
 
-/// What the tests put into the log: accesses to a few registers.
+/// The command type of the tests: a register key and an operation on it.
 pub(super) type Command = (u8, RegisterOp<u64>);
 
-/// How many registers there are.
+/// The number of registers.
 pub(super) const KEYS: u64 = 8;
 
-/// What a replica tells its clients and its host.
+/// A client response or notification emitted by a [`Peer`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) enum PeerEvent {
-    /// By a replica that had applied all up to this index, to a read or not.
+    /// A completed operation: the request ID, the result and `(applied index, is_read)`.
     Response(u64, RegisterRet<u64>, (u64, bool)),
-    /// The members are as this one wanted.
+    /// The membership change with this request ID has completed.
     MembershipChanged(u64),
     Refused(u64, RequestError),
     Unknown(Vec<u64>),
     Raft(Event),
-    /// Nobody else leads for so long.
+    /// The leader lease was extended. Contains its remaining duration.
     LeaseExtended(Duration),
-    /// It goes on from a snapshot.
+    /// The state machine was restored from a snapshot.
     SnapshotRestored,
 }
 
-/// A replica with its journal. Without one, if the journal can't be read.
+/// A simulated host for one replica. `replica` is `None` if the journal is unreadable.
 pub(super) struct Peer {
     pub(super) replica: Option<(Raft<Command>, Disk)>,
-    /// Counts its starts.
+    /// The number of times that the node has started.
     pub(super) boot_count: u32,
     state_machine: KvStateMachine,
-    /// After so many entries it writes a snapshot.
+    /// The number of applied entries between snapshots.
     snapshot_threshold: u64,
-    /// Where messages go over connections.
+    /// `None` if messages are sent as datagrams.
     connections: Option<Connections>,
     effects: VecDeque<Effect<Message<Command>, PeerEvent, Record>>,
 }
@@ -105,7 +105,7 @@ impl Peer {
                         (self.state_machine.applied_index, true),
                     ));
                 }),
-                Output::Refused { id, reason: why } => self.emit(PeerEvent::Refused(id, why)),
+                Output::Refused { id, reason } => self.emit(PeerEvent::Refused(id, reason)),
                 Output::Unknown(ids) => self.emit(PeerEvent::Unknown(ids)),
                 Output::Event(Event::LeaseExtended(expiry)) => {
                     self.emit(PeerEvent::LeaseExtended(expiry.saturating_sub(now)));
@@ -122,7 +122,10 @@ impl Peer {
         let mut proposals: BTreeMap<_, _> = committed.proposals.iter().copied().collect();
         for entry in &committed.entries {
             self.state_machine.applied_index += 1;
-            assert_eq!(entry.id.index, self.state_machine.applied_index, "in order");
+            assert_eq!(
+                entry.id.index, self.state_machine.applied_index,
+                "entries must be applied in order"
+            );
             let id = proposals.remove(&entry.id.index);
             let event = match &entry.payload {
                 Payload::Command(command) => {
@@ -135,7 +138,7 @@ impl Peer {
             };
             event.into_iter().for_each(|event| self.emit(event));
         }
-        assert!(proposals.is_empty(), "each is among the entries");
+        assert!(proposals.is_empty(), "each proposal must match an entry");
         let applied_index = self.state_machine.applied_index;
         if let Some((raft, disk)) = &mut self.replica
             && applied_index
@@ -157,15 +160,15 @@ impl Peer {
     }
 }
 
-/// The register that the call of this number is about.
+/// Returns the register that request `id` operates on.
 pub(super) const fn key(id: u64) -> u8 {
     (id % KEYS) as u8
 }
 
-/// The node of a replica.
+/// Returns the simulator node that hosts `replica`.
 pub(super) fn node_id(replica: &ReplicaId) -> NodeId {
     let number = replica.node.as_str()[1..].parse();
-    NodeId(number.expect("a number"))
+    NodeId(number.expect("test node names have a numeric suffix"))
 }
 
 impl Machine for Peer {

@@ -1,4 +1,4 @@
-//! How entries get to the others: in how many messages, and when.
+//! Log replication tests: probing, pipelining and batching.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use super::cluster::GROUP;
 use super::test_node::{TestNode, entries, voters};
 use super::*;
 
-/// hashicorp/raft#79: a replica with another log was asked for one entry after the other.
+/// hashicorp/raft#79: the leader probed a divergent follower one entry at a time.
 #[test]
 fn log_divergence_is_found_with_one_probe_per_term() {
     let node_with_log = |term, log: Vec<Vec<Arc<Entry<char>>>>| {
@@ -71,7 +71,7 @@ fn log_divergence_is_found_with_one_probe_per_term() {
         }
     }
     assert_eq!(follower.raft.last_entry_id().term, 6);
-    assert!(probes <= 5, "{probes} questions for four terms");
+    assert!(probes <= 5, "expected at most 5 probes, got {probes}");
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn appends_are_pipelined_up_to_inflight_limit() {
 }
 
 impl TestNode {
-    /// How many entries it has sent to each other one since the last time, message by message.
+    /// Drains the outputs and returns the recipient and entry count of each `AppendEntries`.
     fn take_append_sizes(&mut self) -> Vec<(String, usize)> {
         let sent = self.take_sent().into_iter();
         let appends = sent.filter_map(|(to, body)| match body {
@@ -121,7 +121,7 @@ fn write_batch_is_sent_as_one_message_before_it_is_persisted() {
     let seq = leader.raft.persisted_seq() + 1;
     leader.input(Input::Persisted(seq));
     assert_eq!(leader.take_append_sizes(), to_both(2));
-    // Who is to take over does not wait for the disk of who hands over.
+    // During a leadership transfer, replication does not wait for the leader's disk.
     leader.propose(4, 'd');
     assert_eq!(leader.take_append_sizes(), []);
     leader.input(Input::TransferLeader(replica(1, 1)));

@@ -1,4 +1,4 @@
-//! What has gone wrong in other systems of this kind.
+//! Regression tests, many of them for bugs reported in other Raft implementations.
 
 use greenroom_sim::check::RegisterOp;
 
@@ -6,8 +6,8 @@ use super::cluster::GROUP;
 use super::test_node::{TestNode, entries, entry_id, voters};
 use super::*;
 
-/// hashicorp/raft#695: heartbeats took a way of their own past the machine, and made a replica
-/// commit what the leader did not have.
+/// hashicorp/raft#695: heartbeats took a fast path around the main state machine, and made a
+/// follower commit entries that the leader did not have.
 #[test]
 fn heartbeat_commits_only_entries_received_from_current_leader() {
     let heartbeat = |leader_commit| {
@@ -20,14 +20,14 @@ fn heartbeat_commits_only_entries_received_from_current_leader() {
         })
     };
     let mut node = TestNode::follower(3);
-    // A leader that is gone has left three entries, and the next one has others there.
+    // A former leader left three entries that conflict with the new leader's log.
     node.receive_append(1, 1, entry_id(0, 0), "xyz");
     node.receive_immediate(2, 2, heartbeat(3));
     assert_eq!(node.raft.commit_index, 0);
     node.receive_append(2, 2, entry_id(0, 0), "a");
     node.receive_immediate(2, 2, heartbeat(3));
     assert_eq!(node.raft.commit_index, 1);
-    // And one from the past does nothing.
+    // A heartbeat from an earlier term commits nothing.
     node.take_sent();
     node.receive_immediate(1, 1, heartbeat(3));
     assert_eq!(node.raft.commit_index, 1);
@@ -35,7 +35,7 @@ fn heartbeat_commits_only_entries_received_from_current_leader() {
     assert_eq!(node.take_sent(), [("n1".to_owned(), stale_term)]);
 }
 
-/// databendlabs/openraft#1802: who had how much was not sorted, and a minority could commit.
+/// databendlabs/openraft#1802: match indexes were not sorted, so a minority could commit an entry.
 #[test]
 fn entry_commits_on_majority_regardless_of_ack_order() {
     for first in 1..5 {
@@ -43,7 +43,7 @@ fn entry_commits_on_majority_regardless_of_ack_order() {
             let mut leader = TestNode::leader(5);
             (0..5).for_each(|id| leader.propose(id, 'a'));
             leader.receive_persisted(first, 1, PersistedMessage::AppendAccepted(6));
-            assert_eq!(leader.raft.commit_index, 0, "two of five have it");
+            assert_eq!(leader.raft.commit_index, 0, "two of five must not commit");
             leader.receive_persisted(second, 1, PersistedMessage::AppendAccepted(4));
             assert_eq!(leader.raft.commit_index, 4);
             leader.receive_persisted(first, 1, PersistedMessage::AppendAccepted(2));
@@ -52,7 +52,7 @@ fn entry_commits_on_majority_regardless_of_ack_order() {
     }
 }
 
-/// databendlabs/openraft#1795: what could not be read was taken for the beginning of the log.
+/// databendlabs/openraft#1795: an unreadable entry was mistaken for the start of the log.
 #[test]
 fn follower_behind_compaction_point_gets_snapshot() {
     let mut leader = TestNode::leader(3);
@@ -66,7 +66,7 @@ fn follower_behind_compaction_point_gets_snapshot() {
         };
         leader.input(Input::SnapshotTaken { index, digest });
     }
-    // This one has got nothing so far, and in half a second that is seen.
+    // Replica 2 has received nothing, which the leader detects after 500 ms.
     for round in 1..12 {
         let received_index = 4;
         leader.receive_immediate(
@@ -89,7 +89,7 @@ fn follower_behind_compaction_point_gets_snapshot() {
     assert_eq!(requested, Some(entry_id(1, 4)));
 }
 
-/// It was sent a snapshot all the same. A witness that led had none, and nobody could go on.
+/// Such a follower used to be sent a snapshot. A witness leader had none, so the group stalled.
 #[test]
 fn follower_at_compaction_point_gets_entries_not_snapshot() {
     let mut state = PersistentState::bootstrap(GROUP, replica(0, 1), voters(3));
@@ -109,8 +109,8 @@ fn follower_at_compaction_point_gets_entries_not_snapshot() {
     }
 }
 
-/// databendlabs/openraft#1828: a learner that was added while it was away, and the cluster was
-/// idle, never got anything.
+/// databendlabs/openraft#1828: a learner added to an idle cluster while unreachable never received
+/// any entries.
 #[test]
 fn learner_added_while_partitioned_catches_up_in_idle_cluster() {
     for_seeds(0..10, |seed| {
@@ -122,21 +122,21 @@ fn learner_added_while_partitioned_catches_up_in_idle_cluster() {
         cluster.world.inject(Fault::Partition([late].into()));
         let members = (0..3).map(|node| (replica(node, 1), MemberKind::Voter));
         let members = members.chain([(replica(3, 1), MemberKind::Learner)]);
-        let members = Configuration::new(members).expect("there are some");
-        let leader = cluster.leader().expect("somebody leads");
+        let members = Configuration::new(members).expect("valid membership");
+        let leader = cluster.leader().expect("a leader is elected");
         let id = 1 << 40;
         cluster.input(leader, Input::ChangeMembership { id, members });
         cluster.run(ms(60_000));
         assert_eq!(cluster.raft(late).map(|raft| raft.commit_index), Some(0));
         cluster.world.heal();
-        // What is lost is sent again after half a second, and that can happen a few times.
+        // Allow for several retransmissions, 500 ms apart.
         cluster.run(ms(5_000));
         let commits = [leader, late].map(|node| cluster.raft(node).map(|raft| raft.commit_index));
         assert_eq!(commits[0], commits[1]);
     });
 }
 
-/// databendlabs/databend#16175: a refusal that bore a later term was counted as a vote.
+/// databendlabs/databend#16175: a rejection with a higher term was counted as a vote.
 #[test]
 fn higher_term_response_is_not_counted_as_vote() {
     let mut node = TestNode::follower(3);
@@ -149,7 +149,7 @@ fn higher_term_response_is_not_counted_as_vote() {
     assert_eq!(node.raft.term(), 2);
 }
 
-/// A vote that comes when the next election has begun.
+/// A vote arrives after the next election has started.
 #[test]
 fn vote_of_an_earlier_term_does_not_count() {
     let mut node = TestNode::follower(3);
@@ -174,15 +174,15 @@ fn second_leader_in_a_term_halts_the_replica() {
     assert_eq!(node.take_outputs(), [Output::Event(Event::Halted(error))]);
 }
 
-/// etcd-io/etcd#20418: after a pause, a leader took the answers to an old question for those to a
-/// new one, and let somebody read what was long overwritten.
+/// etcd-io/etcd#20418: after a pause, a leader matched old heartbeat responses to a new ReadIndex
+/// request and served a stale read.
 #[test]
 fn paused_leader_does_not_confirm_reads_with_stale_heartbeats() {
     for_seeds(0..30, |seed| {
         let mut cluster = Cluster::new(seed, 3, &RaftConfig::default());
         cluster.expect_progress();
-        let old_leader = cluster.leader().expect("somebody leads");
-        // It has asked, and the answers wait for it.
+        let old_leader = cluster.leader().expect("a leader is elected");
+        // Pause the leader while heartbeat responses are in flight, so that they queue up.
         cluster.invoke(old_leader, &RegisterOp::Read);
         cluster.run(ms(seed % 8));
         cluster.world.inject(Fault::Pause(old_leader));
@@ -191,7 +191,7 @@ fn paused_leader_does_not_confirm_reads_with_stale_heartbeats() {
             (0..8).for_each(|_| cluster.generate_load(node, 1));
         });
         cluster.run(ms(500));
-        // These wait for it too, and come after the answers.
+        // These reads queue up behind the stale heartbeat responses.
         for _ in 0..8 {
             cluster.invoke(old_leader, &RegisterOp::Read);
         }
@@ -201,7 +201,7 @@ fn paused_leader_does_not_confirm_reads_with_stale_heartbeats() {
     });
 }
 
-/// etcd-io/etcd#14140: what was said to be durable was lost with the power.
+/// etcd-io/etcd#14140: acknowledged writes were lost in a power failure.
 #[test]
 fn votes_and_acks_are_sent_only_after_persisting() {
     let mut node = TestNode::follower(3);
@@ -218,7 +218,7 @@ fn votes_and_acks_are_sent_only_after_persisting() {
     node.receive_append(1, 1, entry_id(0, 0), "a");
     assert!(
         node.take_sent().is_empty(),
-        "neither its vote nor the entry"
+        "the vote and the ack must wait for the journal"
     );
     node.input(Input::Persisted(1));
     node.input(Input::Persisted(2));
@@ -230,7 +230,7 @@ fn votes_and_acks_are_sent_only_after_persisting() {
     assert_eq!(node.take_sent(), expected);
 }
 
-/// deventlab/d-engine#381: a leader that was cut off let others read what it had.
+/// deventlab/d-engine#381: a partitioned leader served reads from its local state.
 #[test]
 fn leader_without_quorum_does_not_serve_reads() {
     let mut leader = TestNode::leader(3);
@@ -243,7 +243,8 @@ fn leader_without_quorum_does_not_serve_reads() {
     assert!(leader.take_outputs().contains(&Output::Unknown(vec![9])));
 }
 
-/// It may have told a leader just before its start that it follows, and that relies on it.
+/// The node may have acknowledged a heartbeat just before restarting, and the leader's lease
+/// depends on that acknowledgment.
 #[test]
 fn restarted_node_ignores_vote_requests_until_election_timeout() {
     let heartbeat = ImmediateMessage::Heartbeat(Heartbeat {
@@ -262,7 +263,7 @@ fn restarted_node_ignores_vote_requests_until_election_timeout() {
     node.now = grace_end - ms(1);
     node.receive_persisted(2, 1, request_vote(None));
     assert_eq!(node.raft.term(), 0);
-    // From before its start: the transfer may be off since.
+    // This heartbeat may predate the restart, so the transfer may have been revoked since.
     node.receive_immediate(1, 1, heartbeat.clone());
     node.receive_persisted(2, 2, request_vote(Some(1)));
     assert_eq!(node.raft.term(), 1);
@@ -276,7 +277,7 @@ fn restarted_node_ignores_vote_requests_until_election_timeout() {
     assert_eq!(node.raft.term(), 1);
 }
 
-/// A word to take over that comes late, when the old leader relies on its lease again.
+/// A `TimeoutNow` arrives late, when the leader has aborted the transfer and resumed its lease.
 #[test]
 fn aborted_transfer_does_not_trigger_election() {
     let mut node = TestNode::follower(3);
@@ -295,7 +296,7 @@ fn aborted_transfer_does_not_trigger_election() {
         transfer_seq,
     };
     node.receive_persisted(2, 2, request_vote(Some(1)));
-    assert_eq!(node.raft.term(), 1, "it can't know whether that holds");
+    assert_eq!(node.raft.term(), 1, "must wait for a heartbeat first");
     node.receive_immediate(1, 1, heartbeat(1));
     node.receive_persisted(2, 2, request_vote(Some(1)));
     node.receive_immediate(1, 1, ImmediateMessage::TimeoutNow(1));
@@ -305,8 +306,8 @@ fn aborted_transfer_does_not_trigger_election() {
     assert_eq!(node.raft.term(), 2);
 }
 
-/// Ongaro's thesis, figure 3.7: an entry of an earlier term is on a majority, and can be replaced
-/// all the same.
+/// Ongaro's thesis, figure 3.7: an entry from an earlier term can be overwritten even though a
+/// majority has it.
 #[test]
 fn entry_of_an_earlier_term_is_not_committed_by_counting() {
     let mut state = PersistentState::bootstrap(GROUP, replica(0, 1), voters(5));
@@ -322,7 +323,7 @@ fn entry_of_an_earlier_term_is_not_committed_by_counting() {
     assert_eq!(leader.raft.commit_index, 3);
 }
 
-/// A replica that could not hear the leader for a moment took the others away from it.
+/// A replica that briefly loses contact with the leader must not depose it.
 #[test]
 fn follower_with_live_leader_ignores_higher_term_vote_request() {
     let mut node = TestNode::follower(3);
@@ -348,7 +349,7 @@ fn follower_with_live_leader_ignores_higher_term_vote_request() {
     );
 }
 
-/// Logs of one length that differ (thesis, 3.5), to which chance seldom leads.
+/// Covers divergent logs of equal length (thesis, 3.5), which random faults rarely produce.
 #[test]
 fn append_with_mismatched_prev_term_is_rejected() {
     let mut follower = TestNode::follower(3);

@@ -1,11 +1,11 @@
-//! Snapshots that come in parts, and not always as they were sent.
+//! Snapshot transfer tests: resumption, corruption and pipelining.
 
 use std::sync::Arc;
 
 use super::test_node::{TestNode, entry_id, voters};
 use super::*;
 
-/// A snapshot of six bytes, with this sum.
+/// Creates the metadata of a six-byte snapshot with the given `checksum`.
 fn snapshot(checksum: u32) -> Arc<SnapshotMeta> {
     Arc::new(SnapshotMeta {
         last_included: entry_id(1, 9),
@@ -18,13 +18,13 @@ fn snapshot(checksum: u32) -> Arc<SnapshotMeta> {
 }
 
 impl TestNode {
-    /// The leader sends a part.
+    /// Delivers a snapshot chunk from the leader.
     fn receive_chunk(&mut self, snapshot: &Arc<SnapshotMeta>, offset: u64, bytes: &[u8]) {
         let chunk = SnapshotChunk::new(Arc::clone(snapshot), offset, bytes.into());
         self.receive_immediate(1, 1, ImmediateMessage::InstallSnapshot(chunk));
     }
 
-    /// How much it says to have, of all.
+    /// Returns the number of snapshot bytes that the node's response acknowledges.
     fn acked_bytes(&mut self) -> u64 {
         match &self.take_sent()[..] {
             [
@@ -48,14 +48,14 @@ fn interrupted_snapshot_transfer_resumes_after_restart() {
     node.receive_chunk(&snapshot, 0, b"abc");
     assert_eq!(node.acked_bytes(), 3);
 
-    // Its process has died, and was started again.
+    // Simulate a crash and restart.
     let mut state = PersistentState::bootstrap(cluster::GROUP, replica(0, 1), voters(3));
     state.hard_state.term = 1;
     state
         .partial_snapshot
         .clone_from(&node.raft.partial_snapshot);
     let mut node = TestNode::from_state(state);
-    // The leader does not know that, and begins anew.
+    // The leader is unaware of the progress and starts again from offset 0.
     node.receive_chunk(&snapshot, 0, b"abc");
     assert_eq!(node.acked_bytes(), 3);
     node.receive_chunk(&snapshot, 3, b"def");
@@ -69,7 +69,7 @@ fn corrupt_snapshot_is_reported_and_requested_again() {
     let mut node = TestNode::follower(3);
     node.receive_chunk(&snapshot, 0, b"abc");
     assert_eq!(node.acked_bytes(), 3);
-    // The leader's disk has changed a bit, and the sum of the part is that of what was read.
+    // A bit flipped on the leader's disk, so the chunk's own checksum is valid.
     node.receive_chunk(&snapshot, 3, b"dEf");
     let outputs = node.take_outputs();
     let corrupt = Output::Event(Event::CorruptSnapshot(replica(1, 1)));
@@ -79,7 +79,7 @@ fn corrupt_snapshot_is_reported_and_requested_again() {
     assert_eq!(node.acked_bytes(), 3);
 }
 
-/// Otherwise each part would take a round trip.
+/// Without pipelining, each chunk would cost a round trip.
 #[test]
 fn snapshot_chunks_are_pipelined_up_to_inflight_limit() {
     const CHUNK_SIZE: usize = 256 << 10;
@@ -95,7 +95,7 @@ fn snapshot_chunks_are_pipelined_up_to_inflight_limit() {
         };
         leader.input(Input::SnapshotTaken { index, digest });
     }
-    // The third has nothing, and what it lacks is gone. In half a second that is seen.
+    // Replica 2 needs compacted entries, which the leader detects after 500 ms.
     for round in 1..12 {
         let received_index = 3;
         leader.receive_immediate(
@@ -108,7 +108,7 @@ fn snapshot_chunks_are_pipelined_up_to_inflight_limit() {
         );
         leader.fire_timeout();
     }
-    assert_eq!(leader.load_chunks(), [0], "it may not be there");
+    assert_eq!(leader.load_chunks(), [0], "expected a single probe chunk");
     let last_included = entry_id(1, 3);
     let mut ack = |chunks: u64, has_gap| {
         let length = chunks * CHUNK_SIZE as u64;
@@ -122,23 +122,23 @@ fn snapshot_chunks_are_pipelined_up_to_inflight_limit() {
     };
     assert_eq!(ack(1, false), [1, 2, 3, 4]);
     assert_eq!(ack(2, false), [5]);
-    assert_eq!(ack(2, false), [], "one has come twice");
-    // Two of those under way come behind one that was lost.
+    assert_eq!(ack(2, false), [], "a duplicate ack must send nothing");
+    // Two in-flight chunks arrive after a lost one.
     assert_eq!(ack(2, true), [2]);
     assert_eq!(ack(2, true), []);
     for chunk in 3..6 {
         assert_eq!(ack(chunk, false), [chunk as usize]);
     }
     assert_eq!(ack(6, false), [6, 7, 8, 9]);
-    // It was started again, and another leader had sent it more.
+    // The follower restarted, and has more data from another leader.
     assert_eq!(ack(20, false), [20, 21, 22, 23]);
-    // It has lost its disk.
+    // The follower lost its disk.
     assert_eq!(ack(0, true), [0]);
     assert_eq!(ack(0, true), []);
 }
 
 impl TestNode {
-    /// Reads the parts that the leader wants to send, as long as it wants another one.
+    /// Serves the leader's chunk requests until there are none left, and returns the chunk numbers.
     fn load_chunks(&mut self) -> Vec<usize> {
         let mut loaded = Vec::new();
         loop {
@@ -149,7 +149,7 @@ impl TestNode {
             });
             let requests: Vec<_> = requests.collect();
             let [request] = &requests[..] else {
-                assert!(requests.is_empty(), "one after the other");
+                assert!(requests.is_empty(), "chunks must be loaded one at a time");
                 return loaded;
             };
             loaded.push(request.offset as usize / request.length);

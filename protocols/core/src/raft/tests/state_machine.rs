@@ -1,10 +1,10 @@
-//! [`KvStateMachine`]: the registers that a replica keeps by its log.
+//! The key-value state machine that the simulated replicas run.
 
 use greenroom_sim::check::{KeyValue, Model, RegisterOp, RegisterRet};
 
 use super::peer::{Command, KEYS, key};
 
-/// Registers, with the index of the last entry that was applied to them.
+/// A set of registers, with the index of the last applied entry.
 #[derive(Default)]
 pub(super) struct KvStateMachine {
     registers: KeyValue<u8, u64>,
@@ -16,7 +16,7 @@ impl KvStateMachine {
         self.registers.apply(command)
     }
 
-    /// All that it has come to, and more, so that it has some length.
+    /// Serializes the state, with padding so that the snapshot can span several chunks.
     pub(super) fn snapshot(&mut self) -> Vec<u8> {
         let registers = (0..KEYS).map(|id| self.apply(&(key(id), RegisterOp::Read)));
         let values: Vec<_> = registers
@@ -26,10 +26,10 @@ impl KvStateMachine {
             })
             .collect();
         let padding = vec![self.applied_index; 200];
-        postcard::to_allocvec(&(self.applied_index, values, padding)).expect("it can be written")
+        postcard::to_allocvec(&(self.applied_index, values, padding)).expect("integers serialize")
     }
 
-    /// That of a witness, which knows nothing but how far it is.
+    /// Creates the state of a witness, which tracks only the applied index.
     pub(super) fn for_witness(applied_index: u64) -> Self {
         Self {
             applied_index,
@@ -37,10 +37,10 @@ impl KvStateMachine {
         }
     }
 
-    /// What was written down.
+    /// Deserializes the output of [`snapshot`](Self::snapshot).
     pub(super) fn from_snapshot(snapshot: &[u8]) -> Self {
         let (applied_index, values, _): (u64, Vec<Option<u64>>, Vec<u64>) =
-            postcard::from_bytes(snapshot).expect("it was written by an application");
+            postcard::from_bytes(snapshot).expect("the snapshot is well formed");
         let mut state_machine = Self {
             applied_index,
             ..Self::default()

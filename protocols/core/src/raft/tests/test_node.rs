@@ -1,4 +1,4 @@
-//! [`TestNode`]: one replica, driven by hand, message by message.
+//! A harness that drives a single Raft replica one message at a time.
 
 use std::sync::Arc;
 
@@ -9,25 +9,25 @@ use super::cluster::GROUP;
 use super::*;
 use crate::raft::role::Role;
 
-/// Replica 0 on a clock of its own. The test plays all others, and the journal.
+/// Replica 0 with a manual clock. The test acts as its peers and its journal.
 pub(super) struct TestNode {
     pub(super) raft: Raft<char>,
     pub(super) now: Duration,
-    /// Whether writes are durable at once.
+    /// Whether writes are acknowledged immediately. If not, the test sends `Input::Persisted`.
     pub(super) auto_persist: bool,
     outputs: Vec<Output<char>>,
 }
 
 pub(super) fn voters(count: u32) -> Configuration {
     let members = (0..count).map(|node| (replica(node, 1), MemberKind::Voter));
-    Configuration::new(members).expect("there are some")
+    Configuration::new(members).expect("valid membership")
 }
 
 pub(super) const fn entry_id(term: u64, index: u64) -> EntryId {
     EntryId { term, index }
 }
 
-/// Entries of this term, from this index on.
+/// Creates one entry in `term` for each character of `commands`, starting at `index`.
 pub(super) fn entries(term: u64, index: u64, commands: &str) -> Vec<Arc<Entry<char>>> {
     let entry = |(index, command)| Entry {
         id: entry_id(term, index),
@@ -39,7 +39,7 @@ pub(super) fn entries(term: u64, index: u64, commands: &str) -> Vec<Arc<Entry<ch
 }
 
 impl TestNode {
-    /// One of so many voters. It has waited long enough to vote.
+    /// Creates a follower in a group of `count` voters, past its startup grace period.
     pub(super) fn follower(count: u32) -> Self {
         Self::from_state(PersistentState::bootstrap(
             GROUP,
@@ -51,7 +51,7 @@ impl TestNode {
     pub(super) fn from_state(state: PersistentState<char>) -> Self {
         let rng = ChaCha8Rng::seed_from_u64(7);
         let config = RaftConfig::default();
-        let raft = Raft::open(ms(0), GROUP, state, config, rng).expect("it is this log's");
+        let raft = Raft::open(ms(0), GROUP, state, config, rng).expect("valid state and config");
         Self {
             raft,
             now: ms(500),
@@ -60,7 +60,7 @@ impl TestNode {
         }
     }
 
-    /// One of so many voters that all follow it, with an empty entry as its first.
+    /// Creates the leader of a group of `count` voters. Its log contains only the no-op entry.
     pub(super) fn leader(count: u32) -> Self {
         let mut node = Self::follower(count);
         node.run_until_pre_candidate();
@@ -74,7 +74,7 @@ impl TestNode {
         node
     }
 
-    /// Lets time go on until something is due, if it waits for anything.
+    /// Advances time to the next deadline, if there is one, and handles it.
     pub(super) fn fire_timeout(&mut self) {
         if let Some(deadline) = self.raft.poll_timeout() {
             self.now = deadline;
@@ -83,7 +83,7 @@ impl TestNode {
         }
     }
 
-    /// Lets time go on until it wants to lead.
+    /// Advances time until the replica starts a pre-vote.
     pub(super) fn run_until_pre_candidate(&mut self) {
         while !matches!(self.raft.role, Role::PreCandidate(_)) {
             self.fire_timeout();
@@ -130,7 +130,7 @@ impl TestNode {
         self.receive(from, term, Body::AfterPersist(message));
     }
 
-    /// A leader sends these after that position.
+    /// Delivers an `AppendEntries` with one entry per character of `commands`, following `prev`.
     pub(super) fn receive_append(&mut self, from: u32, term: u64, prev: EntryId, commands: &str) {
         self.receive_immediate(
             from,
@@ -148,12 +148,12 @@ impl TestNode {
         self.input(Input::Propose { id, size, command });
     }
 
-    /// What it has wanted since the last time.
+    /// Drains and returns the outputs collected so far.
     pub(super) fn take_outputs(&mut self) -> Vec<Output<char>> {
         std::mem::take(&mut self.outputs)
     }
 
-    /// What it has said since the last time, and to which node.
+    /// Drains the outputs and returns the recipient's node name and the body of each message.
     pub(super) fn take_sent(&mut self) -> Vec<(String, Body<char>)> {
         let sent = self
             .take_outputs()
@@ -165,7 +165,7 @@ impl TestNode {
         sent.collect()
     }
 
-    /// Why it refuses this.
+    /// Handles `input` and returns the reason why it was refused. Panics if it was not.
     pub(super) fn expect_refused(&mut self, input: Input<char>) -> RequestError {
         self.take_outputs();
         self.input(input);
@@ -173,9 +173,9 @@ impl TestNode {
             .take_outputs()
             .into_iter()
             .find_map(|output| match output {
-                Output::Refused { reason: why, .. } => Some(why),
+                Output::Refused { reason, .. } => Some(reason),
                 _ => None,
             });
-        error.expect("it is refused")
+        error.expect("the request is refused")
     }
 }

@@ -1,4 +1,4 @@
-//! Networks that are only partly there: nobody decides without a majority, and all goes on after.
+//! Network partition tests: nothing commits without a majority, and the group recovers afterwards.
 
 use std::collections::BTreeSet;
 
@@ -6,16 +6,16 @@ use greenroom_sim::check::RegisterOp;
 
 use super::*;
 
-/// So many voters that have a leader, in nodes that are numbered from it on.
+/// Creates a cluster of `voters` voters and elects a leader. Returns the nodes, leader first.
 fn cluster_with_leader(seed: u64, voters: u32) -> (Cluster, Vec<NodeId>) {
     let mut cluster = Cluster::new(seed, voters, &RaftConfig::default());
     cluster.expect_progress();
-    let leader = cluster.leader().expect("somebody leads");
+    let leader = cluster.leader().expect("a leader is elected");
     let nodes = (0..voters).map(|offset| NodeId((leader.0 + offset) % voters));
     (cluster, nodes.collect())
 }
 
-/// How many writes of these nodes' clients are answered in five seconds.
+/// Submits writes to `nodes` for five seconds and returns the number that completed.
 fn count_completed_writes(cluster: &mut Cluster, nodes: &[NodeId]) -> u64 {
     let before = cluster.completed;
     for number in 0..50 {
@@ -27,15 +27,16 @@ fn count_completed_writes(cluster: &mut Cluster, nodes: &[NodeId]) -> u64 {
     cluster.completed - before
 }
 
-/// Goes through a fault, with which the first of these can write, and the others can't.
+/// Injects `fault` and checks that writes succeed on `writers` and fail on `others`. Then clears
+/// the fault and checks recovery.
 fn check_availability(cluster: &mut Cluster, fault: &Fault, writers: &[NodeId], others: &[NodeId]) {
     cluster.world.inject(fault.clone());
-    // What was under way comes to its end, and so does a leader that has lost its majority.
+    // Let in-flight requests finish, and let a leader without a quorum step down.
     cluster.run(ms(2_000));
     assert_eq!(
         count_completed_writes(cluster, others),
         0,
-        "without a majority"
+        "writes must not complete without a majority"
     );
     assert!(writers.is_empty() || count_completed_writes(cluster, writers) > 30);
     cluster.world.clear(fault);
@@ -75,13 +76,13 @@ fn leader_is_replaced_after_one_way_partition() {
     });
 }
 
-/// databendlabs/openraft#2080: two parts reach one node in common. The old leader, which has lost
-/// its majority, went on to keep that node from voting.
+/// databendlabs/openraft#2080: both sides of a partition could reach one bridge node. The old
+/// leader had lost its majority, but still kept that node from voting.
 #[test]
 fn bridge_partition_elects_a_leader() {
     for_seeds(0..8, |seed| {
         let (mut cluster, nodes) = cluster_with_leader(seed, 5);
-        // The leader reaches only the bridge, and the others are a majority with it.
+        // The leader reaches only the bridge node, which forms a majority with the others.
         let fault = Fault::Bridge(nodes[1], [nodes[0]].into());
         check_availability(&mut cluster, &fault, &nodes[1..], &nodes[..1]);
         let (mut cluster, nodes) = cluster_with_leader(seed, 5);
@@ -101,7 +102,7 @@ fn chain_topology_keeps_a_stable_leader() {
     });
 }
 
-/// Two time-outs are for one that nobody wins, which is to be rare.
+/// Failover takes two timeouts only after a split vote, which should be rare.
 #[test]
 fn failover_completes_within_two_election_timeouts() {
     let mut failover_times = Vec::new();
@@ -120,7 +121,7 @@ fn failover_completes_within_two_election_timeouts() {
         p99 < RaftConfig::default().election_timeout_max * 2,
         "{p99:?}"
     );
-    // It looks every 5 ms.
+    // Failover times are sampled at a resolution of 5 ms.
     let distinct: BTreeSet<_> = failover_times.iter().collect();
-    assert!(distinct.len() > 30, "it is by chance");
+    assert!(distinct.len() > 30, "election timeouts must be randomized");
 }

@@ -1,10 +1,10 @@
-//! A crash at each record and each effect, and the same end each time.
+//! A crash at any log write or effect does not change the outcome of a saga.
 
 use super::receivers::{Receivers, Script};
 use super::*;
 
-/// Goes through a saga that crashes at this point, if there is one: its end, and how many points
-/// there were.
+/// Runs a saga that crashes once at `crash_point`, or never if it is 0. Returns the outcome and the
+/// number of crash points passed.
 fn run_with_crash(
     graph: &Arc<StepGraph>,
     scripts: &[Script],
@@ -21,15 +21,15 @@ fn run_with_crash(
         points += 1;
         points == crash_point
     };
-    let outcome = 'lives: loop {
+    let outcome = 'restart: loop {
         let mut now = Duration::ZERO;
         let records: Vec<SagaLogRecord<usize>> = journal.clone();
         let mut saga = Saga::open(now, Arc::clone(graph), records, config.clone());
         loop {
             while let Some(output) = saga.poll_output() {
-                // Before anything comes of it, and before anybody learns what has.
+                // Crash points: before the output takes effect, and before its result is reported.
                 if should_crash() {
-                    continue 'lives;
+                    continue 'restart;
                 }
                 let input = match output {
                     Output::Persist(seq, records) => {
@@ -44,17 +44,17 @@ fn run_with_crash(
                         Input::CompensationFinished(step, receivers.compensate(step))
                     }
                     Output::CompensationStuck(_) => Input::Resume,
-                    Output::Finished(outcome) => break 'lives outcome,
+                    Output::Finished(outcome) => break 'restart outcome,
                 };
                 if should_crash() {
-                    continue 'lives;
+                    continue 'restart;
                 }
                 saga.handle(now, input);
             }
             if let Some(outcome) = saga.outcome() {
-                break 'lives outcome;
+                break 'restart outcome;
             }
-            now = saga.poll_timeout().expect("it waits for something");
+            now = saga.poll_timeout().expect("an idle saga has a retry timer");
             saga.handle_timeout(now);
         }
     };
@@ -79,7 +79,7 @@ fn graphs() -> Vec<Arc<StepGraph>> {
         .step("c", Pivot, ["a", "b"])
         .step("d", Retriable, ["c"])
         .step("e", Retriable, ["c"]);
-    // As parts of a plan become steps: one within another, and what comes after all of it.
+    // The flattened form of nested subsagas, followed by a step that depends on all of them.
     let nested = StepGraph::builder("nested")
         .step("a", Compensatable, [])
         .step("b/a", Compensatable, ["a"])
@@ -88,7 +88,7 @@ fn graphs() -> Vec<Arc<StepGraph>> {
         .step("b/c", Compensatable, ["a", "b/b/a", "b/b/b"])
         .step("c", Pivot, ["b/a", "b/b/a", "b/b/b", "b/c"]);
     let builders = [linear, parallel, with_pivot, nested];
-    let built = builders.map(|builder| Arc::new(builder.build().expect("it can be")));
+    let built = builders.map(|builder| Arc::new(builder.build().expect("graph is valid")));
     built.into()
 }
 
@@ -97,7 +97,7 @@ fn crash_at_any_point_preserves_outcome_and_effects() {
     let mut points = 0;
     for graph in graphs() {
         let steps = graph.steps().count();
-        // Nobody refuses, or one of those that can; answers get lost, and what is undone is stuck.
+        // At most one step is refused, combined with lost responses and stuck compensations.
         for refusing in 0..=steps {
             let can_refuse =
                 refusing < steps && graph.as_slice()[refusing].kind != StepKind::Retriable;

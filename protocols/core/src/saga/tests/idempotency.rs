@@ -1,4 +1,4 @@
-//! What receivers remember, and forget.
+//! The idempotency table and semantic locks.
 
 use std::future::ready;
 use std::pin::pin;
@@ -6,11 +6,11 @@ use std::task::{Context, Poll, Waker};
 
 use super::*;
 
-/// What comes of something that never waits.
+/// Returns the output of a future that is immediately ready.
 fn block_on<T>(future: impl Future<Output = T>) -> T {
     match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(output) => output,
-        Poll::Pending => panic!("it waits"),
+        Poll::Pending => panic!("expected the future to be ready"),
     }
 }
 
@@ -35,13 +35,13 @@ fn finished_sagas_are_pruned_and_rejected_as_stale() {
         let key = key(saga, 1, saga + 1, &[3, saga]);
         assert_eq!(execute(&mut table, &key, 7), Ok(7));
     }
-    // The one that is open still has what it was given, and is not given anything else.
+    // The unfinished saga keeps its recorded result, and its step does not run again.
     let open = key(3, 1, 50, &[3]);
     assert_eq!(execute(&mut table, &open, 8), Ok(7));
     let finished = key(4, 1, 5, &[3, 4]);
     assert_eq!(execute(&mut table, &finished, 8), Err(ReceiverError::Stale));
-    let encoded = postcard::to_allocvec(&table).expect("it has a form");
-    assert!(encoded.len() < 50, "{} bytes are kept", encoded.len());
+    let encoded = postcard::to_allocvec(&table).expect("table is serializable");
+    assert!(encoded.len() < 50, "not pruned: {} bytes", encoded.len());
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn executor_with_stale_epoch_is_rejected() {
         Err(ReceiverError::CompensationFailed("not now".to_owned()))
     );
     assert_eq!(block_on(table.compensate(&new, release)), Ok(()));
-    let refused = ReceiverError::Refused("it was undone".to_owned());
+    let refused = ReceiverError::Refused("step was compensated".to_owned());
     assert_eq!(table.resolve_or_reject(&new), Err(refused));
 }
 
@@ -76,8 +76,8 @@ fn semantic_lock_excludes_other_sagas() {
     let (first, second) = (key(1, 1, 2, &[1]), key(2, 1, 3, &[1, 2]));
     assert_eq!(locks.try_lock("room 7", &first), Ok(()));
     assert_eq!(locks.try_lock("room 7", &first), Ok(()));
-    let error = locks.try_lock("room 7", &second).expect_err("it is taken");
-    let expected = "the saga 1 of trips has it, and has not ended";
+    let error = locks.try_lock("room 7", &second).expect_err("lock is held");
+    let expected = "resource is locked by unfinished saga 1 of executor trips";
     assert_eq!(error.to_string(), expected);
     locks.unlock(&"room 7", &second);
     assert!(locks.is_locked(&"room 7"));

@@ -1,4 +1,4 @@
-//! Sagas that are interrupted everywhere, and what they do when.
+//! Saga tests: execution rules, crash recovery, idempotency and graph validation.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,14 +1,14 @@
-//! [`Receivers`]: who does the steps, and remembers each by its key.
+//! Scripted, idempotent step receivers.
 
 use super::*;
 
-/// What a step comes to, and how often nobody learns of it.
+/// The scripted outcome and faults of one step.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Script {
     pub(super) is_refused: bool,
-    /// So many answers are lost.
+    /// The number of responses to drop.
     pub(super) lost_responses: u32,
-    /// So many attempts to undo it fail.
+    /// The number of compensation attempts that fail.
     pub(super) compensation_failures: u32,
 }
 
@@ -16,16 +16,16 @@ pub(super) struct Script {
 enum Effect {
     None,
     Done,
-    /// Not done, and never again.
+    /// Permanently refused, or compensated.
     Refused,
 }
 
-/// Who does the steps. Each remembers, with what it does, that it has done so.
+/// The receivers of all steps. Each records a step's outcome atomically with its effect.
 pub(super) struct Receivers {
     graph: Arc<StepGraph>,
     scripts: Vec<Script>,
     effects: Vec<Effect>,
-    /// How often each was done, and undone.
+    /// The number of executions and compensations of each step.
     counts: Vec<(u32, u32)>,
 }
 
@@ -39,7 +39,7 @@ impl Receivers {
         }
     }
 
-    /// Whether its answer gets lost.
+    /// Returns `true` if the script drops the next response of `step`.
     fn drop_response(&mut self, step: usize) -> bool {
         let remaining = &mut self.scripts[step].lost_responses;
         let is_lost = *remaining > 0;
@@ -50,7 +50,7 @@ impl Receivers {
     pub(super) fn execute(&mut self, step: usize) -> StepOutcome<usize> {
         for dependency in &self.graph.as_slice()[step].dependencies {
             let is_done = self.effects[*dependency] == Effect::Done;
-            assert!(is_done, "step {step} was done before step {dependency}");
+            assert!(is_done, "step {step} must execute after step {dependency}");
         }
         if self.effects[step] == Effect::None {
             self.effects[step] = match self.scripts[step].is_refused {
@@ -70,7 +70,7 @@ impl Receivers {
             return StepOutcome::Unknown;
         }
         match self.effects[step] {
-            Effect::Done => StepOutcome::Done(step),
+            Effect::Done => StepOutcome::Completed(step),
             _ => StepOutcome::Refused,
         }
     }
@@ -78,7 +78,10 @@ impl Receivers {
     pub(super) fn compensate(&mut self, step: usize) -> bool {
         for dependent in &self.graph.as_slice()[step].dependents {
             let is_done = self.effects[*dependent] == Effect::Done;
-            assert!(!is_done, "step {step} was undone before step {dependent}");
+            assert!(
+                !is_done,
+                "step {step} must be compensated after step {dependent}"
+            );
         }
         if self.scripts[step].compensation_failures > 0 {
             self.scripts[step].compensation_failures -= 1;
@@ -89,7 +92,8 @@ impl Receivers {
         true
     }
 
-    /// Checks that each was done once, and undone once if it had to be.
+    /// Checks that each step executed at most once, and was compensated once if `outcome` requires
+    /// it.
     pub(super) fn check(&self, outcome: SagaOutcome) {
         for (step, (executed, compensated)) in self.counts.iter().enumerate() {
             let is_valid = match outcome {
@@ -98,7 +102,7 @@ impl Receivers {
             };
             assert!(
                 is_valid,
-                "{outcome:?}, step {step}: done {executed}, undone {compensated} times"
+                "{outcome:?}, step {step}: {executed} executions, {compensated} compensations"
             );
         }
     }

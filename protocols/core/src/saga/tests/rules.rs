@@ -1,13 +1,14 @@
-//! The rules of a saga, one by one.
+//! Unit tests of individual saga rules.
 
 use super::*;
 
-/// A hotel, a payment that decides, and tickets.
+/// Returns a new saga with three steps: hotel (compensatable), payment (pivot) and tickets
+/// (retriable).
 fn trip(config: SagaConfig) -> Saga<char> {
     recover_trip(config, [])
 }
 
-/// The same, after these were written down.
+/// Returns the `trip` saga, recovered from `records`.
 fn recover_trip<const N: usize>(
     config: SagaConfig,
     records: [SagaLogRecord<char>; N],
@@ -16,11 +17,11 @@ fn recover_trip<const N: usize>(
         .step("hotel", StepKind::Compensatable, [])
         .step("payment", StepKind::Pivot, ["hotel"])
         .step("tickets", StepKind::Retriable, ["payment"]);
-    let trip = trip.build().expect("it can be");
+    let trip = trip.build().expect("graph is valid");
     Saga::open(Duration::ZERO, Arc::new(trip), records, config)
 }
 
-/// What it wants done, with all that it writes down durable at once.
+/// Acknowledges every write immediately and returns the other outputs.
 fn drain_outputs(saga: &mut Saga<char>) -> Vec<Output<char>> {
     let mut outputs = Vec::new();
     while let Some(output) = saga.poll_output() {
@@ -54,17 +55,17 @@ fn step_executes_only_after_its_start_is_persisted() {
 #[test]
 fn cancel_during_pivot_follows_the_pivot_outcome() {
     for (pivot_outcome, expected) in [
-        (StepOutcome::Done('p'), Output::Execute(2)),
+        (StepOutcome::Completed('p'), Output::Execute(2)),
         (StepOutcome::Refused, Output::Compensate(0)),
     ] {
         let mut saga = trip(SagaConfig::default());
         drain_outputs(&mut saga);
         assert_eq!(
-            finish_step(&mut saga, 0, StepOutcome::Done('h')),
+            finish_step(&mut saga, 0, StepOutcome::Completed('h')),
             [Output::Execute(1)]
         );
         saga.handle(Duration::ZERO, Input::Cancel);
-        // It may be done, and is asked so that it never will be if it is not.
+        // The pivot may have executed, so it is resolved or permanently rejected first.
         assert_eq!(drain_outputs(&mut saga), [Output::ResolveOrReject(1)]);
         assert_eq!(finish_step(&mut saga, 1, pivot_outcome), [expected]);
     }
@@ -76,7 +77,7 @@ fn cancelled_saga_compensates_after_recovery_unless_past_pivot() {
     let mut saga = recover_trip(SagaConfig::default(), started);
     assert_eq!(drain_outputs(&mut saga), [Output::Compensate(0)]);
 
-    // It had come too late.
+    // The cancellation arrived too late: the pivot completed.
     let past_pivot = [
         SagaLogRecord::StepStarted(0),
         SagaLogRecord::StepCompleted(0, 'h'),
@@ -98,8 +99,8 @@ fn saga_compensates_when_its_deadline_expires() {
     assert_eq!(drain_outputs(&mut saga), [Output::Execute(0)]);
     saga.handle_timeout(Duration::from_secs(9));
     assert_eq!(drain_outputs(&mut saga), [Output::Compensate(0)]);
-    // It has come too late.
-    assert_eq!(finish_step(&mut saga, 0, StepOutcome::Done('h')), []);
+    // A late result is ignored.
+    assert_eq!(finish_step(&mut saga, 0, StepOutcome::Completed('h')), []);
     saga.handle(Duration::ZERO, Input::CompensationFinished(0, true));
     assert_eq!(
         drain_outputs(&mut saga),
@@ -115,13 +116,13 @@ fn exhausted_compensation_is_stuck_until_resumed() {
     };
     let mut saga = trip(config);
     drain_outputs(&mut saga);
-    finish_step(&mut saga, 0, StepOutcome::Done('h'));
+    finish_step(&mut saga, 0, StepOutcome::Completed('h'));
     assert_eq!(
         finish_step(&mut saga, 1, StepOutcome::Refused),
         [Output::Compensate(0)]
     );
     saga.handle(Duration::ZERO, Input::CompensationFinished(0, false));
-    let retry_at = saga.poll_timeout().expect("it tries again");
+    let retry_at = saga.poll_timeout().expect("a retry is scheduled");
     saga.handle_timeout(retry_at);
     assert_eq!(drain_outputs(&mut saga), [Output::Compensate(0)]);
     saga.handle(retry_at, Input::CompensationFinished(0, false));
@@ -138,8 +139,8 @@ fn deadline_includes_time_spent_down() {
         ..SagaConfig::default()
     };
     let trip = StepGraph::builder("trip").step("hotel", StepKind::Compensatable, []);
-    let trip = Arc::new(trip.build().expect("it can be"));
-    // It was begun twenty seconds ago, by somebody who has crashed since.
+    let trip = Arc::new(trip.build().expect("graph is valid"));
+    // The saga was started 20 s ago by an executor that has since crashed.
     let now = Duration::from_secs(20);
     let mut saga: Saga<char> = Saga::open(now, trip, [SagaLogRecord::StepStarted(0)], config);
     assert_eq!(drain_outputs(&mut saga), [Output::Execute(0)]);
@@ -147,8 +148,8 @@ fn deadline_includes_time_spent_down() {
     assert_eq!(drain_outputs(&mut saga), [Output::Compensate(0)]);
 }
 
-/// oxidecomputer/steno#66: a step that had failed for all anybody knew was taken for one that was
-/// not done, and what it had done stayed.
+/// oxidecomputer/steno#66: a step that appeared to fail was treated as not executed, so its effects
+/// were never compensated.
 #[test]
 fn step_with_unknown_outcome_is_compensated() {
     let mut saga = trip(SagaConfig {
@@ -162,8 +163,8 @@ fn step_with_unknown_outcome_is_compensated() {
     );
 }
 
-/// oxidecomputer/steno#17: a node that began again while it was undoing things found two accounts
-/// of how far it was, and never got on.
+/// oxidecomputer/steno#17: a node that restarted during compensation recovered two conflicting
+/// states and made no further progress.
 #[test]
 fn compensation_resumes_after_a_crash() {
     let records = [

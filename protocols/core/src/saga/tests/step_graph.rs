@@ -1,4 +1,4 @@
-//! Definitions that can't be.
+//! Step graph validation and fingerprints.
 
 use super::*;
 
@@ -17,14 +17,14 @@ fn build<const N: usize>(steps: [(&str, StepKind, &[&str]); N]) -> Result<(), St
 fn invalid_graph_errors_name_the_steps() {
     use StepKind::{Compensatable, Pivot, Retriable};
     let cases = [
-        (build([]), "a saga has at least one step"),
+        (build([]), "a saga must have at least one step"),
         (
             build([("a", Pivot, &[]), ("a", Retriable, &["a"])]),
-            "there are two steps `a`",
+            "duplicate step name `a`",
         ),
         (
             build([("a", Pivot, &["z"])]),
-            "`a` comes after `z`, and there is no such step",
+            "step `a` depends on unknown step `z`",
         ),
         (
             build([
@@ -32,15 +32,15 @@ fn invalid_graph_errors_name_the_steps() {
                 ("b", Compensatable, &[]),
                 ("c", Compensatable, &["a", "b"]),
             ]),
-            "these steps wait for each other: a, c",
+            "dependency cycle blocks steps: a, c",
         ),
         (
             build([("a", Pivot, &[]), ("b", Pivot, &["a"])]),
-            "`a` and `b` are both pivots: with one of them everything is decided",
+            "steps `a` and `b` are both pivots: a saga can have only one",
         ),
         (
             build([("a", Retriable, &[]), ("b", Pivot, &["a"])]),
-            "`b` has to come before `a`: after that nothing is undone",
+            "step `b` must precede step `a`, which cannot be compensated",
         ),
     ];
     for (result, expected) in cases {
@@ -52,7 +52,7 @@ fn invalid_graph_errors_name_the_steps() {
 fn fingerprint_changes_with_step_name_or_kind() {
     let trip = |hotel, kind| {
         let trip = StepGraph::builder("trip").step(hotel, kind, []);
-        trip.build().expect("one step is enough").fingerprint()
+        trip.build().expect("graph is valid").fingerprint()
     };
     let first = trip("hotel", StepKind::Compensatable);
     assert_eq!(first, trip("hotel", StepKind::Compensatable));

@@ -1,4 +1,4 @@
-//! What plans have in common, whatever comes and goes.
+//! Properties of shard assignment under membership and weight changes.
 
 use proptest::prelude::*;
 
@@ -54,18 +54,26 @@ proptest! {
             for (node, weight) in &weights {
                 let fair_share = f64::from(SHARDS) * f64::from(*weight) / f64::from(total_weight);
                 let owned = f64::from(counts.get(node).copied().unwrap_or_default());
-                prop_assert!((owned - fair_share).abs() <= fair_share * 0.1 + 1.0, "{} of {}", owned, fair_share);
+                prop_assert!(
+                    (owned - fair_share).abs() <= fair_share * 0.1 + 1.0,
+                    "expected about {1} shards, got {0}", owned, fair_share
+                );
             }
-            // Who has changed gives, or gets, no more than it has to.
+            // The number of moved shards is bounded by the change in the node's fair share.
             let is_change = !old.is_empty() && before != weights;
             let weight_fraction = |weights: &BTreeMap<u8, u32>| {
                 let total_weight: u32 = weights.values().sum();
-                f64::from(weights.get(&node).copied().unwrap_or_default()) / f64::from(total_weight.max(1))
+                f64::from(weights.get(&node).copied().unwrap_or_default())
+                    / f64::from(total_weight.max(1))
             };
-            let max_moved_fraction = (weight_fraction(&weights) - weight_fraction(&before)).abs() * 1.1 + 0.1 + 0.04;
+            let max_moved_fraction =
+                (weight_fraction(&weights) - weight_fraction(&before)).abs() * 1.1 + 0.1 + 0.04;
             let moved = old.iter().zip(&new).filter(|(old, new)| old != new).count();
             let moved_fraction = moved as f64 / f64::from(SHARDS);
-            prop_assert!(!is_change || moved_fraction <= max_moved_fraction, "{} moved, and {} may", moved_fraction, max_moved_fraction);
+            prop_assert!(
+                !is_change || moved_fraction <= max_moved_fraction,
+                "moved fraction {} exceeds the limit {}", moved_fraction, max_moved_fraction
+            );
             prop_assert_eq!(rebalance(&members(&weights), SHARDS, &new, hashing), new.clone());
             old = new;
         }
@@ -80,7 +88,7 @@ fn only_shards_of_the_leaving_node_move() {
     leaving[2].weight = 0;
     let new = rebalance(&leaving, 1_000, &old, Hashing::default());
     for (old, new) in old.iter().zip(&new) {
-        assert!(old == new || *old == 2, "{old} has lost one to {new}");
+        assert!(old == new || *old == 2, "needless move from {old} to {new}");
         assert_ne!(*new, 2);
     }
 }

@@ -1,4 +1,4 @@
-//! [`Cluster`]: nodes with shards in the simulator, and the log that they have in common.
+//! A simulated sharded cluster with a modeled replicated log.
 
 use std::collections::BTreeSet;
 
@@ -16,17 +16,18 @@ pub(super) fn test_config() -> ShardingConfig {
     }
 }
 
-/// What a node takes for its own, and until when at the latest.
+/// The `(shard, epoch)` pairs that a node believes it owns, and the latest time its lease can
+/// expire.
 type Claim = (BTreeSet<(u32, u64)>, Duration);
 
 pub(super) struct Cluster {
     pub(super) world: World<Peer>,
-    /// The state of the log.
+    /// The committed state of the log.
     pub(super) shard_map: ShardMap<MemberId>,
-    /// Who leads, as which number, and until when nobody else can.
+    /// The leader, its epoch, and the time before which no other leader is elected.
     leader: (NodeId, u64, Duration),
     claims: BTreeMap<NodeId, Claim>,
-    /// What leaders have proposed, until it is in the log.
+    /// Proposals that are not committed yet, each with its commit time and proposer.
     proposed: Vec<(Duration, NodeId, ShardMapCommand<MemberId>)>,
     proposal_count: usize,
     pub(super) assignment_count: u64,
@@ -50,8 +51,8 @@ impl Cluster {
         }
     }
 
-    /// Lets time go on. The log elects somebody whenever nobody leads, and each leader leads for
-    /// this time.
+    /// Runs the simulation for `duration`. Whenever there is no leader, elects one for
+    /// `term_length`.
     pub(super) fn run(&mut self, duration: Duration, term_length: Duration) {
         let end = self.world.now() + duration;
         while self.world.now() < end {
@@ -62,7 +63,7 @@ impl Cluster {
             self.world.run_with_check(ms(10), |world, node| {
                 let peer = world.node(node);
                 let remaining = peer.region.lease_expiry().saturating_sub(peer.now);
-                // By the slowest clock.
+                // Allow for the slowest clock.
                 let expiry = world.now() + remaining.mul_f64(1.001);
                 claims.insert(node, (peer.owned_shards(SHARDS), expiry));
             });
@@ -76,14 +77,14 @@ impl Cluster {
         let epoch = self
             .shard_map
             .apply(ShardMapCommand::ClaimCoordinator)
-            .expect("anybody can begin");
-        // Its clock may be behind by then.
+            .expect("claims always succeed");
+        // Add a margin, since the leader's clock may be behind by the end of its term.
         self.leader = (node, epoch, now + term_length + ms(50));
         let lead = PeerInput::BecomeLeader(now + term_length, epoch, self.shard_map.clone());
         self.world.input(node, lead);
     }
 
-    /// Writes down what leaders want, which takes some time, if it is the latest one.
+    /// Commits proposals after a delay, unless a newer coordinator has claimed the shard map.
     fn commit(&mut self) {
         let now = self.world.now();
         for (at, node, Event::Assign(command)) in self.world.take_events() {
@@ -94,7 +95,7 @@ impl Cluster {
         let due = self.proposed.extract_if(.., |(at, ..)| *at <= now);
         for (_, node, command) in due.collect::<Vec<_>>() {
             let ShardMapCommand::Assign(epoch, targets) = &command else {
-                panic!("it leads already")
+                panic!("expected coordinators to propose only assignments")
             };
             let (epoch, shards) = (*epoch, targets.clone());
             if self.shard_map.apply(command).is_err() {
@@ -106,7 +107,7 @@ impl Cluster {
         }
     }
 
-    /// Nobody takes for its own what has just got another owner.
+    /// Checks that no node still believes it owns a shard that was just reassigned.
     fn check_no_double_owner(&self, assigned: &BTreeMap<u32, MemberId>) {
         let now = self.world.now();
         for (node, (owned, expiry)) in &self.claims {
@@ -114,13 +115,13 @@ impl Cluster {
             for (shard, epoch) in owned.iter().filter(|_| is_up && now < *expiry) {
                 assert!(
                     !assigned.contains_key(shard),
-                    "{node} has {shard} still, in epoch {epoch}, at {now:?}"
+                    "{node} still owns reassigned shard {shard} in epoch {epoch} at {now:?}"
                 );
             }
         }
     }
 
-    /// Nothing goes wrong any more.
+    /// Clears all faults and packet loss, and resets every weight to 1.
     pub(super) fn heal(&mut self) {
         self.world.heal();
         let nodes: Vec<_> = self.world.nodes().map(|(node, _)| node).collect();
@@ -133,7 +134,7 @@ impl Cluster {
         }
     }
 
-    /// Checks that each shard is where the table says, and that all have their share.
+    /// Checks that every shard has an owner and that each node owns about its fair share.
     pub(super) fn expect_balanced(&self) {
         let mut owned_shards = BTreeSet::new();
         for (node, peer) in self.world.nodes() {
@@ -142,10 +143,14 @@ impl Cluster {
             let owned_count = owned.len() as f64;
             assert!(
                 (owned_count - fair_share).abs() <= fair_share * 0.1 + 1.0,
-                "{node} has {owned_count}"
+                "expected {node} to own its fair share, got {owned_count} shards"
             );
             owned_shards.extend(owned.into_iter().map(|(shard, _)| shard));
         }
-        assert_eq!(owned_shards.len(), SHARDS as usize, "each has an owner");
+        assert_eq!(
+            owned_shards.len(),
+            SHARDS as usize,
+            "expected every shard to have an owner"
+        );
     }
 }

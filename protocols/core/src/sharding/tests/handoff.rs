@@ -1,4 +1,4 @@
-//! Shards while nodes and leaders come and go.
+//! Shard handoff under node failures and leader changes.
 
 use greenroom_sim::{Coverage, Fault, FaultMix, NodeId, Schedule, for_schedules, for_seeds};
 
@@ -6,7 +6,7 @@ use super::cluster::{Cluster, SHARDS};
 use super::peer::PeerInput;
 use super::*;
 
-/// Leaders that lead for so long, by the seed.
+/// Returns the length of each leader's term for `seed`.
 fn term_length(seed: u64) -> Duration {
     ms([4_000, 8_000, 10_000][seed as usize % 3])
 }
@@ -71,13 +71,13 @@ fn region_with_expired_lease_evicts_before_accepting_a_grant() {
         handoff: None,
         has_eligible_owner: true,
     };
-    // Nine tenths of three seconds count from when it has asked.
+    // The lease lasts 90% of 3 s, measured from when the renewal was sent.
     region.handle(ms(200), RegionInput::Granted(1, grant.clone()));
     assert_eq!(region.owned_epoch(ms(2_699), 0), Some(1));
     assert_eq!(region.owned_epoch(ms(2_700), 0), None);
     while region.poll_output().is_some() {}
 
-    // It has stood still, and its answer was there all the time.
+    // The node was paused past its lease while the grant waited to be processed.
     region.handle(ms(5_000), RegionInput::Granted(2, grant.clone()));
     assert_eq!(region.owned_epoch(ms(5_000), 0), None);
     assert_eq!(region.poll_output(), Some(RegionOutput::Evict));
@@ -94,13 +94,13 @@ fn shards_of_lost_node_are_reassigned_despite_pending_handoff() {
     let mut shard_map = ShardMap::default();
     shard_map
         .apply(ShardMapCommand::ClaimCoordinator)
-        .expect("anybody can begin");
+        .expect("claims always succeed");
     let owners = (0..SHARDS).map(|shard| (shard, shard % 2)).collect();
     shard_map
         .apply(ShardMapCommand::Assign(1, owners))
-        .expect("it leads");
+        .expect("epoch is current");
     let mut coordinator = ShardCoordinator::new(ms(0), 1, shard_map, cluster::test_config());
-    // The third one comes when the second one was heard for the last time, and does no part.
+    // Node 2 joins and triggers a handoff that no node completes. Then node 1 stops renewing.
     for tick in 0..70 {
         let nodes = 0..3;
         for node in nodes.filter(|node| *node != 1 || tick < 35) {
@@ -112,7 +112,7 @@ fn shards_of_lost_node_are_reassigned_despite_pending_handoff() {
         Output::Assign(ShardMapCommand::Assign(_, targets)) => Some(targets),
         _ => None,
     });
-    let assigned = assigned.expect("the others get what it had");
+    let assigned = assigned.expect("the lost node's shards are reassigned");
     assert_eq!(assigned.len(), SHARDS as usize / 2);
 }
 

@@ -1,4 +1,4 @@
-//! Plans for any members, and shards that move while everything goes wrong.
+//! Sharding tests: assignment properties and handoff under faults.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,16 +17,16 @@ const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// What a node says that knows this version.
+/// Returns a renewal with weight 1 from a node that has shard map `version`.
 fn renewal(version: u64) -> LeaseRenewal {
     let ShardingConfig {
-        shard_count: shards,
-        lease_duration: lease,
+        shard_count,
+        lease_duration,
         ..
     } = cluster::test_config();
     LeaseRenewal {
-        shard_count: shards,
-        lease_duration: lease,
+        shard_count,
+        lease_duration,
         weight: 1,
         version,
         ..LeaseRenewal::default()

@@ -1,4 +1,4 @@
-//! [`Peer`]: a node that has shards, and may lead, as a node of the simulator.
+//! A simulated node that runs a shard region and, while it is the leader, the coordinator.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -6,10 +6,10 @@ use greenroom_sim::{Boot, Effect, Node, NodeId, Received};
 
 use super::*;
 
-/// A node in one of its lives.
+/// A node and its boot count.
 pub(super) type MemberId = (NodeId, u32);
 
-/// How many nodes can lead: the first ones.
+/// The number of nodes that can become leader, starting from node 0.
 pub(super) const LEADER_CANDIDATES: u32 = 3;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -20,18 +20,18 @@ pub(super) enum PeerMessage {
 }
 
 pub(super) enum PeerInput {
-    /// The log lets it lead until this time, as the leader of this number.
+    /// Makes the node the leader until the given time, with the given coordinator epoch.
     BecomeLeader(Duration, u64, ShardMap<MemberId>),
-    /// What the leader of this number wanted is in the log.
+    /// The assignment proposed in this coordinator epoch has been committed.
     Assigned(u64),
     SetWeight(u32),
     Sim(Received<PeerMessage>),
 }
 
-/// What it tells the scenario.
+/// An event reported to the test cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) enum Event {
-    /// It wants this in the log.
+    /// The coordinator proposes this command to the log.
     Assign(ShardMapCommand<MemberId>),
 }
 
@@ -39,12 +39,12 @@ pub(super) struct Peer {
     pub(super) id: MemberId,
     pub(super) region: ShardRegion<MemberId>,
     leadership: Option<(Duration, u64, ShardCoordinator<MemberId>)>,
-    /// The numbers under which others wait for an answer.
+    /// The sequence number of each node's unanswered renewal.
     pending_renewals: BTreeMap<MemberId, u64>,
-    /// Who leads, as it believes.
+    /// The node that this peer believes to be the leader.
     leader: NodeId,
     pub(super) now: Duration,
-    /// The parts of moves that it is at, and until when.
+    /// Handoff steps in progress, each with its completion time.
     pending_steps: VecDeque<(Duration, HandoffStep)>,
     effects: VecDeque<Effect<PeerMessage, Event>>,
 }
@@ -66,7 +66,7 @@ impl Peer {
         peer
     }
 
-    /// The shards that it takes for its own.
+    /// Returns the `(shard, epoch)` pairs that this node believes it owns.
     pub(super) fn owned_shards(&self, shard_count: u32) -> BTreeSet<(u32, u64)> {
         let epoch = |shard| Some((shard, self.region.owned_epoch(self.now, shard)?));
         (0..shard_count).filter_map(epoch).collect()
@@ -82,11 +82,11 @@ impl Peer {
                 RegionOutput::RenewLease(seq, renewal) => {
                     let renew = PeerMessage::Renew(self.id, seq, renewal);
                     self.send(self.leader, renew);
-                    // In case that nobody answers.
+                    // Try the next candidate if this one does not respond.
                     self.leader = NodeId((self.leader.0 + 1) % LEADER_CANDIDATES);
                 }
                 RegionOutput::Handoff(handoff) => {
-                    // Some take long for it.
+                    // Nodes with higher IDs take longer to complete a step.
                     let delay = ms(u64::from(self.id.0.0) * 40);
                     self.pending_steps
                         .push_back((self.now + delay, handoff.step));
@@ -112,7 +112,10 @@ impl Peer {
             }
         }
         for (to, grant) in grants {
-            let seq = self.pending_renewals.remove(&to).expect("it has asked");
+            let seq = self
+                .pending_renewals
+                .remove(&to)
+                .expect("every grant answers a renewal");
             self.send(to.0, PeerMessage::Grant(to, seq, grant));
         }
     }
@@ -134,7 +137,7 @@ impl Peer {
             PeerMessage::NotLeader(to, seq) if to == self.id => {
                 self.region.handle(self.now, RegionInput::NotLeader(seq));
             }
-            // For an earlier life.
+            // Addressed to this node before it restarted.
             PeerMessage::Grant(..) | PeerMessage::NotLeader(..) => {}
         }
     }

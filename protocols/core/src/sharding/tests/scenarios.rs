@@ -1,11 +1,11 @@
-//! What went wrong in other systems.
+//! Regression scenarios from bugs reported in other sharding implementations.
 
 use greenroom_sim::{Fault, NodeId};
 
 use super::cluster::{Cluster, SHARDS, test_config};
 use super::*;
 
-/// A leader of nodes that are numbers, and its time.
+/// A coordinator with integer node IDs, and its clock.
 struct TestCoordinator(ShardCoordinator<u32>, Duration);
 
 impl TestCoordinator {
@@ -16,7 +16,7 @@ impl TestCoordinator {
         )
     }
 
-    /// Lets nodes say this every 100 ms, and returns what came of it.
+    /// Delivers `renewals` every 100 ms for `duration` and returns the coordinator's outputs.
     fn renew_for(
         &mut self,
         duration: Duration,
@@ -38,14 +38,14 @@ fn is_assignment(output: &Output<u32>) -> bool {
     matches!(output, Output::Assign(_))
 }
 
-/// akkadotnet/Akka.Management#3402: a node was told that it had a shard's lease before that was
-/// written down. It could not be, and another node got it as well.
+/// akkadotnet/Akka.Management#3402: a node was granted a shard's lease before the lease was
+/// persisted. The write failed, and another node acquired the lease too.
 #[test]
 fn shard_is_not_granted_before_assignment_commits() {
     let mut shard_map = ShardMap::default();
     shard_map
         .apply(ShardMapCommand::ClaimCoordinator)
-        .expect("anybody can begin");
+        .expect("claims always succeed");
     let mut coordinator = TestCoordinator::new(shard_map);
     let renewals = [(0, renewal(0)), (1, renewal(0))];
     let outputs = coordinator.renew_for(ms(10_000), &renewals);
@@ -64,7 +64,10 @@ fn shard_is_not_granted_before_assignment_commits() {
 
     coordinator.0.handle(coordinator.1, Input::Assigned);
     let outputs = coordinator.renew_for(ms(100), &renewals);
-    let grants_shards = |output: &Output<u32>| matches!(output, Output::Grant(_, grant) if !grant.owners.is_empty());
+    let grants_shards = |output: &Output<u32>| match output {
+        Output::Grant(_, grant) => !grant.owners.is_empty(),
+        Output::Assign(_) => false,
+    };
     assert_eq!(
         outputs
             .iter()
@@ -74,20 +77,20 @@ fn shard_is_not_granted_before_assignment_commits() {
     );
 }
 
-/// akkadotnet/akka.net#6973: a shard took longer to leave its node than the coordinator waited, and
-/// was started at another node beside it.
+/// akkadotnet/akka.net#6973: a shard took longer to stop than the coordinator waited, and was
+/// started on a second node while it was still running.
 #[test]
 fn shard_is_not_reassigned_until_its_owner_has_drained() {
     let mut shard_map = ShardMap::default();
     shard_map
         .apply(ShardMapCommand::ClaimCoordinator)
-        .expect("anybody can begin");
+        .expect("claims always succeed");
     let owners = (0..SHARDS).map(|shard| (shard, 0)).collect();
     shard_map
         .apply(ShardMapCommand::Assign(1, owners))
-        .expect("it leads");
+        .expect("epoch is current");
     let mut coordinator = TestCoordinator::new(shard_map);
-    // The second one has come. All hold back what is for the shards that it is to get.
+    // Node 1 has joined, and both nodes buffer messages for the shards that it will receive.
     let step = |phase| HandoffStep {
         coordinator_epoch: 1,
         seq: 1,
@@ -108,7 +111,7 @@ fn shard_is_not_reassigned_until_its_owner_has_drained() {
     assert!(outputs.iter().any(is_assignment));
 }
 
-/// akka/akka-core#29185: after a cluster was parted, both sides had the same entity.
+/// akka/akka-core#29185: after a network partition, the same entity ran on both sides.
 #[test]
 fn partitioned_nodes_lose_their_shards_to_the_majority() {
     let mut cluster = Cluster::new(1, 5, 0.0);

@@ -1,4 +1,4 @@
-//! [`Cluster`]: a coordinator and participants in the simulator, and what each has said and done.
+//! A simulated coordinator and participants, with a history of their votes and decisions.
 
 use greenroom_sim::check::{CommitEvent, check_commit_safety, check_commit_termination};
 use greenroom_sim::{Fault, Link, NodeId, World};
@@ -6,7 +6,7 @@ use greenroom_sim::{Fault, Link, NodeId, World};
 use super::peer::{COORDINATOR, Event, Peer, PeerInput};
 use super::*;
 
-/// By epoch and number: in the order in which they were cast.
+/// The events of each transaction in order of occurrence, keyed by epoch and number.
 type CommitHistories = BTreeMap<(u64, u64), Vec<(NodeId, CommitEvent)>>;
 
 pub(super) struct Cluster {
@@ -35,7 +35,7 @@ impl Cluster {
         }
     }
 
-    /// Begins a transaction of all, who vote so.
+    /// Starts a transaction in which every participant votes as `vote` specifies.
     pub(super) fn begin(&mut self, vote: impl Fn(NodeId) -> Vote) {
         self.started += 1;
         let operations = self.participants.iter().map(|node| (*node, vote(*node)));
@@ -43,7 +43,7 @@ impl Cluster {
         self.world.input(COORDINATOR, begin);
     }
 
-    /// Lets time go on, and checks what holds at any time.
+    /// Runs the simulation for `time` and checks the safety properties.
     pub(super) fn run(&mut self, time: Duration) {
         self.world.run(time);
         for (_, node, event) in self.world.take_events() {
@@ -63,7 +63,8 @@ impl Cluster {
         }
     }
 
-    /// Lets a node crash for a moment after the so many-th step of all; false if there are fewer.
+    /// Briefly crashes the node that executes simulation step `step`. Returns `false` if the run
+    /// has fewer steps.
     pub(super) fn crash_after(&mut self, step: u64) -> bool {
         let (mut steps, mut crash) = (0, None);
         self.world.run_with_check(ms(500), |world, node| {
@@ -77,10 +78,14 @@ impl Cluster {
         crash.is_some()
     }
 
-    /// Checks that whoever has voted yes knows the end.
+    /// Checks that every participant that voted yes has learned the decision.
     pub(super) fn check_termination(&self, is_faultless: bool) {
         for (node, peer) in self.world.nodes() {
-            assert_eq!(peer.in_doubt(), 0, "{node} is in doubt");
+            assert_eq!(
+                peer.in_doubt(),
+                0,
+                "expected no in-doubt transactions on {node}"
+            );
         }
         for (id, history) in &self.histories {
             let voted = |node: &&NodeId| history.contains(&(**node, CommitEvent::VotedYes));

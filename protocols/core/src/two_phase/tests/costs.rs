@@ -1,4 +1,4 @@
-//! What a transaction costs: messages, and records that somebody waits for.
+//! The cost of a transaction in messages and forced writes.
 
 use std::collections::VecDeque;
 
@@ -7,7 +7,7 @@ use super::*;
 type Operations = BTreeMap<u8, Vote>;
 type Network = VecDeque<(u8, u8, Message<u8, Vote>)>;
 
-/// Does what a participant wants done, and counts the records that it waits for.
+/// Handles a participant's outputs and returns the number of forced writes.
 fn drain_outputs(id: u8, participant: &mut Participant<u8, Vote>, network: &mut Network) -> usize {
     let mut forced = 0;
     while let Some(output) = participant.poll_output() {
@@ -15,28 +15,26 @@ fn drain_outputs(id: u8, participant: &mut Participant<u8, Vote>, network: &mut 
             ParticipantOutput::Send(to, message) => network.push_back((id, to, message)),
             ParticipantOutput::Prepare(record, vote) => {
                 let transaction = record.id().clone();
-                // That of a single participant is written with what it does.
+                // A sole participant's record is part of its own write, so it costs nothing extra.
                 let needs_sync =
                     matches!(record, ParticipantRecord::Prepared(..)) && vote == Vote::Yes;
                 forced += usize::from(needs_sync);
                 participant.handle(ms(0), ParticipantInput::Prepared(transaction, vote));
             }
-            ParticipantOutput::Finish {
-                record: entry,
-                is_forced,
-            } => {
+            ParticipantOutput::Finish { record, is_forced } => {
                 forced += usize::from(is_forced);
-                participant.handle(ms(0), ParticipantInput::Finished(entry.id().clone()));
+                participant.handle(ms(0), ParticipantInput::Finished(record.id().clone()));
             }
             ParticipantOutput::PreparedStateLost(transaction) => {
-                panic!("{id} knows nothing of {transaction}")
+                panic!("participant {id} lost the prepared state of {transaction}")
             }
         }
     }
     forced
 }
 
-/// Counts what a transaction takes whose participants vote so, and says what becomes of it.
+/// Runs a transaction with the given `votes`, and returns its decision, message count and forced
+/// write count.
 fn cost(presumption: Presumption, votes: &[Vote]) -> (Decision, usize, usize) {
     let config = TwoPhaseConfig {
         presumption,
@@ -69,13 +67,9 @@ fn cost(presumption: Presumption, votes: &[Vote]) -> (Decision, usize, usize) {
         while let Some(output) = coordinator.poll_output() {
             match output {
                 CoordinatorOutput::Send(to, message) => network.push_back((0, to, message)),
-                CoordinatorOutput::Persist {
-                    seq: number,
-                    is_forced,
-                    ..
-                } => {
+                CoordinatorOutput::Persist { seq, is_forced, .. } => {
                     forced += usize::from(is_forced);
-                    coordinator.handle(ms(0), CoordinatorInput::Persisted(number));
+                    coordinator.handle(ms(0), CoordinatorInput::Persisted(seq));
                 }
                 CoordinatorOutput::Decided(id, result) => {
                     let decision = result.map_or(Decision::Abort, |()| Decision::Commit);
@@ -93,7 +87,7 @@ fn cost(presumption: Presumption, votes: &[Vote]) -> (Decision, usize, usize) {
         match to {
             0 => coordinator.handle(ms(0), CoordinatorInput::Received(from, message)),
             to => {
-                let participant = participants.get_mut(&to).expect("it takes part");
+                let participant = participants.get_mut(&to).expect("participant exists");
                 participant.handle(ms(0), ParticipantInput::Received(from, message));
             }
         }
@@ -103,7 +97,7 @@ fn cost(presumption: Presumption, votes: &[Vote]) -> (Decision, usize, usize) {
             .values()
             .all(|participant| participant.in_doubt().next().is_none())
     );
-    (decided.expect("it has an end"), messages, forced)
+    (decided.expect("transaction is decided"), messages, forced)
 }
 
 #[test]
@@ -116,7 +110,7 @@ fn message_and_forced_write_counts_match_the_formulas() {
         assert_eq!(cost(Presumption::Abort, &all_yes), committed);
         let committed = (Decision::Commit, 3 * count, count + 2);
         assert_eq!(cost(Presumption::Commit, &all_yes), committed);
-        // One more that only reads.
+        // Add one read-only participant.
         let with_read_only = [&all_yes[..], &[ReadOnly]].concat();
         let committed = (Decision::Commit, 4 * count + 2, 2 * count + 1);
         assert_eq!(cost(Presumption::Abort, &with_read_only), committed);
@@ -126,7 +120,7 @@ fn message_and_forced_write_counts_match_the_formulas() {
         (Decision::Commit, 6, 0)
     );
     for presumption in [Presumption::Abort, Presumption::Commit] {
-        // It decides itself, and writes that down with what it does.
+        // A sole participant decides alone and logs the outcome together with its changes.
         assert_eq!(cost(presumption, &[Yes]), (Decision::Commit, 2, 0));
         assert_eq!(
             cost(presumption, std::slice::from_ref(&no)),

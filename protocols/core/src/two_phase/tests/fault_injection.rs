@@ -1,4 +1,4 @@
-//! Everything that can go wrong, and what is to come of it all the same.
+//! Atomicity and termination under injected faults.
 
 use greenroom_sim::{Coverage, Fault, FaultMix, Link, NodeId, Schedule, for_schedules, for_seeds};
 
@@ -16,11 +16,11 @@ fn test_config(seed: u64) -> TwoPhaseConfig {
     }
 }
 
-/// Transactions while these things go wrong. One in eight votes is no.
+/// Runs 100 transactions under `faults`. One vote in eight is no.
 fn run_with_faults(seed: u64, faults: &Schedule) -> Coverage {
     let link = Link::datagram(ms(1)..ms(20)).loss(0.05).duplicates(0.05);
     let config = TwoPhaseConfig {
-        // Some are asked for more than they can bear.
+        // Overload the nodes for every third seed.
         max_in_flight: if seed.is_multiple_of(3) { 6 } else { 5_000 },
         ..test_config(seed)
     };
@@ -75,7 +75,7 @@ fn participants_abort_without_coordinator_if_one_has_not_voted() {
     for_seeds(0..20, |seed| {
         let link = Link::datagram(ms(1)..ms(5));
         let mut cluster = Cluster::new(seed, 3, link, &test_config(seed));
-        // It never hears of it, and the coordinator never comes back.
+        // Participant 3 never receives the prepare request, and the coordinator never recovers.
         cluster.world.inject(Fault::Partition([NodeId(3)].into()));
         cluster.begin(|_| Vote::Yes);
         cluster.run(ms(50));
@@ -99,7 +99,7 @@ fn crash_after_any_step_preserves_atomicity() {
                 false => Vote::Yes,
             });
             if !cluster.crash_after(step) {
-                assert!(step > 15, "{step} steps are too few for a transaction");
+                assert!(step > 15, "expected more than 15 steps, got {step}");
                 break;
             }
             cluster.run(ms(10_000));

@@ -1,4 +1,4 @@
-//! A coordinator and its participants in the simulator, and by hand.
+//! Two-phase commit tests, simulated and manually driven.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

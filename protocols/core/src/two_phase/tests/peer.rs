@@ -1,4 +1,4 @@
-//! [`Peer`]: a coordinator or a participant with its journal, as a node of the simulator.
+//! A simulated node that runs a coordinator or a participant, with its log.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -12,7 +12,7 @@ pub(super) const COORDINATOR: NodeId = NodeId(0);
 pub(super) type Id = TransactionId<NodeId>;
 type PeerMessage = Message<NodeId, Vote>;
 
-/// What a node keeps on its disk.
+/// A record on a node's simulated disk.
 #[derive(Debug, Clone)]
 pub(super) enum StoredRecord {
     Epoch,
@@ -20,11 +20,11 @@ pub(super) enum StoredRecord {
     Participant(ParticipantRecord<NodeId>),
 }
 
-/// What a node says or does for a transaction, and what clients are told.
+/// A node's vote or decision for a transaction, or a reply to a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Event {
     Commit(u64, u64, CommitEvent),
-    /// Whether it is committed.
+    /// `true` if the transaction committed.
     ClientReply(bool),
 }
 
@@ -33,18 +33,18 @@ pub(super) enum PeerInput {
     Sim(Received<PeerMessage>),
 }
 
-/// What follows once a record is durable.
+/// The input to deliver once a record is durable.
 type OnPersisted = Option<ParticipantInput<NodeId, Vote>>;
 
 pub(super) struct Peer {
     role: Role,
-    /// The number of the last record.
+    /// The sequence number of the latest record.
     last_seq: u64,
-    /// What waits for which of the participant's records.
+    /// The inputs and events that wait for each participant record to be durable.
     awaiting_persist: VecDeque<(u64, Id, OnPersisted, Option<CommitEvent>)>,
-    /// What it has prepared, and neither committed nor aborted.
+    /// The transactions that are prepared but neither committed nor aborted.
     prepared: BTreeSet<Id>,
-    /// Where the coordinator's records begin.
+    /// The offset between the coordinator's sequence numbers and those of the disk.
     base_seq: u64,
     effects: VecDeque<Effect<PeerMessage, Event, StoredRecord>>,
 }
@@ -89,7 +89,8 @@ impl Peer {
         };
         peer.persist(StoredRecord::Epoch);
         peer.base_seq = peer.last_seq;
-        // It may have crashed when something was durable, and nobody knew.
+        // Replay the events: the node may have crashed after a write was durable but before it was
+        // reported.
         for record in boot
             .disk
             .iter()
@@ -112,7 +113,7 @@ impl Peer {
         peer
     }
 
-    /// How many transactions nobody has told it the end of.
+    /// Returns the number of in-doubt transactions.
     pub(super) fn in_doubt(&self) -> usize {
         match &self.role {
             Role::Coordinator(_) => 0,
@@ -157,20 +158,17 @@ impl Peer {
                         self.execute(now, participant_record, vote)
                     }
                     Some(ParticipantOutput::PreparedStateLost(id)) => {
-                        panic!("it knows nothing of {id}")
+                        panic!("participant lost the prepared state of {id}")
                     }
-                    Some(ParticipantOutput::Finish {
-                        record: entry,
-                        is_forced,
-                    }) => {
-                        let ParticipantRecord::Finished(id, outcome) = &entry else {
-                            unreachable!("it has to end")
+                    Some(ParticipantOutput::Finish { record, is_forced }) => {
+                        let ParticipantRecord::Finished(id, outcome) = &record else {
+                            unreachable!("`Finish` always carries a `Finished` record")
                         };
                         let (id, outcome) = (id.clone(), *outcome);
-                        self.persist(StoredRecord::Participant(entry));
+                        self.persist(StoredRecord::Participant(record));
                         let on_persisted =
                             is_forced.then(|| ParticipantInput::Finished(id.clone()));
-                        // Where nothing was prepared, nothing happens.
+                        // A transaction that was never prepared has nothing to commit or abort.
                         let decision = outcome.decision().filter(|_| self.prepared.remove(&id));
                         let commit_event = decision.map(decision_event);
                         self.awaiting_persist.push_back((
@@ -185,7 +183,7 @@ impl Peer {
         }
     }
 
-    /// Does the work, which is to vote so.
+    /// Executes an operation, which in these tests is just the vote to cast.
     fn execute(
         &mut self,
         now: Duration,

@@ -1,4 +1,4 @@
-//! What others have had wrong, and what a peer can do that it should not.
+//! Regression scenarios from other systems, and misbehaving peers.
 
 use super::*;
 
@@ -22,7 +22,8 @@ fn prepare(epoch: u64, number: u64) -> Message<&'static str, &'static str> {
     Message::Prepare(id(epoch, number), info, "work")
 }
 
-/// What a participant makes of a message. Its works succeed, and all is durable at once.
+/// Delivers `message` and returns the participant's actions. Operations succeed, and writes are
+/// durable immediately.
 fn deliver(
     participant: &mut TestParticipant,
     message: Message<&'static str, &'static str>,
@@ -43,9 +44,9 @@ fn deliver(
                     ParticipantInput::Prepared(record.id().clone(), Vote::Yes),
                 );
             }
-            ParticipantOutput::Finish { record: entry, .. } => {
+            ParticipantOutput::Finish { record, .. } => {
                 actions.push("finish".to_owned());
-                participant.handle(ms(0), ParticipantInput::Finished(entry.id().clone()));
+                participant.handle(ms(0), ParticipantInput::Finished(record.id().clone()));
             }
             ParticipantOutput::PreparedStateLost(_) => actions.push("lost".to_owned()),
         }
@@ -57,8 +58,8 @@ fn new_participant(config: TwoPhaseConfig) -> TestParticipant {
     Participant::open(ms(0), ParticipantLog::default(), config)
 }
 
-/// tikv/tikv#12615: a question that came late took locks for a transaction that had been rolled
-/// back.
+/// tikv/tikv#12615: a delayed prepare request acquired locks for a transaction that had already
+/// been rolled back.
 #[test]
 fn prepare_arriving_after_abort_is_refused() {
     let mut participant = new_participant(TwoPhaseConfig::default());
@@ -74,7 +75,7 @@ fn prepare_arriving_after_abort_is_refused() {
     );
 }
 
-/// Two coordinators of one name, since one stood still and the other was started for it.
+/// Two coordinators have the same name, because one was paused and the other started to replace it.
 #[test]
 fn prepare_from_stale_coordinator_epoch_is_refused() {
     let mut participant = new_participant(TwoPhaseConfig::default());
@@ -86,19 +87,19 @@ fn prepare_from_stale_coordinator_epoch_is_refused() {
         deliver(&mut participant, prepare(1, 9)),
         ["No(AlreadyFinished) to bank"]
     );
-    // One that has voted before it was replaced still hears of its end.
+    // The decision for a prepared transaction is still applied.
     let commit = Message::Decision(id(2, 0), Decision::Commit);
     assert_eq!(deliver(&mut participant, commit), ["finish", "Ack to bank"]);
 }
 
-/// Its disk was replaced, or an old copy of it brought back.
+/// The participant's disk was replaced or restored from an old backup.
 #[test]
 fn commit_of_unprepared_transaction_reports_lost_state() {
     let mut participant = new_participant(TwoPhaseConfig::default());
     let commit = Message::Decision(id(1, 7), Decision::Commit);
-    // Its coordinator must not forget it: what is lost may be found.
+    // No ack: the coordinator must keep the decision in case the lost state is restored.
     assert_eq!(deliver(&mut participant, commit), ["lost"]);
-    // Somebody has looked, and it is so.
+    // An operator has investigated and confirms the commit.
     participant.handle(
         ms(0),
         ParticipantInput::HeuristicDecision(id(1, 7), Decision::Commit),
@@ -154,7 +155,7 @@ fn coordinator_refuses_transactions_beyond_max_in_flight() {
     );
 }
 
-/// A participant that says yes after no, or for another one.
+/// Duplicate votes, votes from non-participants and a yes after a no are all ignored.
 #[test]
 fn only_the_first_vote_of_each_participant_counts() {
     let config = TwoPhaseConfig::default();
@@ -188,7 +189,7 @@ fn only_the_first_vote_of_each_participant_counts() {
     assert_eq!(vote("south", Vote::Yes), []);
 }
 
-/// It may have room a moment later, and prepare what it is asked for again.
+/// The participant may have capacity a moment later and prepare on a resent request.
 #[test]
 fn overloaded_participant_is_sent_abort_under_presumed_commit() {
     let config = TwoPhaseConfig {

@@ -1,8 +1,8 @@
-//! What machines are told of the time.
+//! Tests of timers, clock jumps and clock drift.
 
 use super::*;
 
-/// When the timers of the first were due, by the world's clock and by its own.
+/// Returns the timers that fired, each with its world time and local time.
 fn fired_timers(pair: &mut Pair) -> Vec<(u32, Duration, Duration)> {
     let events = pair.world.take_events().into_iter();
     let fired = events.filter_map(|(at, _, event)| match event {
@@ -53,13 +53,13 @@ fn clock_drift_wakes_node_early_or_late() {
             .input(pair.a, ScriptedInput::SetTimer(1, ms(1_000)));
         pair.world.run(ms(4_000));
         assert_eq!(fired_timers(&mut pair), [(1, ms(at), ms(1_000))]);
-        // It is wrong by what it was, and goes as it should.
+        // After the fault is cleared, the clock keeps its offset but runs at the normal rate.
         pair.world.clear(&drift);
         pair.world
             .input(pair.a, ScriptedInput::SetTimer(2, ms(1_000)));
         pair.world.run(ms(4_000));
         let [(2, at, _)] = fired_timers(&mut pair)[..] else {
-            panic!("one timer was set")
+            panic!("expected exactly timer 2 to fire")
         };
         assert_eq!(at, ms(5_000));
     }

@@ -1,4 +1,4 @@
-//! What a node finds on its disk, whatever happened to it.
+//! Tests of disk contents after crashes and disk faults.
 
 use greenroom_sim::DiskRecord;
 
@@ -18,7 +18,7 @@ const fn corrupt(index: u64) -> DiskRecord<u32> {
     }
 }
 
-/// What the first has heard of its writes.
+/// Returns the write completions that node `a` has received.
 fn write_results(pair: &mut Pair) -> Vec<Received<u32>> {
     pair.take_received()
         .into_iter()
@@ -55,7 +55,7 @@ fn crash_loses_a_suffix_of_unsynced_writes() {
         let disk = pair.restart_and_read_disk();
         assert!(disk == [1, 2, 3].map(intact)[..disk.len()], "{disk:?}");
         found[disk.len()] += 1;
-        // Nobody tells the next life of the writes of this one.
+        // The restarted node receives no completions for writes from before the crash.
         pair.world.run(ms(100));
         assert_eq!(write_results(&mut pair), []);
     }
@@ -89,7 +89,7 @@ fn torn_write_is_corrupt_after_restart() {
         (2, &[intact(1), corrupt(2)][..])
     );
     assert_eq!(pair.world.coverage()["torn write"], 1);
-    // It strikes once.
+    // The fault affects only one write.
     pair.persist([2]);
     pair.world.run(ms(10));
     assert_eq!(pair.restart_and_read_disk(), [intact(1), intact(2)]);
@@ -99,7 +99,7 @@ fn torn_write_is_corrupt_after_restart() {
 fn bit_rot_corrupts_one_record() {
     let mut pair = Pair::with_fixed_delay(3);
     pair.world.inject(Fault::BitRot(pair.a));
-    assert_eq!(pair.world.coverage()["bit rot"], 0, "there was nothing");
+    assert_eq!(pair.world.coverage()["bit rot"], 0, "the disk is empty");
     pair.persist(1..=5);
     pair.world.run(ms(10));
     pair.world.inject(Fault::BitRot(pair.a));

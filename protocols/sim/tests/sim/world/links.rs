@@ -1,4 +1,4 @@
-//! What links do to messages, and what faults do to links.
+//! Tests of datagram and stream links, and of network faults.
 
 use super::*;
 
@@ -49,8 +49,8 @@ fn reset_drops_in_flight_messages_and_notifies_both_ends() {
         [(a, Received::Closed(b)), (b, Received::Closed(a))]
     );
     let counts = pair.world.coverage();
-    assert_eq!((counts["lost"], counts["cut"]), (2, 1));
-    // A new stream has nothing of the old one.
+    assert_eq!((counts["lost"], counts["connection reset"]), (2, 1));
+    // A new stream delivers no messages from the old one.
     pair.world.input(b, ScriptedInput::Perform(Effect::Open(a)));
     pair.world.run(ms(100));
     pair.send([3]);
@@ -68,7 +68,7 @@ fn clogged_link_drops_datagrams_and_delays_streams() {
         pair.send([1, 2]);
         pair.world.run(ms(60_000));
         assert_eq!(pair.take_messages(), []);
-        // The other way is free.
+        // The reverse direction is not clogged.
         let back = Effect::Send {
             to: pair.a,
             message: 9,
@@ -115,7 +115,7 @@ fn blocked_messages_are_dropped_when_the_stream_is_reset() {
     assert_eq!(pair.take_messages(), [2]);
 }
 
-/// Which of five nodes reach which, by their numbers, while this lasts.
+/// Returns the `(from, to)` pairs among five nodes that can communicate while `fault` is active.
 fn reachable_links(fault: &Fault) -> Vec<(u32, u32)> {
     let mut world = Pair::with_fixed_delay(6).world;
     for _ in 2..5 {
@@ -150,7 +150,7 @@ fn reachable_links(fault: &Fault) -> Vec<(u32, u32)> {
     reachable
 }
 
-/// All ways between two different ones of five nodes that pass.
+/// Returns the `(from, to)` pairs of distinct nodes among five that satisfy `predicate`.
 fn links_where(predicate: impl Fn(u32, u32) -> bool) -> Vec<(u32, u32)> {
     let all = (0..5).flat_map(|from| (0..5).map(move |to| (from, to)));
     all.filter(|(from, to)| from != to && predicate(*from, *to))

@@ -1,4 +1,4 @@
-//! What can happen in a world: each fault has its effect, and each run can be repeated.
+//! Tests of `World`: each fault has its documented effect, and runs are reproducible.
 
 mod clocks;
 mod disks;

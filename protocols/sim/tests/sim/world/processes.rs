@@ -1,4 +1,4 @@
-//! Nodes that crash, start again, stand still, or are gone.
+//! Tests of node crashes, restarts, pauses and removals.
 
 use greenroom_sim::{Schedule, ScheduledFault};
 
@@ -16,7 +16,7 @@ fn crash_loses_timers_and_messages_until_restart() {
     pair.world.clear(&crash);
     pair.send([2]);
     pair.world.run(ms(100));
-    // Neither the timer nor the first message.
+    // Both the timer and the first message were lost in the crash.
     let events = pair.world.take_events();
     assert_eq!(events.len(), 1, "{events:?}");
     let boot = &pair.world.node(pair.b).boot;
@@ -33,7 +33,7 @@ fn crash_closes_streams_and_notifies_peers() {
     pair.world.inject(crash.clone());
     pair.world.run(ms(10));
     assert_eq!(pair.take_received(), [(a, Received::Closed(b))]);
-    // Nobody answers there.
+    // Connecting to a node that is down fails.
     pair.world.input(a, ScriptedInput::Perform(Effect::Open(b)));
     pair.world.run(ms(10));
     assert_eq!(pair.take_received(), [(a, Received::Closed(b))]);
@@ -78,7 +78,7 @@ fn paused_node_keeps_state_and_receives_queued_inputs_on_resume() {
     let events = pair.world.take_events().into_iter();
     let (times, observed): (Vec<_>, Vec<_>) = events.map(|(at, _, event)| (at, event)).unzip();
     assert_eq!(times, [ms(1_000); 3]);
-    // Its clock went on meanwhile.
+    // The node's clock kept running during the pause.
     assert_eq!(observed[2], Observed::TimerFired(7, ms(1_000)));
     assert_eq!(pair.world.node(pair.b).boot.boot_count, 1);
 }

@@ -1,4 +1,4 @@
-//! Runs can be repeated, and end.
+//! Tests of determinism, schedule sampling and shrinking, and livelock detection.
 
 use std::env;
 use std::process::Command;
@@ -8,7 +8,7 @@ use greenroom_sim::{FaultMix, Node, World, for_schedules, for_seeds};
 
 use super::*;
 
-/// A run with something of everything.
+/// Runs a scenario with all kinds of faults. Returns the trace hash and the delivered messages.
 fn run(seed: u64) -> (u64, Vec<u32>) {
     let mut pair = Pair::new(seed, Link::datagram(ms(1)..ms(50)).loss(0.1));
     pair.world
@@ -29,22 +29,22 @@ fn run_is_determined_by_its_seed() {
     });
 }
 
-/// Set in a process that runs one of these tests for another one.
-const SUBPROCESS_VAR: &str = "GREENROOM_SIM_ASKED";
+/// The environment variable that marks a subprocess started by `subprocess_stderr`.
+const SUBPROCESS_VAR: &str = "GREENROOM_SIM_SUBPROCESS";
 
-/// What a test of this file says in a process of its own; `None` in that process.
+/// Runs `test` in a subprocess and returns its stderr. Returns `None` inside that subprocess.
 fn subprocess_stderr(test: &str) -> Option<String> {
     if env::var_os(SUBPROCESS_VAR).is_some() {
         return None;
     }
-    let mut command = Command::new(env::current_exe().expect("a test has a file"));
+    let mut command = Command::new(env::current_exe().expect("the test binary has a path"));
     let test = format!("world::runs::{test}");
     let command = command.args([&test, "--exact", "--nocapture"]);
     let output = command
         .env(SUBPROCESS_VAR, "1")
         .env("RUST_BACKTRACE", "0")
         .output();
-    let output = output.expect("it can run once more");
+    let output = output.expect("the test binary can be spawned");
     Some(String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
@@ -66,22 +66,22 @@ fn failure_is_shrunk_to_the_faults_that_matter() {
             pair.world.run_with_check(ms(1_000), |world, _| {
                 assert!(
                     world.node(NodeId(1)).boot.boot_count < 3,
-                    "it has lived twice"
+                    "node 1 restarted twice"
                 );
             });
             pair.world.coverage()
         });
-        panic!("it has never lived twice:\n{coverage}");
+        panic!("expected a schedule that restarts node 1 twice:\n{coverage}");
     };
-    let (_, rest) = stderr.split_once("it failed with seed ").expect(&stderr);
-    let (schedule, rest) = rest.split_once("to see it again:").expect(&stderr);
-    // Two lives end by two faults, whatever else there was.
-    assert!(schedule.contains("does with 2 of its "), "{stderr}");
+    let (_, rest) = stderr.split_once("failed with seed ").expect(&stderr);
+    let (schedule, rest) = rest.split_once("to reproduce:").expect(&stderr);
+    // Two restarts need exactly two faults, whatever else the schedule contained.
+    assert!(schedule.contains("shrunk to 2 of "), "{stderr}");
     assert_eq!(schedule.matches(": node 1 is down").count(), 2, "{stderr}");
     let command = "cargo test world::runs::failure_is_shrunk_to_the_faults_that_matter";
     assert!(rest.contains(command), "{stderr}");
-    // The first run, and the smallest one; those between them are nobody's business.
-    assert_eq!(stderr.matches("it has lived twice").count(), 2, "{stderr}");
+    // Only the original run and the minimal run print their panic. Shrinking runs are silent.
+    assert_eq!(stderr.matches("restarted twice").count(), 2, "{stderr}");
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn check_is_called_after_each_step() {
     assert_eq!(seen, [(ms(1), pair.b); 2]);
 }
 
-/// Wants to be woken now, for ever.
+/// A state machine that livelocks by producing outputs forever.
 struct Stuck;
 
 impl Machine for Stuck {
@@ -129,7 +129,7 @@ impl Node for Stuck {
 }
 
 #[test]
-#[should_panic(expected = "node 0 goes on for ever at 0ns")]
+#[should_panic(expected = "livelock: node 0 keeps running at 0ns")]
 fn livelock_panics_with_the_node_id() {
     World::new(6, Link::datagram(ms(1)..ms(2))).add(|_| Stuck);
 }
@@ -150,7 +150,7 @@ fn sampled_faults_end_in_time_and_overlap() {
             times.iter().all(|(_, rest)| *rest <= duration),
             "{schedule}"
         );
-        // One that begins later is over before.
+        // Count faults that start later but end earlier than their predecessor.
         let pairs = times.iter().zip(times.iter().skip(1));
         swizzled += usize::from(pairs.filter(|(a, b)| b.1 < a.1).count() > 1);
     }

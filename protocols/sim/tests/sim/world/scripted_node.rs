@@ -1,4 +1,4 @@
-//! A machine that does what it is told and tells what it hears, and two of them.
+//! A test node that performs scripted effects and reports its inputs, and a two-node fixture.
 
 use std::collections::VecDeque;
 
@@ -29,7 +29,7 @@ type ScriptedEffect = Effect<u32, Observed, u32>;
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) enum Observed {
     Received(Received<u32>),
-    /// Its timer of this number was due, when its clock showed this.
+    /// The timer with this ID fired at this local time.
     TimerFired(u32, Duration),
 }
 
@@ -96,12 +96,12 @@ impl Pair {
         Self { world, a, b }
     }
 
-    /// Two with a link that takes a millisecond.
+    /// Creates a pair with a datagram link that has a fixed delay of 1 ms.
     pub(crate) fn with_fixed_delay(seed: u64) -> Self {
         Self::new(seed, Link::datagram(ms(1)..ms(1)))
     }
 
-    /// Two whose stream is open.
+    /// Creates a pair with an open stream.
     pub(crate) fn connected(seed: u64, link: Link) -> Self {
         let mut pair = Self::new(seed, link);
         pair.connect();
@@ -118,7 +118,7 @@ impl Pair {
         );
     }
 
-    /// Sends these numbers from the first to the second.
+    /// Sends `messages` from `a` to `b`.
     pub(crate) fn send(&mut self, messages: impl IntoIterator<Item = u32>) {
         let to = self.b;
         for message in messages {
@@ -127,7 +127,7 @@ impl Pair {
         }
     }
 
-    /// Lets the first write these records, each in the place of its own number.
+    /// Makes `a` persist each of `records`, using its value as the index.
     pub(crate) fn persist(&mut self, records: impl IntoIterator<Item = u32>) {
         for record in records {
             let index = u64::from(record);
@@ -136,7 +136,7 @@ impl Pair {
         }
     }
 
-    /// Crashes the first, starts it again, and says what its disk held.
+    /// Crashes and restarts `a`, and returns the disk contents it booted with.
     pub(crate) fn restart_and_read_disk(&mut self) -> Vec<DiskRecord<u32>> {
         let crash = Fault::Crash(self.a);
         self.world.inject(crash.clone());
@@ -144,7 +144,7 @@ impl Pair {
         self.world.node(self.a).boot.disk.clone()
     }
 
-    /// What was heard since the last time, and by whom.
+    /// Returns the inputs received since the last call, each with the receiving node.
     pub(crate) fn take_received(&mut self) -> Vec<(NodeId, Received<u32>)> {
         let events = self.world.take_events().into_iter();
         let all_received = events.filter_map(|(_, node, event)| match event {
@@ -154,7 +154,7 @@ impl Pair {
         all_received.collect()
     }
 
-    /// The numbers that have come since the last time.
+    /// Returns the messages received since the last call.
     pub(crate) fn take_messages(&mut self) -> Vec<u32> {
         let all_received = self.take_received().into_iter();
         let messages = all_received.filter_map(|(_, received)| match received {

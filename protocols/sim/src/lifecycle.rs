@@ -1,14 +1,15 @@
-//! The lives of the nodes of a [`World`]: start, crash, pause.
+//! The lifecycle of the nodes of a [`World`]: boot, crash, restart, pause and resume.
 
 use crate::node::{Boot, Node, NodeId, Received};
 use crate::world::{NodeSlot, NodeState, SimEvent, World};
 
 impl<N: Node> World<N> {
-    /// Adds a node, whose machine this function makes: now, and whenever the node starts again.
+    /// Adds a node and returns its ID. `boot` creates the node's state machine, now and on every
+    /// restart.
     ///
     /// # Panics
     ///
-    /// When there are 2^32 already.
+    /// Panics if the world already has 2^32 nodes.
     pub fn add(&mut self, boot: impl FnMut(Boot<N::Record>) -> N + 'static) -> NodeId {
         let node = NodeId(u32::try_from(self.slots.len()).expect("fewer than 2^32 nodes"));
         let mut boot: Box<dyn FnMut(Boot<N::Record>) -> N> = Box::new(boot);
@@ -32,7 +33,7 @@ impl<N: Node> World<N> {
         node
     }
 
-    /// Whether a node runs, or would if it were not [paused](crate::Fault::Pause).
+    /// Returns whether `node` is running or [paused](crate::Fault::Pause).
     #[must_use]
     pub fn is_up(&self, node: NodeId) -> bool {
         let slot = self.slots.get(node.index());
@@ -58,7 +59,7 @@ impl<N: Node> World<N> {
         }
     }
 
-    /// Starts a node that is down, unless something else keeps it down.
+    /// Restarts `node` if it is down and no active fault keeps it down.
     pub(crate) fn restart(&mut self, node: NodeId) {
         let exists = node.index() < self.slots.len();
         if !exists || self.is_up(node) || self.faults.iter().any(|fault| fault.keeps_down(node)) {
@@ -86,8 +87,8 @@ impl<N: Node> World<N> {
         }
     }
 
-    /// Lets a node go on, unless it is paused by something else too. What has waited for it comes
-    /// first, then what has become due.
+    /// Resumes `node` unless another pause is still active. Queued inputs are delivered before
+    /// overdue timers fire.
     pub(crate) fn resume(&mut self, node: NodeId) {
         let slot = self.slots.get_mut(node.index());
         let Some(slot) = slot.filter(|slot| slot.state == NodeState::Paused) else {
@@ -111,7 +112,8 @@ impl<N: Node> World<N> {
         self.schedule_wake(node);
     }
 
-    /// Lets a node hear something as soon as what is under way at this time has happened.
+    /// Schedules `received` for delivery to `node` after the events already queued for the current
+    /// instant.
     pub(crate) fn schedule_received(&mut self, node: NodeId, received: Received<N::Message>) {
         if let Some(slot) = self.slots.get(node.index()) {
             let (boot_count, input) = (slot.boot_count, N::received(received));
@@ -126,7 +128,8 @@ impl<N: Node> World<N> {
         }
     }
 
-    /// Lets a node hear something now, or once it goes on. One that is down hears nothing.
+    /// Delivers `input` to `node` now. Queues it if the node is paused, and drops it if the node is
+    /// down.
     pub(crate) fn deliver(&mut self, node: NodeId, input: N::Input) {
         match self.slots.get(node.index()).map(|slot| slot.state) {
             Some(NodeState::Up) => self.step(node, input),
