@@ -1,4 +1,4 @@
-//! What all parts of one system share: time, randomness, dead letters, names, numbers for ids.
+//! State shared by all parts of one system: timers, RNG, dead letters, services and actor ids.
 
 use std::sync::Arc;
 use std::sync::OnceLock;
@@ -14,40 +14,40 @@ use crate::dead_letters::DeadLetterSink;
 use crate::failure::{Failure, catch_panic};
 use crate::id::{ActorId, ActorPath};
 use crate::process::TaskSpawner;
-use crate::registry::ServiceRegistry;
+use crate::service_registry::ServiceRegistry;
 use crate::shutdown::ShutdownState;
 use crate::sync::Mutex;
 use crate::time::TimerDriver;
-use crate::watch;
+use crate::watch_channel;
 
-/// One system's surroundings. Nothing in it is shared between systems.
+/// The shared state of one system. Different systems share nothing.
 pub(crate) struct Environment {
     pub(crate) name: String,
     pub(crate) timer_driver: Arc<TimerDriver>,
     pub(crate) dead_letters: DeadLetterSink,
-    /// How long a graceful stop may take before it becomes a kill.
+    /// The time a graceful stop may take before the actor is killed.
     pub(crate) stop_grace: Duration,
-    /// How long a killed actor may take to reach its next await before it is abandoned.
+    /// The time a killed actor may take to reach its next await point before it is abandoned.
     pub(crate) kill_grace: Duration,
-    /// What is published in this system, by type and name.
+    /// The receptionist's services and the topics, by type and name.
     pub(crate) services: ServiceRegistry,
     pub(crate) origin: Instant,
     rng: Mutex<ChaCha12Rng>,
     next_id: AtomicU64,
     runtime: OnceLock<Handle>,
     pub(crate) spawner: TaskSpawner,
-    /// What is to be started once there is a runtime.
+    /// A callback that runs once the system is bound to a runtime.
     on_runtime_ready: Mutex<Option<RuntimeReadyHook>>,
-    /// Actors that could not be ended, and whose tasks still run.
+    /// Actors that did not terminate when killed and whose tasks are still running.
     pub(crate) abandoned: Mutex<Vec<(ActorId, ActorPath)>>,
     pub(crate) shutdown: Mutex<ShutdownState>,
     /// The first fatal error.
-    pub(crate) fatal: watch::Sender<Option<Failure>>,
+    pub(crate) fatal: watch_channel::Sender<Option<Failure>>,
     pub(crate) shutdown_on_fatal_error: bool,
     pub(crate) totals: Totals,
 }
 
-/// Counts of the actors that have ended, so that totals never go down.
+/// System-wide counters. Terminated actors add their counts here, so the totals never decrease.
 #[derive(Debug, Default)]
 pub(crate) struct Totals {
     pub(crate) spawned: AtomicU64,
@@ -82,17 +82,18 @@ impl Environment {
             on_runtime_ready: Mutex::new(None),
             abandoned: Mutex::new(Vec::new()),
             shutdown: Mutex::new(ShutdownState::default()),
-            fatal: watch::channel(None).0,
+            fatal: watch_channel::channel(None).0,
             shutdown_on_fatal_error: true,
             totals: Totals::default(),
         }
     }
 
-    /// The runtime the system lives in: the first with timers in which it was used.
+    /// Returns the system's runtime. The system binds to the first runtime with timers enabled that
+    /// it is used in.
     pub(crate) fn runtime(&self) -> Option<&Handle> {
         if self.runtime.get().is_none() {
             let handle = Handle::try_current().ok()?;
-            // Only a timer tells whether a runtime has them: without, it panics.
+            // Creating a timer is the only way to detect the time driver: it panics without one.
             catch_panic(|| drop(sleep(Duration::ZERO))).ok()?;
             if self.runtime.set(handle.clone()).is_ok() {
                 self.timer_driver.start(&handle);
@@ -105,7 +106,7 @@ impl Environment {
         self.runtime.get()
     }
 
-    /// Sets what is started once there is a runtime.
+    /// Sets the callback that runs once the system is bound to a runtime.
     pub(crate) fn set_on_runtime_ready(&self, hook: impl FnOnce(&Handle) + Send + 'static) {
         *self.on_runtime_ready.lock() = Some(Box::new(hook));
     }
@@ -118,12 +119,12 @@ impl Environment {
         self.rng.lock().next_u64()
     }
 
-    /// A fraction from 0 up to, but not including, 1.
+    /// Returns a random number in `[0, 1)`.
     pub(crate) fn jitter(&self) -> f64 {
         (self.random() >> 11) as f64 / (1u64 << 53) as f64
     }
 
-    /// Time since the system began.
+    /// Returns the time since the system was created.
     pub(crate) fn uptime(&self) -> Duration {
         self.origin.elapsed()
     }

@@ -1,4 +1,4 @@
-//! The guide: from a first actor to a service that keeps going, a page for each subject.
+//! The user guide, with one page per subject, from a first actor to a fault-tolerant service.
 //!
 #![doc = include_str!("../docs/guide/index.md")]
 
@@ -20,8 +20,8 @@ pub mod supervision {}
 #[doc = include_str!("../docs/guide/context.md")]
 pub mod context {}
 
-#[doc = include_str!("../docs/guide/groups.md")]
-pub mod groups {}
+#[doc = include_str!("../docs/guide/discovery.md")]
+pub mod discovery {}
 
 #[doc = include_str!("../docs/guide/blocking.md")]
 pub mod blocking {}
@@ -38,10 +38,10 @@ pub mod observing {}
 #[doc = include_str!("../docs/guide/recipes.md")]
 pub mod recipes {}
 
-/// A supervised service behind HTTP: requests become asks, errors become status codes, SIGTERM
-/// drains.
-// Its snippet needs an HTTP server, which this crate does not depend on: `tests` compiles and runs
-// it.
+/// A supervised HTTP service that maps requests to asks and errors to status codes, and drains on
+/// SIGTERM.
+// Not a doctest: the example needs an HTTP server, which this crate does not depend on. The `tests`
+// package compiles and runs it.
 #[cfg_attr(not(doctest), doc = "", doc = include_str!("../docs/guide/http_service.md"))]
 pub mod http_service {}
 

@@ -1,12 +1,17 @@
-//! What identifies an actor: a number of its own within the system, and its path in the tree.
+//! Actor identifiers: the unique id and the path in the supervision tree.
+//!
+//! # Design
+//!
+//! Ids come from a per-system counter instead of the seeded generator. A run that a seed reproduces
+//! spawns its actors in the same order, and so assigns the same ids.
 
 use std::fmt;
 use std::sync::Arc;
 
-/// The identity of one actor (or adapter) within its system.
+/// The unique id of an actor or adapter within its system.
 ///
-/// Ids are given in the order in which actors are spawned and are never used twice, so a later
-/// actor of the same name has another id. A restart keeps the id: it is still the same actor.
+/// Ids are assigned in spawn order and never reused, so a later actor with the same name has a
+/// different id. An actor keeps its id across restarts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ActorId(u64);
 
@@ -15,7 +20,7 @@ impl ActorId {
         Self(id)
     }
 
-    /// The number behind the id.
+    /// Returns the id as a number.
     #[must_use]
     pub const fn as_u64(self) -> u64 {
         self.0
@@ -28,9 +33,9 @@ impl fmt::Display for ActorId {
     }
 }
 
-/// Where an actor stands in the tree: the names from the root down, as `/user/orders/worker-3`.
+/// The position of an actor in the supervision tree, such as `/user/orders/worker-3`.
 ///
-/// Cheap to clone. Paths are for people and for look-up by name; identity is [`ActorId`].
+/// Paths are cheap to clone. Use them for display and lookup, and use [`ActorId`] for identity.
 ///
 /// ```
 /// use greenroom::ActorPath;
@@ -43,19 +48,19 @@ impl fmt::Display for ActorId {
 pub struct ActorPath(Arc<str>);
 
 impl ActorPath {
-    /// The path of a root of the tree.
+    /// Creates the path of a root actor called `name`.
     #[must_use]
     pub fn root(name: &str) -> Self {
         Self(["/", name].concat().into())
     }
 
-    /// The path of a child of this name.
+    /// Returns the path of this actor's child called `name`.
     #[must_use]
     pub fn child(&self, name: &str) -> Self {
         Self([&self.0, "/", name].concat().into())
     }
 
-    /// The path of these names, from the root down.
+    /// Creates a path from `segments`, starting at the root.
     pub(crate) fn from_segments(segments: &[&str]) -> Self {
         let length = segments.iter().map(|name| name.len() + 1).sum();
         let mut path = String::with_capacity(length);
@@ -66,13 +71,13 @@ impl ActorPath {
         Self(path.into())
     }
 
-    /// The last name of the path.
+    /// Returns the last segment of the path.
     #[must_use]
     pub fn name(&self) -> &str {
         self.0.rsplit('/').next().unwrap_or_default()
     }
 
-    /// The whole path as text.
+    /// Returns the full path as a string.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0

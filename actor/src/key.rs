@@ -1,7 +1,9 @@
-//! A key of the user's, for whatever is kept by key: timers, coalesced messages, hashed routing.
+//! User-supplied keys for timers, message coalescing and hash routing.
 
-/// A number or a text, made by `into()` of `u64`, `u32`, `&str` or `String`; the library never runs
-/// code of the user's to compare keys.
+/// A numeric or string key for timers, message coalescing and hash routing.
+///
+/// Convert a `u64`, `u32`, `&str` or `String` with `into()`. The key is a concrete type so that
+/// comparing keys never runs user code.
 ///
 /// ```
 /// use greenroom::Key;
@@ -12,9 +14,9 @@
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Key {
-    /// A number: an account, a device.
+    /// A numeric key, such as an account or device id.
     Number(u64),
-    /// A name.
+    /// A string key.
     Text(Box<str>),
 }
 

@@ -19,10 +19,10 @@ mod mailbox;
 mod pool;
 mod process;
 mod refs;
-mod registry;
 #[cfg(feature = "remote")]
 pub mod remote;
 mod runtime;
+mod service_registry;
 mod shutdown;
 mod signal;
 pub mod supervision;
@@ -32,7 +32,7 @@ mod system;
 pub mod testkit;
 mod time;
 mod tree;
-mod watch;
+mod watch_channel;
 
 pub use behavior::{
     Actor, AdapterError, Context, StashFull, StreamEvent, TimerError, TooManyTasks,
@@ -68,7 +68,7 @@ pub use signal::{Signal, StopReason, Terminated};
 pub use system::{System, SystemBuilder};
 pub use tree::ActorState;
 
-/// What most programs need: `use greenroom::prelude::*;`
+/// The most commonly used items. Import them with `use greenroom::prelude::*;`.
 pub mod prelude {
     pub use crate::{
         Actor, ActorRef, ActorResult, AskError, Context, Failure, Overflow, Pool, Reply, Routing,
@@ -77,7 +77,8 @@ pub mod prelude {
     pub use greenroom_macros::{actor, message, signal, started, stopped, supervision};
 }
 
-/// The README's example is compiled and run; what is packaged has neither README nor doc tests.
+/// Runs the README's examples as doctests. Gated on `doctest` because the packaged crate does not
+/// include the README.
 #[cfg(doctest)]
 #[doc = include_str!("../../README.md")]
 struct ReadmeDoctests;

@@ -1,4 +1,4 @@
-//! What a system keeps for its shutdown: hooks by phase, and how it went.
+//! Shutdown phases, hooks and errors.
 
 use std::fmt;
 use std::future::Future;
@@ -13,32 +13,35 @@ use tokio::time::timeout;
 use crate::failure::Failure;
 use crate::id::ActorPath;
 use crate::process::TaskSpawner;
-use crate::watch;
+use crate::watch_channel;
 
-/// When in a shutdown a hook runs. The phases follow each other; hooks of one run side by side.
+/// The shutdown phase in which a hook runs. Phases run in order, and the hooks of one phase run
+/// concurrently.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 #[doc(alias = "CoordinatedShutdown")]
 pub enum ShutdownPhase {
-    /// First: tell others that this service goes, so that they send nothing more.
+    /// The first phase. Notify clients and peers of the shutdown, so that they stop sending
+    /// requests.
     Announce,
-    /// Then: take nothing new from outside, and finish what is under way.
+    /// The second phase. Stop accepting external requests, and finish those in flight.
     Drain,
-    /// After the actors have ended: flush, close files and connections.
+    /// The last phase, after all actors have terminated. Flush buffers, and close files and
+    /// connections.
     Close,
 }
 
-/// A shutdown that did not go well; the system is down all the same. It says all that went wrong.
+/// The problems that occurred during a shutdown. The system has stopped regardless.
 #[derive(Debug, Clone, Default, Error)]
 #[non_exhaustive]
 pub struct ShutdownError {
     /// The [fatal error](crate::System::fail), or the failure that escalated to the root.
     pub failure: Option<Failure>,
-    /// Handlers of these actors never yielded, so they were given up on and their threads are
-    /// still busy. Look for loops and blocking calls in them; blocking work belongs into
+    /// The actors that were abandoned because their handlers never yielded. Their threads are still
+    /// busy. Check the handlers for busy loops and blocking calls, and move blocking work to
     /// `spawn_blocking_actor`.
     pub abandoned: Vec<ActorPath>,
-    /// These hooks did not end within their time-outs, or panicked.
+    /// The names of the hooks that timed out or panicked.
     pub failed_hooks: Vec<String>,
 }
 
@@ -46,18 +49,18 @@ impl fmt::Display for ShutdownError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut parts = Vec::new();
         if let Some(failure) = &self.failure {
-            parts.push(format!("the system had stopped: {failure}"));
+            parts.push(format!("the system stopped after a fatal error: {failure}"));
         }
         if !self.abandoned.is_empty() {
             let paths: Vec<_> = self.abandoned.iter().map(ActorPath::as_str).collect();
             let paths = paths.join(", ");
             parts.push(format!(
-                "abandoned, since their handlers did not yield: {paths}"
+                "actors abandoned because their handlers did not yield: {paths}"
             ));
         }
         if !self.failed_hooks.is_empty() {
             let hooks = self.failed_hooks.join(", ");
-            parts.push(format!("hooks that did not end well: {hooks}"));
+            parts.push(format!("shutdown hooks timed out or panicked: {hooks}"));
         }
         f.write_str(&parts.join("; "))
     }
@@ -65,7 +68,7 @@ impl fmt::Display for ShutdownError {
 
 type HookFn = Box<dyn FnOnce() -> Pin<Box<dyn Future<Output = ()> + Send>> + Send>;
 
-/// One hook.
+/// A named callback that runs in one shutdown phase, with a timeout.
 pub(crate) struct ShutdownHook {
     phase: ShutdownPhase,
     name: String,
@@ -88,11 +91,11 @@ impl ShutdownHook {
     }
 }
 
-/// The hooks of a system, and its shutdown once one is under way.
+/// The registered shutdown hooks, and the result channel once a shutdown has started.
 #[derive(Default)]
 pub(crate) struct ShutdownState {
     pub(crate) hooks: Vec<ShutdownHook>,
-    pub(crate) result: Option<watch::Receiver<Option<Result<(), ShutdownError>>>>,
+    pub(crate) result: Option<watch_channel::Receiver<Option<Result<(), ShutdownError>>>>,
 }
 
 impl fmt::Debug for ShutdownState {
@@ -103,7 +106,8 @@ impl fmt::Debug for ShutdownState {
     }
 }
 
-/// Runs the hooks of a phase side by side; the names of those that did not end well.
+/// Removes the hooks of `phase` from `hooks` and runs them concurrently. Returns the names of those
+/// that timed out or panicked.
 pub(crate) async fn run_phase(
     phase: ShutdownPhase,
     hooks: &mut Vec<ShutdownHook>,
@@ -121,18 +125,18 @@ pub(crate) async fn run_phase(
                    run,
                    ..
                }| {
-            // A task of its own, so that a panic in it is its own.
+            // Run each hook in its own task to isolate panics.
             let run = async move { run().await };
             let mut task = spawner.spawn(&Handle::current(), Box::pin(run));
             match timeout(hook_timeout, &mut task).await {
                 Ok(Ok(())) => None,
                 Ok(Err(error)) => {
-                    tracing::error!(hook = name, %error, "a shutdown hook failed");
+                    tracing::error!(hook = name, %error, "shutdown hook failed");
                     Some(name)
                 }
                 Err(_) => {
                     task.abort();
-                    tracing::error!(hook = name, ?hook_timeout, "a shutdown hook took too long");
+                    tracing::error!(hook = name, ?hook_timeout, "shutdown hook timed out");
                     Some(name)
                 }
             }

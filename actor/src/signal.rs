@@ -1,37 +1,40 @@
-//! What an actor is told besides messages: how others ended, and why it ends itself.
+//! Lifecycle signals and stop reasons.
 
 use std::fmt;
 
 use crate::failure::Failure;
 use crate::id::{ActorId, ActorPath};
 
-/// Why an actor ended.
+/// The reason an actor terminated.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum StopReason {
-    /// It was asked to, and handled what was queued before.
+    /// The actor was stopped on request, after handling the messages queued before the request.
     ///
-    /// It is also what `stopped` is told of an instance that ends for a sibling's sake, and how an
-    /// actor ends that is asked to between the two instances of such a restart; what is queued then
-    /// becomes dead letters.
+    /// `stopped` also receives this reason when an instance is stopped for a restart caused by a
+    /// sibling. An actor that is asked to stop between the two instances of such a restart
+    /// terminates with this reason too, and its queued messages become dead letters.
     Stopped,
-    /// It ended itself, and handled what was queued before (unless it had to end for a sibling).
+    /// The actor stopped itself. It first handled its queued messages, unless a sibling's failure
+    /// stopped it earlier.
     Finished,
-    /// It was killed: what it was doing was dropped.
+    /// The actor was killed, and its running handler was canceled.
     Killed,
-    /// It failed and was not started again: its supervisor decided so, or it was on its way to its
-    /// end, or it was asked to end while it waited for its next instance. What was queued became
-    /// dead letters. Or, of a
-    /// system, a failure escalated to its root.
+    /// The actor failed and was not restarted, because its supervisor decided to stop it, it was
+    /// already stopping, or it was asked to stop during restart backoff. Its queued messages became
+    /// dead letters.
+    ///
+    /// For a system, this means that a failure escalated to the root.
     Failed(Failure),
-    /// It could not be ended: its handler does not yield, so it was given up on.
+    /// The actor could not be killed because its handler does not yield, so the runtime abandoned
+    /// it.
     Abandoned,
-    /// Its node was lost, and with it all that is known of the actor.
+    /// The actor's node was lost, so the actor's state is unknown.
     NodeLost,
 }
 
 impl StopReason {
-    /// The failure that ended the actor, if one did.
+    /// Returns the failure that terminated the actor, if any.
     #[must_use]
     pub fn failure(&self) -> Option<&Failure> {
         match self {
@@ -56,46 +59,46 @@ impl fmt::Display for StopReason {
     }
 }
 
-/// A watched actor has ended.
+/// A notification that a watched actor has terminated.
 ///
-/// It comes exactly once for each watch, and after every message that the actor had put into the
+/// Delivered exactly once per watch, and after every message that the actor enqueued in the
 /// watcher's mailbox.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 #[doc(alias = "DOWN")]
 pub struct Terminated {
-    /// The identity of the actor that ended.
+    /// The id of the terminated actor.
     pub id: ActorId,
-    /// Where it stood in the tree.
+    /// The path of the terminated actor.
     pub path: ActorPath,
-    /// Why it ended.
+    /// The reason the actor terminated.
     pub reason: StopReason,
 }
 
-/// What [`Actor::signal`] is told, between two messages.
+/// A lifecycle event, delivered to [`Actor::signal`] between messages.
 ///
 /// [`Actor::signal`]: crate::Actor::signal
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum Signal {
-    /// An actor watched with [`Context::watch`](crate::Context::watch) has ended.
+    /// An actor watched with [`Context::watch`](crate::Context::watch) has terminated.
     Terminated(Terminated),
-    /// A child failed and is started again, `times` times since the last such signal. Told when
-    /// that is decided, so its backoff may not be over.
+    /// A child failed and is being restarted. The signal is sent when the restart is decided, so
+    /// the child may still be in backoff.
     ChildRestarted {
-        /// The child.
+        /// The child's path.
         path: ActorPath,
-        /// Its last failure.
+        /// The child's most recent failure.
         failure: Failure,
-        /// How often since it was last told.
+        /// The number of restarts since the previous `ChildRestarted` signal for this child.
         count: u32,
     },
-    /// A child has ended and will not come back. It may overtake messages that the child had sent
-    /// before: watch the child where the order matters.
+    /// A child has terminated and will not be restarted. This signal may overtake messages that the
+    /// child sent earlier. If the order matters, watch the child.
     ChildStopped {
-        /// The child.
+        /// The child's path.
         path: ActorPath,
-        /// Why it ended.
+        /// The reason the actor terminated.
         reason: StopReason,
     },
 }

@@ -1,4 +1,4 @@
-//! The one lock of the crate: parking_lot's, or loom's when the mailbox is model-checked.
+//! The crate's mutex: parking_lot's, or loom's when the mailbox is model-checked.
 
 #[cfg(not(greenroom_loom))]
 pub(crate) use parking_lot::{Mutex, MutexGuard};
@@ -8,7 +8,7 @@ pub(crate) use checked::{Mutex, MutexGuard};
 
 #[cfg(greenroom_loom)]
 mod checked {
-    //! loom's mutex with parking_lot's signature.
+    //! Wraps loom's mutex in parking_lot's API.
 
     pub(crate) use loom::sync::MutexGuard;
 
@@ -27,11 +27,13 @@ mod checked {
         }
 
         pub(crate) fn lock(&self) -> MutexGuard<'_, T> {
-            self.0.lock().expect("no thread panics in a model")
+            self.0.lock().expect("loom models never poison a lock")
         }
 
         pub(crate) fn into_inner(self) -> T {
-            self.0.into_inner().expect("no thread panics in a model")
+            self.0
+                .into_inner()
+                .expect("loom models never poison a lock")
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What is allocated for a message, once an actor has seen as many before.
+//! Heap allocations per message, once the actor is warmed up.
 
 use allocation_counter::measure;
 use greenroom::prelude::*;
@@ -29,16 +29,16 @@ fn tell_allocates_nothing_and_ask_only_its_reply_slot() {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .build();
-    let runtime = runtime.expect("a runtime");
+    let runtime = runtime.expect("runtime builds");
     let system = System::new("allocations");
     let sum = runtime.block_on(async { system.spawn("sum", || Sum(0)).await });
-    let sum = sum.expect("the name is free");
-    let ask = async || sum.ask(Msg::Get).await.expect("an answer");
+    let sum = sum.expect("name is unused");
+    let ask = async || sum.ask(Msg::Get).await.expect("ask succeeds");
     let tell = async || {
         for _ in 0..MESSAGES {
-            sum.tell(Msg::Add(1)).await.expect("there is room");
+            sum.tell(Msg::Add(1)).await.expect("tell succeeds");
         }
-        // Until all are handled.
+        // Wait until all messages are handled.
         while sum.mailbox_utilization() > 0.0 {
             tokio::task::yield_now().await;
         }
@@ -55,7 +55,7 @@ fn tell_allocates_nothing_and_ask_only_its_reply_slot() {
             }
         });
     });
-    // The queue may grow once or twice, and the runtime has a little of its own.
+    // The queue may grow once or twice, and the runtime makes a few allocations of its own.
     let slack = MESSAGES / 10;
     assert!(tell_stats.count_total < slack, "{tell_stats:?}");
     assert!(ask_stats.count_total < MESSAGES + slack, "{ask_stats:?}");

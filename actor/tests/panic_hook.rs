@@ -1,11 +1,11 @@
-//! The opt-in panic hook. It is the process's, so its test has a binary of its own.
+//! The opt-in panic hook. The hook is process-wide, so this test has its own binary.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use greenroom::prelude::*;
 
-/// Panics, or fails after a panic that it caught itself.
+/// Panics, or fails after catching a panic.
 struct Panicker;
 
 enum Msg {
@@ -23,7 +23,7 @@ impl Actor for Panicker {
             Msg::Fail(_reply) => {
                 let caught = std::panic::catch_unwind(|| panic!("caught"));
                 assert!(caught.is_err());
-                Err(Failure::message("told to"))
+                Err(Failure::message("injected failure"))
             }
             Msg::ResumeUnwind(_reply) => {
                 let caught = std::panic::catch_unwind(|| panic!("caught"));
@@ -50,9 +50,9 @@ async fn failures_include_panic_location_once_hook_is_installed() {
     }));
     let system = System::new("hook");
     let actor = system
-        .spawn("clumsy", || Panicker)
+        .spawn("panicker", || Panicker)
         .await
-        .expect("it starts");
+        .expect("actor starts");
     let before = ask_for_failure(&actor, Msg::Panic).await;
     assert_eq!(before.location(), None);
     assert_eq!(calls.load(Ordering::SeqCst), 1);
@@ -60,13 +60,17 @@ async fn failures_include_panic_location_once_hook_is_installed() {
     greenroom::panic::install_hook();
     let panic = ask_for_failure(&actor, Msg::Panic).await;
     assert!(panic.is_panic());
-    let location = panic.location().expect("the hook noted it");
+    let location = panic.location().expect("the hook records the location");
     assert!(location.starts_with(file!()), "{location}");
     assert_eq!(
         panic.to_string(),
         format!("panicked at {location}: on purpose")
     );
-    assert_eq!(calls.load(Ordering::SeqCst), 2, "the hook before is called");
+    assert_eq!(
+        calls.load(Ordering::SeqCst),
+        2,
+        "the old hook should run too"
+    );
 
     let error = ask_for_failure(&actor, Msg::Fail).await;
     assert_eq!((error.is_panic(), error.location()), (false, None));

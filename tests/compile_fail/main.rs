@@ -1,7 +1,7 @@
-//! What the compiler says to a user's mistakes, and what it takes without a warning.
+//! Tests the compile errors for misuse of `#[actor]`, and that valid uses produce no warnings.
 //!
-//! After a change of texts: `TRYBUILD=overwrite cargo test --test compile_fail`,
-//! then read the difference as a user would.
+//! After changing a diagnostic, run `TRYBUILD=overwrite cargo test --test compile_fail` and review
+//! the diff from a user's point of view.
 
 #[test]
 fn compile_errors_point_at_user_code() {

@@ -1,4 +1,4 @@
-//! Bytes of a connection as frames.
+//! Fuzzes the frame decoder with the raw bytes of a connection.
 
 #![no_main]
 

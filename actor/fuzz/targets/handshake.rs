@@ -1,4 +1,4 @@
-//! Frames of a connection to a session, from its first.
+//! Fuzzes the session state machine with a sequence of frames, starting at the handshake.
 
 #![no_main]
 

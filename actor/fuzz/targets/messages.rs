@@ -1,4 +1,4 @@
-//! The body of a message, with replies and references in it.
+//! Fuzzes the decoder of message bodies, including embedded replies and actor references.
 
 #![no_main]
 

@@ -1,16 +1,16 @@
-//! The errors found in a block, all of them reported at once.
+//! Collects the errors in an `#[actor]` block so that they are all reported in one compilation.
 
 use std::fmt::Display;
 
 use proc_macro2::TokenStream;
 use quote::ToTokens;
 
-/// Errors at the user's own tokens, in the order in which they were found.
+/// Compile errors that point at the user's tokens, in the order they were found.
 #[derive(Default)]
 pub(crate) struct Errors(Option<syn::Error>);
 
 impl Errors {
-    /// Adds an error that is shown at `tokens`.
+    /// Adds an error that points at `tokens`.
     pub(crate) fn push_spanned(&mut self, tokens: impl ToTokens, message: impl Display) {
         self.push(syn::Error::new_spanned(tokens, message));
     }
@@ -22,14 +22,14 @@ impl Errors {
         }
     }
 
-    /// Adds what another collection holds.
+    /// Adds all errors of `other`.
     pub(crate) fn append(&mut self, other: Self) {
         if let Some(error) = other.0 {
             self.push(error);
         }
     }
 
-    /// The value, or nothing once its error is noted.
+    /// Returns the value of `result`, or records its error and returns `None`.
     pub(crate) fn ok_or_record<T>(&mut self, result: syn::Result<T>) -> Option<T> {
         result.map_err(|error| self.push(error)).ok()
     }
@@ -38,7 +38,7 @@ impl Errors {
         self.0.is_none()
     }
 
-    /// What makes the compiler report them.
+    /// Returns one `compile_error!` invocation per error.
     pub(crate) fn to_tokens(&self) -> TokenStream {
         self.0
             .as_ref()

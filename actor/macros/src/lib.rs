@@ -1,9 +1,9 @@
 //! The `#[actor]` attribute of `greenroom`, which re-exports and documents it.
 //!
-//! [`actor`] reads an `impl` block (`parse`) into a plain description of the actor (`model`) and
-//! writes from it the enum of messages, the `impl Actor` and the trait of call methods (`expand`).
-//! The other attributes only mean something inside such a block, where [`actor`] takes them away;
-//! standing elsewhere they say so.
+//! [`actor`] parses an `impl` block (`parse`) into a model of the actor (`model`). From the model
+//! it generates the message enum, the `impl Actor` and the trait of call methods (`expand`).
+//! The other attributes are markers that [`actor`] removes from the block. Anywhere else they
+//! expand to a compile error.
 
 #![forbid(unsafe_code)]
 
@@ -15,38 +15,41 @@ mod model;
 mod names;
 mod parse;
 
-/// Makes an actor of an inherent `impl` block.
+/// Generates an actor from an inherent `impl` block.
 #[proc_macro_attribute]
 pub fn actor(arguments: TokenStream, item: TokenStream) -> TokenStream {
     expand::actor(arguments.into(), item.into()).into()
 }
 
-/// A method of an `#[actor]` block that is called by a message: `#[message]`, or
-/// `#[message(idempotent)]` when handling it twice does no harm.
+/// Marks a method in an `#[actor]` block as a message handler.
+///
+/// Use `#[message(idempotent)]` if it is safe to handle the message more than once.
 #[proc_macro_attribute]
 pub fn message(_arguments: TokenStream, item: TokenStream) -> TokenStream {
     expand::misplaced("message", &item.into()).into()
 }
 
-/// The method of an `#[actor]` block that runs before the first message of each instance.
+/// Marks the method in an `#[actor]` block that runs before each instance handles its first
+/// message.
 #[proc_macro_attribute]
 pub fn started(_arguments: TokenStream, item: TokenStream) -> TokenStream {
     expand::misplaced("started", &item.into()).into()
 }
 
-/// The method of an `#[actor]` block that is told of the end of watched actors and of children.
+/// Marks the method in an `#[actor]` block that receives signals about watched actors and children.
 #[proc_macro_attribute]
 pub fn signal(_arguments: TokenStream, item: TokenStream) -> TokenStream {
     expand::misplaced("signal", &item.into()).into()
 }
 
-/// The method of an `#[actor]` block that runs when an instance ends orderly.
+/// Marks the method in an `#[actor]` block that runs when an instance stops gracefully.
 #[proc_macro_attribute]
 pub fn stopped(_arguments: TokenStream, item: TokenStream) -> TokenStream {
     expand::misplaced("stopped", &item.into()).into()
 }
 
-/// The function of an `#[actor]` block that says how the actor supervises its children.
+/// Marks the function in an `#[actor]` block that returns the supervision strategy for the actor's
+/// children.
 #[proc_macro_attribute]
 pub fn supervision(_arguments: TokenStream, item: TokenStream) -> TokenStream {
     expand::misplaced("supervision", &item.into()).into()

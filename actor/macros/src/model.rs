@@ -1,14 +1,14 @@
-//! What is known of an actor once its `impl` block has been read.
+//! The model of an actor, parsed from its `impl` block.
 
 use proc_macro2::{Ident, Span};
 use syn::spanned::Spanned;
 use syn::{Attribute, Generics, LitStr, Path, Type, Visibility};
 
-/// An actor, as far as the macro has to know it.
+/// A parsed `#[actor]` block.
 pub(crate) struct Actor {
     /// The actor's type.
     pub(crate) self_type: Type,
-    /// The generics of the `impl` block, `Self` replaced.
+    /// The generics of the `impl` block, with `Self` replaced by the actor's type.
     pub(crate) generics: Generics,
     pub(crate) config: ActorConfig,
     pub(crate) messages: Vec<Message>,
@@ -16,50 +16,51 @@ pub(crate) struct Actor {
 }
 
 impl Actor {
-    /// Where errors in what the macro wrote are shown: at the type in the user's own line. Names
-    /// of local variables written with it never meet the user's.
+    /// Returns the span for generated code. Errors point at the actor's type in the user's source,
+    /// and local variables are hygienic, so they cannot collide with the user's.
     pub(crate) fn span(&self) -> Span {
         self.self_type.span().resolved_at(Span::mixed_site())
     }
 }
 
-/// What the arguments of `#[actor]` say, with the defaults filled in.
+/// The arguments of `#[actor]`, with defaults applied.
 pub(crate) struct ActorConfig {
     /// The visibility of the enum and the trait.
     pub(crate) visibility: Visibility,
-    /// The name of the enum of messages.
+    /// The name of the message enum.
     pub(crate) enum_name: Ident,
     /// The name of the trait of call methods.
     pub(crate) trait_name: Ident,
-    /// What is derived for the enum.
+    /// The traits to derive for the enum.
     pub(crate) derive: Vec<Path>,
-    /// What other nodes know the messages by, if they may send any.
+    /// The wire name of the message type, if other nodes may send it.
     pub(crate) remote: Option<LitStr>,
-    /// Other versions of the messages that are taken, and that are written.
-    pub(crate) accepts: Vec<Path>,
-    pub(crate) speaks: Vec<Path>,
+    /// Other versions of the message type that the actor accepts.
+    pub(crate) upgrade_from: Vec<Path>,
+    /// Other versions of the message type that messages can be converted to for sending.
+    pub(crate) downgrade_to: Vec<Path>,
 }
 
-/// A method that is called by a message.
+/// A `#[message]` method.
 pub(crate) struct Message {
-    /// Its `doc` attributes, for the variant and the call method.
+    /// The `doc` attributes, copied to the variant and the call method.
     pub(crate) docs: Vec<Attribute>,
-    /// Its `cfg` attributes, for everything that is written about it.
+    /// The `cfg` attributes, copied to all code generated for this message.
     pub(crate) cfgs: Vec<Attribute>,
-    /// Its `deprecated` attribute, for the call method.
+    /// The `deprecated` attribute, copied to the call method.
     pub(crate) deprecated: Option<Attribute>,
     pub(crate) method: Ident,
     pub(crate) variant: Ident,
     pub(crate) is_async: bool,
-    /// Whether the arguments may be cloned for another attempt.
+    /// Whether the arguments may be cloned for a retry.
     pub(crate) idempotent: bool,
-    /// What the method takes after `self`, in order.
+    /// The parameters after `self`, in order.
     pub(crate) inputs: Vec<Input>,
     pub(crate) output: Output,
 }
 
 impl Message {
-    /// The arguments that travel in the message.
+    /// Returns the arguments that become fields of the variant.
     pub(crate) fn arguments(&self) -> impl Iterator<Item = &Argument> {
         self.inputs.iter().filter_map(|input| match input {
             Input::Argument(argument) => Some(argument),
@@ -67,14 +68,14 @@ impl Message {
         })
     }
 
-    /// The types of arguments and answer.
+    /// Returns the types of the arguments and the reply.
     pub(crate) fn types(&self) -> impl Iterator<Item = &Type> {
         self.arguments()
             .map(|argument| &*argument.ty)
             .chain(self.reply_type())
     }
 
-    /// The type of the answer, if it is an ask.
+    /// Returns the reply type, or `None` if the message is a tell.
     pub(crate) fn reply_type(&self) -> Option<&Type> {
         let returned = match &self.output {
             Output::Value(ty) => Some(&**ty),
@@ -89,45 +90,45 @@ impl Message {
     }
 }
 
-/// One input of a method called by a message.
+/// A parameter of a `#[message]` method.
 pub(crate) enum Input {
     /// The actor's context.
     Context,
-    /// Where the answer goes, with its type, `Self` replaced: the method answers when it likes.
+    /// An explicit `Reply<T>`, which lets the method reply later. Holds `T`, with `Self` replaced.
     Reply(Box<Type>),
     Argument(Argument),
 }
 
-/// An argument that travels in the message.
+/// An argument that becomes a field of the variant.
 pub(crate) struct Argument {
     pub(crate) name: Ident,
-    /// Its type, `Self` replaced.
+    /// The type, with `Self` replaced by the actor's type.
     pub(crate) ty: Box<Type>,
 }
 
-/// What a method gives back.
+/// The return type of a `#[message]` method.
 pub(crate) enum Output {
-    /// Nothing: a tell, unless it takes the reply.
+    /// `()`. The message is a tell, unless the method takes a `Reply`.
     Unit,
-    /// An `ActorResult`, which may fail the actor: else as nothing.
+    /// `ActorResult`. Like `Unit`, but an error fails the actor.
     Result,
-    /// A value: an ask, with the type of its answer, `Self` replaced.
+    /// Any other type, with `Self` replaced. The message is an ask, and the value is its reply.
     Value(Box<Type>),
 }
 
-/// A method that the runtime calls.
+/// A lifecycle method that the runtime calls.
 pub(crate) struct Hook {
     pub(crate) kind: HookKind,
     pub(crate) cfgs: Vec<Attribute>,
     pub(crate) method: Ident,
     pub(crate) is_async: bool,
-    /// What the method takes after `self`, in order.
+    /// The parameters after `self`, in order.
     pub(crate) inputs: Vec<HookInput>,
-    /// Whether it gives back an `ActorResult`.
+    /// Whether the method returns an `ActorResult`.
     pub(crate) fallible: bool,
 }
 
-/// When the runtime calls a hook.
+/// The `Actor` method that a hook implements.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum HookKind {
     Started,
@@ -144,7 +145,7 @@ impl HookKind {
         Self::Supervision,
     ];
 
-    /// The name of its attribute, and of its method in the trait `Actor`.
+    /// Returns the name of the hook's attribute, which is also the name of its `Actor` method.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Started => "started",
@@ -154,7 +155,7 @@ impl HookKind {
         }
     }
 
-    /// The type of what the runtime tells it, if it tells anything.
+    /// Returns the name of the event type that the runtime passes to the hook, if any.
     pub(crate) fn event_type(self) -> Option<&'static str> {
         match self {
             Self::Signal => Some("Signal"),
@@ -164,11 +165,11 @@ impl HookKind {
     }
 }
 
-/// One input of a hook.
+/// A parameter of a hook.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum HookInput {
     /// The actor's context.
     Context,
-    /// What the runtime tells.
+    /// The `Signal` or `StopReason` that the runtime passes.
     Event,
 }

@@ -1,4 +1,9 @@
-//! The trait that makes a type an actor.
+//! The [`Actor`] trait.
+//!
+//! # Design
+//!
+//! `Actor::supervision` is an associated function rather than a spawn option, because the strategy
+//! belongs to the parent's type and is needed before an instance exists.
 
 use std::future::{Future, ready};
 
@@ -7,11 +12,11 @@ use crate::failure::ActorResult;
 use crate::signal::{Signal, StopReason};
 use crate::supervision::Strategy;
 
-/// A type that handles messages one after the other.
+/// A type that owns its state and handles messages one at a time.
 ///
-/// Write the hooks as plain `async fn`. `handle` may borrow `self` across an await; a handler that
-/// never awaits costs no more than a function call. A panic in any hook is caught and is a failure
-/// like an `Err`: the supervisor decides what follows.
+/// Write the hooks as plain `async fn`. `handle` may borrow `self` across an await, and a handler
+/// that never awaits costs no more than a function call. A panic in a hook is caught and, like an
+/// `Err`, reported to the actor's supervisor as a failure.
 ///
 /// ```
 /// use greenroom::prelude::*;
@@ -40,10 +45,10 @@ use crate::supervision::Strategy;
 /// ```
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not an actor",
-    label = "this is what would be spawned",
+    label = "this type does not implement `Actor`",
     note = "implement `greenroom::Actor` for it, or put `#[actor]` on an `impl` block of its \
             methods",
-    note = "`spawn` takes a factory, `|| MyActor::new()`, so that it can start the actor again"
+    note = "`spawn` takes a factory, such as `|| MyActor::new()`, so that it can restart the actor"
 )]
 #[doc(
     alias = "gen_server",
@@ -52,22 +57,24 @@ use crate::supervision::Strategy;
     alias = "Grain"
 )]
 pub trait Actor: Sized + Send + 'static {
-    /// What it can be sent; usually an enum, stored unboxed in the mailbox.
+    /// The type of the actor's messages, usually an enum. The mailbox stores them unboxed.
     type Msg: Send + 'static;
 
-    /// Runs before the first message of each instance. `spawn` returns once it has succeeded.
+    /// Initializes an instance before its first message. `spawn` returns once this has succeeded.
     ///
-    /// The place for what an instance needs: files, children, timers, watches. It has no time-out,
-    /// as it may have much to load; siblings that are restarted together wait for each other's.
-    /// Whoever spawns can set one, and stop and kill end it within their graces.
+    /// Use this hook to open files, spawn children, set timers and watch other actors. It has no
+    /// timeout, because loading state may take a long time, and siblings that restart together wait
+    /// for each other's `started`. The caller of `spawn` can apply its own timeout. Stopping or
+    /// killing the actor interrupts the hook within the corresponding grace period.
     ///
     /// # Errors
     ///
-    /// At the first start the error goes to the one who spawns; later it is a failure.
+    /// On the first start, the error is returned to the caller of `spawn`. On later starts, it is
+    /// reported to the supervisor as a failure.
     ///
     /// # Cancel safety
     ///
-    /// As for [`handle`](Self::handle).
+    /// See [`handle`](Self::handle).
     fn started(&mut self, ctx: &mut Context<Self>) -> impl Future<Output = ActorResult> + Send {
         let _ = ctx;
         ready(Ok(()))
@@ -77,35 +84,35 @@ pub trait Actor: Sized + Send + 'static {
     ///
     /// # Errors
     ///
-    /// An error is a failure of the actor, not an answer: the message is lost, its asker is told
-    /// [`AskError::Failed`](crate::AskError::Failed), and the supervisor decides what follows.
-    /// Errors that belong to the caller go into the reply.
+    /// Returning an error fails the actor; the error is not a reply. The message is lost, an `ask`
+    /// that sent it returns [`AskError::Failed`](crate::AskError::Failed), and the supervisor
+    /// applies its strategy. Put errors that are meant for the caller in the reply.
     ///
     /// # Panics
     ///
-    /// A panic is caught, and is a failure after which the instance never goes on.
+    /// A panic is caught and treated as a failure. An instance that has panicked is never resumed.
     ///
     /// # Cancel safety
     ///
-    /// The future is dropped at an await when the actor is killed, or when its grace is over at a
-    /// restart for a sibling. The instance goes with it, so only what others can see has to be
-    /// whole at each await.
+    /// The future is dropped at an await point if the actor is killed, or if its grace period
+    /// expires while it is being restarted with a sibling. The instance is dropped too, so only
+    /// externally visible state has to be consistent at each await point.
     fn handle(
         &mut self,
         message: Self::Msg,
         ctx: &mut Context<Self>,
     ) -> impl Future<Output = ActorResult> + Send;
 
-    /// Is told, between two messages, of the end of watched actors and of children. By default it
-    /// does nothing.
+    /// Handles a lifecycle signal, such as the termination of a watched actor or a child. Signals
+    /// are delivered between messages. The default implementation does nothing.
     ///
     /// # Errors
     ///
-    /// As for [`handle`](Self::handle).
+    /// See [`handle`](Self::handle).
     ///
     /// # Cancel safety
     ///
-    /// As for [`handle`](Self::handle).
+    /// See [`handle`](Self::handle).
     fn signal(
         &mut self,
         signal: Signal,
@@ -115,14 +122,14 @@ pub trait Actor: Sized + Send + 'static {
         ready(Ok(()))
     }
 
-    /// Runs when an instance ends orderly: after a stop and after an `Err`, not after a panic or a
-    /// kill. Its children have ended by then.
+    /// Cleans up when an instance stops gracefully. It runs after a stop or after a hook returned
+    /// `Err`, but not after a panic or a kill. The instance's children have already terminated.
     ///
-    /// A panic in it is logged and changes nothing.
+    /// A panic in this hook is logged and otherwise ignored.
     ///
     /// # Cancel safety
     ///
-    /// Dropped at an await when the actor's stop grace is over.
+    /// The future is dropped at an await point when the actor's stop grace period expires.
     fn stopped(
         &mut self,
         reason: StopReason,
@@ -132,15 +139,15 @@ pub trait Actor: Sized + Send + 'static {
         ready(())
     }
 
-    /// How the actor supervises its children, unless `started` sets something else with
-    /// [`Context::supervise`]. The default is [`Strategy::one_for_one`].
+    /// Returns the strategy for supervising this actor's children. [`Context::supervise`] overrides
+    /// it, for example from `started`. Default: [`Strategy::one_for_one`].
     #[must_use]
     fn supervision() -> Strategy {
         Strategy::default()
     }
 
-    /// Names a message in logs and dead letters. The default is the type's name; `#[actor]` gives
-    /// the variant's.
+    /// Returns the name of `message` for logs and dead letters. Default: the name of the message
+    /// type. `#[actor]` generates an implementation that returns the variant name.
     fn describe(message: &Self::Msg) -> &'static str {
         let _ = message;
         std::any::type_name::<Self::Msg>()

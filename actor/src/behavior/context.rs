@@ -1,4 +1,16 @@
-//! What a hook knows of its actor, and what it can ask of the runtime.
+//! [`Context`], through which an actor's hooks access the runtime.
+//!
+//! # Design
+//!
+//! A context holds its cell with the concrete message type, because a virtual call per message
+//! would cost more than the rest of the message loop. Cells are therefore in a lower layer than
+//! contexts, and receive what they need from the actor type, such as how to describe a message, as
+//! a function.
+//!
+//! Passivation drops only the instance. The cell keeps its references, mailbox, name and watches,
+//! and the next message creates a new instance, as a restart does. Terminating and respawning the
+//! actor instead would race with incoming messages, invalidate references, and report a termination
+//! to watchers. The cost is the memory of the cell for as long as it is referenced.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -16,46 +28,47 @@ use crate::signal::Terminated;
 use crate::supervision::RestartType;
 use crate::tree::ActorCell;
 
-/// How an actor ends itself.
+/// The way in which an actor has asked to stop itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SelfStop {
-    /// After the message in hand: its supervisor will start it again.
+    /// Stop after the current message. Used by permanent children, which are then restarted.
     Immediate,
-    /// After what is queued.
+    /// Stop after handling the messages that are already queued.
     AfterDrain,
-    /// Not the actor, but its instance, as soon as that has nothing to do.
+    /// Stop only the current instance, as soon as it is idle.
     Passivate,
 }
 
-/// The actor's own view of itself, handed to every hook.
+/// An actor's handle to itself and to the runtime, passed to every hook.
 ///
-/// - Itself: [`myself`](Self::myself), [`path`](Self::path), [`system`](Self::system),
-///   [`stop`](Self::stop), [`passivate`](Self::passivate), [`adapt`](Self::adapt).
+/// - Identity and lifecycle: [`myself`](Self::myself), [`path`](Self::path),
+///   [`system`](Self::system), [`stop`](Self::stop), [`passivate`](Self::passivate),
+///   [`adapt`](Self::adapt).
 /// - Children: [`spawn`](Self::spawn), [`spawn_blocking_actor`](Self::spawn_blocking_actor),
 ///   [`pool`](Self::pool), [`supervise`](Self::supervise).
-/// - The ends of others: [`watch`](Self::watch), [`watch_with`](Self::watch_with),
+/// - Death watch: [`watch`](Self::watch), [`watch_with`](Self::watch_with),
 ///   [`unwatch`](Self::unwatch).
-/// - Time: [`set_timer`](Self::set_timer), [`set_interval`](Self::set_interval),
+/// - Timers: [`set_timer`](Self::set_timer), [`set_interval`](Self::set_interval),
 ///   [`cancel_timer`](Self::cancel_timer), [`has_timer`](Self::has_timer).
-/// - Work beside the messages: [`spawn_task`](Self::spawn_task),
-///   [`pipe_to_self`](Self::pipe_to_self), [`attach`](Self::attach).
-/// - Messages that came too early: [`stash`](Self::stash), [`unstash_all`](Self::unstash_all),
-///   [`stashed`](Self::stashed), [`set_stash_capacity`](Self::set_stash_capacity).
+/// - Background tasks and streams: [`spawn_task`](Self::spawn_task),
+///   [`pipe_to_self`](Self::pipe_to_self), [`attach_stream`](Self::attach_stream).
+/// - Deferring messages: [`stash`](Self::stash), [`unstash_all`](Self::unstash_all),
+///   [`stash_len`](Self::stash_len), [`set_stash_capacity`](Self::set_stash_capacity).
 #[doc(alias = "ActorContext")]
 pub struct Context<A: Actor> {
     pub(crate) cell: Arc<ActorCell<A::Msg>>,
-    /// What was taken from the mailbox and not handled yet; it survives a restart.
+    /// Messages taken from the mailbox but not yet handled. They survive a restart.
     pub(crate) batch: Batch<A::Msg>,
     pub(crate) self_stop: Option<SelfStop>,
-    /// Which instance this is, from 0.
+    /// The number of the current instance, starting at 0.
     pub(crate) instance: u32,
     pub(crate) extras: Option<Box<Extras<A>>>,
 }
 
-/// What only some actors have, allocated when they first need it.
+/// Context state that only some actors use, allocated on first use.
 pub(crate) struct Extras<A: Actor> {
     pub(crate) watches: Watches,
-    /// Each adapter holds a clone, so that they are counted while they live.
+    /// The counter of live adapters. Each holds a clone, so the strong count tracks their number.
     pub(crate) adapter_count: Arc<()>,
     pub(crate) stash: Stash<A::Msg>,
     pub(crate) timers: Timers<A::Msg>,
@@ -85,14 +98,14 @@ impl<A: Actor> Context<A> {
         }
     }
 
-    /// Ends what belongs to one instance.
+    /// Cancels the current instance's timers and tasks, and clears its request to stop.
     pub(crate) fn clear_instance_state(&mut self) {
         self.self_stop = None;
         self.cancel_timers();
         self.abort_tasks();
     }
 
-    /// Takes all watches back; the actor has ended.
+    /// Cancels all of this actor's watches. Called when the actor terminates.
     pub(crate) fn unwatch_all(&mut self) {
         let watcher = self.watcher_id();
         if let Some(extras) = &mut self.extras {
@@ -100,12 +113,12 @@ impl<A: Actor> Context<A> {
         }
     }
 
-    /// Who this actor is to those it watches.
+    /// Returns the ID under which this actor registers with the actors that it watches.
     fn watcher_id(&self) -> WatcherId {
         WatcherId::new(&self.cell.header.environment, self.cell.header.id)
     }
 
-    /// What is stashed, for its burial.
+    /// Removes and returns the stashed messages, so that they can be recorded as dead letters.
     pub(crate) fn take_stash(&mut self) -> VecDeque<Envelope<A::Msg>> {
         match &mut self.extras {
             Some(extras) => extras.stash.take(),
@@ -117,26 +130,26 @@ impl<A: Actor> Context<A> {
         self.extras.get_or_insert_default()
     }
 
-    /// A reference to this actor.
+    /// Returns a reference to this actor.
     #[must_use]
     pub fn myself(&self) -> ActorRef<A::Msg> {
         Arc::clone(&self.cell).into_ref()
     }
 
-    /// Where this actor stands in the tree.
+    /// Returns this actor's path in the supervision tree.
     #[must_use]
     pub fn path(&self) -> ActorPath {
         self.cell.path()
     }
 
-    /// Ends this actor: after what is queued now, or, for a permanent child, which its supervisor
-    /// starts again, after the message in hand.
+    /// Stops this actor after it has handled the messages that are already queued. A permanent
+    /// child instead stops after the current message, and its supervisor restarts it.
     ///
-    /// A failure that comes after it, in the same handler or in a later one, ends the actor at
-    /// once, unless it is permanent or its supervisor lets it resume.
+    /// If the actor fails after this call, in the same handler or a later one, it terminates
+    /// immediately, unless it is permanent or its supervisor resumes it.
     ///
-    /// Later sends are refused with `Stopped`, so a caller may safely send again to whoever takes
-    /// over. To end a permanent child for good, use [`ActorRef::stop`] on
+    /// Later sends are refused with `Stopped`, so the sender can safely resend the message to
+    /// another actor. To terminate a permanent child without a restart, call [`ActorRef::stop`] on
     /// [`myself`](Self::myself).
     ///
     /// ```
@@ -166,16 +179,16 @@ impl<A: Actor> Context<A> {
         }
     }
 
-    /// Lets this instance go as soon as it has nothing to do: nothing is queued or stashed, and no
-    /// [task](Self::spawn_task) of it is under way. The next message makes a new one.
+    /// Drops this instance as soon as it is idle, that is, when no message is queued or stashed and
+    /// none of its [tasks](Self::spawn_task) is running. The next message creates a new instance.
     ///
-    /// The actor itself goes on, with its reference, mailbox, name and watches, so no message is
-    /// lost, and nobody notices but by the time that `started` takes. The instance ends as at a
-    /// restart: its timers are cancelled, its children end, and `stopped` is told
+    /// The actor keeps its reference, mailbox, name and watches, so no message is lost, and senders
+    /// notice only the time that `started` takes. The instance stops as it does in a restart: its
+    /// timers are canceled, its children are stopped, and `stopped` is called with
     /// [`Finished`](crate::StopReason::Finished).
     ///
-    /// For actors that load their state in `started`. [`Entities`](crate::Entities) does it for
-    /// those that were not used for some time.
+    /// Use this for actors that load their state in `started`. [`Entities`](crate::Entities)
+    /// passivates idle entities automatically.
     ///
     /// ```
     /// # use greenroom::prelude::*;
@@ -191,7 +204,7 @@ impl<A: Actor> Context<A> {
     ///     }
     ///
     ///     #[message]
-    ///     fn rest(&mut self, ctx: &mut Context<Self>) {
+    ///     fn unload(&mut self, ctx: &mut Context<Self>) {
     ///         ctx.passivate();
     ///     }
     /// }
@@ -200,11 +213,11 @@ impl<A: Actor> Context<A> {
     /// # let system = System::new("demo");
     /// let session = system.spawn("session", Session::default).await?;
     /// assert_eq!(session.hit().await?, 1);
-    /// session.rest().await?;
+    /// session.unload().await?;
     /// # while system.inspect().actors[1].state != ActorState::Passivated {
     /// #     tokio::task::yield_now().await;
     /// # }
-    /// assert_eq!(session.hit().await?, 1); // By a new instance.
+    /// assert_eq!(session.hit().await?, 1); // Handled by a new instance.
     /// # Ok(()) }
     /// ```
     #[doc(alias = "DeactivateOnIdle")]
@@ -212,14 +225,16 @@ impl<A: Actor> Context<A> {
         self.self_stop.get_or_insert(SelfStop::Passivate);
     }
 
-    /// Watches another actor: [`Signal::Terminated`](crate::Signal::Terminated) comes once, when it
-    /// has ended, or at once if it has already, and after every message that it had put into this
-    /// actor's mailbox.
+    /// Watches `other` for termination.
     ///
-    /// A watch survives restarts of both. Watching again replaces the watch, so `started` may watch
-    /// anew. A parent is told of its children's ends without it
-    /// ([`Signal::ChildStopped`](crate::Signal::ChildStopped)), though not in order with their
-    /// messages.
+    /// This actor receives one [`Signal::Terminated`](crate::Signal::Terminated) when `other`
+    /// terminates, or right away if it already has. The signal is delivered after all the messages
+    /// that `other` put in this actor's mailbox.
+    ///
+    /// A watch survives restarts of either actor. Watching the same actor again replaces the watch,
+    /// so it is safe to call this from `started`. A parent receives
+    /// [`Signal::ChildStopped`](crate::Signal::ChildStopped) without watching its children, but
+    /// that signal is not ordered with the child's messages.
     #[doc(alias = "monitor", alias = "DeathWatch")]
     pub fn watch<M: Send + 'static>(&mut self, other: &ActorRef<M>) {
         self.register_watch(
@@ -228,16 +243,16 @@ impl<A: Actor> Context<A> {
         );
     }
 
-    /// Watches another actor and is told of its end by a message of its own choice, which comes to
-    /// `handle`, in the same order, and takes no place in the mailbox.
+    /// Watches `other` like [`watch`](Self::watch), but delivers `message` to `handle` instead of a
+    /// signal. The message has the same ordering guarantee and uses no mailbox capacity.
     pub fn watch_with<M: Send + 'static>(&mut self, other: &ActorRef<M>, message: A::Msg) {
         self.register_watch(&other.to_any_actor().into_owner(), |_| {
             SignalPayload::Message(message)
         });
     }
 
-    /// Takes a watch back; nothing happens when there was none. A notice that is on its way already
-    /// still comes.
+    /// Stops watching `other`. Does nothing if it is not being watched. A termination notification
+    /// that is already queued is still delivered.
     #[doc(alias = "demonitor")]
     pub fn unwatch<M: Send + 'static>(&mut self, other: &ActorRef<M>) {
         let target = other.to_any_actor().into_owner();
@@ -269,18 +284,20 @@ impl<A: Actor> Context<A> {
         });
     }
 
-    /// A reference that takes messages of another type and converts them into this actor's.
+    /// Creates a message adapter: a reference that accepts messages of type `N`, converts them with
+    /// `convert` and delivers them to this actor.
     ///
-    /// The conversion runs in the sender, once a place in the mailbox is reserved. An adapter is
-    /// freed with its last reference and ends with this actor, not with this instance; there can be
-    /// 1,024 at a time, so make one where it is needed for long, not one a message.
+    /// `convert` runs in the sender's task, after a mailbox slot has been reserved. An adapter
+    /// survives restarts, stops when this actor terminates, and is freed when its last reference is
+    /// dropped. An actor can have at most 1,024 adapters at a time, so keep and reuse an adapter
+    /// instead of creating one per message.
     ///
-    /// Each call makes another reference, equal to none before: an adapter that `started` makes and
-    /// subscribes somewhere is one more subscriber after each restart.
+    /// Each call returns a distinct reference that does not compare equal to earlier ones. If
+    /// `started` creates an adapter and subscribes it somewhere, every restart adds a subscriber.
     ///
     /// # Errors
     ///
-    /// [`AdapterError`] when this actor has that many adapters already.
+    /// Returns [`AdapterError`] if this actor already has 1,024 adapters.
     ///
     /// # Examples
     ///
@@ -310,12 +327,13 @@ impl<A: Actor> Context<A> {
     }
 }
 
-/// How many adapters an actor may have: far more than protocols, far fewer than messages.
+/// The maximum number of live adapters per actor. It allows one adapter per protocol with a wide
+/// margin, but catches code that creates one per message.
 const MAX_ADAPTERS: usize = 1_024;
 
-/// An actor has as many adapters as it may.
+/// The error returned by [`Context::adapt`] when the actor has reached its adapter limit.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the actor has {limit} adapters already; make one and keep it, not one a message")]
+#[error("cannot create adapter: the actor has reached its limit of {limit}; reuse an adapter")]
 pub struct AdapterError {
     limit: usize,
 }

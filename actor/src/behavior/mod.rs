@@ -1,7 +1,7 @@
-//! What a user writes, and the context that the hooks are handed.
+//! The [`Actor`] trait and the [`Context`] that is passed to its hooks.
 //!
-//! The context owns what an actor has around its messages: a stash, timers, tasks, streams. All of
-//! it is bounded, and nothing goes on after the actor.
+//! The context owns the actor's stash, timers, tasks and attached streams. All of them are bounded,
+//! and none outlives the actor.
 
 mod actor;
 mod context;

@@ -1,4 +1,4 @@
-//! The stash: messages put aside until the actor is ready for them.
+//! The stash, which defers messages until the actor is ready to handle them.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -8,22 +8,23 @@ use super::actor::Actor;
 use super::context::Context;
 use crate::mailbox::{Attachment, Envelope};
 
-/// As many as a mailbox holds by default.
+/// The default stash capacity, in messages. Equal to the default mailbox capacity.
 const DEFAULT_CAPACITY: usize = 1_024;
 
-/// Messages put aside, in order.
+/// A bounded FIFO buffer of deferred messages.
 pub(crate) struct Stash<M> {
     messages: VecDeque<Envelope<M>>,
-    /// Where the message in hand lies, if its handler has put it aside.
+    /// The position of the current message, if its handler has stashed it.
     current_position: Option<StashPosition>,
     capacity: usize,
 }
 
-/// Where a message lies that was put aside.
+/// The position of a message that was stashed.
 #[derive(Debug, Clone, Copy)]
 enum StashPosition {
+    /// The message is in the stash, at this index.
     Stashed(usize),
-    /// It is to be handled again: so many come before it.
+    /// The message was unstashed and is at this index in the actor's batch of dequeued messages.
     Unstashed(usize),
 }
 
@@ -38,7 +39,7 @@ impl<M> Default for Stash<M> {
 }
 
 impl<M> Stash<M> {
-    /// Takes everything out, oldest first.
+    /// Removes and returns all messages, oldest first.
     pub(crate) fn take(&mut self) -> VecDeque<Envelope<M>> {
         self.current_position = self.current_position.map(|position| match position {
             StashPosition::Stashed(index) => StashPosition::Unstashed(index),
@@ -50,12 +51,12 @@ impl<M> Stash<M> {
     }
 }
 
-/// The stash holds as many messages as it may; the message comes back.
+/// The error returned by [`Context::stash`] when the stash is full. Contains the rejected message.
 pub struct StashFull<M>(pub M);
 
 impl<M> fmt::Display for StashFull<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the stash is full")
+        f.write_str("cannot stash message: the stash is full")
     }
 }
 
@@ -68,22 +69,24 @@ impl<M> fmt::Debug for StashFull<M> {
 impl<M> std::error::Error for StashFull<M> {}
 
 impl<A: Actor> Context<A> {
-    /// Puts a message aside, to be handled after [`unstash_all`](Self::unstash_all).
+    /// Defers `message` until [`unstash_all`](Self::unstash_all) is called.
     ///
-    /// The stash belongs to the actor: at a restart it returns to the front of the mailbox, at the
-    /// end its messages become dead letters. The asker of a stashed message waits on, within its
-    /// time-out; at the actor's end it is told [`NoReply`](crate::AskError::NoReply). The
-    /// [guide](crate::guide::context#stash) has an example.
+    /// The stash belongs to the actor, not to the instance. On a restart, stashed messages return
+    /// to the front of the mailbox; on termination, they become dead letters. An `ask` whose
+    /// message is stashed keeps waiting until its timeout, and returns
+    /// [`NoReply`](crate::AskError::NoReply) if the actor terminates. See the
+    /// [guide](crate::guide::context#stash) for an example.
     ///
-    /// The first message that a handler stashes counts as the one it was given. So its deadline
-    /// holds on, the result of a task is for this instance alone, and when it is handled at last
-    /// and that fails, its asker is told `Failed`. One that a handler makes besides, or had kept
-    /// and stashes later, has no deadline, and its asker is told `NoReply` then.
+    /// The first message that a handler stashes is assumed to be the one that it received. That
+    /// message keeps its deadline, remains bound to this instance if it is a task result, and makes
+    /// its `ask` return `Failed` if handling it fails later. Any other message, whether created by
+    /// the handler or kept from an earlier call, has no deadline, and its `ask` returns `NoReply`
+    /// if handling it fails.
     ///
     /// # Errors
     ///
-    /// [`StashFull`] gives the message back when 1,024 (or
-    /// [`set_stash_capacity`](Self::set_stash_capacity)) are stashed already.
+    /// Returns the message in [`StashFull`] if the stash is at capacity. See
+    /// [`set_stash_capacity`](Self::set_stash_capacity); the default is 1,024 messages.
     #[doc(alias = "postpone", alias = "StashBuffer")]
     pub fn stash(&mut self, message: A::Msg) -> Result<(), StashFull<A::Msg>> {
         let stash = &mut self.extras_mut().stash;
@@ -97,13 +100,13 @@ impl<A: Actor> Context<A> {
         Ok(())
     }
 
-    /// Sets how many messages the stash may hold: 1,024 unless set, as many as a mailbox. What is
-    /// stashed already stays.
+    /// Sets the maximum number of stashed messages. Messages that are already stashed are kept.
+    /// Default: 1,024, the same as for a mailbox.
     pub fn set_stash_capacity(&mut self, capacity: usize) {
         self.extras_mut().stash.capacity = capacity;
     }
 
-    /// How many messages are stashed.
+    /// Returns the number of stashed messages.
     #[must_use]
     pub fn stash_len(&self) -> usize {
         self.extras
@@ -111,8 +114,8 @@ impl<A: Actor> Context<A> {
             .map_or(0, |extras| extras.stash.messages.len())
     }
 
-    /// Returns what is stashed to the front of the mailbox, in the order in which it was stashed:
-    /// it is handled next.
+    /// Moves all stashed messages to the front of the mailbox, so that they are handled next, in
+    /// the order in which they were stashed.
     pub fn unstash_all(&mut self) {
         let Some(extras) = &mut self.extras else {
             return;
@@ -123,7 +126,7 @@ impl<A: Actor> Context<A> {
         }
     }
 
-    /// A message comes in hand that something travels with: none of those in the stash is it.
+    /// Resets the tracked stash position before a message with an attachment is handled.
     #[inline]
     pub(crate) fn on_message_start(&mut self) {
         if let Some(extras) = &mut self.extras {
@@ -131,12 +134,12 @@ impl<A: Actor> Context<A> {
         }
     }
 
-    /// Its handler has ended: if it has put the message aside, what travels with it goes there too.
+    /// Restores `attachment` to the current message if the handler that just finished stashed it.
     #[inline]
     pub(crate) fn on_message_end(&mut self, attachment: Arc<dyn Attachment>) {
         if let Some(extras) = &mut self.extras
             && let Some(position) = extras.stash.current_position.take()
-            // Else it was another one that was put aside.
+            // A finished attachment means that the handler stashed a different message.
             && !attachment.is_finished()
         {
             let envelope = match position {

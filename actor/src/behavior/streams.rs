@@ -1,4 +1,4 @@
-//! Streams as a source of messages: pulled only while the mailbox has room.
+//! Streams as a source of messages, with backpressure from the mailbox.
 
 use std::panic::AssertUnwindSafe;
 
@@ -11,30 +11,32 @@ use super::tasks::{TooManyTasks, deliver_result};
 use crate::failure::Failure;
 use crate::refs::Permit;
 
-/// What comes of an attached stream.
+/// An event from a stream that was attached with [`Context::attach_stream`].
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum StreamEvent<T> {
-    /// The next item.
+    /// The stream yielded an item.
     Item(T),
-    /// There are no more.
+    /// The stream has ended.
     Finished,
-    /// It panicked, and there are no more.
+    /// The stream panicked. No further events follow.
     Failed(Failure),
 }
 
 impl<A: Actor> Context<A> {
-    /// Sends this actor what `map` makes of each item of a stream, and of its end.
+    /// Forwards the items of `stream`, and then its completion, to this actor. `map` converts each
+    /// event into a message.
     ///
-    /// An item is pulled only while the mailbox has room, and waits for room again when that has
-    /// been taken meanwhile, whatever the overflow policy: a slow actor slows the stream down, and
-    /// no item displaces a message.
-    /// The stream belongs to this instance: it is dropped when the instance ends, and items that
-    /// had been queued by then, or waited for room, are dropped and counted.
+    /// The stream is polled only while the mailbox has free capacity. If another sender takes that
+    /// capacity first, the item waits, regardless of the overflow policy. A slow actor therefore
+    /// applies backpressure to the stream, and an item never displaces a queued message.
+    ///
+    /// The stream belongs to this instance and is dropped when the instance stops. Items that are
+    /// queued or waiting for capacity at that point are counted as dead letters.
     ///
     /// # Errors
     ///
-    /// [`TooManyTasks`] with 10,000 tasks and streams under way.
+    /// Returns [`TooManyTasks`] if the instance already runs 10,000 tasks and streams.
     ///
     /// # Examples
     ///
@@ -62,10 +64,11 @@ impl<A: Actor> Context<A> {
         self.start_task(async move {
             let mut stream = std::pin::pin!(stream);
             loop {
-                // An unbounded mailbox has room always, and some streams an item: others first.
+                // An unbounded mailbox and an always-ready stream would otherwise starve other
+                // tasks.
                 coop::consume_budget().await;
                 if Permit::new(&**myself.inner()).reserve().await.is_err() {
-                    // It has stopped.
+                    // The actor has stopped.
                     return;
                 }
                 let event = match AssertUnwindSafe(stream.next()).catch_unwind().await {
@@ -77,7 +80,11 @@ impl<A: Actor> Context<A> {
                 match crate::failure::catch_panic(|| map(event)) {
                     Ok(message) => deliver_result(&**myself.inner(), message, instance).await,
                     Err(failure) => {
-                        tracing::error!(actor = %myself.path(), %failure, "attach: map failed");
+                        tracing::error!(
+                            actor = %myself.path(),
+                            %failure,
+                            "`attach_stream` map function panicked; dropping the stream"
+                        );
                         return;
                     }
                 }

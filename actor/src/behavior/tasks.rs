@@ -1,4 +1,10 @@
-//! Tasks that an actor owns: they end with its instance, and their results come as messages.
+//! Background tasks of an actor. They are aborted when the instance stops, and can deliver their
+//! results as messages.
+//!
+//! # Design
+//!
+//! A task that panics is delivered as a message with a `Failure`, as is a panic in an attached
+//! stream. Otherwise the actor would wait for the result forever.
 
 use std::any::type_name;
 use std::future::Future;
@@ -20,15 +26,16 @@ use crate::mailbox::{Attachment, Envelope, StartDecision};
 use crate::process::TaskSpawner;
 use crate::refs::{Deliver, Permit, Undelivered};
 
-/// How many tasks an instance may have under way.
+/// The maximum number of running tasks and attached streams per instance.
 const MAX_TASKS: usize = 10_000;
 
-/// The actor has as many tasks under way as it may; let some end first.
+/// The error returned when an instance has reached its limit of running tasks and attached streams.
+/// Retry after some of them have finished.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("the actor has {MAX_TASKS} tasks under way already")]
+#[error("cannot start task: the actor has reached its limit of {MAX_TASKS} running tasks")]
 pub struct TooManyTasks;
 
-/// The tasks of one instance; dropping it aborts them.
+/// The background tasks of one instance. Dropping this value aborts them.
 #[derive(Default)]
 pub(crate) struct Tasks(JoinSet<()>);
 
@@ -57,15 +64,15 @@ impl Tasks {
 }
 
 impl<A: Actor> Context<A> {
-    /// Runs a future beside the messages. The task belongs to this instance: it is aborted when the
-    /// instance ends. A panic in it is logged and goes no further.
+    /// Runs `future` in a background task, concurrently with message handling. The task is aborted
+    /// when this instance stops. A panic in the task is logged and does not fail the actor.
     ///
-    /// It runs on the runtime's threads and must not block them.
-    /// [`pipe_to_self`](Self::pipe_to_self) is for those that have a result.
+    /// The task runs on the runtime's worker threads and must not block them. Use
+    /// [`pipe_to_self`](Self::pipe_to_self) if the actor needs the result.
     ///
     /// # Errors
     ///
-    /// [`TooManyTasks`] with 10,000 of them under way.
+    /// Returns [`TooManyTasks`] if the instance already runs 10,000 tasks and streams.
     pub fn spawn_task(
         &mut self,
         future: impl Future<Output = ()> + Send + 'static,
@@ -74,29 +81,31 @@ impl<A: Actor> Context<A> {
         self.start_task(async move {
             if let Err(payload) = AssertUnwindSafe(future).catch_unwind().await {
                 let failure = Failure::from_panic(payload);
-                log_failure(&path, &failure, "a task of the actor failed");
+                log_failure(&path, &failure, "background task of an actor panicked");
             }
         })
     }
 
-    /// Runs a future beside the messages, and sends this actor what `map` makes of its result, or
-    /// of its panic. The result waits in its task until the mailbox has room, whatever the overflow
-    /// policy; once queued it is a message like any other, which `DropOldest` may displace.
+    /// Runs `future` in a background task and sends its result to this actor. `map` converts the
+    /// output, or the [`Failure`] if the future panicked, into a message.
     ///
-    /// A task inherits no deadline: one that works for the caller in hand is to run under its own,
-    /// by [`Deadline::scope`](greenroom_resilience::Deadline::scope).
+    /// The task waits until the mailbox has free capacity, regardless of the overflow policy. Once
+    /// queued, the result is an ordinary message, which `DropOldest` may displace.
     ///
-    /// The task is aborted when the instance ends, at an orderly stop too; a result that had been
-    /// queued by then, or waited for room, is dropped and counted, so that no instance gets the
-    /// results of another.
+    /// The task does not inherit the current message's deadline. If it works on behalf of the
+    /// current caller, wrap it in [`Deadline::scope`](greenroom_resilience::Deadline::scope).
+    ///
+    /// The task is aborted when the instance stops, even if it stops gracefully. A result that is
+    /// queued or waiting for capacity at that point is counted as a dead letter, so an instance
+    /// never receives the results of an earlier instance.
     ///
     /// # Errors
     ///
-    /// [`TooManyTasks`] with 10,000 of them under way.
+    /// Returns [`TooManyTasks`] if the instance already runs 10,000 tasks and streams.
     ///
     /// # Examples
     ///
-    /// An ask in a task leaves the actor free to handle other messages meanwhile:
+    /// Running an `ask` in a task lets the actor handle other messages while it waits:
     ///
     /// ```
     /// # use greenroom::prelude::*;
@@ -121,7 +130,9 @@ impl<A: Actor> Context<A> {
             let result = result.map_err(Failure::from_panic);
             match crate::failure::catch_panic(|| map(result)) {
                 Ok(message) => deliver_result(&**myself.inner(), message, instance).await,
-                Err(failure) => log_failure(&path, &failure, "pipe_to_self: map failed"),
+                Err(failure) => {
+                    log_failure(&path, &failure, "`pipe_to_self` map function panicked");
+                }
             }
         })
     }
@@ -134,7 +145,7 @@ impl<A: Actor> Context<A> {
         tasks.spawn(&self.cell.header.environment.spawner, Box::pin(task))
     }
 
-    /// Waits until none of its tasks is under way.
+    /// Returns `Ready` once all of the instance's tasks have finished.
     pub(crate) fn poll_tasks_finished(&mut self, cx: &mut task::Context<'_>) -> Poll<()> {
         match &mut self.extras {
             Some(extras) => extras.tasks.poll_finished(cx),
@@ -149,8 +160,8 @@ impl<A: Actor> Context<A> {
     }
 }
 
-/// Queues a result for the instance it belongs to, once there is room; gives up when the actor
-/// ends.
+/// Waits for mailbox capacity, then queues a task result that only instance number `instance` may
+/// handle. Records a dead letter if the actor stops first.
 pub(super) async fn deliver_result<M: Send + 'static>(
     port: &dyn Deliver<M>,
     message: M,
@@ -161,7 +172,7 @@ pub(super) async fn deliver_result<M: Send + 'static>(
         port,
         message: Some(message),
     };
-    // There is none when the actor has stopped; then nothing is taken below.
+    // Reserving fails if the actor has stopped. The push below is then refused too.
     permit.reserve().await.ok();
     let Some(message) = pending.message.take() else {
         return;
@@ -170,7 +181,7 @@ pub(super) async fn deliver_result<M: Send + 'static>(
         message,
         attachment: Some(Arc::new(InstanceTag(instance)) as _),
     };
-    // Nobody is there to take it back, so it is counted here.
+    // There is no sender to return the message to, so it becomes a dead letter.
     if let Err(Undelivered::Refused(refused)) = permit.push(envelope) {
         record_dead_letter(
             port,
@@ -189,7 +200,7 @@ fn record_dead_letter<M: Send + 'static>(
     sink.record(|| port.path(), type_name::<M>(), reason, Some(message));
 }
 
-/// A result that waits for room; it is counted when its task is aborted.
+/// A task result that is waiting for capacity. It becomes a dead letter if its task is aborted.
 struct PendingResult<'a, M: Send + 'static> {
     port: &'a dyn Deliver<M>,
     message: Option<M>,
@@ -208,7 +219,7 @@ impl<M: Send + 'static> Drop for PendingResult<'_, M> {
     }
 }
 
-/// The attachment of what only one instance may handle.
+/// Message metadata that lets only the actor instance with this number handle the message.
 struct InstanceTag(u32);
 
 impl Attachment for InstanceTag {

@@ -1,4 +1,5 @@
-//! Keyed timers: ticks come as messages, take no place in the mailbox, and end with the instance.
+//! Keyed actor timers. Ticks are delivered as messages, use no mailbox capacity, and are canceled
+//! when the instance stops.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,18 +13,19 @@ use super::context::Context;
 use crate::key::Key;
 use crate::time::{TimerCallback, TimerDriver, TimerId, instant_after, saturating_instant_add};
 
-/// How many timers an actor may have: one for each thing it waits for, not one a message.
+/// The maximum number of timers per actor. Timers are meant to be set per pending event, not per
+/// message.
 const MAX_TIMERS: usize = 1_024;
 
-/// A timer that could not be set.
+/// The error returned when a timer cannot be set.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum TimerError {
-    /// A period of zero would be due all the time; give at least a millisecond.
-    #[error("a timer needs a period of more than zero")]
+    /// The period is zero, so the timer would always be due. Use at least one millisecond.
+    #[error("cannot set interval timer: the period must be greater than zero")]
     ZeroPeriod,
-    /// The actor has 1,024 timers; cancel some, or put what they wait for under one.
-    #[error("the actor has {MAX_TIMERS} timers already")]
+    /// The actor already has 1,024 timers. Cancel some, or share one timer between several events.
+    #[error("cannot set timer: the actor has reached its limit of {MAX_TIMERS} timers")]
     TooMany,
 }
 
@@ -35,31 +37,32 @@ enum TimerKind<M> {
 struct Timer {
     due: Instant,
     seq: u64,
-    /// `None` for a timer that fires once.
+    /// The repeat interval, or `None` for a timer that fires once.
     period: Option<Duration>,
-    /// Its index in `Timers::slots`.
+    /// The timer's index in `Timers::slots`.
     slot: usize,
 }
 
-/// The timers of one instance, and the one alarm that stands for the first of them.
+/// The timers of one instance. Only the earliest is registered with the timer driver.
 pub(crate) struct Timers<M> {
     schedule: Schedule,
-    /// What each timer sends.
+    /// The message, or message factory, of each timer.
     slots: Vec<Option<TimerKind<M>>>,
 }
 
-/// When each timer fires. It holds no messages, so it is compiled only once.
+/// The due times of the timers. It holds no messages, so it is compiled only once.
 #[derive(Default)]
 struct Schedule {
     /// The vacant entries of `Timers::slots`.
     free_slots: Vec<usize>,
     timers: BTreeMap<Key, Timer>,
-    /// By due time; those due at the same time in the order in which they were set.
+    /// The timers, ordered by due time and then by the order in which they were set.
     by_due_time: BTreeSet<(Instant, u64, Key)>,
     last_seq: u64,
     driver_timer: Option<(TimerId, Instant)>,
-    /// Ticks due at this time are being delivered, of timers up to this number: one that a tick's
-    /// handler sets waits for the next alarm, so that no delay is so short that messages starve.
+    /// The time and the highest sequence number of the round of ticks that is being delivered. A
+    /// timer set by a tick's handler waits for the next round, so that very short delays cannot
+    /// starve the mailbox.
     firing: Option<(Instant, u64)>,
 }
 
@@ -73,7 +76,7 @@ impl<M> Default for Timers<M> {
 }
 
 impl Schedule {
-    /// Returns the slot of the new timer, which is that of the timer it replaces, if any.
+    /// Schedules a timer and returns its slot. Replacing a timer reuses that timer's slot.
     fn insert(
         &mut self,
         key: Key,
@@ -108,7 +111,8 @@ impl Schedule {
         Some(timer.slot)
     }
 
-    /// The next tick that was due when the alarm rang.
+    /// Returns the slot of the next timer that is due in the current round, and reschedules or
+    /// removes that timer.
     fn pop_due(&mut self) -> Option<usize> {
         let (now, last_seq) = self.firing?;
         let first = self
@@ -125,7 +129,7 @@ impl Schedule {
         let Some(period) = timer.period else {
             return self.remove(&key);
         };
-        // What was missed while the actor was busy is one tick, not many.
+        // Periods that were missed while the actor was busy collapse into one tick.
         let overshoot = now.duration_since(due).as_nanos() % period.as_nanos().max(1);
         timer.due = saturating_instant_add(now, period - Duration::from_nanos_u128(overshoot));
         self.by_due_time.remove(&(due, seq, key.clone()));
@@ -162,15 +166,16 @@ impl Schedule {
 }
 
 impl<A: Actor> Context<A> {
-    /// Sends this actor `message` after the delay, unless the timer is cancelled or set again.
+    /// Sends `message` to this actor after `delay`, unless the timer is canceled or replaced first.
     ///
-    /// Setting a timer replaces the one of its key. Ticks come between messages, before what is
-    /// queued, and take no place in the mailbox. They belong to the instance: a restart cancels
-    /// them, and a tick is never delivered after its timer was cancelled.
+    /// Setting a timer replaces any timer with the same `key`. Ticks are delivered between
+    /// messages, ahead of those that are queued, and use no mailbox capacity. Timers belong to the
+    /// instance, so a restart cancels them. A tick is never delivered after its timer has been
+    /// canceled.
     ///
     /// # Errors
     ///
-    /// [`TimerError::TooMany`] with 1,024 timers set.
+    /// Returns [`TimerError::TooMany`] if the actor already has 1,024 timers.
     ///
     /// # Examples
     ///
@@ -202,14 +207,16 @@ impl<A: Actor> Context<A> {
         self.insert_timer(key.into(), delay, TimerKind::Once(message))
     }
 
-    /// Sends this actor a message made by `make` each `period`, first after one period.
+    /// Sends this actor a message created by `make_message` every `period`, starting one period
+    /// from now.
     ///
-    /// A busy actor gets one tick for all that it missed. The rest is as for
-    /// [`set_timer`](Self::set_timer).
+    /// If the actor is busy and misses several periods, it receives a single tick for all of them.
+    /// Otherwise this behaves like [`set_timer`](Self::set_timer).
     ///
     /// # Errors
     ///
-    /// [`TimerError::ZeroPeriod`], or [`TimerError::TooMany`] with 1,024 timers set.
+    /// Returns [`TimerError::ZeroPeriod`] if `period` is zero, and [`TimerError::TooMany`] if the
+    /// actor already has 1,024 timers.
     #[doc(alias = "send_interval", alias = "RegisterGrainTimer")]
     pub fn set_interval(
         &mut self,
@@ -227,7 +234,8 @@ impl<A: Actor> Context<A> {
         )
     }
 
-    /// Cancels a timer; false when none of that key was set (or it has ticked).
+    /// Cancels the timer with this `key`. Returns `false` if there is no such timer, which includes
+    /// a one-shot timer that has already fired.
     pub fn cancel_timer(&mut self, key: impl Into<Key>) -> bool {
         let key = key.into();
         if let Some(extras) = &mut self.extras
@@ -239,7 +247,7 @@ impl<A: Actor> Context<A> {
         false
     }
 
-    /// Whether a timer of this key is set.
+    /// Returns whether a timer with this `key` is set.
     #[must_use]
     pub fn has_timer(&self, key: impl Into<Key>) -> bool {
         let key = key.into();
@@ -264,14 +272,14 @@ impl<A: Actor> Context<A> {
         Ok(())
     }
 
-    /// Ticks that are due by now may be delivered.
+    /// Starts a round that delivers the ticks that are now due.
     pub(crate) fn fire_timers(&mut self) {
         if let Some(extras) = &mut self.extras {
             extras.timers.schedule.start_firing();
         }
     }
 
-    /// Whether ticks may be due.
+    /// Returns whether a round of ticks is in progress.
     #[inline]
     pub(crate) fn has_due_timers(&self) -> bool {
         self.extras
@@ -279,7 +287,8 @@ impl<A: Actor> Context<A> {
             .is_some_and(|extras| extras.timers.schedule.firing.is_some())
     }
 
-    /// The next tick to deliver; when there is none, the alarm is set for the next one due.
+    /// Returns the next tick of the current round. If none is left, registers the earliest
+    /// remaining timer with the driver.
     pub(crate) fn next_tick(&mut self) -> Option<A::Msg> {
         let Timers { schedule, slots } = &mut self.extras.as_mut()?.timers;
         schedule.firing?;

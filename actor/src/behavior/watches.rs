@@ -1,4 +1,9 @@
-//! Whom an actor watches.
+//! Tracks the actors that an actor is watching.
+//!
+//! # Design
+//!
+//! Watches and watchers are stored in ordered maps keyed by id. Adding or removing one stays cheap
+//! when there are many, and notifications have a deterministic order.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -7,23 +12,24 @@ use std::sync::{Arc, Weak};
 use crate::mailbox::SupersededFlag;
 use crate::refs::{AnyActor, WatcherId};
 
-/// After how many new watches the first look for those that are over.
+/// The minimum number of entries at which the watches of terminated actors are swept.
 const MIN_SWEEP_THRESHOLD: usize = 64;
 
-/// The watches of an actor, to take them back when it ends.
+/// The watches that an actor has registered, kept so that they can be canceled when it terminates.
 #[derive(Default)]
 pub(crate) struct Watches {
-    /// By system and id. Of those that are gone some are left until the next sweep.
+    /// The watched actors, by system and actor ID. Terminated ones remain until the next sweep.
     watched: BTreeMap<WatcherId, (Watched, SupersededFlag)>,
-    /// How many there are at the next sweep: twice as many as the last one left, so that a watch
-    /// costs a constant time on average.
+    /// The number of entries that triggers the next sweep. It is twice the number left by the last
+    /// sweep, so that adding a watch takes amortized constant time.
     sweep_threshold: usize,
 }
 
-/// An actor that is watched.
+/// A reference to a watched actor.
 enum Watched {
-    /// It lives whoever knows it.
+    /// A target that stays alive without the watcher's reference.
     Weak(Weak<dyn AnyActor>),
+    /// A target that the watcher must keep alive for the watch to work.
     Strong(Arc<dyn AnyActor>),
 }
 
@@ -44,11 +50,12 @@ impl Watched {
 }
 
 impl Watches {
-    /// Notes a watch. Where there is one of that actor already, its notice does not count any more,
-    /// even if it is on its way: the new one tells the same.
+    /// Records a watch of `target` and returns its superseded flag. An existing watch of the same
+    /// actor is marked as superseded, which suppresses its notification even if that is already
+    /// queued, because the new watch reports the same termination.
     pub(crate) fn insert(&mut self, target: &Arc<dyn AnyActor>) -> SupersededFlag {
         if self.watched.len() >= self.sweep_threshold.max(MIN_SWEEP_THRESHOLD) {
-            // Whoever is gone can't be watched again.
+            // An actor that is gone cannot be watched again, so its entry is not needed.
             self.watched.retain(|_, (entry, _)| !entry.is_terminated());
             self.sweep_threshold = 2 * self.watched.len();
         }
@@ -94,8 +101,8 @@ mod tests {
     #[test]
     fn watches_of_terminated_actors_are_swept() {
         let zero = Duration::ZERO;
-        let process = TaskSpawner::default();
-        let environment = Environment::new("watches".into(), [0; 32], zero, zero, process);
+        let spawner = TaskSpawner::default();
+        let environment = Environment::new("watches".into(), [0; 32], zero, zero, spawner);
         let environment = Arc::new(environment);
         let mut watches = Watches::default();
         for _ in 0..100 * MIN_SWEEP_THRESHOLD {

@@ -5,7 +5,7 @@ use minicbor::data::{IanaTag, Type};
 use serde::de::value::{BorrowedBytesDeserializer, BorrowedStrDeserializer};
 use serde::de::{self, DeserializeSeed, Deserializer as _, Visitor};
 
-use super::fields::{Mark, Marks, check_unset};
+use super::lost_fields::{Mark, Marks, check_unset};
 use super::raw::RAW;
 use super::{Error, MAX_DEPTH, SOME, U8_ARRAY};
 
@@ -307,7 +307,7 @@ impl<'de> de::Deserializer<'de> for &mut Deserializer<'de> {
 /// An array or a map that is being read.
 struct Items<'a, 'de> {
     deserializer: &'a mut Deserializer<'de>,
-    /// `None` until the end of an indefinite-length collection.
+    /// The number of items. `None` until the end of an indefinite-length collection is reached.
     len: Option<u64>,
     count: usize,
     packed: Option<&'de [u8]>,
@@ -366,7 +366,7 @@ impl<'de> de::SeqAccess<'de> for Items<'_, 'de> {
         }
     }
 
-    /// A corrupt length must not cause a large allocation.
+    /// Caps the hint at the input size, so that a corrupt length cannot cause a large allocation.
     fn size_hint(&self) -> Option<usize> {
         let available = self
             .packed

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::MAX_DEPTH;
 
-/// A value could not be encoded or decoded. The message names the record, the type and the field.
+/// An encoding or decoding error. The message names the record, the type and the field.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[error("{0}")]
 pub struct CodecError(String);
@@ -61,7 +61,7 @@ impl Error {
         self
     }
 
-    /// Path and message can quote the input, so both are truncated.
+    /// Converts to a [`CodecError`]. Truncates the path and the message, which can quote the input.
     #[cold]
     pub(super) fn into_public(self, action: &str, type_name: &str) -> CodecError {
         let Details { path, message } = *self.0;

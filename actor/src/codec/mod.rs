@@ -3,9 +3,9 @@
 #![doc = include_str!("../../docs/codec.md")]
 
 mod de;
+mod entity_key;
 mod error;
-mod fields;
-mod key;
+mod lost_fields;
 mod raw;
 mod ser;
 
@@ -16,9 +16,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use de::Deserializer;
+pub use entity_key::{decode_key, encode_key};
 pub use error::CodecError;
 use error::Error;
-pub use key::{decode_key, encode_key};
 pub use raw::RawValue;
 use ser::{Mode, Serializer};
 
@@ -29,14 +29,14 @@ pub const MAX_DEPTH: usize = 256;
 /// The start of the CBOR array `["g1", version, value]`.
 const HEADER: &[u8] = b"\x83\x62g1";
 
-/// Distinguishes `Some(None)` and `Some(())` from `None`. Other CBOR decoders ignore this tag
-/// (RFC 8949, section 3.4.6).
+/// The CBOR tag that distinguishes `Some(None)` and `Some(())` from `None`. Other decoders ignore
+/// it (RFC 8949, section 3.4.6).
 const SOME: Tag = Tag::new(55_799);
 
-/// A sequence of `u8`, packed into a byte string (RFC 8746).
+/// The CBOR tag of a sequence of `u8` that is packed into a byte string (RFC 8746).
 const U8_ARRAY: Tag = Tag::new(64);
 
-/// Marks a set for the check for lost fields. It is never stored.
+/// The CBOR tag that marks a set during the lost-field check. It is never stored.
 const SET: Tag = Tag::new(258);
 
 /// The name of a newtype whose serialization has side effects, such as exporting an actor
@@ -65,7 +65,7 @@ pub fn round_trip<T: Serialize + DeserializeOwned>(
     value: &T,
 ) -> Result<(Vec<u8>, T), CodecError> {
     let record = encode_unverified(version, value)?;
-    // The same type wrote it, so not even an unset field may be lost.
+    // The record was written by the same type, so not even an unset field may be lost.
     let value = read_checked(Stored::parse(&record)?.value, false)?;
     Ok((record, value))
 }
@@ -177,7 +177,7 @@ fn serialize<T: Serialize>(value: &T, mode: Mode, output: &mut Vec<u8>) -> Resul
     result.map_err(|error| error.into_public("encode", type_name::<T>()))
 }
 
-/// Decodes what [`write`] wrote.
+/// Decodes the output of [`write`].
 pub(crate) fn read<T: Serialize + DeserializeOwned>(input: &[u8]) -> Result<T, CodecError> {
     read_checked(input, true)
 }
@@ -193,7 +193,7 @@ fn read_checked<T: Serialize + DeserializeOwned>(
     if !deserializer.marks.is_empty() {
         let mut retained = Vec::with_capacity(input.len());
         serialize(&value, Mode::Inspect, &mut retained)?;
-        fields::Comparison::new(&deserializer.marks, allows_zero)
+        lost_fields::Comparison::new(&deserializer.marks, allows_zero)
             .check(input, &retained)
             .map_err(public)?;
     }

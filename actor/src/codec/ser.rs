@@ -11,15 +11,15 @@ use super::{Error, MAX_DEPTH, OPAQUE, SET, SOME, U8_ARRAY};
 
 type Result<T = ()> = std::result::Result<T, Error>;
 
-/// Shorter sequences of `u8` gain little from packing.
+/// The minimum length of a `u8` sequence to pack into a byte string. Shorter ones gain little.
 const MIN_PACKED: usize = 16;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mode {
     Plain,
-    /// Sorts maps and hash sets.
+    /// Sorts maps and hash sets, so that the output does not depend on their iteration order.
     Canonical,
-    /// Writes `undefined` in place of [`OPAQUE`] values, and tags sets.
+    /// For the lost-field check: writes `undefined` in place of [`OPAQUE`] values, and tags sets.
     Inspect,
 }
 
@@ -251,8 +251,9 @@ impl<'s, 'o> ser::Serializer for &'s mut Serializer<'o> {
     }
 }
 
-/// Serde has no notion of sets, so they are recognized by name. An unrecognized set can only make
-/// equal values compare as different, never the reverse.
+/// Returns whether `type_name` names a set or a heap. Serde has no notion of sets, so they are
+/// recognized by name. An unrecognized set can only make equal values compare as different, never
+/// the reverse.
 fn is_unordered(type_name: &str) -> bool {
     let outer = type_name.split('<').next().unwrap_or_default();
     !outer.contains(['[', '('])
@@ -327,7 +328,8 @@ impl Compound<'_, '_> {
         Ok(())
     }
 
-    /// Serde writes `Vec<u8>` as integers, which would take up to two bytes each.
+    /// Packs a sequence of `u8` into a byte string. Serde writes `Vec<u8>` as integers, which take
+    /// up to two bytes each.
     fn pack_bytes(self) -> Result {
         let cbor = &mut self.serializer.cbor;
         let (mut rest, mut bytes) = (&cbor.writer()[self.body..], Vec::new());

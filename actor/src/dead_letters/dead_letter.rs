@@ -1,4 +1,4 @@
-//! One dead letter: which message it was, whose it was, and why it was not handled.
+//! [`DeadLetter`]: the record of an unhandled message, with its target and reason.
 
 use std::any::Any;
 use std::fmt;
@@ -8,34 +8,38 @@ use crate::failure::Failure;
 use crate::id::ActorPath;
 use crate::sync::Mutex;
 
-/// Why a message was not handled (or not to its end).
+/// The reason why a message was not handled, or not handled to completion.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum DeadLetterReason {
-    /// It was queued when its actor ended.
+    /// The message was still queued when the actor terminated.
     Stopped,
-    /// Its handler failed over it.
+    /// The handler failed while processing the message.
     Failed(Failure),
-    /// Its handler was dropped: the actor was killed, or restarted for a sibling.
+    /// The handler was cancelled because the actor was killed, or was restarted after a sibling
+    /// failed.
     Killed,
-    /// Its deadline passed, or its asker gave up, before a handler began.
+    /// The deadline passed, or the caller abandoned its `ask`, before the handler started.
     Expired,
-    /// The mailbox was full and drops what is new.
+    /// The mailbox was full and its overflow policy drops the newest message.
     Overflow,
-    /// The mailbox was full and drops what is old, or a newer message of its key took its place.
+    /// A newer message evicted this one: either the mailbox was full and its overflow policy drops
+    /// the oldest message, or both messages had the same coalescing key.
     Displaced,
-    /// It was the result of a task or stream of an earlier instance.
+    /// The message was produced by a task or stream of a previous instance of the actor.
     Stale,
-    /// Neither delivered nor given back: what was to convert it panicked, or its actor stopped
-    /// when the conversion had already consumed it.
+    /// The message was neither delivered nor returned to the sender: the function that converts it
+    /// panicked, or the actor stopped after the conversion had consumed it.
     Lost,
-    /// A topic's subscriber had no room for it.
-    Unsubscribed,
-    /// It waited too long in a mailbox that [sheds](crate::MailboxConfig::shed).
+    /// The message was published to a topic and the subscriber's mailbox was full.
+    SubscriberFull,
+    /// The message was queued for too long in a mailbox with [load
+    /// shedding](crate::MailboxConfig::shed).
     Shed,
-    /// The connection to its actor's node was lost before it had left. It was not handled.
+    /// The connection to the target's node was lost before the message was sent. The message was
+    /// not handled.
     Unreachable,
-    /// Its actor's node was lost after it had left. It may have been handled.
+    /// The target's node was lost after the message was sent. The message may have been handled.
     NodeLost,
 }
 
@@ -52,7 +56,7 @@ impl DeadLetterReason {
             Self::Displaced => 5,
             Self::Stale => 6,
             Self::Lost => 7,
-            Self::Unsubscribed => 8,
+            Self::SubscriberFull => 8,
             Self::Shed => 9,
             Self::Unreachable => 10,
             Self::NodeLost => 11,
@@ -63,42 +67,44 @@ impl DeadLetterReason {
 impl fmt::Display for DeadLetterReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Stopped => f.write_str("its actor has stopped"),
-            Self::Failed(failure) => write!(f, "its handler failed: {failure}"),
-            Self::Killed => f.write_str("its handler was dropped"),
-            Self::Expired => f.write_str("it waited too long"),
-            Self::Overflow => f.write_str("the mailbox was full"),
-            Self::Displaced => f.write_str("a newer message took its place"),
-            Self::Stale => f.write_str("it came from an earlier instance"),
-            Self::Lost => f.write_str("it was lost while it was converted"),
-            Self::Unsubscribed => f.write_str("the subscriber had no room"),
-            Self::Shed => f.write_str("the mailbox was overloaded"),
-            Self::Unreachable => f.write_str("its node could not be reached"),
-            Self::NodeLost => f.write_str("its node was lost"),
+            Self::Stopped => f.write_str("actor stopped"),
+            Self::Failed(failure) => write!(f, "handler failed: {failure}"),
+            Self::Killed => f.write_str("handler cancelled by a kill or restart"),
+            Self::Expired => f.write_str("message expired before it was handled"),
+            Self::Overflow => f.write_str("mailbox full"),
+            Self::Displaced => f.write_str("displaced by a newer message"),
+            Self::Stale => f.write_str("stale message from a previous actor instance"),
+            Self::Lost => f.write_str("message lost during conversion"),
+            Self::SubscriberFull => f.write_str("topic subscriber's mailbox full"),
+            Self::Shed => f.write_str("shed by an overloaded mailbox"),
+            Self::Unreachable => f.write_str("target node unreachable"),
+            Self::NodeLost => f.write_str("target node lost after the message was sent"),
         }
     }
 }
 
-/// A message that was not handled; [`System::dead_letters`](crate::System::dead_letters) gives a
-/// stream of them.
+/// The record of a message that was not handled. Subscribe to these records with
+/// [`System::dead_letters`](crate::System::dead_letters).
 #[derive(Clone)]
 pub struct DeadLetter {
-    /// Whose message it was.
+    /// The path of the actor that the message was sent to.
     pub target: ActorPath,
-    /// The type of the message.
+    /// The type name of the message.
     pub message_type: &'static str,
-    /// What [`Actor::describe`](crate::Actor::describe) says of it; the type of the message where
-    /// it was out of reach.
+    /// The label that [`Actor::describe`](crate::Actor::describe) returns for the message, or the
+    /// type name if the message was not accessible.
     pub variant: &'static str,
-    /// Why it was not handled.
+    /// The reason why the message was not handled.
     pub reason: DeadLetterReason,
     pub(super) message: Arc<Mutex<Option<Box<dyn Any + Send>>>>,
 }
 
 impl DeadLetter {
-    /// Takes the message itself, where it still exists and is of type `M`. The first taker gets it;
-    /// a message whose handler failed is gone, and one that is with the task of an
-    /// [abandoned](crate::StopReason::Abandoned) actor is out of reach.
+    /// Takes the original message, if it still exists and has type `M`.
+    ///
+    /// All clones of a dead letter share the message, so only the first successful call receives
+    /// it. Returns `None` if a failed handler consumed the message, or if the task of an
+    /// [abandoned](crate::StopReason::Abandoned) actor still owns it.
     #[must_use]
     pub fn take_message<M: 'static>(&self) -> Option<M> {
         let mut slot = self.message.lock();

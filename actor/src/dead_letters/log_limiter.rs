@@ -1,14 +1,13 @@
-//! The rate-limited log of dead letters: a burst must not become a second incident.
+//! Rate limiting for dead-letter log lines, so that a burst cannot flood the log.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Lines a second: enough to see what happens, few enough to survive it.
 const MAX_LINES_PER_WINDOW: u32 = 10;
 const WINDOW: Duration = Duration::from_secs(1);
 
-/// Counts lines in windows of a second.
+/// A fixed-window rate limiter for log lines.
 #[derive(Debug, Default)]
 pub(super) struct LogLimiter {
     window_start: Option<Instant>,
@@ -17,7 +16,8 @@ pub(super) struct LogLimiter {
 }
 
 impl LogLimiter {
-    /// Whether a line may be written at `now`, and how many were left out before it.
+    /// Returns `None` if the line must be suppressed. Otherwise returns the number of lines
+    /// suppressed since the last one that was logged.
     pub(super) fn try_acquire(&mut self, now: Instant) -> Option<u64> {
         if self
             .window_start

@@ -1,4 +1,4 @@
-//! Dead letters: every message that was not handled, counted, and handed to whoever wants to know.
+//! Dead letters: unhandled messages, which are counted, logged and published to subscribers.
 
 mod dead_letter;
 mod log_limiter;

@@ -1,4 +1,4 @@
-//! Where dead letters arrive: counters, subscribers and the log.
+//! Records dead letters: updates the counters, writes the log and notifies subscribers.
 
 use std::any::{Any, type_name};
 use std::fmt;
@@ -17,7 +17,7 @@ use crate::failure::suppress_panic;
 use crate::id::ActorPath;
 use crate::sync::Mutex;
 
-/// The dead letters of one system.
+/// The collector of one system's dead letters.
 #[derive(Default)]
 pub(crate) struct DeadLetterSink {
     counts: [AtomicU64; DeadLetterReason::COUNT],
@@ -32,7 +32,7 @@ struct Subscriber {
     missed: Arc<AtomicU64>,
 }
 
-/// The recipient of messages that were lost in encoded form.
+/// The actor for which encoded remote messages were lost, as named in their dead letters.
 #[cfg(feature = "remote")]
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Recipient {
@@ -44,7 +44,7 @@ pub(crate) struct Recipient {
 
 #[cfg(feature = "remote")]
 impl Recipient {
-    /// Describes an actor that has terminated and is no longer known.
+    /// Returns a placeholder recipient for an actor that has terminated and is no longer known.
     pub(crate) fn unknown() -> Self {
         Self {
             path: ActorPath::root("(terminated)"),
@@ -72,9 +72,10 @@ impl<M: Send + 'static> Payload for Option<M> {
 }
 
 impl DeadLetterSink {
-    /// Counts a message that was not handled, and hands it on to the subscribers and the log.
+    /// Counts and logs an unhandled message, and publishes it to the subscribers.
     ///
-    /// Drops it otherwise; a panic in its drop is caught. Must not be called under a lock.
+    /// If there are no subscribers, drops the message and catches any panic in its destructor. The
+    /// caller must not hold a lock.
     pub(crate) fn record<M: Send + 'static>(
         &self,
         target: impl Fn() -> ActorPath,
@@ -85,7 +86,7 @@ impl DeadLetterSink {
         self.record_erased(&target, type_name::<M>(), variant, reason, &mut message);
     }
 
-    /// Like [`bury`](Self::bury), for a message whose value is no longer available.
+    /// Like [`record`](Self::record), for a message whose value is no longer available.
     pub(crate) fn record_consumed(
         &self,
         target: &dyn Fn() -> ActorPath,
@@ -105,8 +106,8 @@ impl DeadLetterSink {
         message: &mut dyn Payload,
     ) {
         self.counts[reason.index()].fetch_add(1, Ordering::Relaxed);
-        // The lock is free again before the log is written: a tracing subscriber is code of the
-        // user's, and may come back here.
+        // Release the lock before logging: a tracing subscriber is user code and may re-enter this
+        // function.
         let admitted = self.log_limiter.lock().try_acquire(Instant::now());
         if let Some(suppressed) = admitted {
             let target = target();
@@ -137,8 +138,10 @@ impl DeadLetterSink {
         self.publish(dead_letter);
     }
 
-    /// Buries so many messages of which nothing is left. Past the first thousands they are counted
-    /// and no more: another node has a say in how many there are.
+    /// Records `count` dead letters whose values are not available.
+    ///
+    /// All are counted, but at most 10,000 are published to subscribers, because a remote peer can
+    /// influence `count`.
     #[cfg(feature = "remote")]
     pub(crate) fn record_many(
         &self,
@@ -181,7 +184,7 @@ impl DeadLetterSink {
             displaced: count(5),
             stale: count(6),
             lost: count(7),
-            unsubscribed: count(8),
+            subscriber_full: count(8),
             shed: count(9),
             unreachable: count(10),
             node_lost: count(11),
@@ -202,7 +205,8 @@ impl DeadLetterSink {
     }
 
     fn publish(&self, dead_letter: DeadLetter) {
-        // Sent after the lock: it wakes readers, and what is not sent may be dropped here.
+        // Send without holding the lock: sending wakes receivers, and a failed send may run the
+        // message's destructor.
         let subscribers = self.subscribers.lock().clone();
         let mut closed = false;
         for subscriber in &subscribers {
@@ -222,7 +226,8 @@ impl DeadLetterSink {
             self.subscriber_count
                 .store(subscribers.len(), Ordering::Release);
             drop(subscribers);
-            // With letters that came in while its reader went.
+            // A closed channel may still hold dead letters that were sent while its receiver was
+            // being dropped, and their destructors may panic.
             suppress_panic(move || drop(disconnected));
         }
         suppress_panic(move || drop((dead_letter, subscribers)));
@@ -237,7 +242,7 @@ impl fmt::Debug for DeadLetterSink {
     }
 }
 
-/// How many messages were not handled since the system began, by reason.
+/// The number of dead letters since the system started, by [`DeadLetterReason`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 #[expect(
@@ -253,22 +258,22 @@ pub struct DeadLetterCounts {
     pub displaced: u64,
     pub stale: u64,
     pub lost: u64,
-    pub unsubscribed: u64,
-    /// Waited too long in a mailbox that sheds.
+    pub subscriber_full: u64,
+    /// Messages dropped by a mailbox with load shedding because they were queued for too long.
     pub shed: u64,
     pub unreachable: u64,
-    /// Their node was lost after they had left, so they may have been handled there.
+    /// Messages whose target node was lost after they were sent. They may have been handled.
     pub node_lost: u64,
 }
 
 impl DeadLetterCounts {
-    /// All of them together.
+    /// Returns the number of dead letters for all reasons.
     #[must_use]
     pub fn total(&self) -> u64 {
         self.by_reason().into_iter().map(|(_, count)| count).sum()
     }
 
-    /// Each reason by name, with its count.
+    /// Returns the name and count of each reason.
     #[must_use]
     pub fn by_reason(&self) -> [(&'static str, u64); 12] {
         [
@@ -280,7 +285,7 @@ impl DeadLetterCounts {
             ("displaced", self.displaced),
             ("stale", self.stale),
             ("lost", self.lost),
-            ("unsubscribed", self.unsubscribed),
+            ("subscriber_full", self.subscriber_full),
             ("shed", self.shed),
             ("unreachable", self.unreachable),
             ("node_lost", self.node_lost),
@@ -288,7 +293,10 @@ impl DeadLetterCounts {
     }
 }
 
-/// A subscription to dead letters, as a [`Stream`]; bounded, so it misses what it can't hold.
+/// A subscription to dead letters, usable as a [`Stream`].
+///
+/// The buffer is bounded. Dead letters that arrive while it is full are skipped and counted by
+/// [`missed`](Self::missed).
 #[derive(Debug)]
 pub struct DeadLetters {
     receiver: mpsc::Receiver<DeadLetter>,
@@ -296,21 +304,21 @@ pub struct DeadLetters {
 }
 
 impl DeadLetters {
-    /// Waits for the next dead letter; `None` once the system is gone.
+    /// Waits for the next dead letter. Returns `None` once the system has been dropped.
     ///
     /// # Cancel safety
     ///
-    /// Nothing is lost when the future is dropped.
+    /// This method is cancel safe: dropping the future loses no dead letter.
     pub async fn recv(&mut self) -> Option<DeadLetter> {
         self.receiver.recv().await
     }
 
-    /// Takes the next dead letter if there is one.
+    /// Returns the next dead letter without waiting, or `None` if the buffer is empty.
     pub fn try_recv(&mut self) -> Option<DeadLetter> {
         self.receiver.try_recv().ok()
     }
 
-    /// How many letters found this subscription full.
+    /// Returns the number of dead letters that were skipped because the buffer was full.
     #[must_use]
     pub fn missed(&self) -> u64 {
         self.missed.load(Ordering::Relaxed)

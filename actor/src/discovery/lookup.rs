@@ -1,4 +1,4 @@
-//! Finding an actor by its path and the type of its messages.
+//! Actor lookup by path and message type.
 
 use std::sync::Arc;
 
@@ -7,33 +7,33 @@ use thiserror::Error;
 use crate::refs::ActorRef;
 use crate::system::System;
 
-/// An actor that was not found.
+/// The error returned by [`System::lookup`].
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum LookupError {
-    /// Nobody has that path now.
-    #[error("there is no actor at `{0}`")]
+    /// No actor currently has this path.
+    #[error("no actor found at `{0}`")]
     NotFound(String),
-    /// The actor there takes other messages.
-    #[error("the actor at `{path}` does not take `{message_type}`")]
+    /// The actor at this path has a different message type.
+    #[error("the actor at `{path}` does not accept messages of type `{message_type}`")]
     TypeMismatch {
-        /// The path.
+        /// The requested path.
         path: String,
-        /// The type that was asked for.
+        /// The name of the requested message type.
         message_type: &'static str,
     },
 }
 
 impl System {
-    /// Finds an actor by its path, absolute (`/user/orders/worker-3`) or below `/user`
-    /// (`orders/worker-3`).
+    /// Looks up an actor by `path`, which is either absolute (`/user/orders/worker-3`) or relative
+    /// to `/user` (`orders/worker-3`).
     ///
-    /// An actor that is on its way out is still found, until it has ended:
-    /// [`is_stopped`](ActorRef::is_stopped) says so.
+    /// An actor that is stopping is still found until it has terminated. Use
+    /// [`is_stopped`](ActorRef::is_stopped) to detect this.
     ///
     /// # Errors
     ///
-    /// [`LookupError`]: nobody is there, or the actor takes messages of another type.
+    /// Returns a [`LookupError`] if there is no actor at `path` or its message type is not `M`.
     ///
     /// # Examples
     ///

@@ -1,4 +1,4 @@
-//! Finding actors: a receptionist by typed key, topics, and look-up by path.
+//! Actor discovery: the receptionist, publish/subscribe topics, and lookup by path.
 
 mod lookup;
 mod receptionist;

@@ -1,4 +1,4 @@
-//! The receptionist: actors that publish themselves under a typed key, and those who look for them.
+//! The receptionist: a registry of actors by typed service key.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -11,9 +11,9 @@ use crate::mailbox::Envelope;
 use crate::refs::{ActorRef, Permit, Watcher, WatcherId};
 use crate::sync::Mutex;
 use crate::system::System;
-use crate::watch;
+use crate::watch_channel;
 
-/// A name for a kind of service, with the type of its messages; made as a constant.
+/// A key that identifies a service by name and message type. Usually declared as a `static`.
 ///
 /// ```
 /// use greenroom::{Reply, ServiceKey};
@@ -31,7 +31,7 @@ pub struct ServiceKey<M> {
 }
 
 impl<M> ServiceKey<M> {
-    /// The key of this name. Keys of one name and different message types are different keys.
+    /// Creates a key. Keys with the same `name` but different message types are distinct.
     #[must_use]
     pub const fn new(name: &'static str) -> Self {
         Self {
@@ -40,7 +40,7 @@ impl<M> ServiceKey<M> {
         }
     }
 
-    /// The name.
+    /// Returns the key's name.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         self.name
@@ -53,9 +53,9 @@ impl<M> fmt::Debug for ServiceKey<M> {
     }
 }
 
-/// Who is published under a key at one time.
+/// A snapshot of the actors registered under a [`ServiceKey`].
 pub struct Listing<M> {
-    /// In the order in which they were published.
+    /// The actors, in registration order.
     pub actors: Vec<ActorRef<M>>,
 }
 
@@ -75,22 +75,23 @@ impl<M> fmt::Debug for Listing<M> {
     }
 }
 
-/// All that is published under one key.
+/// The registrations and subscriptions of one key.
 struct Service<M> {
-    listing: watch::Sender<Listing<M>>,
+    listing: watch_channel::Sender<Listing<M>>,
     state: Mutex<ServiceState>,
 }
 
-/// What stands behind a listing. Changes are made one after the other, under its lock.
+/// The bookkeeping for a listing. Its lock also serializes updates of the listing.
 #[derive(Default)]
 struct ServiceState {
-    /// The watches of those who are listed, in the order of the listing.
+    /// The death watch on each registered actor, in the same order as the listing.
     watches: Vec<WatcherId>,
-    /// Who follows the listing, and the tasks that tell them.
+    /// The subscribers, each with the task that forwards listings to it.
     subscriptions: Vec<(WatcherId, AbortHandle)>,
 }
 
-/// Publishes and finds actors by key; see [`System::receptionist`].
+/// A registry in which actors are registered and found by [`ServiceKey`]. See
+/// [`System::receptionist`].
 ///
 /// ```
 /// use greenroom::{ServiceKey, prelude::*};
@@ -114,11 +115,13 @@ pub struct Receptionist {
 }
 
 impl Receptionist {
-    /// Publishes an actor under a key, until it ends or is withdrawn; a restart does not end it.
-    /// One that is published already stays where it is.
+    /// Registers `actor` under `key` until it terminates or is deregistered.
     ///
-    /// False when the system has 65,536 names already.
-    #[must_use = "false means that it is not published"]
+    /// The registration survives restarts. Registering the same actor again has no effect.
+    ///
+    /// Returns `false` if `key` is new and the system has reached its limit of 65,536 service keys
+    /// and topics.
+    #[must_use = "`false` means that the actor was not registered"]
     pub fn register<M: Send + 'static>(&self, key: &ServiceKey<M>, actor: &ActorRef<M>) -> bool {
         let Some(service) = self.get_or_create_service(key) else {
             return false;
@@ -137,14 +140,14 @@ impl Receptionist {
             id: watch,
             callback: Box::new(on_terminated),
         });
-        // Whoever withdrew it meanwhile found no watch to take back.
+        // A concurrent `deregister` may have run before the watch was installed.
         if !service.has_watch(watch) {
             actor.inner().unwatch(watch);
         }
         true
     }
 
-    /// Withdraws an actor from a key; nothing happens when it was not published.
+    /// Removes `actor` from `key`. Does nothing if it is not registered.
     pub fn deregister<M: Send + 'static>(&self, key: &ServiceKey<M>, actor: &ActorRef<M>) {
         if let Some(service) = self.find_service(key)
             && let Some(watch) = service.remove(|registered, _| registered == actor)
@@ -153,7 +156,7 @@ impl Receptionist {
         }
     }
 
-    /// Who is published under a key now, in the order in which they were published.
+    /// Returns the actors currently registered under `key`, in registration order.
     #[must_use]
     pub fn find<M: Send + 'static>(&self, key: &ServiceKey<M>) -> Vec<ActorRef<M>> {
         self.find_service(key)
@@ -161,13 +164,17 @@ impl Receptionist {
             .unwrap_or_default()
     }
 
-    /// Tells `subscriber` who is published under a key, now and whenever that changes, until it
-    /// ends or unsubscribes. Listings wait for room in its mailbox, whatever its policy: one that
-    /// is slow misses those in between, never the last one. Subscribing again, as an actor does
-    /// that subscribes in `started`, replaces the subscription: it is told anew.
+    /// Sends `subscriber` the listing of `key`, now and after every change, until it terminates or
+    /// unsubscribes.
     ///
-    /// False when the system has 65,536 names already, or no runtime.
-    #[must_use = "false means that it is not subscribed"]
+    /// Listings wait for mailbox capacity regardless of the overflow policy. A slow subscriber may
+    /// skip intermediate listings, but always receives the latest one. Subscribing again, for
+    /// example in `started` after a restart, replaces the subscription and sends the current
+    /// listing again.
+    ///
+    /// Returns `false` if the system has no runtime, or if `key` is new and the system has reached
+    /// its limit of 65,536 service keys and topics.
+    #[must_use = "`false` means that the subscription was not created"]
     pub fn subscribe<M: Send + 'static>(
         &self,
         key: &ServiceKey<M>,
@@ -185,7 +192,7 @@ impl Receptionist {
         true
     }
 
-    /// Tells `subscriber` no more of a key.
+    /// Stops sending listings of `key` to `subscriber`.
     pub fn unsubscribe<M: Send + 'static>(
         &self,
         key: &ServiceKey<M>,
@@ -205,33 +212,34 @@ impl Receptionist {
         key: &ServiceKey<M>,
     ) -> Option<Arc<Service<M>>> {
         self.environment.services.get_or_insert_with(key.name, || {
-            let (listing, _) = watch::channel(Listing { actors: Vec::new() });
+            let (listing, _) = watch_channel::channel(Listing { actors: Vec::new() });
             let state = Mutex::new(ServiceState::default());
             Arc::new(Service { listing, state })
         })
     }
 }
 
-/// Who follows: the way by which it is told.
+/// Identifies a subscriber by its reference, so each adapter of an actor counts separately.
 fn subscriber_id<M: Send + 'static>(subscriber: &ActorRef<M>) -> WatcherId {
     let inner = subscriber.inner();
     WatcherId::new(inner.environment(), inner.id())
 }
 
-/// Tells a subscriber each listing for which it has room, until it ends.
+/// Sends `subscriber` the latest listing whenever it has changed and the mailbox has capacity,
+/// until the subscriber terminates.
 async fn forward_listings<M: Send + 'static>(
-    mut listing: watch::Receiver<Listing<M>>,
+    mut listing: watch_channel::Receiver<Listing<M>>,
     subscriber: ActorRef<Listing<M>>,
 ) {
     let forward = async {
         loop {
             let mut permit = Permit::new(&**subscriber.inner());
             if permit.reserve().await.is_err() {
-                // It has stopped.
+                // The subscriber has stopped.
                 return;
             }
             let latest = listing.get_and_mark_seen();
-            // One that an adapter failed over it would fail over again: the next change is told.
+            // No retry: an adapter that failed to convert this listing would fail again.
             drop(permit.push(Envelope::new(latest)));
             if listing.changed().await.is_err() {
                 return;
@@ -243,7 +251,7 @@ async fn forward_listings<M: Send + 'static>(
 }
 
 impl<M: Send + 'static> Service<M> {
-    /// Lists an actor, unless it is listed already.
+    /// Adds `actor` to the listing. Returns `false` if it is already listed.
     fn insert(&self, actor: &ActorRef<M>, watch: WatcherId) -> bool {
         let mut state = self.state.lock();
         let mut actors = self.listing.get().actors;
@@ -258,7 +266,7 @@ impl<M: Send + 'static> Service<M> {
         true
     }
 
-    /// Takes an actor off the list; its watch is to be taken back.
+    /// Removes the first matching actor and returns its watch, for the caller to cancel.
     fn remove(&self, predicate: impl Fn(&ActorRef<M>, WatcherId) -> bool) -> Option<WatcherId> {
         let mut state = self.state.lock();
         let mut actors = self.listing.get().actors;
@@ -268,7 +276,7 @@ impl<M: Send + 'static> Service<M> {
         let watch = state.watches.remove(index);
         let previous = self.listing.replace(Listing { actors });
         drop(state);
-        // After the lock: they may be the last references to an adapter, with its closure.
+        // Drop outside the lock: the last reference to an adapter also drops a user closure.
         drop((removed, previous));
         Some(watch)
     }
@@ -277,7 +285,8 @@ impl<M: Send + 'static> Service<M> {
         self.state.lock().watches.contains(&watch)
     }
 
-    /// Ends a follower's task, and keeps the one that comes in its place.
+    /// Replaces the forwarding task of `subscriber` with `task` and aborts the old one. Also
+    /// removes finished tasks.
     fn replace_subscription(&self, subscriber: WatcherId, task: Option<AbortHandle>) {
         let removed: Vec<_> = {
             let mut state = self.state.lock();
@@ -301,7 +310,7 @@ impl fmt::Debug for Receptionist {
 }
 
 impl System {
-    /// Where actors publish themselves under a [`ServiceKey`] and are found.
+    /// Returns the receptionist, which registers and finds actors by [`ServiceKey`].
     #[must_use]
     pub fn receptionist(&self) -> Receptionist {
         Receptionist {

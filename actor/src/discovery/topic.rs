@@ -1,4 +1,4 @@
-//! Topics: one message to all who subscribed, each with its own answer to being too slow.
+//! Publish/subscribe topics, with a slow-subscriber policy per subscription.
 
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -15,39 +15,41 @@ use crate::refs::{ActorRef, SendError, TrySendError, Watcher, WatcherId};
 use crate::sync::Mutex;
 use crate::system::System;
 
-/// What happens when a subscriber's mailbox is full.
+/// The policy that applies when a subscriber's mailbox is full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum SlowSubscriber {
-    /// It misses the message, which is counted and becomes a dead letter. The default: one slow
-    /// subscriber holds up nobody.
+    /// The subscriber misses the message, which is counted and becomes a dead letter. This is the
+    /// default, so that a slow subscriber does not delay the publisher.
     #[default]
     Miss,
-    /// The publisher waits for it, at most the send time-out of 5 s; then it misses the message.
+    /// The publisher waits for capacity, up to the send timeout of 5 s. After that the subscriber
+    /// misses the message.
     Wait,
-    /// It is unsubscribed; the message is counted and becomes a dead letter.
+    /// The subscriber is unsubscribed. The message is counted and becomes a dead letter.
     Remove,
 }
 
-/// What came of publishing one message.
+/// The result of publishing one message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct PublishReport {
-    /// How many subscribers have taken it. One whose mailbox drops messages may have dropped it:
-    /// that is a dead letter.
+    /// The number of subscribers that accepted the message. A mailbox whose overflow policy drops
+    /// messages may still have turned it into a dead letter.
     pub delivered: usize,
-    /// How many missed it.
+    /// The number of subscribers that missed the message.
     pub missed: usize,
-    /// How many were unsubscribed: too slow, or about to end.
+    /// The number of subscribers that were unsubscribed because they were too slow or are stopping.
     pub removed: usize,
 }
 
-/// A topic that can't be had.
+/// The error returned by [`System::topic`].
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum TopicError {
-    /// The system has as many names as it may; topics are for kinds of things.
-    #[error("the system has 65,536 names already")]
+    /// The system has reached its limit of 65,536 topics and service keys. Use one topic per
+    /// category of events, not one per entity.
+    #[error("cannot create the topic: the limit of 65,536 topics and service keys is reached")]
     TooManyNames,
 }
 
@@ -55,40 +57,41 @@ struct Subscriber<M> {
     actor: ActorRef<M>,
     on_slow: SlowSubscriber,
     watch: WatcherId,
-    /// Whose messages these are converted into, where the topic does that.
+    /// The actor that owns the adapter, if the subscription was created by `subscribe_as`.
     adapter_owner: Option<WatcherId>,
 }
 
 struct Shared<M> {
     name: Box<str>,
-    /// It holds this, so this does not hold it.
+    /// The system's shared state. The reference is weak because that state owns the topic.
     environment: Weak<Environment>,
     subscribers: Mutex<Vec<Subscriber<M>>>,
 }
 
-/// A topic of a system; see [`System::topic`]. Cheap to clone.
+/// A handle to a publish/subscribe topic. See [`System::topic`].
 ///
-/// Messages of one publisher reach each subscriber in order.
+/// The handle is cheap to clone. Each subscriber receives the messages of one publisher in order.
 #[doc(alias = "PubSub", alias = "EventStream")]
 pub struct Topic<M>(Arc<Shared<M>>);
 
 impl<M: Clone + Send + 'static> Topic<M> {
-    /// Subscribes an actor, until it ends or unsubscribes. Subscribing again replaces what is to
-    /// happen when it is slow.
+    /// Subscribes `actor` until it terminates or unsubscribes. Subscribing again replaces its
+    /// `on_slow` policy.
     ///
-    /// It survives restarts. For an actor of other messages there is
-    /// [`subscribe_as`](Self::subscribe_as): an adapter that `started` makes and subscribes here is
-    /// one more subscriber after each restart.
+    /// The subscription survives restarts. For an actor with a different message type, use
+    /// [`subscribe_as`](Self::subscribe_as): creating an adapter in `started` and passing it to
+    /// this method would add another subscriber on every restart.
     pub fn subscribe(&self, actor: &ActorRef<M>, on_slow: SlowSubscriber) {
         self.add(actor, on_slow, None);
     }
 
-    /// Subscribes the actor of this context, which gets what `convert` makes of each message. In
-    /// `started` it belongs: another one for the same actor takes the place of the one before.
+    /// Subscribes the actor of `ctx`, converting each message with `convert`.
+    ///
+    /// Call this in `started`. A later call for the same actor replaces the earlier subscription.
     ///
     /// # Errors
     ///
-    /// [`AdapterError`], as of [`Context::adapt`].
+    /// Returns an [`AdapterError`] if [`Context::adapt`] fails.
     pub fn subscribe_as<A: Actor>(
         &self,
         ctx: &mut Context<A>,
@@ -110,7 +113,7 @@ impl<M: Clone + Send + 'static> Topic<M> {
             watch,
             adapter_owner,
         };
-        // At once, so that no message is missed or comes twice meanwhile.
+        // Replace atomically, so that no message is missed or delivered twice.
         let is_replaced = |entry: &Subscriber<M>| {
             let has_same_owner = adapter_owner.is_some() && entry.adapter_owner == adapter_owner;
             has_same_owner || entry.actor == *actor
@@ -126,37 +129,40 @@ impl<M: Clone + Send + 'static> Topic<M> {
             id: watch,
             callback: Box::new(on_terminated),
         });
-        // Whoever unsubscribed it meanwhile found no watch to take back.
+        // A concurrent `unsubscribe` may have run before the watch was installed.
         let has_watch = |entry: &Subscriber<M>| entry.watch == watch;
         if !self.0.subscribers.lock().iter().any(has_watch) {
             actor.inner().unwatch(watch);
         }
     }
 
-    /// Unsubscribes an actor.
+    /// Unsubscribes `actor`.
     pub fn unsubscribe(&self, actor: &ActorRef<M>) {
         self.unwatch_all(self.0.replace(|entry| entry.actor == *actor, None));
     }
 
-    /// How many are subscribed.
+    /// Returns the number of subscribers.
     #[must_use]
     pub fn subscriber_count(&self) -> usize {
         self.0.subscribers.lock().len()
     }
 
-    /// Sends a message to all subscribers: to those that have room at once, then to those that are
-    /// waited for, side by side.
+    /// Sends a clone of `message` to every subscriber.
+    ///
+    /// Subscribers with mailbox capacity receive it immediately. The call then waits concurrently
+    /// for the full mailboxes whose policy is [`SlowSubscriber::Wait`].
     ///
     /// # Cancel safety
     ///
-    /// Dropped while it waits for slow subscribers, those do not get the message; the others have.
-    /// Before that it may let other tasks have their turn: dropped then, nobody gets it.
+    /// If the future is dropped while it waits for slow subscribers, only those subscribers miss
+    /// the message. The future may also yield before it sends anything. If it is dropped then, no
+    /// subscriber receives the message.
     pub async fn publish(&self, message: M) -> PublishReport {
         self.publish_to(|_| true, message).await
     }
 
-    /// As `publish`, to all but those that share this topic with other nodes, from one of which the
-    /// message has come.
+    /// Like `publish`, but skips the adapter of `excluded_owner`. This keeps a message from another
+    /// node from being forwarded to other nodes again.
     #[cfg(feature = "remote")]
     pub(crate) async fn publish_except(
         &self,
@@ -177,7 +183,7 @@ impl<M: Clone + Send + 'static> Topic<M> {
         predicate: impl Fn(&Subscriber<M>) -> bool,
         message: M,
     ) -> PublishReport {
-        // Where nobody has to be waited for it would never let others run.
+        // Without this, a publish loop that never waits for a subscriber would never yield.
         consume_budget().await;
         let (mut report, mut waiting, mut to_remove) =
             (PublishReport::default(), Vec::new(), Vec::new());
@@ -236,22 +242,23 @@ impl<M: Clone + Send + 'static> Topic<M> {
     }
 
     fn record_missed(&self, actor: &ActorRef<M>, message: Option<M>) {
-        // Counted by the subscriber's system where the topic's is gone.
+        // Fall back to the subscriber's system if the topic's system has been dropped.
         let environment = self.0.environment.upgrade();
         let environment = environment.unwrap_or_else(|| Arc::clone(actor.inner().environment()));
         let path = || -> ActorPath { actor.path() };
         environment.dead_letters.record(
             path,
             std::any::type_name::<M>(),
-            DeadLetterReason::Unsubscribed,
+            DeadLetterReason::SubscriberFull,
             message,
         );
     }
 }
 
 impl<M> Shared<M> {
-    /// What is taken out is dropped after the lock: it may hold the last reference to an adapter,
-    /// with its closure.
+    /// Removes the matching subscribers and adds `replacement`. Returns the removed entries to be
+    /// dropped outside the lock, because the last reference to an adapter also drops a user
+    /// closure.
     fn replace(
         &self,
         predicate: impl Fn(&Subscriber<M>) -> bool,
@@ -267,13 +274,15 @@ impl<M> Shared<M> {
 }
 
 impl System {
-    /// The topic of this name and message type, made if there is none. Topics of one name and other
-    /// message types are other topics, and share nothing.
+    /// Returns the topic with this `name` and message type, creating it if necessary.
+    ///
+    /// Topics with the same name but different message types are independent.
     ///
     /// # Errors
     ///
-    /// [`TopicError::TooMany`] when the system has 65,536 names: they are for kinds of things, not
-    /// for each thing, and are kept as long as the system.
+    /// Returns [`TopicError::TooManyNames`] if the system already has 65,536 topics and service
+    /// keys. Topics live as long as the system, so use one per category of events, not one per
+    /// entity.
     ///
     /// # Examples
     ///

@@ -1,4 +1,4 @@
-//! [`Entities`]: who finds the actor of a key.
+//! [`Entities`]: the handle that looks up or creates the actor for a key.
 
 use std::borrow::Cow;
 use std::fmt::{self, Display};
@@ -13,53 +13,57 @@ use crate::runtime::SpawnError;
 use crate::signal::StopReason;
 use crate::tree::{ActorCell, ActorState};
 
-/// The longest key, in bytes: keys are names and travel, and what is longer is data.
+/// The maximum key length in bytes. Keys are used as actor names and sent to other nodes, so they
+/// must be short.
 const MAX_KEY_LEN: usize = 1_024;
 
-/// Why there is no entity for a key.
+/// An error returned by [`Entities::get`].
 #[derive(Debug, Clone, Error)]
 #[non_exhaustive]
 pub enum EntityError {
-    /// Use a shorter text, as a hash, or one that is not empty.
-    #[error("a key has 1 to {MAX_KEY_LEN} bytes as a text, and this one {0}")]
+    /// The key's `Display` text is empty or longer than 1,024 bytes. Contains its length in bytes.
+    /// Use a non-empty key, and shorten a long one, for example by hashing it.
+    #[error("invalid entity key: its text must be 1 to {MAX_KEY_LEN} bytes long, got {0}")]
     InvalidKey(usize),
-    /// The [key validator](crate::SpawnEntities::validate_keys) refused the key, for this reason.
-    #[error("{0}")]
+    /// The [key validator](crate::SpawnEntities::validate_keys) rejected the key. Contains the
+    /// validator's message.
+    #[error("entity key failed validation: {0}")]
     KeyRejected(String),
-    /// It could not be spawned.
+    /// The entity could not be spawned.
     #[error(transparent)]
     Spawn(#[from] SpawnError),
 }
 
-/// Finds or makes the actor of a key.
-pub(super) type SpawnEntityFn<K, M> = dyn Fn(&Arc<ActorCell<EntitySupervisorMsg>>, String, &K) -> Result<ActorRef<M>, SpawnError>
-    + Send
-    + Sync;
+/// Spawns the entity for a key as a child of the supervisor, under the given name.
+pub(super) type SpawnEntityFn<K, M> =
+    dyn Fn(&SupervisorCell, String, &K) -> Result<ActorRef<M>, SpawnError> + Send + Sync;
+
+type SupervisorCell = Arc<ActorCell<EntitySupervisorMsg>>;
 
 /// Checks a key, and returns the reason if it is refused.
 pub(super) type ValidateKeyFn<K> = dyn Fn(&K) -> Result<(), String> + Send + Sync;
 
-/// An actor for each key: an account, a session, a device. It is there as soon as somebody asks
-/// for it, and in memory while it is used.
+/// A set of virtual actors, one per key, such as an account, a session or a device. An entity is
+/// created on demand and stays in memory only while it is in use.
 ///
-/// Keys are told apart by their text (`Display`). The handle is cheap to clone.
+/// Keys are compared by their `Display` text. The handle is cheap to clone.
 ///
-/// An entity that has had nothing to do for some time [passivates](crate::Context::passivate), and
-/// its reference stays as it is: the next message wakes it, and none is lost. So its state has to
-/// be loaded in `started`, and be stored before an answer is given; its timers and children end
-/// with the instance. One that nobody refers to any more is forgotten altogether, and what it
-/// watched with it.
+/// An idle entity is [passivated](crate::Context::passivate). Its references stay valid: the next
+/// message activates a new instance, and no message is lost. An entity must therefore load its
+/// state in `started` and persist it before replying. Its timers and children stop with the
+/// instance. A passivated entity with no remaining references is removed entirely, along with its
+/// watches.
 ///
-/// An entity ends as other actors do: when it [stops](crate::Context::stop) itself, when it is
-/// stopped, or when it fails more often than its [strategy] tolerates.
-/// Its references are `Stopped` then, and [`get`](Self::get) makes a new one as soon as it has
-/// [terminated](ActorRef::terminated): there are never two of one key.
+/// An entity terminates like any other actor: when it [stops](crate::Context::stop) itself, when it
+/// is stopped, or when it exceeds the restart limit of its [strategy]. Sends to its references then
+/// fail with `Stopped`. [`get`](Self::get) creates a new entity only after the old one has
+/// [terminated](ActorRef::terminated), so a key never has two entities at once.
 ///
 /// ```
 /// # use greenroom::prelude::*;
 /// struct Account {
 ///     owner: String,
-///     balance: u64, // In earnest loaded in `started`, and stored before each answer.
+///     balance: u64, // A real entity loads this in `started` and persists it before replying.
 /// }
 ///
 /// #[actor]
@@ -90,15 +94,15 @@ pub struct Entities<K, M> {
 }
 
 impl<K: Display, M: Send + 'static> Entities<K, M> {
-    /// The entity of a key. Whoever asks first makes it, and all others get the same one. It starts
-    /// with its first message.
+    /// Returns the entity for `key`, creating it if it does not exist. Concurrent callers get the
+    /// same entity. The actor starts when it receives its first message.
     ///
-    /// Keep the reference where the same entity is needed often: that spares a look-up.
+    /// Keep the reference if you use the entity often, to avoid repeated lookups.
     ///
     /// # Errors
     ///
-    /// [`EntityError`]: the key can't be a name, the
-    /// [validator](crate::SpawnEntities::validate_keys) refuses it, or the system is shutting down.
+    /// Returns an [`EntityError`] if the key is empty or too long, the
+    /// [validator](crate::SpawnEntities::validate_keys) rejects it, or the system is shutting down.
     pub fn get(&self, key: &K) -> Result<ActorRef<M>, EntityError> {
         if let Some(validate) = &self.validate_key {
             validate(key).map_err(EntityError::KeyRejected)?;
@@ -109,7 +113,7 @@ impl<K: Display, M: Send + 'static> Entities<K, M> {
                 return Ok(existing);
             }
             match (self.spawn_entity)(&self.supervisor, name.clone(), key) {
-                // Somebody else has just made it.
+                // Another caller created the entity first; look it up again.
                 Err(SpawnError::NameTaken(_)) => {}
                 result => return Ok(result?),
             }
@@ -126,7 +130,7 @@ impl<K: Display, M: Send + 'static> Entities<K, M> {
 }
 
 impl<K, M> Entities<K, M> {
-    /// How many of them have an instance now.
+    /// Returns the number of entities that are not passivated.
     #[must_use]
     pub fn active_count(&self) -> usize {
         let children = self.supervisor.header.children.lock();
@@ -141,21 +145,23 @@ impl<K, M> Entities<K, M> {
             .count()
     }
 
-    /// Ends those whose key is so, and waits until that is done: each once it has nothing to do, or
-    /// when its stop grace is over. For who moves them to another place, and lets nobody send them
-    /// anything meanwhile.
+    /// Stops the entities whose key text matches `predicate`, and waits until they have terminated.
+    ///
+    /// Each entity stops once it is idle, or is killed when its stop grace period expires. This is
+    /// intended for handing entities off to another node. The caller must prevent new messages from
+    /// being sent to them in the meantime.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, they end all the same.
+    /// If the future is dropped, the entities still stop.
     pub async fn drain_where(&self, predicate: impl Fn(&str) -> bool + Send + 'static) {
         let supervisor = ActorRef::new(Arc::clone(&self.supervisor) as _);
         let drain = supervisor.ask(|reply| EntitySupervisorMsg::Drain(Box::new(predicate), reply));
-        // Without a keeper they have all ended.
+        // If the supervisor has terminated, so have all its entities.
         let _ = drain.timeout(Duration::from_secs(3_600)).await;
     }
 
-    /// Kills all that are there now. Whoever asks for one of them later gets a new one.
+    /// Kills all current entities. A later [`get`](Self::get) creates a new entity for its key.
     pub fn kill_all(&self) {
         let children = self.supervisor.header.children.lock();
         let entities = children.as_ref().map(|children| children.unordered());
@@ -166,22 +172,23 @@ impl<K, M> Entities<K, M> {
             .for_each(|entity| entity.kill());
     }
 
-    /// Ends all of them, each after what it has queued now.
+    /// Stops all entities. Each first handles the messages that are already in its mailbox.
     pub fn stop(&self) {
         Arc::clone(&self.supervisor).stop();
     }
 
-    /// Waits until all of them have ended.
+    /// Waits until all entities and their supervisor have terminated, and returns the supervisor's
+    /// stop reason.
     ///
     /// # Cancel safety
     ///
-    /// Nothing is lost when the future is dropped.
+    /// This method is cancel safe.
     pub async fn terminated(&self) -> StopReason {
         terminated(&*self.supervisor).await
     }
 }
 
-/// A name for the tree, which has neither `/` nor NUL in it.
+/// Converts `key` to an actor name by percent-encoding `/`, NUL and `%`.
 fn escape_key(key: &impl Display) -> Result<String, EntityError> {
     let text = key.to_string();
     if text.is_empty() || text.len() > MAX_KEY_LEN {
@@ -196,7 +203,7 @@ fn escape_key(key: &impl Display) -> Result<String, EntityError> {
         .replace('\0', "%00"))
 }
 
-/// The key of a name.
+/// Reverses [`escape_key`].
 pub(super) fn unescape_key(name: &str) -> Cow<'_, str> {
     if !name.contains('%') {
         return Cow::Borrowed(name);

@@ -1,4 +1,4 @@
-//! Entities: an actor for each key, in memory while it is used.
+//! Entities (virtual actors): one actor per key, activated on demand and passivated when idle.
 
 mod handle;
 mod spawn;

@@ -1,4 +1,4 @@
-//! Spawning entities.
+//! [`SpawnEntities`]: the builder that configures and spawns a set of entities.
 
 use std::fmt::{self, Display};
 use std::future::{Future, IntoFuture};
@@ -20,15 +20,16 @@ use crate::tree::{ActorCell, AnyCell};
 
 type MailboxConfigFn<M> = Box<dyn Fn(MailboxConfig<M>) -> MailboxConfig<M> + Send + Sync>;
 
-/// Entities about to be spawned; `.await` does it.
+/// A builder for [`Entities`]. Await it to spawn them.
 ///
 /// # Errors
 ///
-/// The future ends with a [`SpawnError`]; then nothing of them is left.
+/// The future fails with a [`SpawnError`] if the entities' supervisor cannot be spawned. Nothing is
+/// left running in that case.
 ///
 /// # Cancel safety
 ///
-/// Dropped before it is done, the future leaves nothing.
+/// If the future is dropped before it completes, nothing is left running.
 #[must_use = "nothing is spawned unless awaited"]
 pub struct SpawnEntities<'a, K, A: Actor> {
     parent: Arc<dyn AnyCell>,
@@ -42,7 +43,7 @@ pub struct SpawnEntities<'a, K, A: Actor> {
     _scope: PhantomData<&'a ()>,
 }
 
-/// How each of them is made.
+/// The factory and mailbox configuration that all entities of a set share.
 struct EntitySpec<K, A: Actor> {
     factory: Box<dyn Fn(&K) -> A + Send + Sync>,
     mailbox: Option<MailboxConfigFn<A::Msg>>,
@@ -76,27 +77,32 @@ where
     K: Display + Clone + Send + Sync + 'static,
     A: Actor,
 {
-    /// Sets after which time without anything to do an instance goes; up to half of that more may
-    /// pass. Its timers and children do not keep it.
+    /// Sets how long an entity may be idle before it is passivated. Passivation can happen up to
+    /// half of `idle_timeout` later. Pending timers and running children do not keep an entity
+    /// active.
     ///
-    /// Two minutes unless set: who is used all the time stays, and who was used for one request
-    /// does not stay for long.
+    /// Default: 2 minutes, which keeps frequently used entities active and soon frees those that
+    /// served a single request.
     pub fn passivate_after(mut self, idle_timeout: Duration) -> Self {
         self.passivate_after = idle_timeout;
         self
     }
 
-    /// Sets how many may have an instance at a time, at least one. Beyond that those go that were
-    /// not used for longest, each as soon as it has nothing to do: nobody is refused, and for as
-    /// long as all have something to do there are more.
+    /// Sets the maximum number of active entities. A `limit` of 0 is treated as 1.
     ///
-    /// 100,000 unless set, which is some hundred megabytes besides what they hold.
+    /// Above the limit, the least recently used entities are passivated, each as soon as it is
+    /// idle. The limit is soft: no activation is refused, so it is exceeded while all entities are
+    /// busy.
+    ///
+    /// Default: 100,000, which takes a few hundred megabytes in addition to the entities' own
+    /// state.
     pub fn max_active(mut self, limit: usize) -> Self {
         self.max_active = limit.max(1);
         self
     }
 
-    /// Sets the mailbox of each; 1,024 messages and senders that wait unless set.
+    /// Configures the mailbox of each entity. Default: a capacity of 1,024 messages, with senders
+    /// waiting while it is full.
     pub fn mailbox<F>(mut self, configure: F) -> Self
     where
         F: Fn(MailboxConfig<A::Msg>) -> MailboxConfig<A::Msg> + Send + Sync + 'static,
@@ -105,8 +111,8 @@ where
         self
     }
 
-    /// Sets how they are supervised; [`Strategy::independent`] unless set. With the others, one
-    /// that fails too often ends them all.
+    /// Sets the supervision strategy. Default: [`Strategy::independent`]. With any other strategy,
+    /// one entity that exceeds the restart limit terminates all of them.
     pub fn supervision(mut self, strategy: Strategy) -> Self {
         self.strategy = strategy;
         self
@@ -144,7 +150,7 @@ where
     }
 }
 
-/// What makes the entity of a key.
+/// Returns the function that spawns the entity for a key, initially passivated.
 fn entity_spawner<K, A>(
     spec: Arc<EntitySpec<K, A>>,
     limits: Arc<PassivationLimits>,
@@ -160,7 +166,7 @@ where
             let (spec, mailbox_spec) = (Arc::clone(&spec), Arc::clone(&spec));
             let factory = move || {
                 if limits.record_activation() {
-                    // If its mailbox is full, it is about to look.
+                    // If the supervisor's mailbox is full, a sweep is already pending.
                     drop(
                         ActorRef::new(Arc::clone(&sweep_target) as _)
                             .try_tell(EntitySupervisorMsg::Sweep),
@@ -207,15 +213,17 @@ impl<K, A: Actor> fmt::Debug for SpawnEntities<'_, K, A> {
 }
 
 impl System {
-    /// Spawns an actor for each key, once somebody asks for it; `factory` makes its instances.
+    /// Creates a set of [`Entities`] named `name`: one actor per key, spawned on demand. `factory`
+    /// builds each actor instance from its key.
     ///
     /// # Errors
     ///
-    /// [`SpawnError`]: the name is taken, or the system is shutting down.
+    /// The returned future fails with a [`SpawnError`] if `name` is taken or the system is shutting
+    /// down.
     ///
     /// # Cancel safety
     ///
-    /// As for [`SpawnEntities`].
+    /// See [`SpawnEntities`].
     ///
     /// # Examples
     ///
@@ -231,15 +239,15 @@ impl System {
 }
 
 impl<A: Actor> Context<A> {
-    /// Spawns an actor for each key among the children; as [`System::entities`].
+    /// Like [`System::entities`], but the set of entities is a child of this actor.
     ///
     /// # Errors
     ///
-    /// [`SpawnError`], as there.
+    /// The returned future fails with a [`SpawnError`], as for [`System::entities`].
     ///
     /// # Cancel safety
     ///
-    /// As for [`SpawnEntities`].
+    /// See [`SpawnEntities`].
     pub fn entities<K, B: Actor>(
         &mut self,
         name: impl Into<String>,

@@ -1,4 +1,4 @@
-//! The actor whose children the entities are: it lets go of those that are not used.
+//! The parent actor of a set of entities, which passivates and removes unused ones.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -17,54 +17,54 @@ use crate::runtime::CELL_REFS_HELD_BY_TASK;
 use crate::supervision::Strategy;
 use crate::tree::{ActorState, AnyCell, flag};
 
-/// What the keeper is told.
+/// A message to the entity supervisor.
 pub(crate) enum EntitySupervisorMsg {
-    /// To look who is used.
+    /// Passivates idle and excess entities, and removes unreferenced ones.
     Sweep,
-    /// To end some of them, as soon as they have nothing to do.
+    /// Stops the matching entities as soon as they are idle.
     Drain(KeyPredicate, Reply<()>),
-    /// To look whether they have.
+    /// Checks whether the entities that were asked to stop have terminated.
     PollDrains,
 }
 
-/// Of which keys.
+/// Selects entities by the text of their key.
 pub(super) type KeyPredicate = Box<dyn Fn(&str) -> bool + Send>;
 
-/// Those that are to end, and who waits for that.
+/// A drain in progress: the entities that have yet to terminate, and the caller to notify.
 struct PendingDrain {
     entities: Vec<Arc<dyn AnyCell>>,
     started_at: Instant,
     reply: Reply<()>,
 }
 
-/// How many instances there may be, and for how long without anything to do.
+/// The idle timeout and the limit on active entities.
 #[derive(Debug)]
 pub(super) struct PassivationLimits {
     pub(super) passivate_after: Duration,
     pub(super) max_active: usize,
-    /// As many as the last look has left, and those that were made since.
+    /// The estimated number of active entities: the last sweep's count plus later activations.
     pub(super) active_count: AtomicUsize,
 }
 
 impl PassivationLimits {
-    /// Counts a new instance; true when it is time to look.
+    /// Counts an activation. Returns `true` if it is the one that exceeds `max_active`, in which
+    /// case a sweep is due.
     pub(super) fn record_activation(&self) -> bool {
         self.active_count.fetch_add(1, Ordering::Relaxed) == self.max_active
     }
 }
 
-/// When an entity was last seen at work.
+/// The most recent sweep (periodic idle check) that found an entity in use.
 #[derive(Debug, Clone, Copy)]
 struct LastUse {
-    /// How many messages it had handled by then.
+    /// The number of messages that the entity had handled at the time of that sweep.
     handled: u64,
     at: Instant,
-    /// By which look: time may stand still between two.
+    /// The sweep number, used for ordering because two sweeps can have the same timestamp.
     sweep: u64,
 }
 
-/// Lets go of entities that had nothing to do for some time, and of those longest unused when there
-/// are too many.
+/// Passivates idle entities, and the least recently used ones when too many are active.
 pub(super) struct EntitySupervisor {
     limits: Arc<PassivationLimits>,
     strategy: Strategy,
@@ -84,7 +84,7 @@ impl EntitySupervisor {
         }
     }
 
-    /// Those with an instance, the longest unused first.
+    /// Updates `last_use` and returns the active entities, least recently used first.
     fn active_in_lru_order(
         &mut self,
         entities: Vec<Arc<dyn AnyCell>>,
@@ -119,7 +119,7 @@ impl EntitySupervisor {
     fn passivate_idle_and_excess(&mut self, entities: Vec<Arc<dyn AnyCell>>) {
         let active = self.active_in_lru_order(entities);
         let max = self.limits.max_active;
-        // An eighth more than has to be, so that the next new one is not the next reason to look.
+        // Go an eighth below the limit, so that the next activation does not trigger another sweep.
         let excess = match active.len() > max {
             true => active.len() - (max - max / 8),
             false => 0,
@@ -134,7 +134,7 @@ impl EntitySupervisor {
         }
     }
 
-    /// Lets go of those that nobody uses, and of too many.
+    /// Removes unreferenced entities, then passivates idle and excess ones.
     fn sweep(&mut self, ctx: &Context<Self>) {
         let children = &ctx.cell.header.children;
         let unused = children
@@ -172,8 +172,9 @@ impl EntitySupervisor {
         });
     }
 
-    /// Ends those that have nothing to do by now, and answers where all have ended. An instance
-    /// that goes tells nobody: that would cost each of them more than to look.
+    /// Stops the draining entities that are idle, and replies for each completed drain.
+    ///
+    /// This polls because a notification on every passivation would cost more.
     fn poll_drains(&mut self, ctx: &mut Context<Self>) -> ActorResult {
         for PendingDrain {
             entities,
@@ -190,7 +191,7 @@ impl EntitySupervisor {
                 {
                     Arc::clone(entity).stop();
                 } else if header.set_flags(flag::PASSIVATE) == 0 {
-                    // A new instance knows nothing of it.
+                    // A new instance does not inherit the passivation request.
                     entity.wake();
                 }
                 header.stop_reason().is_none()
@@ -239,9 +240,11 @@ impl Actor for EntitySupervisor {
     }
 }
 
-/// Whether it has no instance, nothing to do, and nobody who could give it something to do.
+/// Returns whether `entity` is passivated, has an empty mailbox, and is neither referenced nor
+/// watched.
 fn is_unused(entity: &Arc<dyn AnyCell>) -> bool {
-    // In this order: who could wake it must be gone before it is found asleep.
+    // Check the reference count first: while a reference exists, a message could activate the
+    // entity after its state was read.
     Arc::strong_count(entity) == CELL_REFS_HELD_BY_TASK + 1
         && !entity.header().is_watched()
         && entity.len_and_capacity().0 == 0

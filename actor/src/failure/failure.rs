@@ -1,4 +1,4 @@
-//! Why an actor failed: an error that a hook returned, or a panic that was caught.
+//! [`Failure`]: an error returned by a hook, or a caught panic.
 
 use std::any::Any;
 use std::error::Error;
@@ -7,14 +7,16 @@ use std::sync::Arc;
 
 use super::panic::{catch_panic, suppress_panic, take_panic_location};
 
-/// What every hook of an actor returns: `Ok` to go on, an error to fail.
+/// The result of an actor's hook. `Ok` continues, and `Err` fails the actor.
 ///
-/// `?` turns any error that is `Send`, `Sync` and `'static` into a [`Failure`].
+/// `?` converts any error that is `Send`, `Sync` and `'static` into a [`Failure`].
 pub type ActorResult = Result<(), Failure>;
 
-/// The reason why an actor failed; cheap to clone, so that everyone concerned can be told.
+/// The error or panic that made an actor fail. It is cheap to clone, so the supervisor, watchers
+/// and callers can each receive it.
 ///
-/// It does not implement [`Error`] itself, so that `?` can convert any error into it.
+/// `Failure` does not implement [`Error`], because that would conflict with the `From`
+/// implementation that lets `?` convert any error into it.
 #[derive(Clone)]
 pub struct Failure(Arc<Cause>);
 
@@ -26,8 +28,8 @@ enum Cause {
     },
 }
 
-/// An error of the user's, whose drop may panic: failures are dropped wherever the last of those
-/// concerned is done with it, and must not make that one fail.
+/// A user error whose destructor is run with panics suppressed. A failure is dropped by the task
+/// that holds its last clone, and must not make that unrelated task fail.
 struct SafeDropError(Option<Box<dyn Error + Send + Sync>>);
 
 impl Drop for SafeDropError {
@@ -38,25 +40,25 @@ impl Drop for SafeDropError {
 }
 
 impl Failure {
-    /// A failure with a text and no error type of its own.
+    /// Creates a failure from a plain error message.
     ///
     /// ```
     /// use greenroom::{ActorResult, Failure};
     ///
     /// fn check(state: u8) -> ActorResult {
     ///     if state > 3 {
-    ///         return Err(Failure::message(format!("there is no state {state}")));
+    ///         return Err(Failure::message(format!("invalid state {state}")));
     ///     }
     ///     Ok(())
     /// }
-    /// assert_eq!(check(4).unwrap_err().to_string(), "there is no state 4");
+    /// assert_eq!(check(4).unwrap_err().to_string(), "invalid state 4");
     /// ```
     pub fn message(text: impl Into<String>) -> Self {
         Self::boxed(text.into().into())
     }
 
-    /// The failure of an error whose type is not known, such as one of `anyhow`'s, which turns into
-    /// a box by `.into()`. `?` can't convert a box, since that is no error itself.
+    /// Creates a failure from a boxed error, such as an `anyhow` error converted with `.into()`.
+    /// `?` cannot do this conversion, because `Box<dyn Error>` does not implement [`Error`].
     ///
     /// ```
     /// use greenroom::{ActorResult, Failure};
@@ -75,7 +77,7 @@ impl Failure {
         Self(Arc::new(Cause::Error(SafeDropError(Some(error)))))
     }
 
-    /// Makes the failure of a caught panic; the payload may be of any type.
+    /// Creates a failure from the payload of a caught panic. The payload may be of any type.
     pub(crate) fn from_panic(payload: Box<dyn Any + Send>) -> Self {
         let location = take_panic_location(&*payload);
         let message = match payload.downcast::<String>() {
@@ -83,7 +85,7 @@ impl Failure {
             Err(payload) => match payload.downcast::<&'static str>() {
                 Ok(text) => (*text).to_owned(),
                 Err(other) => {
-                    // A payload's own drop may panic, and nobody stands above to catch it.
+                    // The payload's destructor may panic too, and no caller would catch that.
                     suppress_panic(move || drop(other));
                     "panic with a payload that is not a string".to_owned()
                 }
@@ -92,14 +94,14 @@ impl Failure {
         Self(Arc::new(Cause::Panic { message, location }))
     }
 
-    /// Whether it was a panic; a supervisor may resume an actor after an error, never after a
-    /// panic.
+    /// Returns whether the failure is a panic. A supervisor may resume an actor after an error, but
+    /// never after a panic.
     #[must_use]
     pub fn is_panic(&self) -> bool {
         matches!(*self.0, Cause::Panic { .. })
     }
 
-    /// The error of type `E` that a hook returned, if it was one.
+    /// Returns the underlying error if it is of type `E`. Returns `None` for a panic.
     ///
     /// ```
     /// use greenroom::Failure;
@@ -115,7 +117,8 @@ impl Failure {
         }
     }
 
-    /// Where the panic happened (`file:line:column`), where [`panic::install_hook`] was called.
+    /// Returns the source location of the panic as `file:line:column`. Returns `None` if the
+    /// failure is not a panic or [`panic::install_hook`] has not been called.
     ///
     /// [`panic::install_hook`]: crate::panic::install_hook
     #[must_use]
@@ -136,12 +139,13 @@ impl<E: Error + Send + Sync + 'static> From<E> for Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &*self.0 {
-            // It is written where actors of others' making are told of it, and into the log.
+            // Failures are formatted by other actors and by the logger, which must not be affected
+            // by a panicking `Display` implementation.
             Cause::Error(error) => catch_panic(|| match &error.0 {
                 Some(error) => error.fmt(f),
                 None => Ok(()),
             })
-            .unwrap_or_else(|_| f.write_str("an error whose text panicked")),
+            .unwrap_or_else(|_| f.write_str("error whose `Display` implementation panicked")),
             Cause::Panic {
                 message,
                 location: None,

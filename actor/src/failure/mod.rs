@@ -1,6 +1,6 @@
-//! Why an actor failed, and how a panic of the user's code becomes such a failure.
+//! Actor failures, and the conversion of panics in user code into failures.
 
-#[expect(clippy::module_inception, reason = "the folder's one type")]
+#[expect(clippy::module_inception, reason = "named after its main type")]
 mod failure;
 pub mod panic;
 

@@ -1,4 +1,4 @@
-//! Panics of the user's code: caught, turned into failures, with their place where asked for.
+//! Catches panics in user code and converts them into failures, optionally with source locations.
 
 use std::any::Any;
 use std::cell::RefCell;
@@ -7,22 +7,23 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use super::failure::Failure;
 
 thread_local! {
-    /// The last panic of this thread, between the hook and the catch.
+    /// This thread's most recent panic, stored by the panic hook until the panic is caught.
     static LAST_PANIC: RefCell<Option<PanicRecord>> = const { RefCell::new(None) };
 }
 
-/// What the hook saw of a panic.
+/// The details of a panic, as recorded by the panic hook.
 struct PanicRecord {
     location: String,
     message: String,
 }
 
-/// Adds the place of a panic (`file:line:column`) to the failures that it causes.
+/// Installs a panic hook that adds the source location (`file:line:column`) to failures caused by
+/// panics.
 ///
-/// Only the process-wide panic hook knows the place, so this is an opt-in for the program's `main`:
-/// it wraps the hook that is installed and calls it as before. Without it a failure has the
-/// panic's message alone. So it has where a panic is raised again (`resume_unwind`), which calls no
-/// hook.
+/// Only the process-wide panic hook has access to the location, so this is opt-in: call it from
+/// `main`. The previously installed hook is still called. Without this hook, a failure contains
+/// only the panic message. The same is true of a panic that is re-raised with `resume_unwind`,
+/// which does not call the hook.
 ///
 /// ```
 /// greenroom::panic::install_hook();
@@ -34,14 +35,14 @@ pub fn install_hook() {
             location: location.to_string(),
             message: panic_message(info.payload()).to_owned(),
         });
-        // A thread that is being torn down has no slot any more: then the place stays unknown.
+        // Thread-locals are unavailable during thread teardown; the location then stays unknown.
         let _ = LAST_PANIC.try_with(|slot| *slot.borrow_mut() = record);
         previous(info);
     }));
 }
 
-/// Where a caught panic happened. The last one that the hook saw may be another, which the user's
-/// code caught itself.
+/// Returns the source location of the panic with this `payload`. The messages are compared because
+/// the last recorded panic may be a different one that user code caught itself.
 pub(super) fn take_panic_location(payload: &(dyn Any + Send)) -> Option<String> {
     let last = LAST_PANIC
         .try_with(|slot| slot.borrow_mut().take())
@@ -49,19 +50,20 @@ pub(super) fn take_panic_location(payload: &(dyn Any + Send)) -> Option<String> 
     (last.message == panic_message(payload)).then_some(last.location)
 }
 
-/// What a panic says.
+/// Returns the message of a panic, or a placeholder if its payload is not a string.
 fn panic_message(payload: &(dyn Any + Send)) -> &str {
     let constant = payload.downcast_ref::<&'static str>().copied();
     let formatted = || payload.downcast_ref::<String>().map(String::as_str);
-    constant.or_else(formatted).unwrap_or("(no text)")
+    constant.or_else(formatted).unwrap_or("(no message)")
 }
 
-/// Runs code of the user's that may panic; a panic becomes a [`Failure`].
+/// Runs user code, converting a panic into a [`Failure`].
 pub(crate) fn catch_panic<T>(f: impl FnOnce() -> T) -> Result<T, Failure> {
     catch_unwind(AssertUnwindSafe(f)).map_err(Failure::from_panic)
 }
 
-/// Runs code whose panic has nobody to be reported to (a drop after the end): logged, not raised.
+/// Runs `f`, logging a panic instead of propagating it. Use this where the panic cannot be reported
+/// to any actor, such as in a destructor that runs after termination.
 pub(crate) fn suppress_panic(f: impl FnOnce()) {
     if let Err(payload) = catch_unwind(AssertUnwindSafe(f)) {
         log_and_leak(payload);
@@ -70,7 +72,7 @@ pub(crate) fn suppress_panic(f: impl FnOnce()) {
 
 #[cold]
 fn log_and_leak(payload: Box<dyn Any + Send>) {
-    // The payload could panic again when dropped, without end: it is leaked, once.
+    // Dropping the payload could panic again, indefinitely, so it is leaked.
     tracing::error!(panic = panic_message(&*payload), "a destructor panicked");
     Box::leak(payload);
 }
@@ -84,11 +86,14 @@ mod tests {
         let number = 7;
         let formatted = catch_unwind(|| panic!("number {number}"));
         assert_eq!(
-            panic_message(&*formatted.expect_err("it panicked")),
+            panic_message(&*formatted.expect_err("the closure panics")),
             "number 7"
         );
         let constant = catch_unwind(|| panic!("plain"));
-        assert_eq!(panic_message(&*constant.expect_err("it panicked")), "plain");
-        assert_eq!(panic_message(&7_u8), "(no text)");
+        assert_eq!(
+            panic_message(&*constant.expect_err("the closure panics")),
+            "plain"
+        );
+        assert_eq!(panic_message(&7_u8), "(no message)");
     }
 }

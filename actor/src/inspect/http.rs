@@ -1,4 +1,4 @@
-//! What a system does, over HTTP (feature `axum`).
+//! An HTTP endpoint for inspecting a system (feature `axum`).
 
 use std::time::Duration;
 
@@ -10,17 +10,18 @@ use serde::{Deserialize, Serialize};
 use super::snapshot::ActorInfo;
 use crate::system::System;
 
-/// A page shows no more, and a system may have a million.
+/// The maximum number of actors in a response. A system may have a million, far more than a page
+/// can show.
 const MAX_ACTORS: usize = 1_000;
 
-/// What a page is told.
+/// The response body of `GET /actors`.
 #[derive(Serialize)]
 struct ActorsResponse {
     system: String,
-    /// How many actors there are in all.
+    /// The total number of actors, including those omitted from `actors`.
     count: usize,
     actors: Vec<ActorRow>,
-    /// How many messages were lost, by the reasons that there were.
+    /// The number of dead letters per reason. Reasons with a count of zero are omitted.
     dead_letters: Vec<(&'static str, u64)>,
 }
 
@@ -30,7 +31,7 @@ struct ActorRow {
     tree_depth: usize,
     state: String,
     queued: usize,
-    /// Unless its mailbox has no bound.
+    /// The mailbox capacity, or `None` if the mailbox is unbounded.
     capacity: Option<usize>,
     handled: u64,
     failed: u32,
@@ -68,21 +69,25 @@ struct ActorsQuery {
 }
 
 impl System {
-    /// What [`inspect`](Self::inspect) shows, and how many [dead letters](Self::dead_letter_counts)
-    /// there were, as JSON: for a page, or for people with `curl`. It looks at all actors each
-    /// time, so ask every few seconds and not more. Merge it into the routes of your service, where
-    /// those alone reach it who may know what your actors are called.
+    /// Returns an axum router that serves the result of [`inspect`](Self::inspect) and the [dead
+    /// letter counts](Self::dead_letter_counts) as JSON, for a dashboard or `curl`.
     ///
-    /// `GET /actors` has the first thousand actors, parents before their children. With
-    /// `GET /actors?max_depth=2` those are left out that stand further below the root, and with
-    /// `GET /actors?max_children=30` all but the first thirty children of each: entities are many.
+    /// `GET /actors` lists the first 1,000 actors, parents before their children. Two optional
+    /// query parameters filter the list:
+    ///
+    /// - `?max_depth=2` omits actors more than 2 levels below the root.
+    /// - `?max_children=30` lists only the first 30 children of each actor, which is useful when
+    ///   there are many entities.
+    ///
+    /// Each request visits every actor, so poll at most every few seconds. The response reveals
+    /// actor names, so mount the router where only authorized clients can reach it.
     ///
     /// ```
     /// # use greenroom::System;
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// let system = System::new("shop");
-    /// let service = axum::Router::new().nest("/inside", system.routes());
+    /// let service = axum::Router::new().nest("/admin", system.routes());
     /// // axum::serve(listener, service).await?;
     /// # let _: axum::Router = service; Ok(()) }
     /// ```
@@ -101,12 +106,12 @@ fn list_actors(system: &System, query: &ActorsQuery) -> ActorsResponse {
         query.max_depth.unwrap_or(usize::MAX),
         query.max_children.unwrap_or(usize::MAX),
     );
-    // At each level, how many siblings there were so far, this one too.
+    // For each depth, the 1-based position of the current actor or its ancestor among its siblings.
     let mut sibling_counts = Vec::new();
     let mut is_included = |actor: &ActorInfo| {
         sibling_counts.resize(actor.tree_depth + 1, 0);
         sibling_counts[actor.tree_depth] += 1;
-        // A parent that is left out takes its children with it.
+        // Check the ancestors too, so that omitting a parent omits its descendants.
         actor.tree_depth <= max_depth
             && sibling_counts
                 .iter()

@@ -12,24 +12,35 @@ use super::snapshot::children;
 use crate::system::System;
 
 impl System {
-    /// Reports metrics of this system at each interval, to whatever recorder the program has
-    /// installed, until the system has stopped. Call it in a task of its own.
+    /// Reports this system's metrics to the installed `metrics` recorder every `period`, until the
+    /// system stops. Run it in a separate task.
     ///
-    /// Counters: `greenroom_messages_handled_total`, `greenroom_actor_failures_total`,
-    /// `greenroom_actor_restarts_total`, `greenroom_actors_spawned_total`,
-    /// `greenroom_dead_letters_total` (label `reason`). Gauges: `greenroom_actors` (alive, of those
-    /// spawned), `greenroom_actors_abandoned` (given up on, as their handlers do not yield, and
-    /// still running), `greenroom_mailbox_depth` (of all mailboxes together),
-    /// `greenroom_mailbox_max_utilization_ratio` (of the fullest, from 0 to 1). All have the label
-    /// `system`. Actors are not told apart: their number is not bounded, that of time series has to
-    /// be.
+    /// Counters:
     ///
-    /// The last report comes when the system has stopped. An interval of less than a millisecond is
-    /// one.
+    /// - `greenroom_messages_handled_total`
+    /// - `greenroom_actor_failures_total`
+    /// - `greenroom_actor_restarts_total`
+    /// - `greenroom_actors_spawned_total`
+    /// - `greenroom_dead_letters_total`, with the label `reason`
+    ///
+    /// Gauges:
+    ///
+    /// - `greenroom_actors`: spawned actors that are still alive.
+    /// - `greenroom_actors_abandoned`: actors that were abandoned because their handlers do not
+    ///   yield, and that are still running.
+    /// - `greenroom_mailbox_depth`: messages queued in all mailboxes.
+    /// - `greenroom_mailbox_max_utilization_ratio`: utilization of the fullest mailbox, from 0 to
+    ///   1.
+    ///
+    /// Every metric has the label `system`. There is no per-actor label, because its cardinality
+    /// would be unbounded.
+    ///
+    /// A final report is made when the system has stopped. A `period` below 1 ms is rounded up to 1
+    /// ms.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, it reports no more.
+    /// Dropping the future stops the reporting.
     ///
     /// # Examples
     ///
@@ -39,8 +50,8 @@ impl System {
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// let system = System::new("shop");
-    /// let own = system.clone();
-    /// tokio::spawn(async move { own.report_metrics(Duration::from_secs(10)).await });
+    /// let reporter = system.clone();
+    /// tokio::spawn(async move { reporter.report_metrics(Duration::from_secs(10)).await });
     /// # system.shutdown().await?;
     /// # Ok(()) }
     /// ```
@@ -63,7 +74,7 @@ impl System {
     }
 }
 
-/// What all actors of a system sum up to.
+/// Statistics aggregated over the live actors of a system.
 #[derive(Default)]
 struct LiveTotals {
     actors: u64,
@@ -71,12 +82,12 @@ struct LiveTotals {
     failed: u64,
     restarts: u64,
     queued: u64,
-    /// How full the fullest mailbox is.
+    /// The utilization of the fullest mailbox, from 0 to 1.
     max_utilization: f64,
 }
 
 impl LiveTotals {
-    /// Looks at one actor after the other, and lets others run meanwhile: there may be a million.
+    /// Visits every actor, yielding periodically because there may be a million of them.
     async fn collect(system: &System) -> Self {
         let mut live = Self::default();
         let mut stack = vec![Arc::clone(system.root())];
@@ -99,7 +110,8 @@ impl LiveTotals {
 async fn report(system: &System) {
     let environment = system.environment();
     let system_name = environment.name.clone();
-    // Before the tree is looked at: an actor that ends meanwhile is counted late, not twice.
+    // Read before walking the tree, so that an actor that terminates during the walk is counted
+    // late rather than twice.
     let totals = &environment.totals;
     let [handled, failed, restarts] = [&totals.handled, &totals.failed, &totals.restarts]
         .map(|total| total.load(Ordering::Acquire));
@@ -122,7 +134,7 @@ async fn report(system: &System) {
         counter!(name, "system" => system_name.clone(), "reason" => reason).absolute(count);
     }
     let gauges = [
-        // The root is the system itself.
+        // Exclude the root, which represents the system itself.
         ("greenroom_actors", live.actors.saturating_sub(1) as f64),
         ("greenroom_actors_abandoned", abandoned as f64),
         ("greenroom_mailbox_depth", live.queued as f64),

@@ -1,4 +1,4 @@
-//! Looking at a running system: the live tree of actors, and metrics of it.
+//! Introspection of a running system: snapshots of the supervision tree, and metrics.
 
 #[cfg(feature = "axum")]
 mod http;

@@ -1,4 +1,4 @@
-//! A snapshot of the tree of actors.
+//! Snapshots of the supervision tree.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,49 +10,50 @@ use crate::refs::AnyActor;
 use crate::system::System;
 use crate::tree::{ActorState, AnyCell};
 
-/// One actor at the time of the snapshot.
+/// The state and statistics of one actor in a [`Snapshot`].
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct ActorInfo {
-    /// Its identity.
+    /// The actor's id.
     pub id: ActorId,
-    /// Where it stands.
+    /// The actor's path.
     pub path: ActorPath,
-    /// How far below the root it stands.
+    /// The depth in the supervision tree. The root has depth 0.
     pub tree_depth: usize,
-    /// What it is doing.
+    /// The actor's current state.
     pub state: ActorState,
-    /// How many messages are queued; up to 256 more may be in its hands.
+    /// The number of queued messages. The actor may hold up to 256 more in a dequeued batch.
     pub mailbox_len: usize,
-    /// How many may be; `usize::MAX` where the mailbox has no bound.
+    /// The mailbox capacity in messages, or `usize::MAX` if the mailbox is unbounded.
     pub mailbox_capacity: usize,
-    /// How many its mailbox has shed, as they waited too long.
+    /// The number of messages that the mailbox shed because they were queued too long.
     pub shed: u64,
-    /// How many it has handled, all instances together.
+    /// The number of messages handled, across restarts.
     pub handled: u64,
-    /// How often it has failed.
+    /// The number of failures.
     pub failed: u32,
-    /// How often it was started again.
+    /// The number of restarts.
     pub restarts: u32,
-    /// How long it was at work, extrapolated from one visit in 64.
+    /// The total time spent running, extrapolated from one in 64 time slices.
     pub busy_time: Duration,
-    /// How long a message waited before it was handled, from the last sample.
+    /// The time that the most recently sampled message spent in the mailbox.
     pub queue_wait: Option<Duration>,
-    /// Whose mailbox or answer its handler waits for; of several, the one for the longest.
+    /// The actor whose reply or mailbox capacity the handler is waiting for. If there are several,
+    /// the one it has waited for longest.
     pub waits_for: Option<ActorPath>,
 }
 
-/// All actors of a system, parents before their children, siblings in the order of their starting.
+/// A snapshot of all actors in a system.
 ///
-/// It is taken actor by actor while they go on, so it need not show any one instant.
+/// The snapshot is not atomic: actors keep running while they are read one by one.
 #[derive(Debug, Clone)]
 pub struct Snapshot {
-    /// The actors.
+    /// The actors, with parents before their children and siblings in spawn order.
     pub actors: Vec<ActorInfo>,
 }
 
 impl Snapshot {
-    /// The actor at a path.
+    /// Returns the actor with the absolute path `path`, if any.
     #[must_use]
     pub fn find(&self, path: &str) -> Option<&ActorInfo> {
         self.actors.iter().find(|actor| actor.path.as_str() == path)
@@ -86,10 +87,10 @@ impl fmt::Display for Snapshot {
 }
 
 impl System {
-    /// Looks at all actors: state, mailbox, counts, and who waits for whom.
+    /// Takes a snapshot of every actor's state, mailbox, counters and wait target.
     ///
-    /// It looks at them one after the other, from this thread: for a console or a health check, not
-    /// for each request.
+    /// This visits all actors on the calling thread. Use it for a console or a health check, not on
+    /// every request.
     ///
     /// ```
     /// # use greenroom::prelude::*;
@@ -107,11 +108,11 @@ impl System {
     #[must_use]
     pub fn inspect(&self) -> Snapshot {
         let mut actors = Vec::new();
-        // A list in place of recursion: a tree may be deeper than a stack.
+        // An explicit stack, because recursion could overflow on a deep tree.
         let mut stack = vec![(Arc::clone(self.root()), 0)];
         while let Some((cell, tree_depth)) = stack.pop() {
             let mut children = children(&*cell);
-            // After the lock, which every spawn there takes.
+            // Sort outside the lock, which every spawn under this parent also takes.
             children.sort_unstable_by_key(|child| child.header().id);
             actors.push(actor_info(&*cell, tree_depth));
             stack.extend(

@@ -8,22 +8,23 @@ use super::lanes::LaneIndex;
 use super::sender::{RefusalReason, Reservation};
 use super::waiters::Waiters;
 
-/// Decides which senders may queue a message. Guarded by the mailbox's lock.
+/// The state that decides which senders may queue a message. Guarded by the mailbox's lock.
 pub(super) struct Admission {
-    /// How many may be queued; in an unbounded mailbox, how many before senders have to yield.
+    /// The maximum number of queued messages. In an unbounded mailbox, the queue length at which
+    /// senders leave the fast path and may have to yield.
     pub(super) capacity: u32,
     pub(super) unbounded: bool,
-    /// Places granted to senders that have not used them yet.
+    /// The number of slots that have been granted to senders but not yet used.
     pub(super) reserved: u32,
     pub(super) overflow: Overflow,
     pub(super) closed: bool,
-    /// Whether the consumer sleeps, so that a push has to wake it.
+    /// Whether the consumer is parked, in which case a push must wake it.
     pub(super) consumer_parked: bool,
     pub(super) batching_disabled: bool,
     pub(super) waiters: Option<Box<Waiters>>,
 }
 
-/// How much a queue holds.
+/// The amount of data in a queue, without its message type.
 #[derive(Clone, Copy)]
 pub(super) enum Occupancy<'a> {
     Fifo(usize),
@@ -87,7 +88,7 @@ impl Admission {
         Wakers(Some(wakers))
     }
 
-    /// Rejects all further messages, and returns the senders that were waiting.
+    /// Rejects all further messages, and returns the wakers of the waiting senders.
     pub(super) fn close(&mut self) -> Wakers {
         self.closed = true;
         Wakers(
@@ -97,8 +98,8 @@ impl Admission {
         )
     }
 
-    /// Asks for a place; whatever waker is in `waker` afterwards, or comes back, is to be dropped
-    /// after the lock.
+    /// Tries to reserve a slot. Both the returned waker and the one left in `waker` must be dropped
+    /// after the lock is released.
     pub(super) fn poll_reserve(
         &mut self,
         queue: Occupancy<'_>,
@@ -149,7 +150,7 @@ impl Admission {
         }
     }
 
-    /// Takes the waker, and leaves one that is nobody's.
+    /// Adds the sender to the wait queue. Takes `waker` and leaves a no-op waker in its place.
     fn enqueue_waiter(
         &mut self,
         reservation: &mut Reservation,
@@ -161,28 +162,28 @@ impl Admission {
         Poll::Pending
     }
 
-    /// Ends a claim. The place it held is free afterwards; it is not passed on here. The waker is
-    /// to be dropped after the lock.
+    /// Cancels a reservation and frees its slot, without granting the slot to another sender. The
+    /// returned waker must be dropped after the lock is released.
     pub(super) fn cancel_reservation(&mut self, reservation: &mut Reservation) -> Option<Waker> {
         let (was_granted, waker) = match (std::mem::take(reservation), &mut self.waiters) {
             (Reservation::Waiting(waiter_id), Some(waiters)) => waiters.remove(waiter_id),
             (reservation, _) => (reservation == Reservation::Granted, None),
         };
         if was_granted {
-            debug_assert!(self.reserved > 0, "a place that is given back was reserved");
+            debug_assert!(self.reserved > 0, "a released slot must have been reserved");
             self.reserved -= 1;
         }
         self.drop_waiters_if_empty();
         waker
     }
 
-    /// Whether to wake the consumer, after the lock, for what has come in.
+    /// Marks the consumer as no longer parked, and returns whether it was. If so, the caller must
+    /// wake it after releasing the lock.
     #[inline]
     pub(super) fn take_consumer_parked(&mut self) -> bool {
         std::mem::take(&mut self.consumer_parked)
     }
 
-    /// Frees the memory of the line when nobody stands in it.
     fn drop_waiters_if_empty(&mut self) {
         if self
             .waiters

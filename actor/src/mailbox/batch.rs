@@ -1,14 +1,22 @@
-//! What the consumer has taken: messages it may handle now, and more that are still queued.
+//! The consumer's local buffer of messages taken from the mailbox.
+//!
+//! # Design
+//!
+//! Capacity is released gradually, because releasing a whole batch would let a sender get a full
+//! capacity ahead of the handler. Mailboxes in which a message can be evicted or overtaken (lanes,
+//! coalescing, `DropOldest`) hand out one message at a time, so that those policies see everything
+//! that is queued. So do the mailboxes of workers in a pool that routes by load.
 
 use std::collections::VecDeque;
 
 use super::envelope::Envelope;
 
-/// The consumer's end of the queue.
+/// The consumer's local buffer of messages.
 ///
-/// A plain queue is taken whole, by a swap that moves no message, and counts as queued until visit
-/// by visit the mailbox lets the consumer have some: `ready` says how many it may handle before it
-/// must look in again. So places become free in steps, and nobody is moved twice.
+/// The consumer takes the entire FIFO queue by swapping buffers, which moves no message. Those
+/// messages still count against the mailbox's capacity until the mailbox releases them, a limited
+/// number per receive call. `ready` is the number that the consumer may handle before it must call
+/// the mailbox again. Capacity is thus freed gradually, and no message is moved twice.
 pub(crate) struct Batch<M> {
     pub(super) messages: VecDeque<Envelope<M>>,
     pub(super) ready: usize,
@@ -22,7 +30,7 @@ impl<M> Batch<M> {
         }
     }
 
-    /// The next message that may be handled.
+    /// Removes the next message that is ready to be handled.
     #[inline]
     pub(crate) fn pop(&mut self) -> Option<Envelope<M>> {
         if self.ready == 0 {
@@ -32,23 +40,23 @@ impl<M> Batch<M> {
         self.messages.pop_front()
     }
 
-    /// How many messages may be handled.
+    /// Returns the number of messages that are ready to be handled.
     pub(crate) fn len(&self) -> usize {
         self.ready
     }
 
-    /// Puts something before all that is queued.
+    /// Inserts a message ahead of all others.
     pub(crate) fn push_front(&mut self, envelope: Envelope<M>) {
         self.ready += 1;
         self.messages.push_front(envelope);
     }
 
-    /// The one behind so many others.
+    /// Returns the message at `index`, counted from the front.
     pub(crate) fn get_mut(&mut self, index: usize) -> Option<&mut Envelope<M>> {
         self.messages.get_mut(index)
     }
 
-    /// Everything that was taken, for its burial.
+    /// Removes all messages, ready or not, so that they can be recorded as dead letters.
     pub(crate) fn take_all(&mut self) -> VecDeque<Envelope<M>> {
         self.ready = 0;
         std::mem::take(&mut self.messages)

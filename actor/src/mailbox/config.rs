@@ -1,4 +1,5 @@
-//! How a mailbox is to be: capacity, what to do when it is full, lanes, bytes, coalescing.
+//! Mailbox configuration: capacity, overflow policy, priority lanes, byte limit, coalescing and
+//! load shedding.
 
 use std::fmt;
 
@@ -10,32 +11,34 @@ use super::lanes::Lanes;
 use crate::failure::catch_panic;
 use crate::key::Key;
 
-/// What a full mailbox does with one more message.
+/// The policy for a message that is sent to a full mailbox.
 ///
-/// | policy | `tell` | `try_tell` | `ask` | the message that goes |
+/// | policy | `tell` | `try_tell` | `ask` | dropped message |
 /// | --- | --- | --- | --- | --- |
 /// | [`Wait`](Self::Wait) | waits, then `Timeout(m)` | `Full(m)` | waits, then `Full` | none |
 /// | [`Reject`](Self::Reject) | `Full(m)` at once | `Full(m)` | `Full` at once | none |
-/// | [`DropNewest`](Self::DropNewest) | `Ok`, dropped | `Ok`, dropped | `Full` at once | the new one |
-/// | [`DropOldest`](Self::DropOldest) | `Ok` | `Ok` | waits for its answer | the oldest one |
+/// | [`DropNewest`](Self::DropNewest) | `Ok`, dropped | `Ok`, dropped | `Full` at once | newest |
+/// | [`DropOldest`](Self::DropOldest) | `Ok` | `Ok` | waits for the reply | oldest |
 ///
-/// Whatever is dropped is counted and becomes a dead letter; the asker of a displaced message is
-/// told `Displaced`.
+/// Every dropped message is counted and becomes a dead letter. An `ask` whose message is displaced
+/// returns `Displaced`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 #[doc(alias = "OverflowStrategy")]
 pub enum Overflow {
-    /// Senders wait for room, in order, at most their time-out. The default: nothing is lost, and a
-    /// slow actor slows its senders down.
+    /// Senders wait for capacity in FIFO order, up to their timeout. This is the default: no
+    /// message is lost, and a slow actor applies backpressure to its senders.
     #[default]
     Wait,
-    /// Senders are refused at once and keep their message.
+    /// The send fails immediately, and the sender gets its message back.
     Reject,
-    /// The new message is dropped: for samples of which the first ones count.
+    /// The new message is dropped. Use this when the earliest samples matter most.
     DropNewest,
-    /// The oldest message is dropped: for samples of which the latest ones count. With lanes it is
-    /// the oldest of the lowest lane that holds one, and a newcomer below all of them goes itself.
-    /// In a mailbox bounded in bytes as many go as stand in the newcomer's way.
+    /// The oldest message is dropped. Use this when the latest samples matter most.
+    ///
+    /// With priority lanes, the oldest message of the lowest-priority non-empty lane is dropped. If
+    /// the new message has a lower priority than every queued message, it is dropped instead. With
+    /// a byte limit, as many messages are dropped as are needed to admit the new one.
     DropOldest,
 }
 
@@ -44,7 +47,7 @@ type LaneFn<M> = Box<dyn Fn(&M) -> usize + Send + Sync>;
 type SizeFn<M> = Box<dyn Fn(&M) -> usize + Send + Sync>;
 type KeyFn<M> = Box<dyn Fn(&M) -> Option<Key> + Send + Sync>;
 
-/// The settings of one mailbox, given where its actor is spawned.
+/// The configuration of a mailbox, set with [`Spawn::mailbox`](crate::Spawn::mailbox).
 ///
 /// ```no_run
 /// # use greenroom::prelude::*;
@@ -60,7 +63,7 @@ type KeyFn<M> = Box<dyn Fn(&M) -> Option<Key> + Send + Sync>;
 /// ```
 #[doc(alias = "MailboxSelector", alias = "BoundedMailbox")]
 pub struct MailboxConfig<M> {
-    /// `None` without a bound.
+    /// The maximum number of queued messages, or `None` if the mailbox is unbounded.
     capacity: Option<usize>,
     overflow: Overflow,
     lanes: usize,
@@ -74,8 +77,9 @@ pub struct MailboxConfig<M> {
 }
 
 impl<M> MailboxConfig<M> {
-    /// Room for 1,024 messages: enough to keep a consumer busy between two visits of a slow
-    /// producer, little enough that a stuck actor is noticed before memory is.
+    /// The default capacity: 1,024 messages. This is large enough to keep the actor busy between
+    /// bursts from a producer, and small enough that a stuck actor is noticed before it exhausts
+    /// memory.
     pub const DEFAULT_CAPACITY: usize = 1_024;
 
     pub(crate) fn new() -> Self {
@@ -93,42 +97,47 @@ impl<M> MailboxConfig<M> {
         }
     }
 
-    /// Lets the actor take one message at each visit, so that all others are seen to wait.
+    /// Makes the actor dequeue one message at a time, so that all others still count as queued.
     pub(crate) fn disable_batching(mut self) -> Self {
         self.batching_disabled = true;
         self
     }
 
-    /// Sets how many messages may wait: 1,024 unless set, at least 1. The actor takes up to 256 of
-    /// them at a visit, so a sender can be that much further ahead of the handler. More than
-    /// `u32::MAX` counts as `u32::MAX`.
+    /// Sets the maximum number of queued messages. It must be at least 1, and is capped at
+    /// `u32::MAX`. Default: 1,024.
+    ///
+    /// The actor dequeues up to 256 messages at a time, so a sender can be that many messages
+    /// further ahead of the handler.
     #[must_use]
     pub fn capacity(mut self, messages: usize) -> Self {
         self.capacity = Some(messages);
         self
     }
 
-    /// Takes the bound away. Rarely right: a mailbox that grows while its actor is slow ends in an
-    /// out-of-memory kill, far from the cause. Only for senders that are bounded otherwise.
+    /// Removes the capacity limit.
+    ///
+    /// Use this only if the senders are bounded in some other way. An unbounded mailbox grows while
+    /// its actor is slow, which can end in an out-of-memory kill that is hard to trace to its
+    /// cause.
     #[must_use]
     pub fn unbounded(mut self) -> Self {
         self.capacity = None;
         self
     }
 
-    /// Sets what happens when it is full: senders wait unless set.
+    /// Sets the policy for messages sent to a full mailbox. Default: [`Overflow::Wait`].
     #[must_use]
     pub fn overflow(mut self, overflow: Overflow) -> Self {
         self.overflow = overflow;
         self
     }
 
-    /// Sorts messages into 2 to 8 lanes; `lane` gives each message's, 0 the most urgent, larger
-    /// ones than the last count as the last.
+    /// Splits the mailbox into `lanes` priority lanes, from 2 to 8. `lane` returns the lane of a
+    /// message. Lane 0 has the highest priority, and out-of-range values select the last lane.
     ///
-    /// Lanes share the actor by weight, 8 to 1 between the first and the last unless
-    /// [`weights`](Self::weights) are given, so the last is never starved. Order is kept within
-    /// each sender and lane.
+    /// Lanes are served by weighted round robin, so the last lane is never starved. The default
+    /// ratio between the first and the last lane is 8 to 1; see [`weights`](Self::weights).
+    /// Messages from one sender to one lane stay in order.
     #[must_use]
     pub fn priority(
         mut self,
@@ -140,17 +149,21 @@ impl<M> MailboxConfig<M> {
         self
     }
 
-    /// Sets how many messages each lane may have handled in a round in which all have some: one
-    /// number of at least 1 for each lane of [`priority`](Self::priority), the most urgent first.
+    /// Sets the number of messages that are taken from each lane per round while all lanes are
+    /// non-empty. Give one weight of at least 1 for each lane of [`priority`](Self::priority),
+    /// highest priority first.
     #[must_use]
     pub fn weights(mut self, weights: &[u32]) -> Self {
         self.weights = Some(weights.to_vec());
         self
     }
 
-    /// Bounds the mailbox in bytes as well, as `size` counts them. The bound is soft: a message is
-    /// taken while less than `max` is queued, so that one larger than the bound can pass at all. A
-    /// place that a sender holds counts as the mean of what came lately.
+    /// Additionally limits the mailbox to `max` bytes. `size` returns the size of a message in
+    /// bytes.
+    ///
+    /// The limit is soft: a message is accepted whenever fewer than `max` bytes are queued, so that
+    /// a message larger than the limit can still be delivered. A slot that a sender has reserved
+    /// counts as the average size of recent messages.
     #[must_use]
     pub fn max_bytes(
         mut self,
@@ -162,8 +175,10 @@ impl<M> MailboxConfig<M> {
         self
     }
 
-    /// Keeps only the newest message of each key: it takes the queued one's place in the queue,
-    /// which becomes a dead letter. Messages without a key, and of other lanes, stay as they are.
+    /// Keeps only the newest queued message for each key returned by `key`.
+    ///
+    /// A new message takes over the queue position of the message with the same key, which becomes
+    /// a dead letter. Messages without a key, and messages in different lanes, are not coalesced.
     #[must_use]
     pub fn coalesce<K: Into<Key>>(
         mut self,
@@ -173,16 +188,20 @@ impl<M> MailboxConfig<M> {
         self
     }
 
-    /// Sheds messages when they have to wait too long: while all of them waited longer than a
-    /// target for the length of an interval (CoDel), those that waited too long for their
-    /// [`Criticality`](greenroom_resilience::Criticality) are not handled. An asker is told
-    /// [`AskError::Shed`](crate::AskError::Shed), a tell is a dead letter; nothing is shed unless
-    /// set. Each lane is a queue of its own.
+    /// Enables load shedding based on queueing delay (CoDel). Default: disabled.
     ///
-    /// For requests that come faster than they can be handled: without it each is handled just when
-    /// its asker has given up. The [guide](crate::guide::guarded#shedding) says more.
+    /// Once every message has waited longer than the target delay for a whole interval, the mailbox
+    /// drops the messages that have waited too long for their
+    /// [`Criticality`](greenroom_resilience::Criticality). A shed `ask` returns
+    /// [`AskError::Shed`](crate::AskError::Shed), and a shed `tell` becomes a dead letter. Each
+    /// lane is monitored separately.
     ///
-    /// The actor then takes messages one by one, and each costs two looks at the clock.
+    /// Use this when requests can arrive faster than the actor handles them. Without shedding, an
+    /// overloaded actor handles each request just as its caller times out. See the
+    /// [guide](crate::guide::guarded#shedding) for details.
+    ///
+    /// With shedding enabled, the actor dequeues messages one at a time, and each message costs two
+    /// clock reads.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -200,7 +219,8 @@ impl<M> MailboxConfig<M> {
         self
     }
 
-    /// Checks the settings and splits them: numbers for the queue, closures for its senders.
+    /// Validates the configuration and splits it into the queue's limits and the closures that
+    /// senders run.
     pub(crate) fn build(self) -> Result<MailboxPolicy<M>, MailboxConfigError> {
         if self.capacity == Some(0) {
             return Err(MailboxConfigError::ZeroCapacity);
@@ -237,7 +257,7 @@ impl<M> MailboxConfig<M> {
     }
 }
 
-/// From 8 down to 1 in even ratios.
+/// Returns the default priority lane weights, which decrease geometrically from 8 to 1.
 fn default_weights(lanes: usize) -> Vec<u32> {
     let steps = lanes.saturating_sub(1).max(1) as f64;
     (0..lanes)
@@ -255,18 +275,18 @@ impl<M> fmt::Debug for MailboxConfig<M> {
     }
 }
 
-/// Settings that were checked.
+/// A validated mailbox configuration.
 pub(crate) struct MailboxPolicy<M> {
-    /// `None` without a bound.
+    /// The maximum number of queued messages, or `None` if the mailbox is unbounded.
     pub(crate) capacity: Option<usize>,
     pub(crate) overflow: Overflow,
     pub(crate) batching_disabled: bool,
-    /// Absent for the plain first-in, first-out mailbox.
+    /// The lane, size, coalescing and shedding settings, or `None` for a plain FIFO mailbox.
     pub(crate) classifier: Option<Box<Classifier<M>>>,
 }
 
 impl<M> Default for MailboxPolicy<M> {
-    /// What the default settings come to.
+    /// Returns the policy that the default `MailboxConfig` builds.
     fn default() -> Self {
         Self {
             capacity: Some(MailboxConfig::<M>::DEFAULT_CAPACITY),
@@ -277,7 +297,7 @@ impl<M> Default for MailboxPolicy<M> {
     }
 }
 
-/// The user's closures over messages, with the numbers that belong to them.
+/// The user closures that compute a message's lane, size and key, with their related settings.
 pub(crate) struct Classifier<M> {
     lane_fn: Option<LaneFn<M>>,
     size_fn: Option<SizeFn<M>>,
@@ -285,22 +305,24 @@ pub(crate) struct Classifier<M> {
     pub(crate) max_bytes: usize,
     pub(crate) shed: Option<CodelConfig>,
     pub(crate) weights: Vec<u32>,
-    /// A pointer, so that actors with the default mailbox do not instantiate the constructor.
+    /// The constructor of the lane queue. A function pointer, so that actors with the default
+    /// mailbox do not instantiate it.
     pub(super) new_lanes: NewLanesFn<M>,
 }
 
-/// What the closures said of one message.
+/// The attributes that the [`Classifier`] computed for one message.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct MessageAttrs {
     pub(crate) lane: usize,
     pub(crate) bytes: usize,
     pub(crate) key: Option<Key>,
-    /// Not the closures' word, but the sender's.
+    /// The message's priority for load shedding. Set by the sender, not by a closure.
     pub(crate) criticality: Criticality,
 }
 
 impl<M> Classifier<M> {
-    /// Asks the closures, before any lock; `None` when one of them panicked.
+    /// Runs the closures on `message`. Returns `None` if one of them panics. Must be called without
+    /// holding the mailbox's lock.
     pub(crate) fn classify(&self, message: &M, criticality: Criticality) -> Option<MessageAttrs> {
         try_classify(criticality, &|attrs| {
             if let Some(lane) = &self.lane_fn {
@@ -315,14 +337,14 @@ impl<M> Classifier<M> {
         })
     }
 
-    /// Whether messages could be reordered, replaced or shed, so that none may be taken ahead of
-    /// its turn.
+    /// Returns whether queued messages can be reordered, replaced or shed, in which case they must
+    /// be dequeued one at a time.
     pub(crate) fn disables_batching(&self) -> bool {
         self.lane_fn.is_some() || self.key_fn.is_some() || self.shed.is_some()
     }
 }
 
-/// Fills in a stamp by running user code. Logs a panic and returns `None`.
+/// Fills in a message's attributes by running user code. On a panic, logs it and returns `None`.
 fn try_classify(
     criticality: Criticality,
     fill: &dyn Fn(&mut MessageAttrs),
@@ -332,7 +354,9 @@ fn try_classify(
         ..MessageAttrs::default()
     };
     catch_panic(|| fill(&mut attrs))
-        .inspect_err(|failure| tracing::error!(%failure, "a mailbox policy's closure failed"))
+        .inspect_err(|failure| {
+            tracing::error!(%failure, "mailbox lane, size or key function panicked");
+        })
         .ok()?;
     Some(attrs)
 }
@@ -375,7 +399,7 @@ mod tests {
             MailboxConfig::<u8>::new().build(),
             MailboxPolicy::<u8>::default(),
         );
-        let built = built.expect("they work");
+        let built = built.expect("the default configuration is valid");
         assert_eq!(built.capacity, default.capacity);
         assert_eq!(built.overflow, default.overflow);
         assert_eq!(built.batching_disabled, default.batching_disabled);

@@ -1,4 +1,11 @@
-//! What lies in a mailbox: the message, unboxed, and what rare messages carry beside it.
+//! Mailbox entries: an unboxed message and its optional attachment.
+//!
+//! # Design
+//!
+//! Asks, deadlines, task results, spans and injected faults all use one `Arc<dyn Attachment>`, so
+//! the message loop has a single path for them and needs no enum of the kinds that features add.
+//! The cost is two words per envelope. An ask's attachment is also its reply slot, so an ask
+//! allocates once.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,15 +17,15 @@ use tokio::time::Instant;
 use tracing::Span;
 
 #[cfg(feature = "remote")]
-use super::trace::TraceParent;
+use super::trace_parent::TraceParent;
 use crate::dead_letters::DeadLetterReason;
 use crate::environment::Environment;
 use crate::failure::Failure;
 
-/// A message on its way to a handler.
+/// A mailbox entry: a message and its optional metadata, such as an ask's reply state.
 pub(crate) struct Envelope<M> {
     pub(crate) message: M,
-    /// Asks, tells with a deadline and piped results have one; a plain tell has none.
+    /// The metadata of an ask, a tell with a deadline or a task result. `None` for a plain tell.
     pub(crate) attachment: Option<Arc<dyn Attachment>>,
 }
 
@@ -37,72 +44,73 @@ impl<M> Envelope<M> {
     }
 }
 
-/// What travels beside a message and is told what becomes of it.
+/// Metadata that accompanies a message and receives callbacks as the message is processed.
 ///
-/// One can be put around another: what it does not do itself, it leaves to the inner one.
+/// Attachments can be nested. The default method implementations delegate to the inner attachment.
 pub(crate) trait Attachment: Send + Sync {
-    /// The one that this was put around.
+    /// Returns the attachment that this one wraps.
     fn inner(&self) -> Option<&dyn Attachment> {
         None
     }
 
-    /// The message is about to be handed to its handler, in the actor's `instance`-th life.
+    /// Decides whether instance number `instance` may handle the message. Called just before the
+    /// handler starts.
     fn on_start(&self, instance: u32) -> StartDecision {
         self.inner()
             .map_or(StartDecision::Proceed, |inner| inner.on_start(instance))
     }
 
-    /// Another poll of the handler begins.
+    /// Notifies the attachment that a suspended handler is about to be polled again.
     fn on_resume(&self, environment: &Environment) {
         if let Some(inner) = self.inner() {
             inner.on_resume(environment);
         }
     }
 
-    /// How much it matters that the message is handled, when not all can be.
+    /// Returns the message's priority for load shedding.
     fn criticality(&self) -> Criticality {
         self.inner()
             .map_or_else(Criticality::default, |inner| inner.criticality())
     }
 
-    /// Until when somebody waits for what the handler does.
+    /// Returns the deadline after which the caller stops waiting for the result.
     fn deadline(&self, environment: &Environment) -> Option<Deadline> {
         self.inner().and_then(|inner| inner.deadline(environment))
     }
 
-    /// When its handler has to have begun with it, unless somebody waits for the answer.
+    /// Returns the time by which the handler must start, for a message that expects no reply.
     #[cfg(feature = "remote")]
     fn start_deadline(&self) -> Option<Instant> {
         self.inner().and_then(|inner| inner.start_deadline())
     }
 
-    /// A poll of the handler has ended so.
+    /// Notifies the attachment of the result of a poll of the handler.
     fn on_poll_end(&self, status: &HandlerStatus) {
         if let Some(inner) = self.inner() {
             inner.on_poll_end(status);
         }
     }
 
-    /// Whether nobody waits any more for what a handler does with the message.
+    /// Returns whether the caller is no longer waiting for the result.
     fn is_finished(&self) -> bool {
         self.inner().is_some_and(|inner| inner.is_finished())
     }
 
-    /// Lets the span of the message, where its actor traces them, follow from the one in which it
-    /// was sent.
+    /// Marks the message's `span` as following from the sender's span. Called only if the actor
+    /// traces its messages.
     fn link_span(&self, span: &Span) {
         if let Some(inner) = self.inner() {
             inner.link_span(span);
         }
     }
 
-    /// The span of another node in which it was sent.
+    /// Returns the trace context of the sender, if the message came from another node.
     #[cfg(feature = "remote")]
     fn trace_parent(&self) -> Option<TraceParent> {
         self.inner().and_then(|inner| inner.trace_parent())
     }
 
-    /// The message left the mailbox without being handled.
+    /// Notifies the attachment that the message left the mailbox without being handled.
     fn on_refused(&self, reason: RefusalReason) {
         if let Some(inner) = self.inner() {
             inner.on_refused(reason);
@@ -110,16 +118,16 @@ pub(crate) trait Attachment: Send + Sync {
     }
 }
 
-/// Whether a handler may begin with a message.
+/// The decision on whether a dequeued message is passed to the handler.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StartDecision {
-    /// It may.
+    /// Handle the message.
     Proceed,
-    /// Its deadline has passed, or nobody waits for its answer any more.
+    /// Skip the message: its deadline has passed, or the caller is no longer waiting.
     Expired,
-    /// It is the result of a task of an earlier instance.
+    /// Skip the message: it is the result of a task of an earlier instance.
     Stale,
-    /// The test kit wants this message to fail.
+    /// Fail the actor on this message, as requested by the test kit.
     #[cfg_attr(
         not(feature = "testkit"),
         allow(dead_code, reason = "only the test kit injects faults")
@@ -127,12 +135,12 @@ pub(crate) enum StartDecision {
     InjectFault,
 }
 
-/// How a poll of a handler ended, for the asker of the message in hand.
+/// The result of one poll of a handler, as reported to the current message's attachment.
 #[derive(Debug, Clone)]
 pub(crate) enum HandlerStatus {
-    /// The handler goes on later.
+    /// The handler is suspended and will be polled again.
     Pending,
-    /// The handler ended well.
+    /// The handler completed successfully.
     Handled,
     /// The handler failed.
     Failed(Failure),
@@ -140,30 +148,30 @@ pub(crate) enum HandlerStatus {
     Killed,
 }
 
-/// Why a message was not taken, or taken and never handled.
+/// The reason why a message was not accepted, or was accepted but never handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RefusalReason {
-    /// No room; whether waiting for room makes sense is the policy's to say.
+    /// The mailbox is full. `may_wait` is set if the overflow policy lets the sender wait.
     Full { may_wait: bool },
-    /// No room, and the policy drops newcomers.
+    /// The mailbox is full, and the overflow policy drops new messages.
     Overflow,
-    /// This sender has done so much without waiting that it has to yield first: others of its
-    /// thread would starve.
+    /// The sender's task has exhausted its cooperative budget and must yield, so that it does not
+    /// starve other tasks on its thread.
     MustYield,
-    /// The actor has stopped, or will before it would come to this message.
+    /// The actor has stopped, or will stop before it reaches this message.
     Stopped,
-    /// A newer message took its place.
+    /// A newer message replaced this one.
     Displaced,
-    /// It waited in the mailbox beyond its deadline.
+    /// The message's deadline passed while it was queued.
     Expired,
-    /// It waited too long in a mailbox that sheds.
+    /// The message was dropped by load shedding because it was queued for too long.
     Shed,
-    /// A closure of the mailbox's policy, or of an adapter, panicked over it.
+    /// A closure of the mailbox configuration or of an adapter panicked on this message.
     ClosurePanicked,
 }
 
 impl RefusalReason {
-    /// As what a message counts that was refused when nobody was left to take it back.
+    /// Returns the dead-letter reason for a refused message that cannot be returned to its sender.
     pub(crate) fn dead_letter_reason(self) -> DeadLetterReason {
         match self {
             Self::Stopped => DeadLetterReason::Stopped,

@@ -1,30 +1,30 @@
-//! What can be wrong with the settings of a mailbox.
+//! Mailbox configuration errors.
 
 use greenroom_resilience::shed::LoadShedderConfigError;
 use thiserror::Error;
 
-/// A mailbox that can't be built; nothing was spawned.
+/// An invalid mailbox configuration. The actor is not spawned.
 #[derive(Debug, Clone, Copy, PartialEq, Error)]
 #[non_exhaustive]
 pub enum MailboxConfigError {
-    /// A mailbox without room could never deliver; give a capacity of at least 1.
-    #[error("a mailbox needs a capacity of at least 1")]
+    /// The capacity is zero, so no message could ever be delivered.
+    #[error("mailbox `capacity` must be at least 1")]
     ZeroCapacity,
-    /// A bound of zero bytes would refuse everything; give at least 1.
-    #[error("a mailbox bounded in bytes needs a bound of at least 1 byte")]
+    /// The byte limit is zero, so every message would be refused.
+    #[error("mailbox `max_bytes` must be at least 1")]
     ZeroBytes,
-    /// A mailbox has 2 to 8 lanes; one lane is the plain mailbox.
-    #[error("a mailbox has 2 to 8 lanes, not {0}")]
+    /// The number of priority lanes is not between 2 and 8. For a single lane, omit `priority`.
+    #[error("mailbox `priority` requires 2 to 8 lanes, got {0}")]
     InvalidLaneCount(usize),
-    /// Each lane needs one weight of at least 1.
-    #[error("{lanes} lanes need as many weights, each at least 1, not {weights}")]
+    /// The number of weights differs from the number of lanes, or a weight is zero.
+    #[error("mailbox `weights` needs one nonzero weight per lane, got {weights} for {lanes} lanes")]
     InvalidWeights {
-        /// How many lanes there are.
+        /// The number of lanes.
         lanes: usize,
-        /// How many usable weights were given.
+        /// The number of nonzero weights that were given.
         weights: usize,
     },
-    /// The queue time by which it is to shed can't work.
-    #[error("the mailbox can't shed so: {0}")]
+    /// The load shedding configuration is invalid.
+    #[error("invalid mailbox `shed` configuration: {0}")]
     Shed(#[from] LoadShedderConfigError),
 }

@@ -1,4 +1,13 @@
-//! The queue with lanes, a byte count and keys: everything beyond first-in, first-out.
+//! The queue for mailboxes that use priority lanes, a byte limit, coalescing or load shedding.
+//!
+//! # Design
+//!
+//! A mailbox that sheds load uses this queue even if it has a single lane, so the plain FIFO path
+//! needs no timestamps or extra branch. Each lane has its own CoDel state, because the delay in one
+//! lane says nothing about the delay in another.
+//!
+//! The byte limit is soft. A slot is reserved before its message is converted, so that an error can
+//! return the caller's original message, and admission therefore cannot depend on the size.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -13,26 +22,26 @@ use crate::key::Key;
 
 struct Slot {
     criticality: Criticality,
-    /// When it was queued, where that matters.
+    /// The time at which the message was queued. Zero unless shedding is enabled.
     enqueued_at: Duration,
     bytes: usize,
     key: Option<Key>,
 }
 
-/// One lane: positions count from the first message it ever held.
+/// One priority lane. The positions in `keys` count from the first message that it ever held.
 struct Lane {
     slots: VecDeque<Slot>,
     total_removed: u64,
-    /// Wider than one size, which is what a closure of the user's says: no sum of them overflows.
+    /// The total size of the lane's messages. Wider than `usize`, so that the sum cannot overflow.
     bytes: u128,
     weight: u32,
     credit: u32,
     keys: BTreeMap<Key, u64>,
-    /// Sheds, where the mailbox is to: each lane is a queue of its own.
+    /// The lane's own CoDel state, if shedding is enabled.
     codel: Option<Codel>,
 }
 
-/// Weighted lanes; the lock's owner is the only caller.
+/// A queue with weighted priority lanes. Accessed only under the mailbox's lock.
 pub(super) struct Lanes<M> {
     pub(super) index: LaneIndex,
     /// The messages of each lane, in the same order as its slots in `index`.
@@ -43,10 +52,10 @@ pub(super) struct Lanes<M> {
 pub(super) struct LaneIndex {
     lanes: Vec<Lane>,
     max_bytes: usize,
-    /// The mean size of what came lately: as much a reserved place counts, since what will take
-    /// it is not known yet.
+    /// The moving average of recent message sizes, in bytes. A reserved slot counts as this size,
+    /// because its message is not yet known.
     mean_message_size: usize,
-    /// Where messages are shed by how long they wait.
+    /// The load shedding state, or `None` if shedding is disabled.
     shedding: Option<Shedding>,
 }
 
@@ -74,8 +83,8 @@ impl<M> Lanes<M> {
         self.index.push(attrs);
     }
 
-    /// Puts a message in the place of the queued one of its lane and key, which comes back;
-    /// `Err` gives the message back when there is none.
+    /// Replaces the queued message that has the same lane and key, and returns it. If there is
+    /// none, returns `envelope` in `Err`.
     pub(super) fn replace(
         &mut self,
         envelope: Envelope<M>,
@@ -90,13 +99,13 @@ impl<M> Lanes<M> {
         }
     }
 
-    /// Takes the next message in turn.
+    /// Removes the next message in weighted round-robin order.
     pub(super) fn pop(&mut self) -> Option<Envelope<M>> {
         let lane = self.index.pop()?;
         self.pop_front(lane)
     }
 
-    /// Takes the next message in turn; `Err` when it is to be shed.
+    /// Removes the next message like `pop`, but returns it in `Err` if it must be shed.
     pub(super) fn pop_or_shed(&mut self) -> Option<Result<Envelope<M>, Envelope<M>>> {
         Some(match self.index.pop_or_shed()? {
             Ok(lane) => Ok(self.pop_front(lane)?),
@@ -104,7 +113,7 @@ impl<M> Lanes<M> {
         })
     }
 
-    /// Removes the message that [`LaneIndex::displace`] selects.
+    /// Evicts the oldest lowest-priority message, as selected by [`LaneIndex::displace`].
     pub(super) fn displace(&mut self, lane: usize) -> Option<Envelope<M>> {
         let lane = self.index.displace(lane)?;
         self.pop_front(lane)
@@ -147,13 +156,13 @@ impl LaneIndex {
         self.lanes.iter().map(|lane| lane.slots.len()).sum()
     }
 
-    /// Whether less than the bound is queued, with so many places reserved.
+    /// Returns whether the queued bytes plus the estimate for `reserved` slots are below the limit.
     pub(super) fn has_byte_capacity(&self, reserved: usize) -> bool {
         let reserved = reserved as u128 * self.mean_message_size as u128;
         self.bytes_above(self.lanes.len()) + reserved < self.max_bytes as u128
     }
 
-    /// The bytes queued in the lanes above `lane`.
+    /// Returns the number of bytes queued in lanes with a higher priority than `lane`.
     fn bytes_above(&self, lane: usize) -> u128 {
         self.lanes[..lane].iter().map(|lane| lane.bytes).sum()
     }
@@ -172,13 +181,13 @@ impl LaneIndex {
             .map_or(0, |shedding| shedding.shed_count)
     }
 
-    /// The time since the mailbox was made, where that matters.
+    /// Returns the time since the mailbox was created, or zero if shedding is disabled.
     fn now(&self) -> Duration {
         let shedding = self.shedding.as_ref();
         shedding.map_or(Duration::ZERO, |shedding| shedding.origin.elapsed())
     }
 
-    /// How many messages each lane has taken in so far.
+    /// Returns the number of messages that have ever been added to each lane.
     pub(super) fn total_enqueued(&self) -> Vec<u64> {
         self.lanes
             .iter()
@@ -186,7 +195,7 @@ impl LaneIndex {
             .collect()
     }
 
-    /// How many messages have left each lane.
+    /// Returns the number of messages that have ever been removed from each lane.
     pub(super) fn total_removed(&self) -> Vec<u64> {
         self.lanes.iter().map(|lane| lane.total_removed).collect()
     }
@@ -218,18 +227,18 @@ impl LaneIndex {
         let slot = &mut lane.slots[position];
         lane.bytes = lane.bytes - slot.bytes as u128 + attrs.bytes as u128;
         slot.bytes = attrs.bytes;
-        // It has the other's place, and with it the other's wait.
+        // The new message inherits the old one's position and therefore its enqueue time.
         slot.criticality = attrs.criticality;
         Some(position)
     }
 
-    /// Removes the next slot and returns its lane: lanes share by weight, earlier lanes first.
+    /// Removes the next slot in weighted round-robin order and returns its lane.
     fn pop(&mut self) -> Option<usize> {
         let index = self.next_lane()?;
         self.pop_front(index).map(|_| index)
     }
 
-    /// Removes the next slot and returns its lane; `Err` when it is to be shed.
+    /// Removes the next slot and returns its lane, in `Err` if the message must be shed.
     fn pop_or_shed(&mut self) -> Option<Result<usize, usize>> {
         let index = self.next_lane()?;
         let slot = self.pop_front(index)?;
@@ -245,12 +254,13 @@ impl LaneIndex {
         self.shedding
             .iter_mut()
             .for_each(|shedding| shedding.shed_count += 1);
-        // It is not handled: its lane may have another in its stead.
+        // Refund the credit: a shed message does not count against its lane's share.
         self.lanes[index].credit += 1;
         Some(Err(index))
     }
 
-    /// Whose turn it is.
+    /// Selects the first non-empty lane that has credit left, and charges it one credit. Starts a
+    /// new round if there is none.
     fn next_lane(&mut self) -> Option<usize> {
         let next = |lanes: &[Lane]| {
             lanes
@@ -267,8 +277,9 @@ impl LaneIndex {
         Some(index)
     }
 
-    /// Makes room for a message of `lane`: the oldest of the lowest lane that holds one goes,
-    /// unless what stands above `lane` fills the mailbox by itself.
+    /// Frees capacity for a message in `lane` by removing the oldest slot of the lowest-priority
+    /// non-empty lane, and returns that lane. Returns `None` if only higher-priority messages are
+    /// queued, or if they alone reach the byte limit.
     fn displace(&mut self, lane: usize) -> Option<usize> {
         if self.bytes_above(lane) >= self.max_bytes as u128 {
             return None;

@@ -1,4 +1,4 @@
-//! The mailbox under loom: no lost wake-up, no lost message, order, bounds, close.
+//! Loom tests of the mailbox: lost wakeups, lost messages, ordering, capacity and closing.
 //!
 //! Run with `RUSTFLAGS="--cfg greenroom_loom" cargo test -p greenroom --release --lib loom`.
 
@@ -20,7 +20,7 @@ fn mailbox(capacity: usize) -> Arc<Mailbox<Message>> {
     Arc::new(Mailbox::new(policy.unwrap()))
 }
 
-/// Sends in order, waiting for room as `tell` does; says how many were taken.
+/// Sends `count` messages in order, waiting for capacity like `tell`. Returns the number accepted.
 async fn send(mailbox: &Mailbox<Message>, sender: u8, count: u8) -> u8 {
     for seq in 0..count {
         let message = (sender, seq);
@@ -45,7 +45,7 @@ async fn send(mailbox: &Mailbox<Message>, sender: u8, count: u8) -> u8 {
     count
 }
 
-/// Takes until `count` messages have come, or the mailbox is closed and empty.
+/// Receives until `count` messages have arrived, or the mailbox is closed and empty.
 async fn receive(mailbox: &Mailbox<Message>, count: usize) -> Vec<Message> {
     let mut batch = Batch::new();
     let mut received = Vec::new();
@@ -68,16 +68,16 @@ async fn receive(mailbox: &Mailbox<Message>, count: usize) -> Vec<Message> {
             Received::Batch => {
                 received.extend(std::iter::from_fn(|| batch.pop()).map(|e| e.message));
             }
-            Received::Signal(_) => unreachable!("nobody leaves a notice"),
+            Received::Signal(_) => unreachable!("these tests push no signals"),
             Received::Drained => break,
-            Received::Empty => unreachable!("it sleeps instead"),
-            Received::Shed(_) => unreachable!("no mailbox here sheds"),
+            Received::Empty => unreachable!("`poll_recv` returns `Pending` when empty"),
+            Received::Shed(_) => unreachable!("these tests do not enable shedding"),
         }
     }
     received
 }
 
-/// Waits to be woken, without another look at the mailbox.
+/// Waits for one wakeup without checking the mailbox again.
 async fn wait_for_wakeup() {
     let mut woken = false;
     poll_fn(|_| {
@@ -92,8 +92,8 @@ async fn wait_for_wakeup() {
     .await;
 }
 
-/// All interleavings with at most two preemptions: nearly all bugs need no more, and the models
-/// take seconds.
+/// Checks all interleavings with at most two preemptions. That is enough to expose nearly all bugs,
+/// and keeps the run time to seconds.
 fn check_model(model: impl Fn() + Sync + Send + 'static) {
     let mut builder = loom::model::Builder::new();
     builder.preemption_bound = Some(2);
@@ -167,7 +167,7 @@ fn loom_close_wakes_all_waiters_and_rejects_later_pushes() {
         assert_eq!(
             assert_in_order(&received, 0),
             usize::from(sent),
-            "as many as were taken"
+            "every accepted message should be received"
         );
         let state = mailbox.state.lock();
         assert_eq!((state.admission.reserved, state.queue.len()), (0, 0));
@@ -216,7 +216,7 @@ fn loom_control_wakeup_is_not_lost() {
         };
         let mut batch = Batch::new();
         block_on(poll_fn(|cx| {
-            // As the actor does: registered first, looked at second.
+            // Like the actor, register the waker before checking the flag.
             assert!(
                 mailbox
                     .poll_recv(&mut batch, &DequeuedCount::default(), cx)

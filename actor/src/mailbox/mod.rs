@@ -1,14 +1,17 @@
-//! The mailbox: a bounded queue behind one lock, with one consumer that takes many at each visit.
+//! The mailbox: a bounded, mutex-protected queue with a single consumer that dequeues in batches.
 //!
-//! Three rules hold everywhere in this folder. Nothing of the user's runs under the lock: closures
-//! over messages run before it, messages are dropped and wakers woken after it. Every place is
-//! accounted for: queued messages and granted reservations together never exceed the capacity. And
-//! whatever leaves the queue without being handled is handed to the caller, who must bury it.
+//! This module maintains three invariants:
+//!
+//! - No user code runs under the lock. Closures over messages run before it is acquired; messages
+//!   are dropped and wakers are woken after it is released.
+//! - Queued messages and granted reservations together never exceed the capacity.
+//! - A message that leaves the queue without being handled is returned to the caller, which must
+//!   record it as a dead letter.
 
 mod admission;
 mod batch;
 mod config;
-mod dequeued;
+mod dequeued_count;
 mod envelope;
 mod error;
 mod lanes;
@@ -18,7 +21,7 @@ mod sender;
 mod signals;
 mod state;
 #[cfg(feature = "remote")]
-mod trace;
+mod trace_parent;
 mod waiters;
 
 #[cfg(all(test, greenroom_loom))]
@@ -29,7 +32,7 @@ mod tests;
 pub(crate) use batch::Batch;
 pub(crate) use config::MailboxPolicy;
 pub use config::{MailboxConfig, Overflow};
-pub(crate) use dequeued::DequeuedCount;
+pub(crate) use dequeued_count::DequeuedCount;
 pub(crate) use envelope::{Attachment, Envelope, HandlerStatus, StartDecision};
 pub use error::MailboxConfigError;
 pub(crate) use receiver::Received;
@@ -39,6 +42,6 @@ pub(crate) use sender::{
 pub(crate) use signals::{QueuedSignal, SignalPayload, SupersededFlag};
 pub(crate) use state::Mailbox;
 #[cfg(feature = "remote")]
-pub(crate) use trace::TraceParent;
+pub(crate) use trace_parent::TraceParent;
 #[cfg(feature = "remote")]
 pub(crate) use waiters::Waiters;

@@ -1,4 +1,4 @@
-//! What is queued: in order, or in lanes.
+//! The mailbox's message storage: either a FIFO queue or priority lanes.
 
 use std::collections::VecDeque;
 
@@ -10,12 +10,12 @@ use super::sender::{Evicted, EvictionReason};
 
 pub(super) enum Queue<M> {
     Fifo {
-        /// The oldest message, which needs no buffer while it is the only one.
+        /// The oldest message, stored inline so that a single message needs no allocation.
         first: Option<Envelope<M>>,
         messages: VecDeque<Envelope<M>>,
-        /// How many the consumer has in its batch that are queued still.
+        /// The number of messages in the consumer's batch that still count as queued.
         in_batch: usize,
-        /// How many have left the queue.
+        /// The number of messages that have ever left the queue.
         total_removed: u64,
     },
     Lanes(Box<Lanes<M>>),
@@ -36,9 +36,9 @@ impl<M> Queue<M> {
             Self::Fifo {
                 first,
                 messages,
-                in_batch: held,
+                in_batch,
                 ..
-            } => held + usize::from(first.is_some()) + messages.len(),
+            } => in_batch + usize::from(first.is_some()) + messages.len(),
             Self::Lanes(lanes) => lanes.index.len(),
         }
     }
@@ -50,13 +50,10 @@ impl<M> Queue<M> {
         }
     }
 
-    /// How many messages were ever queued, lane by lane.
+    /// Returns the number of messages that have ever been queued, per lane.
     pub(super) fn total_enqueued(&self) -> Vec<u64> {
         match self {
-            Self::Fifo {
-                total_removed: left,
-                ..
-            } => vec![left + self.len() as u64],
+            Self::Fifo { total_removed, .. } => vec![total_removed + self.len() as u64],
             Self::Lanes(lanes) => lanes.index.total_enqueued(),
         }
     }
@@ -66,18 +63,19 @@ impl<M> Queue<M> {
             Self::Fifo {
                 first,
                 messages,
-                total_removed: left,
+                total_removed,
                 ..
             } => {
                 let oldest = first.take().or_else(|| messages.pop_front())?;
-                *left += 1;
+                *total_removed += 1;
                 Some(oldest)
             }
             Self::Lanes(lanes) => lanes.pop(),
         }
     }
 
-    /// Adds a message for which there is room; one of its key that it replaces comes back.
+    /// Adds a message and returns the one that it coalesced with, if any. The caller must have
+    /// checked the capacity.
     #[inline(never)]
     pub(super) fn push(
         &mut self,
@@ -119,9 +117,9 @@ impl<M> Queue<M> {
     }
 }
 
-/// Where the next message goes in a plain queue.
+/// The location for the next message in a FIFO queue.
 pub(super) enum FifoSlot<'a, M> {
-    /// It is the only one, and needs no buffer.
+    /// The queue is empty, so the message is stored inline.
     Inline(&'a mut Option<Envelope<M>>),
     Buffer(&'a mut VecDeque<Envelope<M>>),
 }

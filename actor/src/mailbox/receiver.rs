@@ -1,41 +1,41 @@
-//! The consumer's side: taking messages, sleeping, being woken, closing.
+//! The consumer side of the mailbox: receiving, parking, waking and closing.
 
 use std::collections::VecDeque;
 use std::sync::OnceLock;
 use std::task::{Context, Poll, Waker};
 
 use super::batch::Batch;
-use super::dequeued::DequeuedCount;
+use super::dequeued_count::DequeuedCount;
 use super::envelope::Envelope;
 use super::queue::Queue;
 use super::signals::{OrderedSignals, QueuedSignal};
 use super::state::{Mailbox, State};
 
-/// The most messages taken at one visit: enough that the lock and the wake-up cost nothing for
-/// each message, few enough that capacity still bounds how far a sender gets ahead.
+/// The maximum number of messages per receive call. It is large enough to amortize the lock and the
+/// wakeup, and small enough that the capacity still limits how far a sender can get ahead.
 const MAX_BATCH_SIZE: usize = 256;
 
-/// What a visit found.
+/// The result of a receive call.
 #[derive(Debug)]
 pub(crate) enum Received<M> {
     /// One message.
     Message(Envelope<M>),
-    /// Messages, in the batch.
+    /// One or more messages are ready in the batch.
     Batch,
-    /// A message that waited too long; the caller must bury it, and look again.
+    /// A message that was shed. The caller must record it as a dead letter and receive again.
     Shed(Envelope<M>),
-    /// A notice whose turn has come.
+    /// A termination signal that is due, because all messages queued before it have been dequeued.
     Signal(QueuedSignal<M>),
-    /// Nothing at the moment.
+    /// The mailbox is currently empty.
     Empty,
-    /// Nothing, and nothing will come: it is closed.
+    /// The mailbox is empty and closed.
     Drained,
 }
 
 impl<M> Mailbox<M> {
-    /// Takes what is next; messages go into custody, until they are begun.
+    /// Receives the next message, batch or signal. Messages count in `dequeued` until they start.
     pub(crate) fn try_recv(&self, batch: &mut Batch<M>, dequeued: &DequeuedCount) -> Received<M> {
-        debug_assert_eq!(batch.ready, 0, "what was taken is handled first");
+        debug_assert_eq!(batch.ready, 0, "ready messages must be handled first");
         let (received, wakers) = {
             let mut state = self.state.lock();
             (state.try_recv(batch, dequeued), state.grant())
@@ -44,11 +44,12 @@ impl<M> Mailbox<M> {
         received
     }
 
-    /// Takes a message that is alone, and goes to sleep in the same step: the next one wakes the
-    /// consumer, also while it is at work on this one. If it comes to the end of it without having
-    /// waited for anything, it may rest at once.
+    /// Receives the only queued message and parks the consumer in the same step. Returns `None` if
+    /// this fast path does not apply.
     ///
-    /// So a consumer that is woken for one message at a time comes here once for each.
+    /// The next push wakes the consumer even while it is still handling this message. If the
+    /// handler completes without suspending, the consumer can therefore go idle without checking
+    /// the mailbox again, so an actor that receives one message at a time locks once per message.
     #[inline(always)]
     pub(crate) fn recv_single_and_park(
         &self,
@@ -56,20 +57,20 @@ impl<M> Mailbox<M> {
         dequeued: &DequeuedCount,
         cx: &Context<'_>,
     ) -> Option<Envelope<M>> {
-        // First: as soon as the lock is free, a push may have to wake it.
+        // Register first: a push may need the waker as soon as the lock is released.
         self.register_waker(cx);
         self.state.lock().recv_single_and_park(batch, dequeued)
     }
 
-    /// Takes what is next, or goes to sleep until there is something. Gives back the memory of a
-    /// burst before it does.
+    /// Receives the next message, batch or signal, or parks the consumer until there is one. Frees
+    /// the buffers left over from a burst before parking.
     pub(crate) fn poll_recv(
         &self,
         batch: &mut Batch<M>,
         dequeued: &DequeuedCount,
         cx: &mut Context<'_>,
     ) -> Poll<Received<M>> {
-        debug_assert_eq!(batch.ready, 0, "what was taken is handled first");
+        debug_assert_eq!(batch.ready, 0, "ready messages must be handled first");
         let (received, wakers) = {
             let mut state = self.state.lock();
             let received = state.try_recv(batch, dequeued);
@@ -84,8 +85,8 @@ impl<M> Mailbox<M> {
         Poll::Ready(received)
     }
 
-    /// Goes to sleep until there is something to take. False when there never will be: it is empty
-    /// and closed.
+    /// Parks the consumer until a message or signal is queued. Returns `false` if the mailbox is
+    /// empty and closed.
     pub(crate) fn poll_has_work(&self, cx: &Context<'_>) -> Poll<bool> {
         self.register_waker(cx);
         let mut state = self.state.lock();
@@ -99,13 +100,13 @@ impl<M> Mailbox<M> {
         Poll::Pending
     }
 
-    /// Lets `wake_consumer` reach the consumer while it waits for something else.
+    /// Registers the consumer's waker, so that `wake_consumer` works while it awaits other events.
     #[inline]
     pub(crate) fn register_waker(&self, cx: &Context<'_>) {
         register_waker(&self.consumer, cx);
     }
 
-    /// Wakes the consumer for something that is not in the queue.
+    /// Wakes the consumer for an event other than a new message, such as a control flag.
     pub(crate) fn wake_consumer(&self) {
         self.state.lock().admission.consumer_parked = false;
         if let Some(consumer) = self.consumer.get() {
@@ -113,7 +114,7 @@ impl<M> Mailbox<M> {
         }
     }
 
-    /// Leaves a notice behind what is queued now.
+    /// Queues a signal behind the messages that are currently queued.
     pub(crate) fn push_signal(&self, signal: QueuedSignal<M>) {
         {
             let mut state = self.state.lock();
@@ -126,35 +127,35 @@ impl<M> Mailbox<M> {
         self.wake_consumer();
     }
 
-    /// Takes no more messages from now on; what is queued stays. Those who wait are told.
+    /// Rejects all further messages and wakes the waiting senders. Queued messages are kept.
     pub(crate) fn close(&self) {
         let wakers = self.state.lock().admission.close();
         wakers.wake();
         self.wake_consumer();
     }
 
-    /// Takes the next message out of a closed mailbox, to be buried.
+    /// Removes the next message from a closed mailbox, to be recorded as a dead letter.
     pub(crate) fn drain_one(&self) -> Option<Envelope<M>> {
         self.state.lock().queue.pop()
     }
 
-    /// Lets the consumer have all that it holds and that counted as queued until now; says how many
-    /// messages that is. They are not handled any more: whoever is told the number counts them.
+    /// Releases the messages in the consumer's batch that still count as queued, and returns their
+    /// number. They will not be handled, so the caller must count them as dead letters.
     pub(crate) fn release_batch(&self) -> usize {
         match &mut self.state.lock().queue {
             Queue::Fifo {
-                in_batch: held,
-                total_removed: left,
+                in_batch,
+                total_removed,
                 ..
             } => {
-                *left += *held as u64;
-                std::mem::take(held)
+                *total_removed += *in_batch as u64;
+                std::mem::take(in_batch)
             }
             Queue::Lanes(_) => 0,
         }
     }
 
-    /// The notices that nobody will take any more, to be buried.
+    /// Removes all queued signals, which will no longer be delivered.
     pub(crate) fn take_signals(&self) -> impl Iterator<Item = QueuedSignal<M>> + use<M> {
         let signals = self.state.lock().signals.take();
         match signals {
@@ -165,8 +166,8 @@ impl<M> Mailbox<M> {
 }
 
 impl<M> State<M> {
-    /// What leaves the queue is in custody before the lock is free, so that who looks on never
-    /// takes it to be handled.
+    /// Dequeues and updates `dequeued` under the same lock, so that an observer never mistakes a
+    /// dequeued message for a handled one.
     fn try_recv(&mut self, batch: &mut Batch<M>, dequeued: &DequeuedCount) -> Received<M> {
         let received = self.dequeue(batch);
         dequeued.record_dequeued(match received {
@@ -181,13 +182,9 @@ impl<M> State<M> {
             return Received::Signal(signal);
         }
         let until_signal = match (&self.signals, &self.queue) {
-            (
-                Some(signals),
-                Queue::Fifo {
-                    total_removed: left,
-                    ..
-                },
-            ) => signals.messages_before_next(*left),
+            (Some(signals), Queue::Fifo { total_removed, .. }) => {
+                signals.messages_before_next(*total_removed)
+            }
             _ => usize::MAX,
         };
         let limit = if self.admission.batching_disabled {
@@ -201,28 +198,28 @@ impl<M> State<M> {
             Queue::Fifo {
                 first,
                 messages,
-                in_batch: held,
-                total_removed: left,
+                in_batch,
+                total_removed,
             } => {
-                if self.admission.batching_disabled || (*held == 0 && messages.is_empty()) {
-                    // With `DropOldest` the others stay where a newer message can displace them.
+                if self.admission.batching_disabled || (*in_batch == 0 && messages.is_empty()) {
+                    // With `DropOldest`, the rest stay queued so that they can be displaced.
                     if let Some(oldest) = first.take().or_else(|| messages.pop_front()) {
-                        *left += 1;
+                        *total_removed += 1;
                         return Received::Message(oldest);
                     }
-                } else if *held == 0 {
+                } else if *in_batch == 0 {
                     if let Some(oldest) = first.take() {
                         messages.push_front(oldest);
                     }
                     std::mem::swap(messages, &mut batch.messages);
-                    *held = batch.messages.len();
+                    *in_batch = batch.messages.len();
                 }
-                batch.ready = limit.min(*held);
-                *held -= batch.ready;
-                *left += batch.ready as u64;
+                batch.ready = limit.min(*in_batch);
+                *in_batch -= batch.ready;
+                *total_removed += batch.ready as u64;
             }
             Queue::Lanes(lanes) => {
-                // A notice may come due within what is taken, so it is one at a time then.
+                // A signal could become due in the middle of a batch, so take one message only.
                 let limit = if self.signals.is_some() { 1 } else { limit };
                 if lanes.index.is_shedding_enabled() {
                     match lanes.pop_or_shed() {
@@ -245,7 +242,8 @@ impl<M> State<M> {
         }
     }
 
-    /// Takes a message that is alone, and goes to sleep, where there is nothing else to see to.
+    /// Takes the only queued message and parks the consumer, provided that there are no buffers to
+    /// free, waiters or signals, and that the mailbox is open.
     #[inline(always)]
     fn recv_single_and_park(
         &mut self,
@@ -256,7 +254,7 @@ impl<M> State<M> {
             first,
             messages,
             in_batch: 0,
-            total_removed: left,
+            total_removed,
         } = &mut self.queue
         else {
             return None;
@@ -270,7 +268,7 @@ impl<M> State<M> {
             return None;
         }
         let envelope = first.take()?;
-        *left += 1;
+        *total_removed += 1;
         dequeued.record_dequeued(1);
         self.admission.consumer_parked = true;
         Some(envelope)
@@ -279,10 +277,7 @@ impl<M> State<M> {
     fn pop_due_signal(&mut self) -> Option<QueuedSignal<M>> {
         let signals = self.signals.as_mut()?;
         let signal = match &self.queue {
-            Queue::Fifo {
-                total_removed: left,
-                ..
-            } => signals.pop_due(&[*left]),
+            Queue::Fifo { total_removed, .. } => signals.pop_due(&[*total_removed]),
             Queue::Lanes(lanes) => signals.pop_due(&lanes.index.total_removed()),
         };
         if signals.is_empty() {
@@ -300,7 +295,7 @@ impl<M> State<M> {
     }
 }
 
-/// Gives back the memory of a queue that has run empty; an actor at rest owns none.
+/// Frees the allocation of an empty buffer, so that an idle actor holds no queue memory.
 #[inline]
 fn free_buffer<M>(buffer: &mut VecDeque<Envelope<M>>) {
     if buffer.capacity() > 0 {
@@ -308,13 +303,14 @@ fn free_buffer<M>(buffer: &mut VecDeque<Envelope<M>>) {
     }
 }
 
-/// A free function, so that `OnceLock`'s initialization is not instantiated per message type.
+/// Stores the consumer's waker. This is a free function so that `OnceLock`'s initialization is not
+/// instantiated per message type.
 #[inline]
 fn register_waker(consumer: &OnceLock<Waker>, cx: &Context<'_>) {
     let consumer = consumer.get_or_init(|| cx.waker().clone());
     debug_assert_eq!(
         consumer.data(),
         cx.waker().data(),
-        "the consumer is one task all its life"
+        "the consumer must always be the same task"
     );
 }

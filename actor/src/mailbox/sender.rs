@@ -1,4 +1,15 @@
-//! The senders' side: pushing, reserving a place first, and waiting for one.
+//! The sender side of the mailbox: pushing messages, reserving slots and waiting for capacity.
+//!
+//! # Design
+//!
+//! A loop of tells that never waits would never yield its thread, and no timeout around it could
+//! fire. That happens if the actor keeps up, or if the mailbox drops, coalesces or is unbounded.
+//! Tells therefore consume tokio's cooperative budget: one in 64 on the fast path, and each one on
+//! the slow path. This costs about 3% of the throughput. An ask waits for its reply anyway, so it
+//! consumes budget only if it is refused.
+//!
+//! Unlike resilience policies, senders do not back off when the lock is contended. The actor would
+//! empty the queue and park in the meantime, and waking it costs more than the backoff saves.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -14,20 +25,21 @@ use super::envelope::{Attachment, Envelope};
 use super::queue::{FifoSlot, Queue};
 use super::state::{Mailbox, State};
 
-/// One in so many messages takes from the budget of its sender's task: tokio gives that for steps
-/// that take longer than to queue a message.
+/// One in this many messages consumes a unit of the sender's tokio cooperative budget. The budget
+/// is sized for operations that take longer than queueing a message.
 const MESSAGES_PER_COOP_CHECK: usize = 64;
 
-/// A message that was not taken, and why.
+/// A message that the mailbox did not accept, and the reason.
 pub(crate) struct Refused<M> {
     pub(crate) envelope: Envelope<M>,
     pub(crate) reason: RefusalReason,
 }
 
-/// A message that left the queue for another one's sake; the caller must bury it.
+/// A message that was dropped by the overflow policy or by coalescing. The caller must record it as
+/// a dead letter.
 pub(crate) struct Evicted<M> {
     pub(crate) envelope: Envelope<M>,
-    /// Those that left with it: in a mailbox bounded in bytes one may not be enough.
+    /// Further evicted messages. With a byte limit, evicting one message may not be enough.
     pub(crate) additional: VecDeque<Envelope<M>>,
     pub(crate) reason: EvictionReason,
 }
@@ -42,42 +54,42 @@ impl<M> Evicted<M> {
     }
 }
 
-/// For whose sake a message left.
+/// The reason why a message was evicted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum EvictionReason {
-    /// `DropNewest`: it was the newcomer.
+    /// The new message itself was dropped, as with `DropNewest`.
     Overflow,
-    /// `DropOldest`: a newer one took its place.
+    /// `DropOldest` removed the message to admit a newer one.
     Displaced,
-    /// A newer one of its key took its place.
+    /// A newer message with the same key replaced the message.
     Coalesced,
 }
 
-/// A sender's claim to a place: none yet, a number in the line, or the place itself.
+/// The state of a sender's reservation of a mailbox slot: not requested, waiting or granted.
 ///
-/// Whoever drops one that waits or was granted must `release` it first.
+/// A reservation that is `Waiting` or `Granted` must be passed to `release` before it is dropped.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) enum Reservation {
     #[default]
     Idle,
-    /// As `Idle`, of a sender that waits for room whatever the policy.
+    /// No slot is requested yet, and the sender will wait for one whatever the overflow policy.
     AlwaysWait,
     Waiting(u64),
     Granted,
 }
 
-/// What had to leave for the message's sake; or the message, when it was not taken.
+/// The result of a push: the evicted messages, if any, or the refused message.
 type PushResult<M> = Result<Option<Evicted<M>>, Refused<M>>;
 
 impl<M> Mailbox<M> {
-    /// Queues a message, or does what the overflow policy says.
+    /// Queues a message, applying the overflow policy if the mailbox is full.
     #[inline]
     pub(crate) fn push(&self, envelope: Envelope<M>) -> PushResult<M> {
         self.push_envelope(envelope, false)
     }
 
-    /// As `push`, for a sender that can yield: it is told to, with `MustYield`, when the budget of its
-    /// task is used up.
+    /// Queues a message like `push`, but refuses it with `MustYield` if the calling task has
+    /// exhausted its cooperative budget.
     #[inline]
     pub(crate) fn push_cooperative(&self, envelope: Envelope<M>) -> PushResult<M> {
         self.push_envelope(envelope, true)
@@ -92,14 +104,15 @@ impl<M> Mailbox<M> {
         self.push_inner(message, || attachment, cooperative)
     }
 
-    /// As `push_cooperative`, of a message with nothing beside it.
+    /// Queues a message without an attachment, like `push_cooperative`.
     #[inline]
     pub(crate) fn tell(&self, message: M) -> PushResult<M> {
         self.push_inner(message, || None, true)
     }
 
-    /// The attachment is asked for late, so that a small message stays in registers until it is in
-    /// the queue: to write it elsewhere first costs a fifth of a tell.
+    /// Queues a message, trying the fast path first. `attachment` is evaluated lazily so that a
+    /// small message stays in registers until it is written to the queue. Spilling it to the stack
+    /// first would account for a fifth of the cost of a tell.
     #[inline(always)]
     fn push_inner(
         &self,
@@ -123,8 +136,8 @@ impl<M> Mailbox<M> {
         self.push_slow(message, attachment(), cooperative)
     }
 
-    /// Pushes where there are lanes, no room, or no mailbox any more; where the buffer has to grow;
-    /// and each message that takes from the budget of its sender's task.
+    /// Queues a message when the fast path does not apply: the mailbox has lanes, is full or
+    /// closed, its buffer must grow, or the sender's cooperative budget must be checked.
     #[cold]
     fn push_slow(
         &self,
@@ -142,14 +155,14 @@ impl<M> Mailbox<M> {
         };
         let (result, should_wake, wakers) = {
             let mut state = self.state.lock();
-            // The budget is tokio's, and its waker here nobody's.
+            // Safe under the lock: this runs only tokio's code, with a no-op waker.
             if cooperative && must_yield() {
                 let reason = RefusalReason::MustYield;
                 return Err(Refused { envelope, reason });
             }
             let result = state.admit(envelope, attrs);
             let should_wake = state.should_wake_consumer(&result);
-            // In bytes there can be more room than before.
+            // Eviction or coalescing may have freed byte capacity for waiting senders.
             (result, should_wake, state.grant())
         };
         self.wake_if_parked(should_wake);
@@ -157,16 +170,17 @@ impl<M> Mailbox<M> {
         result
     }
 
-    /// Asks for a place, and waits in line where the policy is to wait.
+    /// Reserves a slot. If the mailbox is full and the policy is `Wait`, joins the wait queue.
     ///
-    /// `Err` when the policy is to refuse or to drop the newcomer. Where it is to drop the oldest
-    /// all may come in, and none holds a place: what is pushed makes room for itself.
+    /// Returns `Err` if the mailbox is closed, or if it is full and the policy is `Reject` or
+    /// `DropNewest`. With `DropOldest` this succeeds without reserving a slot, because the push
+    /// frees its own capacity.
     pub(crate) fn poll_reserve(
         &self,
         reservation: &mut Reservation,
         cx: &mut Context<'_>,
     ) -> Poll<Result<(), RefusalReason>> {
-        // Wakers can be the user's code: cloned before the lock, dropped after it.
+        // Wakers may run user code, so they are cloned and dropped outside the lock.
         let mut waker = cx.waker().clone();
         let (poll, old_waker) = {
             let state = &mut *self.state.lock();
@@ -177,7 +191,7 @@ impl<M> Mailbox<M> {
         poll
     }
 
-    /// Queues a message in the place that `ticket` holds; without one it is pushed like any other.
+    /// Queues a message in the slot held by `reservation`. Falls back to `push` if none is held.
     pub(crate) fn push_reserved(
         &self,
         reservation: &mut Reservation,
@@ -199,7 +213,7 @@ impl<M> Mailbox<M> {
                 Err(reason) => Err(Refused { envelope, reason }),
             };
             let should_wake = state.should_wake_consumer(&result);
-            // Unless the message took it, the place is free for the next in line.
+            // If the message did not use the slot, it goes to the next waiting sender.
             (result, should_wake, state.grant())
         };
         self.wake_if_parked(should_wake);
@@ -207,7 +221,7 @@ impl<M> Mailbox<M> {
         result
     }
 
-    /// Gives a claim back; a place that becomes free goes to the next in line.
+    /// Cancels a reservation, and grants any freed slot to the next waiting sender.
     pub(crate) fn release(&self, reservation: &mut Reservation) {
         if matches!(*reservation, Reservation::Idle | Reservation::AlwaysWait) {
             return;
@@ -247,20 +261,20 @@ impl<M> Mailbox<M> {
 }
 
 impl<M> State<M> {
-    /// Where a message can go at once. Now and then there is none, so that its sender takes from
-    /// the budget of its task.
+    /// Returns the slot for a message that can be queued immediately. Periodically returns `None`
+    /// even if there is capacity, so that the sender checks its cooperative budget.
     #[inline(always)]
     fn fast_path_slot(&mut self) -> Option<FifoSlot<'_, M>> {
         let Queue::Fifo {
             first,
             messages,
-            in_batch: held,
+            in_batch,
             total_removed,
         } = &mut self.queue
         else {
             return None;
         };
-        let queued = *held + messages.len() + usize::from(first.is_some());
+        let queued = *in_batch + messages.len() + usize::from(first.is_some());
         let needs_coop_check = (*total_removed as usize)
             .wrapping_add(queued)
             .is_multiple_of(MESSAGES_PER_COOP_CHECK);
@@ -270,8 +284,8 @@ impl<M> State<M> {
             return None;
         }
         match FifoSlot::next(first, messages) {
-            // To make the buffer grow is not for here: what may panic keeps the message in
-            // memory.
+            // Leave growing the buffer to the slow path: a call that may panic would force the
+            // message out of registers.
             FifoSlot::Buffer(messages) if messages.len() == messages.capacity() => None,
             slot => Some(slot),
         }
@@ -312,7 +326,7 @@ impl<M> State<M> {
         }
     }
 
-    /// Displaces the oldest until there is room for a message of `lane`.
+    /// Evicts the oldest messages until there is capacity for a message in `lane`.
     fn displace(&mut self, lane: usize) -> Option<Evicted<M>> {
         let oldest = self.queue.displace(lane)?;
         let mut evicted = Evicted::single(oldest, EvictionReason::Displaced);
@@ -337,9 +351,10 @@ impl<M> State<M> {
     }
 }
 
-/// Whether the task that is being polled has used up its budget; takes one from it if not.
+/// Returns whether the current task has exhausted its cooperative budget. If not, consumes one unit
+/// of it.
 ///
-/// It wakes nobody: who is told so has to yield by itself.
+/// This does not schedule a wakeup, so the caller must yield explicitly.
 pub(crate) fn must_yield() -> bool {
     let mut context = Context::from_waker(Waker::noop());
     coop::poll_proceed(&mut context)

@@ -1,4 +1,4 @@
-//! Notices that keep their place behind the messages queued before them, without taking one.
+//! Termination signals that are ordered behind earlier messages but use no mailbox capacity.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::failure::suppress_panic;
 use crate::signal::Terminated;
 
-/// Whether another notice tells the same later.
+/// A flag that is set when a newer watch will report the same termination.
 pub(crate) type SupersededFlag = Arc<AtomicBool>;
 
-/// Something the mailbox's owner is told in its turn, unless that is replaced.
+/// A signal that is delivered in order with the messages, unless it has been superseded.
 #[derive(Debug)]
 pub(crate) struct QueuedSignal<M> {
     pub(crate) payload: SignalPayload<M>,
@@ -19,9 +19,9 @@ pub(crate) struct QueuedSignal<M> {
 
 #[derive(Debug)]
 pub(crate) enum SignalPayload<M> {
-    /// A watched actor has ended.
+    /// A watched actor has terminated.
     Terminated(Terminated),
-    /// A watched actor has ended, and the watcher chose this message to be told so.
+    /// A watched actor has terminated, and the watcher supplied this message with `watch_with`.
     Message(M),
 }
 
@@ -30,21 +30,21 @@ impl<M> QueuedSignal<M> {
         self.superseded.load(Ordering::Acquire)
     }
 
-    /// Drops the notice, catching a panic in the destructor of its message.
+    /// Drops the signal, catching a panic in the destructor of its message.
     #[cold]
     pub(crate) fn discard(self) {
         suppress_panic(move || drop(self));
     }
 }
 
-/// Where a notice stands: how many messages of each lane had been queued before it.
+/// A signal and its position: the number of messages queued before it in each lane.
 #[derive(Debug)]
 struct Entry<M> {
     positions: Vec<u64>,
     signal: QueuedSignal<M>,
 }
 
-/// The notices of one mailbox, in order.
+/// The queued signals of one mailbox, in order.
 #[derive(Debug)]
 pub(super) struct OrderedSignals<M>(VecDeque<Entry<M>>);
 
@@ -58,12 +58,12 @@ impl<M> OrderedSignals<M> {
             self.0
                 .back()
                 .is_none_or(|last| has_reached(&positions, &last.positions)),
-            "counts only grow, so the first mark is always due first"
+            "signal positions must not decrease, so that signals become due in order"
         );
         self.0.push_back(Entry { positions, signal });
     }
 
-    /// The first notice, when all that was queued before it has left the queue.
+    /// Removes the first signal if all the messages queued before it have left the queue.
     pub(super) fn pop_due(&mut self, total_removed: &[u64]) -> Option<QueuedSignal<M>> {
         if has_reached(total_removed, &self.0.front()?.positions) {
             self.next()
@@ -72,7 +72,7 @@ impl<M> OrderedSignals<M> {
         }
     }
 
-    /// How many messages of a single lane may be taken before the first notice is due.
+    /// Returns how many messages a FIFO queue may release before the first signal is due.
     pub(super) fn messages_before_next(&self, total_removed: u64) -> usize {
         self.0.front().map_or(usize::MAX, |entry| {
             (entry.positions[0] - total_removed) as usize
@@ -84,7 +84,7 @@ impl<M> OrderedSignals<M> {
     }
 }
 
-/// Removes notices in order, whether or not they are due.
+/// Removes signals in order, whether or not they are due.
 impl<M> Iterator for OrderedSignals<M> {
     type Item = QueuedSignal<M>;
 
@@ -93,7 +93,7 @@ impl<M> Iterator for OrderedSignals<M> {
     }
 }
 
-/// Returns whether the count of every lane has reached its mark.
+/// Returns whether the count of every lane has reached the corresponding position.
 fn has_reached(counts: &[u64], positions: &[u64]) -> bool {
     counts
         .iter()

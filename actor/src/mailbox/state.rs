@@ -1,11 +1,11 @@
-//! What the lock guards, and the mailbox around it.
+//! The [`Mailbox`] type and the state behind its lock.
 
 use std::sync::OnceLock;
 use std::task::Waker;
 
 use super::admission::{Admission, Wakers};
 use super::config::{Classifier, MailboxConfig, MailboxPolicy, Overflow};
-use super::dequeued::DequeuedCount;
+use super::dequeued_count::DequeuedCount;
 use super::queue::Queue;
 use super::signals::OrderedSignals;
 use crate::sync::Mutex;
@@ -14,8 +14,9 @@ use crate::sync::Mutex;
 pub(crate) struct Mailbox<M> {
     pub(super) state: Mutex<State<M>>,
     pub(super) classifier: Option<Box<Classifier<M>>>,
-    /// The consumer is one task all its life, so that its waker is noted once, and woken by
-    /// reference outside the lock: to clone and drop it for each message cost as much as the queue.
+    /// The consumer's waker. The consumer is always the same task, so the waker is stored once and
+    /// woken by reference outside the lock. Cloning and dropping it for each message would cost as
+    /// much as the queue operations.
     pub(super) consumer: OnceLock<Waker>,
 }
 
@@ -30,13 +31,13 @@ impl<M> Mailbox<M> {
         let MailboxPolicy {
             capacity,
             overflow,
-            batching_disabled: one_by_one,
-            classifier: shape,
+            batching_disabled,
+            classifier,
         } = policy;
         let unbounded = capacity.is_none();
         let slots = capacity.unwrap_or(MailboxConfig::<M>::DEFAULT_CAPACITY);
         let capacity = u32::try_from(slots).unwrap_or(u32::MAX);
-        let queue = match &shape {
+        let queue = match &classifier {
             None => Queue::fifo(),
             Some(classifier) => Queue::Lanes((classifier.new_lanes)(
                 &classifier.weights,
@@ -44,9 +45,9 @@ impl<M> Mailbox<M> {
                 classifier.shed,
             )),
         };
-        let batching_disabled = one_by_one
+        let batching_disabled = batching_disabled
             || overflow == Overflow::DropOldest
-            || shape
+            || classifier
                 .as_ref()
                 .is_some_and(|classifier| classifier.disables_batching());
         let state = State {
@@ -65,12 +66,12 @@ impl<M> Mailbox<M> {
         };
         Self {
             state: Mutex::new(state),
-            classifier: shape,
+            classifier,
             consumer: OnceLock::new(),
         }
     }
 
-    /// How many messages wait, and how many may.
+    /// Returns the number of queued messages and the capacity, which is `usize::MAX` if unbounded.
     pub(crate) fn len_and_capacity(&self) -> (usize, usize) {
         let state = self.state.lock();
         let capacity = if state.admission.unbounded {
@@ -81,30 +82,27 @@ impl<M> Mailbox<M> {
         (state.queue.len(), capacity)
     }
 
-    /// How many messages were ever queued, where they leave in that order, and how many of those
-    /// wait, with those in the custody of the consumer.
+    /// Returns the number of messages ever queued (`None` unless the queue is FIFO), and the number
+    /// that have not started yet, including those in `dequeued`.
     pub(crate) fn progress(&self, dequeued: &DequeuedCount) -> (Option<u64>, usize) {
-        // Where it takes many, both numbers change under the lock.
+        // Receiving updates both the queue length and `dequeued` under this lock.
         let state = self.state.lock();
         let len = state.queue.len();
         let total_enqueued = match &state.queue {
-            Queue::Fifo {
-                total_removed: left,
-                ..
-            } => Some(left + len as u64),
+            Queue::Fifo { total_removed, .. } => Some(total_removed + len as u64),
             Queue::Lanes(_) => None,
         };
         (total_enqueued, len + dequeued.get())
     }
 
-    /// How full it is, from 0 to 1: in messages, or in bytes if that is more. An unbounded one is
-    /// never full.
+    /// Returns the fraction of the capacity in use, from 0 to 1, by message count or by bytes,
+    /// whichever is higher. The message count is ignored if the mailbox is unbounded.
     pub(crate) fn utilization(&self) -> f64 {
         let state = self.state.lock();
         state.admission.utilization(state.queue.occupancy())
     }
 
-    /// How many messages it has shed.
+    /// Returns the number of messages that have been shed.
     pub(crate) fn shed_count(&self) -> u64 {
         match &self.state.lock().queue {
             Queue::Fifo { .. } => 0,
@@ -112,7 +110,7 @@ impl<M> Mailbox<M> {
         }
     }
 
-    /// Whether it takes no messages any more.
+    /// Returns whether the mailbox rejects new messages because it has been closed.
     pub(crate) fn is_closed(&self) -> bool {
         self.state.lock().admission.closed
     }
@@ -123,7 +121,7 @@ impl<M> State<M> {
         self.admission.has_capacity(self.queue.occupancy())
     }
 
-    /// Gives places that are free to those who wait for one; the wakers are for after the lock.
+    /// Grants free slots to waiting senders. The caller must wake them after releasing the lock.
     pub(super) fn grant(&mut self) -> Wakers {
         match self.admission.waiters {
             None => Wakers::default(),

@@ -1,12 +1,12 @@
-//! Senders that wait for room: woken in order, only as many as there is room for.
+//! The FIFO queue of senders that are waiting for mailbox capacity.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::task::Waker;
 
 /// The waiting senders of one mailbox.
 ///
-/// A place that becomes free while somebody waits is granted to the first of them at once: it
-/// counts as taken until that sender uses or releases it, so nobody can overtake.
+/// A freed slot is granted to the first waiting sender immediately. It counts as occupied until
+/// that sender uses or releases it, so later senders cannot overtake.
 #[derive(Debug, Default)]
 pub(crate) struct Waiters {
     next_id: u64,
@@ -15,7 +15,7 @@ pub(crate) struct Waiters {
 }
 
 impl Waiters {
-    /// Joins the end of the line.
+    /// Adds a waiter to the back of the queue and returns its ID.
     pub(crate) fn enqueue(&mut self, waker: Waker) -> u64 {
         let id = self.next_id;
         self.next_id += 1;
@@ -23,33 +23,33 @@ impl Waiters {
         id
     }
 
-    /// Gives a free place to the first in line, who is to be woken after the lock.
+    /// Grants a slot to the first waiter. The caller must wake it after releasing the lock.
     pub(crate) fn grant(&mut self) -> Option<Waker> {
         let (id, waker) = self.waiting.pop_first()?;
         self.granted.insert(id);
         Some(waker)
     }
 
-    /// Whether `number` was granted its place, which it then holds itself.
+    /// Returns whether waiter `id` has been granted a slot. If so, the caller now owns the slot.
     pub(crate) fn claim(&mut self, id: u64) -> bool {
         self.granted.remove(&id)
     }
 
-    /// Keeps the waker of a sender that is still in line up to date, in exchange for the last one.
+    /// Swaps `waker` with the stored waker of waiter `id`, if that is still waiting.
     pub(crate) fn update_waker(&mut self, id: u64, waker: &mut Waker) {
         if let Some(slot) = self.waiting.get_mut(&id) {
             std::mem::swap(slot, waker);
         }
     }
 
-    /// Leaves the line: whether a place had been granted meanwhile, which is now free, and the
-    /// waker, to be dropped after the lock.
+    /// Removes waiter `id`. Returns whether it had been granted a slot, which the caller must free,
+    /// and its waker, which must be dropped after the lock is released.
     pub(crate) fn remove(&mut self, id: u64) -> (bool, Option<Waker>) {
         let waker = self.waiting.remove(&id);
         (self.granted.remove(&id), waker)
     }
 
-    /// Empties the line for good; everyone in it is to be woken after the lock.
+    /// Removes all waiters that have no slot. The caller must wake them after releasing the lock.
     pub(crate) fn take_all_wakers(&mut self) -> Vec<Waker> {
         std::mem::take(&mut self.waiting).into_values().collect()
     }

@@ -1,16 +1,20 @@
-//! [`Autoscale`]: how a pool changes its size by itself, and the machine that decides it.
+//! Pool autoscaling: the [`Autoscale`] configuration and the state machine that chooses the size.
 
 use std::time::Duration;
 
 use thiserror::Error;
 
-/// How a pool grows and shrinks by itself, by how full the mailboxes of its workers are; see
-/// [`SpawnPool::elastic`](super::SpawnPool::elastic).
+/// Configuration for resizing a pool automatically, based on mailbox utilization. See
+/// [`SpawnPool::autoscale`](super::SpawnPool::autoscale).
 ///
-/// At each look, the mean fill of all workers is compared with two marks. Above the high one the
-/// pool grows by half, and by one at least: too few workers cost their senders at once. Below the
-/// low one for several looks in a row it loses one worker: too many cost little. In between it
-/// stays as it is, so a load that is steady leaves the size alone.
+/// The pool periodically samples the mean utilization of its workers' mailboxes and compares it
+/// with two watermarks:
+///
+/// - Above the high watermark, the pool grows by 50%, and by at least one worker. It grows quickly
+///   because too few workers delay senders immediately.
+/// - Below the low watermark for several consecutive samples, the pool removes one worker. It
+///   shrinks slowly because idle workers are cheap.
+/// - Between the watermarks, the size does not change, so it is stable under a steady load.
 ///
 /// ```
 /// # use std::time::Duration;
@@ -36,45 +40,50 @@ pub struct Autoscale {
     scale_down_after: u32,
 }
 
-/// An elastic pool that can't work; nothing was spawned.
+/// An invalid [`Autoscale`] configuration. No actor was spawned.
 #[derive(Debug, Clone, Copy, PartialEq, Error)]
 #[non_exhaustive]
 pub enum AutoscaleError {
-    /// A pool has at least one worker, and no more at least than at most.
-    #[error("a pool can't have at least {min} and at most {max} workers")]
+    /// `min` is zero or greater than `max`.
+    #[error("autoscale bounds must satisfy 1 <= `min` <= `max`, got {min} and {max}")]
     InvalidBounds {
-        /// The fewest workers.
+        /// The configured minimum number of workers.
         min: usize,
-        /// The most.
+        /// The configured maximum number of workers.
         max: usize,
     },
-    /// The pool does not begin within its bounds. Spawn it with as many workers as it may have.
-    #[error("a pool of {workers} workers is not between {min} and {max}")]
+    /// The initial number of workers is outside `min..=max`.
+    #[error("the initial pool size {workers} must be within the autoscale bounds {min}..={max}")]
     InitialOutOfBounds {
-        /// With how many it was to begin.
+        /// The initial number of workers.
         workers: usize,
-        /// The fewest.
+        /// The configured minimum number of workers.
         min: usize,
-        /// The most.
+        /// The configured maximum number of workers.
         max: usize,
     },
-    /// The marks are no parts of a mailbox, or the low one is over half the high one: a pool of two
-    /// that lost one could grow at once again.
-    #[error("marks of {low} and {high}: the low one is at most half the high one, which is over 0")]
+    /// A watermark is outside `0..=1`, `high` is zero, or `low` is more than half of `high`. In the
+    /// last case, a pool that shrank from two workers to one could immediately grow again.
+    #[error(
+        "autoscale watermarks must satisfy 0 <= `low` <= `high` / 2 and 0 < `high` <= 1, \
+         got {low} and {high}"
+    )]
     InvalidWatermarks {
-        /// Where it shrinks.
+        /// The configured low watermark.
         low: f64,
-        /// Where it grows.
+        /// The configured high watermark.
         high: f64,
     },
-    /// It would never look, or shrink without having looked. Give it a millisecond, and one look.
-    #[error("an elastic pool looks every millisecond at most, and shrinks after a look at least")]
+    /// `interval` is less than 1 ms, or `scale_down_after` is zero.
+    #[error("autoscale `interval` must be at least 1 ms and `scale_down_after` at least 1")]
     ZeroIntervalOrSamples,
 }
 
 impl Autoscale {
-    /// Between so many workers and so many. It looks once a second, grows where a quarter of its
-    /// mailboxes is full, and shrinks after ten looks at which less than a twentieth was.
+    /// Creates a configuration that keeps between `min` and `max` workers, inclusive.
+    ///
+    /// By default the pool samples once per second, grows above 25% utilization, and shrinks after
+    /// 10 consecutive samples below 5%.
     #[must_use]
     pub const fn new(min: usize, max: usize) -> Self {
         Self {
@@ -87,42 +96,46 @@ impl Autoscale {
         }
     }
 
-    /// Sets the mean fill of the mailboxes, from 0 to 1, below which it shrinks and above which it
-    /// grows: 0.05 and 0.25 unless set, so that it grows long before senders have to wait.
+    /// Sets the mean mailbox utilization, from 0 to 1, below which the pool shrinks (`low`) and
+    /// above which it grows (`high`).
+    ///
+    /// Default: 0.05 and 0.25, so that the pool grows well before senders have to wait.
     #[must_use]
     pub const fn watermarks(mut self, low: f64, high: f64) -> Self {
         (self.low_watermark, self.high_watermark) = (low, high);
         self
     }
 
-    /// Sets how often it looks: once a second unless set, which costs nothing to speak of.
+    /// Sets the sampling interval. Default: 1 s, at which the cost of sampling is negligible.
     #[must_use]
     pub const fn interval(mut self, interval: Duration) -> Self {
         self.interval = interval;
         self
     }
 
-    /// Sets after how many looks below the low mark, one after the other, it loses a worker: ten
-    /// unless set, so that pauses of some seconds change nothing.
+    /// Sets the number of consecutive samples below the low watermark after which the pool removes
+    /// a worker.
+    ///
+    /// Default: 10, so that a few idle seconds do not shrink the pool.
     #[must_use]
     pub const fn scale_down_after(mut self, samples: u32) -> Self {
         self.scale_down_after = samples;
         self
     }
 
-    /// Says whether these settings make sense.
+    /// Validates the configuration.
     ///
     /// # Errors
     ///
-    /// An [`AutoscaleError`] that names what does not.
+    /// Returns an [`AutoscaleError`] that identifies the invalid setting.
     pub fn validate(&self) -> Result<(), AutoscaleError> {
         let &Self {
             min,
             max,
             low_watermark: low,
             high_watermark: high,
-            interval: every,
-            scale_down_after: patience,
+            interval,
+            scale_down_after,
         } = self;
         if min == 0 || min > max {
             return Err(AutoscaleError::InvalidBounds { min, max });
@@ -131,7 +144,7 @@ impl Autoscale {
         if !watermarks_valid {
             return Err(AutoscaleError::InvalidWatermarks { low, high });
         }
-        if every < Duration::from_millis(1) || patience == 0 {
+        if interval < Duration::from_millis(1) || scale_down_after == 0 {
             return Err(AutoscaleError::ZeroIntervalOrSamples);
         }
         Ok(())
@@ -151,11 +164,11 @@ impl Autoscale {
     }
 }
 
-/// Decides about the size, look by look: a pure machine.
+/// A pure state machine that chooses the pool size after each sample.
 #[derive(Debug)]
 pub(super) struct Autoscaler {
     config: Autoscale,
-    /// Looks below the low mark, one after the other.
+    /// The number of consecutive samples below the low watermark.
     idle_samples: u32,
 }
 
@@ -167,21 +180,21 @@ impl Autoscaler {
         }
     }
 
-    /// How many workers there should be, of whom so many are so full in the mean.
+    /// Returns the desired pool size, given the current size and the mean mailbox utilization.
     pub(super) fn next_size(&mut self, workers: usize, utilization: f64) -> usize {
         let Autoscale {
             min,
             max,
             low_watermark: low,
             high_watermark: high,
-            scale_down_after: patience,
+            scale_down_after,
             ..
         } = self.config;
         let is_idle = utilization < low;
         self.idle_samples = if is_idle { self.idle_samples + 1 } else { 0 };
         let desired = if utilization > high {
             workers.saturating_add((workers / 2).max(1))
-        } else if self.idle_samples >= patience {
+        } else if self.idle_samples >= scale_down_after {
             self.idle_samples = 0;
             workers.saturating_sub(1)
         } else {
@@ -201,7 +214,7 @@ mod tests {
         let config = Autoscale::new(min, max)
             .watermarks(0.1, 0.5)
             .scale_down_after(scale_down_after);
-        config.validate().expect("they work");
+        config.validate().expect("the test config is valid");
         Autoscaler::new(config)
     }
 
@@ -281,7 +294,7 @@ mod tests {
     }
 
     proptest! {
-        /// As many messages wait all the time: however they are shared out, the size settles.
+        /// The size converges when a constant backlog is spread over the workers.
         #[test]
         fn steady_load_converges_to_a_stable_size(
             queued in 0_u32..2_000,

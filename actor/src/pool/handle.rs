@@ -1,4 +1,4 @@
-//! The handle of a pool: told and asked like a reference.
+//! The [`Pool`] handle, which supports `tell` and `ask` like an actor reference.
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,12 +17,14 @@ use crate::refs::{
 };
 use crate::sync::Mutex;
 
-/// Several like actors behind one handle; see [`System::pool`](crate::System::pool).
+/// A handle to a group of identical worker actors. See [`System::pool`](crate::System::pool).
 ///
-/// Cheap to clone. The worker is chosen when the message is sent, not before; dropping the handle
-/// stops nobody. While a worker is restarted its messages wait for it; who waits for room with one
-/// that goes is sent to another one, and while the whole pool is restarted all wait. The calls that
-/// `#[actor]` writes work on a pool as on a reference.
+/// The handle is cheap to clone, and dropping it does not stop the workers. The call methods that
+/// `#[actor]` generates work on a pool as they do on a reference.
+///
+/// A worker is selected when the message is sent, not when the future is created. While a worker
+/// restarts, its messages stay queued. If a worker stops while a sender is waiting for its mailbox,
+/// the message is routed to another worker. While the whole pool restarts, all senders wait.
 #[doc(alias = "Router", alias = "PoolRouter", alias = "StatelessWorker")]
 pub struct Pool<M> {
     pub(super) shared: Arc<Shared<M>>,
@@ -31,20 +33,21 @@ pub struct Pool<M> {
 
 pub(super) struct Shared<M> {
     pub(super) routing: Routing<M>,
-    /// Replaced as a whole when the pool changes, so that senders hold the lock for a clone.
+    /// The workers. The list is copy-on-write, so senders hold the lock only to clone the `Arc`.
     pub(super) workers: Mutex<Arc<[Worker<M>]>>,
     pub(super) wait_queue: Arc<WorkerWaitQueue<M>>,
-    /// The same, as senders see it.
+    /// `wait_queue` as a trait object: the target of messages while there is no live worker.
     pub(super) fallback: Arc<dyn Deliver<M>>,
     pub(super) next_index: AtomicUsize,
 }
 
-/// What came of a broadcast.
+/// The result of [`Pool::broadcast`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BroadcastReport {
-    /// How many workers were told.
+    /// The number of workers that accepted the message.
     pub delivered: usize,
-    /// How many were not: stopped, or full until the time-out.
+    /// The number of workers that did not, because they had stopped or their mailbox stayed full
+    /// until the timeout.
     pub refused: usize,
 }
 
@@ -68,10 +71,10 @@ impl<M: Send + 'static> Router<M> for Shared<M> {
                     .min_by_key(|index| workers[*index].actor.inner().load())
                     .unwrap_or(first)
             }
-            // A panic in the user's closure is the sender's own.
+            // A panic in the user's closure propagates to the sender.
             RoutingKind::ByKey(key_fn) => rendezvous(&workers, &key_fn(message)),
         };
-        // One that has ended is not out of the list yet.
+        // Skip workers that have stopped but are still in the list.
         let candidates = workers[index..].iter().chain(&workers[..index]);
         let live = candidates
             .map(|worker| worker.actor.inner())
@@ -93,13 +96,13 @@ impl<M: Send + 'static> Router<M> for Shared<M> {
 }
 
 impl<M: Send + 'static> Shared<M> {
-    /// Whether one can be told something.
+    /// Returns whether at least one worker accepts messages.
     pub(super) fn has_workers(&self) -> bool {
         let workers = Arc::clone(&self.workers.lock());
         workers.iter().any(|worker| !worker.actor.is_stopped())
     }
 
-    /// The mean fill of the workers' mailboxes.
+    /// Returns the mean utilization of the workers' mailboxes, from 0 to 1.
     pub(super) fn mean_utilization(&self) -> f64 {
         let workers = Arc::clone(&self.workers.lock());
         let utilizations = workers
@@ -110,21 +113,23 @@ impl<M: Send + 'static> Shared<M> {
 }
 
 impl<M: Send + 'static> Pool<M> {
-    /// Tells the worker that the routing chooses; as [`ActorRef::tell`].
+    /// Sends `message` to the worker that the routing strategy selects. See [`ActorRef::tell`].
     pub fn tell(&self, message: M) -> Tell<'static, M> {
         Tell::new(self.route(), message)
     }
 
-    /// Tells the worker that the routing chooses, if it has room now.
+    /// Sends `message` to the worker that the routing strategy selects, without waiting for
+    /// capacity.
     ///
     /// # Errors
     ///
-    /// As [`ActorRef::try_tell`].
+    /// Returns the same errors as [`ActorRef::try_tell`].
     pub fn try_tell(&self, message: M) -> Result<(), TrySendError<M>> {
         ActorRef::new(self.shared.select(&message)).try_tell(message)
     }
 
-    /// Asks the worker that the routing chooses; as [`ActorRef::ask`].
+    /// Sends a request to the worker that the routing strategy selects, and waits for the reply.
+    /// See [`ActorRef::ask`].
     pub fn ask<R, F>(&self, make_message: F) -> Ask<'static, M, R>
     where
         R: Send + 'static,
@@ -133,8 +138,8 @@ impl<M: Send + 'static> Pool<M> {
         Ask::new(self.route(), make_message)
     }
 
-    /// This pool behind a pipeline; as [`ActorRef::guarded`]. Each attempt goes to the worker that
-    /// the routing chooses then.
+    /// Returns a reference that sends every call to this pool through `pipeline`. Each attempt is
+    /// routed separately. See [`ActorRef::guarded`].
     #[must_use]
     pub fn guarded(&self, pipeline: &Pipeline) -> GuardedRef<M> {
         GuardedRef::from_pool(Arc::clone(&self.shared) as _, pipeline)
@@ -144,11 +149,12 @@ impl<M: Send + 'static> Pool<M> {
         Route::Unresolved(Arc::clone(&self.shared) as _)
     }
 
-    /// Tells every worker, waiting for room in all of them side by side, for at most 5 s.
+    /// Sends a clone of `message` to every worker, waiting concurrently for mailbox capacity for up
+    /// to 5 s.
     ///
     /// # Cancel safety
     ///
-    /// Workers that were told stay told when the future is dropped.
+    /// If the future is dropped, the messages that were already enqueued stay enqueued.
     pub async fn broadcast(&self, message: M) -> BroadcastReport
     where
         M: Clone,
@@ -162,25 +168,27 @@ impl<M: Send + 'static> Pool<M> {
         }
     }
 
-    /// How full the mailboxes of the workers are in the mean, from 0 to 1: as
+    /// Returns the mean utilization of the workers' mailboxes, from 0 to 1. See
     /// [`ActorRef::mailbox_utilization`].
     #[must_use]
     pub fn mailbox_utilization(&self) -> f64 {
         self.shared.mean_utilization()
     }
 
-    /// Changes the number of workers while they run. Those started last go first; they handle what
-    /// they have queued, and the future does not wait for that. An
-    /// [elastic](crate::SpawnPool::elastic) pool goes on from there.
+    /// Changes the number of workers while the pool is running.
+    ///
+    /// The most recently started workers are removed first. They still handle their queued
+    /// messages, but the future does not wait for that. An
+    /// [autoscaling](crate::SpawnPool::autoscale) pool continues from the new size.
     ///
     /// # Errors
     ///
-    /// [`PoolError`]: a pool has at least one worker; a new worker may fail to start, then the pool
-    /// keeps those it has.
+    /// Returns a [`PoolError`] if `workers` is zero, the pool does not respond, or a new worker
+    /// fails to start. In the last case the pool keeps the workers it has.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, the change goes on by itself.
+    /// If the future is dropped, the resize continues in the background.
     ///
     /// # Examples
     ///
@@ -189,8 +197,8 @@ impl<M: Send + 'static> Pool<M> {
     /// # async fn demo(pool: Pool<u8>) -> Result<(), Box<dyn std::error::Error>> {
     /// pool.resize(8).await?;
     /// assert_eq!(pool.size(), 8);
-    /// let told = pool.broadcast(7).await;
-    /// println!("{} told, {} not", told.delivered, told.refused);
+    /// let report = pool.broadcast(7).await;
+    /// println!("{} delivered, {} refused", report.delivered, report.refused);
     /// # Ok(()) }
     /// ```
     pub async fn resize(&self, workers: usize) -> Result<(), PoolError> {
@@ -207,7 +215,7 @@ impl<M: Send + 'static> Pool<M> {
         }
     }
 
-    /// References to the workers, in the order in which they were started.
+    /// Returns references to the workers, in start order.
     #[must_use]
     pub fn workers(&self) -> Vec<ActorRef<M>> {
         self.shared
@@ -218,22 +226,23 @@ impl<M: Send + 'static> Pool<M> {
             .collect()
     }
 
-    /// How many workers there are.
+    /// Returns the number of workers.
     #[must_use]
     pub fn size(&self) -> usize {
         self.shared.workers.lock().len()
     }
 
-    /// Stops all workers, each after what it has queued. It returns at once and is final.
+    /// Stops the pool permanently. Each worker first handles its queued messages. Returns
+    /// immediately.
     pub fn stop(&self) {
         self.supervisor.stop();
     }
 
-    /// Waits until all workers have ended, and says why the pool did.
+    /// Waits until all workers have terminated, and returns the reason the pool stopped.
     ///
     /// # Cancel safety
     ///
-    /// Nothing is lost when the future is dropped.
+    /// This method is cancel safe.
     pub async fn terminated(&self) -> crate::signal::StopReason {
         self.supervisor.terminated().await
     }

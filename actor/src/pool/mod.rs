@@ -1,4 +1,4 @@
-//! Pools: several like actors behind one handle, with a choice of who gets which message.
+//! Pools: groups of identical worker actors behind one handle, with configurable routing.
 
 mod autoscale;
 mod handle;

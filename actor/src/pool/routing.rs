@@ -1,4 +1,4 @@
-//! Who of a pool gets a message.
+//! Routing strategies, which select the worker for each message.
 
 use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -9,10 +9,10 @@ use crate::refs::ActorRef;
 
 type KeyFn<M> = Arc<dyn Fn(&M) -> Key + Send + Sync>;
 
-/// How a pool chooses a worker.
+/// The strategy by which a pool selects a worker for each message.
 ///
-/// A message waits for the worker that was chosen, also when another has room: the order of
-/// messages to one worker is kept.
+/// A message waits for the selected worker even if another worker has capacity. This preserves the
+/// order of the messages to each worker.
 #[doc(alias = "RoutingLogic")]
 pub struct Routing<M>(pub(super) RoutingKind<M>);
 
@@ -24,37 +24,40 @@ pub(super) enum RoutingKind<M> {
 }
 
 impl<M> Routing<M> {
-    /// One after the other. The default: cheapest, and even where messages are alike.
+    /// Selects the workers in turn. This is the default: it is the cheapest strategy, and balances
+    /// the load well if messages have similar costs.
     #[must_use]
     pub fn round_robin() -> Self {
         Self(RoutingKind::RoundRobin)
     }
 
-    /// At random, from the system's seed.
+    /// Selects a random worker, using the system's seeded RNG.
     #[must_use]
     pub fn random() -> Self {
         Self(RoutingKind::Random)
     }
 
-    /// The one with the fewest messages, the one it handles counted in; among equals one after the
-    /// other. For messages that differ much in what they cost.
+    /// Selects the worker with the fewest messages, including the one it is handling. Ties are
+    /// broken round-robin. Use this if the cost of messages varies widely.
     ///
-    /// Workers take their messages one by one then, so that what waits is seen; that costs a lock
-    /// for each, which such messages don't notice.
+    /// This disables batching in the workers' mailboxes, so that the router sees every waiting
+    /// message. It costs one lock acquisition per message, which is negligible for such workloads.
     #[must_use]
     pub fn least_loaded() -> Self {
         Self(RoutingKind::LeastLoaded)
     }
 
-    /// Always the same one for a key, by rendezvous hashing (Thaler and Ravishankar, 1998): when a
-    /// worker comes or goes, only its own share of the keys moves.
+    /// Routes messages with the same key to the same worker. `key_fn` returns the key of a message.
     ///
-    /// Keys are hashed by the standard library's hasher: the same in every run of one build, but it
-    /// may change with the toolchain, so nothing should be stored by worker. A worker that is gone,
-    /// as after a failure under [`OnFailure::Stop`](crate::supervision::OnFailure::Stop), takes
-    /// what it knew of its keys with it.
+    /// This uses rendezvous hashing (Thaler and Ravishankar, 1998): adding or removing a worker
+    /// moves only that worker's keys.
     ///
-    /// A panic in `key` is the sender's own.
+    /// Keys are hashed with the standard library's hasher. The result is the same in every run of
+    /// one build but may change with the toolchain, so do not persist data by worker. If a worker
+    /// is removed, for example after a failure under
+    /// [`OnFailure::Stop`](crate::supervision::OnFailure::Stop), its state for its keys is lost.
+    ///
+    /// A panic in `key_fn` propagates to the sender.
     ///
     /// ```
     /// # use greenroom::Routing;
@@ -103,16 +106,16 @@ impl<M> fmt::Debug for Routing<M> {
     }
 }
 
-/// One worker, and the number by which keys find it.
+/// A worker and its id for rendezvous hashing.
 pub(super) struct Worker<M> {
     pub(super) id: u64,
     pub(super) actor: ActorRef<M>,
 }
 
-/// The worker whose hash with the key is the highest.
+/// Returns the index of the worker with the highest hash of `key` and worker id.
 pub(super) fn rendezvous<M>(workers: &[Worker<M>], key: &Key) -> usize {
     let weight = |worker: &Worker<M>| {
-        // Fixed keys: the same key finds the same worker in every run.
+        // `DefaultHasher::new` is not randomly seeded, so routing is the same in every run.
         let mut hasher = DefaultHasher::new();
         key.hash(&mut hasher);
         worker.id.hash(&mut hasher);

@@ -1,4 +1,4 @@
-//! Spawning a pool.
+//! The [`SpawnPool`] builder and its errors.
 
 use std::fmt;
 use std::future::{Future, IntoFuture};
@@ -21,29 +21,29 @@ use crate::supervision::{RestartType, Strategy};
 use crate::sync::Mutex;
 use crate::tree::AnyCell;
 
-/// A pool that could not be made or changed.
+/// An error from spawning or resizing a pool.
 #[derive(Debug, Clone, Error)]
 #[non_exhaustive]
 pub enum PoolError {
-    /// A pool has at least one worker; `stop` ends it.
+    /// The requested size is zero. Use [`Pool::stop`] to stop all workers.
     #[error("a pool needs at least one worker")]
     ZeroWorkers,
-    /// A worker, or the pool itself, could not be spawned.
-    #[error("a worker did not start: {0}")]
+    /// A worker or the pool's supervisor could not be spawned.
+    #[error("failed to spawn the pool or one of its workers: {0}")]
     Spawn(#[from] SpawnError),
-    /// It can't be elastic so.
+    /// The autoscaling configuration is invalid.
     #[error(transparent)]
     Autoscale(#[from] AutoscaleError),
-    /// The pool did not answer; it may still change.
-    #[error("the pool did not answer: {0}")]
-    NoResponse(AskError),
+    /// The pool's supervisor did not reply. The resize may still take effect.
+    #[error("the pool did not respond to the resize request: {0}")]
+    NoResponse(#[source] AskError),
 }
 
 type MailboxConfigFn<M> = Box<dyn Fn(MailboxConfig<M>) -> MailboxConfig<M> + Send + Sync>;
 
-/// How the workers are made.
+/// The settings for spawning and supervising a pool's workers.
 pub(super) struct PoolSpec<A: Actor> {
-    /// As many as were asked for last, also for the next instance of the supervisor.
+    /// The most recently requested size, stored here so that it survives a supervisor restart.
     pub(super) workers: AtomicUsize,
     pub(super) factory: Box<dyn Fn() -> A + Send + Sync>,
     pub(super) mailbox: Option<MailboxConfigFn<A::Msg>>,
@@ -52,15 +52,15 @@ pub(super) struct PoolSpec<A: Actor> {
     pub(super) autoscale: Option<Autoscale>,
 }
 
-/// A pool about to be spawned; `.await` does it.
+/// A builder for a pool. Await it to spawn the pool.
 ///
 /// # Errors
 ///
-/// The future ends with a [`PoolError`]; then no worker is left.
+/// The future fails with a [`PoolError`]. In that case no worker is left running.
 ///
 /// # Cancel safety
 ///
-/// Dropped while the workers start, the future ends the pool.
+/// Dropping the future while the workers are starting stops the pool.
 #[must_use = "nothing is spawned unless awaited"]
 pub struct SpawnPool<'a, A: Actor> {
     parent: Arc<dyn AnyCell>,
@@ -98,13 +98,14 @@ pub(crate) fn spawn_child_pool<'a, A: Actor>(
 }
 
 impl<'a, A: Actor> SpawnPool<'a, A> {
-    /// Sets who gets which message; round-robin unless set.
+    /// Sets the routing strategy. Default: round-robin.
     pub fn routing(mut self, routing: Routing<A::Msg>) -> Self {
         self.routing = routing;
         self
     }
 
-    /// Sets the mailbox of each worker; 1,024 messages and senders that wait unless set.
+    /// Configures each worker's mailbox. Default: a capacity of 1,024 messages, and senders wait
+    /// when it is full.
     pub fn mailbox<F>(mut self, configure: F) -> Self
     where
         F: Fn(MailboxConfig<A::Msg>) -> MailboxConfig<A::Msg> + Send + Sync + 'static,
@@ -113,24 +114,23 @@ impl<'a, A: Actor> SpawnPool<'a, A> {
         self
     }
 
-    /// Sets how the workers are supervised; one for one unless set.
+    /// Sets the supervision strategy for the workers. Default: one-for-one.
     pub fn supervision(mut self, strategy: Strategy) -> Self {
         self.spec.strategy = strategy;
         self
     }
 
-    /// Sets what kind of children the workers are; permanent unless set, so that the pool keeps its
-    /// size.
+    /// Sets the restart type of the workers. Default: permanent, so that the pool keeps its size.
     pub fn restart(mut self, restart: RestartType) -> Self {
         self.spec.restart = restart;
         self
     }
 
-    /// Lets the pool grow and shrink by itself, by how full the mailboxes of its workers are. Its
-    /// size stays as it is unless set.
+    /// Resizes the pool automatically, based on the workers' mailbox utilization. Default: a fixed
+    /// size.
     ///
-    /// A worker that goes handles what it has queued; one that does not start leaves the pool as it
-    /// is until the next look.
+    /// A removed worker still handles its queued messages. If a new worker fails to start, the pool
+    /// keeps its size until the next sample.
     pub fn autoscale(mut self, autoscale: Autoscale) -> Self {
         self.spec.autoscale = Some(autoscale);
         self
@@ -199,15 +199,15 @@ impl<A: Actor> fmt::Debug for SpawnPool<'_, A> {
 }
 
 impl<A: Actor> Context<A> {
-    /// Spawns a pool of children; as [`System::pool`](crate::System::pool).
+    /// Spawns a pool as a child of this actor. See [`System::pool`](crate::System::pool).
     ///
     /// # Errors
     ///
-    /// [`PoolError`], as there.
+    /// The future fails with a [`PoolError`] if the configuration is invalid or a spawn fails.
     ///
     /// # Cancel safety
     ///
-    /// As for [`SpawnPool`].
+    /// See [`SpawnPool`].
     pub fn pool<B: Actor>(
         &mut self,
         name: impl Into<String>,

@@ -1,4 +1,4 @@
-//! The actor that a pool's workers are children of.
+//! The parent actor that supervises a pool's workers.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,15 +13,16 @@ use crate::refs::Reply;
 use crate::runtime::SpawnError;
 use crate::signal::Signal;
 
-/// What a pool's supervisor is told.
+/// A message to a pool's supervisor.
 pub(super) enum PoolSupervisorMsg {
-    /// To have so many workers.
+    /// Sets the number of workers.
     Resize(usize, Reply<Result<(), PoolError>>),
-    /// To look whether they are too many or too few.
+    /// Samples the mailbox utilization and resizes the pool if necessary.
     Autoscale,
 }
 
-/// Keeps as many workers as it was told, and the list by which senders find them.
+/// The actor that maintains the requested number of workers and the worker list that senders route
+/// by.
 pub(super) struct PoolSupervisor<A: Actor> {
     spec: Arc<PoolSpec<A>>,
     shared: Arc<Shared<A::Msg>>,
@@ -67,8 +68,8 @@ impl<A: Actor> PoolSupervisor<A> {
                 .await?;
             self.next_worker_id += 1;
             started.push(Worker { id, actor });
-            // The first is there for senders at once; to change the list for each would take ever
-            // longer, as all of it is copied.
+            // Publish the first worker immediately, then only when the list would more than double.
+            // Each update copies the list, so one update per worker would take quadratic time.
             if started.len() > self.shared.workers.lock().len() {
                 self.update_workers(|workers| workers.append(started));
             }
@@ -101,7 +102,7 @@ impl<A: Actor> PoolSupervisor<A> {
         result
     }
 
-    /// As an elastic pool, has as many as it needs.
+    /// Samples the mailbox utilization and applies the size that the autoscaler chooses.
     async fn autoscale(&mut self, ctx: &mut Context<Self>) {
         let current = self.shared.workers.lock().len();
         let desired = match &mut self.autoscaler {
@@ -111,13 +112,13 @@ impl<A: Actor> PoolSupervisor<A> {
         if desired != current
             && let Err(error) = self.resize(desired, ctx).await
         {
-            tracing::warn!(pool = %ctx.path(), %error, "an elastic pool could not grow");
+            tracing::warn!(pool = %ctx.path(), %error, "autoscaling failed to add a pool worker");
         }
     }
 
     fn update_workers<T>(&self, update: impl FnOnce(&mut Vec<Worker<A::Msg>>) -> T) -> T {
-        // Nobody else changes it, so the lock is held for the exchange alone: what goes may be the
-        // last reference to a worker, with closures of the user's.
+        // The supervisor is the only writer, so it holds the lock only for the swap. The old list
+        // is dropped outside the lock, because the last reference to a worker drops user closures.
         let current = Arc::clone(&self.shared.workers.lock());
         let copy = |worker: &Worker<A::Msg>| Worker {
             id: worker.id,

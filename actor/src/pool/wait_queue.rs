@@ -1,4 +1,4 @@
-//! [`WorkerWaitQueue`]: where senders wait while a pool has no worker.
+//! [`WorkerWaitQueue`]: parks senders while a pool has no live worker.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -10,7 +10,8 @@ use crate::mailbox::{Envelope, RefusalReason, Refused, Reservation};
 use crate::refs::{AnyActor, DeadRef, Deliver, Forwarder, Undelivered};
 use crate::sync::Mutex;
 
-/// Stands where a worker would, while a pool has none: until it has started again, or for good.
+/// The delivery target of a pool that has no live worker. Senders wait here while the pool
+/// restarts, and are refused once the queue is closed.
 pub(super) struct WorkerWaitQueue<M> {
     dead_ref: Arc<DeadRef>,
     pool: Weak<Shared<M>>,
@@ -19,7 +20,7 @@ pub(super) struct WorkerWaitQueue<M> {
 
 #[derive(Default)]
 struct State {
-    /// No worker is to come, unless the pool is resized.
+    /// Whether no further worker is expected. Resizing the pool reopens the queue.
     closed: bool,
     last_waiter_id: u64,
     wakers: BTreeMap<u64, Waker>,
@@ -34,12 +35,12 @@ impl<M> WorkerWaitQueue<M> {
         }
     }
 
-    /// Lets all look whether somebody is there now.
+    /// Reopens the queue and wakes all waiting senders, so that they check for a worker again.
     pub(super) fn notify_workers_changed(&self) {
         self.set_closed_and_wake(false);
     }
 
-    /// Nobody is to come: the pool has ended, or all its workers have.
+    /// Closes the queue after the pool, or every worker, has terminated.
     pub(super) fn close(&self) {
         self.set_closed_and_wake(true);
     }
@@ -81,7 +82,8 @@ impl<M: Send + 'static> Deliver<M> for WorkerWaitQueue<M> {
         Err(Refused { envelope, reason }.into())
     }
 
-    /// Never gives a place: whoever is told `Stopped` has to choose anew.
+    /// Never grants a slot. Returns `Stopped` when the wait is over, which makes the sender select
+    /// a worker again.
     fn poll_reserve(
         &self,
         reservation: &mut Reservation,
@@ -104,7 +106,7 @@ impl<M: Send + 'static> Deliver<M> for WorkerWaitQueue<M> {
         };
         *reservation = Reservation::Waiting(waiter_id);
         let old_waker = state.wakers.insert(waiter_id, waker);
-        // Wakers can be the user's code.
+        // Drop the waker outside the lock, because it may run user code.
         drop((state, old_waker));
         Poll::Pending
     }

@@ -1,4 +1,4 @@
-//! [`Process`]: the tasks of one system, as the process that they would be on a machine of its own.
+//! [`TaskSpawner`], which spawns a system's tasks so that tests can treat them as one process.
 
 #[cfg(all(feature = "testkit", feature = "remote"))]
 mod simulated;
@@ -10,7 +10,7 @@ use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 #[cfg(all(feature = "testkit", feature = "remote"))]
 pub(crate) use simulated::SimProcess;
 
-/// Runs the tasks of a system. The test kit can hold those of a node.
+/// The spawner for all tasks of a system. The test kit uses it to pause or kill a node's tasks.
 ///
 /// Tasks are boxed because tokio instantiates its whole task harness for each future type.
 #[derive(Debug, Default)]
@@ -28,7 +28,7 @@ impl TaskSpawner {
         runtime.spawn(task)
     }
 
-    /// Runs a task that ends with a set of others.
+    /// Spawns `task` in `tasks`, so that it is aborted when that set is dropped.
     pub(crate) fn spawn_in(
         &self,
         tasks: &mut JoinSet<()>,

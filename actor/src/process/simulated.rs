@@ -1,4 +1,11 @@
-//! [`Held`]: a process that a test can pause and kill.
+//! [`SimProcess`]: a simulated process that a test can pause and kill.
+//!
+//! # Design
+//!
+//! All nodes of a test share one runtime, because only a single paused clock can advance to the
+//! next timer of any node. A node is therefore the set of tasks that its system has spawned. Each
+//! task has a wrapper that suspends polling while the node is paused and drops the task when the
+//! node is killed. That also closes the node's connections, as the exit of a process would.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -12,7 +19,7 @@ use pin_project::pin_project;
 
 use crate::sync::Mutex;
 
-/// A process that can be paused, as by SIGSTOP, and killed, as by SIGKILL.
+/// A group of tasks that can be paused, as with SIGSTOP, and killed, as with SIGKILL.
 #[derive(Debug, Default)]
 pub(crate) struct SimProcess(Mutex<State>);
 
@@ -20,7 +27,7 @@ pub(crate) struct SimProcess(Mutex<State>);
 struct State {
     phase: Phase,
     last_task_id: u64,
-    /// Who wakes each task, in the order in which they began.
+    /// The waker of each task, in the order in which the tasks were created.
     wakers: BTreeMap<u64, Waker>,
 }
 
@@ -33,7 +40,7 @@ enum Phase {
 }
 
 impl SimProcess {
-    /// Lets no task go on. Time does, so that all is due when they are resumed.
+    /// Suspends all tasks. The clock keeps running, so timers that expire fire on resumption.
     pub(crate) fn pause(&self) {
         self.set_phase(Phase::Paused);
     }
@@ -42,7 +49,7 @@ impl SimProcess {
         self.set_phase(Phase::Running);
     }
 
-    /// Ends all tasks where they are: nothing more of them runs but the drops of what they had.
+    /// Kills all tasks at their current await points. Only their destructors still run.
     pub(crate) fn kill(&self) {
         self.set_phase(Phase::Killed);
     }
@@ -58,7 +65,7 @@ impl SimProcess {
         wakers.into_iter().for_each(Waker::wake);
     }
 
-    /// Something that ends with the process, and then has no result.
+    /// Makes `task` part of this process. The returned future yields `None` if it is killed.
     pub(crate) fn wrap<F: Future>(self: &Arc<Self>, task: F) -> SimTask<F> {
         let task_id = {
             let mut state = self.0.lock();
@@ -80,7 +87,7 @@ impl SimProcess {
     }
 }
 
-/// See [`Held::hold`].
+/// The future returned by [`SimProcess::wrap`].
 #[pin_project]
 pub(crate) struct SimTask<F> {
     #[pin]

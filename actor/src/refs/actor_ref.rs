@@ -1,4 +1,4 @@
-//! The reference itself: cheap to clone, equal by identity, the same type wherever the actor is.
+//! [`ActorRef`]: the location-transparent handle to an actor.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -13,20 +13,21 @@ use crate::id::{ActorId, ActorPath};
 use crate::mailbox::Envelope;
 use crate::signal::StopReason;
 
-/// A reference to an actor that takes messages of type `M`.
+/// A reference to an actor that accepts messages of type `M`.
 ///
-/// Cloning it costs an atomic increment. Two references are equal when they lead to the same actor
-/// by the same way. Dropping references never stops an actor: its lifetime is its parent's to
-/// decide, or `stop`'s.
+/// Cloning costs one atomic increment. Two references are equal if they refer to the same actor
+/// through the same adapter, if any. Dropping all references does not stop the actor: its parent
+/// controls its lifetime, unless it is stopped explicitly with `stop`.
 ///
 /// # Delivery
 ///
-/// At most once. A message that is not handled comes back in the error, or becomes a dead letter.
+/// Delivery is at most once. A message that is not handled is either returned in the error or
+/// recorded as a dead letter.
 ///
-/// What one sender sends is handled in the order in which it was sent (within a lane, where the
-/// mailbox has lanes), if each send is awaited before the next: several that wait at the same time
-/// for room in a full mailbox can overtake each other. The [guide](crate::guide::messages) has
-/// tables of all verbs, errors and fates.
+/// Messages from one sender are handled in send order (per lane, if the mailbox has lanes),
+/// provided that each send is awaited before the next. Concurrent sends that wait for a full
+/// mailbox can be reordered. The [guide](crate::guide::messages) lists all send methods, errors and
+/// outcomes.
 #[doc(alias = "Pid", alias = "GrainReference", alias = "Addr")]
 pub struct ActorRef<M> {
     inner: Arc<dyn Deliver<M>>,
@@ -45,20 +46,22 @@ impl<M: Send + 'static> ActorRef<M> {
         Arc::clone(&self.inner) as _
     }
 
-    /// Queues a message, waiting for room if there is none, for at most 5 s
-    /// ([`Tell::timeout`] changes that). Where it would never have to wait, as with a mailbox that
-    /// drops messages or is unbounded, it yields now and then: a loop of tells starves nobody.
+    /// Enqueues `message`, waiting up to 5 s for mailbox capacity. Use [`Tell::timeout`] to change
+    /// the timeout.
+    ///
+    /// If the mailbox never makes senders wait, because it is unbounded or drops messages, the
+    /// future yields periodically so that a send loop does not starve other tasks.
     ///
     /// # Errors
     ///
-    /// The future ends with a [`SendError`](crate::SendError), which gives the message back: there
-    /// was no room in time, or the actor has stopped. `Ok` says that the message is queued, not
+    /// The future fails with a [`SendError`](crate::SendError), which contains the message, if the
+    /// mailbox stays full or the actor has stopped. `Ok` means that the message was enqueued, not
     /// that it was handled.
     ///
     /// # Cancel safety
     ///
-    /// A future that is dropped before it is done has not queued its message and leaves nothing
-    /// behind; the message is dropped with it.
+    /// If the future is dropped before it completes, the message is dropped without being enqueued,
+    /// and any reserved slot is released.
     ///
     /// # Examples
     ///
@@ -77,31 +80,36 @@ impl<M: Send + 'static> ActorRef<M> {
         Tell::new(Route::Borrowed(&self.inner), message)
     }
 
-    /// Queues a message if there is room now; it never waits, and may be called from any code.
+    /// Enqueues `message` if the mailbox has capacity. Never waits, so it can be called from both
+    /// sync and async code.
     ///
     /// # Errors
     ///
-    /// [`TrySendError`] gives the message back: there is no room, or the actor has stopped.
+    /// Returns a [`TrySendError`], which contains the message, if the mailbox is full or the actor
+    /// has stopped.
     pub fn try_tell(&self, message: M) -> Result<(), TrySendError<M>> {
         self.inner
             .push(Envelope::new(message))
             .map_err(TrySendError::from)
     }
 
-    /// Sends a message that holds a [`Reply`], and waits for the answer: for room and answer
-    /// together at most 5 s ([`Ask::timeout`] changes that), or until the task's deadline if that
-    /// comes sooner.
+    /// Sends a message that contains a [`Reply`], and waits for the reply.
     ///
-    /// `make` is whatever makes a message of a reply: a variant (`CounterMsg::Get`) or a closure.
+    /// `make_message` builds the message from the `Reply`. It can be an enum variant, such as
+    /// `CounterMsg::Get`, or a closure.
+    ///
+    /// One timeout of 5 s covers the wait for mailbox capacity and for the reply. Use
+    /// [`Ask::timeout`] to change it. The current task's deadline applies if it is earlier.
     ///
     /// # Errors
     ///
-    /// The future ends with an [`AskError`](crate::AskError), which says what is known.
+    /// The future fails with an [`AskError`](crate::AskError), which reports whether the message
+    /// may have been handled.
     ///
     /// # Cancel safety
     ///
-    /// When the future is dropped before a handler has begun with the message, none will; dropped
-    /// later, the answer is lost.
+    /// If the future is dropped before the handler starts, the message is never handled. If it is
+    /// dropped later, the reply is discarded.
     ///
     /// # Examples
     ///
@@ -129,60 +137,64 @@ impl<M: Send + 'static> ActorRef<M> {
         Ask::new(Route::Borrowed(&self.inner), make_message)
     }
 
-    /// Asks the actor to end after what is queued now; later messages are refused.
+    /// Stops the actor gracefully: it handles the messages already queued and refuses new ones.
     ///
-    /// It returns at once. The actor has its stop grace (5 s unless spawned otherwise) to get
-    /// there, then it is killed.
+    /// Returns immediately. If the actor does not stop within its stop grace period (default: 5 s),
+    /// it is killed.
     ///
-    /// It is final: no supervisor starts the actor again. If it fails on the way, the rest becomes
-    /// dead letters, unless its supervisor lets it resume; so does all that is queued if it has no
-    /// instance, because it waits in its backoff. It then ends as
-    /// [`Failed`](crate::StopReason::Failed).
+    /// The stop is permanent: the supervisor does not restart the actor. If the actor fails while
+    /// draining its mailbox and its supervisor does not resume it, the remaining messages become
+    /// dead letters and it terminates as [`Failed`](crate::StopReason::Failed). The same happens if
+    /// it is in restart backoff and therefore has no running instance.
     ///
     /// ```
     /// # use greenroom::prelude::*;
     /// # async fn demo(worker: ActorRef<u8>) {
     /// worker.stop();
     /// let reason: StopReason = worker.terminated().await;
-    /// println!("{} has ended: {reason}", worker.path());
+    /// println!("{} terminated: {reason}", worker.path());
     /// # }
     /// ```
     pub fn stop(&self) {
         Arc::clone(&self.inner).stop();
     }
 
-    /// Ends the actor at its handler's next await; what is queued becomes dead letters.
+    /// Kills the actor and its children. The running handler is canceled at its next await point,
+    /// and queued messages become dead letters.
     ///
-    /// It returns at once and is final. The actor's children are killed with it. A handler that
-    /// does not yield can't be killed; after the kill grace (5 s) its actor is given up on.
+    /// Returns immediately, and the actor is not restarted. A handler that never yields cannot be
+    /// canceled: its actor is abandoned after the kill grace period (default: 5 s).
     pub fn kill(&self) {
         Arc::clone(&self.inner).kill();
     }
 
-    /// Waits until the actor has ended, and says why; at once when it has already. Restarts are no
-    /// end.
+    /// Waits until the actor has terminated and returns the reason. Completes immediately if it has
+    /// already terminated. A restart does not count as termination.
     ///
-    /// Actors [`watch`](crate::Context::watch) each other instead: a handler that waits here
-    /// handles nothing else meanwhile.
+    /// Inside an actor, use [`watch`](crate::Context::watch) instead: an actor cannot handle other
+    /// messages while its handler awaits this future.
     ///
     /// # Cancel safety
     ///
-    /// Nothing is lost when the future is dropped.
+    /// This method is cancel safe.
     pub async fn terminated(&self) -> StopReason {
         terminated(&*self.inner).await
     }
 
-    /// Whether the actor has ended, or takes no more messages. False while it is restarted.
+    /// Returns whether the actor has terminated or no longer accepts messages. Returns `false`
+    /// during a restart.
     #[must_use]
     pub fn is_stopped(&self) -> bool {
         self.inner.is_stopped()
     }
 
-    /// How full its mailbox is: from 0, nothing waits, to 1, there is no room. In messages, or in
-    /// bytes where the mailbox is bounded in them and that is more; an unbounded one is never full.
+    /// Returns the mailbox utilization, from 0 (empty) to 1 (full).
     ///
-    /// A signal for whoever sends: it can shed load before the mailbox is full, or limit how many
-    /// calls are under way.
+    /// If the mailbox is bounded in both messages and bytes, this is the higher of the two ratios.
+    /// An unbounded mailbox is never full.
+    ///
+    /// Senders can use this as a backpressure signal, to shed load or limit concurrency before the
+    /// mailbox is full.
     ///
     /// ```
     /// # use greenroom::prelude::*;
@@ -197,20 +209,20 @@ impl<M: Send + 'static> ActorRef<M> {
         self.inner.utilization()
     }
 
-    /// Where the actor stands in the tree.
+    /// Returns the actor's path in the supervision tree.
     #[must_use]
     pub fn path(&self) -> ActorPath {
         self.inner.path()
     }
 
-    /// The identity of the actor (or adapter).
+    /// Returns the id of the actor, or of the adapter if this reference is one.
     #[must_use]
     pub fn id(&self) -> ActorId {
         self.inner.id()
     }
 }
 
-/// Waits until the actor behind `subject` has ended.
+/// Waits until `actor` has terminated and returns the reason.
 pub(crate) async fn terminated(actor: &dyn AnyActor) -> StopReason {
     let (sender, receiver) = tokio::sync::oneshot::channel();
     let environment = actor.environment();
@@ -226,7 +238,7 @@ pub(crate) async fn terminated(actor: &dyn AnyActor) -> StopReason {
     reason
 }
 
-/// Takes a watch back when the wait for it is dropped.
+/// Removes the watch when the `terminated` future is dropped.
 struct UnwatchOnDrop<'a> {
     actor: &'a dyn AnyActor,
     id: WatcherId,

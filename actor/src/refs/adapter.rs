@@ -1,4 +1,4 @@
-//! A reference of another message type that converts once a place is reserved.
+//! Message adapters, which convert a message once a mailbox slot is reserved for it.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -9,12 +9,12 @@ use crate::failure::{Failure, catch_panic};
 use crate::id::ActorId;
 use crate::mailbox::{Envelope, RefusalReason, Refused, Reservation, must_yield};
 
-/// The way from messages of type `N` to an actor of messages `M`.
+/// A delivery target that converts messages of type `N` for an actor that accepts `M`.
 pub(crate) struct Adapter<N, M, F> {
     id: ActorId,
     target: Arc<dyn Deliver<M>>,
     convert: Arc<F>,
-    /// Counts the adapter among its actor's while it lives.
+    /// A token whose reference count tracks the actor's live adapters.
     _count_token: Arc<()>,
     _from: std::marker::PhantomData<fn(N)>,
 }
@@ -81,7 +81,8 @@ where
     }
 
     fn push_cooperative(&self, envelope: Envelope<N>) -> Result<(), Undelivered<N>> {
-        // What the mailbox's policy is can't be seen from here; the rare way may cost its look.
+        // The overflow policy is not visible here, so always check the cooperative budget. The
+        // extra cost is acceptable on this uncommon path.
         if must_yield() {
             let reason = RefusalReason::MustYield;
             return Err(Refused { envelope, reason }.into());
@@ -113,14 +114,14 @@ where
             },
             Err(failure) => {
                 self.target.release(reservation);
-                tracing::error!(target = %self.path(), %failure, "a message can't be converted");
+                tracing::error!(target = %self.path(), %failure, "adapter conversion failed");
                 return self.record_lost(attachment.as_deref(), RefusalReason::ClosurePanicked);
             }
         };
         match self.target.push_reserved(reservation, converted) {
             Ok(()) => Ok(()),
             Err(Undelivered::Lost(reason)) => Err(Undelivered::Lost(reason)),
-            // Converted back it can't be, so it is lost to the sender, though not uncounted.
+            // The conversion cannot be reversed to return the message, so record a dead letter.
             Err(Undelivered::Refused(refused)) => {
                 self.record_lost(attachment.as_deref(), refused.reason)
             }

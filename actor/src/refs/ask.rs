@@ -1,4 +1,4 @@
-//! The future of `ask`: room, then the answer, inside one time-out.
+//! The [`Ask`] future, which waits for mailbox capacity and then the reply under one timeout.
 
 use std::fmt;
 use std::future::Future;
@@ -13,7 +13,7 @@ use tokio::task::coop;
 use tokio::time::Instant;
 
 use super::DEFAULT_TIMEOUT;
-use super::current::{self, WaitGuard};
+use super::current_actor::{self, WaitGuard};
 use super::deliver::{AnyActor, Route, Router, Undelivered};
 use super::error::AskError;
 use super::reply::Reply;
@@ -22,22 +22,22 @@ use crate::environment::Environment;
 use crate::mailbox::{Attachment, Envelope, RefusalReason, Refused, Reservation};
 use crate::time::{TimerCallback, TimerId, instant_after};
 
-/// A question on its way, and its answer; see [`ActorRef::ask`](crate::ActorRef::ask).
+/// The future returned by [`ActorRef::ask`](crate::ActorRef::ask).
 ///
-/// Its errors are [`AskError`]s.
+/// Resolves to the reply or an [`AskError`].
 ///
 /// # Panics
 ///
-/// When it is polled again after it was ready.
+/// Panics if polled after completion.
 ///
 /// # Cancel safety
 ///
-/// Dropped before a handler has begun with the message, none will; dropped later, the answer is
-/// lost.
+/// If the future is dropped before the handler starts, the message is never handled. If it is
+/// dropped later, the reply is discarded.
 #[must_use = "an ask does nothing unless awaited"]
 pub struct Ask<'a, M, R: Send + 'static> {
     request: Request<'a, M>,
-    /// Until the answer is there.
+    /// The reply slot. `None` once it has been consumed to take the reply.
     slot: Option<Arc<ReplySlot<R>>>,
     timing: Timing,
 }
@@ -45,19 +45,21 @@ pub struct Ask<'a, M, R: Send + 'static> {
 /// The sending half of an [`Ask`], compiled once per message type rather than per reply type.
 struct Request<'a, M> {
     route: Route<'a, M>,
-    /// Who has chosen the actor out of several.
+    /// The router that selected the target, if the target is one of several actors.
     router: Option<Arc<dyn Router<M>>>,
-    /// Until it is queued.
+    /// The message, until it is enqueued.
     message: Option<M>,
     stage: Stage,
 }
 
-/// The timeout of an [`Ask`], which depends on neither of its types.
+/// The timeout state of an [`Ask`], independent of its message and reply types.
 struct Timing {
     timeout: Duration,
-    /// What a pipeline around it found, which keeps its own time-outs itself; `None` without one.
+    /// The deadline outside the enclosing pipeline, which enforces its own timeouts. `None` if
+    /// there is no pipeline.
     outer_deadline: Option<OuterDeadline>,
-    /// Whether it was polled without an answer. The alarm is set at the second time.
+    /// Whether a poll has returned `Pending`. The timer is armed by the second such poll at the
+    /// latest.
     has_waited: bool,
     timer: Option<TimerId>,
     wait_guard: Option<WaitGuard>,
@@ -67,15 +69,15 @@ struct Timing {
 enum Stage {
     /// Not polled yet.
     Unsent,
-    /// In line for a place.
+    /// Waiting for a mailbox slot.
     Reserving(Reservation),
-    /// Queued; the answer is what is waited for.
+    /// Enqueued and waiting for the reply.
     Sent,
-    /// It was refused and never queued, or it was answered.
+    /// Refused without being enqueued, or completed.
     Done,
 }
 
-/// The deadline around the pipeline that an ask is an attempt of.
+/// The caller's deadline outside the pipeline, for an ask that is one attempt of a guarded call.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct OuterDeadline(pub(super) Option<Deadline>);
 
@@ -101,15 +103,17 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
         }
     }
 
-    /// Sets how long to wait for room and answer together; 5 s unless set, as for a tell. The
-    /// task's deadline counts if it is sooner. Zero is [`AskError::ZeroTimeout`].
+    /// Sets the total time to wait for mailbox capacity and the reply. Default: 5 s.
+    ///
+    /// The current task's deadline applies if it is earlier. A zero timeout fails with
+    /// [`AskError::ZeroTimeout`].
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timing.timeout = timeout;
         self
     }
 
-    /// Sets how much it matters that the message is handled, for a mailbox that
-    /// [sheds](crate::MailboxConfig::shed); critical unless set.
+    /// Sets the message's criticality, which a mailbox uses for [load
+    /// shedding](crate::MailboxConfig::shed). Default: critical.
     pub fn criticality(self, criticality: Criticality) -> Self {
         if let Some(slot) = &self.slot {
             slot.set_criticality(criticality);
@@ -117,16 +121,16 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
         self
     }
 
-    /// As attempt of a pipeline, whose time-outs end it from outside.
+    /// Marks this ask as an attempt of a pipeline, which enforces its own timeouts by canceling it.
     pub(super) fn with_outer_deadline(mut self, outer_deadline: OuterDeadline) -> Self {
         self.timing.outer_deadline = Some(outer_deadline);
         self
     }
 
-    /// Makes one that was never queued as good as new, to go by this way.
+    /// Resets an ask that was never enqueued, so that it can be sent again over `route`.
     pub(super) fn reset_for_retry(mut self, route: Route<'a, M>) -> Self {
         if let Some(message) = self.take_message() {
-            // The alarm may have rung while it was in line.
+            // The timer may have fired while the ask was waiting for capacity.
             if let Some(slot) = &self.slot {
                 slot.reset();
             }
@@ -137,7 +141,8 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
         self
     }
 
-    /// Gives up what has not ended, and says what is known of the message.
+    /// Cancels the ask if it is still pending, and returns whether the message was refused or may
+    /// have been handled.
     pub(super) fn cancel(&mut self) -> Outcome {
         self.cancel_timer();
         self.request.cancel_reservation();
@@ -151,12 +156,12 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
         }
     }
 
-    /// Whether the message is still here, as it was never queued.
+    /// Returns whether the ask still holds its message, meaning that it was never enqueued.
     pub(super) fn is_unsent(&self) -> bool {
         self.request.message.is_some()
     }
 
-    /// The message, if it was never queued.
+    /// Cancels the timer and the reservation, and returns the message if it was never enqueued.
     pub(super) fn take_message(&mut self) -> Option<M> {
         self.cancel_timer();
         self.request.cancel_reservation();
@@ -164,10 +169,10 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
     }
 
     fn poll_reply(&mut self, cx: &mut Context<'_>) -> Poll<Result<R, AskError>> {
-        let slot = self.slot.take().expect("polled again after it was ready");
+        let slot = self.slot.take().expect("`Ask` polled after completion");
         let slot = match self.timing.has_waited {
             false => slot,
-            // Once nobody else has it, there is an answer, and no lock to take.
+            // Fast path: if no other reference remains, the result is final and needs no lock.
             true => match Arc::try_unwrap(slot) {
                 Ok(slot) => return Poll::Ready(slot.into_result()),
                 Err(slot) => slot,
@@ -182,10 +187,11 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
         result
     }
 
-    /// Sees to it that the wait ends: by an alarm, or at first by being polled again in a moment.
-    /// Most answers are there by then, and an alarm costs half as much as all the rest.
+    /// Ensures that the task is woken for the timeout. The first call only registers with a short
+    /// timer that all asks share (a deferred wakeup): most replies arrive before it fires, and a
+    /// separate timer adds about 50% to the cost of an ask.
     fn schedule_timeout(&mut self, cx: &mut Context<'_>) {
-        // A moment more makes no difference with the default timeout and no deadline.
+        // With the default timeout and no deadline, arming the timer slightly late is harmless.
         let has_default_timeout = matches!(&self.slot, Some(slot) if slot.deadline.is_unset());
         let is_deferred = !self.timing.has_waited
             && has_default_timeout
@@ -211,7 +217,8 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
         }
     }
 
-    /// Tells of a refusal. Who asks on and on in spite of it lets others have their turns.
+    /// Completes with `error`. Consumes cooperative budget first, so that a loop of refused asks
+    /// does not starve other tasks.
     #[cold]
     fn on_refused(&mut self, error: AskError, cx: &mut Context<'_>) -> Poll<Result<R, AskError>> {
         if self.is_unsent() && poll_budget(cx).is_pending() {
@@ -222,7 +229,7 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
     }
 
     fn finish(&mut self, result: Result<R, AskError>) -> Poll<Result<R, AskError>> {
-        // What was refused stays, for whoever would have it back.
+        // Keep a refused message, so that `take_message` can return it.
         match self.request.stage {
             Stage::Sent => self.request.stage = Stage::Done,
             _ => self.request.cancel_reservation(),
@@ -231,7 +238,7 @@ impl<'a, M: Send + 'static, R: Send + 'static> Ask<'a, M, R> {
     }
 }
 
-// Neither message nor answer is ever pinned.
+// Neither the message nor the reply is ever pinned.
 impl<M, R: Send + 'static> Unpin for Ask<'_, M, R> {}
 
 impl<M: Send + 'static, R: Send + 'static> Future for Ask<'_, M, R> {
@@ -254,13 +261,13 @@ impl<M: Send + 'static, R: Send + 'static> Future for Ask<'_, M, R> {
         }
         assert!(
             matches!(this.request.stage, Stage::Sent | Stage::Reserving(..)),
-            "polled again after it was ready"
+            "`Ask` polled after completion"
         );
         match this.poll_reply(cx) {
             Poll::Ready(Err(AskError::Expired))
                 if matches!(this.request.stage, Stage::Reserving(..)) =>
             {
-                // The time-out passed before there was room.
+                // The timeout expired while waiting for mailbox capacity.
                 this.finish(Err(AskError::Full))
             }
             Poll::Ready(result) => this.finish(result),
@@ -301,7 +308,7 @@ impl<M, R: Send + 'static> Drop for Ask<'_, M, R> {
     }
 }
 
-/// A slot with its reply type erased.
+/// A reply slot with its reply type erased.
 trait AnyReplySlot {
     fn attachment(&self) -> Arc<dyn Attachment>;
 
@@ -332,7 +339,7 @@ impl<M> Request<'_, M> {
         if timing.timeout.is_zero() {
             return Err(self.refuse(message, AskError::ZeroTimeout));
         }
-        // Nobody would wait for the answer: it must not be handled.
+        // If the caller's deadline has already expired, the message must not be handled.
         let task_deadline = Deadline::current();
         if task_deadline.is_some_and(Deadline::is_expired) {
             return Err(self.refuse(message, AskError::Expired));
@@ -340,7 +347,7 @@ impl<M> Request<'_, M> {
         if let Some(router) = self.route.resolve(&message) {
             self.router = Some(router);
         }
-        // Else 5 s: whoever needs that looks at the clock, which costs as much as a message.
+        // The default deadline is computed lazily: reading the clock costs as much as a send.
         if task_deadline.is_some() || timing.timeout != DEFAULT_TIMEOUT {
             timing.set_deadline(ask_deadline, task_deadline, self.route.environment());
         }
@@ -372,7 +379,8 @@ impl<M> Request<'_, M> {
         error
     }
 
-    /// Stands in line where that makes sense.
+    /// Handles a failed push: waits for capacity if allowed, reroutes if possible, and otherwise
+    /// returns the error.
     #[cold]
     fn handle_undelivered(
         &mut self,
@@ -385,7 +393,7 @@ impl<M> Request<'_, M> {
             Undelivered::Lost(reason) => return Err(reason.into()),
         };
         match reason {
-            RefusalReason::Full { may_wait: true } if current::is(&**self.route) => {
+            RefusalReason::Full { may_wait: true } if current_actor::is(&**self.route) => {
                 Err(self.refuse(message, AskError::SelfFull))
             }
             RefusalReason::Full { may_wait: true } => {
@@ -393,7 +401,7 @@ impl<M> Request<'_, M> {
                 self.stage = Stage::Reserving(Reservation::Idle);
                 Ok(())
             }
-            // The one that was chosen out of several has ended, and there is another.
+            // The selected actor has stopped, but the router can select another.
             RefusalReason::Stopped
                 if let Some(router) = &self.router
                     && self.route.reroute(&**router, &message) =>
@@ -414,7 +422,7 @@ impl<M> Request<'_, M> {
     ) -> Poll<Result<(), AskError>> {
         while let Stage::Reserving(reservation) = &mut self.stage {
             let reserved = ready!(self.route.poll_reserve(reservation, cx));
-            let message = self.message.take().expect("it stands in line");
+            let message = self.message.take().expect("a waiting ask has its message");
             let envelope = Envelope {
                 message,
                 attachment: Some(slot.attachment()),
@@ -440,7 +448,8 @@ impl<M> Request<'_, M> {
 }
 
 impl Timing {
-    /// Sets the alarm of the first of time-out and the task's deadline, once.
+    /// Arms the timer, unless it is already armed, for the earlier of the timeout and the task's
+    /// deadline. Also registers the wait for `inspect()`.
     fn arm_timer(
         &mut self,
         environment: &Environment,
@@ -477,7 +486,7 @@ impl Timing {
         expires_at
     }
 
-    /// The end of its time-out, or of the deadline if that is sooner.
+    /// Returns the earlier of `deadline` and the expiry of the timeout, measured from now.
     fn effective_deadline(&self, deadline: Option<Deadline>) -> Instant {
         let timeout_at = instant_after(self.timeout);
         deadline.map_or(timeout_at, |deadline| timeout_at.min(deadline.instant()))

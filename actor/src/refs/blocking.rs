@@ -1,4 +1,4 @@
-//! The verbs for code that is not async: a thread of one's own, a blocking actor, `spawn_blocking`.
+//! Blocking versions of `tell` and `ask`, for plain threads, blocking actors and `spawn_blocking`.
 
 use std::future::Future;
 use std::pin::pin;
@@ -14,23 +14,24 @@ use super::reply::Reply;
 use crate::time::{TimerDriver, park_until};
 
 impl<M: Send + 'static> ActorRef<M> {
-    /// [`tell`](Self::tell) from sync code: blocks the thread while there is no room, for at most
-    /// 5 s.
+    /// Enqueues `message` from synchronous code, blocking the thread for up to 5 s while the
+    /// mailbox is full.
     ///
-    /// From a thread of the program's own or from `spawn_blocking`; handlers, also those of
-    /// blocking actors, are async code and use `tell`.
+    /// Call this from a thread outside the runtime or from `spawn_blocking`. Handlers, including
+    /// those of blocking actors, are async code and use [`tell`](Self::tell).
     ///
-    /// In a runtime of one thread actors go on only while some thread is in the `block_on` of that
-    /// runtime itself. Called from that thread, between two such calls, this can only wait in vain.
+    /// On a current-thread runtime, actors make progress only while a thread is inside that
+    /// runtime's own `block_on`. If that thread calls this method between two `block_on` calls, a
+    /// full mailbox cannot drain and the call times out.
     ///
     /// # Errors
     ///
-    /// As [`tell`](Self::tell).
+    /// Returns the same errors as [`tell`](Self::tell).
     ///
     /// # Panics
     ///
-    /// When called from async code: blocking a worker of the runtime could block what it waits for.
-    /// The hooks of a blocking actor run on a thread of its own and may call it.
+    /// Panics if called from async code, because blocking a runtime worker could deadlock. The
+    /// hooks of a blocking actor run on a dedicated thread and may call it.
     pub fn blocking_tell(&self, message: M) -> Result<(), SendError<M>> {
         match self.inner().environment().runtime() {
             Some(runtime) => block_on_with_timers(
@@ -42,17 +43,19 @@ impl<M: Send + 'static> ActorRef<M> {
         }
     }
 
-    /// [`ask`](Self::ask) from sync code: blocks the thread until there is an answer, for at most
-    /// 5 s. Where nobody drives the actor's runtime (see [`blocking_tell`](Self::blocking_tell)) it
-    /// ends with [`AskError::Expired`].
+    /// Performs an [`ask`](Self::ask) from synchronous code, blocking the thread for up to 5 s
+    /// until the reply arrives.
+    ///
+    /// If no thread is driving the actor's runtime (see [`blocking_tell`](Self::blocking_tell)),
+    /// the call fails with [`AskError::Expired`].
     ///
     /// # Errors
     ///
-    /// As [`ask`](Self::ask).
+    /// Returns the same errors as [`ask`](Self::ask).
     ///
     /// # Panics
     ///
-    /// When called from async code, as [`blocking_tell`](Self::blocking_tell).
+    /// Panics if called from async code, like [`blocking_tell`](Self::blocking_tell).
     ///
     /// # Examples
     ///
@@ -81,8 +84,8 @@ impl<M: Send + 'static> ActorRef<M> {
     }
 }
 
-/// Blocks on a verb, and rings the alarms meanwhile: a runtime of one thread may have nobody who
-/// drives it, and then no time-out would pass.
+/// Blocks on `future` and fires the system's due timers while waiting. Otherwise timeouts would
+/// never expire on a current-thread runtime that no thread is driving.
 fn block_on_with_timers<T>(
     runtime: &Handle,
     timer_driver: &TimerDriver,
@@ -90,7 +93,8 @@ fn block_on_with_timers<T>(
 ) -> T {
     let waker = Waker::from(Arc::new(ThreadWaker(thread::current())));
     let mut future = pin!(future);
-    // All in one poll: what `block_on` is for here is its context, and its panic in async code.
+    // The loop runs within a single poll. `block_on` is used only to enter the runtime context and
+    // to panic if called from async code.
     runtime.block_on(async {
         loop {
             let polled = future.as_mut().poll(&mut Context::from_waker(&waker));
@@ -102,7 +106,7 @@ fn block_on_with_timers<T>(
     })
 }
 
-/// Wakes a thread that is parked.
+/// A waker that unparks a thread.
 struct ThreadWaker(Thread);
 
 impl Wake for ThreadWaker {

@@ -1,4 +1,4 @@
-//! The port behind a reference: whatever can take messages for an actor implements it.
+//! The internal traits behind `ActorRef`, implemented by every kind of delivery target.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -8,15 +8,15 @@ use crate::id::{ActorId, ActorPath};
 use crate::mailbox::{Envelope, RefusalReason, Refused, Reservation};
 use crate::signal::{StopReason, Terminated};
 
-/// Who stands behind a reference, whatever its messages are.
+/// The operations on an actor that do not depend on its message type.
 pub(crate) trait AnyActor: Send + Sync {
-    /// The identity of this way to the actor: an adapter has one of its own.
+    /// Returns the id of this target. An adapter has its own id.
     fn id(&self) -> ActorId;
 
-    /// The actor whose mailbox the messages end up in.
+    /// Returns the id of the actor whose mailbox receives the messages.
     fn owner_id(&self) -> ActorId;
 
-    /// That actor itself; a way to it may end earlier.
+    /// Returns the actor that receives the messages, which may outlive this adapter or forwarder.
     fn into_owner(self: Arc<Self>) -> Arc<dyn AnyActor>;
 
     fn path(&self) -> ActorPath;
@@ -29,40 +29,41 @@ pub(crate) trait AnyActor: Send + Sync {
 
     fn is_stopped(&self) -> bool;
 
-    /// How many messages it was ever sent, if it handles them in that order, and how many of those
-    /// are not handled.
+    /// Returns the total number of messages ever enqueued, if the actor handles them in FIFO order,
+    /// and the number not yet handled.
     fn progress(&self) -> (Option<u64>, usize);
 
-    /// How many messages are there that are not handled.
+    /// Returns the number of messages not yet handled.
     fn load(&self) -> usize {
         self.progress().1
     }
 
-    /// How full its mailbox is, from 0 to 1.
+    /// Returns the mailbox utilization, from 0 to 1.
     fn utilization(&self) -> f64;
 
-    /// Tells `watcher` of the actor's end, at once if it has ended; replaces the one of its id.
+    /// Notifies `watcher` when the actor terminates, or immediately if it already has. Replaces any
+    /// watcher with the same id.
     fn watch(&self, watcher: Watcher);
 
     fn unwatch(&self, watcher: WatcherId);
 
-    /// Whether it is known only as long as somebody has a reference to it, as an actor of another
-    /// node: so whoever watches it keeps one.
+    /// Returns whether a watcher must hold a strong reference. This is true for a remote actor,
+    /// which is tracked only while a reference to it exists.
     fn watch_needs_strong_ref(&self) -> bool {
         false
     }
 
-    /// Notes that this actor waits for `other`.
+    /// Records that this actor is waiting for `target`.
     fn add_wait_target(&self, target: Arc<dyn AnyActor>);
 
-    /// All for whom it waits.
+    /// Returns the actors that this actor is waiting for.
     fn wait_targets(&self) -> Vec<Arc<dyn AnyActor>>;
 
-    /// Notes that it does no more.
+    /// Removes the wait target whose `Arc` points to `address`.
     fn remove_wait_target(&self, address: usize);
 }
 
-/// A way that leads to another one: all but its identity is that one's.
+/// A target that has its own id and delegates every other `AnyActor` method to another target.
 pub(crate) trait Forwarder: Send + Sync {
     fn own_id(&self) -> ActorId;
 
@@ -137,80 +138,83 @@ impl<T: Forwarder> AnyActor for T {
     }
 }
 
-/// Takes messages for an actor: its mailbox, an adapter before it, or the way to another node.
+/// A destination for an actor's messages: its mailbox, an adapter, or a proxy for a remote actor.
 pub(crate) trait Deliver<M>: AnyActor {
-    /// Takes the message now or not at all.
+    /// Enqueues the message or refuses it, without waiting.
     fn push(&self, envelope: Envelope<M>) -> Result<(), Undelivered<M>>;
 
-    /// As `push`, for a sender that can yield: it may be told `Refusal::MustYield`, and has to yield
-    /// before it tries again.
+    /// Like `push`, for a sender that can yield. After `RefusalReason::MustYield`, the sender must
+    /// yield before it retries.
     fn push_cooperative(&self, envelope: Envelope<M>) -> Result<(), Undelivered<M>> {
         self.push(envelope)
     }
 
-    /// `push_cooperative` of a plain message, by value: what is written to memory in parts and read as
-    /// a whole at once costs a third of a push.
+    /// Like `push_cooperative`, but takes a plain message by value. Writing an envelope to memory
+    /// field by field and immediately reading it back whole would cost a third of a push.
     #[inline]
     fn tell(&self, message: M) -> Result<(), Undelivered<M>> {
         self.push_cooperative(Envelope::new(message))
     }
 
-    /// Waits for a place. Admission does not depend on the message, so that a message is converted
-    /// or encoded only once there is room for it.
+    /// Waits for a mailbox slot. Admission does not depend on the message, so a message is
+    /// converted or encoded only once it has a slot.
     fn poll_reserve(
         &self,
         reservation: &mut Reservation,
         cx: &mut Context<'_>,
     ) -> Poll<Result<(), RefusalReason>>;
 
-    /// Takes the message into the place that was reserved.
+    /// Enqueues the message into the reserved slot.
     fn push_reserved(
         &self,
         reservation: &mut Reservation,
         envelope: Envelope<M>,
     ) -> Result<(), Undelivered<M>>;
 
-    /// Gives a place, or the wait for one, back.
+    /// Releases a reserved slot, or cancels the wait for one.
     fn release(&self, reservation: &mut Reservation);
 
-    /// The way to the same actor on which no message is lost with a connection, where there is one.
+    /// Returns a target for the same actor that loses no messages when a connection drops, if there
+    /// is one.
     #[cfg(feature = "remote")]
     fn reliable(&self) -> Option<Arc<dyn Deliver<M>>> {
         None
     }
 
-    /// Whether it leads to another node.
+    /// Returns whether the actor is on another node.
     #[cfg(feature = "remote")]
     fn is_remote(&self) -> bool {
         false
     }
 }
 
-/// Chooses, of several actors, the one that gets a message.
+/// Selects which of several actors receives a message.
 pub(crate) trait Router<M>: Send + Sync {
-    /// One that has not ended, or who stands for all of them while there is none.
+    /// Returns a live actor for `message`, or the fallback if there is none.
     fn select(&self, message: &M) -> Arc<dyn Deliver<M>>;
 
-    /// How full their mailboxes are in the mean, from 0 to 1.
+    /// Returns the mean mailbox utilization of the actors, from 0 to 1.
     fn utilization(&self) -> f64;
 
-    /// Whether nobody is to come who could be chosen.
+    /// Returns whether no actor is available and none is expected to become available.
     fn is_closed(&self) -> bool;
 
-    /// Stands for all of them while none is chosen.
+    /// Returns the placeholder target that stands for the whole pool while no actor is selected.
     fn fallback(&self) -> &Arc<dyn Deliver<M>>;
 }
 
-/// The way to an actor, borrowed from a reference or chosen for one message.
+/// The target of one send: borrowed from a reference, or selected by a router.
 pub(crate) enum Route<'a, M> {
     Borrowed(&'a Arc<dyn Deliver<M>>),
     Resolved(Arc<dyn Deliver<M>>),
-    /// Not chosen yet: that is done when the message is sent, not when its future is made.
+    /// The router has not selected a target yet. It does so when the message is sent, not when the
+    /// future is created.
     Unresolved(Arc<dyn Router<M>>),
 }
 
 impl<M> Route<'_, M> {
-    /// Settles on one of several for this message, and hands out who has chosen.
+    /// Selects the target for `message` and returns the router. Returns `None` if the target is
+    /// already known.
     #[inline]
     pub(super) fn resolve(&mut self, message: &M) -> Option<Arc<dyn Router<M>>> {
         let Self::Unresolved(router) = self else {
@@ -221,7 +225,8 @@ impl<M> Route<'_, M> {
         Some(router)
     }
 
-    /// Settles on another one, after the one that was chosen has ended; false if none is to come.
+    /// Selects another target after the previous one has stopped. Returns `false` if the router is
+    /// closed.
     pub(super) fn reroute(&mut self, router: &dyn Router<M>, message: &M) -> bool {
         *self = Self::Resolved(router.select(message));
         !router.is_closed()
@@ -243,9 +248,9 @@ impl<M> std::ops::Deref for Route<'_, M> {
 
 /// A message that was not delivered.
 pub(crate) enum Undelivered<M> {
-    /// It is still here.
+    /// The message was refused and is returned to the sender.
     Refused(Refused<M>),
-    /// It was consumed on the way; it has been counted.
+    /// The message was consumed before it was enqueued, and has been recorded as a dead letter.
     Lost(RefusalReason),
 }
 
@@ -255,10 +260,11 @@ impl<M> From<Refused<M>> for Undelivered<M> {
     }
 }
 
-/// Who watches. Ids are a system's own, and an actor can be watched out of another system.
+/// The id of a watcher. Includes the system, because actor ids are unique only within a system and
+/// watches can cross systems.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct WatcherId {
-    // First, so that within a system the order is that of the ids.
+    // Declared first, so that watchers within a system are ordered by actor id.
     id: ActorId,
     system: usize,
 }
@@ -272,14 +278,14 @@ impl WatcherId {
     }
 }
 
-/// Somebody who wants to know when an actor ends.
+/// A callback that runs when the watched actor terminates.
 pub(crate) struct Watcher {
-    /// Who watches, so that it can be taken back.
+    /// The id to pass to `unwatch`.
     pub(crate) id: WatcherId,
     pub(crate) callback: Box<dyn FnOnce(Terminated) + Send>,
 }
 
-/// Nobody: stands where all have ended whom a message could have gone to.
+/// A placeholder that behaves like a terminated actor. Used when a message has no live target.
 pub(crate) struct DeadRef {
     id: ActorId,
     path: ActorPath,

@@ -1,4 +1,4 @@
-//! What a sender is told when a message could not be delivered or was not answered.
+//! The errors of `tell`, `try_tell` and `ask`.
 
 use std::fmt;
 
@@ -9,34 +9,35 @@ use super::deliver::Undelivered;
 use crate::failure::Failure;
 use crate::mailbox::{RefusalReason, Refused};
 
-/// A `tell` that did not queue its message.
+/// The error returned by a `tell` that did not enqueue its message.
 ///
-/// Every variant is *refused*: the message was not handled and will not be, so it may be sent
-/// again. All but [`Lost`](Self::Lost) give it back.
+/// Every variant has the outcome *refused*: the message was not handled and never will be, so it is
+/// safe to send again. Every variant except [`Lost`](Self::Lost) contains the message.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SendError<M> {
-    /// The mailbox stayed full for the whole time-out. Slow down, or send elsewhere.
+    /// The mailbox stayed full until the timeout. Reduce the send rate, or send to another actor.
     Timeout(M),
-    /// The mailbox is full, and its policy is to refuse rather than to let senders wait.
+    /// The mailbox is full, and its overflow policy refuses messages instead of making senders
+    /// wait.
     Full(M),
-    /// An actor filled its own mailbox from within its handler; waiting could never end. Give the
-    /// mailbox more room, or send from a task (`ctx.spawn_task`).
+    /// A handler sent to its own actor's full mailbox, so waiting would deadlock. Increase the
+    /// mailbox capacity, or send from a task (`ctx.spawn_task`).
     SelfFull(M),
-    /// The actor has stopped, or is about to. Look it up again, or give up.
+    /// The actor has stopped or is stopping. Look it up again, or give up.
     Stopped(M),
-    /// Something on its way could not deal with it: a closure of the mailbox's policy panicked, or
-    /// it can't be written to another node, as it is too long. The log has the reason.
+    /// The message could not be processed for delivery: a closure in the mailbox configuration
+    /// panicked, or the message is too large to send to another node. The cause is logged.
     Unprocessable(M),
-    /// A time-out of zero can't be kept; use `try_tell` to not wait at all.
+    /// The timeout is zero. Use `try_tell` to send without waiting.
     ZeroTimeout(M),
-    /// The message was used up on the way (its adapter panicked, or the actor stopped after the
-    /// conversion) and never queued. It is counted among the dead letters.
+    /// An adapter consumed the message without enqueuing it: the conversion panicked, or the actor
+    /// stopped after the conversion. The message is counted as a dead letter.
     Lost,
 }
 
 impl<M> SendError<M> {
-    /// The message, where it still exists.
+    /// Returns the unsent message, or `None` if it was [`Lost`](Self::Lost).
     pub fn into_message(self) -> Option<M> {
         match self {
             Self::Timeout(message)
@@ -49,19 +50,19 @@ impl<M> SendError<M> {
         }
     }
 
-    /// What is known of the message: always [`Outcome::Refused`].
+    /// Returns the outcome of the send, which is always [`Outcome::Refused`].
     #[must_use]
     pub fn outcome(&self) -> Outcome {
         Outcome::Refused
     }
 
-    /// The same error without the message, for `?` where the message type is not `Sync`.
+    /// Drops the message from the error, so that `?` works even if `M` is not `Sync`.
     #[must_use]
     pub fn without_message(self) -> SendError<()> {
         self.into_parts().0
     }
 
-    /// Why a message was refused, with the message.
+    /// Creates the error for a `message` that was refused for `reason`.
     pub(super) fn from_refusal(message: M, reason: RefusalReason) -> Self {
         match reason {
             RefusalReason::Stopped => Self::Stopped(message),
@@ -75,7 +76,7 @@ impl<M> SendError<M> {
         }
     }
 
-    /// The error and its message apart.
+    /// Splits the error from its message.
     pub(super) fn into_parts(self) -> (SendError<()>, Option<M>) {
         match self {
             Self::Timeout(m) => (SendError::Timeout(()), Some(m)),
@@ -90,34 +91,35 @@ impl<M> SendError<M> {
 
     fn as_str(&self) -> &'static str {
         match self {
-            Self::Timeout(_) => "the mailbox stayed full until the time-out",
+            Self::Timeout(_) => "timed out waiting for mailbox capacity",
             Self::Full(_) => "the mailbox is full",
-            Self::SelfFull(_) => "the actor has filled its own mailbox",
+            Self::SelfFull(_) => "an actor cannot send to its own full mailbox without deadlocking",
             Self::Stopped(_) => "the actor has stopped",
-            Self::Unprocessable(_) => "it can't be taken as it is: the log has the reason",
-            Self::ZeroTimeout(_) => "a time-out of zero; use try_tell to not wait",
-            Self::Lost => "the message was lost while it was converted",
+            Self::Unprocessable(_) => "the message could not be processed; see the log",
+            Self::ZeroTimeout(_) => "the send timeout is zero; use `try_tell` to avoid waiting",
+            Self::Lost => "the message was lost during conversion by an adapter",
         }
     }
 }
 
-/// A `try_tell` that did not queue its message; always *refused*.
+/// The error returned by a `try_tell` that did not enqueue its message. The outcome is always
+/// *refused*.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TrySendError<M> {
-    /// There is no room. `tell` waits for it.
+    /// The mailbox is full. Use `tell` to wait for capacity.
     Full(M),
-    /// The actor has stopped, or is about to.
+    /// The actor has stopped or is stopping.
     Stopped(M),
-    /// Something on its way could not deal with it: a closure of the mailbox's policy panicked, or
-    /// it can't be written to another node, as it is too long. The log has the reason.
+    /// The message could not be processed for delivery: a closure in the mailbox configuration
+    /// panicked, or the message is too large to send to another node. The cause is logged.
     Unprocessable(M),
-    /// The message was used up on the way and never queued.
+    /// An adapter consumed the message without enqueuing it.
     Lost,
 }
 
 impl<M> TrySendError<M> {
-    /// The message, where it still exists.
+    /// Returns the unsent message, or `None` if it was [`Lost`](Self::Lost).
     pub fn into_message(self) -> Option<M> {
         match self {
             Self::Full(message) | Self::Stopped(message) | Self::Unprocessable(message) => {
@@ -127,7 +129,7 @@ impl<M> TrySendError<M> {
         }
     }
 
-    /// What is known of the message: always [`Outcome::Refused`].
+    /// Returns the outcome of the send, which is always [`Outcome::Refused`].
     #[must_use]
     pub fn outcome(&self) -> Outcome {
         Outcome::Refused
@@ -137,8 +139,8 @@ impl<M> TrySendError<M> {
         match self {
             Self::Full(_) => "the mailbox is full",
             Self::Stopped(_) => "the actor has stopped",
-            Self::Unprocessable(_) => "it can't be taken as it is: the log has the reason",
-            Self::Lost => "the message was lost while it was converted",
+            Self::Unprocessable(_) => "the message could not be processed; see the log",
+            Self::Lost => "the message was lost during conversion by an adapter",
         }
     }
 }
@@ -147,10 +149,9 @@ impl<M> From<Undelivered<M>> for SendError<M> {
     fn from(undelivered: Undelivered<M>) -> Self {
         match undelivered {
             Undelivered::Lost(_) => Self::Lost,
-            Undelivered::Refused(Refused {
-                envelope,
-                reason: why,
-            }) => Self::from_refusal(envelope.message, why),
+            Undelivered::Refused(Refused { envelope, reason }) => {
+                Self::from_refusal(envelope.message, reason)
+            }
         }
     }
 }
@@ -169,7 +170,8 @@ impl<M> From<Undelivered<M>> for TrySendError<M> {
     }
 }
 
-/// The message is left out, so that no `M: Debug` is needed.
+/// Implements `Display`, `Debug` and `Error` without printing the message, so that `M: Debug` is
+/// not required.
 macro_rules! impl_error_traits {
     ($name:ident) => {
         impl<M> fmt::Display for $name<M> {
@@ -191,62 +193,64 @@ macro_rules! impl_error_traits {
 impl_error_traits!(SendError);
 impl_error_traits!(TrySendError);
 
-/// An `ask` without an answer. [`outcome`](Self::outcome) says whether it may have been handled.
+/// The error returned by an `ask` that received no reply. [`outcome`](Self::outcome) reports
+/// whether the message may have been handled.
 #[derive(Debug, Clone, Error)]
 #[non_exhaustive]
 pub enum AskError {
-    /// Refused: there was no room in the mailbox in time.
-    #[error("the mailbox stayed full")]
+    /// Refused: the mailbox was full and no capacity became available in time.
+    #[error("the mailbox is full")]
     Full,
-    /// Refused: an actor asked through its own full mailbox, from within its handler.
-    #[error("the actor has filled its own mailbox")]
+    /// Refused: a handler sent an ask to its own actor's full mailbox.
+    #[error("an actor cannot send to its own full mailbox without deadlocking")]
     SelfFull,
-    /// Refused: the actor has stopped, or did before it came to the message.
+    /// Refused: the actor had stopped, or stopped before it reached the message.
     #[error("the actor has stopped")]
     Stopped,
-    /// Refused: the connection to the actor's node was lost before the message had left.
-    #[error("the node of the actor could not be reached")]
+    /// Refused: the connection to the actor's node was lost before the message was sent.
+    #[error("the actor's node is unreachable")]
     Unreachable,
-    /// Refused: a newer message took its place in the mailbox.
-    #[error("a newer message took its place")]
+    /// Refused: a newer message displaced this one from the mailbox.
+    #[error("the message was displaced from the mailbox by a newer one")]
     Displaced,
-    /// Refused: it waited too long in a mailbox that is overloaded and
-    /// [sheds](crate::MailboxConfig::shed). Ask less often, or not at once again.
-    #[error("it was shed by an overloaded mailbox")]
+    /// Refused: the message was queued too long in an overloaded mailbox with [load
+    /// shedding](crate::MailboxConfig::shed). Reduce the request rate, or back off before retrying.
+    #[error("the message was shed by an overloaded mailbox")]
     Shed,
-    /// Refused: its time, or the task's deadline, was up before a handler began with it, and none
-    /// will.
-    #[error("its time was up before a handler began with it")]
+    /// Refused: the timeout or the task's deadline expired before the handler started. The message
+    /// will not be handled.
+    #[error("the ask timed out before the handler started")]
     Expired,
-    /// Refused: something on its way could not deal with it, such as a closure that panicked. It,
-    /// or its answer, may be too long for another node. The log has the reason.
-    #[error("it can't be taken as it is: the log of the sending or receiving node has the reason")]
+    /// Refused: the message could not be processed for delivery. For example, a closure panicked,
+    /// or the message or its reply is too large to send to another node. The cause is logged.
+    #[error("the message could not be processed; see the log of the sending or receiving node")]
     Unprocessable,
-    /// Refused: a time-out of zero can't be kept.
-    #[error("a time-out of zero")]
+    /// Refused: the timeout is zero.
+    #[error("the ask timeout must be greater than zero")]
     ZeroTimeout,
-    /// Unknown: its handler had begun when the time was up.
-    #[error("no answer until the time-out, though its handler had begun")]
+    /// Unknown: the timeout expired after the handler had started.
+    #[error("the ask timed out after the handler started")]
     Timeout,
-    /// Unknown: the reply was dropped without an answer.
-    #[error("the reply was dropped without an answer")]
+    /// Unknown: the `Reply` was dropped without sending a value.
+    #[error("the `Reply` was dropped without sending a value")]
     NoReply,
-    /// Unknown: its handler failed over it.
-    #[error("its handler failed: {0}")]
+    /// Unknown: the handler failed while handling the message.
+    #[error("the handler failed: {0}")]
     Failed(Failure),
-    /// Unknown: its handler was dropped, as its actor was killed or restarted for a sibling.
-    #[error("its handler was dropped")]
+    /// Unknown: the handler was canceled, because the actor was killed or was restarted after a
+    /// sibling failed.
+    #[error("the handler was canceled because the actor was killed or restarted")]
     Killed,
-    /// Unknown: the node of the actor was lost after the message had left.
-    #[error("the node of the actor was lost")]
+    /// Unknown: the actor's node was lost after the message was sent.
+    #[error("the actor's node was lost after the message was sent")]
     NodeLost,
 }
 
 impl AskError {
-    /// What is known of the message.
+    /// Returns whether the message may have been handled.
     ///
-    /// *Refused* was certainly not handled and may be asked again; *unknown* may have been, and may
-    /// only be asked again if that does no harm.
+    /// [`Outcome::Refused`] means that it was not handled, so a retry is safe. [`Outcome::Unknown`]
+    /// means that it may have been, so retry only if the message is idempotent.
     #[must_use]
     pub fn outcome(&self) -> Outcome {
         match self {

@@ -1,10 +1,10 @@
-//! References: the one type through which an actor is told, asked, watched and ended.
+//! Actor references and their operations: tell, ask, watch and stop.
 
 mod actor_ref;
 mod adapter;
 mod ask;
 mod blocking;
-pub(crate) mod current;
+pub(crate) mod current_actor;
 mod deliver;
 mod error;
 mod guarded;
@@ -38,6 +38,8 @@ pub use tell::Tell;
 
 use std::time::Duration;
 
-/// How long a tell waits for room and an ask for its answer, unless told otherwise: longer than any
-/// healthy pause, short enough that a stuck peer is noticed before people are.
+/// The default time that a tell waits for mailbox capacity and an ask waits for its reply: 5 s.
+///
+/// This is longer than any pause of a healthy actor, and short enough to detect a stuck one before
+/// users notice.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,18 +1,24 @@
-//! A place in a mailbox that somebody of ours waits for, and gives back when given up.
+//! [`Permit`]: a mailbox slot reservation for senders inside the runtime.
+//!
+//! # Design
+//!
+//! Task results, stream items and receptionist listings wait for capacity regardless of the
+//! overflow policy. Dropping them would leave an actor waiting forever for a result, lose stream
+//! items instead of applying backpressure, or leave a subscriber with a stale listing.
 
 use std::future::poll_fn;
 
 use super::deliver::{Deliver, Undelivered};
 use crate::mailbox::{Envelope, RefusalReason, Reservation};
 
-/// A wait for a place, and the place; dropping it gives either back.
+/// A pending or granted reservation of a mailbox slot, released on drop.
 pub(crate) struct Permit<'a, M> {
     target: &'a dyn Deliver<M>,
     reservation: Reservation,
 }
 
 impl<'a, M> Permit<'a, M> {
-    /// One that is waited for whatever the mailbox's policy is.
+    /// Creates a permit that waits for a slot regardless of the mailbox's overflow policy.
     pub(crate) fn new(target: &'a dyn Deliver<M>) -> Self {
         let reservation = Reservation::AlwaysWait;
         Self {
@@ -21,12 +27,14 @@ impl<'a, M> Permit<'a, M> {
         }
     }
 
-    /// Waits for the place. Without a time-out: who waits has to end with its actor.
+    /// Waits for the slot. There is no timeout, so the waiting task must be canceled when its actor
+    /// stops.
     pub(crate) async fn reserve(&mut self) -> Result<(), RefusalReason> {
         poll_fn(|cx| self.target.poll_reserve(&mut self.reservation, cx)).await
     }
 
-    /// Puts a message there; without a place the policy decides.
+    /// Enqueues the message into the reserved slot. If no slot was granted, the overflow policy
+    /// applies.
     pub(crate) fn push(mut self, envelope: Envelope<M>) -> Result<(), Undelivered<M>> {
         if self.reservation == Reservation::Granted {
             self.target.push_reserved(&mut self.reservation, envelope)

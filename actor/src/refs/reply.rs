@@ -1,4 +1,4 @@
-//! The reply: where the answer to an ask goes, as an ordinary value inside the message.
+//! [`Reply`]: the one-shot reply channel that an ask carries inside its message.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,13 +6,15 @@ use std::sync::Arc;
 use super::error::AskError;
 use super::reply_slot::{ReplySink, ReplySlot};
 
-/// Where the answer to one ask goes.
+/// The one-shot channel for replying to an ask.
 ///
-/// It is a value like any other: a handler can answer at once, keep it and answer later, or send it
-/// on to another actor who answers. Dropped without an answer it ends the ask with
-/// [`AskError::NoReply`](crate::AskError::NoReply), or with `Failed` or `Killed` when its handler
-/// ends so in the same poll. So does a reply that an instance has kept, or that is in a stashed
-/// message, when the instance (for the stash: the actor) ends.
+/// A `Reply` is an ordinary value: a handler can reply immediately, store it and reply later, or
+/// forward it to another actor.
+///
+/// Dropping it without replying fails the ask with [`AskError::NoReply`](crate::AskError::NoReply),
+/// or with `Failed` or `Killed` if the handler fails or is killed in the same poll. This also
+/// applies to a `Reply` stored in the actor's state when that instance stops, and to one in a
+/// stashed message when the actor terminates.
 ///
 /// ```
 /// use greenroom::Reply;
@@ -26,7 +28,7 @@ use super::reply_slot::{ReplySink, ReplySlot};
 /// }
 /// # }
 /// ```
-#[must_use = "an ask whose reply is dropped ends with AskError::NoReply"]
+#[must_use = "dropping a `Reply` fails the ask with `AskError::NoReply`"]
 #[doc(alias = "ReplyTo")]
 pub struct Reply<R>(Option<Arc<ReplySlot<R>>>);
 
@@ -35,21 +37,21 @@ impl<R> Reply<R> {
         Self(Some(slot))
     }
 
-    /// For a message that is not sent: nobody waits.
+    /// Creates a reply that has no caller, for a message that will not be sent.
     pub(crate) fn detached() -> Self {
         Self(None)
     }
 
-    /// Answers. When the asker has given up meanwhile, the answer is dropped.
+    /// Sends `value` to the caller. If the caller is no longer waiting, `value` is dropped.
     pub fn send(self, value: R) {
         drop(self.try_send(value));
     }
 
-    /// Answers, or gives the answer back when nobody waits for it any more.
+    /// Sends `value` to the caller, or returns it if the caller is no longer waiting.
     ///
     /// # Errors
     ///
-    /// The answer, when the asker's time-out has passed or its future was dropped.
+    /// Returns `value` if the ask has timed out or its future was dropped.
     pub fn try_send(mut self, value: R) -> Result<(), R> {
         match self.0.take() {
             Some(slot) => slot.send(value),
@@ -57,20 +59,22 @@ impl<R> Reply<R> {
         }
     }
 
-    /// Whether somebody still waits for the answer; a long computation may ask before it goes on.
+    /// Returns whether the caller is still waiting. A long computation can check this to stop
+    /// early.
     #[must_use]
     pub fn is_awaited(&self) -> bool {
         self.0.as_ref().is_some_and(|slot| slot.is_open())
     }
 
-    /// A reply for answers of another type, each of which is converted for who waits: so a message
-    /// can be made of another one with its reply.
+    /// Returns a `Reply<N>` that converts its value with `convert` and sends the result to the
+    /// original caller. Use this to translate a message that contains a reply into another message
+    /// type.
     ///
     /// ```
     /// # use greenroom::Reply;
     /// # fn demo(reply: Reply<String>) {
     /// let number: Reply<u64> = reply.adapt(|n: u64| n.to_string());
-    /// number.send(7); // Who waits gets "7".
+    /// number.send(7); // The caller receives "7".
     /// # }
     /// ```
     pub fn adapt<N: Send + 'static>(self, convert: impl FnOnce(N) -> R + Send + 'static) -> Reply<N>
@@ -84,20 +88,21 @@ impl<R> Reply<R> {
         Reply::with_sink(AdaptedReply { reply, convert }).0
     }
 
-    /// A reply whose answer goes to `port`, and the slot that a mailbox is to keep beside it.
+    /// Creates a reply that forwards its result to `sink`. Also returns the slot, to be used as the
+    /// message's attachment in a mailbox.
     pub(crate) fn with_sink(sink: impl ReplySink<R> + 'static) -> (Self, Arc<ReplySlot<R>>) {
         let slot = Arc::new(ReplySlot::with_sink(Some(Box::new(sink))));
         (Self::new(Arc::clone(&slot)), slot)
     }
 
-    /// Where the answer is waited for.
+    /// Returns the slot that the caller is waiting on, or `None` if the reply is detached.
     #[cfg(feature = "remote")]
     pub(crate) fn slot(&self) -> Option<&Arc<ReplySlot<R>>> {
         self.0.as_ref()
     }
 }
 
-/// Hands answers on that were converted.
+/// A sink that converts the value and forwards it to the original reply.
 struct AdaptedReply<R, C> {
     reply: Reply<R>,
     convert: C,
@@ -108,7 +113,7 @@ impl<N, R: Send, C: FnOnce(N) -> R + Send> ReplySink<N> for AdaptedReply<R, C> {
         let Self { mut reply, convert } = *self;
         match result {
             Ok(value) => reply.send(convert(value)),
-            // It was dropped, and so is this one.
+            // The adapted reply was dropped, so drop the original too.
             Err(AskError::NoReply) => drop(reply),
             Err(error) => drop(reply.0.take().map(|slot| slot.fail(error))),
         }

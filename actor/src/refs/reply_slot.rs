@@ -1,4 +1,4 @@
-//! Where the answer to one ask arrives: one allocation, shared by asker, reply and mailbox.
+//! The shared state of one ask: a single allocation held by the caller, `Reply` and mailbox.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -16,22 +16,22 @@ use crate::mailbox::{Attachment, HandlerStatus, RefusalReason, StartDecision};
 use crate::sync::Mutex;
 use crate::time::{TimerCallback, instant_after};
 
-/// What an answer is handed to that goes on to somebody else.
+/// A destination that the result of an ask is forwarded to, instead of being stored in the slot.
 pub(crate) trait ReplySink<R>: Send {
     fn forward(self: Box<Self>, result: Result<R, AskError>);
 
-    /// Whether somebody may still wait for it there.
+    /// Returns whether a caller may still be waiting for the forwarded result.
     fn is_awaited(&self) -> bool;
 }
 
-/// The meeting point of one ask.
+/// The state shared by the caller and the handler of one ask.
 ///
-/// Whether a time-out means *refused* or *unknown* is decided by one atomic step of `stage`: either
-/// the handler begins first, or the wait ends first.
+/// A single atomic update of `stage` decides whether a timeout is *refused* or *unknown*, depending
+/// on whether the timeout or the start of the handler comes first.
 pub(crate) struct ReplySlot<R> {
     stage: AtomicU32,
     pub(super) deadline: AskDeadline,
-    /// A place among [`Criticality::ALL`]; set before the message is sent.
+    /// The message's criticality, as an index into [`Criticality::ALL`]. Set before it is sent.
     criticality: AtomicU32,
     state: Mutex<State<R>>,
 }
@@ -43,7 +43,7 @@ struct State<R> {
 }
 
 impl<R> State<R> {
-    /// Whether an answer would be taken by who waits for it, here or where it goes on to.
+    /// Returns `false` if the result goes to a sink whose caller is no longer waiting.
     fn is_awaited(&self) -> bool {
         self.sink.as_ref().is_none_or(|sink| sink.is_awaited())
     }
@@ -51,38 +51,39 @@ impl<R> State<R> {
 
 enum Phase<R> {
     Waiting,
-    /// Waiting, for an answer from another node.
+    /// Waiting for a reply from another node.
     #[cfg_attr(
         not(feature = "remote"),
-        expect(dead_code, reason = "no message leaves the process")
+        expect(dead_code, reason = "only constructed with the `remote` feature")
     )]
     WaitingRemote,
-    /// The reply was dropped in a poll of its own handler; how that poll ends says what it means.
+    /// The `Reply` was dropped during a poll of its handler. The result of that poll determines the
+    /// error.
     ReplyDropped,
     Done(Result<R, AskError>),
-    /// The answer was taken, or the asker gave up.
+    /// The result was taken, or the caller stopped waiting.
     Taken,
 }
 
-/// How far the message came.
+/// The values of `ReplySlot::stage`, which track the progress of the message.
 mod stage {
     pub(super) const QUEUED: u32 = 0;
-    /// Its handler is being polled.
+    /// The handler is being polled.
     pub(super) const RUNNING: u32 = 1;
-    /// Its handler awaits or has ended; the reply lives on.
+    /// The handler is suspended or has returned, and the `Reply` still exists.
     pub(super) const RELEASED: u32 = 2;
-    /// The wait has ended, one way or the other.
+    /// The ask has completed, failed or been canceled.
     pub(super) const CLOSED: u32 = 3;
 }
 
-/// What is to be done for the asker once the lock is free.
+/// A notification for the caller, delivered after the lock is released.
 enum Notification<R> {
     Noop,
     Wake(Option<Waker>),
     Forward(Box<dyn ReplySink<R>>, Result<R, AskError>),
 }
 
-/// As `Arc::default()` it is written where it is to lie, without a copy.
+/// Allows `Arc::default()`, which initializes the slot in place and avoids a copy.
 impl<R> Default for ReplySlot<R> {
     #[inline]
     fn default() -> Self {
@@ -105,13 +106,13 @@ impl<R> ReplySlot<R> {
         }
     }
 
-    /// Sets how much it matters that the message is handled.
+    /// Sets the message's criticality for load shedding.
     pub(super) fn set_criticality(&self, criticality: Criticality) {
         self.criticality
             .store(criticality as u32, Ordering::Relaxed);
     }
 
-    /// Gives the answer; it comes back when nobody waits for it any more.
+    /// Completes the ask with `value`, or returns `value` if the caller is no longer waiting.
     pub(crate) fn send(&self, value: R) -> Result<(), R> {
         let notification = {
             let mut state = self.state.lock();
@@ -126,8 +127,8 @@ impl<R> ReplySlot<R> {
         Ok(())
     }
 
-    /// The message goes where nobody can see from here whether a handler begins: from now on a
-    /// time-out means *unknown*, and the reply that stays here is none.
+    /// Marks the message as sent to another node. The start of its handler cannot be observed
+    /// locally, so from now on a timeout is *unknown* and dropping the local `Reply` has no effect.
     #[cfg(feature = "remote")]
     pub(crate) fn mark_remote(&self) {
         {
@@ -137,13 +138,13 @@ impl<R> ReplySlot<R> {
             }
         }
         let (queued, released) = (stage::QUEUED, stage::RELEASED);
-        // Unless the wait has ended.
+        // Fails harmlessly if the ask is already closed.
         let _ = self
             .stage
             .compare_exchange(queued, released, Ordering::AcqRel, Ordering::Acquire);
     }
 
-    /// Whether an answer from another node would still be taken.
+    /// Returns whether a reply from another node would still be accepted.
     #[cfg(feature = "remote")]
     pub(crate) fn is_awaiting_remote(&self) -> bool {
         matches!(
@@ -152,13 +153,13 @@ impl<R> ReplySlot<R> {
         )
     }
 
-    /// Whether an answer would still be taken.
+    /// Returns whether a reply would still be accepted.
     pub(crate) fn is_open(&self) -> bool {
         let state = self.state.lock();
         matches!(state.phase, Phase::Waiting) && state.is_awaited()
     }
 
-    /// The reply was dropped without an answer.
+    /// Handles a `Reply` that was dropped without sending a value.
     pub(crate) fn on_reply_dropped(&self) {
         let notification = {
             let mut state = self.state.lock();
@@ -177,8 +178,8 @@ impl<R> ReplySlot<R> {
         notification.deliver();
     }
 
-    /// Waits for the answer. `waker` spares a second look at the lock where it is known that the
-    /// slot has none yet; wakers can be the user's code, so they are not cloned under it.
+    /// Polls for the result. If the slot is known to have no waker yet, pass a clone in `waker` to
+    /// avoid locking twice. Wakers may run user code, so they are never cloned under the lock.
     pub(crate) fn poll(
         &self,
         cx: &Context<'_>,
@@ -207,7 +208,7 @@ impl<R> ReplySlot<R> {
         }
     }
 
-    /// The answer in a slot that nobody else holds any more.
+    /// Returns the result of a slot that has no other references.
     pub(crate) fn into_result(self) -> Result<R, AskError> {
         match self.state.into_inner().phase {
             Phase::Done(result) => result,
@@ -217,8 +218,8 @@ impl<R> ReplySlot<R> {
         }
     }
 
-    /// The asker gives up: a message that no handler has begun never will be, and a late answer is
-    /// dropped by the one who gives it. Says whether the message certainly was not handled.
+    /// Cancels the ask. A handler that has not started never will, and a late reply is dropped by
+    /// its sender. Returns `Refused` if the message was certainly not handled.
     pub(crate) fn abandon(&self) -> Outcome {
         let (stage, phase, waker) = {
             let mut state = self.state.lock();
@@ -238,7 +239,7 @@ impl<R> ReplySlot<R> {
         }
     }
 
-    /// Makes it new, for a message that was never queued.
+    /// Resets the slot for a retry. Valid only if the message was never enqueued.
     pub(crate) fn reset(&self) {
         let old_state = {
             let mut state = self.state.lock();
@@ -249,12 +250,13 @@ impl<R> ReplySlot<R> {
         drop(old_state);
     }
 
-    /// Ends the wait for a reason known from outside.
+    /// Fails the ask with `error`, unless it has already completed.
     pub(crate) fn fail(&self, error: AskError) {
         self.fail_with(|_| error);
     }
 
-    /// Ends the wait, if it has not ended, with an error that depends on whether a handler began.
+    /// Fails the ask, unless it has already completed. `make_error` receives the previous stage,
+    /// which shows whether the handler had started.
     fn fail_with(&self, make_error: impl FnOnce(u32) -> AskError) {
         let notification = {
             let mut state = self.state.lock();
@@ -302,7 +304,7 @@ impl<R: Send> Attachment for ReplySlot<R> {
             );
             result.is_ok()
         };
-        // Released it is when a handler had put it aside.
+        // The stage is `RELEASED` if a handler stashed the message earlier.
         if try_start_from(stage::QUEUED) || try_start_from(stage::RELEASED) {
             StartDecision::Proceed
         } else {
@@ -316,7 +318,7 @@ impl<R: Send> Attachment for ReplySlot<R> {
                 .set(instant_after(DEFAULT_TIMEOUT), environment);
         }
         let (released, running) = (stage::RELEASED, stage::RUNNING);
-        // Unless the wait has ended.
+        // Fails harmlessly if the ask is already closed.
         let _ = self
             .stage
             .compare_exchange(released, running, Ordering::AcqRel, Ordering::Acquire);
@@ -364,7 +366,7 @@ impl<R: Send> Attachment for ReplySlot<R> {
     fn on_refused(&self, reason: RefusalReason) {
         self.fail_with(|stage| match stage {
             stage::QUEUED => AskError::from(reason),
-            // A handler had put it aside, and may have done something before.
+            // A handler stashed the message, and may have had side effects before that.
             _ => AskError::NoReply,
         });
     }
@@ -379,16 +381,17 @@ impl<R: Send> TimerCallback for ReplySlot<R> {
     }
 }
 
-/// The deadline of one ask: nanoseconds since its system began, set by the asker, read by whoever
-/// handles the message.
+/// The deadline of one ask, in nanoseconds since the system was created. The caller sets it and the
+/// handler's task reads it.
 ///
-/// An atomic, since it is read for each poll of a handler. It publishes nothing but itself.
+/// An atomic, because it is read on every poll of the handler. Relaxed ordering suffices, because
+/// it guards no other data.
 #[derive(Debug)]
 pub(super) struct AskDeadline(AtomicU64);
 
-/// Nobody has looked at the clock yet.
+/// The `AskDeadline` value for a deadline that has not been computed yet.
 const UNSET: u64 = 0;
-/// The answer was given: what is done after it must not end with the asker's patience.
+/// The `AskDeadline` value once the reply is sent: the deadline no longer applies to the handler.
 const REPLIED: u64 = u64::MAX;
 
 impl AskDeadline {
@@ -401,7 +404,7 @@ impl AskDeadline {
             .saturating_duration_since(environment.origin)
             .as_nanos();
         let nanos = u64::try_from(nanos).unwrap_or(REPLIED - 1);
-        // An answer may have been given meanwhile.
+        // Do not overwrite `REPLIED`: the reply may already have been sent.
         let _ = self
             .0
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |current| {
@@ -409,7 +412,7 @@ impl AskDeadline {
             });
     }
 
-    /// When it is, where that is set.
+    /// Returns the deadline, or `None` if it is unset or the reply has been sent.
     pub(super) fn instant(&self, environment: &Environment) -> Option<Instant> {
         match self.0.load(Ordering::Relaxed) {
             UNSET | REPLIED => None,
@@ -417,7 +420,7 @@ impl AskDeadline {
         }
     }
 
-    /// What the handler runs under.
+    /// Returns the deadline that applies to the handler.
     #[inline]
     pub(super) fn deadline(&self, environment: &Environment) -> Option<Deadline> {
         self.instant(environment).map(Deadline::at)
@@ -427,7 +430,7 @@ impl AskDeadline {
         self.0.load(Ordering::Relaxed) == UNSET
     }
 
-    /// The answer was given.
+    /// Clears the deadline once the reply has been sent.
     #[inline]
     fn mark_replied(&self) {
         self.0.store(REPLIED, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! A reference as a `tower::Service` (feature `tower`), so that a tower stack can end in an actor.
+//! Adapts an actor reference to `tower::Service` (feature `tower`).
 
 use std::fmt;
 use std::future::Future;
@@ -15,10 +15,11 @@ use super::deliver::Route;
 use super::error::AskError;
 use super::reply::Reply;
 
-/// A tower service that asks an actor; see [`ActorRef::service`].
+/// A tower service that sends each request to an actor as an ask. See [`ActorRef::service`].
 ///
-/// It is always ready: an ask waits for room in the mailbox itself, inside its time-out, so there
-/// is no reservation that a caller could hold and forget, and clones need to share nothing.
+/// The service is always ready while the actor runs. Each ask waits for mailbox capacity within its
+/// own timeout, so `poll_ready` reserves nothing that a caller could leak, and clones need no
+/// shared state.
 pub struct ActorService<M, Q, R, F> {
     actor: ActorRef<M>,
     make_message: Arc<F>,
@@ -26,12 +27,13 @@ pub struct ActorService<M, Q, R, F> {
 }
 
 impl<M: Send + 'static> ActorRef<M> {
-    /// A [`Service`] whose calls are asks; `make` makes the message of a request and its reply.
+    /// Returns a [`Service`] that turns each call into an ask. `make_message` builds the message
+    /// from the request and its `Reply`.
     ///
     /// # Errors
     ///
-    /// Calls end as an [`ask`](Self::ask) does, after at most 5 s; `poll_ready` says
-    /// [`AskError::Stopped`] once the actor has.
+    /// Calls fail like an [`ask`](Self::ask) with a timeout of 5 s. `poll_ready` returns
+    /// [`AskError::Stopped`] once the actor has stopped.
     ///
     /// # Examples
     ///
@@ -100,11 +102,11 @@ impl<M, Q, R, F> fmt::Debug for ActorService<M, Q, R, F> {
     }
 }
 
-/// The future of a call; as [`Ask`], without a borrow.
+/// The response future of [`ActorService`]. Like [`Ask`], but does not borrow the reference.
 ///
 /// # Cancel safety
 ///
-/// As for [`Ask`].
+/// See [`Ask`].
 #[must_use = "a call does nothing unless awaited"]
 pub struct ServiceAsk<M: 'static, R: Send + 'static>(Ask<'static, M, R>);
 

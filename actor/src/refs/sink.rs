@@ -1,4 +1,4 @@
-//! A reference as a `futures::Sink`, so that a stream can be forwarded into an actor.
+//! Adapts an actor reference to `futures::Sink`, for forwarding a stream to an actor.
 
 use std::fmt;
 use std::pin::Pin;
@@ -13,30 +13,30 @@ use super::deliver::Deliver;
 use super::error::SendError;
 use crate::mailbox::{Envelope, Reservation};
 
-/// A [`Sink`] into an actor's mailbox; see [`ActorRef::sink`].
+/// A [`Sink`] that sends items to an actor's mailbox. See [`ActorRef::sink`].
 ///
-/// It holds at most one reserved place, which it gives back when dropped.
+/// The sink reserves at most one mailbox slot, and releases it when dropped.
 pub struct ActorSink<M> {
     target: Arc<dyn Deliver<M>>,
     reservation: Reservation,
 }
 
 impl<M: Send + 'static> ActorRef<M> {
-    /// A [`Sink`] that waits for room before it takes an item; unlike [`tell`](Self::tell) it waits
-    /// without a time-out, as long as the actor lives.
+    /// Returns a [`Sink`] that waits for mailbox capacity before it accepts an item. Unlike
+    /// [`tell`](Self::tell), it has no timeout and waits as long as the actor is alive.
     ///
-    /// Nor is it told that the mailbox is its own: a handler that sends through it into its own
-    /// full mailbox waits until its actor is killed. Send from a task
-    /// ([`Context::spawn_task`](crate::Context::spawn_task)) there.
+    /// The sink does not detect self-sends either: a handler that uses it to send to its own full
+    /// mailbox deadlocks until the actor is killed. Send from a task
+    /// ([`Context::spawn_task`](crate::Context::spawn_task)) instead.
     ///
     /// # Errors
     ///
-    /// The sink's errors are [`SendError`]s, which give the item back.
+    /// The sink fails with a [`SendError`], which contains the item.
     ///
     /// # Cancel safety
     ///
-    /// A `send` that is dropped before it is done has either queued its item or dropped it; a place
-    /// that was reserved stays with the sink, for the next item.
+    /// If a `send` is dropped before it completes, its item has either been enqueued or dropped.
+    /// The sink keeps a reserved slot for the next item.
     ///
     /// ```
     /// # use greenroom::prelude::*;
@@ -61,11 +61,11 @@ impl<M: Send + 'static> Sink<M> for ActorSink<M> {
 
     fn poll_ready(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
         let this = &mut *self;
-        // Where the mailbox never lets it wait, it would starve the others of its thread.
+        // Consume cooperative budget, or a mailbox that never blocks would starve other tasks.
         let budget = ready!(coop::poll_proceed(cx));
         match this.target.poll_reserve(&mut this.reservation, cx) {
             Poll::Pending => Poll::Pending,
-            // Those that refuse or drop newcomers say so when they are given one.
+            // If the mailbox refuses or drops new messages, `start_send` handles that.
             Poll::Ready(_) => {
                 budget.made_progress();
                 Poll::Ready(Ok(()))

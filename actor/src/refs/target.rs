@@ -1,4 +1,4 @@
-//! What the call methods that `#[actor]` writes can be called on.
+//! [`Target`]: the receiver type of the call methods that `#[actor]` generates.
 
 use std::future::Future;
 
@@ -8,41 +8,44 @@ use super::error::{AskError, SendError};
 use super::reply::Reply;
 use super::tell::Tell;
 
-/// Everything that messages of one type can be sent to: a reference, a pool.
+/// A destination for messages of one type, such as an actor reference or a pool.
 ///
-/// The trait of call methods that [`actor`](macro@crate::actor) writes is implemented for all of
-/// them. What makes a message of the arguments is a function pointer, since a closure could not be
-/// named in the associated types; it returns `None` once the arguments are spent, so a target that
-/// tries more than once can't send the same arguments twice.
+/// The trait of call methods that [`actor`](macro@crate::actor) generates is implemented for every
+/// `Target`.
+///
+/// `make_message` is a function pointer because a closure type could not be named in the associated
+/// types. It returns `None` once the arguments have been consumed, so a target that retries cannot
+/// send the same arguments twice.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` takes no messages",
-    note = "calls go to an `ActorRef`, a `Pool`, or a reference to one of them"
+    message = "cannot send messages to `{Self}`",
+    note = "call methods require an `ActorRef`, a `GuardedRef`, a `Pool`, or a reference to one"
 )]
 pub trait Target {
-    /// The messages it takes.
+    /// The message type.
     type Msg: Send + 'static;
-    /// What a call without a value ends with when it fails.
+    /// The error of a call that has no reply.
     type TellError;
-    /// What a call for a value ends with when it fails.
+    /// The error of a call that has a reply.
     type AskError;
-    /// The future of a call without a value.
+    /// The future of a call that has no reply.
     type Tell<'a, A: Send + 'static>: Future<Output = Result<(), Self::TellError>> + Send
     where
         Self: 'a;
-    /// The future of a call for a value.
+    /// The future of a call that has a reply.
     type Ask<'a, A: Send + 'static, R: Send + 'static>: Future<Output = Result<R, Self::AskError>>
         + Send
     where
         Self: 'a;
 
-    /// Tells the message that `make` makes of `arguments`.
+    /// Sends the message that `make_message` builds from `arguments`.
     fn call_tell<A: Send + 'static>(
         &self,
         arguments: A,
         make_message: fn(&mut Option<A>) -> Option<Self::Msg>,
     ) -> Self::Tell<'_, A>;
 
-    /// Asks with the message that `make` makes of `arguments` and a reply.
+    /// Sends the message that `make_message` builds from `arguments` and a `Reply`, and waits for
+    /// the reply.
     fn call_ask<A: Send + 'static, R: Send + 'static>(
         &self,
         arguments: A,

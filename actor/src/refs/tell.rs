@@ -1,4 +1,4 @@
-//! The future of `tell`: queued at once where there is room, in line for it otherwise.
+//! The [`Tell`] future, which enqueues a message and waits for capacity if the mailbox is full.
 
 use std::fmt;
 use std::future::Future;
@@ -14,7 +14,7 @@ use greenroom_resilience::Criticality;
 use tokio::time::Instant;
 
 use super::DEFAULT_TIMEOUT;
-use super::current::{self, WaitGuard};
+use super::current_actor::{self, WaitGuard};
 use super::deliver::{AnyActor, Deliver, Route, Router, Undelivered};
 use super::error::SendError;
 use crate::mailbox::{
@@ -22,45 +22,45 @@ use crate::mailbox::{
 };
 use crate::time::{TimerCallback, TimerId, instant_after, saturating_instant_add};
 
-/// How often a tell that finds no room yields to others and looks again before it stands in line.
+/// The number of times a tell yields and retries on a full mailbox before it joins the wait queue.
 ///
-/// To be woken on another thread costs as much as an actor needs for hundreds of messages; so long
-/// a sender whose actor keeps up can wait by yielding. One that is slower costs its senders these
-/// few yields, some microseconds, for each wait.
+/// A cross-thread wakeup takes as long as handling hundreds of messages, so yielding is cheaper if
+/// the actor keeps up. If the actor is slower, the yields add a few microseconds to each wait.
 const MAX_YIELDS: u8 = 8;
 
-/// A message on its way into a mailbox; see [`ActorRef::tell`](crate::ActorRef::tell).
+/// The future returned by [`ActorRef::tell`](crate::ActorRef::tell).
 ///
-/// Its errors are [`SendError`]s.
+/// Resolves once the message is enqueued, or fails with a [`SendError`].
 ///
 /// # Panics
 ///
-/// When it is polled again after it was ready.
+/// Panics if polled after completion.
 ///
 /// # Cancel safety
 ///
-/// Dropped before it is done it has queued nothing and leaves nothing behind.
+/// If the future is dropped before it completes, the message is not enqueued and any reserved slot
+/// is released.
 #[must_use = "a tell does nothing unless awaited"]
 pub struct Tell<'a, M> {
     route: Route<'a, M>,
     message: Option<M>,
-    /// What only few tells need: a time-out of their own, a deadline, a place in the line.
+    /// State that few tells need: a custom timeout, a deadline, or an entry in the wait queue.
     // `Drop` takes it, so drop glue for this field would only add a call to every tell.
     extras: ManuallyDrop<Option<Box<Extras<M>>>>,
 }
 
 struct Extras<M> {
-    /// Who has chosen the actor out of several.
+    /// The router that selected the target, if the target is one of several actors.
     router: Option<Arc<dyn Router<M>>>,
     wait: WaitState,
 }
 
-/// The part of [`Rare`] that does not depend on the message type.
+/// The part of [`Extras`] that does not depend on the message type.
 struct WaitState {
     timeout: Duration,
     deadline: Option<Duration>,
     criticality: Option<Criticality>,
-    /// When it first found no room; the time-out counts from here.
+    /// The time at which the mailbox was first found full. The timeout is measured from here.
     waiting_since: Option<Instant>,
     yields: u8,
     reservation: Reservation,
@@ -101,24 +101,26 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
         }
     }
 
-    /// Sets how long to wait for room; 5 s unless set, so that a healthy service never meets it and
-    /// a stuck one is noticed. Zero is [`SendError::ZeroTimeout`].
+    /// Sets how long to wait for mailbox capacity. A zero timeout fails with
+    /// [`SendError::ZeroTimeout`].
+    ///
+    /// Default: 5 s, which a healthy actor never reaches but which detects a stuck one.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.extras_mut().wait.timeout = timeout;
         self
     }
 
-    /// Drops the message unhandled when it has not been handled this long after it was queued.
+    /// Discards the message if its handler has not started within `deadline` after it was enqueued.
     ///
-    /// Only asks have a deadline by themselves: clean-up work must not die with the caller that
-    /// gave up on it.
+    /// Unlike an ask, a tell has no deadline by default, so that cleanup work still runs after the
+    /// caller has given up.
     pub fn deadline(mut self, deadline: Duration) -> Self {
         self.extras_mut().wait.deadline = Some(deadline);
         self
     }
 
-    /// Sets how much it matters that the message is handled, for a mailbox that
-    /// [sheds](crate::MailboxConfig::shed); critical unless set.
+    /// Sets the message's criticality, which a mailbox uses for [load
+    /// shedding](crate::MailboxConfig::shed). Default: critical.
     pub fn criticality(mut self, criticality: Criticality) -> Self {
         self.extras_mut().wait.criticality = Some(criticality);
         self
@@ -129,17 +131,14 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
         self.extras.get_or_insert_default()
     }
 
-    /// Queues the message now or not at all.
+    /// Enqueues the message or fails, without waiting.
     pub(super) fn try_send(&mut self) -> Result<(), SendError<M>> {
-        let message = self
-            .message
-            .take()
-            .expect("polled again after it was ready");
+        let message = self.message.take().expect("`Tell` polled after completion");
         self.route.resolve(&message);
         Ok(self.route.push(Envelope::new(message))?)
     }
 
-    /// Takes the message back that is not queued, as of now.
+    /// Releases the reservation and returns the message if it has not been enqueued.
     pub(super) fn take_message(&mut self) -> Option<M> {
         if let Some(extras) = &mut *self.extras {
             self.route.release(&mut extras.wait.reservation);
@@ -147,7 +146,7 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
         self.message.take()
     }
 
-    /// Looks for room a few times more before it joins the line.
+    /// Yields and retries up to `MAX_YIELDS` times, then joins the mailbox's wait queue.
     fn poll_capacity(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), SendError<M>>> {
         ready!(self.extras_mut().wait.poll_backoff(cx));
         self.poll_reservation(cx)
@@ -160,7 +159,7 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
             Poll::Pending => {
                 let timed_out = extras.wait.poll_timeout(&**target, cx).is_ready();
                 if timed_out {
-                    // Also when this future is kept: the place it waits for is not its any more.
+                    // Leave the wait queue now, because the caller may not drop this future.
                     target.release(&mut extras.wait.reservation);
                     return Poll::Ready(Err(self.fail(SendError::Timeout)));
                 }
@@ -168,10 +167,7 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
                 Poll::Pending
             }
             Poll::Ready(reserved) => {
-                let message = self
-                    .message
-                    .take()
-                    .expect("polled again after it was ready");
+                let message = self.message.take().expect("`Tell` polled after completion");
                 let envelope = Envelope {
                     message,
                     attachment: extras.wait.attachment(),
@@ -200,10 +196,7 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
             }
             attachment = extras.wait.attachment();
         }
-        let message = self
-            .message
-            .take()
-            .expect("polled again after it was ready");
+        let message = self.message.take().expect("`Tell` polled after completion");
         let router = self.route.resolve(&message);
         let envelope = Envelope {
             message,
@@ -220,7 +213,8 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
         }
     }
 
-    /// Waits in line where that makes sense.
+    /// Handles a failed push: waits, yields or reroutes if possible, and otherwise returns the
+    /// error.
     #[cold]
     #[inline(never)]
     fn handle_undelivered(
@@ -233,7 +227,7 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
                 envelope,
                 reason: RefusalReason::Full { may_wait: true },
             }) => {
-                if current::is(&**self.route) {
+                if current_actor::is(&**self.route) {
                     return Poll::Ready(Err(SendError::SelfFull(envelope.message)));
                 }
                 self.message = Some(envelope.message);
@@ -245,7 +239,7 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
             }) => {
                 self.message = Some(envelope.message);
                 self.extras_mut();
-                // Always pending: it is tried again when the task is polled again.
+                // Always returns `Pending`. The next poll retries the push.
                 poll_yield(cx).map(Ok)
             }
             Undelivered::Refused(Refused {
@@ -259,7 +253,8 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
         }
     }
 
-    /// Whether there is another one of several, where the one that was chosen has ended.
+    /// Selects another target after the previous one has stopped. Returns `false` if there is no
+    /// router or it is closed.
     fn try_reroute(&mut self, message: &M) -> bool {
         let Some(extras) = &mut *self.extras else {
             return false;
@@ -275,7 +270,7 @@ impl<'a, M: Send + 'static> Tell<'a, M> {
 }
 
 impl<M> Extras<M> {
-    /// Gives back the place in the line, and the alarm.
+    /// Releases the reservation and cancels the timer.
     #[cold]
     #[inline(never)]
     #[expect(
@@ -293,7 +288,7 @@ impl<M> Extras<M> {
 }
 
 impl WaitState {
-    /// Yields, unless the sender has already done so [`MAX_YIELDS`] times.
+    /// Yields to other tasks, unless the sender has already done so [`MAX_YIELDS`] times.
     fn poll_backoff(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.waiting_since.get_or_insert_with(Instant::now);
         if self.yields >= MAX_YIELDS {
@@ -343,7 +338,7 @@ impl WaitState {
     }
 }
 
-/// Wakes a waiting tell at its time-out.
+/// A timer callback that wakes a waiting tell when its timeout expires.
 #[derive(Default)]
 struct TimeoutSignal {
     fired: AtomicBool,
@@ -357,7 +352,7 @@ impl TimerCallback for TimeoutSignal {
     }
 }
 
-/// The attachment of a tell with a deadline, or a criticality of its own.
+/// The attachment of a tell that has a deadline or an explicit criticality.
 struct TellAttachment {
     start_deadline: Option<Instant>,
     criticality: Criticality,
@@ -390,7 +385,7 @@ impl<M: Send + 'static> Future for Tell<'_, M> {
     #[inline(always)]
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = &mut *self;
-        // Nearly all tells: nothing set, and room.
+        // Fast path for nearly all tells: default options and a mailbox with capacity.
         if this.extras.is_none()
             && let Route::Borrowed(target) = &this.route
             && let Some(message) = this.message.take()

@@ -1,4 +1,4 @@
-//! What the fuzz targets do with bytes of another node. All of it has to end without a panic.
+//! The bodies of the fuzz targets. None of them may panic, whatever bytes a peer sends.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio_util::codec::{Decoder, LengthDelimitedCodec};
 
-use super::association::scope::CodecScope;
+use super::association::codec_scope::CodecScope;
 use super::association::{Association, AssociationConfig};
 use super::connection::Channel;
 use super::messages::remote_message::RemoteMessage;
@@ -21,7 +21,7 @@ use super::wire::{Packet, decode, decode_batch, encode, measure_batch};
 use crate::refs::{ActorRef, Reply};
 use crate::system::System;
 
-/// The frames in the bytes of a connection, up to the first that is none.
+/// Decodes frames from the bytes of a connection, stopping at the first invalid one.
 fn decode_frames(bytes: &[u8]) -> impl Iterator<Item = Frame<Packet>> {
     let (mut codec, mut bytes) = (LengthDelimitedCodec::new(), BytesMut::from(bytes));
     std::iter::from_fn(move || {
@@ -30,7 +30,7 @@ fn decode_frames(bytes: &[u8]) -> impl Iterator<Item = Frame<Packet>> {
     })
 }
 
-/// What is read is written as what it was.
+/// Checks that every decodable frame survives an encode and decode round trip.
 pub fn frames(bytes: &[u8]) {
     for frame in decode_frames(bytes) {
         if let Frame::Packet(packet) = &frame {
@@ -42,7 +42,7 @@ pub fn frames(bytes: &[u8]) {
     }
 }
 
-/// So are the messages of a bundle.
+/// Checks that the entries of a batch survive an encode and decode round trip.
 fn check_batch_round_trip(bytes: &[u8]) {
     let messages = |batch| decode_batch(batch).map(|(message, _)| message);
     let mut encoded = Vec::new();
@@ -55,7 +55,7 @@ fn check_batch_round_trip(bytes: &[u8]) {
     }
 }
 
-/// Frames for a session, whatever they are; the first byte chooses how time passes between them.
+/// Feeds arbitrary frames to a session. The first byte sets the time between frames.
 pub fn handshake(mut bytes: &[u8]) {
     let step = match bytes.is_empty() {
         true => 0,
@@ -67,7 +67,7 @@ pub fn handshake(mut bytes: &[u8]) {
             newest: 1,
         },
         cluster: "shop".into(),
-        name: "shop-1".parse().expect("a name"),
+        name: "shop-1".parse().expect("valid node name"),
         generation: NodeGeneration::new(1_000, 0, 7),
     };
     let rng = ChaCha8Rng::seed_from_u64(step);
@@ -87,23 +87,23 @@ pub fn handshake(mut bytes: &[u8]) {
     }
 }
 
-/// A message of each kind of content.
+/// A message type that covers numbers, text, replies and actor references.
 #[derive(Serialize, Deserialize)]
 enum Sample {
     Numbers(Vec<u64>, i32, f64),
     Text(String, Option<char>),
     Ask(Reply<Result<String, u8>>),
-    Meet(ActorRef<Self>, Vec<ActorRef<Self>>, Reply<ActorRef<Self>>),
+    References(ActorRef<Self>, Vec<ActorRef<Self>>, Reply<ActorRef<Self>>),
 }
 
 impl RemoteMessage for Sample {
     const NAME: &'static str = "greenroom/sample@1";
 }
 
-/// What can be read of a message can be written.
+/// Checks that every decodable message can be encoded again.
 pub fn messages(bytes: &[u8]) {
     let config = AssociationConfig {
-        peer_name: "shop-2".parse().expect("a name"),
+        peer_name: "shop-2".parse().expect("valid node name"),
         channel: Channel::Main,
         is_trusted: false,
         trace_propagator: None,
@@ -114,7 +114,7 @@ pub fn messages(bytes: &[u8]) {
         CodecScope::new(&association).decode::<Sample>(&Bytes::copy_from_slice(bytes));
     if let Ok(message) = decoded {
         let (encoded, _) = CodecScope::new(&association).encode(&message);
-        encoded.expect("it was read");
+        encoded.expect("a decoded message can be encoded");
     }
 }
 
@@ -126,18 +126,18 @@ mod tests {
 
     use super::*;
 
-    /// What fuzzing has found worth keeping.
+    /// Loads the checked-in corpus of a fuzz target.
     fn corpus(target: &str) -> Vec<Vec<u8>> {
         let dir = format!("{}/fuzz/corpus/{target}", env!("CARGO_MANIFEST_DIR"));
-        let files = fs::read_dir(&dir).expect("it is in the repository");
+        let files = fs::read_dir(&dir).expect("the corpus is checked in");
         let read_file = |file: std::io::Result<fs::DirEntry>| fs::read(file?.path());
         let bytes: Result<Vec<_>, _> = files.map(read_file).collect();
-        let mut corpus = bytes.expect("they can be read");
+        let mut corpus = bytes.expect("the corpus files are readable");
         corpus.sort();
         corpus
     }
 
-    /// Something of one and something of another, with a few other bytes.
+    /// Splices two random corpus entries and overwrites up to three random bytes.
     fn mutate(corpus: &[Vec<u8>], rng: &mut ChaCha8Rng) -> Vec<u8> {
         let mut random_below = |limit: usize| rng.next_u64() as usize % limit.max(1);
         let (first, second) = (
@@ -167,7 +167,7 @@ mod tests {
         ];
         for (name, target) in targets {
             let corpus = corpus(name);
-            assert!(corpus.len() >= 25, "{name}: {} are few", corpus.len());
+            assert!(corpus.len() >= 25, "{name}: only {} inputs", corpus.len());
             corpus.iter().for_each(|bytes| target(bytes));
             let mut rng = ChaCha8Rng::seed_from_u64(7);
             for _ in 0..20_000 {

@@ -1,4 +1,4 @@
-//! [`InboundQueue`]: the way from another node into the mailbox of an actor of this one.
+//! [`InboundQueue`]: delivers messages from a peer into the mailbox of a local actor.
 
 use std::collections::VecDeque;
 use std::num::NonZeroU64;
@@ -12,8 +12,8 @@ use tokio::time::Instant;
 
 use super::association::Association;
 use super::association::barrier::DropBarrier;
+use super::association::codec_scope::{CodecScope, Message};
 use super::association::exports::AnyInboundQueue;
-use super::association::scope::{CodecScope, Message};
 use super::association::trace::TraceAttachment;
 use super::flow_control::{Credit, CreditState, FlowControlError, RecvBuffer};
 use super::wire::{BatchEntry, ExportId, Header, Packet, StopMode, decode_batch};
@@ -23,41 +23,41 @@ use crate::mailbox::{Attachment, Envelope, RefusalReason, Refused, Reservation};
 use crate::refs::{ActorRef, AnyActor, Undelivered, WatcherId};
 use crate::sync::Mutex;
 
-/// Where messages of another node wait for room in a mailbox.
+/// The queue in which messages from a peer wait for capacity in one actor's mailbox.
 pub(in crate::remote) struct InboundQueue {
     export_id: ExportId,
     association: Arc<Association>,
     actor: Box<dyn ErasedActorRef>,
     buffer: Mutex<RecvBuffer<QueueItem>>,
     delivery: Mutex<DeliveryState>,
-    /// How often the other node had been lost before it had this.
+    /// The number of times the peer had been lost when this queue was created.
     loss_count: u64,
-    /// How often it was told to look for room since somebody began to.
+    /// The number of outstanding flush requests. It is nonzero while a thread is delivering.
     flush_requests: AtomicUsize,
     is_discarded: AtomicBool,
 }
 
-/// What is on its way from the buffer into the mailbox.
+/// The items taken from the receive buffer that are being moved into the mailbox.
 #[derive(Default)]
 struct DeliveryState {
     items: VecDeque<QueueItem>,
-    /// The place in the mailbox for the next of them, or in the line before that.
+    /// The mailbox slot reserved for the next message, or the pending wait for one.
     reservation: Reservation,
 }
 
 enum QueueItem {
     Messages(EncodedBatch),
-    /// What is done once all before it are in the mailbox.
-    Barrier(#[expect(dead_code, reason = "it is done when this is dropped")] Arc<DropBarrier>),
+    /// An action that may run once all earlier messages are in the mailbox.
+    Barrier(#[expect(dead_code, reason = "held only to be dropped")] Arc<DropBarrier>),
 }
 
-/// Messages as they came. Each is read once there is room for it.
+/// A received batch. Each message is decoded only when the mailbox has capacity for it.
 struct EncodedBatch {
-    /// What is left of it.
+    /// The encoded messages of the batch that are not yet in the mailbox.
     bytes: Bytes,
-    /// When they were sent, but for their time on the wire, which nobody knows.
+    /// The estimated send time. It excludes the time on the network, which is unknown.
     sent_at: Instant,
-    /// How often their node had been lost when they came.
+    /// The number of times the peer had been lost when the batch arrived.
     loss_count: u64,
 }
 
@@ -67,7 +67,7 @@ impl InboundQueue {
         export_id: ExportId,
         actor: &ActorRef<M>,
     ) -> Arc<Self> {
-        // What goes on to a third node is not lost with a connection to that.
+        // Messages relayed to a third node must survive a reconnect to that node.
         let reliable = actor.inner().reliable();
         let actor = reliable.map_or_else(|| actor.clone(), ActorRef::new);
         Self::from_erased(association, export_id, Box::new(actor))
@@ -90,13 +90,13 @@ impl InboundQueue {
         })
     }
 
-    /// Moves into the mailbox all that there is room for. Who comes while another one is at it
-    /// leaves it to that one.
+    /// Moves as many messages into the mailbox as fit. If another call is in progress, that call
+    /// does the work instead.
     fn deliver_all(self: &Arc<Self>) {
         if self.flush_requests.fetch_add(1, Ordering::AcqRel) > 0 {
             return;
         }
-        // It is called again when there is room.
+        // The waker calls this method again when the mailbox has capacity.
         let waker = Waker::from(Arc::clone(self));
         let cx = &mut Context::from_waker(&waker);
         loop {
@@ -109,8 +109,8 @@ impl InboundQueue {
         }
     }
 
-    /// Moves those that are in hand, or else have landed, as far as there is room. False when none
-    /// are left, or there is no more room.
+    /// Delivers the items in `delivery`, first refilling it from the buffer if it is empty. Returns
+    /// `false` if nothing is left or the mailbox is full.
     fn deliver_pending(&self, delivery: &mut DeliveryState, cx: &mut Context<'_>) -> bool {
         if delivery.items.is_empty() {
             self.buffer.lock().swap_queue(&mut delivery.items);
@@ -138,7 +138,7 @@ impl InboundQueue {
         delivery.items.is_empty()
     }
 
-    /// Moves the messages of a bundle that there is room for, and says how much that was.
+    /// Delivers messages from `batch` until the mailbox is full, and returns the amount delivered.
     fn deliver_batch(
         &self,
         batch: &mut EncodedBatch,
@@ -158,8 +158,8 @@ impl InboundQueue {
         delivered
     }
 
-    /// Reserves a place in the mailbox. One that refuses what it has no room for has this wait all
-    /// the same, so that nothing is lost, and its senders as soon as their places are taken.
+    /// Reserves a mailbox slot. Waits even if the mailbox rejects on overflow, so that no message
+    /// is lost; remote senders then wait once their credit runs out.
     fn reserve(
         &self,
         reservation: &mut Reservation,
@@ -173,7 +173,7 @@ impl InboundQueue {
         reserved
     }
 
-    /// Drops those that are in hand. False when there were none.
+    /// Drops the items in `delivery` as dead letters. Returns `false` if there were none.
     fn discard_pending(&self, delivery: &mut DeliveryState) -> bool {
         let is_empty = delivery.items.is_empty();
         self.actor.release(&mut delivery.reservation);
@@ -192,9 +192,10 @@ impl InboundQueue {
         !is_empty
     }
 
-    /// How many messages are handled, at least: others may have put theirs into the mailbox too.
+    /// Returns a lower bound on the number of the peer's messages that the actor has handled. It is
+    /// not exact because other senders share the mailbox.
     fn handled_count(&self) -> u64 {
-        // In this order, so that none is counted that comes meanwhile.
+        // Read in this order, so that a message delivered in between is not counted as handled.
         let delivered = self.buffer.lock().delivered_count();
         let (queued, unhandled) = self.actor.any_actor().progress();
         self.buffer
@@ -204,7 +205,7 @@ impl InboundQueue {
 
     fn send_grant(&self, handled: u64) {
         if self.association.inbound_asks.loss_count() != self.loss_count {
-            // The other node counts anew.
+            // The peer was lost since this queue was created, and has reset its counters.
             return;
         }
         let grant = self.buffer.lock().grant(handled);
@@ -216,21 +217,18 @@ impl InboundQueue {
     /// is counted as a dead letter.
     fn decode_message(
         &self,
-        BatchEntry {
-            metadata: beside,
-            body,
-        }: BatchEntry<'_>,
+        BatchEntry { metadata, body }: BatchEntry<'_>,
         batch: &EncodedBatch,
         decode: &mut dyn FnMut(&[u8]) -> Result<(), CodecError>,
     ) -> Option<Arc<dyn Attachment>> {
         let mut scope = CodecScope::new(&self.association);
-        scope.ask_reply_id = beside
+        scope.ask_reply_id = metadata
             .and_then(|metadata| metadata.reply_id)
             .map(NonZeroU64::get);
         scope.loss_count = batch.loss_count;
         let (message, mut scope) = scope.decode_with(body, decode);
-        let inner =
-            beside.map(|metadata| metadata.into_attachment(batch.sent_at, scope.attachment.take()));
+        let inner = metadata
+            .map(|metadata| metadata.into_attachment(batch.sent_at, scope.attachment.take()));
         let attachment = match scope.trace {
             Some(trace) => Some(Arc::new(TraceAttachment {
                 trace,
@@ -243,27 +241,24 @@ impl InboundQueue {
             Ok(()) => attachment,
             Err(error) => {
                 let target = self.actor.any_actor().path();
-                tracing::error!(%target, %error, "a message from another node can't be read");
+                tracing::error!(%target, %error, "failed to decode a message from a peer");
                 None
             }
         }
     }
 
-    /// The mailbox does not take it, and its sender is told if it asks.
+    /// Records a message that the mailbox refused as a dead letter, and fails its ask, if any.
     fn record_dead_letter<M: Message>(&self, refused: Refused<M>) {
-        let Refused {
-            envelope,
-            reason: why,
-        } = refused;
+        let Refused { envelope, reason } = refused;
         if let Some(attachment) = &envelope.attachment {
-            attachment.on_refused(why);
+            attachment.on_refused(reason);
         }
         let dead_letters = &self.association.environment.dead_letters;
         let (path, variant) = (|| self.actor.any_actor().path(), std::any::type_name::<M>());
         dead_letters.record(
             path,
             variant,
-            why.dead_letter_reason(),
+            reason.dead_letter_reason(),
             Some(envelope.message),
         );
     }
@@ -317,7 +312,7 @@ impl AnyInboundQueue for InboundQueue {
     }
 
     fn stop(&self, mode: StopMode) {
-        // Who may end actors here may not end those of others by way of this node.
+        // A peer that is trusted here must not stop actors on other nodes through this one.
         if self.actor.is_remote() {
             return;
         }
@@ -426,7 +421,7 @@ impl<M: Message> ErasedActorRef for ActorRef<M> {
 }
 
 impl Association {
-    /// Lets the other node ask who is published here.
+    /// Exports the directory, so that the peer can look up published actors.
     pub(super) fn export_directory(self: &Arc<Self>, directory: &ActorRef<impl Message>) {
         let queue = InboundQueue::new(self, ExportId::DIRECTORY, directory);
         let id = self.watcher_id(directory.id());

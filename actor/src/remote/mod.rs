@@ -7,7 +7,7 @@ mod connection;
 mod flow_control;
 #[cfg(any(fuzzing, all(test, not(greenroom_loom))))]
 #[doc(hidden)]
-#[allow(missing_docs, reason = "for the fuzz targets alone")]
+#[allow(missing_docs, reason = "used only by the fuzz targets")]
 pub mod fuzzing;
 mod inbound;
 mod link;
@@ -18,7 +18,7 @@ mod session;
 mod transport;
 mod wire;
 
-pub use link::state::PeerState;
+pub use link::peer_state::PeerState;
 pub use messages::lookup::RemoteLookupError;
 pub use messages::remote_message::RemoteMessage;
 pub use messages::versions::Versions;
@@ -28,7 +28,7 @@ pub use node::{
 };
 pub use transport::{IdentityError, TlsIdentity};
 
-// The test kit has them.
+// Hidden: for use by the macros, or documented under `testkit`.
 #[doc(hidden)]
 pub use serde;
 #[cfg(feature = "testkit")]

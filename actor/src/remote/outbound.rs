@@ -1,4 +1,4 @@
-//! [`RemoteRef`]: the port behind a reference to an actor of another node.
+//! [`RemoteRef`]: the implementation behind an `ActorRef` to an actor on another node.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -6,10 +6,10 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 
 use super::association::Association;
+use super::association::batcher::OutgoingMessage;
+use super::association::codec_scope::{CodecScope, EncodedBody, Message};
 use super::association::command::LinkCommand;
 use super::association::imports::Import;
-use super::association::scope::{CodecScope, EncodedBody, Message};
-use super::association::send_buffer::OutgoingMessage;
 use super::wire::{BatchEntry, Descriptor, ExportId, Header, MessageMetadata, Packet, StopMode};
 use crate::codec::CodecError;
 use crate::dead_letters::Recipient;
@@ -18,11 +18,11 @@ use crate::id::{ActorId, ActorPath};
 use crate::mailbox::{Attachment, Envelope, RefusalReason, Refused, Reservation};
 use crate::refs::{ActorRef, AnyActor, Deliver, Undelivered, Watcher, WatcherId};
 
-/// The way to an actor of another node.
+/// The sending side of a reference to a remote actor.
 pub(in crate::remote) struct RemoteRef {
     association: Arc<Association>,
     import: Arc<Import>,
-    /// Whether messages outlast a connection.
+    /// Whether messages are retransmitted after a reconnect.
     is_reliable: bool,
 }
 
@@ -35,7 +35,7 @@ impl RemoteRef {
         }
     }
 
-    /// Writes a message for which a place is reserved.
+    /// Encodes and sends a message for which credit is already reserved.
     fn encode_and_send<M: Message>(&self, envelope: Envelope<M>) -> Result<(), Undelivered<M>> {
         let attachment = envelope.attachment.as_ref();
         let (body, scope) = self.scope(attachment).encode(&envelope.message);
@@ -49,7 +49,7 @@ impl RemoteRef {
     fn scope(&self, attachment: Option<&Arc<dyn Attachment>>) -> Box<CodecScope> {
         let mut scope = CodecScope::new(&self.association);
         scope.attachment = attachment.cloned();
-        // One that came from another node was sent in a span of that.
+        // A relayed message keeps the trace context of its original sender.
         let trace = attachment.and_then(|attachment| attachment.trace_parent());
         let propagator = self.association.config.trace_propagator.as_ref();
         let trace = trace.or_else(|| propagator?.current());
@@ -67,7 +67,7 @@ impl RemoteRef {
         let body = match body {
             Ok(body) => body,
             Err(error) => {
-                tracing::error!(target = %self.path(), %error, "a message can't be written");
+                tracing::error!(target = %self.path(), %error, "failed to encode a remote message");
                 self.association
                     .rollback_descriptors(&scope.descriptors, None);
                 self.import.release(&mut Reservation::Granted);
@@ -96,12 +96,12 @@ impl RemoteRef {
         Ok(())
     }
 
-    /// Asks its node to end it.
+    /// Asks the peer to stop or kill the actor.
     fn send_stop(&self, mode: StopMode) {
         if self.import.is_terminated() {
             return;
         }
-        // What is written after this does not get there before it.
+        // Later messages must not join an earlier batch and overtake the stop request.
         self.import.seal_batch();
         let header = Header::Stop(self.import.export_id, mode);
         self.association.send(Packet::new(header, Bytes::new()));
@@ -195,7 +195,8 @@ impl AnyActor for RemoteRef {
         (None, 0)
     }
 
-    /// Whether a message would have to wait: more is not known here.
+    /// Returns 1 if a send would have to wait and 0 otherwise, as a stand-in for the remote actor's
+    /// mailbox length, which is unknown on this node.
     fn utilization(&self) -> f64 {
         let reserved = self.import.reserve();
         if reserved.is_ok() {
@@ -216,7 +217,7 @@ impl AnyActor for RemoteRef {
         true
     }
 
-    // Who waits for whom is not known beyond a node.
+    // The wait-for graph does not extend across nodes.
     fn add_wait_target(&self, _other: Arc<dyn AnyActor>) {}
 
     fn wait_targets(&self) -> Vec<Arc<dyn AnyActor>> {
@@ -227,7 +228,7 @@ impl AnyActor for RemoteRef {
 }
 
 impl Association {
-    /// The directory of the other node.
+    /// Returns a reference to the peer's directory.
     pub(super) fn directory<M: Message>(self: &Arc<Self>) -> ActorRef<M> {
         let actor = self.import(ExportId::DIRECTORY, 0, || Recipient {
             path: ActorPath::root("directory"),

@@ -2,6 +2,11 @@
 //!
 //! Starting, supervising and stopping an actor go through [`ErasedActor`], so that code is compiled
 //! once instead of once per actor type. Only the message loop uses the concrete type.
+//!
+//! # Design
+//!
+//! Type erasure, including boxing each task before it is passed to tokio, costs two extra
+//! allocations per spawn.
 
 use std::sync::Arc;
 use std::task::{self, Poll};
@@ -19,7 +24,7 @@ pub(super) struct TypedState<A: Actor> {
     pub(super) instance: Option<A>,
 }
 
-/// The operations that the lifecycle needs from [`Typed`].
+/// The operations that the lifecycle code needs from [`TypedState`].
 ///
 /// Every method is compiled for every actor type, so logic belongs in the callers. The three hooks
 /// return `None` if there is no instance.
@@ -35,18 +40,18 @@ pub(super) trait ErasedActor: Send {
     /// Runs the instance's destructor, which may panic.
     fn drop_instance(&mut self);
 
-    /// Advances the instance number, which makes the results of earlier tasks stale.
+    /// Increments the instance number, so that task results of earlier instances are skipped.
     fn next_instance(&mut self);
 
     fn message_type(&self) -> &'static str;
 
-    /// The number of messages that were taken from the mailbox and are ready to be handled.
+    /// Returns the number of dequeued messages that are ready to be handled.
     fn batch_len(&self) -> usize;
 
     /// Waits for a message. Returns `false` if the mailbox is empty and closed.
     fn poll_has_work(&self, cx: &task::Context<'_>) -> Poll<bool>;
 
-    /// Turns the batch and the stash into dead letters.
+    /// Records the messages in the batch and the stash as dead letters.
     fn dead_letter_dequeued(&mut self);
 
     // The remaining methods forward to the `Context` members of the same name.

@@ -1,4 +1,14 @@
-//! Awaiting a hook of the user's without being deaf: the control lane is polled beside it.
+//! Polls a user hook together with the actor's control flags, so that the hook can be interrupted.
+//!
+//! # Design
+//!
+//! A handler may be waiting for a child that has just failed, so supervision must continue while
+//! hooks are suspended. The parent's task makes the decision here, and the child's task executes
+//! it.
+//!
+//! A handler is polled under the deadline of its ask. An ask with the default timeout and no
+//! enclosing deadline does not read the clock when it is sent, which saves a tenth of its cost. The
+//! deadline is computed on the handler's second poll instead; no nested ask can expire before then.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -13,16 +23,16 @@ use crate::failure::ActorResult;
 use crate::mailbox::{Attachment, HandlerStatus};
 use crate::tree::{AnyCell, flag, handle_child_events, is_deadlocked};
 
-/// Why a hook was dropped at its await.
+/// The reason why a hook was dropped at an await point.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Interrupt {
     /// The actor was killed.
     Killed,
-    /// The grace for a sibling's restart is over.
+    /// The grace period for stopping the instance, such as in a group restart, has expired.
     Halted,
 }
 
-/// A hook under way. A first poll that is ready costs nothing more than the hook itself.
+/// A running hook that can be interrupted. It adds no cost if the hook completes on its first poll.
 #[pin_project]
 pub(super) struct Interruptible<'a, F> {
     #[pin]
@@ -30,7 +40,7 @@ pub(super) struct Interruptible<'a, F> {
     core: &'a mut TaskCore,
 }
 
-/// Guards `hook`. If it handles an ask, the asker is updated at each await.
+/// Makes `hook` interruptible. The current message's attachment is notified at each await point.
 pub(super) fn interruptible<F>(core: &mut TaskCore, hook: F) -> Interruptible<'_, F> {
     core.current.has_suspended = false;
     Interruptible { hook, core }
@@ -55,7 +65,7 @@ impl<F: Future<Output = ActorResult>> Future for Interruptible<'_, F> {
 }
 
 impl TaskCore {
-    /// Prepares a poll of the hook, and returns the asker's deadline.
+    /// Prepares a poll of the hook, and returns the caller's deadline.
     #[inline]
     fn before_poll(&self) -> Option<Deadline> {
         let attachment = self.current.attachment.as_ref()?;
@@ -84,13 +94,14 @@ impl TaskCore {
     fn on_pending(&mut self, cx: &mut Context<'_>) -> Poll<Interrupt> {
         let interrupt = poll_control(&*self.cell, self.current.attachment.as_ref(), cx);
         self.current.has_suspended = true;
-        // The next poll may be for whatever came meanwhile.
+        // The next poll may consume the wakeup for a new message, so the mailbox must be checked
+        // again.
         self.current.wakeup_armed = false;
         interrupt
     }
 }
 
-/// What an actor looks at when its hook has to wait.
+/// Handles child events and checks for an interrupt while a hook is pending.
 fn poll_control(
     cell: &dyn AnyCell,
     attachment: Option<&Arc<dyn Attachment>>,
@@ -99,7 +110,7 @@ fn poll_control(
     if let Some(attachment) = attachment {
         attachment.on_poll_end(&HandlerStatus::Pending);
     }
-    // Registered first and looked at second, so that nothing can slip in between.
+    // Register the waker before checking the flags, so that no wakeup is lost.
     cell.register_waker(cx);
     let header = cell.header();
     if header.has_flag(flag::CHILD_EVENTS) {
@@ -110,7 +121,7 @@ fn poll_control(
     } else if header.has_flag(flag::FORCE_HALT) {
         Interrupt::Halted
     } else if is_deadlocked(cell) {
-        // As when its grace is over.
+        // Act as if the grace period had already expired.
         match header.has_flag(flag::STOP) {
             true => Interrupt::Killed,
             false => Interrupt::Halted,
@@ -118,7 +129,7 @@ fn poll_control(
     } else {
         return Poll::Pending;
     };
-    // What its drop does to the reply counts as done in this poll.
+    // Attribute the effects of dropping the hook, such as dropping its reply, to this poll.
     if let Some(attachment) = attachment {
         attachment.on_resume(cell.environment());
     }

@@ -21,35 +21,36 @@ use crate::mailbox::{
 use crate::signal::Signal;
 use crate::tree::{ActorCell, AnyCell, CellHeader, flag, handle_child_events, spans};
 
-/// What makes the loop look up from its messages.
+/// The control flags that the message loop must handle before the next message.
 const CONTROL_FLAGS: u16 =
     flag::KILL | flag::HALT | flag::CHILD_EVENTS | flag::SIGNALS | flag::TIMER | flag::PASSIVATE;
 
-/// How an instance came to its end.
+/// The reason why an instance stopped running.
 #[derive(Debug)]
 pub(super) enum Exit {
-    /// The stop mark is reached.
+    /// The actor was stopped and has drained its mailbox.
     Stopped,
-    /// It ended itself.
+    /// The actor stopped itself.
     Finished,
-    /// It has nothing to do, and was to go then.
+    /// Passivation was requested and the instance is idle.
     Passivated,
     Killed,
-    /// A hook of it failed.
+    /// A hook failed.
     Failed(Failure),
-    /// It failed to start.
+    /// The factory or `started` failed.
     StartFailed(Failure),
-    /// A child escalated.
+    /// A child's failure was escalated.
     Escalated(Failure),
-    /// For a sibling's sake; `dropped` when its grace was over.
+    /// The instance was stopped to restart with its siblings. `forced` is set if its hook was
+    /// interrupted.
     Halted {
         forced: bool,
     },
 }
 
-/// What comes next in the loop.
+/// The next item for the message loop to process.
 enum LoopItem<M> {
-    /// The message that is in hand now.
+    /// A message, which has become the current message.
     Message(M),
     Event(LoopEvent),
 }
@@ -58,31 +59,31 @@ enum LoopItem<M> {
 enum LoopEvent {
     /// The actor has used up its time slice.
     Yield,
-    /// Something in the control lane, or a signal.
+    /// A control flag is set, or a signal was dequeued.
     Control(Option<Box<Signal>>),
-    /// It is to fail over the message in hand, for a test's sake.
+    /// The test kit has requested a failure on the current message.
     InjectFault,
-    /// It has nothing to do, and is to go.
+    /// Passivation was requested and the instance is idle.
     Passivate,
     Drained,
 }
 
-/// What a look at the mailbox found.
+/// The result of polling the mailbox.
 enum MailboxPoll<M> {
     Message(Envelope<M>),
-    /// Something else, perhaps: the control lane and what was taken come first.
+    /// Check the control flags and the batch, then poll again.
     Retry,
     Signal(Box<Signal>),
-    /// Nothing, so that the instance can go.
+    /// The mailbox is empty, so the instance can be passivated.
     Passivate,
     Drained,
 }
 
-// An idle actor is as large as the largest state of this function: what it needs is in `self`, and
-// nothing is kept in variables across an await.
+// The largest state of the loop's future determines the size of an idle actor, so state is stored
+// in `self` instead of in locals that live across an await.
 impl<A: Actor> ActorTask<A> {
-    /// Handles messages until the instance comes to its end.
-    // Not an `async fn`: that would keep its arguments twice.
+    /// Handles messages until the instance exits.
+    // Not an `async fn`, which would store its arguments twice.
     pub(super) fn run_message_loop(&mut self) -> impl Future<Output = Exit> + Send {
         self.lifecycle().start_time_slice();
         async move {
@@ -91,7 +92,7 @@ impl<A: Actor> ActorTask<A> {
             }
             'next: loop {
                 let event = 'message: {
-                    // In a block, at whose end nothing is left of it.
+                    // The block keeps `next` out of the future's state across the handler's await.
                     let message = {
                         let next = poll_fn(|cx| self.poll_next(cx)).await;
                         match next {
@@ -129,10 +130,10 @@ impl<A: Actor> ActorTask<A> {
         }
     }
 
-    /// Waits for what comes next, and takes it in hand if it is a message.
+    /// Waits for the next message or event. A message becomes the current message.
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<LoopItem<A::Msg>> {
         loop {
-            // What was queued before a kill must not begin after it.
+            // Check the flags first, so that no queued message starts after a kill.
             if self.typed.ctx.cell.header.has_flag(CONTROL_FLAGS) {
                 self.core.current.wakeup_armed = false;
                 return Poll::Ready(LoopItem::Event(LoopEvent::Control(None)));
@@ -151,7 +152,7 @@ impl<A: Actor> ActorTask<A> {
                     MailboxPoll::Signal(signal) => {
                         return Poll::Ready(LoopItem::Event(LoopEvent::Control(Some(signal))));
                     }
-                    // Since the look above it may have been killed, which closes the mailbox too.
+                    // A kill also closes the mailbox, and may have arrived since the check above.
                     MailboxPoll::Drained if self.typed.ctx.cell.header.has_flag(flag::KILL) => {
                         continue;
                     }
@@ -189,12 +190,13 @@ impl<A: Actor> ActorTask<A> {
     }
 
     fn poll_mailbox(&mut self, cx: &mut Context<'_>) -> Poll<MailboxPoll<A::Msg>> {
-        // One that is to go has to know that nothing is queued.
+        // Skip the mailbox if a wakeup is armed, unless the actor is stopping or passivating and
+        // must confirm that nothing is queued.
         if std::mem::take(&mut self.core.current.wakeup_armed) && self.typed.ctx.self_stop.is_none()
         {
             return self.poll_idle(cx);
         }
-        // The task's budget is for those who go on and on.
+        // The first message of a time slice is not charged to the cooperative budget.
         let budget = match self.core.current.time_slice.is_new() {
             true => None,
             false => Some(ready!(poll_budget(cx))),
@@ -254,34 +256,34 @@ impl<A: Actor> ActorTask<A> {
             },
             Received::Drained => MailboxPoll::Drained,
             Received::Empty => {
-                // After a visit so busy that more can be expected: others first, then once more.
+                // More messages are likely after a busy time slice, so yield and check once more.
                 self.core.current.time_slice = TimeSlice::recheck();
                 return poll_yield(cx).map(|()| MailboxPoll::Retry);
             }
         })
     }
 
-    /// Notes that a visit begins, if one does.
+    /// Starts sampling statistics if no message has been handled in this time slice yet.
     #[inline]
     fn start_sampling(&mut self) {
         self.core
             .start_sampling(&self.typed.ctx.cell.header, self.typed.ctx.batch.len());
     }
 
-    /// Ends a visit: there is nothing to do, and the mailbox knows whom to wake.
+    /// Ends the time slice when there is no work. The consumer must already be parked.
     fn poll_idle(&mut self, cx: &mut Context<'_>) -> Poll<MailboxPoll<A::Msg>> {
         self.core
             .sampler
             .end_slice(&self.typed.ctx.cell.header.stats);
         self.core.current.time_slice = TimeSlice::default();
-        // Looked at after the mailbox knows, so that nothing slips between.
+        // Check the flags after parking, so that no wakeup is lost.
         if self.typed.ctx.cell.header.has_flag(CONTROL_FLAGS) {
             Poll::Ready(MailboxPoll::Retry)
         } else if self.typed.ctx.self_stop == Some(SelfStop::Passivate)
             && self.typed.ctx.stash_len() == 0
         {
             ready!(self.typed.ctx.poll_tasks_finished(cx));
-            // The last of them may just have left its result.
+            // The last task may have just queued its result.
             Poll::Ready(match self.typed.ctx.cell.mailbox.len_and_capacity().0 {
                 0 => MailboxPoll::Passivate,
                 _ => MailboxPoll::Retry,
@@ -297,7 +299,7 @@ impl<'a> Lifecycle<'a> {
         Box::pin(async move { self.process_event(event).await })
     }
 
-    /// Sees to what is not a message: the control lane, a signal, the end.
+    /// Handles a loop event: yielding, control flags, a signal, or the exit of the instance.
     async fn process_event(&mut self, event: LoopEvent) -> Result<(), Exit> {
         let signal = match event {
             LoopEvent::Yield => {
@@ -318,7 +320,7 @@ impl<'a> Lifecycle<'a> {
             return Err(Exit::Killed);
         }
         self.start_sampling();
-        // As a message in hand, it is seen to before what came later.
+        // Like a dequeued message, a dequeued signal is handled before later control flags.
         if let Some(signal) = signal {
             self.deliver_signal(*signal).await?;
         }
@@ -362,18 +364,18 @@ impl<'a> Lifecycle<'a> {
         Ok(())
     }
 
-    /// Ends a turn, so that others have theirs.
+    /// Ends the time slice and yields to other tasks.
     async fn yield_time_slice(&mut self) {
         self.core.sampler.end_slice(&self.core.cell.header().stats);
         tokio::task::yield_now().await;
         self.start_time_slice();
     }
 
-    /// A poll of the task that may be for whatever came since the last one.
+    /// Starts a time slice. The task may have consumed a wakeup, so the mailbox is checked again.
     fn start_time_slice(&mut self) {
         self.core.current.time_slice = TimeSlice::default();
         self.core.current.wakeup_armed = false;
-        // Else it begins with what the mailbox has.
+        // With an empty batch, sampling starts when a message is received.
         if self.actor.batch_len() > 0 {
             self.start_sampling();
         }
@@ -404,7 +406,8 @@ impl<'a> Lifecycle<'a> {
 }
 
 impl TaskCore {
-    /// Takes `head` from the caller to avoid a virtual call in the message loop.
+    /// Starts sampling statistics if no message has been handled in this time slice yet. Takes
+    /// `header` from the caller to avoid a virtual call in the message loop.
     #[inline]
     fn start_sampling(&mut self, header: &CellHeader, batch_len: usize) {
         if self.current.time_slice.is_new() {
@@ -414,7 +417,7 @@ impl TaskCore {
     }
 }
 
-/// Keeps tokio's thread-local access from being inlined into every message loop.
+/// Polls tokio's cooperative budget, without inlining its thread-local access into every loop.
 #[inline(never)]
 fn poll_budget(cx: &mut Context<'_>) -> Poll<coop::RestoreOnPending> {
     coop::poll_proceed(cx)
@@ -427,7 +430,7 @@ fn consume_budget(budget: Option<coop::RestoreOnPending>) {
     }
 }
 
-/// What the end of a hook means for the instance.
+/// Converts the result of a hook into the instance's exit reason, if it must exit.
 #[inline]
 fn check_hook_result(
     cell: &dyn AnyCell,
@@ -438,14 +441,14 @@ fn check_hook_result(
         Ok(Err(failure)) => Err(Exit::Failed(failure)),
         Err(Interrupt::Killed) => Err(Exit::Killed),
         Err(Interrupt::Halted) => Err(match take_escalated_failure(cell) {
-            // Its grace was for that, and not for a sibling.
+            // The grace period was started by an escalation, not by a group restart.
             Some(failure) => Exit::Escalated(failure),
             None => Exit::Halted { forced: true },
         }),
     }
 }
 
-/// The failure of a child for which this actor has to fail.
+/// Takes the child failure that was escalated to this actor, if any.
 fn take_escalated_failure(cell: &dyn AnyCell) -> Option<Failure> {
     let mut children = cell.header().children.lock();
     children
@@ -453,7 +456,7 @@ fn take_escalated_failure(cell: &dyn AnyCell) -> Option<Failure> {
         .and_then(|children| children.escalated.take())
 }
 
-/// The next signal of a child, or the failure for which this actor has to fail.
+/// Returns the next child signal, or `Err` if a child's failure was escalated to this actor.
 fn next_signal(cell: &dyn AnyCell) -> Result<Option<Signal>, Exit> {
     let mut children = cell.header().children.lock();
     let Some(children) = children.as_mut() else {
@@ -465,20 +468,20 @@ fn next_signal(cell: &dyn AnyCell) -> Result<Option<Signal>, Exit> {
     }
 }
 
-/// The message that is being handled, for the case that it ends badly.
+/// The state of the message that is being handled, kept so that a failure can be reported.
 #[derive(Default)]
 pub(super) struct CurrentMessage {
     pub(super) variant: Option<&'static str>,
     pub(super) attachment: Option<Arc<dyn Attachment>>,
-    /// Its span, where the actor traces its messages.
+    /// The message's span, if the actor traces its messages.
     pub(super) span: Option<Box<Span>>,
-    /// The visit in which it is handled.
+    /// The time slice in which the message is handled.
     time_slice: TimeSlice,
-    /// Whether whatever comes into the mailbox wakes the actor's task, since this poll of it.
+    /// Whether the consumer was parked during this poll, so that any new message wakes the task.
     pub(super) wakeup_armed: bool,
-    /// Whether the handler has had to wait.
+    /// Whether the handler has returned `Pending` at least once.
     pub(super) has_suspended: bool,
-    /// Whether each message gets a span: a copy, since the original lies where senders write.
+    /// Whether each message gets a span. Copied from the cell, whose memory senders write to.
     traced: bool,
 }
 
@@ -490,7 +493,8 @@ impl CurrentMessage {
         }
     }
 
-    /// Asks what travels beside a message whether its handler may begin, and keeps it if so.
+    /// Asks the message's attachment whether the handler may start, and stores the attachment if
+    /// so.
     #[inline]
     fn admit<A: Actor>(
         &mut self,
@@ -513,15 +517,15 @@ impl CurrentMessage {
         }
     }
 
-    /// Names the message in hand. The user's code may panic, which is a failure over this message,
-    /// so it has a name before.
+    /// Records the name of the current message. The type name is stored first, so that the failure
+    /// can be attributed to the message if the user's `describe` panics.
     #[inline]
     fn set_variant<A: Actor>(&mut self, message: &A::Msg) {
         self.variant = Some(std::any::type_name::<A::Msg>());
         self.variant = Some(A::describe(message));
     }
 
-    /// Opens the span of the message.
+    /// Opens the span of the current message.
     #[cold]
     fn open_span(&mut self, header: &CellHeader) {
         let variant = self.variant.unwrap_or_default();
@@ -529,7 +533,7 @@ impl CurrentMessage {
         self.span = Some(Box::new(span));
     }
 
-    /// The handler has ended well.
+    /// Clears the current message after its handler has succeeded.
     #[inline]
     fn complete<A: Actor>(&mut self, ctx: &mut behavior::Context<A>) {
         self.variant = None;
@@ -546,7 +550,8 @@ impl CurrentMessage {
         self.span = None;
     }
 
-    /// Tells the asker how the handler has ended, and returns the message's attachment.
+    /// Reports the handler's final `status` to the message's attachment, and returns the
+    /// attachment.
     #[inline]
     pub(super) fn report_status(&mut self, status: &HandlerStatus) -> Option<Arc<dyn Attachment>> {
         let attachment = self.attachment.take()?;
@@ -555,14 +560,14 @@ impl CurrentMessage {
     }
 }
 
-/// A message that came too late for its handler.
+/// A message that is skipped because it has expired or is the result of an earlier instance.
 struct ExpiredMessage {
     decision: StartDecision,
     attachment: Arc<dyn Attachment>,
 }
 
 impl ExpiredMessage {
-    /// Counts the message, and tells its asker.
+    /// Records the message as a dead letter and notifies its attachment.
     #[cold]
     fn dead_letter<M: Send + 'static>(self, cell: &ActorCell<M>, message: M) {
         let Self {
@@ -587,28 +592,28 @@ impl ExpiredMessage {
     }
 }
 
-/// A visit ends after this time, so that others get their turn: long enough for thousands of small
-/// messages, short enough that nobody notices the wait.
+/// The maximum length of a time slice, in microseconds. It is long enough for thousands of small
+/// messages, and short enough not to delay other tasks noticeably.
 const MAX_SLICE_MICROS: u32 = 100;
-/// Or after so many messages, whatever the clock says: it may be paused.
+/// The maximum number of messages per time slice. It applies even if the clock is paused.
 const MAX_SLICE_MESSAGES: u16 = 4_096;
-/// The clock is read after the 2nd, 4th, 8th .. message of a visit, and from here on after so many
-/// more each time, since to read it costs more than a message.
+/// The maximum number of messages between clock reads. A read costs more than a message, so the
+/// clock is read after messages 2, 4, 8 and so on, until the gap reaches this limit.
 const MAX_MESSAGES_PER_CLOCK_READ: u16 = 64;
 
-/// After a visit with this many messages the actor yields once before it sleeps: its senders are
-/// at work, and to be woken by the next message costs more than to look again. An actor that is
-/// asked one thing at a time sleeps at once.
+/// After a time slice with this many messages, the actor yields and checks its mailbox again before
+/// it parks. Its senders are evidently active, and a second check is cheaper than a wakeup. An
+/// actor that receives one request at a time parks immediately.
 const BUSY_SLICE_MESSAGES: u16 = 16;
 
-/// One turn of the actor on its thread.
+/// A period in which the actor handles messages without yielding its thread.
 struct TimeSlice {
-    /// In microseconds, wrapped around: no visit lasts an hour.
+    /// The start time in microseconds. It wraps after about an hour, far longer than any slice.
     started_micros: u32,
     messages: u16,
-    /// After which message the clock is read next.
+    /// The message count at which the clock is read next.
     next_clock_read: u16,
-    /// Whether it began with another look after a busy one.
+    /// Whether the actor began this time slice by yielding, instead of parking, after a busy one.
     is_recheck: bool,
 }
 
@@ -632,7 +637,7 @@ impl TimeSlice {
         }
     }
 
-    /// Counts a message; true when the turn is over.
+    /// Counts a message, and returns whether the time slice is used up.
     #[inline]
     fn record_message(&mut self, environment: &Environment) -> bool {
         self.messages += 1;
@@ -649,13 +654,13 @@ impl TimeSlice {
             || now.wrapping_sub(self.started_micros) >= MAX_SLICE_MICROS
     }
 
-    /// Whether anything was handled in it yet.
+    /// Returns whether no message has been handled in this time slice yet.
     fn is_new(&self) -> bool {
         self.messages == 0
     }
 
-    /// Whether its senders are at work, so that more can be expected; if a second look has found
-    /// anything, they are.
+    /// Returns whether more messages are likely, because this time slice has handled many, or has
+    /// found some right after a busy one.
     fn is_busy(&self) -> bool {
         self.messages >= BUSY_SLICE_MESSAGES || (self.is_recheck && self.messages > 0)
     }

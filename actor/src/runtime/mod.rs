@@ -1,8 +1,9 @@
-//! What makes actors run: the lifecycle and its message loop.
+//! Runs actors: spawning, the instance lifecycle and the message loop.
 //!
-//! The only place that spawns the tasks of actors. A life is the task that makes one instance of an
-//! actor after another and feeds it from its cell.
+//! This is the only module that spawns actor tasks. An actor's task creates its successive
+//! instances and feeds them messages from the actor's cell.
 
+mod dedicated_thread;
 mod erased;
 mod interrupt;
 mod message_loop;
@@ -10,7 +11,6 @@ mod message_loop;
 mod size_tests;
 mod spawn;
 mod task;
-mod thread;
 
 pub(crate) use spawn::{CELL_REFS_HELD_BY_TASK, create_root, spawn_child};
 pub use spawn::{Spawn, SpawnError};

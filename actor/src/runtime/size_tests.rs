@@ -1,4 +1,4 @@
-//! How large an idle actor is: a million of them should fit into a gigabyte.
+//! Checks the memory footprint of an idle actor. A million actors should fit in a gigabyte.
 
 use super::spawn::WithCurrentActor;
 use super::task::ActorTask;
@@ -32,8 +32,11 @@ fn small_actor_fits_in_792_bytes() {
     let task = size_of_task(ActorTask::<Small>::run::<fn() -> Small>);
     assert!(
         task <= 400 - 128,
-        "it is boxed inside a tokio task of 128 bytes: {task}"
+        "the future must fit in 400 bytes together with a 128-byte tokio task, got {task}"
     );
     let cell = size_of::<ActorCell<Add>>();
-    assert!(cell <= 392 - 16, "two counts are beside it: {cell}");
+    assert!(
+        cell <= 392 - 16,
+        "the cell must fit in 392 bytes together with its two reference counts, got {cell}"
+    );
 }

@@ -1,4 +1,4 @@
-//! Spawning: a child of an actor, or of the system's root.
+//! Spawns an actor as a child of another actor or of the system's root.
 
 use std::fmt;
 use std::future::{Future, IntoFuture};
@@ -13,59 +13,60 @@ use futures::future::BoxFuture;
 use pin_project::pin_project;
 use thiserror::Error;
 
+use super::dedicated_thread::run_on_thread;
 use super::task::{ActorTask, ReadySender};
-use super::thread::run_on_thread;
 use crate::behavior::{Actor, Context};
 use crate::environment::Environment;
 use crate::failure::Failure;
 use crate::mailbox::{MailboxConfig, MailboxConfigError, MailboxPolicy};
-use crate::refs::{ActorRef, AnyActor, current};
+use crate::refs::{ActorRef, AnyActor, current_actor};
 use crate::supervision::{RestartType, Strategy};
 use crate::tree::{ActorCell, AnyCell, CellHeader, ChildSpec, Children, flag};
 
-/// An actor that could not be spawned; nothing of it is left.
+/// The error returned when an actor cannot be spawned. The actor leaves no state behind.
 #[derive(Debug, Clone, Error)]
 #[non_exhaustive]
 pub enum SpawnError {
-    /// A sibling has that name. Choose another, or end the sibling first.
-    #[error("the name `{0}` is taken")]
+    /// A sibling already has this name. Choose another name, or stop the sibling first.
+    #[error("actor name `{0}` is already in use by a sibling")]
     NameTaken(String),
-    /// Names make paths, and name threads: they are not empty and hold neither `/` nor NUL.
-    #[error("{0:?} is no name: it must not be empty and must hold neither `/` nor NUL")]
+    /// The name is empty or contains `/` or NUL, so it cannot be used in a path or a thread name.
+    #[error("invalid actor name {0:?}: it must not be empty or contain `/` or NUL")]
     InvalidName(String),
-    /// The mailbox's settings can't work.
-    #[error("mailbox: {0}")]
+    /// The mailbox configuration is invalid.
+    #[error("failed to spawn actor: {0}")]
     Mailbox(#[from] MailboxConfigError),
-    /// Its factory or its `started` failed.
-    #[error("it did not start: {0}")]
+    /// The factory or `started` failed, or the closure that configures the mailbox panicked.
+    #[error("actor failed to start: {0}")]
     Failed(Failure),
-    /// It was stopped or killed before it had started.
-    #[error("it was ended before it had started")]
+    /// The actor was stopped or killed before `started` completed.
+    #[error("actor was stopped before it finished starting")]
     Stopped,
-    /// Its parent, or the system, is shutting down.
-    #[error("the parent is shutting down")]
+    /// The parent actor or the system is shutting down.
+    #[error("cannot spawn actor: its parent is shutting down")]
     ShuttingDown,
-    /// The operating system gave no thread for a blocking actor.
-    #[error("no thread for it: {0}")]
+    /// The operating system could not create the thread for a blocking actor.
+    #[error("failed to create a thread for a blocking actor: {0}")]
     Thread(String),
-    /// There is no tokio runtime here, or one without timers. Spawn from within one that was built
-    /// with `enable_time` or `enable_all`, as `#[tokio::main]` builds it.
-    #[error("no tokio runtime with timers: spawn from within one, built with `enable_time`")]
+    /// There is no current tokio runtime, or its time driver is disabled. Spawn from within a
+    /// runtime built with `enable_time` or `enable_all`, as `#[tokio::main]` does.
+    #[error("cannot spawn actor: no tokio runtime with timers; use one built with `enable_time`")]
     NoRuntime,
 }
 
 /// Builds the mailbox policy. Actors with the default mailbox never instantiate that code.
 type PolicyBuilder<M> = Box<dyn FnOnce() -> Result<MailboxPolicy<M>, SpawnError> + Send>;
 
-/// An actor about to be spawned; `.await` does it.
+/// A builder for a new actor. Awaiting it spawns the actor and waits until it has started.
 ///
 /// # Errors
 ///
-/// The future ends with a [`SpawnError`]; then nothing of the actor is left.
+/// The future returns a [`SpawnError`] if the actor cannot be spawned. The actor then leaves no
+/// state behind.
 ///
 /// # Cancel safety
 ///
-/// Dropped while the actor starts, the future ends the actor.
+/// Dropping the future while the actor is starting kills the actor.
 ///
 /// # Examples
 ///
@@ -86,7 +87,7 @@ type PolicyBuilder<M> = Box<dyn FnOnce() -> Result<MailboxPolicy<M>, SpawnError>
 ///     .await?;
 /// # let _ = worker; Ok(()) }
 /// ```
-#[must_use = "nothing is spawned unless awaited"]
+#[must_use = "the actor is not spawned until this is awaited"]
 pub struct Spawn<'a, A: Actor, F> {
     options: SpawnOptions,
     factory: F,
@@ -94,7 +95,8 @@ pub struct Spawn<'a, A: Actor, F> {
     scope: std::marker::PhantomData<&'a ()>,
 }
 
-/// Prepares a child of `parent`; `strategy` is the parent's, for its first child.
+/// Creates the builder for a child of `parent`. `strategy` supplies the parent's supervision
+/// strategy if this is its first child.
 pub(crate) fn spawn_child<'a, A: Actor, F>(
     parent: Arc<dyn AnyCell>,
     strategy: fn() -> Strategy,
@@ -110,8 +112,8 @@ pub(crate) fn spawn_child<'a, A: Actor, F>(
 }
 
 impl<'a, A: Actor, F: FnMut() -> A + Send + 'static> Spawn<'a, A, F> {
-    /// Sets the mailbox: `.mailbox(|m| m.capacity(64))`; 1,024 messages and senders that wait
-    /// unless set.
+    /// Configures the mailbox, as in `.mailbox(|m| m.capacity(64))`. Default: a capacity of 1,024
+    /// messages, with senders waiting while the mailbox is full.
     pub fn mailbox(
         mut self,
         configure: impl FnOnce(MailboxConfig<A::Msg>) -> MailboxConfig<A::Msg> + Send + 'static,
@@ -123,33 +125,36 @@ impl<'a, A: Actor, F: FnMut() -> A + Send + 'static> Spawn<'a, A, F> {
         self
     }
 
-    /// Makes it a permanent, transient or temporary child; transient is the default.
+    /// Sets when the supervisor restarts the actor. Default: [`RestartType::Transient`].
     pub fn restart(mut self, restart: RestartType) -> Self {
         self.options.spec.restart = restart;
         self
     }
 
-    /// Sets how long it may take to end when it is stopped, before it is killed (5 s by default).
+    /// Sets how long the actor may take to stop before it is killed. Default: the system's
+    /// [`stop_grace`](crate::SystemBuilder::stop_grace), which is 5 s unless configured.
     pub fn stop_grace(mut self, grace: Duration) -> Self {
         self.options.spec.stop_grace = grace;
         self
     }
 
-    /// Gives each message a tracing span, linked to (not nested in) the span in which it was sent:
-    /// a message that causes the next one would nest without end. Off unless called, as it costs
-    /// more than most handlers do.
+    /// Creates a tracing span for each message. Default: disabled, because a span costs more than
+    /// most handlers.
+    ///
+    /// The span follows from the sender's span instead of being its child. Otherwise a chain of
+    /// messages would nest spans without limit.
     pub fn trace_messages(mut self) -> Self {
         self.options.spec.traced = true;
         self
     }
 
-    /// Runs the actor on a thread of its own, so that its handlers may block.
+    /// Runs the actor on a dedicated thread, so that its handlers may block.
     pub(crate) fn on_dedicated_thread(mut self) -> Self {
         self.options.dedicated_thread = true;
         self
     }
 
-    /// Spawns it, and waits until it has started.
+    /// Spawns the actor and waits until it has started.
     pub(crate) async fn start(self) -> Result<Arc<ActorCell<A::Msg>>, SpawnError> {
         let (ready, started) = oneshot::channel();
         let cell = self.launch(Some(ready))?;
@@ -161,14 +166,14 @@ impl<'a, A: Actor, F: FnMut() -> A + Send + 'static> Spawn<'a, A, F> {
         Ok(cell)
     }
 
-    /// Spawns it without an instance: its first message makes one.
+    /// Spawns the actor in the passivated state. Its first message creates an instance.
     pub(crate) fn spawn_passivated(self) -> Result<ActorRef<A::Msg>, SpawnError> {
         let cell = self.launch(None)?;
         record_spawn(&cell.header);
         Ok(cell.into_ref())
     }
 
-    /// Puts the actor into the tree, and lets its task begin; tells `ready` how the start went.
+    /// Adds the actor to the tree and starts its task. `ready` receives the first start's result.
     fn launch(mut self, ready: Option<ReadySender>) -> Result<Arc<ActorCell<A::Msg>>, SpawnError> {
         let cell = self.options.create_cell(self.build_policy, A::describe)?;
         let task = new_task(&cell, self.factory, ready);
@@ -225,7 +230,7 @@ impl SpawnOptions {
         Ok(())
     }
 
-    /// Moves the name into a new head. Fails early if the task could not be launched.
+    /// Moves the name into a new header. Fails early if there is no runtime to launch the task on.
     fn take_header(&mut self) -> Result<CellHeader, SpawnError> {
         let environment = Arc::clone(self.parent.environment());
         environment.runtime().ok_or(SpawnError::NoRuntime)?;
@@ -262,7 +267,7 @@ fn new_task<A: Actor>(
     })
 }
 
-/// Makes the root of a tree; its task begins when the system first has a runtime.
+/// Creates the root actor. Its task is spawned when the system first obtains a runtime.
 pub(crate) fn create_root<A, F>(
     environment: &Arc<Environment>,
     strategy: Strategy,
@@ -280,8 +285,8 @@ where
     let header = CellHeader::new("user".into(), None, Arc::clone(environment), spec);
     *header.children.lock() = Some(Box::new(Children::new(strategy)));
     let cell = ActorCell::new(MailboxPolicy::default(), header, A::describe);
-    // The environment does not hold the root, which holds the environment: a system that is dropped
-    // before it was used leaves nothing.
+    // The root holds the environment, so a strong reference here would form a cycle and leak a
+    // system that is dropped before it is used.
     let root = Arc::downgrade(&cell);
     environment.set_on_runtime_ready(move |runtime| {
         let Some(cell) = root.upgrade() else { return };
@@ -302,7 +307,7 @@ fn attach_to_parent(
     strategy: fn() -> Strategy,
     child: &Arc<dyn AnyCell>,
 ) -> Result<(), SpawnError> {
-    // The user's code, so it runs before the lock.
+    // `strategy` is user code, so it must run outside the lock.
     let is_first = parent.header().children.lock().is_none();
     let mut initial_strategy = is_first.then(strategy);
     let mut slot = parent.header().children.lock();
@@ -348,11 +353,11 @@ impl Drop for StartupGuard {
     }
 }
 
-/// How often the task of an actor without an instance refers to its cell: here, in the life, and in
-/// the context.
+/// The number of references to its cell that the task of an actor without an instance holds: one
+/// each in `WithCurrentActor`, `TaskCore` and `Context`.
 pub(crate) const CELL_REFS_HELD_BY_TASK: usize = 3;
 
-/// The actor's task: while it is polled, it is the current actor of its thread.
+/// A wrapper for an actor's task that sets the thread's current actor during each poll.
 #[pin_project]
 pub(super) struct WithCurrentActor<F> {
     actor: Option<Arc<dyn AnyActor>>,
@@ -366,7 +371,7 @@ impl<F: Future<Output = ()>> Future for WithCurrentActor<F> {
     fn poll(self: Pin<&mut Self>, cx: &mut std::task::Context<'_>) -> Poll<Self::Output> {
         let this = self.project();
         let future = this.future;
-        current::enter(this.actor, || future.poll(cx))
+        current_actor::enter(this.actor, || future.poll(cx))
     }
 }
 
@@ -388,19 +393,18 @@ impl<A: Actor, F> fmt::Debug for Spawn<'_, A, F> {
 }
 
 impl<A: Actor> Context<A> {
-    /// Spawns a child. It belongs to this instance: it is stopped before the instance ends, in
-    /// reverse order of starting.
+    /// Spawns a child actor. `factory` creates the first instance, and a new one on each restart.
     ///
-    /// `factory` makes the first instance, and a new one at each restart.
+    /// Children belong to this instance. They are stopped before it, in reverse start order.
     ///
     /// # Errors
     ///
-    /// [`SpawnError`], as for [`System::spawn`](crate::System::spawn). A `?` in `started` makes it
-    /// this actor's own failure.
+    /// Returns [`SpawnError`] in the same cases as [`System::spawn`](crate::System::spawn).
+    /// Propagating it with `?`, for example in `started`, fails this actor.
     ///
     /// # Cancel safety
     ///
-    /// As for [`Spawn`].
+    /// See [`Spawn`].
     pub fn spawn<B, F>(&mut self, name: impl Into<String>, factory: F) -> Spawn<'_, B, F>
     where
         B: Actor,
@@ -414,7 +418,7 @@ impl<A: Actor> Context<A> {
         )
     }
 
-    /// Spawns a child on a thread of its own; as
+    /// Spawns a child actor on a dedicated thread. See
     /// [`System::spawn_blocking_actor`](crate::System::spawn_blocking_actor).
     pub fn spawn_blocking_actor<B, F>(
         &mut self,
@@ -428,9 +432,11 @@ impl<A: Actor> Context<A> {
         self.spawn(name, factory).on_dedicated_thread()
     }
 
-    /// Sets how this actor supervises its children, in place of [`Actor::supervision`]: for a
-    /// strategy that depends on the instance. It counts from the next failure on, and until it is
-    /// set again, also after a restart of this actor.
+    /// Sets the strategy for supervising this actor's children, overriding [`Actor::supervision`].
+    /// Use this if the strategy depends on the instance.
+    ///
+    /// The strategy applies from the next failure until it is replaced, even across restarts of
+    /// this actor.
     pub fn supervise(&mut self, strategy: Strategy) {
         let mut slot = self.cell.header.children.lock();
         let previous = match slot.as_mut() {
@@ -443,7 +449,7 @@ impl<A: Actor> Context<A> {
                 None
             }
         };
-        // Dropped after the lock, as it holds a closure of the user's.
+        // The old strategy holds a user closure, so it is dropped after the lock is released.
         drop(slot);
         drop(previous);
     }

@@ -1,4 +1,15 @@
-//! The task of one actor: one instance after another, until the end.
+//! The task of one actor, which runs its successive instances until the actor terminates.
+//!
+//! # Design
+//!
+//! No new instance is created after a stop request. It would probably fail on the remaining
+//! messages as its predecessor did, and a shutdown would start actors. If the actor fails while
+//! draining, or is stopped during a restart backoff, its queued messages become dead letters. It
+//! then terminates as `Failed`, so that it is not mistaken for an actor that handled everything.
+//!
+//! The supervisor still decides on such a failure, because a resumed instance can finish draining.
+//! Every other directive terminates the actor, without a group restart or an escalation. The
+//! exception is a permanent child that stops itself, which is restarted.
 
 use std::future::{Future, poll_fn};
 use std::ops::ControlFlow;
@@ -28,46 +39,46 @@ use crate::tree::{
     notify_parent, stop_children, wait_for_command,
 };
 
-/// In which state a failure left an instance.
+/// The condition in which a failure has left an instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum InstanceHealth {
-    /// It could go on as it is.
+    /// The instance can be resumed.
     Resumable,
-    /// It could not, but its `stopped` can be called.
+    /// The instance cannot be resumed, but its `stopped` hook can be called.
     Stoppable,
-    /// No more code of it is to run.
+    /// None of the instance's hooks may be called again.
     Poisoned,
 }
 
-/// What follows an instance.
+/// The action to take after an instance has exited.
 enum AfterExit {
-    /// A new instance.
+    /// Start a new instance.
     Start,
-    /// The same instance goes on.
+    /// Continue with the same instance.
     Resume,
     Terminate(StopReason),
 }
 
-/// Where the instance that is about to run comes from.
+/// The origin of the instance that is about to run.
 enum InstanceOrigin {
     /// The previous instance continues.
     Resumed,
-    /// The factory made it; `is_woken` if the actor was passive until now.
+    /// The factory created the instance. `was_passivated` is set if this reactivates the actor.
     Created { was_passivated: bool },
 }
 
-/// For what an actor without an instance waits.
+/// The event that an actor waits for before it creates a new instance.
 enum RestartWait {
-    /// The backoff.
+    /// The end of the backoff delay.
     Backoff(Duration),
-    /// Its supervisor, which is told that it has halted.
+    /// A command from the supervisor, which is first notified that the actor has halted.
     Supervisor,
 }
 
 /// Reports the result of the first start to the spawner.
 pub(super) type ReadySender = oneshot::Sender<Result<(), Failure>>;
 
-/// The actor's task: everything that no other task touches.
+/// The state that is private to an actor's task.
 pub(super) struct ActorTask<A: Actor> {
     pub(super) core: TaskCore,
     pub(super) typed: TypedState<A>,
@@ -78,11 +89,12 @@ pub(super) struct TaskCore {
     pub(super) cell: Arc<dyn AnyCell>,
     pub(super) current: CurrentMessage,
     pub(super) sampler: Sampler,
-    /// Who waits for the first start; nobody does of an actor that begins without an instance.
+    /// The channel that reports the first start to the spawner. `None` once it has been used, or if
+    /// the actor is spawned passivated.
     ready: Option<ReadySender>,
 }
 
-/// A type-erased view of a [`Life`], which implements everything but the message loop.
+/// A type-erased view of an [`ActorTask`], which implements everything but the message loop.
 ///
 /// Its entry points return boxed futures. That keeps their state out of idle actors and their code
 /// out of downstream crates.
@@ -111,8 +123,8 @@ impl<A: Actor> ActorTask<A> {
         }
     }
 
-    /// The task.
-    // Not an `async fn`: that would keep its `mut self` twice in the future.
+    /// Runs the actor until it terminates, creating each instance with `factory`.
+    // Not an `async fn`, which would store `mut self` twice in the future.
     pub(super) fn run<F>(self, mut factory: F) -> impl Future<Output = ()> + Send
     where
         F: FnMut() -> A + Send + 'static,
@@ -120,7 +132,7 @@ impl<A: Actor> ActorTask<A> {
         let mut actor_task = self;
         async move {
             loop {
-                // Nothing of the start is kept while the instance lives: an idle actor is small.
+                // No startup state is kept while the instance runs, so idle actors stay small.
                 let exit = 'instance: {
                     if let Err(exit) =
                         poll_fn(|cx| actor_task.lifecycle().poll_activation(cx)).await
@@ -145,7 +157,7 @@ impl<A: Actor> ActorTask<A> {
         }
     }
 
-    /// Makes an instance and starts it, unless the last one is to go on.
+    /// Creates and starts an instance, unless the previous one is being resumed.
     fn start_instance(
         &mut self,
         factory: &mut impl FnMut() -> A,
@@ -177,7 +189,7 @@ impl TaskCore {
         let header = self.cell.header();
         let was_passivated = header.stats.state() == ActorState::Passivated;
         if was_passivated {
-            // That was for the last one.
+            // A pending passivation request was meant for the previous instance.
             header.clear_flags(flag::PASSIVATE);
         }
         header.stats.set_state(ActorState::Starting);
@@ -186,13 +198,13 @@ impl TaskCore {
 }
 
 impl<'a> Lifecycle<'a> {
-    /// If the actor is passive, waits until it has something to do.
+    /// If the actor is passivated, waits until it has work to do.
     fn poll_activation(&mut self, cx: &task::Context<'_>) -> Poll<Result<(), Exit>> {
         let header = self.core.cell.header();
         if header.stats.state() != ActorState::Passivated {
             return Poll::Ready(Ok(()));
         }
-        // First, so that no order slips between.
+        // Register the waker before checking the flags, so that no wakeup is lost.
         self.core.cell.register_waker(cx);
         self.core.sampler.end_slice(&header.stats);
         if header.has_flag(flag::KILL) {
@@ -205,20 +217,20 @@ impl<'a> Lifecycle<'a> {
         Poll::Ready(has_work.then_some(()).ok_or(Exit::Stopped))
     }
 
-    /// Starts the instance that the factory has just made, if any.
+    /// Runs `started` if the factory has just created an instance.
     fn start(mut self, origin: Result<InstanceOrigin, Failure>) -> BoxFuture<'a, Result<(), Exit>> {
         Box::pin(async move {
             match origin.map_err(Exit::StartFailed)? {
                 InstanceOrigin::Resumed => Ok(()),
-                InstanceOrigin::Created {
-                    was_passivated: is_woken,
-                } => self.run_started(is_woken).await,
+                InstanceOrigin::Created { was_passivated } => {
+                    self.run_started(was_passivated).await
+                }
             }
         })
     }
 
     async fn run_started(&mut self, was_passivated: bool) -> Result<(), Exit> {
-        // One future, so that it is dropped where a panic is caught.
+        // A single future, so that the hook is also created and dropped inside `catch_unwind`.
         let started = async {
             let hook = self.actor.started().ok_or(Interrupt::Killed)?;
             interruptible(self.core, hook).await
@@ -268,13 +280,13 @@ impl<'a> Lifecycle<'a> {
         })
     }
 
-    /// What follows after an instance came to its end.
+    /// Handles `exit`, consulting the supervisor if necessary, and returns what to do next.
     async fn resolve_exit(&mut self, exit: Exit) -> AfterExit {
         if let Some(ready) = self.core.ready.take() {
             return self.handle_failed_first_start(exit, ready).await;
         }
         match exit {
-            // Above the root there is nobody to decide: the system stops.
+            // The root has no supervisor, so its failure stops the system.
             Exit::Failed(failure) | Exit::StartFailed(failure) | Exit::Escalated(failure)
                 if self.core.cell.header().parent.is_none() =>
             {
@@ -286,7 +298,7 @@ impl<'a> Lifecycle<'a> {
                 self.terminate(StopReason::Finished, true).await
             }
             Exit::Finished => {
-                let failure = Failure::message("a permanent child ended itself");
+                let failure = Failure::message("permanent child stopped itself");
                 self.report_failure(failure, StopReason::Finished, InstanceHealth::Stoppable)
                     .await
             }
@@ -310,9 +322,9 @@ impl<'a> Lifecycle<'a> {
             Exit::Halted { .. } if !self.actor.has_instance() => {
                 self.join_group_restart_passivated().await
             }
-            Exit::Halted { forced: dropped } => {
+            Exit::Halted { forced } => {
                 let is_self_stopping = self.is_self_stopping();
-                self.stop_instance((!dropped).then_some(StopReason::Stopped))
+                self.stop_instance((!forced).then_some(StopReason::Stopped))
                     .await;
                 if is_self_stopping {
                     return AfterExit::Terminate(StopReason::Finished);
@@ -323,12 +335,12 @@ impl<'a> Lifecycle<'a> {
         }
     }
 
-    /// Ends the instance, and goes on without one.
+    /// Stops the instance and leaves the actor passivated.
     async fn passivate(&mut self) -> AfterExit {
         if self.stop_instance(Some(StopReason::Finished)).await {
             return self.join_group_restart_passivated().await;
         }
-        // A stop that came meanwhile has lost its grace.
+        // Stopping the instance canceled the grace timer of any stop requested in the meantime.
         if self.core.cell.header().has_flag(flag::STOP) {
             start_grace_period(&self.core.cell, StopStage::Stopping, 0);
         }
@@ -340,7 +352,7 @@ impl<'a> Lifecycle<'a> {
         AfterExit::Start
     }
 
-    /// Takes part in a restart of several without an instance to end or to start.
+    /// Takes part in a group restart while passivated, without stopping or starting an instance.
     async fn join_group_restart_passivated(&mut self) -> AfterExit {
         self.core
             .cell
@@ -388,7 +400,7 @@ impl<'a> Lifecycle<'a> {
         self.report_failure(failure, stop_reason, health).await
     }
 
-    /// Reports a failure and does as the supervisor says.
+    /// Reports a failure to the supervisor and executes its command.
     async fn report_failure(
         &mut self,
         failure: Failure,
@@ -406,19 +418,20 @@ impl<'a> Lifecycle<'a> {
             stopping,
         };
         notify_parent(header, event);
-        // One that is to end waits all the same: it may go on to its end.
+        // An actor that is already stopping still waits for the decision, because it may be resumed
+        // to drain its mailbox.
         let stop_mask = if stopping { 0 } else { flag::STOP };
         let wait = match wait_for_command(&*self.core.cell, stop_mask, None).await {
             ControlEvent::Command(Command::Resume) if resumable => return AfterExit::Resume,
             ControlEvent::Kill => return self.terminate(StopReason::Killed, false).await,
-            // Stopped also when its failure escalated: it ends for that, not for the stop.
+            // An escalated failure also leads to a stop. The stop reason remains the failure.
             ControlEvent::Command(Command::Terminate) | ControlEvent::Stop => {
                 return self.terminate(stop_reason, graceful).await;
             }
             _ if stopping => return self.terminate(stop_reason, graceful).await,
-            ControlEvent::Command(
-                Command::Restart { delay: after } | Command::Start { delay: after },
-            ) => RestartWait::Backoff(after),
+            ControlEvent::Command(Command::Restart { delay } | Command::Start { delay }) => {
+                RestartWait::Backoff(delay)
+            }
             ControlEvent::Command(Command::Resume) | ControlEvent::TimedOut => {
                 RestartWait::Backoff(Duration::ZERO)
             }
@@ -428,8 +441,8 @@ impl<'a> Lifecycle<'a> {
         self.wait_for_restart(wait, stop_reason).await
     }
 
-    /// Waits, without an instance, until the next one may be made. A stop is final and makes none:
-    /// the actor then ends for what ended its last instance.
+    /// Waits until the next instance may be created. If the actor is stopped in the meantime, it
+    /// terminates with `stop_reason`, the reason why its last instance exited.
     async fn wait_for_restart(
         &mut self,
         mut wait: RestartWait,
@@ -453,9 +466,9 @@ impl<'a> Lifecycle<'a> {
                 ControlEvent::TimedOut | ControlEvent::Command(Command::Resume) => {
                     return AfterExit::Start;
                 }
-                ControlEvent::Command(
-                    Command::Restart { delay: after } | Command::Start { delay: after },
-                ) => RestartWait::Backoff(after),
+                ControlEvent::Command(Command::Restart { delay } | Command::Start { delay }) => {
+                    RestartWait::Backoff(delay)
+                }
                 ControlEvent::Halt => RestartWait::Supervisor,
                 ControlEvent::Command(Command::Terminate) | ControlEvent::Stop => {
                     return AfterExit::Terminate(stop_reason);
@@ -465,19 +478,19 @@ impl<'a> Lifecycle<'a> {
         }
     }
 
-    /// Ends the instance and the actor.
+    /// Stops the instance and terminates the actor. Calls `stopped` only if `graceful` is set.
     async fn terminate(&mut self, stop_reason: StopReason, graceful: bool) -> AfterExit {
         self.core.cell.close_mailbox();
-        // Before the children are waited for.
+        // Fail the pending messages now, instead of after waiting for the children.
         self.dead_letter_remaining();
         self.stop_instance(graceful.then(|| stop_reason.clone()))
             .await;
         AfterExit::Terminate(stop_reason)
     }
 
-    /// Ends what belongs to the instance: its tasks and timers, its children in reverse order, and
-    /// at last itself; `stopped` is called where `reason` is given. Says whether its supervisor had
-    /// told it to end this instance.
+    /// Cancels the instance's tasks and timers, stops its children in reverse order, and drops it.
+    /// Calls `stopped` if `reason` is given. Returns whether the supervisor had asked this instance
+    /// to halt.
     async fn stop_instance(&mut self, reason: Option<StopReason>) -> bool {
         termination::cancel_grace_timer(&*self.core.cell);
         let instance_flags = flag::HALT | flag::FORCE_HALT | flag::PASSIVATE;
@@ -496,7 +509,7 @@ impl<'a> Lifecycle<'a> {
             if let Err(payload) = AssertUnwindSafe(stopped).catch_unwind().await {
                 let failure = Failure::from_panic(payload);
                 let actor = self.core.cell.path();
-                tracing::error!(%actor, %failure, "the stopped hook failed");
+                tracing::error!(%actor, %failure, "actor's `stopped` hook panicked");
             }
             termination::cancel_grace_timer(&*self.core.cell);
             self.core.cell.header().clear_flags(flag::FORCE_HALT);
@@ -506,12 +519,12 @@ impl<'a> Lifecycle<'a> {
         is_halted
     }
 
-    /// Whether it has ended itself, for good, and handles the last messages.
+    /// Returns whether the actor has stopped itself and is draining its mailbox.
     fn is_self_stopping(&self) -> bool {
         self.actor.self_stop() == Some(SelfStop::AfterDrain)
     }
 
-    /// Makes ready for a new instance, which may have children again.
+    /// Advances the instance number and allows children to be spawned again.
     fn prepare_next_instance(&mut self) {
         self.actor.next_instance();
         let mut children = self.core.cell.header().children.lock();
@@ -521,7 +534,7 @@ impl<'a> Lifecycle<'a> {
         }
     }
 
-    /// Tells the asker of the message in hand how it ended, and counts the message.
+    /// Reports `exit` to the current message's attachment, and counts the message as a dead letter.
     fn fail_current_message(&mut self, exit: &Exit) {
         let (status, reason) = match exit {
             Exit::Failed(failure) | Exit::StartFailed(failure) | Exit::Escalated(failure) => (
@@ -546,20 +559,20 @@ impl<'a> Lifecycle<'a> {
         sink.record_consumed(&|| header.path(), message_type, variant, reason);
     }
 
-    /// The end.
+    /// Cancels the actor's watches, discards its remaining messages and marks it as terminated.
     fn finalize(&mut self, reason: &StopReason) {
         self.actor.unwatch_all();
         self.core.sampler.end_slice(&self.core.cell.header().stats);
         self.dead_letter_remaining();
         if !finalize(&*self.core.cell, reason) {
-            // It may have been given up, and has come to its end nevertheless.
+            // If the actor was abandoned, it has now terminated after all.
             let header = self.core.cell.header();
             let mut abandoned = header.environment.abandoned.lock();
             abandoned.retain(|(id, _)| *id != header.id);
         }
     }
 
-    /// Buries what was taken and not handled, what is stashed, and what is queued.
+    /// Closes the mailbox and records all dequeued, stashed and queued messages as dead letters.
     fn dead_letter_remaining(&mut self) {
         self.core.cell.close_mailbox();
         self.actor.dead_letter_dequeued();
@@ -570,13 +583,13 @@ impl<'a> Lifecycle<'a> {
     fn abort(&mut self) {
         suppress_panic(|| self.actor.drop_instance());
         self.fail_current_message(&Exit::Killed);
-        // The alarm of its timers holds the cell, which holds the alarms.
+        // Break a reference cycle: the timer driver holds the cell, which holds the driver.
         self.actor.clear_instance_state();
         self.finalize(&StopReason::Killed);
     }
 }
 
-/// A task that is dropped with its runtime ends its actor like a kill.
+/// If the task is dropped with its runtime, the actor terminates as if it had been killed.
 impl<A: Actor> Drop for ActorTask<A> {
     fn drop(&mut self) {
         self.lifecycle().abort();

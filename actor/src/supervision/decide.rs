@@ -1,4 +1,4 @@
-//! The decision about one failure.
+//! The supervision decision for a single failure.
 
 use std::time::Duration;
 
@@ -6,26 +6,27 @@ use super::history::RestartHistory;
 use super::strategy::{OnFailure, Strategy};
 use crate::failure::Failure;
 
-/// What is to be done about a failed child.
+/// A supervisor's decision about a failed child.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Directive {
-    /// Let it go on as it is.
+    /// Continue with the same instance.
     Resume,
-    /// Start it (and whom the scope says) again, this long from now.
+    /// Restart the child, and any siblings in the strategy's [`Scope`](super::Scope).
     Restart {
-        /// The backoff.
+        /// The backoff delay before the restart.
         delay: Duration,
     },
-    /// End it.
+    /// Terminate the child.
     Stop,
-    /// Fail in its place.
+    /// Fail the supervisor itself with the child's failure.
     Escalate,
 }
 
-/// Decides about a failure at `now` (time since any fixed origin); `jitter` is from 0 up to 1.
+/// Decides how `strategy` handles `failure`, and returns the directive with the updated history.
 ///
-/// Pure: the same arguments give the same answer. The history that comes back replaces the one that
-/// was handed in.
+/// `now` is the time since any fixed origin, and `jitter` is a random number from 0 up to 1. The
+/// function is pure: the same arguments produce the same result. Pass the returned history to the
+/// next call.
 #[must_use]
 pub fn decide(
     strategy: &Strategy,
@@ -38,8 +39,8 @@ pub fn decide(
     decide_with_resumable(resumable, strategy, history, failure, now, jitter)
 }
 
-/// Decides as [`decide`], where it is known whether the instance could go on: one that did not
-/// start, or that failed for a child, can't.
+/// Decides like [`decide`], but lets the caller specify whether the instance can be resumed. An
+/// instance that failed to start, or that failed because a child escalated, cannot.
 pub(crate) fn decide_with_resumable(
     resumable: bool,
     strategy: &Strategy,
@@ -62,7 +63,7 @@ fn decide_restart(
     now: Duration,
     jitter: f64,
 ) -> (Directive, RestartHistory) {
-    // It has lived since the backoff was over, not since the restart was decided.
+    // The child's uptime counts from the end of the backoff, not from the restart decision.
     let restarted_at = |at: Duration| at.saturating_add(history.previous_delay.unwrap_or_default());
     let last_restart = history.restarts.back().copied().map(restarted_at);
     if last_restart.is_some_and(|at| now.saturating_sub(at) >= strategy.reset_backoff_after) {
@@ -70,7 +71,7 @@ fn decide_restart(
         history.previous_delay = None;
     }
     let is_outside_window = |at: &Duration| now.saturating_sub(*at) >= strategy.window;
-    // Where there is no limit, only the last one matters.
+    // Without a limit, only the most recent restart needs to be kept.
     let unlimited = strategy.max_restarts == u32::MAX;
     while history
         .restarts
@@ -142,7 +143,7 @@ mod tests {
         let (directive, _) = decide(&strategy, history.clone(), &error(), seconds(10), 0.5);
         assert!(
             matches!(directive, Directive::Restart { .. }),
-            "the first has left the window"
+            "the first restart should have left the window"
         );
     }
 
@@ -170,10 +171,10 @@ mod tests {
         let mut delays = Vec::new();
         for at in [0, 1, 3, 107] {
             let (directive, next) = decide(&strategy, history.clone(), &error(), seconds(at), 0.5);
-            let Directive::Restart { delay: after } = directive else {
+            let Directive::Restart { delay } = directive else {
                 panic!("{directive:?}")
             };
-            delays.push(after.as_secs());
+            delays.push(delay.as_secs());
             history = next;
         }
         assert_eq!(delays, [1, 2, 4, 1]);
@@ -191,7 +192,7 @@ mod tests {
 
     #[test]
     fn panicking_decider_falls_back_to_restart() {
-        let strategy = Strategy::one_for_one().on_failure(|_| panic!("no idea"));
+        let strategy = Strategy::one_for_one().on_failure(|_| panic!("decider failed"));
         let (directive, _) = decide(
             &strategy,
             RestartHistory::default(),

@@ -1,23 +1,23 @@
-//! What a supervisor remembers of earlier restarts.
+//! A supervisor's record of recent restarts.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// The restarts of one child, or of a group that is restarted together.
+/// The recent restarts of one child, or of a group of children that restart together.
 ///
-/// Bounded: it keeps no more restarts than the intensity allows.
+/// The history holds no more entries than the restart intensity allows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RestartHistory {
-    /// When the restarts within the window were decided, oldest first.
+    /// The times at which the restarts within the window were decided, oldest first.
     pub(super) restarts: VecDeque<Duration>,
-    /// How many restarts in a row came without a healthy period between them.
+    /// The number of consecutive restarts since the backoff was last reset.
     pub(super) attempt: u32,
     /// The delay before the last restart.
     pub(super) previous_delay: Option<Duration>,
 }
 
 impl RestartHistory {
-    /// How many restarts lie within the window.
+    /// Returns the number of restarts within the intensity window, as of the last decision.
     #[must_use]
     pub fn restart_count(&self) -> usize {
         self.restarts.len()

@@ -1,6 +1,7 @@
-//! Supervision as a pure function: what to do about a failure, given what happened before.
+//! Supervision strategies, and a pure function that maps a failure and the restart history to a
+//! directive.
 //!
-//! Nothing here knows of tasks, mailboxes or clocks; the runtime carries the decisions out.
+//! This module does not use tasks, mailboxes or clocks. The runtime executes its decisions.
 
 mod decide;
 mod history;

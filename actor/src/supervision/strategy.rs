@@ -1,4 +1,4 @@
-//! How an actor supervises its children.
+//! Supervision strategies and child restart types.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,52 +8,56 @@ use greenroom_resilience::backoff::{Backoff, Jitter};
 
 use crate::failure::Failure;
 
-/// Whom a restart concerns besides the child that failed.
+/// The set of children that are restarted when one of them fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Scope {
-    /// Nobody else: for children that don't depend on each other.
+    /// Only the failed child. Use this for children that do not depend on each other.
     #[default]
     OneForOne,
-    /// All children: for those that can't do without each other.
+    /// All children. Use this for children that all depend on each other.
     OneForAll,
-    /// Those started after it: for a chain in which each builds on the ones before.
+    /// The failed child and those started after it. Use this when each child depends on the earlier
+    /// ones.
     RestForOne,
 }
 
-/// Which ends of a child its supervisor answers with a new start.
+/// The conditions under which a supervisor restarts a child.
 ///
-/// `stop()` and `kill()`, through a reference or by the parent, are final for every kind.
+/// A child that is terminated with `stop()` or `kill()`, through a reference or by its parent, is
+/// never restarted, regardless of its restart type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[doc(alias = "ChildSpec")]
 pub enum RestartType {
-    /// Started again whenever it fails or ends itself.
+    /// The child is restarted when it fails or stops itself.
     Permanent,
-    /// Started again when it fails. The default: an actor that ends itself has a reason.
+    /// The child is restarted only when it fails. This is the default, because an actor that stops
+    /// itself does so deliberately.
     #[default]
     Transient,
-    /// Never started again.
+    /// The child is never restarted.
     Temporary,
 }
 
-/// What a supervisor chooses to do about one failure.
+/// The action that a supervisor takes for a failure. See [`Strategy::on_failure`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum OnFailure {
-    /// Go on with the same instance. After a panic its state can't be trusted, so it is restarted.
+    /// Continue with the same instance. After a panic the instance's state cannot be trusted, so
+    /// the child is restarted instead.
     Resume,
     /// Start a new instance, with the same reference and mailbox.
     #[default]
     Restart,
-    /// End the child. In a [`Pool`](crate::Pool) its worker is gone then, and keys that were routed
-    /// to it go to others.
+    /// Terminate the child. A [`Pool`](crate::Pool) loses that worker, and routes its keys to the
+    /// remaining ones.
     Stop,
-    /// Fail in the child's place.
+    /// Fail the supervisor itself with the child's failure.
     Escalate,
 }
 
 type Decider = Arc<dyn Fn(&Failure) -> OnFailure + Send + Sync>;
 
-/// How an actor supervises its children: scope, restart intensity, backoff, and what to do about
-/// which failure.
+/// The policy by which an actor supervises its children: the restart scope, restart intensity,
+/// backoff, and the action for each failure.
 ///
 /// ```
 /// use std::time::Duration;
@@ -96,15 +100,18 @@ impl Strategy {
         }
     }
 
-    /// Restarts the child that failed. Intensity is counted for each child by itself.
+    /// Creates a strategy that restarts only the failed child. The restart intensity is tracked per
+    /// child.
     #[must_use]
     pub fn one_for_one() -> Self {
         Self::new(Scope::OneForOne)
     }
 
-    /// As [`one_for_one`](Self::one_for_one), for many children that have nothing to do with each
-    /// other: one that fails more often than is tolerated ends, and the others go on. When the
-    /// supervisor ends, all are stopped at once and not one after the other.
+    /// Creates a variant of [`one_for_one`](Self::one_for_one) for many unrelated children.
+    ///
+    /// A child that exceeds the restart intensity is terminated instead of escalating, and the
+    /// others keep running. When the supervisor stops, it stops all children concurrently instead
+    /// of one at a time.
     #[must_use]
     pub fn independent() -> Self {
         Self {
@@ -113,27 +120,31 @@ impl Strategy {
         }
     }
 
-    /// Restarts all children when one fails. Intensity is counted for all together.
+    /// Creates a strategy that restarts all children when one fails. The restart intensity is
+    /// shared by all children.
     ///
-    /// They end in reverse order, each with the message in hand finished within its stop grace, and
-    /// start in order, each once the one before has: a `started` that hangs keeps the rest waiting.
+    /// The children stop in reverse start order, and each may finish its current message within its
+    /// stop grace period. They then start one at a time in their original order, so a `started`
+    /// hook that hangs blocks the later children.
     #[must_use]
     pub fn one_for_all() -> Self {
         Self::new(Scope::OneForAll)
     }
 
-    /// Restarts the child that failed and those started after it. Intensity is counted for all
-    /// together. The order is that of [`one_for_all`](Self::one_for_all).
+    /// Creates a strategy that restarts the failed child and those started after it. The restart
+    /// intensity is shared by all children. Children stop and start in the same order as with
+    /// [`one_for_all`](Self::one_for_all).
     #[must_use]
     pub fn rest_for_one() -> Self {
         Self::new(Scope::RestForOne)
     }
 
-    /// Sets how many restarts within `window` are tolerated; the next failure
-    /// escalates. One for one they are counted of each child by itself.
+    /// Sets the restart intensity: at most `max_restarts` restarts are allowed within `window`, and
+    /// the next failure escalates. A one-for-one strategy counts restarts per child. `u32::MAX`
+    /// disables the limit.
     ///
-    /// The default is 5 in 30 s: with the default backoff a child that fails at once gets there
-    /// within a second, one that fails now and then never. `u32::MAX` is no limit.
+    /// Default: 5 restarts in 30 s. With the default backoff, a child that always fails immediately
+    /// reaches this limit within a second, while one that fails occasionally never does.
     #[must_use]
     pub fn intensity(mut self, max_restarts: u32, window: Duration) -> Self {
         self.max_restarts = max_restarts;
@@ -141,16 +152,17 @@ impl Strategy {
         self
     }
 
-    /// Sets the delay before each restart in a row. The default is exponential, from 20 ms to 5 s
-    /// with equal jitter (half fixed, half random), so that what many children fail at is not hit
-    /// by all of them at once.
+    /// Sets the backoff between consecutive restarts.
+    ///
+    /// Default: exponential from 20 ms to 5 s with equal jitter (half fixed, half random), so that
+    /// children that failed on a shared dependency do not all retry it at the same time.
     ///
     /// ```
     /// use std::time::Duration;
     /// use greenroom::supervision::{Backoff, Jitter, Strategy};
     ///
-    /// let at_most_a_minute = Duration::from_secs(1)..=Duration::from_secs(60);
-    /// let backoff = Backoff::exponential(at_most_a_minute).jitter(Jitter::Full);
+    /// let delay_range = Duration::from_secs(1)..=Duration::from_secs(60);
+    /// let backoff = Backoff::exponential(delay_range).jitter(Jitter::Full);
     /// let strategy = Strategy::one_for_one().backoff(backoff);
     /// # let _ = strategy;
     /// ```
@@ -160,16 +172,19 @@ impl Strategy {
         self
     }
 
-    /// Sets how long a child must have lived for the backoff to begin anew: 30 s by default, as
-    /// long as the window of the intensity.
+    /// Sets how long a child must run without failing before its backoff is reset. Default: 30 s,
+    /// the same as the default intensity window.
     #[must_use]
     pub fn reset_backoff_after(mut self, period: Duration) -> Self {
         self.reset_backoff_after = period;
         self
     }
 
-    /// Chooses by failure; its error type can be matched with [`Failure::downcast_ref`]. Every
-    /// failure means a restart by default, and so does a panic in `choose`.
+    /// Sets a function that chooses the action for each failure. Use [`Failure::downcast_ref`] to
+    /// match on the error type.
+    ///
+    /// Default: [`OnFailure::Restart`] for every failure. That action also applies if `decider`
+    /// panics.
     #[must_use]
     pub fn on_failure(
         mut self,
@@ -179,19 +194,22 @@ impl Strategy {
         self
     }
 
-    /// Whom a restart concerns.
+    /// Returns which children are restarted when one of them fails.
     #[must_use]
     pub fn scope(&self) -> Scope {
         self.scope
     }
 
-    /// What the choice is for a failure; a panic in the user's closure means the default.
+    /// Returns the action for `failure`, or the default action if the decider panics.
     pub(super) fn action_for(&self, failure: &Failure) -> OnFailure {
         let Some(decider) = &self.decider else {
             return OnFailure::default();
         };
         crate::failure::catch_panic(|| decider(failure)).unwrap_or_else(|panic| {
-            tracing::error!(failure = %panic, "a supervisor's on_failure panicked");
+            tracing::error!(
+                failure = %panic,
+                "supervisor's `on_failure` function panicked; defaulting to restart"
+            );
             OnFailure::default()
         })
     }

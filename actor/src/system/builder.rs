@@ -1,4 +1,4 @@
-//! Settings of a system.
+//! [`SystemBuilder`], which configures an actor system.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use crate::environment::Environment;
 use crate::process::TaskSpawner;
 use crate::supervision::Strategy;
 
-/// A system about to be made; see [`System::builder`].
+/// A builder for a [`System`], created by [`System::builder`].
 ///
 /// ```
 /// use std::time::Duration;
@@ -22,7 +22,7 @@ use crate::supervision::Strategy;
 /// assert_eq!(system.name(), "shop");
 /// ```
 #[derive(Debug)]
-#[must_use = "nothing is made before `build`"]
+#[must_use = "call `build` to create the system"]
 pub struct SystemBuilder {
     name: String,
     seed: Option<[u8; 32]>,
@@ -46,32 +46,35 @@ impl SystemBuilder {
         }
     }
 
-    /// Sets the seed of everything random in the system: names it makes, jitter, random routing.
-    /// The same seed gives the same choices. By default 32 bytes of the operating system's.
+    /// Sets the seed for all of the system's randomness, including generated names, jitter and
+    /// random routing. The same seed produces the same choices. Default: 32 random bytes from the
+    /// operating system.
     ///
-    /// It is for tests, and for runs that are to be repeated. The keys of references that other
-    /// nodes are given come from it too, so who knows it can guess those.
+    /// Use a fixed seed only for tests and reproducible runs. The secret keys of references
+    /// exported to other nodes are also derived from it, so an attacker that knows the seed can
+    /// guess them.
     pub fn seed(mut self, seed: [u8; 32]) -> Self {
         self.seed = Some(seed);
         self
     }
 
-    /// Sets how long an actor may take to stop before it is killed, unless its own spawn says
-    /// otherwise. The default of 5 s lets any healthy handler end.
+    /// Sets how long an actor may take to stop before it is killed.
+    /// [`Spawn::stop_grace`](crate::Spawn::stop_grace) overrides this for one actor. Default: 5 s,
+    /// which is enough for any healthy handler to finish.
     pub fn stop_grace(mut self, grace: Duration) -> Self {
         self.stop_grace = grace;
         self
     }
 
-    /// Sets how long a killed actor may take to reach an await before it is given up on. The
-    /// default of 5 s is far longer than any handler should go without one.
+    /// Sets how long a killed actor may take to reach an await point before it is abandoned.
+    /// Default: 5 s, which is far longer than any handler should run without yielding.
     pub fn kill_grace(mut self, grace: Duration) -> Self {
         self.kill_grace = grace;
         self
     }
 
-    /// Sets how actors spawned by the system itself are supervised; the default is one for one.
-    /// What escalates here stops the system.
+    /// Sets the supervision strategy for top-level actors. A failure that escalates at this level
+    /// stops the system. Default: [`Strategy::one_for_one`].
     pub fn supervision(mut self, strategy: Strategy) -> Self {
         self.strategy = strategy;
         self
@@ -84,22 +87,22 @@ impl SystemBuilder {
         self
     }
 
-    /// Sets which process its tasks belong to.
+    /// Sets the task spawner, which assigns the system's tasks to a simulated process.
     #[cfg(all(feature = "testkit", feature = "remote"))]
     pub(crate) fn spawner(mut self, spawner: TaskSpawner) -> Self {
         self.spawner = spawner;
         self
     }
 
-    /// Makes the system. It needs no runtime yet.
+    /// Creates the system. This does not require a tokio runtime.
     #[must_use]
     pub fn build(self) -> System {
-        // Without a source of randomness a fixed seed still works. TLS does not, so no node that
-        // relies on secret keys comes of it.
+        // Fall back to a fixed seed if the operating system provides no randomness. TLS cannot work
+        // in that case either, so no node that relies on secret keys will use this seed.
         let seed = self.seed.unwrap_or_else(|| {
             let mut seed = [0; 32];
             if let Err(error) = getrandom::fill(&mut seed) {
-                tracing::warn!(%error, "no randomness from the operating system; fixed seed");
+                tracing::warn!(%error, "failed to get randomness from the OS; using a fixed seed");
             }
             seed
         });

@@ -1,4 +1,4 @@
-//! Errors that only a restart of the process can repair.
+//! Fatal errors, which can be recovered from only by restarting the process.
 
 use std::future::pending;
 
@@ -45,8 +45,8 @@ impl System {
         }
     }
 
-    /// Reports a [fatal error](Self::fail) if `actor` terminates with a failure. Use it for an actor
-    /// that the system needs and that cannot be restarted in place.
+    /// Reports a [fatal error](Self::fail) if `actor` terminates with a failure. Use this for an
+    /// actor that the system depends on and that cannot be restarted in place.
     pub fn watch_critical<M: Send + 'static>(&self, actor: &ActorRef<M>) {
         let (system, actor) = (self.clone(), actor.clone());
         let watch = async move {

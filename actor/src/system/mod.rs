@@ -1,10 +1,10 @@
-//! The system: the root of one tree of actors, and what they share.
+//! The actor system: the root of a supervision tree, and the services that its actors share.
 
 mod builder;
 mod fatal;
 mod root;
 mod shutdown;
-#[expect(clippy::module_inception, reason = "the folder's one type")]
+#[expect(clippy::module_inception, reason = "named after its main type")]
 mod system;
 
 pub use builder::SystemBuilder;

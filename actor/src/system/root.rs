@@ -1,11 +1,11 @@
-//! The root of the tree: supervises what the system itself spawns.
+//! The root actor, which supervises the system's top-level actors.
 
 use std::convert::Infallible;
 
 use crate::behavior::{Actor, Context};
 use crate::failure::ActorResult;
 
-/// Takes no messages; its children and its end are all there is to it.
+/// The root actor. It receives no messages, and exists only to supervise and stop its children.
 pub(super) struct Root;
 
 impl Actor for Root {

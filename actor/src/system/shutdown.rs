@@ -1,4 +1,4 @@
-//! Shutting down in order: hooks in phases around the end of the actors.
+//! Graceful shutdown, which runs hooks in phases before and after stopping the actors.
 
 use std::future::Future;
 use std::pin::pin;
@@ -10,13 +10,13 @@ use futures::future::{Either, select};
 use super::system::System;
 use crate::refs::AnyActor;
 use crate::shutdown::{ShutdownError, ShutdownHook, ShutdownPhase, run_phase};
-use crate::watch;
+use crate::watch_channel;
 
 impl System {
-    /// Runs `hook` in a phase of the shutdown, for at most `within`; once a shutdown has begun it
-    /// is too late, and the hook never runs.
+    /// Registers `hook` to run in the given shutdown `phase`, for at most `timeout`. A hook that is
+    /// registered after the shutdown has started never runs.
     ///
-    /// A hook that panics or takes too long is named by the shutdown's error.
+    /// If the hook panics or times out, its `name` is listed in the [`ShutdownError`].
     ///
     /// ```
     /// # use std::time::Duration;
@@ -26,7 +26,7 @@ impl System {
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// let system = System::new("shop");
     /// system.on_shutdown(ShutdownPhase::Close, "store", Duration::from_secs(3), || async {
-    ///     // Flush what the actors have written.
+    ///     // Flush the data that the actors have written.
     /// });
     /// system.shutdown().await?;
     /// # Ok(()) }
@@ -40,22 +40,24 @@ impl System {
         self.environment().shutdown.lock().hooks.push(hook);
     }
 
-    /// Shuts down: hooks of the phases `Announce` and `Drain`, then all actors in the reverse order
-    /// of their starting, each after what it has queued and with its own grace, then hooks of
-    /// `Close`. A second call waits for the first.
+    /// Shuts the system down gracefully. A second call waits for the first to complete.
     ///
-    /// Siblings end one after the other, so in the worst case their graces add up. What a killed or
-    /// abandoned actor held may be dropped a little after this has returned. A handler that awaits
-    /// it waits for its own end, and is killed after its grace: let a task do it.
+    /// This runs the `Announce` and `Drain` hooks, stops all actors in reverse start order, and
+    /// then runs the `Close` hooks. Each actor drains its mailbox within its own grace period.
+    ///
+    /// Siblings stop one at a time, so in the worst case their grace periods add up. The state of a
+    /// killed or abandoned actor may be dropped shortly after this method returns. Do not await
+    /// this method in a handler: the actor would wait for its own termination until it is killed at
+    /// the end of its grace period. Call it from a separate task instead.
     ///
     /// # Errors
     ///
-    /// [`ShutdownError`]: names the actors that could not be ended, the failure for which the
-    /// system had stopped before, and the hooks that did not end.
+    /// Returns a [`ShutdownError`] that lists the actors that had to be abandoned, the failure that
+    /// had already stopped the system, if any, and the hooks that panicked or timed out.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, the shutdown goes on by itself.
+    /// If the future is dropped, the shutdown continues in the background.
     pub async fn shutdown(&self) -> Result<(), ShutdownError> {
         let Some(runtime) = self.environment().runtime() else {
             return Ok(());
@@ -65,14 +67,15 @@ impl System {
             match &shutdown.result {
                 Some(result) => (result.clone(), None),
                 None => {
-                    let (sender, receiver) = watch::channel(None);
+                    let (sender, receiver) = watch_channel::channel(None);
                     shutdown.result = Some(receiver.clone());
                     let hooks = std::mem::take(&mut shutdown.hooks);
                     (receiver, Some((sender, hooks)))
                 }
             }
         };
-        // After the lock: a runtime that is going down drops the task, and the hooks, at once.
+        // Spawn outside the lock: a runtime that is shutting down drops the task immediately, and
+        // with it the user's hooks.
         if let Some((sender, hooks)) = first_call {
             let system = self.clone();
             self.environment().spawner.spawn(
@@ -83,26 +86,27 @@ impl System {
                 }),
             );
         }
-        // Else the runtime is going down, and took the shutdown with it.
+        // An error means that the runtime is shutting down and has dropped the shutdown task.
         let _ = result.wait_for(Option::is_some).await;
         result.get().unwrap_or(Ok(()))
     }
 
-    /// Waits for SIGTERM or SIGINT (ctrl-c elsewhere than on Unix), or for the system to fail, and
-    /// then shuts down: what the `main` of a service ends with.
+    /// Waits for SIGTERM or SIGINT (Ctrl-C on non-Unix platforms) or for the system to fail, and
+    /// then shuts down. Call this at the end of a service's `main`.
     ///
     /// # Errors
     ///
-    /// As [`shutdown`](Self::shutdown), so the failure is in it if there was one. When signals
-    /// can't be waited for, that is logged and the shutdown begins at once.
+    /// Returns the same errors as [`shutdown`](Self::shutdown), including the failure that stopped
+    /// the system, if any. If the signal handlers cannot be installed, this logs the error and
+    /// shuts down immediately.
     ///
     /// # Cancel safety
     ///
-    /// Dropped before a signal came, nothing has happened.
+    /// Dropping the future before a signal has arrived has no effect.
     pub async fn shutdown_on_signal(&self) -> Result<(), ShutdownError> {
         let (signal, terminated) = (pin!(wait_for_signal()), pin!(self.terminated()));
         if let Either::Left((Err(error), _)) = select(signal, terminated).await {
-            tracing::error!(%error, "can't wait for signals: shutting down");
+            tracing::error!(%error, "failed to listen for shutdown signals; shutting down now");
         }
         self.shutdown().await
     }

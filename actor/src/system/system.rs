@@ -1,4 +1,4 @@
-//! The handle of a system: spawn, look up, shut down.
+//! [`System`], the handle for spawning actors and observing an actor system.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,10 +15,11 @@ use crate::signal::StopReason;
 use crate::supervision::Strategy;
 use crate::tree::AnyCell;
 
-/// A tree of actors with its own names, time and randomness; cheap to clone.
+/// A handle to an actor system: a supervision tree with its own namespace, timers and random number
+/// generator. The handle is cheap to clone.
 ///
-/// Nothing is global: any number of systems live in one process. Dropping the handle does not stop
-/// the actors; [`shutdown`](Self::shutdown) does.
+/// There is no global state, so a process can run any number of systems. Dropping the handle does
+/// not stop the actors; call [`shutdown`](Self::shutdown) to do that.
 ///
 /// ```
 /// # use greenroom::prelude::*;
@@ -47,17 +48,17 @@ pub struct System {
 }
 
 impl System {
-    /// Makes a system with the default settings.
+    /// Creates a system with the default configuration.
     ///
-    /// It lives in the tokio runtime in which it first spawns an actor. That runtime needs its time
-    /// enabled (`#[tokio::main]` does that, `Builder::enable_time` too): without it no time-out
-    /// passes and no timer ticks.
+    /// The system runs on the tokio runtime in which it first spawns an actor. That runtime must
+    /// have its time driver enabled, as it is by `#[tokio::main]` and `Builder::enable_time`,
+    /// because timeouts and timers depend on it.
     #[must_use]
     pub fn new(name: impl Into<String>) -> Self {
         Self::builder(name).build()
     }
 
-    /// Makes a system with settings.
+    /// Returns a builder for a system with a custom configuration.
     pub fn builder(name: impl Into<String>) -> SystemBuilder {
         SystemBuilder::new(name.into())
     }
@@ -68,7 +69,7 @@ impl System {
         }
     }
 
-    /// The system of the actor that `resident` is.
+    /// Returns the system that `cell` belongs to.
     pub(crate) fn from_cell(cell: Arc<dyn AnyCell>) -> Self {
         let mut root = cell;
         while let Some(parent) = root.header().parent.clone() {
@@ -77,23 +78,24 @@ impl System {
         Self { root }
     }
 
-    /// Spawns an actor; `factory` makes its first instance, and a new one at each restart.
+    /// Spawns a top-level actor. `factory` creates the first instance, and a new one on each
+    /// restart.
     ///
-    /// The future ends once its `started` has succeeded. That may take as long as it needs: where
-    /// it must not, put a time-out around the future, which ends the actor when it is dropped.
+    /// The future completes once the actor's `started` hook has succeeded. There is no time limit.
+    /// To set one, wrap the future in a timeout, which kills the actor by dropping the future.
     ///
     /// # Errors
     ///
-    /// [`SpawnError`](crate::SpawnError): the name is taken, the mailbox can't work, `started`
-    /// failed, or the system is shutting down.
+    /// Returns [`SpawnError`](crate::SpawnError) if the name is invalid or in use, the mailbox
+    /// configuration is invalid, `started` fails, or the system is shutting down.
     ///
     /// # Cancel safety
     ///
-    /// As for [`Spawn`]: dropped while the actor starts, the future ends the actor.
+    /// Dropping the future while the actor is starting kills the actor. See [`Spawn`].
     ///
     /// # Examples
     ///
-    /// What a new instance needs is cloned for each:
+    /// The factory clones the data that each new instance needs:
     ///
     /// ```
     /// # use greenroom::prelude::*;
@@ -120,21 +122,24 @@ impl System {
         )
     }
 
-    /// Spawns an actor on a thread of its own, where its handlers may block: for file systems,
-    /// databases without an async client, long computations. The reference is the same type.
+    /// Spawns an actor on a dedicated thread, so that its handlers may block. Use this for file
+    /// I/O, databases without an async client and long computations. The result is an ordinary
+    /// [`ActorRef`](crate::ActorRef).
     ///
-    /// All hooks and all instances run on that thread, which bears the actor's name. It is inside
-    /// the system's runtime, but not one of its workers, so the blocking verbs
-    /// ([`blocking_ask`](crate::ActorRef::blocking_ask)) and `Handle::block_on` work in its hooks.
+    /// All hooks of all instances run on that thread, which is named after the actor. The thread is
+    /// inside the context of the system's runtime but is not one of its workers, so hooks can call
+    /// `Handle::block_on` and blocking methods such as
+    /// [`blocking_ask`](crate::ActorRef::blocking_ask).
     ///
-    /// While a hook blocks, the actor is deaf: stop, kill and what its children report wait for the
-    /// next await. When the runtime is dropped, the actor is killed like all others; a thread that
-    /// blocks at that time ends when its hook comes back. A paused clock does not wait for threads:
-    /// test blocking actors in real time.
+    /// While a hook blocks, stop requests, kills and child events are delayed until its next await
+    /// point. When the runtime is dropped, the actor is killed like any other, and a blocked thread
+    /// exits once its hook returns. A paused tokio clock does not wait for threads, so test
+    /// blocking actors in real time.
     ///
     /// # Errors
     ///
-    /// As [`spawn`](Self::spawn), and when there is no thread to be had.
+    /// Returns the same errors as [`spawn`](Self::spawn), and also fails if the thread cannot be
+    /// created.
     pub fn spawn_blocking_actor<A, F>(&self, name: impl Into<String>, factory: F) -> Spawn<'_, A, F>
     where
         A: Actor,
@@ -143,15 +148,15 @@ impl System {
         self.spawn(name, factory).on_dedicated_thread()
     }
 
-    /// Spawns a pool: `workers` like actors behind one handle, supervised together.
+    /// Spawns a pool of `workers` identical actors that share one handle and one supervisor.
     ///
     /// # Errors
     ///
-    /// [`PoolError`](crate::PoolError): no workers, or one that did not start.
+    /// Returns [`PoolError`](crate::PoolError) if `workers` is zero or a worker fails to start.
     ///
     /// # Cancel safety
     ///
-    /// Dropped while the workers start, the future ends the pool.
+    /// Dropping the future while the workers are starting terminates the pool.
     ///
     /// # Examples
     ///
@@ -176,11 +181,12 @@ impl System {
         spawn_child_pool(parent, Strategy::default, name.into(), workers, factory)
     }
 
-    /// Waits until the system has stopped, by [`shutdown`](Self::shutdown) or by itself.
+    /// Waits until the system has stopped, through [`shutdown`](Self::shutdown) or on its own, and
+    /// returns the reason.
     ///
     /// # Cancel safety
     ///
-    /// Nothing is lost when the future is dropped.
+    /// This method is cancel safe.
     pub async fn terminated(&self) -> StopReason {
         let reason = terminated(&*self.root).await;
         self.environment()
@@ -189,22 +195,24 @@ impl System {
             .map_or(reason, StopReason::Failed)
     }
 
-    /// The name that the system was given.
+    /// Returns the name of the system.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.environment().name
     }
 
-    /// Subscribes to messages that were not handled; up to `capacity` letters wait to be read, at
-    /// least one. Those that find it full are missed and counted
-    /// ([`DeadLetters::missed`](crate::DeadLetters::missed)). A letter holds its message, so what
-    /// is not read is kept alive.
+    /// Subscribes to dead letters, which are messages that were not handled.
+    ///
+    /// The subscription buffers up to `capacity` dead letters, with a minimum of 1. Those that
+    /// arrive while it is full are dropped and counted in
+    /// [`DeadLetters::missed`](crate::DeadLetters::missed). A dead letter owns its message, so
+    /// unread dead letters keep their messages alive.
     #[must_use]
     pub fn dead_letters(&self, capacity: usize) -> DeadLetters {
         self.environment().dead_letters.subscribe(capacity)
     }
 
-    /// How many messages were not handled so far, by reason; also without a subscription.
+    /// Returns the number of dead letters so far, by reason. This does not require a subscription.
     #[must_use]
     pub fn dead_letter_counts(&self) -> DeadLetterCounts {
         self.environment().dead_letters.counts()
@@ -214,8 +222,8 @@ impl System {
         &self.root
     }
 
-    /// A number that nobody can guess; with a [seed](crate::SystemBuilder::seed), the next one that
-    /// follows from it.
+    /// Returns an unpredictable random number. If the system has a fixed
+    /// [seed](crate::SystemBuilder::seed), returns the next number in that seed's sequence.
     #[must_use]
     pub fn random(&self) -> u64 {
         self.environment().random()
@@ -235,7 +243,7 @@ impl fmt::Debug for System {
 }
 
 impl<A: Actor> Context<A> {
-    /// The system this actor lives in.
+    /// Returns the system that this actor belongs to.
     #[must_use]
     pub fn system(&self) -> System {
         System::from_cell(Arc::clone(&self.cell) as _)

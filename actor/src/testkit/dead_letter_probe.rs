@@ -1,4 +1,4 @@
-//! Expectations on dead letters.
+//! Test assertions on dead letters.
 
 use std::time::Duration;
 
@@ -10,62 +10,62 @@ use crate::system::System;
 const EXPECT_TIMEOUT: Duration = Duration::from_secs(3);
 const CAPACITY: usize = 65_536;
 
-/// The dead letters of a system from now on, for a test to expect.
+/// A test probe that receives the dead letters of a system.
 #[derive(Debug)]
 pub struct DeadLetterProbe(DeadLetters);
 
 impl DeadLetterProbe {
-    /// Collects the dead letters of a system from now on.
+    /// Creates a probe that receives the dead letters that `system` records from now on.
     #[must_use]
     pub fn new(system: &System) -> Self {
         Self(system.dead_letters(CAPACITY))
     }
 
-    /// Expects a dead letter within 3 s.
+    /// Waits up to 3 s for a dead letter and returns it.
     ///
     /// # Panics
     ///
-    /// When none comes in time.
+    /// Panics if no dead letter arrives in time.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, it has taken nothing.
+    /// This method is cancel safe: dropping the future consumes no dead letter.
     pub async fn expect(&mut self) -> DeadLetter {
         match timeout(EXPECT_TIMEOUT, self.0.recv()).await {
             Ok(Some(dead_letter)) => dead_letter,
-            _ => panic!("expected a dead letter within {EXPECT_TIMEOUT:?}, none came"),
+            _ => panic!("expected a dead letter within {EXPECT_TIMEOUT:?}, but none arrived"),
         }
     }
 
-    /// Expects a dead letter whose message is of type `M`, and takes the message.
+    /// Waits up to 3 s for a dead letter and returns its message, which must have type `M`.
     ///
     /// # Panics
     ///
-    /// When none comes in time, or its message is another one or gone.
+    /// Panics if no dead letter arrives in time, or if it does not contain a message of type `M`.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, it has taken nothing.
+    /// This method is cancel safe: dropping the future consumes no dead letter.
     pub async fn expect_message<M: 'static>(&mut self) -> M {
         let dead_letter = self.expect().await;
         match dead_letter.take_message() {
             Some(message) => message,
             None => panic!(
-                "expected a {}, got {dead_letter:?}",
+                "expected a dead letter with a message of type {}, got {dead_letter:?}",
                 std::any::type_name::<M>()
             ),
         }
     }
 
-    /// Expects that there are no dead letters for the given time.
+    /// Asserts that no dead letter arrives within `duration`.
     ///
     /// # Panics
     ///
-    /// When one comes.
+    /// Panics if a dead letter arrives.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, it has taken nothing.
+    /// This method is cancel safe: dropping the future consumes no dead letter.
     pub async fn expect_none(&mut self, duration: Duration) {
         if let Ok(Some(dead_letter)) = timeout(duration, self.0.recv()).await {
             panic!("expected no dead letter for {duration:?}, got {dead_letter:?}");

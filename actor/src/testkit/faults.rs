@@ -1,4 +1,4 @@
-//! Faults on the way to an actor: the n-th message fails, comes late, or is lost.
+//! Fault injection on an actor reference: fails, delays or drops the n-th message.
 
 use std::any::type_name;
 use std::collections::BTreeMap;
@@ -22,12 +22,12 @@ enum Fault {
 
 #[derive(Default)]
 struct FaultSchedule {
-    /// How many messages went through.
+    /// The number of messages sent through the reference so far.
     message_count: u64,
     faults: BTreeMap<u64, Fault>,
 }
 
-/// What is to go wrong with messages through one reference, by their number from 1.
+/// A schedule of faults for the messages sent through one reference. Messages are numbered from 1.
 ///
 /// ```
 /// use greenroom::testkit::{self, Faults};
@@ -51,8 +51,10 @@ struct FaultSchedule {
 pub struct Faults(Arc<Mutex<FaultSchedule>>);
 
 impl Faults {
-    /// A reference to the same actor on which faults can be planned. Only what is sent through it
-    /// is counted and afflicted; it is not equal to the actor's own.
+    /// Returns a new reference to `actor`, and the schedule of faults to inject into it.
+    ///
+    /// Only messages sent through the new reference are counted and affected. The new reference
+    /// does not compare equal to `actor`.
     #[must_use]
     pub fn wrap<M: Send + 'static>(actor: &ActorRef<M>) -> (ActorRef<M>, Self) {
         let faults = Self(Arc::new(Mutex::new(FaultSchedule::default())));
@@ -64,18 +66,18 @@ impl Faults {
         (ActorRef::new(Arc::new(faulty)), faults)
     }
 
-    /// Makes the actor fail over the n-th message.
+    /// Makes the actor fail when it handles the `n`-th message.
     pub fn fail(&self, n: u64) {
         self.schedule(n, Fault::Fail);
     }
 
-    /// Loses the n-th message: its sender is told that it was sent, and it becomes a dead letter.
+    /// Drops the `n`-th message. The send succeeds, and the message becomes a dead letter.
     pub fn drop(&self, n: u64) {
         self.schedule(n, Fault::Drop);
     }
 
-    /// Delivers the n-th message this much later; others overtake it. Where it is refused then, it
-    /// becomes a dead letter.
+    /// Delays the `n`-th message by `delay`, so later messages can overtake it. If the mailbox then
+    /// refuses the message, it becomes a dead letter.
     pub fn delay(&self, n: u64, delay: Duration) {
         self.schedule(n, Fault::Delay(delay));
     }
@@ -84,7 +86,7 @@ impl Faults {
         self.0.lock().faults.insert(n, fault);
     }
 
-    /// The message was refused, so it will be the next one again, if it comes.
+    /// Undoes `next_fault` after a refusal, so that a retry gets the same number and fault.
     fn roll_back(&self, fault: Option<Fault>) {
         let mut schedule = self.0.lock();
         let n = schedule.message_count;
@@ -120,7 +122,7 @@ struct FaultyRef<M> {
     faults: Faults,
 }
 
-/// The attachment of a message over which its actor is to fail.
+/// An attachment that makes the actor fail on its message.
 struct FailingAttachment(Option<Arc<dyn Attachment>>);
 
 impl Attachment for FailingAttachment {
@@ -143,7 +145,8 @@ fn dead_letter<M: Send + 'static>(target: &dyn Deliver<M>, reason: DeadLetterRea
 }
 
 impl<M: Send + 'static> FaultyRef<M> {
-    /// Does what is planned for the next message; `deliver` is the way it would have gone.
+    /// Applies the fault scheduled for the next message, if any. `deliver` performs the normal
+    /// delivery.
     fn deliver_with_fault(
         &self,
         mut envelope: Envelope<M>,
@@ -167,16 +170,14 @@ impl<M: Send + 'static> FaultyRef<M> {
                 let target = Arc::clone(&self.target);
                 tokio::spawn(async move {
                     tokio::time::sleep(delay).await;
-                    // Its sender is gone: it is counted here, and its asker told.
+                    // The send has already returned, so record the dead letter and fail the ask
+                    // here.
                     if let Err(Undelivered::Refused(refused)) = target.push(envelope) {
-                        let Refused {
-                            envelope,
-                            reason: why,
-                        } = refused;
+                        let Refused { envelope, reason } = refused;
                         if let Some(attachment) = &envelope.attachment {
-                            attachment.on_refused(why);
+                            attachment.on_refused(reason);
                         }
-                        dead_letter(&*target, why.dead_letter_reason(), envelope.message);
+                        dead_letter(&*target, reason.dead_letter_reason(), envelope.message);
                     }
                 });
                 Ok(())

@@ -1,5 +1,5 @@
-//! The test kit (feature `testkit`): virtual time, probes, dead-letter assertions, injected faults,
-//! and several nodes in one thread.
+//! Test utilities (feature `testkit`): virtual time, probes, dead letter assertions, fault
+//! injection, and a simulated cluster on one thread.
 //!
 //! ```
 //! use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A probe: an actor whose messages the test receives, with typed expectations.
+//! [`Probe`]: an actor that passes its messages to a test for assertions.
 
 use std::fmt;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use crate::refs::ActorRef;
 use crate::signal::{Signal, Terminated};
 use crate::system::System;
 
-/// How long an expectation waits: 3 s, which is no time at all when it is virtual.
+/// The default timeout of an expectation. Under virtual time, waiting for it takes no real time.
 const EXPECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What a probe may hold that the test has not looked at.
+/// The maximum number of events that a probe buffers for the test.
 const CAPACITY: usize = 65_536;
 
 type WatchFn<M> = Box<dyn FnOnce(&mut Context<ProbeActor<M>>) + Send>;
@@ -25,7 +25,7 @@ enum ProbeEvent<M> {
     Terminated(Terminated),
 }
 
-/// What is sent to the probe's actor.
+/// The actor behind a [`Probe`]. It forwards messages and terminations to the test.
 struct ProbeActor<M: Send + 'static> {
     events: mpsc::Sender<ProbeEvent<M>>,
     watches: Vec<WatchFn<M>>,
@@ -55,17 +55,17 @@ impl<M: Send + 'static> ProbeActor<M> {
     fn record(&self, event: ProbeEvent<M>) -> ActorResult {
         match self.events.try_send(event) {
             Ok(()) | Err(mpsc::error::TrySendError::Closed(_)) => Ok(()),
-            Err(mpsc::error::TrySendError::Full(_)) => {
-                Err(Failure::message("the probe is full: nobody looks at it"))
-            }
+            Err(mpsc::error::TrySendError::Full(_)) => Err(Failure::message(
+                "the probe's buffer is full: the test is not reading its messages",
+            )),
         }
     }
 }
 
-/// A stand-in for an actor: it has a reference that can be told and watched from, and the test
-/// says what it expects to arrive.
+/// A test actor that records the messages and termination signals it receives, so that a test can
+/// assert on them.
 ///
-/// Every `expect` panics when it is not met, and says what came instead. That is their purpose.
+/// Each `expect` method panics if its expectation is not met, and reports what arrived instead.
 #[doc(alias = "TestProbe")]
 pub struct Probe<M> {
     actor: ActorRef<M>,
@@ -73,28 +73,28 @@ pub struct Probe<M> {
 }
 
 impl<M: Send + 'static> Probe<M> {
-    /// Starts a probe.
+    /// Spawns a probe called `name`.
     ///
     /// # Panics
     ///
-    /// When it can't be spawned, as when its name is taken.
+    /// Panics if the probe cannot be spawned, for example because `name` is in use.
     ///
     /// # Cancel safety
     ///
-    /// Dropped while the probe starts, the future ends it.
+    /// Dropping the future while the probe is starting stops the probe.
     pub async fn start(system: &System, name: &str) -> Self {
         Self::spawn(system, name, Vec::new()).await
     }
 
-    /// Starts a probe that watches an actor.
+    /// Spawns a probe called `name` that watches `actor`.
     ///
     /// # Panics
     ///
-    /// As [`start`](Self::start).
+    /// Panics in the same cases as [`start`](Self::start).
     ///
     /// # Cancel safety
     ///
-    /// Dropped while the probe starts, the future ends it.
+    /// Dropping the future while the probe is starting stops the probe.
     pub async fn start_watching<N>(system: &System, name: &str, actor: &ActorRef<N>) -> Self
     where
         N: Send + 'static,
@@ -112,7 +112,7 @@ impl<M: Send + 'static> Probe<M> {
         };
         let actor = match system.spawn(name, factory).await {
             Ok(actor) => actor,
-            Err(error) => panic!("the probe `{name}` did not start: {error}"),
+            Err(error) => panic!("failed to spawn the probe `{name}`: {error}"),
         };
         Self {
             actor,
@@ -120,84 +120,84 @@ impl<M: Send + 'static> Probe<M> {
         }
     }
 
-    /// A reference to the probe.
+    /// Returns a reference to the probe's actor.
     #[must_use]
     pub fn actor_ref(&self) -> ActorRef<M> {
         self.actor.clone()
     }
 
-    /// Expects a message within 3 s.
+    /// Waits up to 3 s for a message and returns it.
     ///
     /// # Panics
     ///
-    /// When no message comes in time.
+    /// Panics if no message arrives in time, or a termination signal arrives first.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, it has taken nothing.
+    /// This method is cancel safe: dropping the future consumes no message.
     pub async fn expect(&self) -> M {
         self.expect_within(EXPECT_TIMEOUT).await
     }
 
-    /// Expects a message within the given time.
+    /// Waits up to `duration` for a message and returns it.
     ///
     /// # Panics
     ///
-    /// When no message comes in time.
+    /// Panics if no message arrives in time, or a termination signal arrives first.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, it has taken nothing.
+    /// This method is cancel safe: dropping the future consumes no message.
     pub async fn expect_within(&self, duration: Duration) -> M {
         match self.next_event(duration).await {
             Some(ProbeEvent::Message(message)) => message,
             Some(ProbeEvent::Terminated(other)) => panic!("expected a message, got {other:?}"),
-            None => panic!("expected a message within {duration:?}, nothing came"),
+            None => panic!("expected a message within {duration:?}, but none arrived"),
         }
     }
 
-    /// Expects a message of which `pick` makes something.
+    /// Waits up to 3 s for a message and returns the value that `extract` produces from it.
     ///
     /// # Panics
     ///
-    /// When no message comes in time, or `pick` makes nothing of it.
+    /// Panics if no message arrives in time, or `extract` returns `None`.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, it has taken nothing.
+    /// This method is cancel safe: dropping the future consumes no message.
     pub async fn expect_match<T>(&self, extract: impl FnOnce(M) -> Option<T>) -> T {
         match extract(self.expect().await) {
             Some(value) => value,
-            None => panic!("a message came, but not the one expected"),
+            None => panic!("expected a matching message, but `extract` returned `None`"),
         }
     }
 
-    /// Expects that a watched actor has ended.
+    /// Waits up to 3 s for a watched actor to terminate, and returns the signal.
     ///
     /// # Panics
     ///
-    /// When no watched actor ends in time.
+    /// Panics if no watched actor terminates in time, or a message arrives first.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, it has taken nothing.
+    /// This method is cancel safe: dropping the future consumes no signal.
     pub async fn expect_terminated(&self) -> Terminated {
         match self.next_event(EXPECT_TIMEOUT).await {
             Some(ProbeEvent::Terminated(terminated)) => terminated,
             Some(ProbeEvent::Message(_)) => panic!("expected a termination, got a message"),
-            None => panic!("expected a termination within {EXPECT_TIMEOUT:?}, nothing came"),
+            None => panic!("expected a termination within {EXPECT_TIMEOUT:?}, but none arrived"),
         }
     }
 
-    /// Expects that nothing arrives for the given time.
+    /// Asserts that no message or termination signal arrives within `duration`.
     ///
     /// # Panics
     ///
-    /// When something arrives.
+    /// Panics if one arrives.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, it has taken nothing.
+    /// This method is cancel safe: dropping the future consumes no message.
     pub async fn expect_nothing(&self, duration: Duration) {
         match self.next_event(duration).await {
             None => {}

@@ -1,16 +1,18 @@
-//! Running a test in virtual time, from a seed.
+//! Runs a test deterministically in virtual time.
 
 use crate::system::System;
 
-/// Runs a test on a system of its own: one thread, a paused clock that jumps to the next timer when
-/// nothing else is to be done, and everything random from `seed`. The same seed gives the same run.
+/// Runs `test` on a new, deterministic actor system.
 ///
-/// The system is shut down at the end.
+/// The system uses one thread and a paused clock that advances to the next timer whenever all tasks
+/// are idle. All randomness derives from `seed`, so the same seed produces the same run.
+///
+/// The system is shut down after the test.
 ///
 /// # Panics
 ///
-/// When the test panics, or the system can't be shut down: a failure that escalated to its root, or
-/// an actor that could not be ended.
+/// Panics if the test panics or the shutdown fails, for example because a failure escalated to the
+/// root or an actor had to be abandoned.
 pub fn run<T>(seed: u64, test: impl AsyncFnOnce(System) -> T) -> T {
     in_virtual_time(async {
         let mut bytes = [0; 32];
@@ -18,18 +20,18 @@ pub fn run<T>(seed: u64, test: impl AsyncFnOnce(System) -> T) -> T {
         let system = System::builder("test").seed(bytes).build();
         let result = test(system.clone()).await;
         if let Err(error) = system.shutdown().await {
-            panic!("the system of seed {seed} did not shut down well: {error}");
+            panic!("the system failed to shut down cleanly (seed {seed}): {error}");
         }
         result
     })
 }
 
-/// Runs a future in one thread, on a clock that jumps.
+/// Runs `future` on a current-thread runtime with a paused, auto-advancing clock.
 pub(super) fn in_virtual_time<T>(future: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
         .build()
-        .expect("a runtime of one thread without i/o needs nothing that could be missing");
+        .expect("building a current-thread runtime without I/O cannot fail");
     runtime.block_on(future)
 }

@@ -1,4 +1,4 @@
-//! Tasks that are woken in a moment, in case they still wait then.
+//! Wakes pending tasks after a short delay, using one shared timer for all of them.
 
 use std::array;
 use std::sync::Arc;
@@ -9,27 +9,27 @@ use super::driver::TimerCallback;
 use crate::failure::suppress_panic;
 use crate::sync::Mutex;
 
-/// So many tasks at once; a power of two.
+/// The maximum number of tasks that can be registered at once. Must be a power of two.
 const SLOTS: usize = 64;
 
-/// A place for each task, found by where the task lies.
+/// A fixed-size table of wakers, indexed by a hash of the task's address.
 ///
-/// A task that asks one question after the other finds itself noted already. So it costs an alarm
-/// each time that all are woken, and not one for each question.
+/// A task that sends many asks in sequence finds itself already registered. The cost is therefore
+/// one timer per round of wakeups instead of one per ask.
 pub(super) struct DeferredWakeups {
     slots: [Mutex<Option<Waker>>; SLOTS],
-    /// Whether the alarm is set that wakes them.
+    /// Whether the timer that wakes the registered tasks is scheduled.
     timer_scheduled: AtomicBool,
 }
 
-/// What came of noting a task.
+/// The result of registering a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RegisterOutcome {
-    /// It will be woken.
+    /// The task will be woken.
     Registered,
-    /// It will, once the alarm is set.
+    /// The task is registered, but the caller must schedule the timer.
     NeedsTimer,
-    /// Another task has its place.
+    /// The task is not registered, because another task occupies its slot.
     SlotOccupied,
 }
 
@@ -55,7 +55,7 @@ impl DeferredWakeups {
 
     #[cold]
     fn register_new(&self, slot: &Mutex<Option<Waker>>, waker: &Waker) -> RegisterOutcome {
-        // Wakers can be the user's code, so they are neither cloned nor woken under the lock.
+        // Wakers may run user code, so they are neither cloned nor woken under the lock.
         let waker = waker.clone();
         let displaced = slot.lock().replace(waker);
         displaced.into_iter().for_each(wake);
@@ -66,7 +66,7 @@ impl DeferredWakeups {
     }
 
     fn slot_for(&self, waker: &Waker) -> &Mutex<Option<Waker>> {
-        // Fibonacci hashing, since the last bits of such addresses are all alike.
+        // Fibonacci hashing, because alignment makes the low bits of task addresses identical.
         let hash = (waker.data().addr() as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15);
         &self.slots[(hash >> (u64::BITS - SLOTS.ilog2())) as usize]
     }
@@ -74,7 +74,7 @@ impl DeferredWakeups {
 
 impl TimerCallback for DeferredWakeups {
     fn fire(self: Arc<Self>) {
-        // Before the places are looked at: who is noted after that sets another alarm.
+        // Clear the flag before scanning, so that a later registration schedules a new timer.
         self.timer_scheduled.swap(false, Ordering::AcqRel);
         for slot in &self.slots {
             let registered = slot.lock().take();
@@ -83,7 +83,7 @@ impl TimerCallback for DeferredWakeups {
     }
 }
 
-/// One that panics keeps no other from being woken.
+/// Wakes a task, suppressing a panic so that the remaining tasks are still woken.
 fn wake(waker: Waker) {
     suppress_panic(|| waker.wake());
 }
@@ -94,12 +94,12 @@ mod tests {
 
     use super::*;
 
-    /// Whether it was woken.
+    /// A waker that records whether it has been woken.
     struct WakeFlag(AtomicBool);
 
     impl Wake for WakeFlag {
         fn wake(self: Arc<Self>) {
-            assert!(!self.0.swap(true, Ordering::SeqCst), "woken once");
+            assert!(!self.0.swap(true, Ordering::SeqCst), "expected one wakeup");
         }
     }
 
@@ -119,7 +119,7 @@ mod tests {
         assert_eq!(outcomes[0], RegisterOutcome::NeedsTimer);
         assert!(
             !outcomes[1..].contains(&RegisterOutcome::NeedsTimer),
-            "one alarm for all"
+            "all tasks should share one timer"
         );
         Arc::clone(&wakeups).fire();
         for ((task, _), outcome) in tasks.iter().zip(&outcomes) {
@@ -131,7 +131,7 @@ mod tests {
         assert_eq!(
             wakeups.register(&tasks[0].1),
             RegisterOutcome::NeedsTimer,
-            "all over again"
+            "a registration after firing should need a new timer"
         );
     }
 

@@ -1,4 +1,15 @@
-//! Alarms: what is rung at a deadline, by one sleeper for the whole system.
+//! The timer driver, which fires all of a system's timers from one thread or task.
+//!
+//! # Design
+//!
+//! There is one driver per system. One per process would be global state, and a paused clock
+//! belongs to a single runtime.
+//!
+//! On a multi-threaded runtime, a driver task could be starved by a handler that never yields in
+//! two ways, both of which have been observed. The handler can wake the driver into its worker's
+//! LIFO slot, which other workers cannot steal from. Or it can occupy the worker that was polling
+//! tokio's timers while the other workers sleep. A dedicated thread avoids both, and can abandon a
+//! stuck actor even if no worker is free.
 
 use std::fmt;
 use std::future::Future;
@@ -18,41 +29,43 @@ use super::wheel::{Wheel, WheelKey};
 use crate::failure::suppress_panic;
 use crate::sync::Mutex;
 
-/// Something that wants to be told when its time has come.
+/// A callback that is invoked when a timer expires.
 ///
-/// `ring` runs where the sleeper does, outside the lock: it must be short. A panic in it (of a
-/// waker, or of what it drops) is logged and goes no further, since all others wait for the same
-/// sleeper.
+/// `fire` runs on the driver's thread or task, outside the lock, and must return quickly. A panic
+/// in it, for example in a waker or a destructor, is logged and suppressed, because all other
+/// timers depend on the same driver.
 pub(crate) trait TimerCallback: Send + Sync {
     fn fire(self: Arc<Self>);
 }
 
-/// Names one alarm, to cancel it.
+/// A handle for canceling a scheduled timer.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TimerId(WheelKey);
 
-/// All the alarms of one system.
+/// The timers of one system.
 ///
-/// An own `tokio::time::Sleep` for each ask's time-out costs four times as much as a bare ask; most
-/// alarms are cancelled long before they ring, so setting and cancelling is what has to be cheap.
-/// Resolution is a millisecond, as tokio's; an alarm never rings early.
+/// A separate `tokio::time::Sleep` for each ask's timeout costs four times as much as the ask
+/// itself. Most timers are canceled long before they expire, so this driver is optimized for
+/// scheduling and canceling. Like tokio's, its resolution is one millisecond, and a timer never
+/// fires early.
 pub(crate) struct TimerDriver {
     origin: Instant,
     state: Mutex<State>,
-    /// Wakes the sleeper where it is a task.
+    /// Wakes the driver if it runs as a task.
     notify: Arc<Notify>,
-    /// Where it is a thread.
+    /// The driver's thread, if it runs on a dedicated one.
     thread: Arc<OnceLock<Thread>>,
     deferred_wakeups: Arc<DeferredWakeups>,
 }
 
-/// How long a task waits that is to be reminded: for a time-out of seconds it makes no difference,
-/// and fifty such alarms a second cost nothing.
+/// The delay of the shared timer that wakes tasks still waiting for an ask's reply, so that they
+/// schedule their own timeout timers. An ask that is answered sooner never needs one. The delay is
+/// negligible compared with a timeout of several seconds, and costs at most 50 timers per second.
 const DEFERRED_WAKEUP_DELAY: Duration = Duration::from_millis(20);
 
 struct State {
     wheel: Wheel<Arc<dyn TimerCallback>>,
-    /// The tick until which the sleeper sleeps; only an earlier alarm has to wake it.
+    /// The tick until which the driver sleeps. Only a timer that is due earlier needs to wake it.
     next_wake_tick: u64,
 }
 
@@ -71,7 +84,7 @@ impl TimerDriver {
         }
     }
 
-    /// Sets an alarm.
+    /// Schedules `callback` to fire at `at`.
     pub(crate) fn schedule(&self, at: Instant, callback: Arc<dyn TimerCallback>) -> TimerId {
         let tick = self.ceil_tick(at);
         let (key, is_earliest) = {
@@ -89,12 +102,13 @@ impl TimerDriver {
         TimerId(key)
     }
 
-    /// Wakes the task in a moment, whoever holds up the thread on which it is polled. That costs
-    /// less than an alarm, and may be refused.
+    /// Wakes the current task after a short delay, even if the thread that polls it is blocked.
+    /// This is cheaper than scheduling a timer. Returns `false` if the wakeup could not be
+    /// registered.
     #[inline]
     pub(crate) fn defer_wakeup(&self, cx: &mut Context<'_>) -> bool {
         if self.thread.get().is_none() {
-            // One thread for everything: as soon as the others have had their turn.
+            // There is no driver thread, so wake the task after the other tasks have run.
             return pin!(tokio::task::yield_now()).poll(cx).is_pending();
         }
         match self.deferred_wakeups.register(cx.waker()) {
@@ -110,26 +124,26 @@ impl TimerDriver {
         }
     }
 
-    /// Begins to ring. It ends with the last who could set an alarm, and not before: an ask may
-    /// outlast the actors of its system, and no wait is for ever.
+    /// Starts the driver. It runs until the last reference to it is dropped, because an ask may
+    /// outlive the system's actors and must still time out.
     ///
-    /// Where a runtime has several workers the alarms have a thread of their own: a handler that
-    /// never yields can keep those workers from looking at any timer, for it is a worker that does
-    /// so, and not always another one. Where it has one thread, that thread's clock may be paused,
-    /// and a handler that never yields stops everything anyway.
+    /// On a multi-threaded runtime the driver gets a dedicated thread. Tokio's timers are driven by
+    /// a worker, and another worker does not always take over, so a handler that never yields can
+    /// stall them all. On a current-thread runtime the driver is a task, because that runtime's
+    /// clock may be paused, and a handler that never yields blocks everything anyway.
     pub(crate) fn start(self: &Arc<Self>, runtime: &Handle) {
         if runtime.runtime_flavor() == RuntimeFlavor::CurrentThread {
             runtime.spawn(self.driver_task());
         } else if let Err(error) = self.spawn_driver_thread(runtime) {
-            tracing::warn!(%error, "no thread for alarms; they are a task like others");
+            tracing::warn!(%error, "failed to spawn the timer thread; running timers in a task");
             runtime.spawn(self.driver_task());
         }
     }
 
-    /// Cancels an alarm that has not rung yet.
+    /// Cancels a timer. Does nothing if it has already fired.
     pub(crate) fn cancel(&self, id: TimerId) {
         let cancelled = self.state.lock().wheel.cancel(id.0);
-        // Dropped after the lock: it may hold the last reference to something of the user's.
+        // Dropped outside the lock, because it may hold the last reference to a user value.
         drop(cancelled);
     }
 
@@ -139,7 +153,7 @@ impl TimerDriver {
         async move {
             while let Some(next) = fire_due() {
                 match next {
-                    // Whichever comes first, the wheel is looked at again.
+                    // Check the wheel again after either the timeout or a notification.
                     Some(wake_at) => drop(timeout_at(wake_at, notify.notified()).await),
                     None => notify.notified().await,
                 }
@@ -151,9 +165,10 @@ impl TimerDriver {
         let (driver, driver_thread) = (Arc::downgrade(self), Arc::clone(&self.thread));
         let runtime = runtime.clone();
         let run = move || {
-            // What is rung may be the user's code, which expects its runtime.
+            // Callbacks may run user code that expects a runtime context.
             let _entered = runtime.enter();
-            // Before it first looks, so that nobody sets an alarm it neither sees nor is woken for.
+            // Publish the thread before the first check of the wheel, so that every new timer is
+            // either seen by that check or unparks the thread.
             driver_thread.get_or_init(thread::current);
             while let Some(next) = driver.upgrade().map(|driver| driver.fire_due()) {
                 park_until(next);
@@ -172,7 +187,7 @@ impl TimerDriver {
         }
     }
 
-    /// Rings what is due, and says when something is next.
+    /// Fires all expired timers, and returns the time at which the driver must run again.
     pub(crate) fn fire_due(&self) -> Option<Instant> {
         let mut due = Vec::new();
         loop {
@@ -196,7 +211,7 @@ impl TimerDriver {
         self.origin.elapsed().as_millis() as u64
     }
 
-    /// The first whole millisecond at or after `at`.
+    /// Returns the tick of the first whole millisecond at or after `at`.
     fn ceil_tick(&self, at: Instant) -> u64 {
         let offset = at.saturating_duration_since(self.origin);
         let millis = u64::from(offset.subsec_nanos().div_ceil(1_000_000));
@@ -204,7 +219,7 @@ impl TimerDriver {
     }
 }
 
-/// Parks this thread until the next alarm, if there is one, or until it is woken.
+/// Parks the current thread until `next`, if given, or until it is unparked.
 pub(crate) fn park_until(next: Option<Instant>) {
     match next {
         Some(at) => thread::park_timeout(at.saturating_duration_since(Instant::now())),
@@ -224,15 +239,15 @@ impl fmt::Debug for TimerDriver {
     }
 }
 
-/// As good as never, and far from where adding to an instant overflows.
+/// One year: effectively never, but small enough that adding it to an instant cannot overflow.
 const FAR_FUTURE: Duration = Duration::from_secs(60 * 60 * 24 * 365);
 
-/// This long from now; a time that no instant can express is a year.
+/// Returns the instant `delay` from now, or one year from now if that would overflow.
 pub(crate) fn instant_after(delay: Duration) -> Instant {
     saturating_instant_add(Instant::now(), delay)
 }
 
-/// This long from `start`, and a year where no instant can express that.
+/// Returns `start + delay`, or one year after `start` if that would overflow.
 pub(crate) fn saturating_instant_add(start: Instant, delay: Duration) -> Instant {
     start
         .checked_add(delay)
@@ -282,12 +297,12 @@ mod tests {
         assert_eq!(cancelled.fired_at_ms.load(Ordering::SeqCst), 0);
     }
 
-    /// Passes on that it was rung.
+    /// A callback that sends on a channel when it fires.
     struct ChannelCallback(mpsc::Sender<()>);
 
     impl TimerCallback for ChannelCallback {
         fn fire(self: Arc<Self>) {
-            self.0.send(()).expect("somebody waits for it");
+            self.0.send(()).expect("the receiver is still waiting");
         }
     }
 
@@ -297,7 +312,7 @@ mod tests {
             .worker_threads(1)
             .enable_time()
             .build();
-        let runtime = runtime.expect("a thread can be had");
+        let runtime = runtime.expect("the runtime can be built");
         let driver = Arc::new(TimerDriver::new(Instant::now()));
         driver.start(runtime.handle());
         let (tx, rx) = mpsc::channel();
@@ -305,25 +320,25 @@ mod tests {
             for delay_ms in [0, 20, 1] {
                 let at = Instant::now() + Duration::from_millis(delay_ms);
                 driver.schedule(at, Arc::new(ChannelCallback(tx.clone())));
-                // It keeps the only worker.
+                // This blocks the only worker.
                 let fired = rx.recv_timeout(Duration::from_secs(20));
                 assert_eq!(fired, Ok(()), "after {delay_ms} ms");
             }
         });
-        runtime.block_on(task).expect("each alarm rings");
+        runtime.block_on(task).expect("every timer fires");
     }
 
     #[test]
     fn driver_thread_exits_when_the_driver_is_dropped() {
         let runtime = Builder::new_multi_thread().worker_threads(1).build();
-        let runtime = runtime.expect("a thread can be had");
+        let runtime = runtime.expect("the runtime can be built");
         let driver = Arc::new(TimerDriver::new(Instant::now()));
         driver.start(runtime.handle());
         let driver_thread = Arc::clone(&driver.thread);
         let (tx, rx) = mpsc::channel();
         driver.schedule(Instant::now(), Arc::new(ChannelCallback(tx)));
         assert_eq!(rx.recv(), Ok(()));
-        // It has looked a last time, and sleeps until it is woken.
+        // Wait until the driver has found the wheel empty and sleeps without a deadline.
         while driver.state.lock().next_wake_tick != u64::MAX {
             thread::yield_now();
         }

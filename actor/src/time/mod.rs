@@ -1,4 +1,4 @@
-//! Time for the whole system: one timing wheel and one task that sleeps until its next alarm.
+//! System-wide timers: one timing wheel, and a driver that sleeps until the next deadline.
 
 mod deferred_wakeups;
 mod driver;

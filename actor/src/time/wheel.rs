@@ -1,19 +1,19 @@
-//! A hierarchical timing wheel: insert and cancel in constant time (Varghese and Lauck, 1987).
+//! A hierarchical timing wheel with constant-time insert and cancel (Varghese and Lauck, 1987).
 
-/// Slots a level; a level's slot spans as much as the whole level below.
+/// The number of slots per level. One slot spans as many ticks as the entire level below it.
 const SLOTS: usize = 64;
-/// Six levels of 64 slots of one tick: 2^36 ticks. Later deadlines wait in the last level and are
-/// sorted in again when it comes round.
+/// The number of levels. Six levels of 64 slots cover 2^36 ticks. Later deadlines are stored in the
+/// last level and reinserted when their slot is reached.
 const LEVELS: usize = 6;
 const SLOT_BITS: u32 = 6;
 const WHEEL_SPAN: u64 = 1 << (SLOT_BITS * LEVELS as u32);
 const NIL: u32 = u32::MAX;
-/// The list of entries that are free, after those of the slots.
+/// The index of the free list, which follows the lists of the slots.
 const FREE_LIST: usize = SLOTS * LEVELS;
-/// Memory for so many entries is kept; of more, what a burst has left behind is given back.
+/// The capacity, in entries, that is always retained. Excess capacity is freed after a burst.
 const MIN_RETAINED_CAPACITY: usize = 1_024;
 
-/// Names one entry of a [`Wheel`]; a key that is spent never names another entry.
+/// A handle to an entry of a [`Wheel`]. A stale key never matches another entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct WheelKey {
     index: u32,
@@ -25,23 +25,24 @@ struct Entry<T> {
     deadline: u64,
     item: Option<T>,
     generation: u32,
-    /// Which list the entry is in: level × 64 + slot, or that of the free ones.
+    /// The list that contains the entry: level × 64 + slot, or `FREE_LIST`.
     list: u16,
     previous: u32,
     next: u32,
 }
 
-/// Entries by deadline, counted in ticks; pure, so time is what `advance` is told.
+/// A set of entries ordered by their deadlines, in ticks. It reads no clock: the caller passes the
+/// current time to `advance`.
 #[derive(Debug)]
 pub(crate) struct Wheel<T> {
     now: u64,
-    /// The last one is never free.
+    /// The storage for all entries. The last element is never on the free list.
     entries: Vec<Entry<T>>,
-    /// Of the next entry.
+    /// The generation of the next entry to be inserted.
     next_generation: u32,
-    /// First and last of each list.
+    /// The head and tail index of each list.
     lists: Box<[(u32, u32)]>,
-    /// Which lists have entries, level by level; at last that of the free ones.
+    /// A bitmap of the non-empty lists of each level. The last element is for the free list.
     occupied: [u64; LEVELS + 1],
     len: usize,
 }
@@ -58,7 +59,7 @@ impl<T> Wheel<T> {
         }
     }
 
-    /// Adds an entry; a deadline that has passed fires at the next `advance`.
+    /// Adds an entry. A deadline that has already passed is moved to the next tick.
     pub(crate) fn insert(&mut self, deadline: u64, item: T) -> WheelKey {
         let deadline = deadline.max(self.now + 1);
         let generation = self.next_generation;
@@ -73,7 +74,10 @@ impl<T> Wheel<T> {
         };
         let (free, _) = self.lists[FREE_LIST];
         let index = if free == NIL {
-            assert!(self.entries.len() < NIL as usize, "fewer than 2^32 alarms");
+            assert!(
+                self.entries.len() < NIL as usize,
+                "a wheel holds fewer than 2^32 timers"
+            );
             self.entries.push(entry);
             (self.entries.len() - 1) as u32
         } else {
@@ -86,7 +90,7 @@ impl<T> Wheel<T> {
         WheelKey { index, generation }
     }
 
-    /// Takes an entry out again; `None` when it has fired or was taken before.
+    /// Removes an entry. Returns `None` if it has already fired or been canceled.
     pub(crate) fn cancel(&mut self, key: WheelKey) -> Option<T> {
         let entry = self.entries.get(key.index as usize)?;
         if entry.generation != key.generation || entry.item.is_none() {
@@ -96,12 +100,12 @@ impl<T> Wheel<T> {
         self.release(key.index)
     }
 
-    /// The tick at which `advance` next has something to do (fire, or sort in again).
+    /// Returns the next tick at which `advance` has entries to fire or to reinsert.
     pub(crate) fn next_tick(&self) -> Option<u64> {
         self.next_slot().map(|(_, _, at)| at)
     }
 
-    /// Moves time forward and hands over what is due, in the order of deadlines.
+    /// Advances the wheel to `now`, and appends the expired items to `due` in deadline order.
     pub(crate) fn advance(&mut self, now: u64, due: &mut Vec<T>) {
         while let Some((level, slot, at)) = self.next_slot() {
             if at > now {
@@ -113,7 +117,7 @@ impl<T> Wheel<T> {
         self.now = self.now.max(now);
     }
 
-    /// How many entries wait.
+    /// Returns the number of pending entries.
     #[cfg(test)]
     pub(crate) fn len(&self) -> usize {
         self.len
@@ -134,7 +138,8 @@ impl<T> Wheel<T> {
         }
     }
 
-    /// The first slot that comes due: lower levels always come before higher ones.
+    /// Returns the level, index and tick of the next occupied slot. Lower levels always expire
+    /// before higher ones.
     fn next_slot(&self) -> Option<(usize, usize, u64)> {
         (0..LEVELS).find_map(|level| {
             if self.occupied[level] == 0 {
@@ -149,7 +154,7 @@ impl<T> Wheel<T> {
             let rotation_start = self.now & !((1u64 << (shift + SLOT_BITS)) - 1);
             let mut at = rotation_start + ((slot as u64) << shift);
             if at <= self.now {
-                // Only the last level can hold entries of its next turn.
+                // Only the last level can hold entries for its next rotation.
                 at += 1u64 << (shift + SLOT_BITS);
             }
             Some((level, slot, at))
@@ -158,7 +163,7 @@ impl<T> Wheel<T> {
 
     fn link(&mut self, index: u32) {
         let deadline = self.entries[index as usize].deadline;
-        // Later than the whole wheel: as far as it reaches, then it is sorted in again.
+        // Clamp a deadline that is beyond the wheel's span. The entry is reinserted later.
         let clamped = deadline.min(self.now + WHEEL_SPAN - WHEEL_SPAN / SLOTS as u64);
         let differing = (self.now ^ clamped) | (SLOTS as u64 - 1);
         let level = (((63 - differing.leading_zeros()) / SLOT_BITS) as usize).min(LEVELS - 1);
@@ -326,7 +331,7 @@ mod tests {
                 }
                 prop_assert_eq!(wheel.len(), model.len());
                 let first = model.iter().map(|e| e.0).min();
-                prop_assert!(wheel.next_tick() <= first, "sleeps past a deadline");
+                prop_assert!(wheel.next_tick() <= first, "`next_tick` skips a deadline");
                 prop_assert_eq!(wheel.next_tick().is_some(), first.is_some());
             }
         }

@@ -1,4 +1,4 @@
-//! The cell: what is behind a local reference, and what outlives the instances of an actor.
+//! The actor cell: the state behind a local reference, which outlives the actor's instances.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,8 +20,10 @@ use crate::refs::{ActorRef, AnyActor, Deliver, Undelivered, Watcher, WatcherId};
 use crate::signal::Terminated;
 use crate::time::TimerCallback;
 
-/// Mailbox first: its lock and queue are what senders write, so the flags that the message loop
-/// reads for each message lie on other cache lines, at the far end of the head.
+/// The shared state of one actor.
+///
+/// The mailbox comes first because senders write to its lock and queue. The flags that the message
+/// loop reads for each message are at the end of the header, on other cache lines.
 #[repr(C)]
 pub(crate) struct ActorCell<M> {
     pub(crate) mailbox: Mailbox<M>,
@@ -29,41 +31,41 @@ pub(crate) struct ActorCell<M> {
     describe: fn(&M) -> &'static str,
 }
 
-/// A cell of whatever messages, for the tree.
+/// An [`ActorCell`] with its message type erased, as stored in the supervision tree.
 pub(crate) trait AnyCell: AnyActor {
     fn header(&self) -> &CellHeader;
 
-    /// For the end of the cell, which nobody else has a reference to then.
+    /// Returns the header mutably. Used when dropping a cell that has no other references.
     fn header_mut(&mut self) -> &mut CellHeader;
 
-    /// Lets `wake` reach the actor's task, which is being polled.
+    /// Registers the waker of the actor's task for `wake`. Must be called from that task.
     fn register_waker(&self, cx: &Context<'_>);
 
-    /// Wakes the actor to look at its control lane.
+    /// Wakes the actor's task, so that it checks its control flags.
     fn wake(&self);
 
-    /// Takes no more messages from now on.
+    /// Makes the mailbox reject all further messages.
     fn close_mailbox(&self);
 
-    /// Buries what is queued in a closed mailbox.
+    /// Records the messages in the closed mailbox as dead letters.
     fn drain_mailbox(&self);
 
-    /// Counts what the actor's task has taken or stashed, for a task that is stuck: the messages
-    /// themselves are out of reach until it goes on.
+    /// Counts the messages that a stuck task has dequeued or stashed as dead letters. The messages
+    /// themselves are inaccessible until the task resumes.
     fn record_abandoned_messages(&self);
 
-    /// Queued messages and capacity.
+    /// Returns the number of queued messages and the mailbox's capacity.
     fn len_and_capacity(&self) -> (usize, usize);
 
-    /// How many messages its mailbox has shed.
+    /// Returns the number of messages that the mailbox has shed.
     fn shed_count(&self) -> u64;
 
-    /// A reference to it, as `ActorRef<M>`, for a typed look-up.
+    /// Returns a boxed `ActorRef<M>` to this actor, which a typed lookup can downcast.
     fn into_any_ref(self: Arc<Self>) -> Box<dyn std::any::Any + Send>;
 }
 
 impl<M: Send + 'static> ActorCell<M> {
-    /// `describe` is the actor's own.
+    /// Creates a cell. `describe` is the actor's `Actor::describe`.
     #[inline(never)]
     pub(crate) fn new(
         policy: MailboxPolicy<M>,
@@ -96,12 +98,12 @@ impl<M: Send + 'static> ActorCell<M> {
         ActorRef::new(self)
     }
 
-    /// A description of a message; the user's code may panic.
+    /// Returns the name of `message`, or its type name if the user's `describe` panics.
     pub(crate) fn describe(&self, message: &M) -> &'static str {
         describe_or(std::any::type_name::<M>(), &|| (self.describe)(message))
     }
 
-    /// Counts a message that was not handled, and tells its asker.
+    /// Records an unhandled message as a dead letter, and reports `refusal` to its attachment.
     #[cold]
     pub(crate) fn dead_letter(
         &self,
@@ -121,7 +123,7 @@ impl<M: Send + 'static> ActorCell<M> {
         sink.record(|| self.header.path(), variant, reason, Some(message));
     }
 
-    /// Buries the messages of a batch or a stash, in order.
+    /// Records the messages of a batch or a stash as dead letters, in order.
     #[inline(never)]
     pub(crate) fn dead_letter_dequeued(&self, mut dequeued: VecDeque<Envelope<M>>) {
         while let Some(envelope) = dequeued.pop_front() {
@@ -129,15 +131,15 @@ impl<M: Send + 'static> ActorCell<M> {
         }
     }
 
-    /// Buries a message that the task had taken or stashed: counts it, unless that was done when
-    /// the actor was given up.
+    /// Drops a message that the task had dequeued or stashed. Records it as a dead letter, unless
+    /// it was already counted when the actor was abandoned.
     fn dead_letter_one_dequeued(&self, envelope: Envelope<M>) {
         if self.header.stats.dequeued.claim() {
             return self.dead_letter(envelope, RefusalReason::Stopped, DeadLetterReason::Stopped);
         }
         debug_assert!(
             self.header.has_flag(flag::FINALIZING),
-            "else nobody has counted it"
+            "only abandoning the actor may have claimed this message"
         );
         let Envelope {
             message,
@@ -149,11 +151,11 @@ impl<M: Send + 'static> ActorCell<M> {
         suppress_panic(move || drop(message));
     }
 
-    /// Delivers a notice behind what is queued.
+    /// Queues a signal behind the messages that are currently queued.
     pub(crate) fn push_signal(&self, signal: QueuedSignal<M>) {
         self.mailbox.push_signal(signal);
-        // The end was noted before the last notices were taken out: either that found this one, or
-        // this finds the end.
+        // `finalize` sets the stop reason before it last drains the signals, so either that drain
+        // sees this signal or this check sees the stop reason.
         if self.header.stop_reason().is_some() {
             self.drain_mailbox();
         }
@@ -303,7 +305,7 @@ impl<M: Send + 'static> Deliver<M> for ActorCell<M> {
     }
 }
 
-/// The alarm of an actor's timers.
+/// Notifies the actor that one of its timers is due.
 impl<M: Send + 'static> TimerCallback for ActorCell<M> {
     fn fire(self: Arc<Self>) {
         self.header.set_flags(flag::TIMER);
@@ -365,7 +367,8 @@ impl<M: Send + 'static> AnyCell for ActorCell<M> {
     }
 }
 
-// The bodies of `Cell` methods that do not need the message type, so that they are compiled once.
+// The bodies of `ActorCell` methods that do not need the message type, so that they are compiled
+// only once.
 impl CellHeader {
     fn watch(&self, watcher: Watcher) {
         let reason = {
@@ -375,7 +378,7 @@ impl CellHeader {
                     let callbacks = callbacks.get_or_insert_default();
                     let replaced = callbacks.insert(watcher.id, watcher.callback);
                     drop(watchers);
-                    // With the message of a `watch_with`.
+                    // The callback may own a `watch_with` message, whose destructor may panic.
                     suppress_panic(move || drop(replaced));
                     return;
                 }
@@ -402,7 +405,7 @@ impl CellHeader {
             }
             Watchers::Terminated(_) => None,
         };
-        // With the message of a `watch_with`.
+        // The callback may own a `watch_with` message, whose destructor may panic.
         suppress_panic(move || drop(removed));
     }
 

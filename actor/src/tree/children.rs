@@ -1,4 +1,4 @@
-//! The children of one actor: unique names, in the order in which they were started.
+//! The children of one actor, with unique names and a defined start order.
 
 use std::collections::VecDeque;
 use std::hash::BuildHasher;
@@ -15,40 +15,40 @@ use crate::id::ActorId;
 use crate::signal::Signal;
 use crate::supervision::{RestartHistory, Scope, Strategy};
 
-/// One child, and how often it was restarted.
+/// A child and its restart history.
 pub(crate) struct Child {
     pub(crate) cell: Arc<dyn AnyCell>,
     pub(crate) history: Option<Box<RestartHistory>>,
 }
 
-/// The children of one actor and how they are supervised.
+/// The children of one actor, and their supervision state.
 ///
-/// The table is for look-up alone: whenever order matters, children are sorted by id, which grows
-/// with each start.
+/// The table is used only for lookups. Where order matters, children are sorted by ID, which
+/// increases with each spawn.
 pub(crate) struct Children {
     table: HashTable<Child>,
     hasher: DefaultHashBuilder,
     pub(crate) strategy: Arc<Strategy>,
-    /// The restarts of all together, where they are restarted together.
+    /// The restart history of all children, for strategies that restart them as a group.
     pub(crate) shared_history: RestartHistory,
-    /// Where the history of a child goes that ended in the meantime.
+    /// A placeholder for the history of a child that has already terminated.
     scratch_history: RestartHistory,
     pub(crate) group_restart: Option<Box<GroupRestart>>,
-    /// Failures that wait for the group to be done.
+    /// Failures that are handled after the current group restart completes.
     pub(crate) deferred_failures: VecDeque<PendingFailure>,
-    /// What the hook has not been told yet: no more than one end of each child that was started,
-    /// and one count of restarts.
+    /// Signals not yet delivered to the `signal` hook. For each spawned child there is at most one
+    /// `ChildStopped` and one `ChildRestarted`.
     pub(crate) signals: VecDeque<Signal>,
-    /// The failure for which the actor itself has to fail.
+    /// A child failure that was escalated, and that this actor must now fail with.
     pub(crate) escalated: Option<Failure>,
-    /// The instance is ending: nobody is told of its children any more.
+    /// Whether the instance is stopping, in which case signals and escalations are discarded.
     closed: bool,
 }
 
-/// What a family does not need any more. Failures hold errors of the user's, and cells closures of
-/// theirs, so it is handed out to be dropped after the lock.
-#[must_use = "it is dropped after the family's lock"]
-#[expect(dead_code, reason = "it is held to be dropped")]
+/// State removed from [`Children`] that must be dropped after the lock is released, because
+/// failures contain user errors and cells contain user closures.
+#[must_use = "drop this after releasing the `children` lock"]
+#[expect(dead_code, reason = "the fields exist only to be dropped")]
 pub(crate) struct DeferredDrop {
     group_restart: Option<Box<GroupRestart>>,
     deferred_failures: VecDeque<PendingFailure>,
@@ -56,13 +56,13 @@ pub(crate) struct DeferredDrop {
     escalated: Option<Failure>,
 }
 
-/// A failure of a child that is not decided yet.
+/// A child failure that the supervisor has not decided on yet.
 pub(crate) struct PendingFailure {
     pub(crate) child: ActorId,
     pub(crate) name: Box<str>,
     pub(crate) failure: Failure,
     pub(crate) resumable: bool,
-    /// Whether it is to end anyway.
+    /// Whether the child is already stopping.
     pub(crate) stopping: bool,
 }
 
@@ -82,7 +82,7 @@ impl Children {
         }
     }
 
-    /// Adds a child, unless its name is taken.
+    /// Adds a child. Returns `false` if its name is already in use.
     pub(crate) fn insert(&mut self, cell: &Arc<dyn AnyCell>) -> bool {
         let hash = self.hasher.hash_one(&*cell.header().name);
         let has_same_name = |existing: &Child| existing.cell.header().name == cell.header().name;
@@ -109,7 +109,7 @@ impl Children {
         Some(child)
     }
 
-    /// Gives back the memory of many that were there once.
+    /// Frees excess table capacity after many children have been removed.
     fn shrink(&mut self) {
         if self.table.capacity() > 64 && self.table.len() < self.table.capacity() / 8 {
             let hasher = &self.hasher;
@@ -118,8 +118,8 @@ impl Children {
         }
     }
 
-    /// Takes out those of which `is_gone` is true; their names are free.
-    #[must_use = "they are ended and dropped after the family's lock"]
+    /// Removes and returns the children that match `predicate`, which frees their names.
+    #[must_use = "stop and drop these children after releasing the `children` lock"]
     pub(crate) fn extract_if(
         &mut self,
         mut predicate: impl FnMut(&Arc<dyn AnyCell>) -> bool,
@@ -138,8 +138,8 @@ impl Children {
         found.map(|child| Arc::clone(&child.cell))
     }
 
-    /// The restarts by which a child is judged: its own, or those of all together. None, if it is
-    /// gone.
+    /// Returns the restart history that applies to `child`: its own for one-for-one strategies, and
+    /// otherwise the shared one. Returns a placeholder if the child has already been removed.
     pub(crate) fn history_mut(&mut self, child: &CellHeader) -> &mut RestartHistory {
         if self.strategy.scope() != Scope::OneForOne {
             return &mut self.shared_history;
@@ -154,21 +154,21 @@ impl Children {
         }
     }
 
-    /// All children, in the order in which they were started.
+    /// Returns all children in start order.
     pub(crate) fn in_start_order(&self) -> Vec<Arc<dyn AnyCell>> {
         let mut children = self.unordered();
         children.sort_unstable_by_key(|child| child.header().id);
         children
     }
 
-    /// All children, in any order.
+    /// Returns all children in arbitrary order.
     pub(crate) fn unordered(&self) -> Vec<Arc<dyn AnyCell>> {
         let children = self.table.iter();
         children.map(|child| Arc::clone(&child.cell)).collect()
     }
 
-    /// The instance ends: what was going on among its children does not matter any more, and no
-    /// instance is told of it.
+    /// Discards the pending group restart, failures and signals because the instance is stopping.
+    /// They are not delivered to a later instance.
     pub(crate) fn close(&mut self) -> DeferredDrop {
         self.closed = true;
         DeferredDrop {
@@ -179,16 +179,17 @@ impl Children {
         }
     }
 
-    /// A new instance begins; it is not told of the last one's children.
+    /// Resets the supervision state for a new instance.
     pub(crate) fn reopen(&mut self) {
-        // A group that fails while all are stopped is done when the last of them has ended.
+        // A group restart that begins while the children are being stopped completes when the last
+        // of them has terminated.
         debug_assert!(
             self.group_restart.is_none() && self.deferred_failures.is_empty(),
-            "it was closed"
+            "no group restart or deferred failure may remain after `close`"
         );
         debug_assert!(
             self.signals.is_empty() && self.escalated.is_none(),
-            "it was closed"
+            "no signal or escalation may remain after `close`"
         );
         self.closed = false;
         self.shared_history = RestartHistory::default();
@@ -199,8 +200,8 @@ impl Children {
             .is_some_and(|existing| existing.header().id == id)
     }
 
-    /// Notes that the actor has to fail for this; what comes back is not needed any more.
-    #[must_use = "it is dropped after the family's lock"]
+    /// Records an escalated failure. Returns the failure that was replaced or discarded, if any.
+    #[must_use = "drop this after releasing the `children` lock"]
     pub(crate) fn escalate(&mut self, failure: Failure) -> Option<Failure> {
         if self.closed {
             return Some(failure);
@@ -208,26 +209,26 @@ impl Children {
         self.escalated.replace(failure)
     }
 
-    /// Keeps a signal for the hook. Restarts of one child are told once, with their number. What
-    /// comes back is not needed any more.
-    #[must_use = "it is dropped after the family's lock"]
+    /// Queues a signal for the `signal` hook, merging restarts of the same child into one signal
+    /// with a count. Returns the signal if it was merged or discarded.
+    #[must_use = "drop this after releasing the `children` lock"]
     pub(crate) fn push_signal(&mut self, mut signal: Signal) -> Option<Signal> {
         if self.closed {
             return Some(signal);
         }
         if let Signal::ChildRestarted { path, failure, .. } = &mut signal {
-            // Not beyond the end of an earlier child of that name.
+            // Do not merge across the termination of an earlier child with the same name.
             let pending = self.signals.iter_mut().rev().find(|existing| {
                 matches!(existing, Signal::ChildRestarted { path: other_path, .. }
                     | Signal::ChildStopped { path: other_path, .. } if other_path == path)
             });
             if let Some(Signal::ChildRestarted {
                 failure: last_failure,
-                count: times,
+                count,
                 ..
             }) = pending
             {
-                *times += 1;
+                *count += 1;
                 std::mem::swap(last_failure, failure);
                 return Some(signal);
             }

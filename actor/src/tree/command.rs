@@ -1,4 +1,4 @@
-//! What supervisors and children tell each other.
+//! The commands and events that supervisors and their children exchange.
 
 use std::future::poll_fn;
 use std::task::Poll;
@@ -14,20 +14,20 @@ use crate::failure::Failure;
 use crate::id::ActorId;
 use crate::signal::StopReason;
 
-/// What a supervisor tells a child that waits for its decision.
+/// A supervisor's command to a child that is waiting for its decision.
 #[derive(Debug)]
 pub(crate) enum Command {
-    /// Go on with the same instance.
+    /// Continue with the same instance.
     Resume,
-    /// End this instance and make a new one after the delay.
+    /// Stop this instance, and create a new one after `delay`.
     Restart { delay: Duration },
-    /// Make a new instance after the delay; the last one has been halted.
+    /// Create a new instance after `delay`. The previous one was stopped for a group restart.
     Start { delay: Duration },
-    /// End for good.
+    /// Terminate the actor.
     Terminate,
 }
 
-/// What a child tells its supervisor.
+/// An event that a child reports to its supervisor.
 #[derive(Debug)]
 pub(crate) struct ChildEvent {
     pub(crate) child: ActorId,
@@ -37,23 +37,23 @@ pub(crate) struct ChildEvent {
 
 #[derive(Debug)]
 pub(crate) enum ChildEventKind {
-    /// It failed (or, permanent, ended itself) and waits for a command.
+    /// The child failed, or is permanent and stopped itself, and is waiting for a command.
     Failed {
         failure: Failure,
-        /// Whether its instance could go on as it is.
+        /// Whether the instance can be resumed.
         resumable: bool,
-        /// Whether it had been told to end, or had ended itself, so that it is not started again.
+        /// Whether the child was already stopping, in which case it is not restarted.
         stopping: bool,
     },
-    /// Its instance has ended as it was told, and it waits for a command.
+    /// The child has stopped its instance as requested, and is waiting for a command.
     Halted,
     /// A new instance has started.
     Restarted,
-    /// It has ended for good; it is no child any more.
+    /// The child has terminated and has been removed from its parent.
     Terminated(StopReason),
 }
 
-/// What came of waiting for a command.
+/// The result of [`wait_for_command`].
 pub(crate) enum ControlEvent {
     Command(Command),
     Halt,
@@ -62,7 +62,8 @@ pub(crate) enum ControlEvent {
     TimedOut,
 }
 
-/// Waits for the supervisor, for `kill`, for `stop` where `heed` has its flag, or until `until`.
+/// Waits for a command or halt request from the supervisor, a kill, or `deadline`. Also returns on
+/// a stop request if `stop_mask` contains `flag::STOP`.
 pub(crate) async fn wait_for_command(
     cell: &dyn AnyCell,
     stop_mask: u16,

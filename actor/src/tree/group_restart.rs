@@ -1,4 +1,4 @@
-//! Restarting several children together: ended in reverse order, started again in order.
+//! Group restarts, which halt several children in reverse order and then start them in order.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::termination::{StopStage, start_grace_period};
 use crate::id::ActorId;
 use crate::supervision::RestartType;
 
-/// A restart of several children on its way.
+/// The state machine of a group restart that is in progress.
 pub(crate) struct GroupRestart {
     members: Vec<Arc<dyn AnyCell>>,
     delay: Duration,
@@ -20,32 +20,32 @@ pub(crate) struct GroupRestart {
 
 #[derive(Debug, Clone, Copy)]
 enum Phase {
-    /// Members from this one on have ended their instances.
+    /// The group restart is stopping its members. Those from this index on have stopped.
     Halting(usize),
-    /// Members before this one have started again.
+    /// The group restart is starting its members. Those before this index have restarted.
     Starting(usize),
 }
 
-/// What the actor who supervises is to do next, outside any lock.
+/// The supervisor's next action in a group restart. It must be executed without holding a lock.
 pub(crate) enum GroupRestartStep {
-    /// End this one's instance, and wait to hear of it.
+    /// Stop this member's instance, and wait for its `Halted` event.
     Halt(Arc<dyn AnyCell>),
-    /// End this one for good, and wait to hear of it.
+    /// Terminate this member, and wait for its `Terminated` event.
     Stop(Arc<dyn AnyCell>),
-    /// Start this one, and wait to hear of it.
+    /// Start this member after the delay, and wait for its `Restarted` event.
     Start(Arc<dyn AnyCell>, Duration),
-    /// Wait.
+    /// Wait for the next event.
     Wait,
-    /// All are up again.
+    /// All members have restarted.
     Done,
 }
 
-/// A member that is none any more; dropped after the family's lock, as it may be the last
-/// reference to its cell.
+/// A member that was removed from the group. It may be the last reference to its cell, so it must
+/// be dropped after the `children` lock is released.
 pub(crate) type RemovedMember = Option<Arc<dyn AnyCell>>;
 
 impl GroupRestart {
-    /// `members` in the order in which they were started.
+    /// Creates a group restart. `members` must be in start order.
     pub(crate) fn new(members: Vec<Arc<dyn AnyCell>>, delay: Duration) -> Self {
         let phase = Phase::Halting(members.len());
         Self {
@@ -59,7 +59,7 @@ impl GroupRestart {
         self.members.iter().any(|member| member.header().id == id)
     }
 
-    /// The members that have no instance, and get none before all others have ended theirs.
+    /// Returns the members that have no instance and cannot restart until all others have halted.
     pub(crate) fn halted_members(&self) -> impl Iterator<Item = ActorId> {
         let halting = matches!(self.phase, Phase::Halting(_));
         let members = self.members.iter().filter(move |_| halting);
@@ -68,23 +68,24 @@ impl GroupRestart {
         halted.map(|header| header.id)
     }
 
-    /// Whether a failure of a member is news, or it is about to be halted anyway.
+    /// Returns whether the members are being started. Before that, a member's failure can be
+    /// ignored, because the member is about to be halted anyway.
     pub(crate) fn is_starting(&self) -> bool {
         matches!(self.phase, Phase::Starting(_))
     }
 
-    /// Begins anew: a member failed while it was started.
+    /// Starts the group restart over, after a member has failed during the starting phase.
     pub(crate) fn reset(&mut self, delay: Duration) {
         self.phase = Phase::Halting(self.members.len());
         self.delay = delay;
-        // One that has not begun to start yet must not start out of turn.
+        // Revoke pending start commands, so that no member starts out of order.
         for member in &self.members {
             member.header().control.lock().take_command();
             member.header().clear_flags(flag::COMMAND);
         }
     }
 
-    /// A member has ended its instance, or has ended for good.
+    /// Records that member `id` has stopped its instance, or has terminated if `terminated` is set.
     pub(crate) fn on_halted(
         &mut self,
         id: ActorId,
@@ -114,7 +115,7 @@ impl GroupRestart {
         (step, removed)
     }
 
-    /// A member has started again.
+    /// Records that member `id` has restarted.
     pub(crate) fn on_started(&mut self, id: ActorId) -> GroupRestartStep {
         match self.phase {
             Phase::Starting(next)
@@ -130,7 +131,7 @@ impl GroupRestart {
         }
     }
 
-    /// What is to be done now.
+    /// Returns the supervisor's next action.
     pub(crate) fn next_step(&mut self) -> GroupRestartStep {
         match self.phase {
             Phase::Halting(0) => {
@@ -147,7 +148,7 @@ impl GroupRestart {
                 }
             }
             Phase::Starting(next) => match self.members.get(next) {
-                // The backoff is for the group: the first waits, the others follow.
+                // The backoff applies once per group, so only the first member waits.
                 Some(member) => {
                     GroupRestartStep::Start(Arc::clone(member), std::mem::take(&mut self.delay))
                 }
@@ -167,7 +168,7 @@ impl GroupRestart {
 }
 
 impl GroupRestartStep {
-    /// Tells the member what it is to do; true when the group is done.
+    /// Sends the step's request to its member. Returns whether the group restart is complete.
     pub(crate) fn execute(self) -> bool {
         match self {
             Self::Wait => false,
@@ -189,7 +190,7 @@ impl GroupRestartStep {
     }
 }
 
-/// Gives a child its supervisor's decision.
+/// Sends a supervisor's command to `child` and wakes it.
 pub(crate) fn send_command(child: &dyn AnyCell, command: Command) {
     let header = child.header();
     header.control.lock().set_command(command);

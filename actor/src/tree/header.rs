@@ -1,4 +1,5 @@
-//! The part of a cell that does not depend on its messages: identity, control lane, relations.
+//! The part of a cell that is independent of the message type: identity, control channel, parent,
+//! children and watchers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,33 +19,34 @@ use crate::supervision::RestartType;
 use crate::sync::Mutex;
 use crate::time::TimerId;
 
-/// What the control lane holds, as flags that the message loop reads without a lock.
+/// Control flags, which the message loop reads without taking a lock.
 pub(crate) mod flag {
-    /// End after what is queued.
+    /// Terminate after handling the queued messages.
     pub(crate) const STOP: u16 = 1;
-    /// End at the next await.
+    /// Terminate at the next await point.
     pub(crate) const KILL: u16 = 1 << 1;
-    /// The supervisor has decided about this actor.
+    /// A command from the supervisor is pending.
     pub(crate) const COMMAND: u16 = 1 << 2;
-    /// Something happened to a child.
+    /// Events from children are pending.
     pub(crate) const CHILD_EVENTS: u16 = 1 << 3;
     /// A timer may be due.
     pub(crate) const TIMER: u16 = 1 << 4;
-    /// End this instance after the message in hand, for a sibling's sake.
+    /// Stop this instance after the current message, for a group restart.
     pub(crate) const HALT: u16 = 1 << 5;
-    /// The grace for that is over: end it at the next await.
+    /// The grace period of a group restart has expired: stop the instance at the next await point.
     pub(crate) const FORCE_HALT: u16 = 1 << 6;
-    /// There are signals for the hook, or the actor has to fail for a child.
+    /// Child signals or an escalated failure are pending.
     pub(crate) const SIGNALS: u16 = 1 << 7;
-    /// The instance is ending, or has ended: no new children. Written under the family's lock.
+    /// The instance is stopping or has stopped, so no children may be spawned. Written under the
+    /// `children` lock.
     pub(crate) const CLOSING: u16 = 1 << 8;
-    /// Somebody has taken it on to end the actor for good.
+    /// The actor has been marked as terminated by `finalize`.
     pub(crate) const FINALIZING: u16 = 1 << 9;
-    /// Let the instance go once it has nothing to do.
+    /// Drop the instance once it is idle.
     pub(crate) const PASSIVATE: u16 = 1 << 10;
 }
 
-/// How an actor is to be as a child.
+/// The options that an actor was spawned with.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ChildSpec {
     pub(crate) restart: RestartType,
@@ -67,17 +69,17 @@ pub(crate) struct CellHeader {
     flags: AtomicU16,
 }
 
-/// What is sent to an actor beside its mailbox: nothing, for most of its life.
+/// An actor's out-of-band channel for commands and child events. Allocated on first use.
 #[derive(Default)]
 pub(crate) struct ControlChannel(Option<Box<ControlState>>);
 
-/// Bounded: a command replaces the one before it, and there is at most one event of each kind for
-/// each child.
+/// The contents of a [`ControlChannel`]. It is bounded: a command replaces the previous one, and
+/// there is at most one event of each kind per child.
 #[derive(Default)]
 struct ControlState {
     command: Option<Command>,
     events: Vec<ChildEvent>,
-    /// The ladder that the actor stands on, by its serial.
+    /// The active grace timer and its sequence number.
     grace_timer: Option<(TimerId, u32)>,
     timer_seq: u32,
 }
@@ -104,14 +106,15 @@ impl ControlChannel {
         events.map(std::mem::take).unwrap_or_default()
     }
 
-    /// A number for a new ladder, so that the alarm of an old one can tell that it is old.
+    /// Returns the sequence number for a new grace timer, which lets older timers detect that they
+    /// are stale.
     pub(crate) fn next_timer_seq(&mut self) -> u32 {
         let seq = &mut self.state_mut().timer_seq;
         *seq = seq.wrapping_add(1);
         *seq
     }
 
-    /// Puts the actor on a ladder; the alarm of the one it stood on is to be cancelled.
+    /// Sets the active grace timer. Returns the previous one, which the caller must cancel.
     pub(crate) fn replace_grace_timer(&mut self, id: TimerId, seq: u32) -> Option<TimerId> {
         let previous = self.state_mut().grace_timer.replace((id, seq));
         previous.map(|(id, _)| id)
@@ -129,12 +132,12 @@ impl ControlChannel {
 }
 
 pub(crate) enum Watchers {
-    /// Few actors are watched: the others have no more than a pointer for it.
+    /// The watchers of a live actor. Boxed and optional, because most actors are never watched.
     Alive(Option<Box<WatcherCallbacks>>),
     Terminated(StopReason),
 }
 
-/// Those who watch, and how each is told.
+/// The termination callback of each watcher.
 pub(crate) type WatcherCallbacks = BTreeMap<WatcherId, Box<dyn FnOnce(Terminated) + Send>>;
 
 impl CellHeader {
@@ -175,22 +178,22 @@ impl CellHeader {
         self.flags.load(Ordering::Acquire) & mask != 0
     }
 
-    /// Raises flags, and says which of them were up before.
+    /// Sets the flags in `mask`, and returns those of them that were already set.
     pub(crate) fn set_flags(&self, mask: u16) -> u16 {
         self.flags.fetch_or(mask, Ordering::AcqRel) & mask
     }
 
-    /// Lowers flags, and says which of them were up.
+    /// Clears the flags in `mask`, and returns those of them that were set.
     pub(crate) fn clear_flags(&self, mask: u16) -> u16 {
         self.flags.fetch_and(!mask, Ordering::AcqRel) & mask
     }
 
-    /// Whether anybody is to be told of its end.
+    /// Returns whether the actor has any watchers.
     pub(crate) fn is_watched(&self) -> bool {
         matches!(&*self.watchers.lock(), Watchers::Alive(Some(_)))
     }
 
-    /// Why the actor ended, once it has.
+    /// Returns the reason why the actor terminated, or `None` if it is still alive.
     pub(crate) fn stop_reason(&self) -> Option<StopReason> {
         match &*self.watchers.lock() {
             Watchers::Alive(_) => None,
@@ -199,8 +202,8 @@ impl CellHeader {
     }
 }
 
-/// Ancestors that were kept by this actor alone go one after the other: each dropping the one above
-/// it, they would need a stack as deep as the tree.
+/// Drops uniquely owned ancestors iteratively. Dropping them recursively would use stack space
+/// proportional to the depth of the tree.
 impl Drop for CellHeader {
     fn drop(&mut self) {
         let mut ancestor = self.parent.take();

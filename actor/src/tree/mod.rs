@@ -1,5 +1,5 @@
-//! The tree of cells: what outlives an actor's instances, and what supervisors and children tell
-//! each other. It knows no task and no hook; `runtime` makes it live.
+//! The supervision tree: the cells that outlive actor instances, and the protocol between
+//! supervisors and children. This module does not run tasks or hooks; `runtime` does.
 
 mod cell;
 mod children;

@@ -1,4 +1,4 @@
-//! A tracing span for each message, for actors that were spawned so.
+//! Per-message tracing spans, for actors that were spawned with `trace_messages`.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use tracing::Span;
 use crate::id::ActorPath;
 use crate::mailbox::Attachment;
 
-/// Remembers beside a message in which span it was sent.
+/// An attachment that records the span in which a message was sent.
 struct SenderSpan {
     span: Span,
     inner: Option<Arc<dyn Attachment>>,
@@ -20,7 +20,7 @@ pub(super) fn attach_sender_span(attachment: &mut Option<Arc<dyn Attachment>>) {
     *attachment = Some(Arc::new(SenderSpan { span, inner }));
 }
 
-/// The span of a message in its handler.
+/// Creates the span in which a message is handled, linked to the sender's span.
 pub(crate) fn message_span(
     path: &ActorPath,
     variant: &'static str,

@@ -1,5 +1,5 @@
-//! How busy an actor is and how long its messages wait, from samples: reading the clock costs more
-//! than a message.
+//! Per-actor statistics. Busy time and queueing delay are sampled, because reading the clock costs
+//! more than handling a message.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
@@ -8,20 +8,21 @@ use tokio::time::Instant;
 
 use crate::mailbox::DequeuedCount;
 
-/// What an actor is doing.
+/// The lifecycle state of an actor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 #[non_exhaustive]
 pub enum ActorState {
-    /// Its `started` has not succeeded yet.
+    /// The actor's `started` hook has not succeeded yet.
     Starting = 0,
-    /// It handles messages, or waits for some.
+    /// The actor is handling messages or waiting for them.
     Running = 1,
-    /// It has failed, and waits for its supervisor, its backoff, or its children's end.
+    /// The actor has failed, and is waiting for its supervisor's decision, for its backoff delay or
+    /// for its children to stop.
     Restarting = 2,
-    /// It has no instance, and gets one with the next message.
+    /// The actor has no instance. The next message creates one.
     Passivated = 3,
-    /// It takes no more messages and is on its way to its end.
+    /// The actor no longer accepts messages and is terminating.
     Stopping = 4,
 }
 
@@ -37,10 +38,10 @@ impl ActorState {
     }
 }
 
-/// One visit in this many is timed; never the first one, since many actors have no other.
+/// One in this many time slices is timed. The first is skipped, because many actors have no other.
 const SAMPLE_EVERY_N_SLICES: u32 = 64;
 
-/// What an actor's task writes and others read; only that task writes, but for claims.
+/// The statistics of one actor. Only the actor's task writes them, except for claims on `dequeued`.
 #[derive(Debug, Default)]
 pub(crate) struct ActorStats {
     pub(crate) handled: AtomicU64,
@@ -49,18 +50,18 @@ pub(crate) struct ActorStats {
     time_slices: AtomicU32,
     sampled_slices: AtomicU32,
     busy_nanos: AtomicU64,
-    /// 0 while nothing was sampled.
+    /// The last sampled queueing delay, or 0 if there is no sample yet.
     wait_nanos: AtomicU64,
     state: AtomicU8,
-    /// In the middle of a visit, or of a handler that waits for something.
+    /// Whether the actor is in a time slice or has a suspended handler.
     active: AtomicBool,
     pub(crate) dequeued: DequeuedCount,
-    /// Whether it has ever put a message aside.
+    /// Whether the actor has ever stashed a message.
     has_stashed: AtomicBool,
 }
 
 impl ActorStats {
-    /// Counts a message; no other task writes, so it need not be one atomic step.
+    /// Counts a handled message. There is only one writer, so no atomic increment is needed.
     #[inline]
     pub(crate) fn record_handled(&self) {
         let handled = self.handled.load(Ordering::Relaxed);
@@ -75,13 +76,13 @@ impl ActorStats {
         ActorState::from_u8(self.state.load(Ordering::Relaxed))
     }
 
-    /// A message is put aside, for after others.
+    /// Records that a message was stashed.
     pub(crate) fn record_stashed(&self) {
         self.dequeued.add(1);
         self.has_stashed.store(true, Ordering::Relaxed);
     }
 
-    /// Whether it may handle messages in another order than they came.
+    /// Returns whether the actor has ever stashed a message, and so may handle them out of order.
     pub(crate) fn has_stashed(&self) -> bool {
         self.has_stashed.load(Ordering::Relaxed)
     }
@@ -90,7 +91,7 @@ impl ActorStats {
         self.active.load(Ordering::Relaxed)
     }
 
-    /// The time spent in visits, extrapolated from those that were timed.
+    /// Returns the total time spent in time slices, extrapolated from those that were sampled.
     pub(crate) fn busy_time(&self) -> Duration {
         let sampled = u128::from(self.sampled_slices.load(Ordering::Relaxed).max(1));
         let slices = u128::from(self.time_slices.load(Ordering::Relaxed));
@@ -98,26 +99,27 @@ impl ActorStats {
         Duration::from_nanos(nanos.min(u128::from(u64::MAX)) as u64)
     }
 
-    /// How long a message waited in the mailbox, the last time that was sampled.
+    /// Returns the most recently sampled time that a message spent in the mailbox.
     pub(crate) fn queue_wait(&self) -> Option<Duration> {
         let nanos = self.wait_nanos.load(Ordering::Relaxed);
         (nanos > 0).then(|| Duration::from_nanos(nanos))
     }
 }
 
-/// The task's side of the samples; boxed, since most of the time there is none.
+/// The sampling state of an actor's task. Boxed, because usually no sample is in progress.
 #[derive(Debug, Default)]
 pub(crate) struct Sampler(Option<Box<Sample>>);
 
 #[derive(Debug, Default)]
 struct Sample {
     started_at: Option<Instant>,
-    /// When what was queued at that time will have been handled, and the time.
+    /// A queueing delay measurement: the `handled` count at which all messages that were queued at
+    /// its start will have been handled, and its start time.
     probe: Option<(u64, Instant)>,
 }
 
 impl Sampler {
-    /// A visit begins, with this many messages queued.
+    /// Records the start of a time slice. `queued` returns the number of queued messages.
     #[inline]
     pub(crate) fn start_slice(&mut self, stats: &ActorStats, queued: impl FnOnce() -> usize) {
         stats.active.store(true, Ordering::Relaxed);
@@ -141,7 +143,7 @@ impl Sampler {
             .get_or_insert_with(|| (handled + queued as u64, now));
     }
 
-    /// A visit ends.
+    /// Records the end of a time slice.
     #[inline]
     pub(crate) fn end_slice(&mut self, stats: &ActorStats) {
         stats.active.store(false, Ordering::Relaxed);

@@ -1,6 +1,11 @@
-//! The supervisor at work: events of children in, decisions out.
+//! Handles the events of an actor's children and executes supervision decisions.
 //!
-//! It runs in the supervising actor's task, between messages and also while a handler awaits.
+//! This code runs in the supervisor's task, both between messages and while a handler is suspended.
+//!
+//! # Design
+//!
+//! An escalation gives the parent's running handler only a limited grace period. Waiting for the
+//! handler indefinitely would leave the failed child without a decision.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -16,31 +21,26 @@ use crate::failure::{Failure, suppress_panic};
 use crate::signal::Signal;
 use crate::supervision::{Directive, RestartType, Scope, decide_with_resumable};
 
-/// Handles what children reported since the last time.
+/// Handles all pending events from the children of `parent`.
 pub(crate) fn handle_child_events(parent: &dyn AnyCell) {
     let events = {
         let mut control = parent.header().control.lock();
         parent.header().clear_flags(flag::CHILD_EVENTS);
         control.take_events()
     };
-    for ChildEvent {
-        child,
-        name,
-        kind: what,
-    } in events
-    {
-        match what {
+    for ChildEvent { child, name, kind } in events {
+        match kind {
             ChildEventKind::Failed {
                 failure,
                 resumable,
-                stopping: ending,
+                stopping,
             } => {
                 let pending = PendingFailure {
                     child,
                     name,
                     failure,
                     resumable,
-                    stopping: ending,
+                    stopping,
                 };
                 on_child_failed(parent, pending);
             }
@@ -51,8 +51,8 @@ pub(crate) fn handle_child_events(parent: &dyn AnyCell) {
                 advance_group_restart(parent, |group| (group.on_started(child), None))
             }
             ChildEventKind::Terminated(reason) => {
-                // An ending instance is told nothing more; a path for each level of a deep tree
-                // would make its stop quadratic.
+                // A stopping instance receives no signals. Building a path at every level would
+                // make stopping a deep tree take quadratic time.
                 if !parent.header().has_flag(flag::CLOSING) {
                     let path = parent.header().path().child(&name);
                     queue_signal(parent, Signal::ChildStopped { path, reason });
@@ -63,7 +63,7 @@ pub(crate) fn handle_child_events(parent: &dyn AnyCell) {
     }
 }
 
-/// Moves the group restart on, if there is one; failures that had to wait follow when it is done.
+/// Advances the current group restart, if any. Once it completes, handles the deferred failures.
 fn advance_group_restart(
     parent: &dyn AnyCell,
     update: impl FnOnce(&mut GroupRestart) -> (GroupRestartStep, RemovedMember),
@@ -88,14 +88,14 @@ fn advance_group_restart(
         return;
     };
     suppress_panic(move || drop(group));
-    // The first may restart a group of its own, for which the next ones have to wait again.
+    // One of these may start a new group restart, which defers the remaining ones again.
     for failure in deferred {
         on_child_failed(parent, failure);
     }
 }
 
 fn on_child_failed(parent: &dyn AnyCell, failure: PendingFailure) {
-    // What is not handed on comes out of the lock, too.
+    // Owned outside the closure, so that the failure is not dropped under the lock.
     let mut failure = Some(failure);
     let child = with_children(parent, |children| {
         let pending = failure.as_mut()?;
@@ -104,9 +104,9 @@ fn on_child_failed(parent: &dyn AnyCell, failure: PendingFailure) {
             .filter(|existing| existing.header().id == pending.child)?;
         pending.stopping |= child.header().has_flag(flag::STOP);
         match &children.group_restart {
-            // No group waits for one that is to end, nor it for the group.
+            // A child that is already stopping is handled independently of any group restart.
             _ if pending.stopping => Some(child),
-            // It is about to be halted anyway.
+            // The child is about to be halted anyway.
             Some(group) if group.contains(pending.child) && !group.is_starting() => None,
             Some(group) if !group.contains(pending.child) => {
                 children.deferred_failures.extend(failure.take());
@@ -120,7 +120,7 @@ fn on_child_failed(parent: &dyn AnyCell, failure: PendingFailure) {
     }
 }
 
-/// Decides about a failure and carries the decision out.
+/// Applies the parent's strategy to a child's failure, and executes the resulting directive.
 fn apply_strategy(parent: &dyn AnyCell, child: &Arc<dyn AnyCell>, pending: &PendingFailure) {
     let (header, failure) = (child.header(), &pending.failure);
     if header.spec.restart == RestartType::Temporary {
@@ -131,7 +131,7 @@ fn apply_strategy(parent: &dyn AnyCell, child: &Arc<dyn AnyCell>, pending: &Pend
     let Some((strategy, history)) = with_children(parent, |children| {
         let history = children.history_mut(header);
         let history = match pending.stopping {
-            // Not changed by it.
+            // The failure of a stopping child does not change the history.
             true => history.clone(),
             false => std::mem::take(history),
         };
@@ -148,7 +148,8 @@ fn apply_strategy(parent: &dyn AnyCell, child: &Arc<dyn AnyCell>, pending: &Pend
         environment.uptime(),
         environment.jitter(),
     );
-    // What is to end is not started again, and nobody fails for it; it may still go on to its end.
+    // A stopping child is not restarted and does not escalate, but it may be resumed to drain its
+    // mailbox.
     let directive = match directive {
         Directive::Restart { .. } | Directive::Escalate if pending.stopping => Directive::Stop,
         directive => directive,
@@ -161,7 +162,7 @@ fn apply_strategy(parent: &dyn AnyCell, child: &Arc<dyn AnyCell>, pending: &Pend
         Directive::Resume => send_command(&**child, Command::Resume),
         Directive::Stop => send_command(&**child, Command::Terminate),
         Directive::Escalate => escalate(parent, header, failure.clone()),
-        Directive::Restart { delay: after } => {
+        Directive::Restart { delay } => {
             let path = header.path();
             let signal = Signal::ChildRestarted {
                 path,
@@ -170,15 +171,15 @@ fn apply_strategy(parent: &dyn AnyCell, child: &Arc<dyn AnyCell>, pending: &Pend
             };
             queue_signal(parent, signal);
             match strategy.scope() {
-                Scope::OneForOne => send_command(&**child, Command::Restart { delay: after }),
-                scope => restart_group(parent, child, scope, after),
+                Scope::OneForOne => send_command(&**child, Command::Restart { delay }),
+                scope => restart_group(parent, child, scope, delay),
             }
         }
     }
 }
 
-/// Lets the parent fail for a child: at once, or when its handler is done, which has the grace that
-/// it would have for a sibling's sake.
+/// Fails `parent` with a child's failure. A running handler may finish first, within the same grace
+/// period as in a group restart.
 fn escalate(parent: &dyn AnyCell, child: &CellHeader, failure: Failure) {
     let superseded = with_children(parent, |children| children.escalate(failure));
     parent.header().set_flags(flag::SIGNALS);
@@ -222,7 +223,8 @@ fn queue_signal(parent: &dyn AnyCell, signal: Signal) {
     drop(superseded);
 }
 
-/// Under the lock: nothing of the user's is run or dropped by `act`, it returns what is to go.
+/// Calls `f` under the `children` lock. `f` must not run or drop user code; it should return any
+/// values that need to be dropped.
 fn with_children<T>(parent: &dyn AnyCell, f: impl FnOnce(&mut Children) -> T) -> Option<T> {
     parent
         .header()
@@ -232,8 +234,8 @@ fn with_children<T>(parent: &dyn AnyCell, f: impl FnOnce(&mut Children) -> T) ->
         .map(|children| f(children))
 }
 
-/// Stops the children in reverse order, each with its own grace; independent ones, and those of an
-/// actor that is killed, all at once.
+/// Stops the children in reverse start order, each within its own grace period. Independent
+/// children are stopped concurrently. If `parent` is killed, all remaining children are killed.
 pub(crate) async fn stop_children(parent: &dyn AnyCell) {
     let (cells, concurrently, deferred_drop) = {
         let mut children = parent.header().children.lock();
@@ -268,7 +270,7 @@ pub(crate) async fn stop_children(parent: &dyn AnyCell) {
             if parent.header().has_flag(flag::CHILD_EVENTS) {
                 handle_child_events(parent);
             }
-            // It yields, so a kill that comes now must not end in giving it up.
+            // The parent is evidently not stuck, so a kill that arrives now must not abandon it.
             termination::cancel_grace_timer(parent);
             if is_running {
                 Poll::Pending

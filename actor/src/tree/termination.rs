@@ -1,4 +1,10 @@
-//! From asking to forcing: stop, after its grace kill, after that one's grace give up.
+//! Actor termination. A stop escalates to a kill when its grace period expires, and a killed actor
+//! is abandoned when the kill grace period expires.
+//!
+//! # Design
+//!
+//! An actor's name is freed before its termination becomes visible, because code that waits for the
+//! termination often spawns a replacement under the same name.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -11,27 +17,27 @@ use crate::signal::{StopReason, Terminated};
 use crate::sync::MutexGuard;
 use crate::time::{TimerCallback, instant_after};
 
-/// How far it has come.
+/// The stage of termination, which determines what happens when the grace period expires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StopStage {
-    /// Asked to end after what is queued; then it is killed.
+    /// The actor is draining its mailbox. On expiry it is killed.
     Stopping,
-    /// Asked to end its instance for a sibling's sake; then its handler is dropped.
+    /// The instance has been asked to stop, as in a group restart. On expiry its hook is dropped.
     Halting,
-    /// Told to end at its next await; then it is abandoned.
+    /// The actor must stop at its next await point. On expiry it is abandoned.
     Killing,
 }
 
-/// The alarm that takes the next step.
+/// The timer that escalates to the next stage when a grace period expires.
 struct GraceTimer {
     cell: Weak<dyn AnyCell>,
     stage: StopStage,
-    /// Whether this is still the ladder that the actor stands on.
+    /// The sequence number, used to detect that this timer has been replaced or canceled.
     seq: u32,
 }
 
-/// Gives the actor its grace for this rung, and raises the flag that tells it; replaces the ladder
-/// it may stand on. An actor that has ended stands on none.
+/// Starts the grace period for `stage` and sets `flag`, replacing any active grace timer. Leaves no
+/// timer behind if the actor has already terminated.
 pub(crate) fn start_grace_period(cell: &Arc<dyn AnyCell>, stage: StopStage, flag: u16) {
     let control = cell.header().control.lock();
     enter_stage(cell, control, stage, flag);
@@ -40,7 +46,8 @@ pub(crate) fn start_grace_period(cell: &Arc<dyn AnyCell>, stage: StopStage, flag
     }
 }
 
-/// Flag and ladder change together, so that an actor that sees the one can leave the other.
+/// Sets the timer and the flag under one lock, so that an actor that sees the flag can always
+/// cancel the timer.
 fn enter_stage(
     cell: &Arc<dyn AnyCell>,
     mut control: MutexGuard<'_, ControlChannel>,
@@ -68,7 +75,7 @@ fn enter_stage(
     }
 }
 
-/// Takes the ladder away: the actor came down by itself.
+/// Cancels the grace period timer, because the actor has responded in time.
 pub(crate) fn cancel_grace_timer(cell: &dyn AnyCell) {
     let header = cell.header();
     let timer = header.control.lock().take_grace_timer();
@@ -99,8 +106,8 @@ impl TimerCallback for GraceTimer {
     }
 }
 
-/// Ends an actor whose task is stuck, on a thread of its own: its messages are dropped, which is
-/// the user's code and may take long, and all alarms wait for the one that rings.
+/// Abandons a stuck actor on a blocking thread. Dropping its messages runs user code that may be
+/// slow, and would delay all other timers if it ran on the timer driver.
 fn spawn_abandon(cell: &Arc<dyn AnyCell>) {
     let stuck = Arc::clone(cell);
     match cell.header().environment.runtime() {
@@ -109,7 +116,7 @@ fn spawn_abandon(cell: &Arc<dyn AnyCell>) {
     }
 }
 
-/// Ends an actor whose task is stuck, and its children with it.
+/// Terminates an actor whose task is stuck, and kills its children.
 fn abandon(cell: &dyn AnyCell) {
     let header = cell.header();
     let children = header
@@ -117,26 +124,30 @@ fn abandon(cell: &dyn AnyCell) {
         .lock()
         .as_ref()
         .map(|children| children.in_start_order());
-    // If its task ever goes on, it is to end, also where it was only to restart for a sibling.
+    // If the task ever resumes it must terminate, even if it was only being halted for a restart.
     header.set_flags(flag::KILL);
     if !finalize(cell, &StopReason::Abandoned) {
         return;
     }
-    tracing::error!(actor = %header.path(), "abandoned: its handler does not yield");
+    tracing::error!(
+        actor = %header.path(),
+        "actor abandoned: its handler does not yield within the kill grace period"
+    );
     let children = children.into_iter().flatten().rev();
     children.for_each(|child| child.kill());
 }
 
-/// Ends an actor for good; true for the one call that did.
+/// Marks the actor as terminated. Returns `false`, and does nothing, on all but the first call.
 ///
-/// What is queued becomes dead letters and its asks end `Stopped`; the name is free, then watchers
-/// and parent are told. Of an actor that is given up, what its task has taken or stashed is counted
-/// too; to drop it and to tell its asks is left to that task, and so is the message in hand.
+/// Queued messages become dead letters, and their asks return `Stopped`. The actor's name is freed
+/// before its watchers and parent are notified. For an abandoned actor, the messages that its task
+/// has dequeued or stashed are counted too, but that task remains responsible for dropping them,
+/// failing their asks and dealing with the current message.
 pub(crate) fn finalize(cell: &dyn AnyCell, reason: &StopReason) -> bool {
     let header = cell.header();
     let abandoned = matches!(reason, StopReason::Abandoned);
     {
-        // Its lock first: who finds the actor ended and then looks for it there finds it.
+        // Lock the list first, so that a thread that sees `FINALIZING` also finds the list entry.
         let mut abandoned_list = abandoned.then(|| header.environment.abandoned.lock());
         if header.set_flags(flag::FINALIZING) != 0 {
             return false;
@@ -151,18 +162,18 @@ pub(crate) fn finalize(cell: &dyn AnyCell, reason: &StopReason) -> bool {
         cell.record_abandoned_messages();
     }
     detach_from_parent(header, reason.clone());
-    // Only now, so that who learns of the end can start another one of that name.
+    // Publish the termination only after detaching, so that a watcher can reuse the name at once.
     let terminated = Watchers::Terminated(reason.clone());
     let watchers = std::mem::replace(&mut *header.watchers.lock(), terminated);
     cancel_grace_timer(cell);
-    // Notices that came before others could see the end.
+    // Drain the signals that were queued before the termination became visible.
     cell.drain_mailbox();
     if let Watchers::Alive(Some(watchers)) = watchers {
         let path = header.path();
         for callback in watchers.into_values() {
             let (path, reason) = (path.clone(), reason.clone());
             let id = header.id;
-            // It may drop a message for a watcher that has ended, too.
+            // If the watcher has terminated too, the callback drops its message, which may panic.
             suppress_panic(|| callback(Terminated { id, path, reason }));
         }
     }
@@ -174,7 +185,7 @@ pub(crate) fn finalize(cell: &dyn AnyCell, reason: &StopReason) -> bool {
     true
 }
 
-/// Adds the actor's counts to those of all that have ended.
+/// Adds the actor's counters to the system's totals for terminated actors.
 fn add_to_totals(header: &CellHeader) {
     let (totals, stats) = (&header.environment.totals, &header.stats);
     let add = |total: &AtomicU64, count: u64| total.fetch_add(count, Ordering::Release);
@@ -186,7 +197,7 @@ fn add_to_totals(header: &CellHeader) {
     );
 }
 
-/// Posts an event to the control lane of the parent.
+/// Sends an event to the parent's control channel and wakes the parent.
 pub(crate) fn notify_parent(header: &CellHeader, kind: ChildEventKind) {
     let Some(parent) = &header.parent else { return };
     push_child_event(header, &**parent, kind);
@@ -203,9 +214,9 @@ fn push_child_event(header: &CellHeader, parent: &dyn AnyCell, kind: ChildEventK
     parent.header().set_flags(flag::CHILD_EVENTS);
 }
 
-/// Takes the actor out of its parent's children, adds its counts to those of the ended and posts
-/// its end in one step: a parent that finds the child gone also finds the event, and who reads the
-/// totals first and looks at the tree second counts nobody twice.
+/// Removes the actor from its parent, adds its counters to the totals and sends its `Terminated`
+/// event, all under one lock. A parent that finds the child gone thus also finds the event, and a
+/// reader of the totals that then walks the tree never counts an actor twice.
 fn detach_from_parent(header: &CellHeader, reason: StopReason) {
     let Some(parent) = &header.parent else {
         add_to_totals(header);
@@ -220,6 +231,6 @@ fn detach_from_parent(header: &CellHeader, reason: StopReason) {
         push_child_event(header, &**parent, ChildEventKind::Terminated(reason));
         child
     };
-    // Dropped after the lock, as it may be the last reference to the cell.
+    // Dropped outside the lock, because it may be the last reference to the cell.
     drop(child);
 }

@@ -1,4 +1,5 @@
-//! Whether an actor that is to end waits for one that starts again only after that end.
+//! Detects deadlocks in group restarts, where a stopping actor waits for a reply from an actor that
+//! cannot restart until the first has stopped.
 
 use std::sync::Arc;
 
@@ -7,12 +8,13 @@ use super::header::flag;
 use crate::id::ActorId;
 use crate::refs::AnyActor;
 
-/// Through how many actors that wait for each other it looks; whoever waits further off has its
-/// grace.
+/// The maximum number of actors to visit in the wait-for graph. A deadlock that involves more is
+/// resolved when the grace period expires.
 const MAX_VISITED_ACTORS: usize = 64;
 
-/// Whether the grace of this actor would only pass: its handler waits for an answer that can't come
-/// before it has ended, since who could give it is halted for the same group.
+/// Returns whether this stopping actor's handler is waiting, directly or transitively, for an actor
+/// that is halted in the same group restart. The reply cannot arrive before this actor has stopped,
+/// so waiting for the grace period would be pointless.
 pub(crate) fn is_deadlocked(cell: &dyn AnyCell) -> bool {
     let header = cell.header();
     if !header.has_flag(flag::HALT | flag::STOP) {
@@ -37,8 +39,7 @@ pub(crate) fn is_deadlocked(cell: &dyn AnyCell) -> bool {
     false
 }
 
-/// Who has no instance and waits for the end of a group of which this actor, or one above it, is a
-/// member.
+/// Returns the halted members of every group restart that includes this actor or an ancestor.
 fn halted_group_members(cell: &dyn AnyCell) -> Vec<ActorId> {
     let mut halted = Vec::new();
     let mut header = cell.header();
@@ -54,7 +55,8 @@ fn halted_group_members(cell: &dyn AnyCell) -> Vec<ActorId> {
     halted
 }
 
-/// Lets those above look again, who may wait for one that has just begun to wait.
+/// Wakes the ancestors that are halting, so that they repeat the deadlock check now that `cell` has
+/// started waiting for another actor.
 pub(crate) fn wake_halting_ancestors(cell: &dyn AnyCell) {
     let mut header = cell.header();
     while let Some(parent) = &header.parent {

@@ -1,19 +1,19 @@
-//! For whom an actor waits, which `inspect()` shows.
+//! Tracks the actors that an actor is waiting for, for `inspect()` and deadlock detection.
 
 use std::sync::Arc;
 
 use crate::refs::AnyActor;
 
-/// Whom it waits for, in the order in which it began to.
+/// The actors that an actor is waiting for, in the order in which the waits began.
 ///
-/// That is nearly always nobody or one, which takes no more memory than an optional reference;
-/// several when a handler joins asks.
+/// There is almost always at most one, which takes no more memory than an optional reference. There
+/// are several when a handler joins multiple asks.
 pub(crate) enum WaitTargets {
     One(Arc<dyn AnyActor>),
     Many(Option<Box<TargetList>>),
 }
 
-/// Two or more.
+/// Two or more wait targets.
 pub(crate) struct TargetList(Vec<Arc<dyn AnyActor>>);
 
 impl Default for WaitTargets {
@@ -34,8 +34,8 @@ impl WaitTargets {
         };
     }
 
-    /// Takes one of them out, by its address; it is handed over so that it is dropped outside the
-    /// lock.
+    /// Removes the target with this `address`, and returns it so that the caller can drop it
+    /// outside the lock.
     pub(crate) fn remove(&mut self, address: usize) -> Option<Arc<dyn AnyActor>> {
         match self {
             Self::One(target) if address_of(target) == address => {
@@ -61,7 +61,7 @@ impl WaitTargets {
         }
     }
 
-    /// All for whom it waits.
+    /// Returns all targets.
     pub(crate) fn as_slice(&self) -> &[Arc<dyn AnyActor>] {
         match self {
             Self::One(target) => std::slice::from_ref(target),
@@ -69,7 +69,7 @@ impl WaitTargets {
         }
     }
 
-    /// Whom it has waited for the longest.
+    /// Returns the target that the actor has been waiting for the longest.
     pub(crate) fn first(&self) -> Option<&Arc<dyn AnyActor>> {
         match self {
             Self::One(target) => Some(target),
@@ -78,7 +78,7 @@ impl WaitTargets {
     }
 }
 
-/// What tells one way to an actor from another while somebody holds it.
+/// Returns the address of `target`, which identifies that reference for as long as it is held.
 fn address_of(target: &Arc<dyn AnyActor>) -> usize {
     Arc::as_ptr(target).addr()
 }

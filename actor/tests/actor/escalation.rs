@@ -1,4 +1,4 @@
-//! What is told of an actor whose failure escalates.
+//! The stop reason of an actor whose failure is escalated.
 
 use greenroom::prelude::*;
 use greenroom::supervision::{OnFailure, Strategy};

@@ -1,4 +1,4 @@
-//! A stage for tests: players that do what they are told, and a log of what happened to them.
+//! Shared test support: a scriptable `TestActor` and a `Harness` that logs its lifecycle events.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
@@ -12,7 +12,7 @@ use greenroom::supervision::{RestartType, Strategy};
 use greenroom_resilience::backoff::{Backoff, Jitter};
 use parking_lot::Mutex;
 
-/// How one start of a player goes; what is not scripted goes well.
+/// The behavior of one start of a `TestActor`. Starts that are not scripted succeed.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum StartBehavior {
     Succeeds,
@@ -22,26 +22,26 @@ pub(crate) enum StartBehavior {
     FactoryPanics,
 }
 
-/// What a player is told to do.
+/// The message type of `TestActor`.
 pub(crate) enum Command {
     /// Logs `NAME N`.
     Log(u32),
     Fail,
     Panic,
-    /// `ctx.stop()`.
+    /// Calls `ctx.stop()`.
     Finish,
-    /// Logs `NAME works`, awaits, and logs `NAME worked`.
+    /// Logs `NAME works`, sleeps for the duration, and logs `NAME worked`.
     Work(Duration),
-    /// Answers with the number of its instance, from 1.
+    /// Replies with the instance number, which starts at 1 and increases on each restart.
     GetInstance(Reply<u32>),
-    /// Anything else.
+    /// Runs a closure in the handler. See `exec`.
     Exec(Script),
 }
 
 type Script =
     Box<dyn for<'a> FnOnce(&'a mut Context<TestActor>) -> BoxFuture<'a, ActorResult> + Send>;
 
-/// A message that runs `script` in the handler.
+/// Returns a command that runs `script` in the handler.
 pub(crate) fn exec<F>(script: F) -> Command
 where
     F: for<'a> FnOnce(&'a mut Context<TestActor>) -> BoxFuture<'a, ActorResult> + Send + 'static,
@@ -49,7 +49,7 @@ where
     Command::Exec(Box::new(script))
 }
 
-/// A part: a name, how it is supervised, and its children.
+/// The specification of a `TestActor`: its name, supervision settings and children.
 #[derive(Clone)]
 pub(crate) struct TestActorSpec {
     pub(crate) name: &'static str,
@@ -99,14 +99,14 @@ impl TestActorSpec {
         self
     }
 
-    /// How long its `stopped` hook takes.
+    /// Sets the time that the `stopped` hook takes.
     pub(crate) fn stop_delay(mut self, duration: Duration) -> Self {
         self.stop_delay = duration;
         self
     }
 }
 
-/// The log, and the references of all players by name.
+/// A shared event log, and the references of all test actors by name.
 #[derive(Clone, Default)]
 pub(crate) struct Harness {
     log: Arc<Mutex<Vec<String>>>,
@@ -118,12 +118,12 @@ impl Harness {
         self.log.lock().push(line.into());
     }
 
-    /// All lines since the last call.
+    /// Removes and returns all logged lines.
     pub(crate) fn take_log(&self) -> Vec<String> {
         std::mem::take(&mut *self.log.lock())
     }
 
-    /// The lines that end with one of these words, since the last call.
+    /// Clears the log and returns the lines that end with one of `suffixes`.
     pub(crate) fn take_matching(&self, suffixes: &[&str]) -> Vec<String> {
         let mut lines = self.take_log();
         lines.retain(|line| suffixes.iter().any(|suffix| line.ends_with(suffix)));
@@ -142,20 +142,20 @@ impl Harness {
         self.actors
             .lock()
             .get(name)
-            .expect("it was spawned")
+            .expect("an actor with this name was spawned")
             .clone()
     }
 
-    /// Sends one player one message; it must have room.
+    /// Sends `command` to the actor `name`. Panics if the actor has stopped or its mailbox is full.
     pub(crate) fn tell(&self, name: &str, command: Command) {
-        self.actor(name).try_tell(command).expect("it is there");
+        self.actor(name).try_tell(command).expect("tell succeeds");
     }
 
     pub(crate) async fn instance(&self, name: &str) -> u32 {
         self.actor(name)
             .ask(Command::GetInstance)
             .await
-            .expect("it answers")
+            .expect("actor replies")
     }
 
     pub(crate) fn factory(
@@ -183,7 +183,7 @@ impl Harness {
         }
     }
 
-    /// Spawns a player, and with it its children.
+    /// Spawns the actor that `spec` describes, along with its children.
     pub(crate) async fn spawn(&self, system: &System, spec: &TestActorSpec) -> ActorRef<Command> {
         let spawn = system
             .spawn(spec.name, self.factory(spec))
@@ -192,7 +192,7 @@ impl Harness {
             Some(grace) => spawn.stop_grace(grace),
             None => spawn,
         };
-        let actor = spawn.await.expect("it starts");
+        let actor = spawn.await.expect("actor starts");
         self.actors.lock().insert(spec.name, actor.clone());
         actor
     }
@@ -247,8 +247,8 @@ impl Actor for TestActor {
     async fn handle(&mut self, command: Command, ctx: &mut Context<Self>) -> ActorResult {
         match command {
             Command::Log(number) => self.log(number),
-            Command::Fail => return Err(Failure::message("told to")),
-            Command::Panic => panic!("told to"),
+            Command::Fail => return Err(Failure::message("injected failure")),
+            Command::Panic => panic!("injected failure"),
             Command::Finish => ctx.stop(),
             Command::Work(duration) => {
                 self.log("works");
@@ -265,7 +265,7 @@ impl Actor for TestActor {
         match signal {
             Signal::Terminated(terminated) => {
                 self.log(format!(
-                    "hears {} ended: {}",
+                    "observes {} ended: {}",
                     terminated.path.name(),
                     terminated.reason
                 ));
@@ -273,12 +273,12 @@ impl Actor for TestActor {
             Signal::ChildRestarted {
                 path, count: times, ..
             } => {
-                self.log(format!("hears {} restarted: {times}", path.name()));
+                self.log(format!("observes {} restarted: {times}", path.name()));
             }
             Signal::ChildStopped { path, reason } => {
-                self.log(format!("hears {} stopped: {reason}", path.name()));
+                self.log(format!("observes {} stopped: {reason}", path.name()));
             }
-            other => self.log(format!("hears {other:?}")),
+            other => self.log(format!("observes {other:?}")),
         }
         Ok(())
     }
@@ -292,7 +292,7 @@ impl Actor for TestActor {
     }
 }
 
-/// 10 ms before each restart, and no luck involved.
+/// Returns a constant 10 ms restart backoff without jitter.
 pub(crate) fn short_backoff() -> Backoff {
     Backoff::exponential(ms(10)..=ms(10)).jitter(Jitter::None)
 }
@@ -317,12 +317,12 @@ pub(crate) fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-/// Lets everyone run until this much virtual time has passed.
+/// Sleeps for `duration`. On a paused clock, all other tasks run until they are idle first.
 pub(crate) async fn sleep(duration: Duration) {
     tokio::time::sleep(duration).await;
 }
 
-/// Polls once, and says whether it has to wait.
+/// Polls `future` once and returns whether it is pending.
 pub(crate) async fn is_pending<F: Future + Unpin>(future: &mut F) -> bool {
     std::future::poll_fn(|cx| Poll::Ready(Pin::new(&mut *future).poll(cx).is_pending())).await
 }

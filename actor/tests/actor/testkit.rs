@@ -1,4 +1,4 @@
-//! The test kit's own promises: faults happen where they are planned, and nothing is uncounted.
+//! The test kit: injected faults affect only the chosen messages, and every loss is counted.
 #![cfg(feature = "testkit")]
 
 use std::time::Duration;
@@ -17,7 +17,7 @@ fn injected_fault_affects_only_the_chosen_message() {
         faults.delay(4, Duration::from_secs(1));
         let mut dead_letters = DeadLetterProbe::new(&system);
         for number in 1..=5 {
-            faulty.tell(number).await.expect("room");
+            faulty.tell(number).await.expect("tell succeeds");
         }
         for number in [1, 5, 4] {
             assert_eq!(probe.expect().await, number);

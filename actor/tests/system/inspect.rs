@@ -1,4 +1,4 @@
-//! What `inspect()` shows.
+//! The snapshots that `System::inspect` returns.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use futures::stream::FuturesUnordered;
 use greenroom::ActorState;
 use greenroom::prelude::*;
 
-/// Asks a peer that answers late, or never.
+/// Spawns children, and sends asks to peers that reply slowly.
 struct TreeActor;
 
 enum Msg {
@@ -37,7 +37,7 @@ impl Actor for TreeActor {
                 reply.send(());
             }
             Msg::Sleep => tokio::time::sleep(Duration::from_secs(1)).await,
-            Msg::Fail => return Err(Failure::message("told to")),
+            Msg::Fail => return Err(Failure::message("injected failure")),
         }
         Ok(())
     }
@@ -45,7 +45,7 @@ impl Actor for TreeActor {
 
 async fn spawn_child(parent: &ActorRef<Msg>, name: &'static str) -> ActorRef<Msg> {
     let response = parent.ask(|reply| Msg::Spawn(name, reply)).await;
-    response.expect("the name is free")
+    response.expect("name is unused")
 }
 
 #[tokio::test(start_paused = true)]
@@ -54,12 +54,12 @@ async fn snapshot_shows_tree_counters_and_pending_asks() {
     let top = system
         .spawn("top", || TreeActor)
         .await
-        .expect("the name is free");
+        .expect("name is unused");
     let (a, b) = (spawn_child(&top, "a").await, spawn_child(&top, "b").await);
-    a.tell(Msg::Fail).await.expect("room");
-    a.tell(Msg::Ask(b.clone())).await.expect("room");
+    a.tell(Msg::Fail).await.expect("tell succeeds");
+    a.tell(Msg::Ask(b.clone())).await.expect("tell succeeds");
     tokio::time::sleep(Duration::from_millis(500)).await;
-    b.try_tell(Msg::Fail).expect("room");
+    b.try_tell(Msg::Fail).expect("tell succeeds");
     let snapshot = system.inspect();
     let paths: Vec<_> = snapshot
         .actors
@@ -74,10 +74,10 @@ async fn snapshot_shows_tree_counters_and_pending_asks() {
         .collect();
     assert_eq!(depths, [0, 1, 2, 2]);
     assert_eq!(snapshot.find("/user/top").map(|top| top.handled), Some(2));
-    let a = snapshot.find("/user/top/a").expect("it is there");
+    let a = snapshot.find("/user/top/a").expect("actor is listed");
     assert_eq!((a.failed, a.restarts, a.state), (1, 1, ActorState::Running));
     assert_eq!(a.waits_for, Some(b.path()));
-    let b = snapshot.find("/user/top/b").expect("it is there");
+    let b = snapshot.find("/user/top/b").expect("actor is listed");
     assert_eq!(
         (b.mailbox_len, b.mailbox_capacity, b.waits_for.clone()),
         (1, 1_024, None)
@@ -98,27 +98,30 @@ async fn snapshot_shows_tree_counters_and_pending_asks() {
 async fn actor_awaiting_several_asks_is_waiting_until_the_last_reply() {
     let system = System::new("seen");
     let spawn = |name| system.spawn(name, || TreeActor);
-    let a = spawn("a").await.expect("the name is free");
+    let a = spawn("a").await.expect("name is unused");
     let (fast, slow) = (spawn("quick").await, spawn("slow").await);
-    let (fast, slow) = (fast.expect("it starts"), slow.expect("it starts"));
+    let (fast, slow) = (fast.expect("actor starts"), slow.expect("actor starts"));
     let waits_for = || {
         let snapshot = system.inspect();
-        let waits_for = &snapshot.find("/user/a").expect("it is there").waits_for;
+        let waits_for = &snapshot.find("/user/a").expect("actor is listed").waits_for;
         waits_for.as_ref().map(ToString::to_string)
     };
     for peers in [[&slow, &fast], [&fast, &slow]] {
         let peers: Vec<_> = peers.into_iter().cloned().collect();
-        // It answers a second later for it.
-        slow.tell(Msg::Sleep).await.expect("room");
-        a.tell(Msg::AskAll(peers)).await.expect("room");
+        // Delays the reply of `slow` by one second.
+        slow.tell(Msg::Sleep).await.expect("tell succeeds");
+        a.tell(Msg::AskAll(peers)).await.expect("tell succeeds");
         tokio::time::sleep(Duration::from_millis(500)).await;
-        assert!(waits_for().is_some(), "for both, of which one is shown");
+        assert!(
+            waits_for().is_some(),
+            "one of the two targets should be shown"
+        );
         tokio::time::sleep(Duration::from_secs(1)).await;
         let remaining = waits_for();
         assert_eq!(
             remaining.as_deref(),
             Some("/user/slow"),
-            "quick has answered"
+            "the fast peer should have replied"
         );
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(waits_for(), None);
@@ -128,16 +131,16 @@ async fn actor_awaiting_several_asks_is_waiting_until_the_last_reply() {
 #[tokio::test(start_paused = true)]
 async fn busy_time_is_extrapolated_from_sampled_messages() {
     let system = System::new("seen");
-    let a = system.spawn("a", || TreeActor).await.expect("it starts");
+    let a = system.spawn("a", || TreeActor).await.expect("actor starts");
     for _ in 0..100 {
-        a.ask(Msg::SlowReply).await.expect("an answer after 1 s");
+        a.ask(Msg::SlowReply).await.expect("actor replies");
     }
     let snapshot = system.inspect();
-    let a = snapshot.find("/user/a").expect("it is there");
+    let a = snapshot.find("/user/a").expect("actor is listed");
     assert_eq!(a.busy_time, Duration::from_secs(100));
 }
 
-/// Takes 10 ms for each message.
+/// Takes 10 ms to handle each message.
 struct Slow;
 
 impl Actor for Slow {
@@ -152,7 +155,7 @@ impl Actor for Slow {
 #[tokio::test(start_paused = true)]
 async fn snapshot_reports_queue_wait_time() {
     let system = System::new("waits");
-    let slow = system.spawn("slow", || Slow).await.expect("it starts");
+    let slow = system.spawn("slow", || Slow).await.expect("actor starts");
     let wait = || {
         system
             .inspect()
@@ -162,12 +165,12 @@ async fn snapshot_reports_queue_wait_time() {
     assert_eq!(wait(), None);
     for _ in 0..100 {
         for _ in 0..4 {
-            slow.try_tell(()).expect("room");
+            slow.try_tell(()).expect("tell succeeds");
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    let waited = wait().expect("one visit in 64 is looked at");
+    let waited = wait().expect("one time slice in 64 is sampled");
     let range = Duration::from_millis(10)..=Duration::from_millis(40);
     assert!(range.contains(&waited), "{waited:?}");
-    system.shutdown().await.expect("an orderly end");
+    system.shutdown().await.expect("clean shutdown");
 }

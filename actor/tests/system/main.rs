@@ -1,4 +1,4 @@
-//! The system as a whole: looking at it, and the phases of its shutdown.
+//! System-level tests: inspection, metrics, tracing, HTTP and tower integration, and shutdown.
 
 mod inspect;
 #[cfg(feature = "metrics")]

@@ -1,4 +1,4 @@
-//! Metrics: each that is documented is reported, by its name and labels, and says what is so.
+//! Every documented metric is reported with the right name, labels and value.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -8,7 +8,7 @@ use greenroom::prelude::*;
 use metrics::{Counter, CounterFn, Gauge, GaugeFn, Histogram, Key, KeyName, Metadata, Recorder};
 use metrics::{SharedString, Unit, set_default_local_recorder};
 
-/// Keeps the last value of each series, by `kind name{label=value,..}`.
+/// Stores the latest value of each series, keyed by `kind name{label=value,..}`.
 #[derive(Clone, Default)]
 struct TestRecorder(Arc<Mutex<BTreeMap<String, f64>>>);
 
@@ -16,29 +16,29 @@ struct SeriesHandle(TestRecorder, String);
 
 impl SeriesHandle {
     fn store(&self, value: f64) {
-        let mut series = self.0.0.lock().expect("nobody panics with it");
+        let mut series = self.0.0.lock().expect("lock is not poisoned");
         series.insert(self.1.clone(), value);
     }
 }
 
 impl CounterFn for SeriesHandle {
     fn increment(&self, _: u64) {
-        panic!("counts are absolute");
+        panic!("counters should be set with `absolute`");
     }
 
     fn absolute(&self, value: u64) {
-        // As recorders do: one that was too high once stays so.
+        // Like real recorders, never decrease a counter, so that an overcount stays visible.
         self.store(self.0.value(&self.1).max(value as f64));
     }
 }
 
 impl GaugeFn for SeriesHandle {
     fn increment(&self, _: f64) {
-        panic!("gauges are set");
+        panic!("gauges should be updated with `set`");
     }
 
     fn decrement(&self, _: f64) {
-        panic!("gauges are set");
+        panic!("gauges should be updated with `set`");
     }
 
     fn set(&self, value: f64) {
@@ -57,7 +57,7 @@ impl TestRecorder {
     }
 
     fn value(&self, name: &str) -> f64 {
-        let series = self.0.lock().expect("nobody panics with it");
+        let series = self.0.lock().expect("lock is not poisoned");
         *series.get(name).unwrap_or(&-1.0)
     }
 }
@@ -97,7 +97,7 @@ impl Actor for Worker {
     async fn handle(&mut self, job: Job, ctx: &mut Context<Self>) -> ActorResult {
         match job {
             Job::Noop => {}
-            Job::Fail => return Err(Failure::message("told to")),
+            Job::Fail => return Err(Failure::message("injected failure")),
             Job::Work(duration) => tokio::time::sleep(duration).await,
             Job::Finish => ctx.stop(),
         }
@@ -107,7 +107,7 @@ impl Actor for Worker {
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Lets the time of one more report pass.
+/// Sleeps for one report interval.
 async fn wait_for_report() {
     tokio::time::sleep(REPORT_INTERVAL).await;
 }
@@ -153,7 +153,7 @@ async fn each_documented_metric_is_reported_by_name_and_labels() {
         "displaced",
         "stale",
         "lost",
-        "unsubscribed",
+        "subscriber_full",
         "shed",
         "unreachable",
         "node_lost",
@@ -162,10 +162,10 @@ async fn each_documented_metric_is_reported_by_name_and_labels() {
         let name = format!("counter greenroom_dead_letters_total{{system=shop,reason={reason}}}");
         assert_eq!(recorder.value(&name), 0.0, "{reason}");
     }
-    let count = recorder.0.lock().expect("nobody panics with it").len();
-    assert_eq!(count, 8 + reasons.len(), "no others");
-    system.shutdown().await.expect("nobody was abandoned");
-    reporter.await.expect("it ends with the system");
+    let count = recorder.0.lock().expect("lock is not poisoned").len();
+    assert_eq!(count, 8 + reasons.len(), "expected no undocumented series");
+    system.shutdown().await.expect("no actor is abandoned");
+    reporter.await.expect("reporter exits on shutdown");
 }
 
 #[tokio::test(start_paused = true)]
@@ -182,22 +182,21 @@ async fn metrics_are_accurate_and_include_terminated_actors() {
             "counter greenroom_dead_letters_total{{system=shop,reason={reason}}}"
         ))
     };
-    let a = system
-        .spawn("a", || Worker)
-        .await
-        .expect("the name is free");
+    let a = system.spawn("a", || Worker).await.expect("name is unused");
     let b = system
         .spawn("b", || Worker)
         .mailbox(|m| m.capacity(8))
         .await;
-    let b = b.expect("the name is free");
+    let b = b.expect("name is unused");
     for job in [Job::Noop, Job::Fail, Job::Noop, Job::Noop, Job::Finish] {
-        a.tell(job).await.expect("room");
+        a.tell(job).await.expect("tell succeeds");
     }
-    b.tell(Job::Work(REPORT_INTERVAL * 3)).await.expect("room");
+    b.tell(Job::Work(REPORT_INTERVAL * 3))
+        .await
+        .expect("tell succeeds");
     tokio::task::yield_now().await;
     for _ in 0..6 {
-        b.tell(Job::Noop).await.expect("room");
+        b.tell(Job::Noop).await.expect("tell succeeds");
     }
     a.terminated().await;
     wait_for_report().await;
@@ -206,7 +205,7 @@ async fn metrics_are_accurate_and_include_terminated_actors() {
     assert_eq!(
         counter("messages_handled_total"),
         4.0,
-        "of the one that has ended"
+        "messages of the terminated actor should still count"
     );
     assert_eq!(
         (
@@ -219,38 +218,31 @@ async fn metrics_are_accurate_and_include_terminated_actors() {
         (dead_letters("failed"), dead_letters("stopped")),
         (1.0, 0.0)
     );
-    assert_eq!(
-        (
-            gauge("mailbox_depth"),
-            gauge("mailbox_max_utilization_ratio")
-        ),
-        (6.0, 0.75)
-    );
+    assert_eq!(mailbox_gauges(&recorder), (6.0, 0.75));
     b.kill();
     b.terminated().await;
     wait_for_report().await;
     assert_eq!(gauge("actors"), 0.0);
-    assert_eq!(
-        (
-            gauge("mailbox_depth"),
-            gauge("mailbox_max_utilization_ratio")
-        ),
-        (0.0, 0.0)
-    );
+    assert_eq!(mailbox_gauges(&recorder), (0.0, 0.0));
     assert_eq!(
         (dead_letters("stopped"), dead_letters("killed")),
         (6.0, 1.0)
     );
-    // The last report comes with the end, not an interval later.
-    let c = system
-        .spawn("c", || Worker)
-        .await
-        .expect("the name is free");
-    c.tell(Job::Noop).await.expect("room");
-    system.shutdown().await.expect("nobody was abandoned");
-    reporter.await.expect("it ends with the system");
+    // The final report is made at shutdown, not one interval later.
+    let c = system.spawn("c", || Worker).await.expect("name is unused");
+    c.tell(Job::Noop).await.expect("tell succeeds");
+    system.shutdown().await.expect("no actor is abandoned");
+    reporter.await.expect("reporter exits on shutdown");
     assert_eq!(counter("messages_handled_total"), 5.0);
     assert_eq!(counter("actors_spawned_total"), 3.0);
+}
+
+/// Returns the mailbox depth and the maximum mailbox utilization of the system `shop`.
+fn mailbox_gauges(recorder: &TestRecorder) -> (f64, f64) {
+    (
+        recorder.value("gauge greenroom_mailbox_depth{system=shop}"),
+        recorder.value("gauge greenroom_mailbox_max_utilization_ratio{system=shop}"),
+    )
 }
 
 #[tokio::test(start_paused = true)]
@@ -261,9 +253,9 @@ async fn systems_are_distinguished_by_label() {
         let system = System::new(name);
         for number in 0..actors {
             let spawn = system.spawn(number.to_string(), || Worker);
-            spawn.await.expect("the name is free");
+            spawn.await.expect("name is unused");
         }
-        // Dropped, it reports no more.
+        // Dropping the future stops the reporting.
         let report = std::pin::pin!(system.report_metrics(Duration::ZERO));
         let timeout = std::pin::pin!(tokio::time::sleep(Duration::from_millis(5)));
         futures::future::select(report, timeout).await;
@@ -277,22 +269,19 @@ async fn actors_terminating_during_a_report_are_not_counted_twice() {
     let recorder = TestRecorder::default();
     let _guard = set_default_local_recorder(&recorder);
     let (system, rounds) = (System::new("busy"), 300);
-    // So many that to look at all takes longer than one of them lives.
+    // Enough actors that one report takes longer than a worker lives.
     for number in 0..2_000 {
         let spawn = system.spawn(format!("idle-{number}"), || Worker);
-        spawn.await.expect("the name is free");
+        spawn.await.expect("name is unused");
     }
     let work = {
         let system = system.clone();
         tokio::spawn(async move {
             for round in 0..rounds {
                 let name = round.to_string();
-                let worker = system
-                    .spawn(name, || Worker)
-                    .await
-                    .expect("the name is free");
+                let worker = system.spawn(name, || Worker).await.expect("name is unused");
                 for _ in 0..100 {
-                    worker.tell(Job::Noop).await.expect("room");
+                    worker.tell(Job::Noop).await.expect("tell succeeds");
                 }
                 worker.stop();
                 worker.terminated().await;
@@ -301,11 +290,13 @@ async fn actors_terminating_during_a_report_are_not_counted_twice() {
         })
     };
     system.report_metrics(Duration::from_millis(1)).await;
-    work.await.expect("no panic").expect("nobody was abandoned");
+    work.await
+        .expect("no panic")
+        .expect("no actor is abandoned");
     let handled = recorder.value("counter greenroom_messages_handled_total{system=busy}");
     assert_eq!(
         handled,
         f64::from(rounds * 100),
-        "and was never more on the way"
+        "the counter should never overshoot"
     );
 }

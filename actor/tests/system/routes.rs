@@ -1,4 +1,4 @@
-//! What a system shows over HTTP.
+//! The HTTP inspection routes of a system.
 
 use axum::body::{Body, to_bytes};
 use axum::http::{Request, StatusCode};
@@ -25,20 +25,29 @@ impl Echo {
 }
 
 async fn get(system: &System, path: &str) -> (StatusCode, String) {
-    let request = Request::get(path).body(Body::empty()).expect("a request");
-    let response = system.routes().oneshot(request).await.expect("an answer");
+    let request = Request::get(path)
+        .body(Body::empty())
+        .expect("valid request");
+    let response = system
+        .routes()
+        .oneshot(request)
+        .await
+        .expect("router responds");
     let status = response.status();
     let body = to_bytes(response.into_body(), usize::MAX)
         .await
-        .expect("a body");
-    (status, String::from_utf8(body.to_vec()).expect("a text"))
+        .expect("body is readable");
+    (
+        status,
+        String::from_utf8(body.to_vec()).expect("body is UTF-8"),
+    )
 }
 
 #[tokio::test]
 async fn actor_tree_is_served_as_json() {
     let system = System::new("shown");
-    let echo = system.spawn("echo", || Echo).await.expect("it starts");
-    echo.echo(1).await.expect("it answers");
+    let echo = system.spawn("echo", || Echo).await.expect("actor starts");
+    echo.echo(1).await.expect("actor replies");
     let (status, full_tree) = get(&system, "/actors").await;
     assert_eq!(status, StatusCode::OK);
     for fragment in [

@@ -23,14 +23,14 @@ impl Actor for Doubler {
 async fn service_calls_are_asks_and_fail_after_stop() {
     let system = System::new("tower");
     let doubler = system.spawn("doubler", || Doubler).await;
-    let doubler = doubler.expect("the name is free");
+    let doubler = doubler.expect("name is unused");
     let mut service = doubler.service(Double);
     let mut other = service.clone();
     poll_fn(|cx| service.poll_ready(cx))
         .await
-        .expect("it lives");
+        .expect("service is ready");
     let (four, six) = tokio::join!(service.call(2), other.call(3));
-    assert_eq!((four.expect("handled"), six.expect("handled")), (4, 6));
+    assert_eq!((four.expect("reply"), six.expect("reply")), (4, 6));
     doubler.stop();
     doubler.terminated().await;
     let ready = poll_fn(|cx| service.poll_ready(cx)).await;

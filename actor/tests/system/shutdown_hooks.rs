@@ -1,4 +1,4 @@
-//! Hooks of a shutdown, in their phases.
+//! Shutdown hooks and their phases.
 
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
@@ -10,10 +10,10 @@ use greenroom::supervision::Strategy;
 type EventLog = Arc<Mutex<Vec<&'static str>>>;
 
 fn record(log: &EventLog, event: &'static str) {
-    log.lock().expect("nobody panics with it").push(event);
+    log.lock().expect("lock is not poisoned").push(event);
 }
 
-/// Notes its end.
+/// Logs an event when it stops.
 struct Worker(EventLog);
 
 impl Actor for Worker {
@@ -24,7 +24,7 @@ impl Actor for Worker {
     }
 
     async fn stopped(&mut self, _reason: StopReason, _ctx: &mut Context<Self>) {
-        record(&self.0, "actors end");
+        record(&self.0, "actors stop");
     }
 }
 
@@ -33,7 +33,7 @@ async fn shutdown_phases_run_in_order_around_actor_stop() {
     let (system, log) = (System::new("hooks"), EventLog::default());
     let log_clone = log.clone();
     let spawn = system.spawn("worker", move || Worker(log_clone.clone()));
-    spawn.await.expect("the name is free");
+    spawn.await.expect("name is unused");
     for (phase, event) in [
         (ShutdownPhase::Close, "close"),
         (ShutdownPhase::Drain, "drain"),
@@ -48,8 +48,8 @@ async fn shutdown_phases_run_in_order_around_actor_stop() {
     }
     let (first, second) = tokio::join!(system.shutdown(), system.shutdown());
     assert!(first.is_ok() && second.is_ok(), "{first:?} {second:?}");
-    let log = log.lock().expect("nobody panics with it");
-    assert_eq!(*log, ["announce", "drain", "actors end", "close"]);
+    let log = log.lock().expect("lock is not poisoned");
+    assert_eq!(*log, ["announce", "drain", "actors stop", "close"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -57,7 +57,7 @@ async fn hanging_or_panicking_hook_is_reported_and_shutdown_continues() {
     let (system, log) = (System::new("hooks"), EventLog::default());
     let log_clone = log.clone();
     let spawn = system.spawn("worker", move || Worker(log_clone.clone()));
-    spawn.await.expect("the name is free");
+    spawn.await.expect("name is unused");
     let timeout = Duration::from_millis(50);
     system.on_shutdown(
         ShutdownPhase::Drain,
@@ -68,16 +68,16 @@ async fn hanging_or_panicking_hook_is_reported_and_shutdown_continues() {
     system.on_shutdown(ShutdownPhase::Announce, "panics", timeout, async || {
         panic!("on purpose")
     });
-    let error = system.shutdown().await.expect_err("two did not end well");
+    let error = system.shutdown().await.expect_err("two hooks fail");
     assert_eq!(error.failed_hooks, ["panics", "hangs"]);
     assert!(
         error.failure.is_none() && error.abandoned.is_empty(),
         "{error}"
     );
-    assert_eq!(*log.lock().expect("nobody panics with it"), ["actors end"]);
+    assert_eq!(*log.lock().expect("lock is not poisoned"), ["actors stop"]);
 }
 
-/// Looks, when it is dropped, whether another thread can add a hook.
+/// On drop, records whether another thread can register a hook.
 struct LockProbe(System, Arc<Mutex<Vec<bool>>>);
 
 impl Drop for LockProbe {
@@ -92,9 +92,9 @@ impl Drop for LockProbe {
             );
             let _ = sender.send(());
         });
-        // Only where it fails is this waited for.
+        // The timeout elapses only if the lock is held, which fails the test.
         let unlocked = added.recv_timeout(Duration::from_secs(5)).is_ok();
-        self.1.lock().expect("nobody panics with it").push(unlocked);
+        self.1.lock().expect("lock is not poisoned").push(unlocked);
     }
 }
 
@@ -105,12 +105,15 @@ fn hooks_of_a_dropped_runtime_are_dropped_outside_the_lock() {
             .enable_all()
             .build()
     };
-    let (first, second) = (runtime().expect("a runtime"), runtime().expect("a runtime"));
+    let (first, second) = (
+        runtime().expect("runtime builds"),
+        runtime().expect("runtime builds"),
+    );
     let (system, results) = (System::new("hooks"), Arc::default());
     let probe = LockProbe(system.clone(), Arc::clone(&results));
     system.on_shutdown(
         ShutdownPhase::Close,
-        "witness",
+        "probe",
         Duration::from_secs(1),
         async move || {
             drop(probe);
@@ -118,14 +121,14 @@ fn hooks_of_a_dropped_runtime_are_dropped_outside_the_lock() {
     );
     first.block_on(async {
         let spawn = system.spawn("worker", || Worker(EventLog::default()));
-        spawn.await.expect("the name is free");
+        spawn.await.expect("name is unused");
     });
     drop(first);
     drop(second.block_on(system.shutdown()));
-    assert_eq!(*results.lock().expect("nobody panics with it"), [true]);
+    assert_eq!(*results.lock().expect("lock is not poisoned"), [true]);
 }
 
-/// Blocks its thread until the sender is dropped, or fails.
+/// Blocks its thread until the sender is dropped, or fails, depending on the message.
 struct Faulty;
 
 enum FaultyMsg {
@@ -139,11 +142,14 @@ impl Actor for Faulty {
     async fn handle(&mut self, message: FaultyMsg, _ctx: &mut Context<Self>) -> ActorResult {
         match message {
             FaultyMsg::Block(entered, release_rx) => {
-                entered.send(()).expect("the test waits");
-                assert!(release_rx.recv().is_err(), "nothing is sent");
+                entered.send(()).expect("the test holds the receiver");
+                assert!(
+                    release_rx.recv().is_err(),
+                    "the sender should only be dropped"
+                );
                 Ok(())
             }
-            FaultyMsg::Fail => Err(Failure::message("told to")),
+            FaultyMsg::Fail => Err(Failure::message("injected failure")),
         }
     }
 }
@@ -155,8 +161,11 @@ async fn shutdown_error_reports_all_problems_together() {
         .supervision(Strategy::one_for_one().intensity(0, Duration::from_secs(1)));
     let system = system.stop_grace(grace).kill_grace(grace).build();
     let stuck = system.spawn_blocking_actor("stuck", || Faulty);
-    let stuck = stuck.await.expect("it starts");
-    let failing = system.spawn("fails", || Faulty).await.expect("it starts");
+    let stuck = stuck.await.expect("actor starts");
+    let failing = system
+        .spawn("fails", || Faulty)
+        .await
+        .expect("actor starts");
     let hook = async || panic!("on purpose");
     system.on_shutdown(
         ShutdownPhase::Close,
@@ -167,15 +176,19 @@ async fn shutdown_error_reports_all_problems_together() {
     let ((entered_tx, entered), (release, release_rx)) =
         (tokio::sync::oneshot::channel(), mpsc::channel());
     let block = FaultyMsg::Block(entered_tx, release_rx);
-    stuck.tell(block).await.expect("room");
-    entered.await.expect("it begins");
-    failing.tell(FaultyMsg::Fail).await.expect("room");
+    stuck.tell(block).await.expect("tell succeeds");
+    entered.await.expect("handler starts");
+    failing.tell(FaultyMsg::Fail).await.expect("tell succeeds");
     system.terminated().await;
-    let error = system.shutdown().await.expect_err("nothing went well");
+    let error = system
+        .shutdown()
+        .await
+        .expect_err("shutdown reports errors");
     assert_eq!(
         error.to_string(),
-        "the system had stopped: told to; abandoned, since their handlers did not yield: \
-         /user/stuck; hooks that did not end well: panics"
+        "the system stopped after a fatal error: injected failure; \
+         actors abandoned because their handlers did not yield: \
+         /user/stuck; shutdown hooks timed out or panicked: panics"
     );
     let paths: Vec<_> = error.abandoned.iter().map(|path| path.as_str()).collect();
     assert_eq!(paths, ["/user/stuck"]);

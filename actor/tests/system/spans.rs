@@ -1,4 +1,4 @@
-//! What is told to `tracing`: the span of a message where it was asked for, and failures.
+//! `tracing` output: opt-in message spans, and log events for failures and dead letters.
 
 use std::fmt::{self, Write};
 use std::sync::{Arc, Mutex};
@@ -9,10 +9,10 @@ use greenroom::supervision::RestartType;
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::set_default;
-use tracing::{Event, Metadata, Subscriber, info, info_span};
+use tracing::{Dispatch, Event, Metadata, Subscriber, info, info_span};
 use tracing_core::span::Current;
 
-/// A span that was opened.
+/// A recorded span.
 struct SpanRecord {
     metadata: &'static Metadata<'static>,
     fields: String,
@@ -24,27 +24,34 @@ struct SpanRecord {
 struct Recording {
     spans: Vec<SpanRecord>,
     entered: Vec<u64>,
-    /// Each with the span it happened in.
+    /// The id of the enclosing span and the fields of each event.
     events: Vec<(Option<u64>, String)>,
 }
 
-/// Keeps all spans and events of this thread.
+/// Records all spans and events on this thread.
 #[derive(Clone, Default)]
 struct Recorder(Arc<Mutex<Recording>>);
 
 impl Recorder {
-    fn with<T>(&self, access: impl FnOnce(&mut Recording) -> T) -> T {
-        access(&mut self.0.lock().expect("nobody panics with it"))
+    /// Records the output of this thread until the result is dropped.
+    fn install(&self) -> impl Sized + use<> {
+        // With only one dispatcher, `tracing` lets tests on other threads disable a call site.
+        let second = Dispatch::new(Self::default());
+        (second, set_default(self.clone()))
     }
 
-    /// Fields of the spans of messages, and whether they are well formed.
+    fn with<T>(&self, access: impl FnOnce(&mut Recording) -> T) -> T {
+        access(&mut self.0.lock().expect("lock is not poisoned"))
+    }
+
+    /// Returns the id and fields of each message span, and asserts that each is a root span.
     fn message_spans(&self) -> Vec<(u64, String)> {
         self.with(|recording| {
             let numbered = (1..).zip(&recording.spans);
             let messages = numbered.filter(|(_, span)| span.metadata.name() == "message");
             messages
                 .map(|(id, span)| {
-                    assert!(span.is_root, "it is linked, not nested");
+                    assert!(span.is_root, "a message span should be linked, not nested");
                     (id, span.fields.clone())
                 })
                 .collect()
@@ -55,7 +62,7 @@ impl Recorder {
         self.with(|recording| recording.spans[id as usize - 1].follows.clone())
     }
 
-    /// In which span this was noted.
+    /// Returns the span of the first event that contains `event`. Panics if there is no such event.
     fn span_of_event(&self, event: &str) -> Option<u64> {
         self.with(|recording| {
             let found = recording
@@ -72,7 +79,7 @@ struct Fields(String);
 
 impl Visit for Fields {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        write!(self.0, " {field}={value:?}").expect("a string takes all");
+        write!(self.0, " {field}={value:?}").expect("writing to a `String` cannot fail");
     }
 }
 
@@ -133,7 +140,7 @@ impl Subscriber for Recorder {
     }
 }
 
-/// Notes what it does.
+/// Emits an event before and after an await, forwards a message, replies or fails.
 struct Worker;
 
 enum Msg {
@@ -149,13 +156,13 @@ impl Actor for Worker {
     async fn handle(&mut self, message: Msg, _ctx: &mut Context<Self>) -> ActorResult {
         match message {
             Msg::Log(label) => {
-                info!("{label} begun");
+                info!("{label} started");
                 tokio::time::sleep(Duration::from_millis(1)).await;
                 info!("{label} done");
             }
             Msg::Forward(other) => other.tell(Msg::Log("forwarded")).await?,
             Msg::Get(reply) => reply.send(1),
-            Msg::Fail => return Err(Failure::message("told to")),
+            Msg::Fail => return Err(Failure::message("injected failure")),
         }
         Ok(())
     }
@@ -173,15 +180,15 @@ impl Actor for Worker {
 #[tokio::test(start_paused = true)]
 async fn message_span_follows_from_the_sender_span() {
     let recorder = Recorder::default();
-    let _recording = set_default(recorder.clone());
+    let _recording = recorder.install();
     let system = System::new("traced");
     let spawn = |name| system.spawn(name, || Worker);
-    let a = spawn("a").trace_messages().await.expect("it starts");
-    let b = spawn("b").trace_messages().await.expect("it starts");
+    let a = spawn("a").trace_messages().await.expect("actor starts");
+    let b = spawn("b").trace_messages().await.expect("actor starts");
     let sender = info_span!("sender");
     let forward = sender.in_scope(|| a.try_tell(Msg::Forward(b.clone())));
-    forward.expect("room");
-    a.try_tell(Msg::Log("alone")).expect("room");
+    forward.expect("tell succeeds");
+    a.try_tell(Msg::Log("alone")).expect("tell succeeds");
     assert_eq!(a.ask(Msg::Get).await.ok(), Some(1));
     b.stop();
     b.terminated().await;
@@ -195,7 +202,10 @@ async fn message_span_follows_from_the_sender_span() {
             .0
     };
     let forward = id_of("Forward", "/user/a");
-    let sender = sender.id().map(|id| id.into_u64()).expect("it is enabled");
+    let sender = sender
+        .id()
+        .map(|id| id.into_u64())
+        .expect("span is enabled");
     assert_eq!(recorder.follows(forward), [sender]);
     let forwarded = id_of("Log", "/user/b");
     assert_eq!(recorder.follows(forwarded), [forward]);
@@ -203,11 +213,11 @@ async fn message_span_follows_from_the_sender_span() {
     assert!(recorder.follows(unlinked).is_empty());
     id_of("Get", "/user/a");
     assert_eq!(messages.len(), 4);
-    // Also after an await, and while the other handles its own.
+    // Events stay in the right span after an await, while the other actor handles its own message.
     for (event, span) in [
-        ("alone begun", unlinked),
+        ("alone started", unlinked),
         ("alone done", unlinked),
-        ("forwarded begun", forwarded),
+        ("forwarded started", forwarded),
         ("forwarded done", forwarded),
     ] {
         assert_eq!(recorder.span_of_event(event), Some(span), "{event}");
@@ -217,13 +227,13 @@ async fn message_span_follows_from_the_sender_span() {
 #[tokio::test(start_paused = true)]
 async fn messages_have_no_span_unless_tracing_is_enabled() {
     let recorder = Recorder::default();
-    let _recording = set_default(recorder.clone());
+    let _recording = recorder.install();
     let system = System::new("untraced");
-    let a = system.spawn("a", || Worker).await.expect("it starts");
+    let a = system.spawn("a", || Worker).await.expect("actor starts");
     let sender = info_span!("sender");
     sender
         .in_scope(|| a.try_tell(Msg::Log("plain")))
-        .expect("room");
+        .expect("tell succeeds");
     a.stop();
     a.terminated().await;
     assert_eq!(recorder.message_spans(), []);
@@ -238,26 +248,26 @@ async fn child_failure_is_logged_for_every_restart_type() {
         RestartType::Temporary,
     ] {
         let recorder = Recorder::default();
-        let _recording = set_default(recorder.clone());
+        let _recording = recorder.install();
         let system = System::new("logged");
         let a = system.spawn("a", || Worker).restart(kind);
-        let a = a.await.expect("it starts");
-        a.tell(Msg::Fail).await.expect("room");
+        let a = a.await.expect("actor starts");
+        a.tell(Msg::Fail).await.expect("tell succeeds");
         a.stop();
         a.terminated().await;
-        recorder.span_of_event("child failed child=/user/a failure=told to");
+        recorder.span_of_event("child failed child=/user/a failure=injected failure");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn dead_letter_log_is_rate_limited_and_counts_suppressed_lines() {
     let recorder = Recorder::default();
-    let _recording = set_default(recorder.clone());
+    let _recording = recorder.install();
     let system = System::new("logged");
     let kill_with_queued = async |name, count| {
-        let worker = system.spawn(name, || Worker).await.expect("it starts");
+        let worker = system.spawn(name, || Worker).await.expect("actor starts");
         for _ in 0..count {
-            worker.try_tell(Msg::Log("late")).expect("room");
+            worker.try_tell(Msg::Log("late")).expect("tell succeeds");
         }
         worker.kill();
         worker.terminated().await;

@@ -1,4 +1,4 @@
-//! An argument is a field of the variant: it has a name and one type.
+//! Each argument becomes a field of the variant, so it needs a name and a concrete type.
 
 #![allow(unused)]
 

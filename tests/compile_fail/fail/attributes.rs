@@ -1,4 +1,4 @@
-//! The attributes take few arguments, each once.
+//! Unknown, invalid and duplicate attributes and attribute arguments are rejected.
 
 #![allow(unused)]
 

@@ -1,4 +1,4 @@
-//! A message is queued: neither its arguments nor its answer can borrow.
+//! Messages are queued, so their arguments and replies cannot borrow.
 
 #![allow(unused)]
 
@@ -36,7 +36,7 @@ impl Store {
         None
     }
 
-    // These are fine: what a function takes is lent to it only when it is called.
+    // These are valid: a function borrows its parameters only while it is called.
     #[message]
     async fn constant(&mut self, key: &'static str, with: fn(&str) -> usize) {}
 

@@ -1,4 +1,4 @@
-//! A hook is called by the runtime, with what the runtime has.
+//! A hook needs its attribute and a signature that the runtime can call.
 
 #![allow(unused)]
 
@@ -18,7 +18,7 @@ impl Store {
     }
 
     #[signal]
-    async fn told(&mut self, signal: &Signal) {}
+    async fn on_signal(&mut self, signal: &Signal) {}
 
     #[stopped]
     async fn close(&mut self) -> ActorResult {
@@ -54,7 +54,7 @@ impl Forgotten {
         Strategy::default()
     }
 
-    // A helper may well have the name of a hook.
+    // Valid: a helper with a different signature may share a hook's name.
     fn stopped(&self) -> bool {
         false
     }

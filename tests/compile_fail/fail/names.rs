@@ -1,4 +1,4 @@
-//! The name of a message is free on a reference, and gives a variant of its own.
+//! A message name must not be reserved, and must map to a valid, unique variant name.
 
 #![allow(unused)]
 

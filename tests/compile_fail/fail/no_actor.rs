@@ -1,4 +1,4 @@
-//! Only an actor can be spawned.
+//! Only a type that implements `Actor` can be spawned.
 
 #![allow(unused)]
 

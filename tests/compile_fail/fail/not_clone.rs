@@ -1,4 +1,4 @@
-//! An idempotent message is made anew for each attempt.
+//! An idempotent message is rebuilt for each attempt, so its arguments must be `Clone`.
 
 #![allow(unused)]
 

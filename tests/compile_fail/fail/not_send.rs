@@ -1,4 +1,4 @@
-//! What is sent crosses threads.
+//! Messages cross threads, so their arguments must be `Send`.
 
 #![allow(unused)]
 

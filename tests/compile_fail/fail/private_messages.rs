@@ -1,4 +1,4 @@
-//! Who can see an actor has to see its messages: `#[actor(pub)]`.
+//! A public actor needs a public message enum, declared with `#[actor(pub)]`.
 
 #![allow(unused)]
 

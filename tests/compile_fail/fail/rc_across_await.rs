@@ -1,4 +1,4 @@
-//! A handler may move between threads at an await.
+//! A handler may move between threads at an await point, so its future must be `Send`.
 
 #![allow(unused)]
 

@@ -1,4 +1,4 @@
-//! A message's method borrows its actor, and is an ordinary method.
+//! A handler must take `self` by reference, and cannot be generic, `const`, `unsafe` or `extern`.
 
 #![allow(unused)]
 

@@ -1,4 +1,4 @@
-//! An actor has one block of messages.
+//! A type can have only one `#[actor]` block.
 
 #![allow(unused)]
 

@@ -1,4 +1,4 @@
-//! What is written gives no warning in a crate that is strict, for a public actor either.
+//! Generated code produces no warnings under strict lints, even for a public actor.
 
 #![deny(warnings, missing_docs, missing_debug_implementations, unreachable_pub)]
 #![deny(
@@ -23,7 +23,7 @@ pub mod store {
 
     use greenroom::prelude::*;
 
-    /// Keeps values.
+    /// An actor that stores a list of values.
     #[derive(Debug)]
     pub struct Store<T> {
         values: Vec<T>,
@@ -31,7 +31,7 @@ pub mod store {
 
     #[actor(pub, derive(Debug))]
     impl<T: Clone + Send + std::fmt::Debug + 'static> Store<T> {
-        /// An empty one.
+        /// Creates an empty store.
         #[must_use]
         pub fn new() -> Self {
             Self { values: Vec::new() }
@@ -65,7 +65,7 @@ pub mod store {
     }
 }
 
-/// Nobody calls it here, and it has no messages.
+/// An actor that has no messages and is never spawned.
 #[derive(Debug)]
 pub struct Silent;
 

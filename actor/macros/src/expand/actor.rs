@@ -1,4 +1,4 @@
-//! Writes the `impl Actor`.
+//! Generates the `Actor` implementation.
 
 use proc_macro2::{Ident, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
@@ -6,7 +6,7 @@ use quote::{format_ident, quote, quote_spanned};
 use super::phantom;
 use crate::model::{Actor, Hook, HookInput, HookKind, Input, Message, Output};
 
-/// The implementation: each message calls its method, each hook its own.
+/// Generates the `impl Actor`, which dispatches each message and hook to its method.
 pub(super) fn expand(actor: &Actor) -> TokenStream {
     let self_type = &actor.self_type;
     let name = &actor.config.enum_name;
@@ -16,7 +16,7 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
     let hooks = actor.hooks.iter().map(|hook| expand_hook(actor, hook));
     quote_spanned! {actor.span()=>
         #[automatically_derived]
-        #[allow(deprecated, reason = "calls what the user deprecated")]
+        #[allow(deprecated, reason = "generated code also dispatches to deprecated methods")]
         impl #parameters ::greenroom::Actor for #self_type #bounds {
             type Msg = #name #arguments;
             #handle
@@ -28,7 +28,7 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
 
 fn handle(actor: &Actor) -> TokenStream {
     let span = actor.span();
-    // The messages that take it may all be conditional, and none of them there.
+    // Prefixed with `_` because `cfg` may remove every message that uses the context.
     let context = Ident::new("_context", span);
     let arms = actor
         .messages
@@ -115,7 +115,7 @@ fn expand_hook(actor: &Actor, hook: &Hook) -> TokenStream {
         Ident::new(&format!("{prefix}{name}"), span)
     };
     let context = param_ident(HookInput::Context, "context");
-    let event = param_ident(HookInput::Event, "told");
+    let event = param_ident(HookInput::Event, "event");
     let call_args = hook.inputs.iter().map(|input| match input {
         HookInput::Context => &context,
         HookInput::Event => &event,

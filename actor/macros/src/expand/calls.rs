@@ -1,4 +1,4 @@
-//! Writes the trait of call methods, for everything that takes the actor's messages.
+//! Generates the `*Calls` trait, which has one call method per message.
 
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
@@ -8,14 +8,14 @@ use syn::spanned::Spanned;
 use super::{docs, messages};
 use crate::model::{Actor, Message};
 
-/// The trait, and its implementation for every target of the enum.
+/// Generates the trait and its blanket implementation for every `Target` of the message enum.
 pub(super) fn expand(actor: &Actor) -> TokenStream {
     let span = actor.span();
     let config = &actor.config;
     let (visibility, calls, name) = (&config.visibility, &config.trait_name, &config.enum_name);
     let generics = &actor.generics;
     let (_, arguments, bounds) = generics.split_for_impl();
-    let doc = format!("Calls whatever takes [`{name}`]: a reference to an actor, or a pool.");
+    let doc = format!("Methods that send a [`{name}`] to an actor reference or a pool.");
     let methods = actor.messages.iter().map(|message| method(actor, message));
     let target = unused_type_param(actor);
     let mut with_target = generics.clone();
@@ -24,7 +24,7 @@ pub(super) fn expand(actor: &Actor) -> TokenStream {
     let (parameters, _, _) = with_target.split_for_impl();
     quote_spanned! {span=>
         #[doc = #doc]
-        #[allow(dead_code, reason = "not every message is sent by a call")]
+        #[allow(dead_code, reason = "a message may be sent without its call method")]
         #visibility trait #calls #generics: ::greenroom::Target<Msg = #name #arguments> #bounds {
             #(#methods)*
         }
@@ -66,7 +66,8 @@ fn method(actor: &Actor, message: &Message) -> TokenStream {
     }
 }
 
-/// Where it is shown that something can't be sent: at its type, if there is but one.
+/// Returns the span for errors such as a missing `Send`: the message's type if it has only one,
+/// otherwise the method name.
 fn error_span(message: &Message) -> Span {
     let mut types = message.types();
     match (types.next(), types.next()) {
@@ -75,8 +76,8 @@ fn error_span(message: &Message) -> Span {
     }
 }
 
-/// What makes the message of the arguments: it takes them, so that the same arguments are never
-/// sent twice, or clones them where the method says that this does no harm.
+/// Generates the closure that builds the message from the call's arguments. It clones the arguments
+/// of an idempotent message. Otherwise it moves them, so they cannot be sent twice.
 fn message_constructor(actor: &Actor, message: &Message, names: &[&Ident]) -> TokenStream {
     let span = actor.span();
     let (name, variant) = (&actor.config.enum_name, &message.variant);
@@ -108,7 +109,7 @@ fn message_constructor(actor: &Actor, message: &Message, names: &[&Ident]) -> To
     }
 }
 
-/// A name for the target that none of the actor's parameters has.
+/// Returns a name for the target's type parameter that does not collide with the actor's generics.
 fn unused_type_param(actor: &Actor) -> Ident {
     let is_taken = |name: &Ident| {
         actor

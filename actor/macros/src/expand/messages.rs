@@ -1,4 +1,4 @@
-//! Writes the enum of messages.
+//! Generates the message enum.
 
 use proc_macro2::TokenStream;
 use quote::{quote, quote_spanned};
@@ -6,23 +6,27 @@ use quote::{quote, quote_spanned};
 use super::{docs, phantom};
 use crate::model::{Actor, Message};
 
-/// The enum: one variant a method, with its arguments in order and the reply last.
+/// Generates the enum with one variant per method. The fields are the arguments in order, followed
+/// by the reply.
 pub(super) fn expand(actor: &Actor) -> TokenStream {
     let config = &actor.config;
     let (name, visibility, derive) = (&config.enum_name, &config.visibility, &config.derive);
     let derive = (!derive.is_empty()).then(|| quote!(#[derive(#(#derive),*)]));
     let generics = &actor.generics;
     let bounds = &generics.where_clause;
-    let doc = format!("The messages of `{}`.", type_to_string(&actor.self_type));
+    let doc = format!(
+        "The message type of `{}`.",
+        type_to_string(&actor.self_type)
+    );
     let variants = actor.messages.iter().map(|message| variant(actor, message));
     let phantom = phantom::variant(actor);
     let serde = config.remote.is_some().then(|| super::serde::expand(actor));
-    let (accepts, speaks) = (&config.accepts, &config.speaks);
-    let versions = (!accepts.is_empty() || !speaks.is_empty()).then(|| {
+    let (upgrade_from, downgrade_to) = (&config.upgrade_from, &config.downgrade_to);
+    let versions = (!upgrade_from.is_empty() || !downgrade_to.is_empty()).then(|| {
         quote! {
             fn versions(versions: &mut ::greenroom::remote::Versions<Self>) {
-                #(versions.accept::<#accepts>();)*
-                #(versions.speak::<#speaks>();)*
+                #(versions.upgrade_from::<#upgrade_from>();)*
+                #(versions.downgrade_to::<#downgrade_to>();)*
             }
         }
     });
@@ -61,7 +65,7 @@ fn variant(actor: &Actor, message: &Message) -> TokenStream {
     quote!(#(#docs)* #(#cfgs)* #variant #fields)
 }
 
-/// What is said of a message whose method says nothing.
+/// Returns the doc comment for a message whose method has none.
 pub(super) fn default_doc(actor: &Actor, message: &Message) -> String {
     format!(
         "Handled by `{}::{}`.",
@@ -70,7 +74,7 @@ pub(super) fn default_doc(actor: &Actor, message: &Message) -> String {
     )
 }
 
-/// A type as people write it, without the spaces between tokens.
+/// Formats `ty` without the spaces that `quote` puts between tokens.
 fn type_to_string(ty: &syn::Type) -> String {
     quote!(#ty).to_string().replace(' ', "").replace(',', ", ")
 }

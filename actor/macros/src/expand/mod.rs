@@ -1,4 +1,4 @@
-//! Writes the code of an actor from its description.
+//! Generates code from the parsed model of an actor.
 
 mod actor;
 mod calls;
@@ -16,7 +16,7 @@ use crate::error::Errors;
 use crate::model::Message;
 use crate::parse::{self, Arguments};
 
-/// The code that takes the place of an item under `#[actor(arguments)]`.
+/// Expands `#[actor(arguments)]` on `item`.
 pub(crate) fn actor(arguments: TokenStream, item: TokenStream) -> TokenStream {
     let mut errors = Errors::default();
     let arguments = errors.ok_or_record(syn::parse2::<Arguments>(arguments));
@@ -28,7 +28,7 @@ pub(crate) fn actor(arguments: TokenStream, item: TokenStream) -> TokenStream {
             return quote!(#rest #errors);
         }
     };
-    // Wrong arguments must not hide what else is wrong, nor lead to errors of their own.
+    // Continue with defaults, so that invalid arguments neither hide nor cause other errors.
     let arguments = arguments.unwrap_or_default();
     let generated = parse::actor(arguments, &mut block, &mut errors).map(|actor| {
         let messages = messages::expand(&actor);
@@ -40,18 +40,18 @@ pub(crate) fn actor(arguments: TokenStream, item: TokenStream) -> TokenStream {
     quote!(#block #generated #errors)
 }
 
-/// The item under an attribute that only means something in an `#[actor]` block, with the error
-/// that says so.
+/// Returns `item` unchanged, plus an error stating that `attribute` is only valid inside an
+/// `#[actor]` block.
 pub(crate) fn misplaced(attribute: &str, item: &TokenStream) -> TokenStream {
     let message = format!(
-        "`#[{attribute}]` goes on a method of a block under `#[actor]`: \
+        "`#[{attribute}]` can only be used on a method in an `#[actor]` block: \
          `#[actor] impl Counter {{ .. }}`"
     );
     let error = syn::Error::new(proc_macro2::Span::call_site(), message).to_compile_error();
     quote!(#error #item)
 }
 
-/// The documentation of what is written for a message: the method's own, if it has some.
+/// Returns the method's doc attributes, or `default_doc` if it has none.
 fn docs(message: &Message, default_doc: &str) -> Vec<Attribute> {
     if message.docs.is_empty() {
         return vec![syn::parse_quote!(#[doc = #default_doc])];

@@ -1,4 +1,4 @@
-//! The variant that can't be made: it uses the parameters of a generic actor that no message uses.
+//! Generates an uninhabited variant that uses the actor's type parameters that no message uses.
 
 use proc_macro2::{Ident, TokenStream};
 use quote::{quote, quote_spanned};
@@ -7,7 +7,7 @@ use syn::visit::{self, Visit};
 
 use crate::model::Actor;
 
-/// The variant, where one is needed. Whoever matches the enum by value need not mention it.
+/// Generates the variant if one is needed. A `match` on the enum by value can omit it.
 pub(super) fn variant(actor: &Actor) -> Option<TokenStream> {
     let unused = unused_type_params(actor);
     if unused.is_empty() {
@@ -15,7 +15,7 @@ pub(super) fn variant(actor: &Actor) -> Option<TokenStream> {
     }
     Some(quote! {
         #[doc(hidden)]
-        #[allow(dead_code, reason = "holds the parameters that no message uses")]
+        #[allow(dead_code, reason = "only marks unused type parameters as used")]
         __Phantom(
             ::core::convert::Infallible,
             ::core::marker::PhantomData<fn() -> (#(::core::marker::PhantomData<#unused>,)*)>,
@@ -23,7 +23,8 @@ pub(super) fn variant(actor: &Actor) -> Option<TokenStream> {
     })
 }
 
-/// The arm for it where the enum is matched behind a reference.
+/// Generates the variant's match arm, which is required when the enum is matched behind a
+/// reference.
 pub(super) fn arm(actor: &Actor) -> Option<TokenStream> {
     let name = &actor.config.enum_name;
     (!unused_type_params(actor).is_empty())
@@ -32,7 +33,7 @@ pub(super) fn arm(actor: &Actor) -> Option<TokenStream> {
 
 fn unused_type_params(actor: &Actor) -> Vec<&Ident> {
     let mut roots = PathRoots(Vec::new());
-    // A conditional message may be gone.
+    // Ignore conditional messages, because `cfg` may remove them.
     for message in actor
         .messages
         .iter()
@@ -47,7 +48,7 @@ fn unused_type_params(actor: &Actor) -> Vec<&Ident> {
     parameters.filter(|name| !roots.0.contains(name)).collect()
 }
 
-/// The names with which the paths in a type begin: its parameters are among them.
+/// The first segment of each path in a type. This includes every type parameter that the type uses.
 struct PathRoots<'a>(Vec<&'a Ident>);
 
 impl<'a> Visit<'a> for PathRoots<'a> {

@@ -1,4 +1,4 @@
-//! What the compiler could not tell from outside: what is carried along, and what is left out.
+//! Tests of the expansion that compile tests cannot observe: which attributes and methods it keeps.
 
 use proc_macro2::TokenStream;
 use quote::quote;
@@ -7,7 +7,7 @@ use syn::{Attribute, File, ImplItem, Item, TraitItem, parse2};
 use super::*;
 
 fn expand_to_file(block: TokenStream) -> File {
-    parse2(actor(quote!(), block)).expect("what is written is Rust")
+    parse2(actor(quote!(), block)).expect("the expansion is valid Rust")
 }
 
 fn attribute_strings(attributes: &[Attribute]) -> Vec<String> {
@@ -58,7 +58,7 @@ fn docs_are_copied_to_the_variant_and_call_method() {
             }
             Item::Trait(calls) => {
                 let TraitItem::Fn(add) = &calls.items[0] else {
-                    panic!("not a method")
+                    panic!("expected a method")
                 };
                 let expected = [&docs[..], &[cfg, "# [deprecated]"]].concat();
                 assert_eq!(attribute_strings(&add.attrs), expected);
@@ -74,10 +74,10 @@ fn docs_are_copied_to_the_variant_and_call_method() {
 fn macro_attributes_are_stripped_and_others_are_kept() {
     let file = expand_documented_actor();
     let Item::Impl(block) = &file.items[0] else {
-        panic!("the block comes first")
+        panic!("expected the `impl` block as the first item")
     };
     let ImplItem::Fn(add) = &block.items[0] else {
-        panic!("not a method")
+        panic!("expected a method")
     };
     let names = attribute_strings(&add.attrs);
     assert!(names.contains(&"# [inline]".to_owned()), "{names:?}");

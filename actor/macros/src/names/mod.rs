@@ -1,4 +1,4 @@
-//! Which names a message can't have, and how its variant is named after it.
+//! Reserved message names, and the mapping from method names to variant names.
 
 use proc_macro2::Ident;
 use syn::ext::IdentExt;
@@ -6,13 +6,13 @@ use syn::ext::IdentExt;
 #[cfg(test)]
 mod tests;
 
-/// The methods that every reference has already, guarded or not, and those it is about to get.
+/// The names of existing and planned methods of `ActorRef` and `GuardedRef`.
 ///
-/// An inherent method wins over one of a trait, so that a message of the same name could never be
-/// called; and a method of another trait in scope is ambiguous with it. A test compares this list
-/// with the sources of `ActorRef`, `GuardedRef` and `Target`.
+/// An inherent method shadows a trait method, so a call method of the same name could not be
+/// called. A method of another trait in scope would make the call ambiguous. A test checks this
+/// list against the sources of `ActorRef`, `GuardedRef` and `Target`.
 pub(crate) const RESERVED: &[&str] = &[
-    // `ActorRef` and `GuardedRef` themselves
+    // Inherent methods of `ActorRef` and `GuardedRef`
     "ask",
     "ask_retryable",
     "blocking_ask",
@@ -34,7 +34,7 @@ pub(crate) const RESERVED: &[&str] = &[
     // `Target`
     "call_ask",
     "call_tell",
-    // traits of the standard prelude that a reference implements
+    // Traits in the standard prelude that references implement
     "clone",
     "eq",
     "into",
@@ -43,23 +43,23 @@ pub(crate) const RESERVED: &[&str] = &[
     "try_into",
 ];
 
-/// Names the variant of a method: `get_all` becomes `GetAll`.
+/// Returns the variant name for `method`: `get_all` becomes `GetAll`.
 ///
 /// # Errors
 ///
-/// When the method's name leaves nothing that can name a variant (`_`, `_1`, `self_`).
+/// Fails if the result is not a valid identifier, as for `_`, `_1` and `self_`.
 pub(crate) fn variant(method: &Ident) -> syn::Result<Ident> {
     let snake_case = method.unraw().to_string();
-    let name: String = snake_case.split('_').map(capitalised).collect();
+    let name: String = snake_case.split('_').map(capitalize).collect();
     syn::parse_str::<Ident>(&name)
         .map(|_| Ident::new(&name, method.span()))
         .map_err(|_| {
-            let text = format!("no variant can be named after `{method}`: choose another name");
+            let text = format!("cannot derive a variant name from `{method}`: rename the method");
             syn::Error::new(method.span(), text)
         })
 }
 
-fn capitalised(word: &str) -> String {
+fn capitalize(word: &str) -> String {
     let mut chars = word.chars();
     chars.next().map_or_else(String::new, |first| {
         first.to_uppercase().chain(chars).collect()

@@ -1,4 +1,4 @@
-//! The list of reserved names against the sources of what it is about.
+//! Tests of variant naming, and of the reserved names against the sources of `greenroom`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,9 +10,9 @@ use syn::{ImplItem, Item, TraitItem, Type, Visibility};
 use super::*;
 use crate::expand;
 
-/// Every Rust file of the crate `greenroom`.
+/// Adds the path of every Rust file under `dir` to `found`.
 fn collect_sources(dir: &Path, found: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(dir).expect("the sources of greenroom stand beside this crate") {
+    for entry in fs::read_dir(dir).expect("the `greenroom` sources are in `../src`") {
         let path = entry.unwrap().path();
         if path.is_dir() {
             collect_sources(&path, found);
@@ -33,7 +33,8 @@ fn is_named(ty: &Type, name: &str) -> bool {
     }
 }
 
-/// The methods that a call on a reference can mean without the trait of call methods.
+/// Returns the public inherent methods of `ActorRef` and `GuardedRef`, and the methods of `Target`,
+/// that `file` defines.
 fn reference_method_names(file: &syn::File) -> Vec<String> {
     let mut names = Vec::new();
     for item in &file.items {
@@ -92,7 +93,10 @@ fn reserved_names_are_rejected() {
         let method = Ident::new(name, Span::call_site());
         let block = quote!(impl Counter { #[message] async fn #method(&mut self) {} });
         let generated = expand::actor(quote!(), block).to_string();
-        assert!(generated.contains("has a method"), "`{name}` was taken");
+        assert!(
+            generated.contains("is reserved"),
+            "expected `{name}` to be rejected"
+        );
     }
 }
 

@@ -1,19 +1,19 @@
-//! The arguments of `#[actor(..)]`.
+//! Parses the arguments of `#[actor(..)]`.
 
 use proc_macro2::Ident;
 use syn::ext::IdentExt;
 use syn::parse::{Parse, ParseStream};
 use syn::{LitStr, Path, Token, Visibility, parenthesized};
 
-/// What may stand in `#[actor(..)]`, in any order.
+/// The arguments of `#[actor(..)]`, which may appear in any order.
 pub(crate) struct Arguments {
     pub(crate) visibility: Visibility,
     pub(crate) enum_name: Option<Ident>,
     pub(crate) trait_name: Option<Ident>,
     pub(crate) derive: Vec<Path>,
     pub(crate) remote: Option<LitStr>,
-    pub(crate) accepts: Vec<Path>,
-    pub(crate) speaks: Vec<Path>,
+    pub(crate) upgrade_from: Vec<Path>,
+    pub(crate) downgrade_to: Vec<Path>,
 }
 
 impl Default for Arguments {
@@ -24,8 +24,8 @@ impl Default for Arguments {
             trait_name: None,
             derive: Vec::new(),
             remote: None,
-            accepts: Vec::new(),
-            speaks: Vec::new(),
+            upgrade_from: Vec::new(),
+            downgrade_to: Vec::new(),
         }
     }
 }
@@ -59,13 +59,14 @@ impl Arguments {
             "calls" => parse_value_once(&mut self.trait_name, &name, input),
             "remote" => parse_value_once(&mut self.remote, &name, input),
             "derive" => parse_path_list(&mut self.derive, input),
-            "accepts" => parse_path_list(&mut self.accepts, input),
-            "speaks" => parse_path_list(&mut self.speaks, input),
+            "upgrade_from" => parse_path_list(&mut self.upgrade_from, input),
+            "downgrade_to" => parse_path_list(&mut self.downgrade_to, input),
             other => {
                 let text = format!(
-                    "unknown argument `{other}`: `#[actor]` takes `pub` (or `pub(crate)`, ..), \
-                     `msg = Name`, `calls = Name`, `derive(Trait, ..)`, `remote = \"name@1\"`, and \
-                     with that `accepts(Messages, ..)` and `speaks(Messages, ..)`"
+                    "unknown argument `{other}`: expected a visibility such as `pub`, \
+                     `msg = Name`, `calls = Name`, `derive(Trait, ..)`, `remote = \"name@1\"`, \
+                     `upgrade_from(Messages, ..)` or `downgrade_to(Messages, ..)` (the last two \
+                     require `remote`)"
                 );
                 Err(syn::Error::new_spanned(name, text))
             }
@@ -94,5 +95,5 @@ fn parse_value_once<T: Parse>(
 }
 
 fn duplicate_error(tokens: impl quote::ToTokens, description: &str) -> syn::Error {
-    syn::Error::new_spanned(tokens, format!("{description} is given twice"))
+    syn::Error::new_spanned(tokens, format!("{description} is specified more than once"))
 }

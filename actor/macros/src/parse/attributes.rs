@@ -1,11 +1,11 @@
-//! The attributes of a method: the macro's own, and those that are carried to what it writes.
+//! Parses the macro's attributes on a method, and selects those to copy to generated code.
 
 use syn::{Attribute, Ident, Meta, Path};
 
 use crate::error::Errors;
 use crate::model::HookKind;
 
-/// What a method of the block is for.
+/// The role that an attribute assigns to a method.
 #[derive(Clone, Copy)]
 pub(super) enum Role {
     Message { idempotent: bool },
@@ -13,7 +13,7 @@ pub(super) enum Role {
 }
 
 impl Role {
-    /// The name of the attribute that gives it.
+    /// Returns the name of the attribute for this role.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Message { .. } => "message",
@@ -22,7 +22,7 @@ impl Role {
     }
 }
 
-/// Takes the macro's own attributes out, and says what they make of the method.
+/// Removes the macro's attributes from `attributes` and returns the role that they assign.
 pub(super) fn take_role(attributes: &mut Vec<Attribute>, errors: &mut Errors) -> Option<Role> {
     let mut role: Option<Role> = None;
     attributes.retain(|attribute| {
@@ -31,11 +31,11 @@ pub(super) fn take_role(attributes: &mut Vec<Attribute>, errors: &mut Errors) ->
         };
         match role {
             Some(first) if first.name() == found.name() => {
-                errors.push_spanned(attribute, format!("`#[{}]` is given twice", found.name()));
+                errors.push_spanned(attribute, format!("duplicate `#[{}]`", found.name()));
             }
             Some(first) => {
                 let (first, second) = (first.name(), found.name());
-                let text = format!("a method is one thing: `#[{first}]` or `#[{second}]`");
+                let text = format!("a method cannot be both `#[{first}]` and `#[{second}]`");
                 errors.push_spanned(attribute, text);
             }
             None => role = Some(found),
@@ -60,7 +60,7 @@ fn parse_role(attribute: &Attribute, errors: &mut Errors) -> Option<Role> {
     Some(Role::Hook(kind))
 }
 
-/// The attribute's name, written alone or after `greenroom::`.
+/// Returns the attribute's name if `path` is unqualified or starts with `greenroom::`.
 fn attribute_name(path: &Path) -> Option<&Ident> {
     match path.segments.len() {
         1 if path.leading_colon.is_none() => path.get_ident(),
@@ -70,7 +70,7 @@ fn attribute_name(path: &Path) -> Option<&Ident> {
 }
 
 fn is_idempotent(meta: &Meta) -> syn::Result<bool> {
-    let usage = "`#[message]` takes `idempotent`, or nothing";
+    let usage = "expected `#[message]` or `#[message(idempotent)]`";
     let list = match meta {
         Meta::Path(_) => return Ok(false),
         Meta::List(list) => list,
@@ -87,14 +87,15 @@ fn is_idempotent(meta: &Meta) -> syn::Result<bool> {
     Ok(idempotent)
 }
 
-/// A linter would have a method borrow what it does not use up, and the macro refuses that.
+/// Returns an attribute that allows `clippy::needless_pass_by_value`. The lint suggests borrowing
+/// arguments, which the macro rejects.
 pub(super) fn allow_pass_by_value() -> Attribute {
     syn::parse_quote! {
         #[allow(clippy::needless_pass_by_value, reason = "a message owns its arguments")]
     }
 }
 
-/// The attributes of one name.
+/// Returns the attributes called `name`.
 pub(super) fn filter_by_name(attributes: &[Attribute], name: &str) -> Vec<Attribute> {
     attributes
         .iter()

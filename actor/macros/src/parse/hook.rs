@@ -1,4 +1,4 @@
-//! A method under `#[started]`, `#[signal]`, `#[stopped]` or `#[supervision]`.
+//! Parses `#[started]`, `#[signal]`, `#[stopped]` and `#[supervision]` methods.
 
 use syn::{ImplItemFn, ReturnType, Type};
 
@@ -6,7 +6,7 @@ use super::{attributes, signature, types};
 use crate::error::Errors;
 use crate::model::{Hook, HookInput, HookKind};
 
-/// Reads a method; nothing is returned once something is wrong with it.
+/// Parses a hook. If it is invalid, adds to `errors` and returns `None`.
 pub(super) fn parse(method: &ImplItemFn, kind: HookKind, errors: &mut Errors) -> Option<Hook> {
     let mut method_errors = Errors::default();
     signature::check(method, &mut method_errors);
@@ -32,23 +32,24 @@ pub(super) fn parse(method: &ImplItemFn, kind: HookKind, errors: &mut Errors) ->
     })
 }
 
-/// A strategy is asked for before there is an actor.
+/// Checks the signature of a `#[supervision]` function, which is called without an actor instance.
 fn check_supervision_signature(method: &ImplItemFn, errors: &mut Errors) {
     if let Some(token) = &method.sig.asyncness {
         errors.push_spanned(
             token,
-            "`#[supervision]` is a plain function: remove `async`",
+            "a `#[supervision]` function cannot be async: remove `async`",
         );
     }
     if !method.sig.inputs.is_empty() {
-        let text = "`#[supervision]` takes nothing, it is called before there is an actor: to \
-                    decide later, call `ctx.supervise(..)` in `#[started]`";
+        let text = "a `#[supervision]` function cannot take parameters, because it runs before the \
+                    actor exists: to set the strategy later, call `ctx.supervise(..)` in \
+                    `#[started]`";
         errors.push_spanned(&method.sig.inputs, text);
     }
     if matches!(method.sig.output, ReturnType::Default) {
         errors.push_spanned(
             &method.sig.ident,
-            "`#[supervision]` gives a strategy: add `-> Strategy`",
+            "a `#[supervision]` function must return a strategy: add `-> Strategy`",
         );
     }
 }
@@ -74,7 +75,7 @@ fn inputs(method: &ImplItemFn, kind: HookKind, errors: &mut Errors) -> Vec<HookI
                 .map(|event| format!("a `{event}` and "))
                 .unwrap_or_default();
             let text = format!(
-                "after `self`, `#[{}]` can take {event}`&mut Context<Self>`, nothing else",
+                "a `#[{}]` method can only take {event}`&mut Context<Self>` after `self`",
                 kind.name()
             );
             errors.push_spanned(input, text);
@@ -94,13 +95,13 @@ fn is_fallible(method: &ImplItemFn, kind: HookKind, errors: &mut Errors) -> bool
         HookKind::Stopped => {
             errors.push_spanned(
                 output,
-                "`#[stopped]` gives nothing back: its actor has ended already",
+                "a `#[stopped]` method cannot return a value: the actor has already stopped",
             );
             false
         }
         HookKind::Started | HookKind::Signal => {
             if !types::is_actor_result(output) {
-                let text = format!("`#[{}]` gives back `ActorResult`, or nothing", kind.name());
+                let text = format!("`#[{}]` must return `ActorResult` or `()`", kind.name());
                 errors.push_spanned(output, text);
             }
             true

@@ -1,4 +1,4 @@
-//! A method under `#[message]`.
+//! Parses `#[message]` methods.
 
 use syn::{Ident, ImplItemFn, Pat, PatType, ReturnType, Type};
 
@@ -8,7 +8,7 @@ use crate::error::Errors;
 use crate::model::{Argument, Input, Message, Output};
 use crate::names;
 
-/// Reads a method; nothing is returned once something is wrong with it.
+/// Parses a message handler. If it is invalid, adds to `errors` and returns `None`.
 pub(super) fn parse(
     method: &ImplItemFn,
     idempotent: bool,
@@ -42,8 +42,8 @@ pub(super) fn parse(
 fn check_name(method: &Ident, errors: &mut Errors) {
     if names::RESERVED.iter().any(|name| method == name) {
         let text = format!(
-            "a reference to an actor has a method `{method}` of its own, which would be called \
-             instead: choose another name"
+            "the message name `{method}` is reserved, because it conflicts with a method of actor \
+             references: rename the method"
         );
         errors.push_spanned(method, text);
     }
@@ -54,17 +54,17 @@ fn inputs(method: &ImplItemFn, self_type: &Type, errors: &mut Errors) -> Vec<Inp
     for input in signature::typed_inputs(&method.sig) {
         if types::is_context(&input.ty) {
             if inputs.iter().any(|other| matches!(other, Input::Context)) {
-                errors.push_spanned(input, "the context is there already");
+                errors.push_spanned(input, "a handler can take the context only once");
             }
             inputs.push(Input::Context);
         } else if types::is_context_by_value(&input.ty) {
             errors.push_spanned(
                 &input.ty,
-                "the context is lent for the call: take `&mut Context<Self>`",
+                "the context cannot be taken by value: use `&mut Context<Self>`",
             );
         } else if let Some(reply_type) = types::reply_type(&input.ty) {
             if inputs.iter().any(|other| matches!(other, Input::Reply(_))) {
-                errors.push_spanned(input, "the caller gets one answer: take one `Reply`");
+                errors.push_spanned(input, "a handler can take only one `Reply`");
             }
             inputs.push(Input::Reply(owned_type(
                 reply_type,
@@ -83,7 +83,7 @@ fn argument(input: &PatType, self_type: &Type, errors: &mut Errors) -> Option<Ar
     if let Some(cfg) = attributes::filter_by_name(&input.attrs, "cfg").first() {
         errors.push_spanned(
             cfg,
-            "an argument can't be conditional, put `cfg` on the whole method",
+            "`cfg` is not supported on a message argument: put it on the method",
         );
     }
     let ty = owned_type(&input.ty, TypePosition::Argument, self_type, errors);
@@ -94,12 +94,12 @@ fn argument(input: &PatType, self_type: &Type, errors: &mut Errors) -> Option<Ar
         Pat::Wild(_) => {
             errors.push_spanned(
                 &input.pat,
-                "an argument needs a name, which callers read: write `_name`",
+                "a message argument needs a name for its call method: use `_name`",
             );
             return None;
         }
         pattern => {
-            let text = "an argument needs a name, which callers read: take it apart in the body";
+            let text = "a message argument must be a plain name: destructure it in the body";
             errors.push_spanned(pattern, text);
             return None;
         }
@@ -118,13 +118,14 @@ fn output(output: &ReturnType, inputs: &[Input], self_type: &Type, errors: &mut 
         return Output::Result;
     }
     if inputs.iter().any(|input| matches!(input, Input::Reply(_))) {
-        let text = "the caller is answered by the `Reply`: give back nothing, or `ActorResult`";
+        let text = "a handler that takes a `Reply` must return `()` or `ActorResult`";
         errors.push_spanned(ty, text);
     }
     Output::Value(owned_type(ty, TypePosition::Reply, self_type, errors))
 }
 
-/// The type as it stands in the message, where `Self` means the enum.
+/// Checks that `ty` does not borrow, and returns it with `Self` replaced. In the variant, `Self`
+/// would refer to the enum.
 fn owned_type(
     ty: &Type,
     position: TypePosition,

@@ -1,4 +1,4 @@
-//! Reads the user's tokens into the model, and notes what is wrong with them at their place.
+//! Parses the user's tokens into the model, and records errors with their spans.
 
 mod arguments;
 mod attributes;
@@ -20,18 +20,18 @@ use crate::error::Errors;
 use crate::model::{Actor, ActorConfig, Hook, HookKind, Message};
 use attributes::Role;
 
-/// The inherent `impl` block under the attribute.
+/// Parses `item` as an inherent `impl` block.
 ///
 /// # Errors
 ///
-/// When it is anything else, together with what is to be left of it.
+/// Fails for any other item. The error comes with the tokens to emit in place of the item.
 pub(crate) fn block(item: TokenStream) -> Result<ItemImpl, (TokenStream, syn::Error)> {
-    let usage = "`#[actor]` goes on an inherent block of methods: `impl Counter { .. }`";
+    let usage = "`#[actor]` can only be used on an inherent `impl` block: `impl Counter { .. }`";
     match syn::parse2::<Item>(item.clone()) {
         Ok(Item::Impl(mut block)) => {
             let misplaced = match (&block.trait_, &block.unsafety) {
                 (Some((path, _)), _) => {
-                    let text = format!("{usage}; it writes the `impl Actor` itself");
+                    let text = format!("{usage}; the macro generates the `impl Actor`");
                     Some(syn::Error::new_spanned(path, text))
                 }
                 (None, Some(token)) => Some(syn::Error::new_spanned(token, usage)),
@@ -52,10 +52,10 @@ pub(crate) fn block(item: TokenStream) -> Result<ItemImpl, (TokenStream, syn::Er
     }
 }
 
-/// Reads what a block says of its actor, and takes the macro's own attributes out of it.
+/// Builds the model of an actor from `block`, and removes the macro's attributes from it.
 ///
-/// Nothing is returned where the rest would make no sense; a wrong method is left out alone, so
-/// that one mistake is one error.
+/// Returns `None` if an error affects the whole actor. An invalid method is only omitted from the
+/// model, so that one mistake produces one error.
 pub(crate) fn actor(
     arguments: Arguments,
     block: &mut ItemImpl,
@@ -82,7 +82,7 @@ pub(crate) fn actor(
             }
             (None, ImplItem::Fn(method)) => check_missing_hook_attribute(method, errors),
             (Some(role), other) => {
-                errors.push_spanned(other, format!("`#[{}]` goes on a method", role.name()));
+                errors.push_spanned(other, format!("`#[{}]` requires a method", role.name()));
             }
             (None, _) => {}
         }
@@ -110,7 +110,8 @@ fn attributes_mut(item: &mut ImplItem) -> Option<&mut Vec<Attribute>> {
     }
 }
 
-/// A hook without its attribute would never be called, and nobody would tell.
+/// Reports a method that looks like a hook but lacks the attribute, and so would silently never
+/// run.
 fn check_missing_hook_attribute(method: &ImplItemFn, errors: &mut Errors) {
     let Some(kind) = HookKind::ALL
         .into_iter()
@@ -125,8 +126,8 @@ fn check_missing_hook_attribute(method: &ImplItemFn, errors: &mut Errors) {
     if is_hook {
         let name = kind.name();
         let text = format!(
-            "`{name}` is not called without its attribute: write `#[{name}]` above it, or choose \
-             another name"
+            "`{name}` looks like a hook, but the runtime will not call it: add `#[{name}]`, or \
+             rename the method"
         );
         errors.push_spanned(&method.sig.ident, text);
     }
@@ -141,17 +142,17 @@ fn resolve_config(
     let Some(name) = types::last_segment(self_type).map(|segment| &segment.ident) else {
         errors.push_spanned(
             self_type,
-            "`#[actor]` needs a type with a name: `impl Counter { .. }`",
+            "`#[actor]` requires a named type: `impl Counter { .. }`",
         );
         return None;
     };
-    // What is said of them is shown at the type's name, but they are not the user's own tokens.
+    // Diagnostics about the generated names point at the type's name, but count as macro output.
     let span = name.span().resolved_at(Span::call_site());
     let with_suffix = |suffix: &str| Ident::new(&format!("{}{suffix}", name.unraw()), span);
-    let versions = arguments.accepts.iter().chain(&arguments.speaks);
+    let versions = arguments.upgrade_from.iter().chain(&arguments.downgrade_to);
     if let (None, Some(version)) = (&arguments.remote, versions.last()) {
-        let text =
-            "other versions are for messages that other nodes know: add `remote = \"name@2\"`";
+        let text = "`upgrade_from` and `downgrade_to` require a remote name: \
+                    add `remote = \"name@2\"`";
         errors.push_spanned(version, text);
     }
     Some(ActorConfig {
@@ -162,32 +163,33 @@ fn resolve_config(
         remote: arguments
             .remote
             .filter(|name| check_remote(name, block, errors)),
-        accepts: arguments.accepts,
-        speaks: arguments.speaks,
+        upgrade_from: arguments.upgrade_from,
+        downgrade_to: arguments.downgrade_to,
     })
 }
 
-/// Whether other nodes can know the messages by that name.
+/// Checks that `name` is not empty and that the actor has no type parameters. Returns `false` after
+/// recording an error.
 fn check_remote(name: &LitStr, block: &ItemImpl, errors: &mut Errors) -> bool {
     if name.value().trim().is_empty() {
-        let text = "other nodes know the messages by this name: write `\"shop/counter@1\"`";
+        let text = "the remote name cannot be empty: use a name such as `\"shop/counter@1\"`";
         errors.push_spanned(name, text);
         return false;
     }
     if let Some(parameter) = block.generics.type_params().next() {
-        let text = "messages of several types can't have one name: other nodes would take one \
-                    for the other";
+        let text = "a remote actor cannot have type parameters: different message types would \
+                    share one remote name";
         errors.push_spanned(parameter, text);
         return false;
     }
     true
 }
 
-/// The generics of the block, as the enum and the trait need them.
+/// Returns the block's generics for use on the enum and the trait, with `Self` replaced.
 fn generics(block: &ItemImpl, errors: &mut Errors) -> Option<Generics> {
     if let Some(lifetime) = block.generics.lifetimes().next() {
-        let text = "an actor lives as long as it likes and can't borrow: let it own what it needs, \
-                    or share it in an `Arc`";
+        let text = "an actor must be `'static` and cannot have lifetime parameters: use owned data \
+                    or an `Arc`";
         errors.push_spanned(&lifetime.lifetime, text);
         return None;
     }
@@ -196,8 +198,8 @@ fn generics(block: &ItemImpl, errors: &mut Errors) -> Option<Generics> {
     Some(generics)
 }
 
-/// Leaves out a message whose variant there is already. Where both are conditional it is the
-/// compiler that knows whether they meet.
+/// Reports and removes messages whose variant name is already in use. If both messages have `cfg`
+/// attributes, the check is left to the compiler.
 fn remove_duplicate_variants(messages: &mut Vec<Message>, errors: &mut Errors) {
     let mut seen: Vec<(Ident, Ident, bool)> = Vec::new();
     messages.retain(|message| {
@@ -207,8 +209,8 @@ fn remove_duplicate_variants(messages: &mut Vec<Message>, errors: &mut Errors) {
         });
         if let Some((variant, other, _)) = duplicate {
             let text = format!(
-                "the variants of `{}` and `{other}` would both be named `{variant}`: choose \
-                 another name",
+                "`{}` and `{other}` both map to the variant `{variant}`: rename one of the \
+                 methods",
                 message.method
             );
             errors.push_spanned(&message.method, text);
@@ -219,7 +221,8 @@ fn remove_duplicate_variants(messages: &mut Vec<Message>, errors: &mut Errors) {
     });
 }
 
-/// Leaves out a hook that there is already, as for variants.
+/// Reports and removes hooks of a kind that is already defined. If both hooks have `cfg`
+/// attributes, the check is left to the compiler.
 fn remove_duplicate_hooks(hooks: &mut Vec<Hook>, errors: &mut Errors) {
     let mut seen: Vec<(HookKind, Ident, bool)> = Vec::new();
     hooks.retain(|hook| {
@@ -229,7 +232,7 @@ fn remove_duplicate_hooks(hooks: &mut Vec<Hook>, errors: &mut Errors) {
         });
         if let Some((kind, other, _)) = duplicate {
             let text = format!(
-                "`{other}` is `#[{}]` already: an actor has one",
+                "an actor can have only one `#[{}]` hook, and `{other}` is already marked as one",
                 kind.name()
             );
             errors.push_spanned(&hook.method, text);

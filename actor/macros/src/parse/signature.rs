@@ -1,26 +1,26 @@
-//! What holds for the signature of every method that a message or the runtime calls.
+//! Signature checks that apply to both message handlers and hooks.
 
 use syn::{FnArg, ImplItemFn, PatType, ReceiverKind, Safety, Signature, Type};
 
 use crate::error::Errors;
 
-/// Notes what can't stand before `fn`, and generics.
+/// Reports unsupported qualifiers before `fn`, generic parameters and `where` clauses.
 pub(super) fn check(method: &ImplItemFn, errors: &mut Errors) {
     let signature = &method.sig;
     if let Some(token) = &signature.constness {
-        errors.push_spanned(token, "it runs in the actor's task: remove `const`");
+        errors.push_spanned(token, "a handler or hook cannot be `const`");
     }
     match &signature.safety {
         Safety::Unsafe(token) => {
-            let text = "it is called from safe code: remove `unsafe`, and use an `unsafe` block \
-                        inside where one is needed";
+            let text = "a handler or hook cannot be `unsafe`, because safe code calls it: use an \
+                        `unsafe` block in the body instead";
             errors.push_spanned(token, text);
         }
-        Safety::Safe(token) => errors.push_spanned(token, "it is safe anyway: remove `safe`"),
+        Safety::Safe(token) => errors.push_spanned(token, "`safe` is not allowed here: remove it"),
         Safety::Default => {}
     }
     if let Some(abi) = &signature.abi {
-        errors.push_spanned(abi, "it is called from Rust: remove `extern`");
+        errors.push_spanned(abi, "a handler or hook cannot be `extern`");
     }
     if let Err(error) = method.modifiers.require_empty() {
         errors.push(error);
@@ -28,12 +28,12 @@ pub(super) fn check(method: &ImplItemFn, errors: &mut Errors) {
     let (generics, text) = if signature.generics.type_params().next().is_some()
         || signature.generics.const_params().next().is_some()
     {
-        let text = "a message can't be generic, its variant has one type for each argument: take a \
-                    concrete type or a `Box<dyn Trait>`, or make the actor generic";
+        let text = "a handler or hook cannot be generic: use a concrete type or a \
+                    `Box<dyn Trait>`, or make the actor generic";
         (Some(&signature.generics), text)
     } else {
-        let text = "a message is queued and can't borrow, the actor is borrowed for the call \
-                    alone: remove the lifetime";
+        let text = "a handler or hook cannot have lifetime parameters, because messages are queued \
+                    and cannot borrow: remove the lifetime";
         (
             signature
                 .generics
@@ -49,17 +49,17 @@ pub(super) fn check(method: &ImplItemFn, errors: &mut Errors) {
     if let Some(clause) = &signature.generics.where_clause {
         errors.push_spanned(
             clause,
-            "bounds go on the `impl` block, where they hold for the whole actor",
+            "a handler or hook cannot have a `where` clause: move the bounds to the `impl` block",
         );
     }
 }
 
-/// Notes a method that does not borrow its actor.
+/// Reports a method that does not take `self` by reference.
 pub(super) fn check_receiver(signature: &Signature, errors: &mut Errors) {
     let Some(receiver) = signature.receiver() else {
         errors.push_spanned(
             &signature.ident,
-            "it is called on the actor: add `&mut self` or `&self`",
+            "a handler or hook needs a receiver: add `&mut self` or `&self`",
         );
         return;
     };
@@ -67,13 +67,13 @@ pub(super) fn check_receiver(signature: &Signature, errors: &mut Errors) {
         ReceiverKind::Reference(..) => {}
         ReceiverKind::Typed(_, ty) if matches!(**ty, Type::Reference(_)) => {}
         _ => {
-            let text = "the actor lives on after the call: take `&mut self` or `&self`";
+            let text = "a handler or hook cannot consume the actor: take `&mut self` or `&self`";
             errors.push_spanned(receiver, text);
         }
     }
 }
 
-/// The inputs after the receiver.
+/// Returns the parameters after the receiver.
 pub(super) fn typed_inputs(signature: &Signature) -> impl Iterator<Item = &PatType> {
     signature.inputs.iter().filter_map(|input| match input {
         FnArg::Typed(input) => Some(input),

@@ -1,4 +1,4 @@
-//! The types in a signature: what they are, what a message can't hold, and what `Self` means.
+//! Recognizes the types in a signature, rejects those that borrow, and replaces `Self`.
 
 use syn::visit::{self, Visit};
 use syn::visit_mut::{self, VisitMut};
@@ -9,7 +9,7 @@ use syn::{
 
 use crate::error::Errors;
 
-/// The type without parentheses and without the invisible group that a `$t:ty` comes in.
+/// Strips parentheses, and the invisible group that `macro_rules!` puts around a `$t:ty`.
 pub(super) fn ungroup(ty: &Type) -> &Type {
     match ty {
         Type::Group(group) => ungroup(&group.elem),
@@ -18,7 +18,7 @@ pub(super) fn ungroup(ty: &Type) -> &Type {
     }
 }
 
-/// The last segment of a type that is a path.
+/// Returns the last segment of `ty` if it is a path.
 pub(super) fn last_segment(ty: &Type) -> Option<&PathSegment> {
     match ungroup(ty) {
         Type::Path(path) => path.path.segments.last(),
@@ -26,7 +26,7 @@ pub(super) fn last_segment(ty: &Type) -> Option<&PathSegment> {
     }
 }
 
-/// Whether it is `&mut Context<..>` or `&Context<..>`.
+/// Returns whether `ty` is `&mut Context<..>` or `&Context<..>`.
 pub(super) fn is_context(ty: &Type) -> bool {
     match ungroup(ty) {
         Type::Reference(reference) => {
@@ -36,7 +36,7 @@ pub(super) fn is_context(ty: &Type) -> bool {
     }
 }
 
-/// Whether it is `Context<Self>`, not borrowed.
+/// Returns whether `ty` is `Context<Self>` by value.
 pub(super) fn is_context_by_value(ty: &Type) -> bool {
     last_segment(ty).is_some_and(|segment| match &segment.arguments {
         PathArguments::AngleBracketed(list) if segment.ident == "Context" => {
@@ -46,7 +46,7 @@ pub(super) fn is_context_by_value(ty: &Type) -> bool {
     })
 }
 
-/// What a `Reply<..>` is an answer of, if it is one.
+/// Returns `T` if `ty` is `Reply<T>`.
 pub(super) fn reply_type(ty: &Type) -> Option<&Type> {
     let segment = last_segment(ty).filter(|segment| segment.ident == "Reply")?;
     match &segment.arguments {
@@ -66,20 +66,20 @@ pub(super) fn is_unit(ty: &Type) -> bool {
     matches!(ungroup(ty), Type::Tuple(tuple) if tuple.elems.is_empty())
 }
 
-/// Whether it is `ActorResult`, by that name.
+/// Returns whether `ty` is spelled `ActorResult`. Type aliases are not resolved.
 pub(super) fn is_actor_result(ty: &Type) -> bool {
     last_segment(ty)
         .is_some_and(|segment| segment.ident == "ActorResult" && segment.arguments.is_empty())
 }
 
-/// Where in a message a type stands.
+/// The part of a message that a type appears in.
 #[derive(Clone, Copy)]
 pub(super) enum TypePosition {
     Argument,
     Reply,
 }
 
-/// Notes every part of the type that borrows or is left open.
+/// Reports every non-`'static` borrow and every `impl Trait` in `ty`.
 pub(super) fn check_owned(ty: &Type, position: TypePosition, errors: &mut Errors) {
     OwnershipChecker { position, errors }.visit_type(ty);
 }
@@ -90,11 +90,12 @@ struct OwnershipChecker<'e> {
 }
 
 impl OwnershipChecker<'_> {
-    /// Why it can't borrow.
+    /// Returns the start of the error message for a borrowed type. The caller appends the type to
+    /// use instead.
     fn reason(&self) -> &'static str {
         match self.position {
-            TypePosition::Argument => "a message is queued and can't borrow: take",
-            TypePosition::Reply => "an answer is sent to the asker and can't borrow: return",
+            TypePosition::Argument => "a message is queued, so its arguments cannot borrow: take",
+            TypePosition::Reply => "a reply is sent to the caller, so it cannot borrow: return",
         }
     }
 }
@@ -107,7 +108,7 @@ impl<'ast> Visit<'ast> for OwnershipChecker<'_> {
         let owned = match ungroup(&reference.elem) {
             Type::Path(path) if path.path.is_ident("str") => "a `String`",
             Type::Slice(_) => "a `Vec`",
-            _ => "the value itself, or an `Arc` of it",
+            _ => "an owned value or an `Arc`",
         };
         let text = format!("{} {owned}", self.reason());
         self.errors.push_spanned(reference, text);
@@ -115,18 +116,18 @@ impl<'ast> Visit<'ast> for OwnershipChecker<'_> {
 
     fn visit_lifetime(&mut self, lifetime: &'ast Lifetime) {
         if !is_static(lifetime) {
-            let text = format!("{} a type that owns what it holds", self.reason());
+            let text = format!("{} an owned type", self.reason());
             self.errors.push_spanned(lifetime, text);
         }
     }
 
     fn visit_type_impl_trait(&mut self, impl_trait: &'ast TypeImplTrait) {
-        let text = "the variant needs one type, not `impl Trait`: name a concrete type, or a \
+        let text = "`impl Trait` is not supported in a message: use a concrete type or a \
                     `Box<dyn Trait>`";
         self.errors.push_spanned(impl_trait, text);
     }
 
-    // What a function takes is lent to it when it is called, not kept in the message.
+    // A function's parameters are borrowed only while it is called, not stored in the message.
     fn visit_type_fn_ptr(&mut self, _: &'ast TypeFnPtr) {}
 
     fn visit_parenthesized_generic_arguments(&mut self, _: &'ast ParenthesizedGenericArguments) {}
@@ -142,16 +143,16 @@ fn is_static(lifetime: &Lifetime) -> bool {
     lifetime.ident == "static"
 }
 
-/// Replaces `Self`, which would mean the enum where the type is going to stand.
+/// Replaces `Self` in `ty` with `self_type`. In the generated code, `Self` would refer to the enum.
 pub(super) fn replace_self(ty: &mut Type, self_type: &Type) {
     ReplaceSelf(self_type).visit_type_mut(ty);
 }
 
-/// The type that `Self` is replaced by.
+/// A visitor that replaces `Self` with the given type.
 pub(super) struct ReplaceSelf<'a>(pub(super) &'a Type);
 
 impl ReplaceSelf<'_> {
-    /// Turns `Self::X` into `<Counter>::X`.
+    /// Rewrites `Self::X` as `<Counter>::X`.
     fn qualify(&self, qself: &mut Option<QSelf>, path: &mut syn::Path) {
         let starts_with_self = qself.is_none()
             && path.leading_colon.is_none()

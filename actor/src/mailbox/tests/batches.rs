@@ -1,4 +1,4 @@
-//! How much one visit takes, when places become free, and what memory is left.
+//! Tests of batch sizes, the release of capacity, and the freeing of buffers.
 
 use super::super::Overflow;
 use super::super::queue::Queue;
@@ -23,7 +23,7 @@ fn capacity_is_released_one_batch_at_a_time() {
     (1_000..1_256).for_each(|n| push_ok(&mailbox, n));
     assert!(
         push(&mailbox, 0).is_err(),
-        "only what was handed out is free"
+        "only the slots of released messages should be free"
     );
     let rest = consumer.take_all();
     assert!(rest.into_iter().eq(256..1_256));
@@ -66,7 +66,7 @@ fn dequeued_message_counts_as_pending_until_started() {
             let mailbox = mailbox(configure);
             (0..messages).for_each(|n| push_ok(&mailbox, n));
             let mut consumer = Consumer::new(&mailbox);
-            // Woken by the first, it takes it and sleeps in one step.
+            // A single message takes the fast path, which receives and parks in one step.
             assert!(!consumer.would_park(Waker::noop()));
             let pending = || mailbox.progress(&consumer.dequeued).1;
             assert_eq!(pending(), messages as usize);

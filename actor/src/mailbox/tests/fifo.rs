@@ -1,4 +1,4 @@
-//! The plain mailbox: order, bounds, sleep, close.
+//! Tests of the FIFO mailbox: ordering, capacity, parking and closing.
 
 use super::*;
 

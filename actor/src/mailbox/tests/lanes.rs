@@ -1,8 +1,8 @@
-//! Lanes share by weight, keep their order, and coalesce by key.
+//! Tests of priority lanes (weights and ordering) and of coalescing by key.
 
 use super::*;
 
-/// A message of a lane, with its number and maybe a key.
+/// A test message with a lane, a sequence number and an optional coalescing key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Item {
     lane: usize,
@@ -41,7 +41,7 @@ fn two_lanes_default_to_eight_to_one_without_starvation() {
     let order: Vec<_> = (0..900).flat_map(|_| consumer.take()).collect();
     for round in order.chunks(9) {
         let low = round.iter().filter(|item| item.lane == 1).count();
-        assert_eq!(low, 1, "in each round of nine");
+        assert_eq!(low, 1, "expected one low-priority message in every nine");
     }
 }
 
@@ -91,7 +91,10 @@ fn high_priority_message_overtakes_queued_messages() {
     consumer.take();
     push_ok(&mailbox, item(0, 99));
     let next: Vec<_> = (0..2).flat_map(|_| consumer.take()).collect();
-    assert!(numbers(&next).contains(&99), "within one round: {next:?}");
+    assert!(
+        numbers(&next).contains(&99),
+        "expected the high-priority message within one round: {next:?}"
+    );
 }
 
 #[test]
@@ -136,7 +139,7 @@ fn coalesced_push_releases_its_reserved_slot() {
     assert_eq!(
         wakeups.count(),
         1,
-        "the place it did not need is the next one's"
+        "the unused slot should go to the next waiter"
     );
     assert!(reserve(&mailbox, &mut waiter, &waker).is_ready());
 }
@@ -171,11 +174,11 @@ fn messages_in_different_lanes_do_not_coalesce() {
 fn huge_message_sizes_do_not_overflow_the_byte_limit() {
     let mailbox = mailbox(|m| m.max_bytes(100, |_: &u32| usize::MAX));
     push_ok(&mailbox, 1);
-    assert!(push(&mailbox, 2).is_err(), "it is full");
+    assert!(push(&mailbox, 2).is_err(), "the mailbox should be full");
     let mailbox = super::mailbox(|m| m.max_bytes(usize::MAX, |_: &u32| usize::MAX - 1));
     push_ok(&mailbox, 1);
     push_ok(&mailbox, 2);
-    assert!(push(&mailbox, 3).is_err(), "it is full");
+    assert!(push(&mailbox, 3).is_err(), "the mailbox should be full");
     let mut consumer = Consumer::new(&mailbox);
     assert_eq!(consumer.take_all(), [1, 2]);
     push_ok(&mailbox, 3);

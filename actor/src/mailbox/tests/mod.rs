@@ -1,8 +1,8 @@
-//! The mailbox by itself: what is queued, who waits, what leaves, and in which order.
+//! Unit tests of the mailbox in isolation, and their shared helpers.
 
 #![allow(
     clippy::unwrap_used,
-    reason = "a test may end where something is not as it has to be"
+    reason = "tests may panic when an expectation does not hold"
 )]
 
 mod batches;
@@ -24,12 +24,12 @@ use super::{
     Received, RefusalReason, Reservation, SignalPayload,
 };
 
-/// A mailbox with these settings, which are known to work.
+/// Creates a mailbox from a configuration that must be valid.
 fn mailbox<M>(configure: impl FnOnce(MailboxConfig<M>) -> MailboxConfig<M>) -> Mailbox<M> {
     Mailbox::new(configure(MailboxConfig::new()).build().unwrap())
 }
 
-/// A notice that is a message.
+/// Creates a signal that delivers `message`, as `watch_with` does.
 fn message_signal<M>(message: M) -> QueuedSignal<M> {
     QueuedSignal {
         payload: SignalPayload::Message(message),
@@ -37,12 +37,12 @@ fn message_signal<M>(message: M) -> QueuedSignal<M> {
     }
 }
 
-/// The consumer of a mailbox: what it takes is a list.
+/// A test consumer that returns the received messages as vectors.
 struct Consumer<'a, M> {
     mailbox: &'a Mailbox<M>,
     batch: Batch<M>,
     dequeued: DequeuedCount,
-    /// What it found when it was about to sleep.
+    /// An item that `would_park` received, which the next `recv` returns.
     prefetched: Option<Received<M>>,
 }
 
@@ -56,13 +56,13 @@ impl<'a, M> Consumer<'a, M> {
         }
     }
 
-    /// The messages of one visit; `Err` with a notice.
+    /// Performs one receive call. Returns its messages, or `Err` if it produced a signal.
     fn recv(&mut self) -> Result<Vec<M>, SignalPayload<M>> {
         let prefetched = self.prefetched.take();
         match prefetched.unwrap_or_else(|| self.mailbox.try_recv(&mut self.batch, &self.dequeued)) {
             Received::Signal(signal) => Err(signal.payload),
             Received::Message(envelope) => Ok(vec![envelope.message]),
-            Received::Shed(_) => panic!("shed, which nobody asked for"),
+            Received::Shed(_) => panic!("unexpected shed message"),
             Received::Batch | Received::Empty | Received::Drained => {
                 Ok(std::iter::from_fn(|| self.batch.pop())
                     .map(|envelope| envelope.message)
@@ -71,13 +71,12 @@ impl<'a, M> Consumer<'a, M> {
         }
     }
 
-    /// The messages of one visit.
+    /// Performs one receive call and returns its messages. Panics on a signal.
     fn take(&mut self) -> Vec<M> {
-        self.recv()
-            .unwrap_or_else(|_| panic!("a notice nobody expected"))
+        self.recv().unwrap_or_else(|_| panic!("unexpected signal"))
     }
 
-    /// All that is queued, visit by visit.
+    /// Receives until the mailbox is empty.
     fn take_all(&mut self) -> Vec<M> {
         let mut messages = Vec::new();
         loop {
@@ -89,7 +88,7 @@ impl<'a, M> Consumer<'a, M> {
         }
     }
 
-    /// Whether it would sleep now.
+    /// Polls the mailbox as the actor does, and returns whether there was nothing to receive.
     fn would_park(&mut self, waker: &Waker) -> bool {
         let mut cx = Context::from_waker(waker);
         if self.prefetched.is_some() {
@@ -115,17 +114,17 @@ impl<'a, M> Consumer<'a, M> {
     }
 }
 
-/// Pushes a message and expects it to be taken, with nothing leaving for it.
+/// Pushes a message and asserts that it is accepted without an eviction.
 #[track_caller]
 fn push_ok<M>(mailbox: &Mailbox<M>, message: M) {
     match mailbox.push(Envelope::new(message)) {
         Ok(None) => {}
-        Ok(Some(_)) => panic!("something left for it"),
+        Ok(Some(_)) => panic!("unexpected eviction"),
         Err(refused) => panic!("refused: {:?}", refused.reason),
     }
 }
 
-/// Pushes a message and says what came of it: what left for its sake, or why it was refused.
+/// Pushes a message. Returns the evicted message, if any, or the refused one, with the reason.
 #[track_caller]
 fn push<M>(
     mailbox: &Mailbox<M>,
@@ -137,13 +136,13 @@ fn push<M>(
     }
 }
 
-/// The one message that left, and for whose sake.
+/// Returns the single evicted message and the reason for its eviction.
 fn into_parts<M>(evicted: Evicted<M>) -> (M, EvictionReason) {
-    assert!(evicted.additional.is_empty(), "only one leaves");
+    assert!(evicted.additional.is_empty(), "expected a single eviction");
     (evicted.envelope.message, evicted.reason)
 }
 
-/// Asks for a place.
+/// Polls `reservation` once.
 fn reserve<M>(
     mailbox: &Mailbox<M>,
     reservation: &mut Reservation,
@@ -152,7 +151,7 @@ fn reserve<M>(
     mailbox.poll_reserve(reservation, &mut Context::from_waker(waker))
 }
 
-/// Counts how often it is woken.
+/// A waker that counts its wakeups.
 #[derive(Default)]
 struct WakeCounter(AtomicUsize);
 

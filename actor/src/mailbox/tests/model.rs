@@ -1,4 +1,4 @@
-//! What a mailbox does, said with lists.
+//! A reference model of the mailbox, built on plain vectors.
 
 use super::super::Overflow;
 use super::*;
@@ -20,31 +20,31 @@ pub(super) struct ModelConfig {
     pub(super) max_bytes: Option<usize>,
 }
 
-/// What is queued, lane by lane, and who claims a place; deliberately naive.
+/// A deliberately naive model of a mailbox's lanes, signals and reservations.
 pub(super) struct Model {
     pub(super) config: ModelConfig,
     pub(super) lanes: Vec<Vec<Item>>,
     pub(super) credit: Vec<u32>,
-    /// Each notice with the messages that stand before it.
+    /// The number of each signal, with the numbers of the messages that are queued before it.
     pub(super) signals: Vec<(usize, Vec<usize>)>,
-    /// Claims by number: those with a place, and the line.
+    /// The IDs of the reservations that hold a slot. The others are in `waiting`, in order.
     pub(super) granted: Vec<usize>,
     pub(super) waiting: Vec<usize>,
     pub(super) closed: bool,
     pub(super) mean_message_size: usize,
 }
 
-/// What left, and for whose sake.
+/// The evicted messages, if any, and the reason for their eviction.
 pub(super) type Eviction = Option<(Vec<Item>, EvictionReason)>;
 
 pub(super) fn to_eviction(evicted: Option<Evicted<Item>>) -> Eviction {
     let Evicted {
         envelope,
-        additional: more,
-        reason: why,
+        additional,
+        reason,
     } = evicted?;
-    let envelopes = std::iter::once(envelope).chain(more);
-    Some((envelopes.map(|envelope| envelope.message).collect(), why))
+    let envelopes = std::iter::once(envelope).chain(additional);
+    Some((envelopes.map(|envelope| envelope.message).collect(), reason))
 }
 
 impl Model {

@@ -1,4 +1,4 @@
-//! What a full mailbox does, policy by policy and verb by verb.
+//! Tests of each overflow policy, for both direct pushes and reservations.
 
 use super::super::Overflow;
 use super::*;
@@ -61,7 +61,7 @@ fn drop_oldest_drops_the_oldest() {
     assert_eq!(
         mailbox.len_and_capacity().0,
         2,
-        "nothing has come for which one had to go"
+        "reserving a slot should not evict a message"
     );
     let pushed = mailbox.push_reserved(&mut reservation, Envelope::new(4));
     let displaced = pushed
@@ -167,7 +167,10 @@ fn byte_limit_applies_to_waiting_senders() {
     let mut consumer = Consumer::new(&mailbox);
     let mut admitted = 0;
     while admitted < waiters.len() {
-        assert!(!consumer.take().is_empty(), "nobody came after {admitted}");
+        assert!(
+            !consumer.take().is_empty(),
+            "expected another sender to be admitted after {admitted}"
+        );
         for (reservation, (wakeups, waker)) in &mut waiters[admitted..] {
             if wakeups.count() > 0 && reserve(&mailbox, reservation, waker).is_ready() {
                 assert!(
@@ -180,7 +183,7 @@ fn byte_limit_applies_to_waiting_senders() {
         }
         assert!(
             mailbox.len_and_capacity().0 <= 2,
-            "{} of 100 bytes",
+            "expected at most 2 messages of 100 bytes, got {}",
             mailbox.len_and_capacity().0
         );
     }
@@ -210,7 +213,7 @@ fn coalescing_to_a_smaller_message_admits_a_waiting_sender() {
     let (mut reservation, (wakeups, waker)) = (Reservation::Idle, WakeCounter::new());
     assert!(reserve(&mailbox, &mut reservation, &waker).is_pending());
     assert!(mailbox.push(Envelope::new(7)).is_ok());
-    assert_eq!(wakeups.count(), 1, "7 bytes in place of 107");
+    assert_eq!(wakeups.count(), 1, "freed bytes should wake the sender");
     assert!(reserve(&mailbox, &mut reservation, &waker).is_ready());
 }
 
@@ -222,11 +225,11 @@ async fn sender_must_yield_when_its_coop_budget_is_exhausted() {
     while mailbox.push_cooperative(Envelope::new(0_u32)).is_ok() {
         consumer.take();
         pushed += 1;
-        assert!(pushed < 20_000, "others of its thread would starve");
+        assert!(pushed < 20_000, "the sender should have had to yield");
     }
     assert!(
         pushed > 1_000,
-        "a yield costs more than some hundred messages: {pushed}"
+        "expected over 1,000 pushes per yield to amortize its cost, got {pushed}"
     );
     tokio::task::yield_now().await;
     assert!(mailbox.push_cooperative(Envelope::new(0)).is_ok());

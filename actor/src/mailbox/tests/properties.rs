@@ -1,4 +1,4 @@
-//! Random operations on a mailbox beside the model.
+//! Property tests that compare the mailbox with the reference model under random operations.
 
 use proptest::prelude::*;
 
@@ -10,7 +10,7 @@ use super::*;
 enum Op {
     Push(usize, Option<u64>, usize),
     Reserve,
-    /// Polls, fills or gives back one of the claims.
+    /// Polls a reservation. Here and below, the first field counts back from the latest one.
     Poll(usize),
     PushReserved(usize, usize, Option<u64>, usize),
     Release(usize),
@@ -19,7 +19,7 @@ enum Op {
     Close,
 }
 
-/// The mailbox and its claims, beside the model.
+/// A mailbox and its reservations, run in lockstep with the model.
 struct Harness {
     mailbox: Mailbox<Item>,
     model: Model,
@@ -33,7 +33,7 @@ impl Harness {
             overflow,
             lanes,
             coalesces,
-            max_bytes: bytes_max,
+            max_bytes,
         } = config.clone();
         let mailbox = mailbox(|mut m: MailboxConfig<Item>| {
             if lanes > 1 {
@@ -42,7 +42,7 @@ impl Harness {
             if coalesces {
                 m = m.coalesce(|item| item.key);
             }
-            if let Some(max) = bytes_max {
+            if let Some(max) = max_bytes {
                 m = m.max_bytes(max, |item| item.bytes);
             }
             m.capacity(capacity).overflow(overflow)
@@ -135,13 +135,13 @@ impl Harness {
                 }
                 _ => false,
             };
-            assert!(is_due, "not the notice {due}: {received:?}");
+            assert!(is_due, "expected signal {due}, got {received:?}");
             return;
         }
         let received = self.mailbox.try_recv(batch, &DequeuedCount::default());
         assert!(
             !matches!(received, Received::Signal(_)),
-            "too early: {received:?}"
+            "signal was delivered too early: {received:?}"
         );
         let items: Vec<_> = match received {
             Received::Message(envelope) => vec![envelope.message],
@@ -151,7 +151,7 @@ impl Harness {
         };
         assert_eq!(items.is_empty(), self.model.len() == 0);
         if items.is_empty() {
-            // Lanes share anew after a pause.
+            // Receiving from an empty mailbox resets the lane credits.
             self.model.credit = weights(self.model.lanes.len());
         }
         let config = &self.model.config;
@@ -171,7 +171,7 @@ impl Harness {
                 .signals
                 .first()
                 .is_some_and(|(_, n)| n.is_empty());
-            assert!(!is_due, "{item:?} overtook a notice");
+            assert!(!is_due, "{item:?} overtook a signal");
             assert_eq!(Some(item), self.model.pop());
         }
         self.model.grant();
@@ -232,7 +232,7 @@ fn any_config() -> impl Strategy<Value = ModelConfig> {
     })
 }
 
-/// The mailbox that most actors have, as the other kinds rarely are.
+/// Generates plain FIFO configurations, which most actors use but `any_config` rarely produces.
 fn fifo_config() -> impl Strategy<Value = ModelConfig> {
     let overflow = prop_oneof![
         3 => Just(Overflow::Wait),
@@ -283,7 +283,7 @@ fn run(config: ModelConfig, ops: Vec<Op>) {
             key,
             bytes,
         };
-        // The latest claims, as older ones are mostly done with.
+        // Prefer recent reservations, because most older ones are already finished.
         let reservation_id = |back: usize| harness.reservations.len().checked_sub(back + 1);
         match op {
             Op::Push(lane, key, bytes) => harness.push(item(lane, key, bytes)),

@@ -1,4 +1,4 @@
-//! Mailboxes that shed by queue time, against the rule written down a second time.
+//! Tests of load shedding by queueing delay, including a comparison with a reference model.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -18,7 +18,7 @@ fn codel_config() -> CodelConfig {
     CodelConfig::target(ms(10)).interval(ms(50))
 }
 
-/// How much it matters, as what travels beside a message says.
+/// An attachment that sets the criticality of a message.
 struct CriticalityTag(Criticality);
 
 impl super::super::Attachment for CriticalityTag {
@@ -36,7 +36,7 @@ fn send(mailbox: &Mailbox<u32>, message: u32, criticality: Criticality) {
     assert!(matches!(pushed, Ok(None)));
 }
 
-/// What one look takes: a message, and whether it is to be handled.
+/// Receives one message, and returns it with `true` if it is to be handled or `false` if shed.
 fn take(mailbox: &Mailbox<u32>) -> Option<(u32, bool)> {
     match mailbox.try_recv(&mut Batch::new(), &DequeuedCount::default()) {
         Received::Message(envelope) => Some((envelope.message, true)),
@@ -55,9 +55,9 @@ async fn shedding_starts_after_delay_exceeds_target_for_an_interval() {
     for number in 0..6 {
         advance(ms(10)).await;
         let expected = (number, true);
-        assert_eq!(take(&mailbox), Some(expected), "a burst is served");
+        assert_eq!(take(&mailbox), Some(expected), "a burst should not be shed");
     }
-    // The first that waited longer than the target came 50 ms ago.
+    // The delay first exceeded the target 50 ms before the next receive.
     advance(ms(10)).await;
     assert_eq!(take(&mailbox), Some((6, false)));
     assert_eq!(
@@ -67,7 +67,7 @@ async fn shedding_starts_after_delay_exceeds_target_for_an_interval() {
     while take(&mailbox).is_some() {}
     assert_eq!(mailbox.shed_count(), 14);
     push_ok(&mailbox, 20);
-    assert_eq!(take(&mailbox), Some((20, true)), "the queue was empty");
+    assert_eq!(take(&mailbox), Some((20, true)), "shedding should be over");
 }
 
 #[tokio::test(start_paused = true)]
@@ -83,7 +83,7 @@ async fn critical_messages_may_wait_longer() {
     assert_eq!(take(&mailbox), Some((0, true)));
     advance(ms(50)).await;
     while take(&mailbox).is_some_and(|(number, _)| number < 7) {}
-    // Overloaded; they wait anew, each longer than 20 ms and shorter than 40 ms.
+    // The mailbox is overloaded. The following messages each wait between 20 ms and 40 ms.
     for criticality in Criticality::ALL {
         send(&mailbox, 20 + criticality as u32, criticality);
     }
@@ -106,7 +106,7 @@ async fn each_lane_sheds_independently() {
     let mut served = [0, 0];
     for number in 0..12 {
         advance(ms(10)).await;
-        // Those of the first lane never wait, so their lane is not overloaded.
+        // Messages in the first lane never wait, so that lane is not overloaded.
         push_ok(&mailbox, number);
         while let Some((taken, is_served)) = take(&mailbox) {
             served[lane(&taken)] += u32::from(is_served);
@@ -115,7 +115,7 @@ async fn each_lane_sheds_independently() {
             }
         }
     }
-    assert_eq!(served[0], 12, "no wait of others sheds them");
+    assert_eq!(served[0], 12, "the first lane should not shed");
     assert!(served[1] < 12, "{served:?}");
 }
 
@@ -152,9 +152,10 @@ async fn signal_keeps_its_position_behind_shed_messages() {
     assert_eq!(take(&mailbox), Some((1, false)));
     assert_eq!(take(&mailbox), Some((2, false)));
     let received = mailbox.try_recv(&mut Batch::new(), &DequeuedCount::default());
-    assert!(
-        matches!(received, Received::Signal(received) if matches!(received.payload, SignalPayload::Message(99)))
-    );
+    assert!(matches!(
+        received,
+        Received::Signal(received) if matches!(received.payload, SignalPayload::Message(99))
+    ));
 }
 
 #[tokio::test(start_paused = true)]
@@ -218,7 +219,10 @@ proptest! {
                         prop_assert_eq!(take(&mailbox), expected);
                     }
                 }
-                prop_assert_eq!((mailbox.len_and_capacity().0, mailbox.shed_count()), (list.len(), shed));
+                prop_assert_eq!(
+                    (mailbox.len_and_capacity().0, mailbox.shed_count()),
+                    (list.len(), shed)
+                );
             }
             Ok(())
         })?;

@@ -1,15 +1,15 @@
-//! Notices stand behind what was queued before them, and take no place.
+//! Tests that signals are ordered behind earlier messages and use no capacity.
 
 use super::super::Overflow;
 use super::*;
 
-/// Takes all, with notices as they come; a notice's message is told by its number.
+/// Receives everything in order, representing each signal by the number in its message.
 fn recv_all(consumer: &mut Consumer<'_, u32>) -> Vec<u32> {
     let mut received = Vec::new();
     loop {
         match consumer.recv() {
             Err(SignalPayload::Message(number)) => received.push(number),
-            Err(SignalPayload::Terminated(_)) => panic!("nobody has ended"),
+            Err(SignalPayload::Terminated(_)) => panic!("unexpected `Terminated` signal"),
             Ok(messages) if messages.is_empty() => return received,
             Ok(messages) => received.extend(messages),
         }
@@ -72,7 +72,7 @@ fn signal_waits_for_earlier_messages_in_every_lane() {
     assert!(position(3) < position(9_000), "{order:?}");
     assert!(
         position(9_000) < position(38),
-        "later ones do not hold it up: {order:?}"
+        "later messages should not delay the signal: {order:?}"
     );
 }
 

@@ -1,8 +1,8 @@
-//! Senders that wait for room: in order, no more than there is room for, nothing left behind.
+//! Tests of senders that wait for capacity: FIFO order, the number woken, and cleanup.
 
 use super::*;
 
-/// A sender in line.
+/// A sender in the wait queue.
 struct Sender {
     reservation: Reservation,
     wakeups: Arc<WakeCounter>,
@@ -45,7 +45,7 @@ fn waiters_are_woken_in_order_up_to_the_free_capacity() {
     let mut senders: Vec<_> = (0..4).map(|_| Sender::waiting(&mailbox)).collect();
     assert_eq!(Consumer::new(&mailbox).take().len(), 2);
     assert_eq!(wake_counts(&senders), [1, 1, 0, 0]);
-    assert!(senders[2].poll(&mailbox).is_pending(), "nobody overtakes");
+    assert!(senders[2].poll(&mailbox).is_pending(), "must not overtake");
     for (n, sender) in senders.iter_mut().take(2).enumerate() {
         assert_eq!(sender.poll(&mailbox), Poll::Ready(Ok(())));
         let envelope = Envelope::new(10 + n as u32);
@@ -65,7 +65,7 @@ fn new_sender_does_not_overtake_waiters() {
     let mailbox = full_mailbox(1);
     let mut first = Sender::waiting(&mailbox);
     assert_eq!(Consumer::new(&mailbox).take(), [0]);
-    assert!(push(&mailbox, 9).is_err(), "the free place is the first's");
+    assert!(push(&mailbox, 9).is_err(), "the slot should be reserved");
     assert_eq!(first.poll(&mailbox), Poll::Ready(Ok(())));
 }
 

@@ -1,4 +1,4 @@
-//! [`GuardedAsk`]: the future of an ask through a pipeline.
+//! [`GuardedAsk`]: the future of an ask that runs through a resilience pipeline.
 
 use std::fmt;
 use std::future::Future;
@@ -15,21 +15,20 @@ use super::attempts::{AnyReplyIsSuccess, AskAttempt, ClassifyReply, MakeAsk, Out
 use super::error::GuardedError;
 use super::guarded_ref::GuardedRef;
 use super::lazy_call::{CallParts, LazyCall};
-use super::message::MakeMessage;
+use super::make_message::MakeMessage;
 use crate::refs::ask::OuterDeadline;
 
-/// A question on its way through a pipeline; see [`Guarded::ask`].
+/// The future returned by [`GuardedRef::ask`].
 ///
-/// Its errors are [`GuardedError`]s.
+/// Resolves to the reply or a [`GuardedError`].
 ///
 /// # Panics
 ///
-/// When the classifier or what makes the messages does, and when it is polled again after it was
-/// ready.
+/// Panics if the classifier or the message closure panics, or if polled after completion.
 ///
 /// # Cancel safety
 ///
-/// As that of [`Ask`](crate::Ask); every permit is given back.
+/// The same as for [`Ask`](crate::Ask). Dropping the future also releases all pipeline permits.
 #[must_use = "an ask does nothing unless awaited"]
 #[pin_project]
 pub struct GuardedAsk<'a, M, R, F, C = AnyReplyIsSuccess>
@@ -59,10 +58,10 @@ where
         Self { guarded, call }
     }
 
-    /// Says what an answer means to the policies; any is a success unless said otherwise.
+    /// Sets how the pipeline's policies classify a reply. Default: every reply is a success.
     ///
-    /// For handlers that answer with a `Result`: what the actor could not do is then a failure that
-    /// opens breakers and is tried again.
+    /// Use this for handlers that reply with a `Result`, so that an error reply counts toward the
+    /// circuit breaker and can be retried.
     ///
     /// ```
     /// # use greenroom::prelude::*;
@@ -71,14 +70,14 @@ where
     /// # struct Busy;
     /// # enum Msg { Get(Reply<Result<u64, Busy>>) }
     /// # async fn demo(stock: GuardedRef<Msg>) -> Result<(), GuardedError<Msg>> {
-    /// let answer = stock
+    /// let reply = stock
     ///     .ask(Msg::Get)
-    ///     .classify(|answer: &Result<u64, Busy>| match answer {
+    ///     .classify(|reply: &Result<u64, Busy>| match reply {
     ///         Ok(_) => Classification::Success,
     ///         Err(Busy) => Classification::Refused,
     ///     })
     ///     .await?;
-    /// # let _ = answer; Ok(()) }
+    /// # let _ = reply; Ok(()) }
     /// ```
     pub fn classify<C: Fn(&R) -> Classification>(self, classify: C) -> GuardedAsk<'a, M, R, F, C> {
         GuardedAsk {
@@ -98,8 +97,10 @@ where
     R: Send + 'static,
     F: MakeMessage<M, R>,
 {
-    /// Sets how long each attempt waits for room and answer together; 5 s unless set. The
-    /// time-outs of the pipeline and the task's deadline count if they are sooner.
+    /// Sets the total time that each attempt waits for mailbox capacity and the reply. Default: 5
+    /// s.
+    ///
+    /// The pipeline's timeouts and the task's deadline apply if they expire earlier.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.call = self.call.map_parts(|mut parts| {
             parts.attempts.timeout = timeout;
@@ -108,8 +109,8 @@ where
         self
     }
 
-    /// Sets how much it matters that the message is handled, for a mailbox that
-    /// [sheds](crate::MailboxConfig::shed); critical unless set.
+    /// Sets the message's criticality, which a mailbox uses for [load
+    /// shedding](crate::MailboxConfig::shed). Default: critical.
     pub fn criticality(mut self, criticality: Criticality) -> Self {
         self.call = self.call.map_parts(|mut parts| {
             parts.attempts.criticality = criticality;
@@ -118,7 +119,7 @@ where
         self
     }
 
-    /// Sets what this call asks of the policies: its priority, its cost, whether it is idempotent.
+    /// Sets the pipeline options for this call, such as its priority, cost and idempotency.
     pub fn options(mut self, options: CallOptions) -> Self {
         self.call = self.call.map_parts(|parts| CallParts { options, ..parts });
         self

@@ -1,4 +1,14 @@
-//! [`MakeAsk`] and [`MakeTell`]: the attempts of a guarded call, and what their ends mean to policies.
+//! Creates the attempts of a guarded call and classifies their results for the pipeline.
+//!
+//! # Design
+//!
+//! A refused message stays in its ask together with its reply slot, so a retry needs no clone or
+//! allocation. A message that was enqueued is rebuilt only from arguments that are declared
+//! idempotent or from a reusable closure. Messages therefore need no `Clone` bound, and no pipeline
+//! configuration can cause a non-idempotent message to be handled twice.
+//!
+//! The pipeline's timeouts cancel an attempt from outside. The ask's own timer covers only its own
+//! timeout and the task's deadline, so two timers never race to determine the error.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -9,27 +19,27 @@ use greenroom_resilience::pipeline::{Classify, MakeAttempt};
 use greenroom_resilience::{Classification, Criticality, Outcome};
 
 use super::guarded_ref::GuardedRef;
-use super::message::MakeMessage;
+use super::make_message::MakeMessage;
 use crate::refs::DEFAULT_TIMEOUT;
 use crate::refs::ask::{Ask, OuterDeadline};
 use crate::refs::error::{AskError, SendError};
 use crate::refs::reply::Reply;
 use crate::refs::tell::Tell;
 
-/// The attempts of a guarded ask.
+/// The attempt factory of a guarded ask.
 ///
-/// A message that was refused before it was queued is sent again as it is. One that is gone, with
-/// the mailbox it was in or with a handler that had begun, is made again where that is possible.
+/// A message that was refused before it was enqueued is sent again unchanged. A message that a
+/// mailbox or handler consumed is rebuilt, if `make_message` can build another.
 pub(super) struct MakeAsk<'a, M: 'static, R: Send + 'static, F> {
     guarded: &'a GuardedRef<M>,
     make_message: F,
     pub(super) timeout: Duration,
     pub(super) criticality: Criticality,
     pub(super) outer_deadline: OuterDeadline,
-    /// One that was never queued.
+    /// The previous attempt, if its message was never enqueued.
     unsent: Option<Ask<'a, M, R>>,
     is_first_attempt: bool,
-    /// Whether nobody is left to be asked.
+    /// Whether the only target has stopped, so that a retry cannot succeed.
     target_stopped: bool,
 }
 
@@ -47,7 +57,7 @@ impl<'a, M: Send + 'static, R: Send + 'static, F: MakeMessage<M, R>> MakeAsk<'a,
         }
     }
 
-    /// The message, if it was never queued.
+    /// Returns the message if it was never enqueued.
     pub(super) fn take_message(&mut self) -> Option<M> {
         if self.is_first_attempt {
             return self.make_message.make(Reply::detached());
@@ -56,7 +66,7 @@ impl<'a, M: Send + 'static, R: Send + 'static, F: MakeMessage<M, R>> MakeAsk<'a,
     }
 }
 
-/// An ask as an attempt.
+/// One attempt of a guarded ask. The flag records whether it failed with `AskError::Stopped`.
 pub(super) struct AskAttempt<'a, M: 'static, R: Send + 'static>(Option<Ask<'a, M, R>>, bool);
 
 impl<'a, M: Send + 'static, R: Send + 'static, F> MakeAttempt<R, AskError> for MakeAsk<'a, M, R, F>
@@ -73,7 +83,7 @@ where
             Some(unsent) => unsent.reset_for_retry(route),
             None => Ask::new(route, |reply| {
                 let message = self.make_message.make(reply);
-                message.expect("it says when it has none left")
+                message.expect("`can_retry` guarantees another message")
             }),
         };
         let ask = ask.timeout(self.timeout).criticality(self.criticality);
@@ -103,23 +113,24 @@ impl<M: Send + 'static, R: Send + 'static> Future for AskAttempt<'_, M, R> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let Self(ask, stopped) = &mut *self;
-        let ask = ask.as_mut().expect("polled again after it was over");
+        let ask = ask.as_mut().expect("attempt polled after it was reclaimed");
         let result = ready!(Pin::new(ask).poll(cx));
         *stopped = matches!(result, Err(AskError::Stopped));
         Poll::Ready(result)
     }
 }
 
-/// The attempts of a guarded tell. Its message comes back whenever it was not queued.
+/// The attempt factory of a guarded tell. It reclaims the message from each attempt that did not
+/// enqueue it.
 pub(super) struct MakeTell<'a, M: 'static> {
     guarded: &'a GuardedRef<M>,
     message: Option<M>,
     pub(super) timeout: Duration,
     pub(super) deadline: Option<Duration>,
     pub(super) criticality: Criticality,
-    /// Whether it waits for room.
+    /// Whether an attempt waits if the mailbox is full.
     wait_for_capacity: bool,
-    /// How the last one ended.
+    /// The error of the most recent attempt.
     pub(super) last_error: Option<SendError<()>>,
 }
 
@@ -136,7 +147,7 @@ impl<'a, M: Send + 'static> MakeTell<'a, M> {
         }
     }
 
-    /// Takes the room there is, or gives up.
+    /// Makes attempts fail immediately if the mailbox is full.
     pub(super) fn without_waiting(mut self) -> Self {
         self.wait_for_capacity = false;
         self
@@ -147,7 +158,7 @@ impl<'a, M: Send + 'static> MakeTell<'a, M> {
     }
 }
 
-/// A tell as an attempt, with its message once that has come back.
+/// One attempt of a guarded tell. After a failure, it holds the returned message.
 pub(super) struct TellAttempt<'a, M> {
     tell: Tell<'a, M>,
     wait_for_capacity: bool,
@@ -159,7 +170,7 @@ impl<'a, M: Send + 'static> MakeAttempt<(), SendError<()>> for MakeTell<'a, M> {
     type Future = TellAttempt<'a, M>;
 
     fn make_attempt(&mut self, _attempt: u32, _may_retry: impl FnOnce() -> bool) -> Self::Future {
-        let message = self.message.take().expect("it says when it has none left");
+        let message = self.message.take().expect("checked by `can_retry`");
         self.guarded.report_utilization();
         let mut tell = Tell::new(self.guarded.route(), message);
         if self.timeout != DEFAULT_TIMEOUT {
@@ -216,16 +227,16 @@ impl<M: Send + 'static> Future for TellAttempt<'_, M> {
     }
 }
 
-/// Says what an answer means to the policies around a guarded ask: a closure, or nobody, to whom
-/// any answer is a success.
+/// Classifies the replies of a guarded ask for the pipeline's policies.
 ///
-/// Errors are not its to judge: an [`AskError`] says itself what is known.
+/// Implemented for closures and for the default classifier, which treats every reply as a success.
+/// Errors are not passed to it: an [`AskError`] is classified by its own outcome.
 pub trait ClassifyReply<R> {
-    /// The verdict on an answer.
+    /// Returns the classification of `reply`.
     fn classify(&self, reply: &R) -> Classification;
 }
 
-/// Any answer is a success.
+/// The default classifier, which treats every reply as a success.
 #[derive(Debug, Clone, Copy)]
 pub struct AnyReplyIsSuccess;
 
@@ -241,8 +252,8 @@ impl<R, F: Fn(&R) -> Classification> ClassifyReply<R> for F {
     }
 }
 
-/// What the ends of attempts mean: what was refused may be repeated, what is unknown may not,
-/// unless that does no harm; the caller's own mistakes say nothing about the actor.
+/// Classifies attempts by outcome: a refused attempt may be retried, and an unknown one only if the
+/// call is idempotent. Caller errors are ignored, because they do not reflect the actor's health.
 #[derive(Debug)]
 pub(super) struct OutcomeClassifier<C>(pub(super) C);
 

@@ -1,4 +1,4 @@
-//! [`GuardedError`]: what a call through a guarded reference ends with when it fails.
+//! [`GuardedError`]: the error of a call through a guarded reference.
 
 use std::fmt;
 
@@ -8,12 +8,13 @@ use thiserror::Error;
 
 use crate::refs::error::{AskError, SendError};
 
-/// A guarded tell that did not queue its message, or a guarded ask without an answer.
+/// The error of a guarded tell that did not enqueue its message, or of a guarded ask that received
+/// no reply.
 ///
-/// It says why ([`cause`](Self::cause)), what is known of all attempts together
-/// ([`outcome`](Self::outcome)), and gives the message back where it was never queued
-/// ([`into_message`](Self::into_message)), also when a policy turned it away. The reply in the
-/// message of an ask that comes back leads nowhere any more.
+/// The error provides the [`cause`](Self::cause) and the combined [`outcome`](Self::outcome) of all
+/// attempts. If the message was never enqueued, for example because a policy rejected the call,
+/// [`into_message`](Self::into_message) returns it. The `Reply` in a returned message is no longer
+/// connected to a caller.
 #[derive(Clone)]
 pub struct GuardedError<M> {
     cause: GuardedCause,
@@ -21,22 +22,22 @@ pub struct GuardedError<M> {
     message: Option<M>,
 }
 
-/// Why a guarded call failed.
+/// The cause of a [`GuardedError`].
 #[derive(Debug, Clone, Error)]
 #[non_exhaustive]
 pub enum GuardedCause {
-    /// The last attempt to tell failed so.
+    /// The last attempt of a tell failed with this error.
     #[error(transparent)]
     Tell(SendError<()>),
-    /// The last attempt to ask failed so.
+    /// The last attempt of an ask failed with this error.
     #[error(transparent)]
     Ask(AskError),
-    /// A policy ended the call: before an attempt, or in one with a time-out.
+    /// A policy rejected the call before an attempt, or timed it out during one.
     #[error(transparent)]
     Rejected(Rejected),
-    /// A `try_tell` would have had to wait for a policy: for its turn at a bulkhead or a rate
-    /// limit. `tell` waits.
-    #[error("a policy of the pipeline would have it wait")]
+    /// A `try_tell` would have had to wait for a policy, such as a bulkhead or a rate limiter. Use
+    /// `tell` to wait.
+    #[error("`try_tell` would have to wait for a pipeline policy; use `tell` to wait")]
     WouldWait,
 }
 
@@ -49,7 +50,7 @@ impl<M> GuardedError<M> {
         }
     }
 
-    /// Of a call that has ended so.
+    /// Converts the pipeline's error, attaching the unsent `message`, if any.
     pub(super) fn from_call_error<E>(error: CallError<E>, message: Option<M>) -> Self
     where
         E: Into<GuardedCause>,
@@ -61,7 +62,7 @@ impl<M> GuardedError<M> {
             }
             CallError::Inner(error, outcome) => {
                 let cause: GuardedCause = error.into();
-                // What says nothing about the actor counts as done with the policies.
+                // The pipeline reports ignored errors as `Done`, so use the cause's own outcome.
                 let outcome = match outcome {
                     Outcome::Done => cause.outcome(),
                     outcome => outcome,
@@ -71,13 +72,13 @@ impl<M> GuardedError<M> {
         }
     }
 
-    /// Why it failed.
+    /// Returns the cause of the failure.
     #[must_use]
     pub fn cause(&self) -> &GuardedCause {
         &self.cause
     }
 
-    /// The rejection, where a policy ended the call.
+    /// Returns the rejection if a policy rejected the call or timed it out.
     #[must_use]
     pub fn rejected(&self) -> Option<&Rejected> {
         match &self.cause {
@@ -86,20 +87,20 @@ impl<M> GuardedError<M> {
         }
     }
 
-    /// What is known of the message, all attempts taken together: *refused* was certainly not
-    /// handled; *unknown* as soon as one attempt may have been.
+    /// Returns the combined outcome of all attempts: *unknown* if any attempt may have been
+    /// handled, and *refused* if none was.
     #[must_use]
     pub fn outcome(&self) -> Outcome {
         self.outcome
     }
 
-    /// The message, where it was never queued. One that was in a mailbox and left it unhandled is a
-    /// dead letter.
+    /// Returns the message if it was never enqueued. A message that was enqueued but not handled
+    /// becomes a dead letter instead.
     pub fn into_message(self) -> Option<M> {
         self.message
     }
 
-    /// The same error without the message, for `?` where the message type is not `Sync`.
+    /// Drops the message from the error, so that `?` works even if `M` is not `Sync`.
     #[must_use]
     pub fn without_message(self) -> GuardedError<()> {
         GuardedError::new(self.cause, self.outcome, None)
@@ -137,7 +138,7 @@ impl<M> fmt::Display for GuardedError<M> {
 
 impl<M> fmt::Debug for GuardedError<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Without the message, so that no `M: Debug` is needed.
+        // Omit the message, so that `M: Debug` is not required.
         f.debug_struct("GuardedError")
             .field("cause", &self.cause)
             .field("outcome", &self.outcome)

@@ -1,4 +1,4 @@
-//! [`Guarded`]: a reference whose every call passes a pipeline.
+//! [`GuardedRef`]: a reference that sends every call through a resilience pipeline.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,18 +7,19 @@ use greenroom_resilience::Pipeline;
 
 use super::ask::GuardedAsk;
 use super::error::GuardedError;
-use super::message::{Arguments, Once, Repeatable};
+use super::make_message::{Arguments, Once, Repeatable};
 use super::tell::{self, GuardedTell};
 use crate::refs::actor_ref::ActorRef;
 use crate::refs::deliver::{Deliver, Route, Router};
 use crate::refs::reply::Reply;
 use crate::refs::target::Target;
 
-/// An actor, or a pool of them, behind a pipeline of policies; see [`ActorRef::guarded`].
+/// A reference to an actor or pool that sends every call through a resilience pipeline. See
+/// [`ActorRef::guarded`].
 ///
-/// It has the verbs of a reference, and the calls that [`actor`](macro@crate::actor) writes. It is
-/// cheap to clone; all clones, and all that is made with the same pipeline, share its state. See
-/// the [guide](crate::guide::guarded).
+/// It supports `tell`, `try_tell`, `ask` and the call methods that [`actor`](macro@crate::actor)
+/// generates. It is cheap to clone. All clones, and all other users of the same pipeline, share the
+/// pipeline's state. See the [guide](crate::guide::guarded).
 pub struct GuardedRef<M> {
     target: GuardedTarget<M>,
     pipeline: Pipeline,
@@ -30,14 +31,14 @@ enum GuardedTarget<M> {
 }
 
 impl<M: Send + 'static> ActorRef<M> {
-    /// This reference behind a pipeline: every tell and ask passes its policies.
+    /// Returns a reference that sends every tell and ask through the policies of `pipeline`.
     ///
-    /// What an attempt came to is known from its error: one that was *refused*, as by a full
-    /// mailbox, may be tried again, and its message is sent again as it is. One of *unknown*
-    /// outcome is tried again only where the pipeline is idempotent and the message can be made
-    /// anew: by a call of `#[message(idempotent)]`, or by [`ask_retryable`](Guarded::ask_retryable).
+    /// An attempt's error determines whether it can be retried. A *refused* attempt, for example on
+    /// a full mailbox, can be retried with the same message. An attempt with an *unknown* outcome
+    /// is retried only if the pipeline is idempotent and the message can be rebuilt, which requires
+    /// a `#[message(idempotent)]` call method or [`ask_retryable`](GuardedRef::ask_retryable).
     ///
-    /// The pipeline's time-outs are the deadline of the asks inside: it travels with them.
+    /// The pipeline's timeouts set the deadline of each ask, which propagates with the message.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -50,14 +51,14 @@ impl<M: Send + 'static> ActorRef<M> {
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # let counter = System::new("demo").spawn("counter", Counter::default).await?;
-    /// let patient = Pipeline::builder("counter")
+    /// let pipeline = Pipeline::builder("counter")
     ///     .timeout(Duration::from_secs(2))
     ///     .retry(RetryConfig::exponential(Duration::from_millis(20)..=Duration::from_millis(500)))
     ///     .circuit_breaker(CircuitBreakerConfig::failure_rate(0.5))
     ///     .attempt_timeout(Duration::from_millis(400))
     ///     .idempotent()
     ///     .build()?;
-    /// let count = counter.guarded(&patient).get().await?;
+    /// let count = counter.guarded(&pipeline).get().await?;
     /// # assert_eq!(count, 0); Ok(()) }
     /// ```
     #[must_use]
@@ -77,44 +78,47 @@ impl<M: Send + 'static> GuardedRef<M> {
         }
     }
 
-    /// Queues a message, as [`ActorRef::tell`]. The policies count whether it was queued; what its
-    /// handler made of it a tell never knows.
+    /// Enqueues `message` through the pipeline. See [`ActorRef::tell`].
+    ///
+    /// The policies observe only whether the message was enqueued, not the result of its handler.
     ///
     /// # Errors
     ///
-    /// The future ends with a [`GuardedError`], which gives the message back.
+    /// The future fails with a [`GuardedError`], which contains the message.
     ///
     /// # Cancel safety
     ///
-    /// As for [`ActorRef::tell`]; every permit is given back.
+    /// The same as for [`ActorRef::tell`]. Dropping the future also releases all pipeline permits.
     pub fn tell(&self, message: M) -> GuardedTell<'_, M> {
         GuardedTell::new(self, message)
     }
 
-    /// Queues a message if the policies let it through now and there is room now; it never waits,
-    /// and may be called from any code.
+    /// Enqueues `message` if the policies admit it immediately and the mailbox has capacity. Never
+    /// waits, so it can be called from both sync and async code.
     ///
     /// # Errors
     ///
-    /// [`GuardedError`] gives the message back: a policy turned it away or would have it wait,
-    /// there is no room, or the actor has stopped.
+    /// Returns a [`GuardedError`], which contains the message, if a policy rejects the call or
+    /// would make it wait, the mailbox is full, or the actor has stopped.
     pub fn try_tell(&self, message: M) -> Result<(), GuardedError<M>> {
         tell::try_tell(self, message)
     }
 
-    /// Sends a message that holds a [`Reply`], and waits for the answer, as [`ActorRef::ask`].
+    /// Sends a message that contains a [`Reply`] through the pipeline, and waits for the reply. See
+    /// [`ActorRef::ask`].
     ///
-    /// `make` is called once. Its message is sent again while it is still here, so after it was
-    /// refused by a full mailbox; what was queued and lost is not: see
-    /// [`ask_retryable`](Self::ask_retryable).
+    /// `make_message` is called once, so the call can be retried only if the message was never
+    /// enqueued, for example because the mailbox was full. To retry a message that was lost after
+    /// it was enqueued, use [`ask_retryable`](Self::ask_retryable).
     ///
     /// # Errors
     ///
-    /// The future ends with a [`GuardedError`], which says what is known.
+    /// The future fails with a [`GuardedError`], which reports whether the message may have been
+    /// handled.
     ///
     /// # Cancel safety
     ///
-    /// As for [`ActorRef::ask`]; every permit is given back.
+    /// The same as for [`ActorRef::ask`]. Dropping the future also releases all pipeline permits.
     pub fn ask<R, F>(&self, make_message: F) -> GuardedAsk<'_, M, R, Once<F>>
     where
         R: Send + 'static,
@@ -123,18 +127,19 @@ impl<M: Send + 'static> GuardedRef<M> {
         GuardedAsk::new(self, Once(Some(make_message)))
     }
 
-    /// As [`ask`](Self::ask), with a closure that makes the message anew where the last is gone.
+    /// Like [`ask`](Self::ask), but calls `make_message` again if a retry needs a new message.
     ///
-    /// So it is tried again also after its mailbox or its handler lost it: where that was before it
-    /// was handled, always; where nobody knows, only if the pipeline is idempotent.
+    /// This allows a retry after a mailbox or handler has consumed the message. A message that was
+    /// certainly not handled can always be retried. One whose outcome is unknown is retried only if
+    /// the pipeline is idempotent.
     ///
     /// # Errors
     ///
-    /// As [`ask`](Self::ask).
+    /// The future fails with the same errors as [`ask`](Self::ask).
     ///
     /// # Cancel safety
     ///
-    /// As for [`ask`](Self::ask).
+    /// See [`ask`](Self::ask).
     ///
     /// ```
     /// # use greenroom::prelude::*;
@@ -163,7 +168,7 @@ impl<M: Send + 'static> GuardedRef<M> {
         }
     }
 
-    /// Lets an adaptive limit know how full the mailbox is to which a call goes.
+    /// Reports the target's mailbox utilization to the pipeline's adaptive limiter, if it has one.
     pub(super) fn report_utilization(&self) {
         if let Some(limit) = self.pipeline.adaptive_limiter() {
             limit.observe_queue_utilization(match &self.target {
@@ -173,7 +178,7 @@ impl<M: Send + 'static> GuardedRef<M> {
         }
     }
 
-    /// Whether another attempt may go to another actor.
+    /// Returns whether the target is a pool, in which case a retry may reach a different actor.
     pub(super) fn is_pool(&self) -> bool {
         matches!(self.target, GuardedTarget::Pool(_))
     }

@@ -1,4 +1,4 @@
-//! [`LazyCall`]: a guarded call on its way through its pipeline, which begins with its first poll.
+//! [`LazyCall`]: a pipeline call that starts on its first poll.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -8,19 +8,19 @@ use greenroom_resilience::Pipeline;
 use greenroom_resilience::pipeline::{Call, CallError, CallOptions, Classify, MakeAttempt};
 use pin_project::pin_project;
 
-/// What is to be called and how, and then the call.
+/// A pipeline call that can be configured until its first poll.
 #[expect(
     clippy::large_enum_variant,
-    reason = "it becomes the large one at its first poll, and a box would cost each call"
+    reason = "every polled call becomes `Running`, so boxing would add an allocation per call"
 )]
 #[pin_project(project = LazyCallProj)]
 pub(super) enum LazyCall<'a, A, K, Fut> {
-    /// Until its first poll it can be changed.
+    /// The call has not been polled yet, so its inputs can still be changed.
     NotStarted(&'a Pipeline, Option<CallParts<A, K>>),
     Running(#[pin] Call<&'a Pipeline, K, A, Fut>),
 }
 
-/// A call that has not begun.
+/// The inputs of a call that has not started.
 pub(super) struct CallParts<A, K> {
     pub(super) options: CallOptions,
     pub(super) attempts: A,
@@ -37,18 +37,19 @@ impl<'a, A, K, Fut> LazyCall<'a, A, K, Fut> {
         Self::NotStarted(pipeline, Some(parts))
     }
 
-    /// Changes what has not begun.
+    /// Applies `f` to the parts of a call that has not started.
     pub(super) fn map_parts<K2>(
         self,
         f: impl FnOnce(CallParts<A, K>) -> CallParts<A, K2>,
     ) -> LazyCall<'a, A, K2, Fut> {
         match self {
             Self::NotStarted(pipeline, parts) => LazyCall::NotStarted(pipeline, parts.map(f)),
-            Self::Running(_) => unreachable!("what was polled is pinned, and can't be handed over"),
+            Self::Running(_) => unreachable!("a polled call is pinned and cannot be moved"),
         }
     }
 
-    /// Polls the call. `prepare` is for its attempts, which come back with an error.
+    /// Polls the call, starting it if necessary. `prepare` updates the attempt factory before each
+    /// poll. `map_error` also receives the factory, so that it can recover the message.
     pub(super) fn poll<T, E, O>(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -65,12 +66,12 @@ impl<'a, A, K, Fut> LazyCall<'a, A, K, Fut> {
                 options,
                 attempts,
                 classify,
-            } = parts.take().expect("it is there until the first poll");
+            } = parts.take().expect("the parts are taken only once");
             let call = Call::new(*pipeline, options, classify, attempts);
             self.set(Self::Running(call));
         }
         let LazyCallProj::Running(mut call) = self.project() else {
-            unreachable!("it was set just now, or before");
+            unreachable!("the call was started above or by an earlier poll");
         };
         prepare(call.as_mut().attempt_factory());
         let result = ready!(call.as_mut().poll(cx));

@@ -1,16 +1,16 @@
-//! Guarded references: a reference and the pipeline that every call through it passes.
+//! Guarded references, which send every call through a resilience pipeline.
 
 mod ask;
 mod attempts;
 mod error;
 mod guarded_ref;
 mod lazy_call;
-mod message;
+mod make_message;
 mod tell;
 
 pub use ask::GuardedAsk;
 pub use attempts::ClassifyReply;
 pub use error::{GuardedCause, GuardedError};
 pub use guarded_ref::GuardedRef;
-pub use message::MakeMessage;
+pub use make_message::MakeMessage;
 pub use tell::GuardedTell;

@@ -1,4 +1,4 @@
-//! [`GuardedTell`]: the future of a tell through a pipeline.
+//! [`GuardedTell`]: the future of a tell that runs through a resilience pipeline.
 
 use std::fmt;
 use std::future::Future;
@@ -15,17 +15,18 @@ use super::error::{GuardedCause, GuardedError};
 use super::guarded_ref::GuardedRef;
 use super::lazy_call::{CallParts, LazyCall};
 
-/// A message on its way through a pipeline and into a mailbox; see [`Guarded::tell`].
+/// The future returned by [`GuardedRef::tell`].
 ///
-/// Its errors are [`GuardedError`]s.
+/// Resolves once the message is enqueued, or fails with a [`GuardedError`].
 ///
 /// # Panics
 ///
-/// When it is polled again after it was ready.
+/// Panics if polled after completion.
 ///
 /// # Cancel safety
 ///
-/// Dropped before it is done it has queued nothing; every permit is given back.
+/// If the future is dropped before it completes, the message is not enqueued and all pipeline
+/// permits are released.
 #[must_use = "a tell does nothing unless awaited"]
 #[pin_project]
 pub struct GuardedTell<'a, M: Send + 'static> {
@@ -45,26 +46,26 @@ impl<'a, M: Send + 'static> GuardedTell<'a, M> {
         Self { guarded, call }
     }
 
-    /// Sets how long each attempt waits for room; 5 s unless set.
+    /// Sets how long each attempt waits for mailbox capacity. Default: 5 s.
     pub fn timeout(self, timeout: Duration) -> Self {
         self.configure(|attempts| attempts.timeout = timeout)
     }
 
-    /// Drops the message unhandled when it has not been handled this long after it was queued.
+    /// Discards the message if its handler has not started within `deadline` after it was enqueued.
     ///
-    /// The time-outs of the pipeline are no such deadline: they end the wait for room, and what is
-    /// queued is handled.
+    /// The pipeline's timeouts do not have this effect. They only limit the wait for capacity, and
+    /// an enqueued message is still handled.
     pub fn deadline(self, deadline: Duration) -> Self {
         self.configure(|attempts| attempts.deadline = Some(deadline))
     }
 
-    /// Sets how much it matters that the message is handled, for a mailbox that
-    /// [sheds](crate::MailboxConfig::shed); critical unless set.
+    /// Sets the message's criticality, which a mailbox uses for [load
+    /// shedding](crate::MailboxConfig::shed). Default: critical.
     pub fn criticality(self, criticality: Criticality) -> Self {
         self.configure(|attempts| attempts.criticality = criticality)
     }
 
-    /// Sets what this call asks of the policies: its priority, its cost.
+    /// Sets the pipeline options for this call, such as its priority and cost.
     pub fn options(mut self, options: CallOptions) -> Self {
         self.call = self.call.map_parts(|parts| CallParts { options, ..parts });
         self
@@ -91,7 +92,7 @@ impl<M: Send + 'static> Future for GuardedTell<'_, M> {
     }
 }
 
-/// A tell that does not wait, for room or for a policy.
+/// Runs a tell through the pipeline without waiting for mailbox capacity or a policy.
 pub(super) fn try_tell<M: Send + 'static>(
     guarded: &GuardedRef<M>,
     message: M,

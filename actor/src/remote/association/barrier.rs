@@ -1,11 +1,11 @@
-//! [`After`]: something that is done once all that came before it is done.
+//! [`DropBarrier`]: defers an action until all earlier work has completed.
 
 use std::sync::Arc;
 
 use crate::sync::Mutex;
 
-/// Something that is done when nobody holds it any more: whoever has to be first holds it until
-/// then.
+/// An action that runs when the last `Arc` to it is dropped. Each queue that must be drained before
+/// the action holds a clone until then.
 pub(in crate::remote) struct DropBarrier(Mutex<Option<Box<dyn FnOnce() + Send>>>);
 
 impl DropBarrier {

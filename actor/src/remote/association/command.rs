@@ -1,4 +1,4 @@
-//! [`Happens`]: what a link is told.
+//! [`LinkCommand`]: the commands that a link task receives.
 
 use std::io;
 use std::sync::Arc;
@@ -11,24 +11,25 @@ use crate::remote::connection::Connection;
 use crate::remote::session::Hello;
 use crate::remote::wire::Packet;
 
-/// Opens a connection.
+/// A function that opens a connection to the peer.
 pub(in crate::remote) type Dialer =
     Box<dyn Fn() -> BoxFuture<'static, io::Result<Connection>> + Send + Sync>;
 
-/// What a link is told from this side.
+/// A command from the local node to the task that drives a link.
 pub(in crate::remote) enum LinkCommand {
     Send(Packet),
-    /// Messages were written to that actor, which are to be sent.
+    /// This imported (remote) actor has a new batch of messages for the link to send.
     BatchReady(Arc<Import>),
-    /// What had to wait for long ones is to be sent.
+    /// Sends a packet that was held back until earlier fragmented packets were written.
     SendDeferred(Packet),
-    /// How this node opens connections, from now on.
+    /// Sets the function with which the link opens connections from now on.
     SetDialer(Dialer),
-    /// This node has opened a connection.
+    /// The local node has opened a connection.
     Dialed(Box<Connection>),
-    /// The other node has, and begun with that.
+    /// The peer has opened a connection and sent this `Hello`.
     Accepted(Box<(Connection, Hello)>),
-    /// Somebody who knows says that the other node is lost, in this life or an earlier one.
+    /// Declares the peer lost, unless it has restarted and reconnected with a later node generation
+    /// than the one given.
     MarkDown(NodeGeneration),
     Leave,
 }

@@ -1,4 +1,4 @@
-//! [`Lent`]: actors of this node that the other one may write to.
+//! [`ExportTable`]: the local actors to which the peer may send messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,14 +10,14 @@ use rand_core::{Rng, SeedableRng};
 
 use super::Association;
 use super::barrier::DropBarrier;
-use super::references::TypedActorId;
+use super::ref_counting::TypedActorId;
 use crate::refs::WatcherId;
 use crate::remote::flow_control::{Credit, CreditState, FlowControlError};
 use crate::remote::wire::{ExportId, ReleaseCounts, StopMode};
 
-/// The interface of an inlet to its line.
+/// The operations that an association needs on the inbound queue of an exported actor.
 pub(in crate::remote) trait AnyInboundQueue: Send + Sync {
-    /// Messages have come for the actor. They wait here until they are moved on.
+    /// Buffers a received batch until it is flushed. Fails if the batch exceeds the granted credit.
     fn push(
         &self,
         batch: Bytes,
@@ -26,20 +26,20 @@ pub(in crate::remote) trait AnyInboundQueue: Send + Sync {
         queue_time: Duration,
     ) -> Result<(), FlowControlError>;
 
-    /// Moves what has landed into the mailbox, as far as there is room.
+    /// Moves buffered messages into the mailbox, as far as its capacity allows.
     fn flush(self: Arc<Self>);
 
-    /// Tells the other side how many messages are handled, since each other one is a dead letter
-    /// there when this node is lost. False until that is all that have come.
+    /// Reports the number of handled messages to the peer, which records all others as dead letters
+    /// if this node is lost. Returns `true` once every received message is reported as handled.
     fn report_progress(&self) -> bool;
 
-    /// Drops all that is not in the mailbox yet, and counts it.
+    /// Drops all messages that are not yet in the mailbox and records them as dead letters.
     fn discard(self: Arc<Self>);
 
-    /// Holds something until all that has landed is in the mailbox.
+    /// Holds `barrier` until all currently buffered messages are in the mailbox.
     fn hold_barrier(&self, barrier: &Arc<DropBarrier>);
 
-    /// The actor, as an `ActorRef<M>`.
+    /// Returns the actor as a boxed `ActorRef<M>`.
     fn actor(&self) -> Box<dyn std::any::Any>;
 
     fn unwatch(&self, watcher: WatcherId);
@@ -47,33 +47,34 @@ pub(in crate::remote) trait AnyInboundQueue: Send + Sync {
     fn stop(&self, mode: StopMode);
 }
 
-/// Actors of this node that the other one may write to: until they end, or it has no reference to
-/// them any more.
+/// The local actors to which the peer may send messages. An entry lasts until the actor terminates
+/// or the peer releases its last reference.
 pub(in crate::remote) struct ExportTable {
-    /// A stream of its own, from which nobody is told anything else.
+    /// A dedicated RNG for export keys, so that no other random value reveals its state.
     key_rng: ChaCha12Rng,
     exports: BTreeMap<ExportId, Export>,
-    /// So that one that is sent twice is one.
+    /// The reverse index, so that an actor that is exported twice keeps one ID.
     ids_by_actor: BTreeMap<TypedActorId, ExportId>,
-    /// The ways into mailboxes, by the actors that have these. Each is here until all that has come
-    /// that way is there, also when its loan is over.
+    /// The inbound queues, by the actor that owns the mailbox. A queue stays here until it is
+    /// drained, even after its export is removed.
     queues: BTreeMap<(WatcherId, ExportId), Arc<dyn AnyInboundQueue>>,
-    /// Those of which no reference is left, and some messages are not handled.
+    /// Exports that are unreferenced but still have unhandled messages.
     released: BTreeSet<ExportId>,
 }
 
-/// An actor that was lent. References to it may be under way in both directions, so both sides
-/// count them, and it is given back when nothing is left on the way.
+/// An exported actor. References to it can be in flight in both directions, so both nodes count
+/// them, and the export is removed only when both counts are zero.
 pub(in crate::remote) struct Export {
-    /// Which actor it is, of whatever system; nobody asks that of the directory.
+    /// The identity of the actor, unique across systems. `None` for the directory, which is never
+    /// looked up by identity.
     actor_id: Option<TypedActorId>,
     owner: WatcherId,
-    /// Who is told of its end.
+    /// The ID under which the association watches the actor.
     watcher_id: WatcherId,
     queue: Arc<dyn AnyInboundQueue>,
-    /// How often it was written, less how often the other side has read and dropped it.
+    /// References sent to the peer, minus those that the peer has received and released.
     sent_refs: i64,
-    /// How often the other side has written it, less how often that was read here.
+    /// References that the peer reports having sent back, minus those received here.
     returning_refs: i64,
 }
 
@@ -88,14 +89,14 @@ impl ExportTable {
         }
     }
 
-    /// The handle of an actor that is lent already, which is written once more.
+    /// Counts another sent reference to an actor that is already exported, and returns its ID.
     pub(in crate::remote) fn reexport(&mut self, id: &TypedActorId) -> Option<ExportId> {
         let export_id = *self.ids_by_actor.get(id)?;
         self.exports.get_mut(&export_id)?.sent_refs += 1;
         Some(export_id)
     }
 
-    /// Lends an actor, which is written for the first time.
+    /// Exports an actor whose reference is sent for the first time, and returns the new ID.
     pub(in crate::remote) fn insert(
         &mut self,
         id: TypedActorId,
@@ -120,7 +121,7 @@ impl ExportTable {
         export_id
     }
 
-    /// Lends the actor that is known without having been written.
+    /// Exports the directory, which the peer can address without having received a reference.
     pub(in crate::remote) fn insert_directory(
         &mut self,
         id: WatcherId,
@@ -146,19 +147,19 @@ impl ExportTable {
             .map(|export| Arc::clone(&export.queue))
     }
 
-    /// The ways to all actors.
+    /// Returns the inbound queues of all actors.
     pub(in crate::remote) fn queues(&self) -> Vec<Arc<dyn AnyInboundQueue>> {
         self.queues.values().cloned().collect()
     }
 
-    /// All ways to an actor.
+    /// Returns all inbound queues that deliver to the mailbox of `owner`.
     pub(in crate::remote) fn queues_for(&self, owner: WatcherId) -> Vec<Arc<dyn AnyInboundQueue>> {
         let queues = self.queues.range((owner, ExportId::NULL)..);
         let queues = queues.take_while(|((queue_owner, _), _)| *queue_owner == owner);
         queues.map(|(_, queue)| Arc::clone(queue)).collect()
     }
 
-    /// All that came by that way is in the mailbox.
+    /// Removes a queue that has been drained.
     fn remove_queue(
         &mut self,
         owner: WatcherId,
@@ -167,21 +168,23 @@ impl ExportTable {
         self.queues.remove(&(owner, export_id))
     }
 
-    /// Of which no reference is left. They are ended when all their messages are handled: one that
-    /// is lent again before goes on in its places.
+    /// Returns the exports that the peer no longer references, which are removed once all their
+    /// messages are handled. An actor that is exported again before then keeps its flow control
+    /// state.
     pub(in crate::remote) const fn released_mut(&mut self) -> &mut BTreeSet<ExportId> {
         &mut self.released
     }
 
-    /// A reference has come home.
+    /// Counts a reference that the peer has sent back.
     pub(in crate::remote) fn record_ref_returned(&mut self, export_id: &ExportId) {
         if let Some(export) = self.exports.get_mut(export_id) {
-            // The other side can say any number.
+            // Saturating, because the counts come from the peer and are untrusted.
             export.returning_refs = export.returning_refs.saturating_sub(1);
         }
     }
 
-    /// The other side has no reference any more.
+    /// Updates an export's reference counts with the `counts` that the peer reported when it
+    /// dropped its last reference to the actor.
     pub(in crate::remote) fn apply_release(&mut self, export_id: &ExportId, counts: ReleaseCounts) {
         if let Some(export) = self.exports.get_mut(export_id) {
             export.sent_refs = export.sent_refs.saturating_sub_unsigned(counts.received);
@@ -189,20 +192,20 @@ impl ExportTable {
         }
     }
 
-    /// A reference was written that nobody reads.
+    /// Reverts the count of a sent reference that was encoded but that the peer will never decode.
     pub(in crate::remote) fn rollback_sent_ref(&mut self, export_id: &ExportId) {
         if let Some(export) = self.exports.get_mut(export_id) {
             export.sent_refs = export.sent_refs.saturating_sub(1);
         }
     }
 
-    /// Whether a loan has no reference left on either side, or under way.
+    /// Returns `true` if the peer holds no reference to the export and none is in flight.
     pub(in crate::remote) fn is_unreferenced(&self, export_id: &ExportId) -> bool {
         let export = self.exports.get(export_id);
         export.is_some_and(|export| (export.sent_refs, export.returning_refs) == (0, 0))
     }
 
-    /// Ends a loan if it is over.
+    /// Removes and returns the export if it is unreferenced.
     pub(in crate::remote) fn remove_if_unreferenced(
         &mut self,
         export_id: &ExportId,
@@ -214,7 +217,7 @@ impl ExportTable {
         }
     }
 
-    /// Ends a loan, which is to be dropped after the lock.
+    /// Removes an export. The caller must drop it after releasing the table's lock.
     pub(in crate::remote) fn remove(&mut self, export_id: &ExportId) -> Option<Export> {
         let export = self.exports.remove(export_id)?;
         export.actor_id.and_then(|id| self.ids_by_actor.remove(&id));
@@ -225,7 +228,7 @@ impl ExportTable {
         self.exports.len()
     }
 
-    /// Ends all of them, and hands out the ways there. Both are to be dropped after the lock.
+    /// Removes all exports and queues. The caller must drop them after releasing the table's lock.
     pub(in crate::remote) fn remove_all(&mut self) -> (Vec<Export>, Vec<Arc<dyn AnyInboundQueue>>) {
         self.ids_by_actor.clear();
         self.released.clear();
@@ -236,12 +239,12 @@ impl ExportTable {
 }
 
 impl Export {
-    /// Nobody there wants to know of its end any more.
+    /// Stops watching the actor on behalf of the peer.
     pub(in crate::remote) fn unwatch(&self) {
         self.queue.unwatch(self.watcher_id);
     }
 
-    /// Forgets the way, once nothing is on it any more.
+    /// Removes the export's inbound queue from the table once it is drained.
     pub(in crate::remote) fn remove_queue_when_drained(
         &self,
         export_id: ExportId,

@@ -1,12 +1,12 @@
-//! [`ImportTable`]: actors of the other node of which this one knows.
+//! [`ImportTable`]: the peer's actors to which this node has received references.
 
 use std::collections::BTreeMap;
 use std::mem;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use super::references::TypedActorId;
-use super::send_buffer::{OutgoingMessage, SendBuffer};
+use super::batcher::{MessageBatcher, OutgoingMessage};
+use super::ref_counting::TypedActorId;
 use crate::dead_letters::Recipient;
 use crate::id::ActorId;
 use crate::mailbox::{RefusalReason, Reservation, Waiters};
@@ -16,7 +16,7 @@ use crate::remote::wire::{ExportId, Header, Packet, ReleaseCounts};
 use crate::signal::{StopReason, Terminated};
 use crate::sync::Mutex;
 
-/// Actors of the other node of which this one knows.
+/// The peer's actors to which this node has received references.
 #[derive(Default)]
 pub(in crate::remote) struct ImportTable {
     entries: BTreeMap<ExportId, ImportEntry>,
@@ -26,9 +26,10 @@ pub(in crate::remote) struct ImportTable {
 struct ImportEntry {
     id: TypedActorId,
     actor: Arc<Import>,
-    /// How many references there are.
+    /// The number of live local references.
     ref_count: usize,
-    /// What the other side is to be told when the last one is gone.
+    /// The numbers of references received and sent back, which are reported to the peer when the
+    /// last local reference is dropped.
     release_counts: ReleaseCounts,
 }
 
@@ -39,7 +40,7 @@ impl ImportTable {
             .map(|entry| Arc::clone(&entry.actor))
     }
 
-    /// The actor of a reference that has come in, if it is known.
+    /// Counts a received reference and returns its import, or `None` if it is not yet imported.
     pub(in crate::remote) fn record_ref_received(
         &mut self,
         export_id: &ExportId,
@@ -50,14 +51,14 @@ impl ImportTable {
         Some(Arc::clone(&entry.actor))
     }
 
-    /// There is one more reference to an actor.
+    /// Counts another local reference to `actor`.
     pub(in crate::remote) fn add_ref(&mut self, actor: &Import) {
         if let Some(entry) = self.entries.get_mut(&actor.export_id) {
             entry.ref_count += 1;
         }
     }
 
-    /// One that was not known.
+    /// Adds an actor whose reference was received for the first time.
     pub(in crate::remote) fn insert(&mut self, id: TypedActorId, actor: &Arc<Import>) {
         let entry = ImportEntry {
             id,
@@ -72,7 +73,8 @@ impl ImportTable {
         self.entries.insert(actor.export_id, entry);
     }
 
-    /// The handle of an actor whose reference is written home.
+    /// Counts a reference that is sent back to the peer, and returns its export ID. Returns `None`
+    /// if the actor was not imported from this peer.
     pub(in crate::remote) fn record_ref_sent_back(
         &mut self,
         id: &TypedActorId,
@@ -82,14 +84,14 @@ impl ImportTable {
         Some(export_id)
     }
 
-    /// A reference was written home that nobody reads.
+    /// Reverts the count of a reference that was sent back but that the peer will never decode.
     pub(in crate::remote) fn rollback_sent_ref(&mut self, export_id: &ExportId) {
         if let Some(entry) = self.entries.get_mut(export_id) {
             entry.release_counts.sent_back -= 1;
         }
     }
 
-    /// A reference was dropped.
+    /// Decrements an imported actor's count of local references after one is dropped.
     pub(in crate::remote) fn drop_ref(&mut self, actor: &Arc<Import>) {
         let entry = self.entries.get_mut(&actor.export_id);
         if let Some(entry) = entry.filter(|entry| Arc::ptr_eq(&entry.actor, actor)) {
@@ -97,15 +99,16 @@ impl ImportTable {
         }
     }
 
-    /// What the other side is to be told of an actor to which there is no reference any more. It is
-    /// known until that side says that nothing is left on the way: with another reference that
-    /// comes meanwhile its places go on where they were.
+    /// Takes the counts to send to the peer for an import that has no local references left.
+    ///
+    /// The entry stays until the peer confirms that nothing is in flight, so that a reference that
+    /// arrives in the meantime continues with the same flow control state.
     pub(in crate::remote) fn take_release_counts(
         &mut self,
         export_id: &ExportId,
     ) -> Option<ReleaseCounts> {
         let entry = self.entries.get_mut(export_id)?;
-        // The directory is always there.
+        // The directory is never released.
         let is_unreferenced = entry.ref_count == 0 && *export_id != ExportId::DIRECTORY;
         let counts = is_unreferenced.then(|| mem::take(&mut entry.release_counts))?;
         (counts != ReleaseCounts::default()).then_some(counts)
@@ -133,12 +136,12 @@ impl ImportTable {
     }
 }
 
-/// An actor of the other node, whatever its messages are.
+/// The local state of an actor on the peer, independent of its message type.
 pub(in crate::remote) struct Import {
-    /// As this node numbers it.
+    /// The ID that the local system assigned to the actor.
     pub(in crate::remote) id: ActorId,
     pub(in crate::remote) export_id: ExportId,
-    /// Its path on its own node, and its message type.
+    /// The actor's path on its own node, and its message type.
     pub(in crate::remote) recipient: Arc<Recipient>,
     state: Mutex<ImportState>,
 }
@@ -147,11 +150,11 @@ type Watchers = BTreeMap<WatcherId, Box<dyn FnOnce(Terminated) + Send>>;
 
 struct ImportState {
     window: SendWindow,
-    send_buffer: SendBuffer,
+    batcher: MessageBatcher,
     waiters: Waiters,
     watchers: Watchers,
     stop_reason: Option<StopReason>,
-    /// Whether senders wait, since its node takes less than is written to it.
+    /// Whether senders must wait because the link has too many unacknowledged bytes.
     is_backpressured: bool,
 }
 
@@ -165,7 +168,7 @@ impl Import {
     pub(in crate::remote) fn new(id: ActorId, export_id: ExportId, recipient: Recipient) -> Self {
         let state = ImportState {
             window: SendWindow::new(),
-            send_buffer: SendBuffer::default(),
+            batcher: MessageBatcher::default(),
             waiters: Waiters::default(),
             watchers: BTreeMap::new(),
             stop_reason: None,
@@ -183,7 +186,7 @@ impl Import {
         self.state.lock().stop_reason.is_some()
     }
 
-    /// Reserves a place now or not at all; who waits for one goes first.
+    /// Reserves credit for one message without waiting. Senders that already wait have priority.
     pub(in crate::remote) fn reserve(&self) -> Result<(), RefusalReason> {
         let mut state = self.state.lock();
         if state.stop_reason.is_some() {
@@ -200,7 +203,7 @@ impl Import {
         reservation: &mut Reservation,
         cx: &Context<'_>,
     ) -> Poll<Result<(), RefusalReason>> {
-        // Wakers can be the user's code: cloned before the lock, dropped after it.
+        // Wakers can run user code, so clone before taking the lock and drop after releasing it.
         let mut waker = cx.waker().clone();
         let mut state = self.state.lock();
         if state.stop_reason.is_some() {
@@ -231,7 +234,7 @@ impl Import {
         Poll::Ready(Ok(()))
     }
 
-    /// Gives back a place, or the wait for one.
+    /// Returns unused reserved credit to the send window, or cancels the wait for credit.
     pub(in crate::remote) fn release(&self, reservation: &mut Reservation) {
         let removed_waker = self.update(|state| {
             let (is_reserved, waker) = match mem::take(reservation) {
@@ -247,9 +250,12 @@ impl Import {
         drop(removed_waker);
     }
 
-    /// Writes a message in a reserved place. Where it begins a bundle, `announce` has to tell the
-    /// link to [take](Self::take) one. That is done under the lock: else another sender could add
-    /// to the bundle, and what it says next, such as that it has ended, would leave first.
+    /// Appends `message` to the current batch, consuming reserved credit.
+    ///
+    /// If the message starts a new batch, calls `notify_link`, which must make the link call
+    /// [`take_packet`](Self::take_packet). The call happens under the lock. Otherwise another
+    /// sender could append to the batch, and its next packet, such as its termination, could
+    /// overtake it.
     pub(in crate::remote) fn enqueue<T>(
         &self,
         message: &OutgoingMessage<'_>,
@@ -257,20 +263,20 @@ impl Import {
     ) -> Option<T> {
         self.update(|state| {
             state
-                .send_buffer
+                .batcher
                 .push(message, &mut state.window)
                 .then(notify_link)
         })
     }
 
-    /// Lets nothing that is written from now on leave with what was before.
+    /// Closes the current batch, so that later messages go into a new one.
     pub(in crate::remote) fn seal_batch(&self) {
-        self.state.lock().send_buffer.seal();
+        self.state.lock().batcher.seal();
     }
 
-    /// The next messages that are to leave, if they have not left.
+    /// Removes the oldest batch and returns it as a packet.
     pub(in crate::remote) fn take_packet(&self) -> Option<Packet> {
-        let batch = self.state.lock().send_buffer.pop()?;
+        let batch = self.state.lock().batcher.pop()?;
         let header = Header::Messages {
             to: self.export_id,
             credit_state: batch.credit_state,
@@ -285,22 +291,22 @@ impl Import {
         })
     }
 
-    /// So many messages were lost on their way, with so many bytes.
+    /// Refunds the flow control credit of messages that were lost in transit.
     pub(in crate::remote) fn refund(&self, messages: u16, bytes: u32) {
         self.update(|state| state.window.refund(messages.into(), bytes.into()));
     }
 
-    /// There is room for more at the other side.
+    /// Applies a credit grant from the peer.
     pub(in crate::remote) fn apply_grant(&self, grant: CreditGrant) {
         self.update(|state| state.window.apply_grant(grant));
     }
 
-    /// Lets its senders wait, or go on.
+    /// Blocks or unblocks senders, regardless of the available credit.
     pub(in crate::remote) fn set_backpressure(&self, is_backpressured: bool) {
         self.update(|state| state.is_backpressured = is_backpressured);
     }
 
-    /// Changes something, and gives the places that are free then to those who wait.
+    /// Applies `f` to the state, then assigns any available credit to waiting senders.
     fn update<T>(&self, f: impl FnOnce(&mut ImportState) -> T) -> T {
         let mut granted = Vec::new();
         let result = {
@@ -315,23 +321,20 @@ impl Import {
         result
     }
 
-    /// How many messages have left for it that it is not known to have handled.
+    /// Returns the number of messages that were sent but are not yet reported as handled.
     pub(in crate::remote) fn in_flight(&self) -> u64 {
         match self.export_id {
-            // Who has asked it knows.
+            // The directory only receives asks, and their callers already get an error.
             ExportId::DIRECTORY => 0,
             _ => {
                 let state = self.state.lock();
-                state
-                    .window
-                    .in_flight()
-                    .saturating_sub(state.send_buffer.len())
+                state.window.in_flight().saturating_sub(state.batcher.len())
             }
         }
     }
 
-    /// It has ended, or nothing is known of it any more: who waits for a place is told, and who
-    /// watches it is to be told.
+    /// Marks the actor as terminated or lost and wakes the senders that wait for credit. Returns
+    /// the watchers, which the caller must notify.
     pub(in crate::remote) fn terminate(&self, reason: &StopReason) -> Watchers {
         let (waiting, watchers) = {
             let mut state = self.state.lock();

@@ -1,51 +1,52 @@
-//! [`Asker`]: who waits at the other node for an answer from this one.
+//! [`InboundAsks`] and [`RemoteReply`]: asks from the peer that this node has yet to answer.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use super::Association;
-use super::scope::{self, Message};
+use super::codec_scope::{self, Message};
 use crate::refs::AskError;
 use crate::refs::reply_slot::ReplySink;
 
-/// How many answers one node can wait for from another at a time. Each costs the other one a reply,
-/// for as long as an actor there keeps it.
+/// The maximum number of pending asks from the peer. Each one uses memory on this node for as long
+/// as an actor holds its reply.
 const MAX_INBOUND_ASKS: usize = 100_000;
 
-/// Why another ask is refused.
-const TOO_MANY_ASKS: &str = "100,000 answers are awaited already over this connection";
+/// The error for an ask that exceeds [`MAX_INBOUND_ASKS`].
+const TOO_MANY_ASKS: &str = "the limit of 100,000 pending asks from this peer is reached";
 
-/// All who wait at the other node.
+/// Counters for the pending asks from the peer.
 #[derive(Default)]
 pub(in crate::remote) struct InboundAsks {
     pending: AtomicUsize,
-    /// How often their node was lost, and they with it.
+    /// The number of times the peer has been lost. Each loss invalidates all its pending asks.
     loss_count: AtomicU64,
 }
 
 impl InboundAsks {
-    /// How often their node was lost.
+    /// Returns the number of times the peer has been lost.
     pub(in crate::remote) fn loss_count(&self) -> u64 {
         self.loss_count.load(Ordering::Relaxed)
     }
 
-    /// Their node is lost: nobody waits there any more.
+    /// Invalidates all pending asks because the peer is lost.
     pub(in crate::remote) fn record_peer_loss(&self) {
         self.loss_count.fetch_add(1, Ordering::Relaxed);
     }
 }
 
-/// One of them.
+/// The sink that sends the result of one ask back to the peer.
 pub(in crate::remote) struct RemoteReply {
     association: Arc<Association>,
-    /// Under which the answer is awaited.
+    /// The ID under which the peer awaits the reply.
     reply_id: u64,
-    /// How often the node had been lost before.
+    /// The number of times the peer had been lost when the ask arrived.
     loss_count: u64,
 }
 
 impl RemoteReply {
-    /// One whose message came when its node had been lost so often.
+    /// Registers an ask that arrived when the peer had been lost `loss_count` times. Fails if too
+    /// many asks are pending.
     pub(in crate::remote) fn new(
         association: &Arc<Association>,
         reply_id: u64,
@@ -74,7 +75,7 @@ impl RemoteReply {
 impl<R: Message> ReplySink<R> for RemoteReply {
     fn forward(self: Box<Self>, result: Result<R, AskError>) {
         let is_reclaimed =
-            result.is_err() && scope::reclaim_reply(&self.association, self.reply_id);
+            result.is_err() && codec_scope::reclaim_reply(&self.association, self.reply_id);
         if self.is_peer_alive() && !is_reclaimed {
             self.association.send_reply(self.reply_id, result);
         }

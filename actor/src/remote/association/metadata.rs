@@ -1,4 +1,4 @@
-//! What travels beside a message: who waits for an answer, until when, and how much that matters.
+//! Conversion between message attachments and wire metadata: reply ID, timeout and criticality.
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::remote::wire::MessageMetadata;
 use crate::time::instant_after;
 
 impl MessageMetadata {
-    /// What a message takes along, whose reply has that number if it is an ask.
+    /// Builds the metadata of an outgoing message. `reply_id` is set if the message is an ask.
     pub(in crate::remote) fn new(
         attachment: &dyn Attachment,
         reply_id: Option<u64>,
@@ -41,7 +41,7 @@ impl MessageMetadata {
         }
     }
 
-    /// The same beside a message that was sent then.
+    /// Converts received metadata into an attachment whose deadline counts from `sent_at`.
     pub(in crate::remote) fn into_attachment(
         self,
         sent_at: Instant,
@@ -61,7 +61,8 @@ impl MessageMetadata {
     }
 }
 
-/// Beside a message of another node, whose alarm does not ring here.
+/// The context that accompanies a message from the peer through the mailbox. The sender's timer
+/// does not run on this node, so the deadline is checked when the handler is about to start.
 struct RemoteAttachment {
     reply: Option<Arc<dyn Attachment>>,
     deadline: Option<Instant>,
@@ -91,7 +92,7 @@ impl Attachment for RemoteAttachment {
     }
 
     fn deadline(&self, _environment: &Environment) -> Option<Deadline> {
-        // What is done after the answer does not end with the asker's patience.
+        // Work that continues after the reply is not bound by the caller's deadline.
         let is_awaited = self
             .reply
             .as_ref()

@@ -1,17 +1,17 @@
-//! [`Line`]: what references, replies and messages share that go to one other node.
+//! [`Association`]: the state shared by all references, replies and messages for one peer.
 
 pub(super) mod barrier;
+pub(super) mod batcher;
+pub(super) mod codec_scope;
 pub(super) mod command;
-pub(super) mod draining;
+pub(super) mod draining_queues;
 pub(super) mod exports;
 pub(super) mod imports;
 pub(super) mod inbound_asks;
 mod metadata;
 pub(super) mod outbound_asks;
-pub(super) mod references;
+pub(super) mod ref_counting;
 pub(super) mod reply;
-pub(super) mod scope;
-pub(super) mod send_buffer;
 pub(super) mod trace;
 
 use std::sync::{Arc, OnceLock, Weak};
@@ -21,7 +21,7 @@ use greenroom_machine::NodeName;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::connection::Channel;
-use super::connection::instance::Instance;
+use super::connection::node_instance::Instance;
 use super::flow_control;
 use super::session::DeliveryOutcome;
 use super::wire::{Descriptor, ExportId, Header, Packet, StopMode, decode_batch};
@@ -32,29 +32,28 @@ use crate::refs::{AskError, WatcherId};
 use crate::signal::StopReason;
 use crate::sync::Mutex;
 use barrier::DropBarrier;
+use codec_scope::{CodecScope, Message};
 use command::LinkCommand;
 use exports::{AnyInboundQueue, Export, ExportTable};
 use imports::{Import, ImportTable};
 use inbound_asks::InboundAsks;
 use outbound_asks::OutboundAsks;
 use reply::{WireReply, WireStopReason};
-use scope::{CodecScope, Message};
 use trace::TracePropagator;
 
-/// What a line is for, and what the other node may do over it.
+/// The peer and channel of an association, and the peer's permissions.
 #[derive(Clone)]
 pub(super) struct AssociationConfig {
-    /// The other node.
     pub(super) peer_name: NodeName,
     pub(super) channel: Channel,
-    /// Whether it may end actors, and start those of registered types.
+    /// Whether the peer may stop local actors and spawn actors of registered types.
     pub(super) is_trusted: bool,
-    /// How spans are known there.
+    /// The hooks that propagate trace context to and from the peer.
     pub(super) trace_propagator: Option<Arc<TracePropagator>>,
 }
 
 impl AssociationConfig {
-    /// The most places that an actor has for messages over such a line.
+    /// Returns the maximum flow control window of one actor, in messages.
     pub(super) const fn max_window(&self) -> u64 {
         match self.channel {
             Channel::Main => flow_control::MAX_WINDOW,
@@ -62,7 +61,7 @@ impl AssociationConfig {
         }
     }
 
-    /// The most bytes of a message.
+    /// Returns the maximum size of an encoded message, in bytes.
     pub(super) const fn max_message_size(&self) -> u64 {
         match self.channel {
             Channel::Main => flow_control::MAX_MESSAGE_SIZE,
@@ -71,22 +70,23 @@ impl AssociationConfig {
     }
 }
 
-/// One end of the way to another node.
+/// The local state of one channel to a peer: export and import tables, and pending asks.
 pub(super) struct Association {
     pub(super) environment: Arc<Environment>,
     pub(super) config: AssociationConfig,
-    /// To who drives the session. What waits there is bounded by the places that the other node has
-    /// granted, and by the asks that wait there for answers.
+    /// Commands for the link task. The queue is bounded in practice by the credit that the peer has
+    /// granted and by the number of its pending asks.
     commands: UnboundedSender<LinkCommand>,
-    /// The process with which the session was last established.
+    /// The peer process with which the session was last established.
     pub(super) peer_instance: Mutex<Option<Instance>>,
     pub(super) exports: Mutex<ExportTable>,
     pub(super) outbound_asks: OutboundAsks,
     pub(super) inbound_asks: InboundAsks,
     pub(super) imports: Mutex<ImportTable>,
-    /// One for all references that lead nowhere, of which the other node can make up any number.
+    /// The placeholder import that all references to dead actors point to. It is shared because a
+    /// peer can forge any number of them.
     pub(super) dead_import: OnceLock<Arc<Import>>,
-    /// What the other node had sent before it left, where actors have not taken it yet.
+    /// The queues that still hold messages after the peer has left.
     draining_queues: Mutex<Vec<Weak<dyn AnyInboundQueue>>>,
 }
 
@@ -96,7 +96,7 @@ impl Association {
         config: AssociationConfig,
         commands: UnboundedSender<LinkCommand>,
     ) -> Arc<Self> {
-        // Also a system without an actor of its own needs its alarms: its senders wait.
+        // Start the timers even if the system has no actors: blocked senders need timeouts.
         environment.runtime();
         let mut seed = [0; 32];
         for chunk in seed.chunks_mut(8) {
@@ -122,7 +122,8 @@ impl Association {
         }
     }
 
-    /// Counts as lost what the link was to send, and never will. Gives anything else back.
+    /// Reports the packet of a send command that will never run as undelivered. Returns any other
+    /// command unchanged.
     pub(super) fn fail_unsent(self: &Arc<Self>, command: LinkCommand) -> Option<LinkCommand> {
         let packet = match command {
             LinkCommand::Send(packet) => packet,
@@ -133,27 +134,27 @@ impl Association {
         None
     }
 
-    /// Tells the link something, or gives it back where that has ended.
+    /// Sends `command` to the link task, or returns it if the task has ended.
     pub(super) fn send_command(&self, command: LinkCommand) -> Result<(), LinkCommand> {
         self.commands.send(command).map_err(|unsent| unsent.0)
     }
 
-    /// Whether nobody drives it any more.
+    /// Returns `true` if the link task has ended.
     pub(super) fn is_closed(&self) -> bool {
         self.commands.is_closed()
     }
 
-    /// Waits until nobody does.
+    /// Waits until the link task has ended.
     pub(super) async fn closed(&self) {
         self.commands.closed().await;
     }
 
-    /// Hands out what the other node had sent before it left.
+    /// Takes the queues that still held messages when the peer left.
     pub(super) fn take_draining_queues(&self) -> Vec<Weak<dyn AnyInboundQueue>> {
         std::mem::take(&mut *self.draining_queues.lock())
     }
 
-    /// How many actors the other node may write to.
+    /// Returns the number of exported actors, including the directory.
     #[cfg(test)]
     pub(super) fn export_count(&self) -> usize {
         self.exports.lock().len()
@@ -163,13 +164,13 @@ impl Association {
         WatcherId::new(&self.environment, id)
     }
 
-    /// Sends an answer back.
+    /// Sends the result of an ask to the peer.
     pub(super) fn send_reply<R: Message>(
         self: &Arc<Self>,
         reply_id: u64,
         result: Result<R, AskError>,
     ) {
-        // Replies in it have to leave before they are dropped.
+        // Keep the value alive until any `Reply` inside it has been marked as sent.
         let reply = WireReply::from(result);
         let (body, scope) = CodecScope::new(self).encode(&reply);
         let descriptors = scope.descriptors;
@@ -183,14 +184,14 @@ impl Association {
                 }
             }
             Err(error) => {
-                tracing::error!(%error, "an answer to another node can't be written");
+                tracing::error!(%error, "failed to encode a reply to a peer; sending `NoReply`");
                 self.rollback_descriptors(&descriptors, None);
                 self.no_reply_packet(header)
             }
         });
     }
 
-    /// Stands for an answer that is not sent.
+    /// Builds a `NoReply` packet to send in place of a reply that cannot be sent.
     pub(super) fn no_reply_packet(self: &Arc<Self>, header: Header) -> Packet {
         let (body, _) = CodecScope::new(self).encode(&WireReply::<()>::NoReply);
         Packet::new(header, body.map(Bytes::from).unwrap_or_default())
@@ -202,21 +203,24 @@ impl Association {
         dead_letters.record_many(node.as_str(), recipient, reason, count);
     }
 
-    /// Refuses messages to an actor that is not there.
+    /// Rejects a batch for an unknown export: fails its asks and records dead letters.
     pub(super) fn reject_batch(self: &Arc<Self>, batch: &[u8]) {
         for (message, _) in decode_batch(batch) {
-            self.reject_descriptors(&scope::peek_descriptors(message.body), &AskError::Stopped);
+            let descriptors = codec_scope::peek_descriptors(message.body);
+            self.reject_descriptors(&descriptors, &AskError::Stopped);
             self.record_lost(&Recipient::unknown(), &DeadLetterReason::Lost, 1);
         }
     }
 
-    /// Something has come that is no message to an actor.
+    /// Handles a received packet other than a message batch or a fragment.
     pub(super) fn handle_packet(self: &Arc<Self>, packet: &Packet) {
         match packet.header {
             Header::Reply(reply_id) => match self.outbound_asks.remove(reply_id) {
                 Some(slot) => slot.complete(self, &packet.body),
-                None => self
-                    .reject_descriptors(&scope::peek_descriptors(&packet.body), &AskError::NoReply),
+                None => self.reject_descriptors(
+                    &codec_scope::peek_descriptors(&packet.body),
+                    &AskError::NoReply,
+                ),
             },
             Header::Credit(export_id, grant) => {
                 let actor = self.imports.lock().get(&export_id);
@@ -244,19 +248,23 @@ impl Association {
                     self.rollback_descriptors(&descriptors, error.as_ref());
                 }
             }
-            // They go other ways.
+            // The dispatcher handles these.
             Header::Messages { .. } | Header::Fragment(_) => {}
         }
     }
 
-    /// Ends an actor of this node, if the other one may do that: at once, or after all that it was
-    /// sent before.
+    /// Stops or kills an exported actor if the peer is trusted. A graceful stop takes effect after
+    /// the messages received before it; a kill takes effect immediately.
     fn handle_stop(&self, export_id: &ExportId, mode: StopMode) {
         let queue = self.exports.lock().queue(export_id);
-        // The directory is there for all nodes.
+        // The directory serves all peers, so none may stop it.
         let may_stop = self.config.is_trusted && *export_id != ExportId::DIRECTORY;
         let Some(queue) = queue.filter(|_| may_stop) else {
-            return tracing::warn!(node = %self.config.peer_name, "it may not end that actor");
+            return tracing::warn!(
+                node = %self.config.peer_name,
+                "denied a stop request: the peer is not trusted, or the target is unknown or is \
+                 the directory"
+            );
         };
         match mode {
             StopMode::Kill => queue.stop(mode),
@@ -272,8 +280,8 @@ impl Association {
         self.send(Packet::new(Header::Terminated(export_id), body.into()));
     }
 
-    /// An actor of the other node has ended. Each of its watchers is told after all that has come
-    /// from there for it.
+    /// Handles the termination of an imported actor. Each watcher is notified only after the
+    /// messages that it has already received from the peer are in its mailbox.
     fn handle_terminated(self: &Arc<Self>, export_id: ExportId, reason: &StopReason) {
         let actor = self.imports.lock().remove(&export_id);
         let Some(actor) = actor else { return };
@@ -285,7 +293,8 @@ impl Association {
         }
     }
 
-    /// A parcel was not taken, as far as is known.
+    /// Handles a packet that was not acknowledged: fails its asks, releases its references, refunds
+    /// its credit and records its messages as dead letters.
     pub(super) fn handle_undelivered(self: &Arc<Self>, packet: &Packet, outcome: DeliveryOutcome) {
         let error = match outcome {
             DeliveryOutcome::Unreachable => AskError::Unreachable,
@@ -302,7 +311,7 @@ impl Association {
         let recipient = packet.recipient.clone();
         let recipient = recipient.unwrap_or_else(|| Arc::new(Recipient::unknown()));
         let actor = self.imports.lock().get(&export_id);
-        // Else it has ended, and so have the places there.
+        // A different recipient means that the original import is gone, and its credit with it.
         if let Some(actor) = actor.filter(|actor| Arc::ptr_eq(&actor.recipient, &recipient)) {
             actor.refund(packet.message_count, packet.body_len);
         }
@@ -313,7 +322,7 @@ impl Association {
         self.record_lost(&recipient, &reason, packet.message_count.into());
     }
 
-    /// Lets all wait who write there, or go on.
+    /// Blocks or unblocks the senders to all imported actors.
     pub(super) fn set_backpressure(&self, is_backpressured: bool) {
         let imports = self.imports.lock().to_vec();
         imports
@@ -321,27 +330,28 @@ impl Association {
             .for_each(|actor| actor.set_backpressure(is_backpressured));
     }
 
-    /// The other node may write to nobody any more. Hands out the ways that it had.
+    /// Removes all exports and returns their inbound queues.
     fn clear_exports(&self) -> Vec<Arc<dyn AnyInboundQueue>> {
         let (exports, queues) = self.exports.lock().remove_all();
         exports.iter().for_each(Export::unwatch);
         queues
     }
 
-    /// The other node is gone, and with it all that was awaited from there or not yet written. If
-    /// it `is_lost`, so is what it has not handled.
+    /// Cleans up after the peer has left or been lost: fails pending asks and `unsent` packets, and
+    /// terminates all imports. If `is_lost`, unhandled messages in both directions become dead
+    /// letters.
     pub(super) fn close(self: &Arc<Self>, unsent: impl Iterator<Item = Packet>, is_lost: bool) {
         unsent.for_each(|packet| self.handle_undelivered(&packet, DeliveryOutcome::Unreachable));
-        // First: whoever learns of it may look the node up again at once.
+        // Do this first: a caller that sees the failure may look the peer up again immediately.
         self.inbound_asks.record_peer_loss();
         self.outbound_asks.fail_all(&AskError::NodeLost);
         if is_lost {
-            // It counts that itself, if it is still there, and may come back and say more.
+            // If the peer is alive, it counts these as lost too, and may reconnect and send more.
             self.clear_exports()
                 .into_iter()
                 .for_each(AnyInboundQueue::discard);
         } else {
-            // References in messages that wait still lead home.
+            // Keep the exports until the queues drain: buffered messages may refer to them.
             let association = Arc::clone(self);
             let barrier = DropBarrier::new(move || drop(association.clear_exports()));
             let queues = self.exports.lock().queues();

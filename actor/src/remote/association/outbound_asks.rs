@@ -1,4 +1,4 @@
-//! [`OutboundAsks`]: who waits in this node for an answer from another one.
+//! [`OutboundAsks`]: local asks that await a reply from the peer.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,23 +7,23 @@ use super::reply::PendingReply;
 use crate::refs::AskError;
 use crate::sync::Mutex;
 
-/// Who waits here for an answer from there, by the number under which it comes back.
+/// The local asks that await a reply from the peer, by reply ID.
 pub(in crate::remote) struct OutboundAsks(Mutex<State>);
 
 struct State {
     last_id: u64,
     slots: BTreeMap<u64, Arc<dyn PendingReply>>,
-    /// How many there are when those are looked for that nobody waits for any more: twice as many
-    /// as the last time, so that this costs each a constant time.
+    /// The table size at which abandoned asks are removed. It is twice the size after the last
+    /// sweep, so sweeping takes amortized constant time per ask.
     sweep_threshold: usize,
 }
 
-/// After how many they are looked for first.
+/// The smallest table size that triggers a sweep.
 const MIN_SWEEP_THRESHOLD: usize = 1_000;
 
 impl OutboundAsks {
-    /// Numbers go on from a random one, so that an answer to an earlier life of this node is none
-    /// to this one.
+    /// Creates an empty table. IDs start from `random`, so that a reply meant for an earlier
+    /// generation of this node does not match an ask of this one.
     pub(in crate::remote) const fn new(random: u64) -> Self {
         Self(Mutex::new(State {
             last_id: random >> 1,
@@ -32,11 +32,11 @@ impl OutboundAsks {
         }))
     }
 
-    /// Gives an answer a number.
+    /// Adds a pending reply and returns its ID.
     pub(in crate::remote) fn register(&self, slot: Arc<dyn PendingReply>) -> u64 {
         let mut state = self.0.lock();
         if state.slots.len() >= state.sweep_threshold {
-            // Who has given up is not told of an answer.
+            // Remove the asks whose callers no longer wait.
             state.slots.retain(|_, slot| slot.is_awaited());
             state.sweep_threshold = MIN_SWEEP_THRESHOLD.max(2 * state.slots.len());
         }
@@ -46,24 +46,24 @@ impl OutboundAsks {
         reply_id
     }
 
-    /// The reply of that number leaves with its message.
+    /// Records that the message that contains this reply has been sent.
     pub(in crate::remote) fn mark_sent(&self, reply_id: u64) {
         let slot = self.0.lock().slots.get(&reply_id).cloned();
         slot.inspect(|slot| slot.mark_sent());
     }
 
-    /// Who waits for it, if somebody does; nothing comes for it any more.
+    /// Removes and returns a pending reply. Any later response with this ID is ignored.
     pub(in crate::remote) fn remove(&self, reply_id: u64) -> Option<Arc<dyn PendingReply>> {
         self.0.lock().slots.remove(&reply_id)
     }
 
-    /// How many wait.
+    /// Returns the number of pending asks.
     #[cfg(test)]
     pub(in crate::remote) fn len(&self) -> usize {
         self.0.lock().slots.len()
     }
 
-    /// Ends the wait of all.
+    /// Fails all pending asks with `error`.
     pub(in crate::remote) fn fail_all(&self, error: &AskError) {
         let slots = std::mem::take(&mut self.0.lock().slots);
         for slot in slots.into_values() {

@@ -1,17 +1,17 @@
-//! [`Answer`]: how an ask ended, as it is written; [`PendingReply`]: who waits for one.
+//! The wire forms of ask results and stop reasons, and [`PendingReply`].
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::Association;
-use super::scope::{CodecScope, Message};
+use super::codec_scope::{CodecScope, Message};
 use crate::failure::Failure;
 use crate::refs::AskError;
 use crate::refs::reply_slot::ReplySlot;
 use crate::signal::StopReason;
 
-/// How an ask ended. New cases come at the end.
+/// The wire form of an ask's result. Add new variants at the end.
 #[derive(Serialize, Deserialize)]
 pub(in crate::remote) enum WireReply<R> {
     Value(R),
@@ -23,7 +23,7 @@ pub(in crate::remote) enum WireReply<R> {
     Shed,
     Expired,
     Full,
-    Policy,
+    Unprocessable,
     Unreachable,
     NodeLost,
 }
@@ -39,7 +39,7 @@ impl<R> From<Result<R, AskError>> for WireReply<R> {
             Err(AskError::Shed) => Self::Shed,
             Err(AskError::Expired) => Self::Expired,
             Err(AskError::Full) => Self::Full,
-            Err(AskError::Unprocessable) => Self::Policy,
+            Err(AskError::Unprocessable) => Self::Unprocessable,
             Err(AskError::Unreachable) => Self::Unreachable,
             Err(AskError::NodeLost) => Self::NodeLost,
             Err(_) => Self::NoReply,
@@ -59,24 +59,24 @@ impl<R> From<WireReply<R>> for Result<R, AskError> {
             WireReply::Shed => AskError::Shed,
             WireReply::Expired => AskError::Expired,
             WireReply::Full => AskError::Full,
-            WireReply::Policy => AskError::Unprocessable,
+            WireReply::Unprocessable => AskError::Unprocessable,
             WireReply::Unreachable => AskError::Unreachable,
             WireReply::NodeLost => AskError::NodeLost,
         })
     }
 }
 
-/// What a failure says, as far as it is read by people.
+/// Returns the failure's message, truncated to 1,000 characters.
 fn failure_text(failure: &Failure) -> String {
     failure.to_string().chars().take(1_000).collect()
 }
 
-/// Waits in this node for an answer from another one.
+/// A local ask that awaits a reply from the peer, with its reply type erased.
 pub(in crate::remote) trait PendingReply: Send + Sync {
-    /// The reply has left with its message.
+    /// Records that the message that contains the reply has been sent.
     fn mark_sent(&self);
 
-    /// Whether somebody still waits for it.
+    /// Returns `true` if the caller is still waiting.
     fn is_awaited(&self) -> bool;
 
     fn complete(&self, association: &Arc<Association>, body: &[u8]);
@@ -96,11 +96,11 @@ impl<R: Message> PendingReply for ReplySlot<R> {
     fn complete(&self, association: &Arc<Association>, body: &[u8]) {
         let (reply, _) = CodecScope::new(association).decode::<WireReply<R>>(body);
         match reply.map(Result::from) {
-            // Nobody may wait for it any more.
+            // The caller may have stopped waiting.
             Ok(Ok(value)) => drop(self.send(value)),
             Ok(Err(error)) => Self::fail(self, error),
             Err(error) => {
-                tracing::error!(%error, "an answer from another node can't be read");
+                tracing::error!(%error, "failed to decode a reply from a peer");
                 Self::fail(self, AskError::NoReply);
             }
         }
@@ -111,7 +111,7 @@ impl<R: Message> PendingReply for ReplySlot<R> {
     }
 }
 
-/// Why an actor ended, as it is written.
+/// The wire form of a [`StopReason`].
 #[derive(Serialize, Deserialize)]
 pub(in crate::remote) enum WireStopReason {
     Stopped,

@@ -1,4 +1,9 @@
-//! [`TracePropagator`]: spans that are known at other nodes.
+//! [`TracePropagator`]: propagation of trace context between nodes.
+//!
+//! # Design
+//!
+//! `tracing` has no span IDs that are valid across processes, and the choice of tracer belongs to
+//! the application. The application therefore supplies the conversion to and from the W3C format.
 
 use std::sync::Arc;
 
@@ -7,7 +12,7 @@ use tracing::Span;
 use crate::failure::{catch_panic, suppress_panic};
 use crate::mailbox::{Attachment, TraceParent};
 
-/// How spans of this node are known to others.
+/// The user's hooks that convert between spans and W3C `traceparent` values.
 pub(in crate::remote) struct TracePropagator {
     pub(in crate::remote) inject: Box<InjectFn>,
     pub(in crate::remote) extract: Box<ExtractFn>,
@@ -17,14 +22,14 @@ type InjectFn = dyn Fn(&Span) -> Option<String> + Send + Sync;
 type ExtractFn = dyn Fn(&Span, &str) + Send + Sync;
 
 impl TracePropagator {
-    /// The span that this is called in.
+    /// Returns the trace context of the current span.
     pub(in crate::remote) fn current(&self) -> Option<TraceParent> {
         let traceparent = catch_panic(|| (self.inject)(&Span::current())).ok()??;
         TraceParent::parse(&traceparent)
     }
 }
 
-/// Beside a message that was sent in a span of another node.
+/// The trace context from another node that accompanies a message through the mailbox.
 pub(in crate::remote) struct TraceAttachment {
     pub(in crate::remote) trace: TraceParent,
     pub(in crate::remote) propagator: Option<Arc<TracePropagator>>,

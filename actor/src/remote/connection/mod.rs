@@ -1,6 +1,12 @@
-//! [`Connection`]: frames over a stream of bytes.
+//! [`Connection`]: length-prefixed frames over a byte stream.
+//!
+//! # Design
+//!
+//! Each side sends its node name in a preamble, before the handshake, because the session must
+//! already know whether it is resuming with a known peer. The peer's certificate is verified
+//! against that name.
 
-pub(super) mod instance;
+pub(super) mod node_instance;
 
 use std::io;
 use std::str::from_utf8;
@@ -15,48 +21,49 @@ use super::flow_control::MAX_FRAGMENT_SIZE;
 use super::session::{Frame, HandshakeRefusal};
 use super::transport::ByteStream;
 use super::wire::{self, Packet};
-use instance::Instance;
+use node_instance::Instance;
 
-/// The most bytes of a frame: a part of a body, and a head.
+/// The maximum size of a frame in bytes: one fragment plus a header.
 const MAX_FRAME_SIZE: usize = MAX_FRAGMENT_SIZE + 1_024;
 
-/// The bytes of a TLS record: so many are read at a time.
+/// The size of a TLS record in bytes, which is also the read size.
 const TLS_RECORD_SIZE: usize = 16 << 10;
 
-/// The bytes of a frame's length.
+/// The size of a frame's length prefix, in bytes.
 const LENGTH_PREFIX_SIZE: usize = 4;
 
-/// The most bytes of the name of a node with what follows it, before which nothing else is taken.
+/// The maximum size of the preamble in bytes. The preamble identifies the node and precedes all
+/// frames.
 const MAX_PREAMBLE_SIZE: usize = 512;
 
-/// Which of the two connections of a pair of nodes it is.
+/// One of the two connections between a pair of nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(in crate::remote) enum Channel {
     Main,
-    /// For what has to arrive soon whatever else is under way: short messages that tell who is
-    /// there, and who leads.
+    /// For small, latency-sensitive messages that must not queue behind other traffic, such as
+    /// membership and leadership messages.
     Control,
 }
 
-/// What who opens the control connection writes after its name.
+/// The suffix that the dialing node appends to its name in the preamble of a control connection.
 const CONTROL_SUFFIX: &str = "/control";
 
-/// A connection, with what was read of it in part and what is still to be written.
+/// A framed connection with its read and write buffers.
 pub(in crate::remote) struct Connection {
     reader: ReadHalf<Box<dyn ByteStream>>,
     writer: WriteHalf<Box<dyn ByteStream>>,
     codec: LengthDelimitedCodec,
     read_buf: BytesMut,
     write_buf: BytesMut,
-    /// Whether something may be on its way that the stream keeps back.
+    /// Whether there may be written data that has not yet been flushed to the network.
     needs_flush: bool,
     /// The process at the other end.
     pub(in crate::remote) peer_instance: Instance,
 }
 
 impl Connection {
-    /// Says who is here and, if this side has opened it, for what; waits until the other side has
-    /// said so.
+    /// Exchanges preambles over `stream`. Returns the connection, the peer's name and the channel
+    /// that the peer announced. Only the dialing side announces [`Channel::Control`].
     pub(in crate::remote) async fn open(
         stream: Box<dyn ByteStream>,
         remote_address: &str,
@@ -87,8 +94,8 @@ impl Connection {
             .next_frame_bytes(false)
             .await
             .map_err(explain_preamble)?;
-        let other = peer_preamble.unwrap_or_default();
-        let peer_preamble = from_utf8(&other).map_err(io::Error::other)?;
+        let peer_preamble = peer_preamble.unwrap_or_default();
+        let peer_preamble = from_utf8(&peer_preamble).map_err(io::Error::other)?;
         let (peer_name, instance) = peer_preamble.split_once(' ').unwrap_or_default();
         connection.peer_instance = Instance::parse(instance, remote_address).ok_or_else(|| {
             io::Error::other("invalid preamble: the peer must speak protocol version 2 or later")
@@ -102,22 +109,23 @@ impl Connection {
         Ok((connection, peer_name, channel))
     }
 
-    /// Whether so little waits to be written that another part of a long body holds up nobody.
+    /// Returns `true` if the write buffer is small enough that adding a fragment will not delay
+    /// other traffic.
     pub(in crate::remote) fn has_capacity(&self) -> bool {
         self.write_buf.len() < MAX_FRAGMENT_SIZE
     }
 
-    /// Whether there is something to write, and more would leave with it.
+    /// Returns `true` if the write buffer holds data, but less than one TLS record.
     pub(in crate::remote) fn can_coalesce(&self) -> bool {
         (1..TLS_RECORD_SIZE).contains(&self.write_buf.len())
     }
 
-    /// Writes a frame while the next one is waited for.
+    /// Appends `frame` to the write buffer, which [`next_frame`](Self::next_frame) writes out.
     pub(in crate::remote) fn write_frame(&mut self, frame: &Frame<Packet>) -> io::Result<()> {
         self.write_length_prefixed(|dst| wire::encode(frame, dst))
     }
 
-    /// In place, after its length.
+    /// Encodes directly into the write buffer with `write`, then fills in the length prefix.
     fn write_length_prefixed(&mut self, write: impl FnOnce(&mut BytesMut)) -> io::Result<()> {
         let start = self.write_buf.len();
         self.write_buf.put_u32(0);
@@ -133,14 +141,14 @@ impl Connection {
         Ok(())
     }
 
-    /// The next frame, if it has come already.
+    /// Returns the next frame if it is already complete in the read buffer.
     pub(in crate::remote) fn try_next_frame(&mut self) -> Option<io::Result<Frame<Packet>>> {
         let frame = self.codec.decode(&mut self.read_buf).transpose()?;
         Some(frame.and_then(|frame| wire::decode(frame.freeze()).map_err(io::Error::other)))
     }
 
-    /// Says why nothing comes of it, and waits until the other side has ended the connection, so
-    /// that it reads that.
+    /// Sends `refusal` and waits for the peer to close the connection, so that it reads the
+    /// refusal.
     pub(in crate::remote) async fn refuse(mut self, refusal: HandshakeRefusal) -> io::Result<()> {
         self.write_frame(&Frame::Refused(refusal))?;
         loop {
@@ -148,8 +156,12 @@ impl Connection {
         }
     }
 
-    /// The next frame of the other side, or nothing as soon as there is room, for who waits for
-    /// that too. Dropped, it has lost nothing.
+    /// Waits for the next frame while writing buffered data. If `return_on_capacity` is set,
+    /// returns `None` as soon as the write buffer has capacity.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe.
     pub(in crate::remote) async fn next_frame(
         &mut self,
         return_on_capacity: bool,
@@ -159,8 +171,8 @@ impl Connection {
         frame.map_err(io::Error::other)
     }
 
-    /// Writes until there is a frame, or room. Both go on at once, so that two nodes that write
-    /// never wait for each other.
+    /// Reads and writes concurrently until a frame arrives or, optionally, there is write capacity.
+    /// Doing both at once prevents a deadlock between two nodes that are both writing.
     async fn next_frame_bytes(&mut self, return_on_capacity: bool) -> io::Result<Option<Bytes>> {
         loop {
             if let Some(frame) = self.codec.decode(&mut self.read_buf)? {
@@ -169,11 +181,13 @@ impl Connection {
             if return_on_capacity && self.has_capacity() {
                 return Ok(None);
             }
-            // A buffer that is full is else given room for a few bytes at a time.
+            // Otherwise a full buffer would grow by only a few bytes per read.
             self.read_buf.reserve(TLS_RECORD_SIZE);
             tokio::select! {
                 biased;
-                needs_flush = write_or_flush(&mut self.writer, &mut self.write_buf), if self.needs_flush => {
+                needs_flush = write_or_flush(&mut self.writer, &mut self.write_buf),
+                    if self.needs_flush =>
+                {
                     self.needs_flush = needs_flush?;
                 }
                 read = self.reader.read_buf(&mut self.read_buf) => {
@@ -186,17 +200,19 @@ impl Connection {
     }
 }
 
-/// The first bytes of another protocol, such as TLS, read as the length of a huge preamble.
+/// Replaces a "frame too large" error with a hint. The first bytes of another protocol, such as
+/// TLS, parse as the length of a huge preamble.
 fn explain_preamble(error: io::Error) -> io::Error {
     match error.get_ref() {
         Some(cause) if cause.is::<LengthDelimitedCodecError>() => io::Error::other(
-            "the peer speaks another protocol: check the port, and that either all nodes use TLS or none",
+            "the peer speaks another protocol: check the port, and that either all nodes use TLS \
+             or none",
         ),
         _ => error,
     }
 }
 
-/// Writes on; false once all has left.
+/// Writes some of `bytes`, or flushes if there are none. Returns `false` after the flush.
 async fn write_or_flush(
     dst: &mut WriteHalf<Box<dyn ByteStream>>,
     bytes: &mut BytesMut,

@@ -1,41 +1,51 @@
-//! Backpressure over a link: [`Window`] at the sender, [`RecvBuffer`] at the receiver.
+//! Credit-based flow control: [`SendWindow`] at the sender, [`RecvBuffer`] at the receiver.
 //!
-//! What comes for an actor of this node waits in a buffer of its own until the mailbox has room.
-//! Its senders know how much that buffer takes, and wait where it is full: so a slow actor costs as
-//! much memory as it was granted, and holds up nobody else on the link.
+//! Messages for each exported actor wait in a separate receive buffer until its mailbox has
+//! capacity. The receiver grants credit for that buffer, in messages and in bytes, and senders wait
+//! when the credit is used up. A slow actor therefore uses only as much memory as it has granted,
+//! and does not block other actors on the same link.
+//!
+//! # Design
+//!
+//! Credit is cumulative across reconnects. Resetting it for each connection would require both
+//! sides to agree on what is buffered at that moment. Instead, the session reports exactly which
+//! messages were not delivered, the sender reclaims their credit, and the receiver repeats its
+//! grants.
 
 use std::collections::VecDeque;
 use std::ops::AddAssign;
 
 use serde::{Deserialize, Serialize};
 
-/// The places of a buffer when it is used first: a round trip of a slow sender.
+/// The initial flow control window of an actor, in messages. It covers one round trip for a slow
+/// sender.
 pub(in crate::remote) const INITIAL_WINDOW: u64 = 32;
-/// The most places that a buffer grows to, but for those of control. With as many as a mailbox has,
-/// the sender of a quick actor waited half of its time: they are used up before the first grant is
-/// back.
+/// The maximum window on the main channel, in messages. With a window the size of a mailbox, the
+/// sender to a fast actor was blocked half of the time, because it ran out of credit before the
+/// first grant arrived.
 pub(in crate::remote) const MAX_WINDOW: u64 = 4_096;
-/// Places that were used so often grow also if nobody waits for them. With the first ones every
-/// fourth ask costs a grant, which was a seventh of its time.
+/// The number of full windows that must be delivered for the flow control window to grow even
+/// though no sender was blocked. With the initial window every fourth ask causes a credit grant,
+/// which took a seventh of the time per ask.
 const WINDOW_GROWTH_ROUNDS: u64 = 16;
-/// The bytes that a buffer takes, or one message that is larger.
+/// The flow control window of an actor, in bytes. A single larger message is also accepted.
 const WINDOW_BYTES: u64 = 1 << 20;
 
-/// The most bytes of one message or answer.
+/// The maximum size of an encoded message or reply, in bytes.
 pub(in crate::remote) const MAX_MESSAGE_SIZE: u64 = 4 << 20;
-/// The most bytes of a body in one frame: on a slow network of 10 Mbit/s it holds up others for
+/// The maximum body size of one frame, in bytes. At 10 Mbit/s, such a frame delays other traffic by
 /// 50 ms.
 pub(in crate::remote) const MAX_FRAGMENT_SIZE: usize = 64 << 10;
-/// The most bytes of a message for control, and of several that leave together: those of one TLS
-/// record. More would hold up the next.
+/// The maximum size of a control message, and of a batch of several messages, in bytes. It equals
+/// one TLS record; more would delay the following messages.
 pub(in crate::remote) const MAX_SMALL_PAYLOAD_SIZE: u64 = 16 << 10;
-/// What a place is taken to need until its message is written.
+/// The size assumed for a reserved message until it is encoded, in bytes.
 const BYTES_PER_RESERVATION: u64 = 64 << 10;
-/// The bytes by which a buffer may grow beyond what was granted: as many places as fit can be
-/// reserved when one of them turns out to be for a long message, and so can the others.
+/// The number of bytes by which a buffer may exceed its grant. Credit is reserved before the size
+/// is known, so every concurrent reservation may turn out to be a message of maximum size.
 const MAX_OVERSHOOT_BYTES: u64 = WINDOW_BYTES / BYTES_PER_RESERVATION * MAX_MESSAGE_SIZE;
 
-/// How many messages and bytes, counted since the two nodes know each other.
+/// An amount of messages and bytes. Limits and totals count from the start of the association.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(in crate::remote) struct Credit {
     pub(in crate::remote) messages: u64,
@@ -65,35 +75,35 @@ impl AddAssign for Credit {
     }
 }
 
-/// What the other side says of one of its actors.
+/// The receiver's flow control update for one actor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(in crate::remote) struct CreditGrant {
-    /// How much may be written to it.
+    /// The cumulative amount that the sender may send.
     pub(in crate::remote) limit: Credit,
-    /// How many messages it has handled, at least.
+    /// A lower bound on the number of messages that the actor has handled.
     pub(in crate::remote) handled: u64,
 }
 
-/// A place in the buffer at the other side.
+/// Whether the sender has credit left after sending a message.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(in crate::remote) enum CreditState {
     #[default]
     Available,
-    /// The sender has no other, and waits until it is told of more.
+    /// The sender has used up its credit and waits for a grant.
     Exhausted,
 }
 
-/// What may be written to one actor of the other node.
+/// The sender's flow control state for one remote actor.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(in crate::remote) struct SendWindow {
     sent: Credit,
-    /// Places of senders that have not written yet.
+    /// The number of messages for which credit is reserved but not yet consumed.
     reserved: u64,
     granted: CreditGrant,
 }
 
 impl SendWindow {
-    /// That of an actor to which nothing was written yet.
+    /// Creates a window with the initial credit, which needs no grant.
     pub(in crate::remote) const fn new() -> Self {
         Self {
             sent: Credit::ZERO,
@@ -108,12 +118,12 @@ impl SendWindow {
         }
     }
 
-    /// How many messages were written of which nobody has said that they are handled.
+    /// Returns the number of sent messages that are not yet reported as handled.
     pub(in crate::remote) const fn in_flight(&self) -> u64 {
         self.sent.messages.saturating_sub(self.granted.handled)
     }
 
-    /// Reserves a place for a message of whatever size, if there is one.
+    /// Reserves credit for one message of unknown size. Returns `false` if none is available.
     pub(in crate::remote) fn reserve(&mut self) -> bool {
         let used = Credit {
             messages: self.sent.messages + self.reserved,
@@ -124,12 +134,13 @@ impl SendWindow {
         has_credit
     }
 
-    /// Gives a reserved place back.
+    /// Cancels the reservation of credit for one message.
     pub(in crate::remote) const fn release(&mut self) {
         self.reserved -= 1;
     }
 
-    /// Takes a reserved place for a message of so many bytes. What it is is written with it.
+    /// Consumes reserved credit for a message of size `bytes`. Returns whether credit is left,
+    /// which is reported to the receiver with the message.
     pub(in crate::remote) const fn consume(&mut self, bytes: u64) -> CreditState {
         self.reserved -= 1;
         self.sent.add_message(bytes);
@@ -139,13 +150,13 @@ impl SendWindow {
         }
     }
 
-    /// So many messages were lost on their way, with so many bytes: their places are still free.
+    /// Refunds the credit of messages that were lost in transit.
     pub(in crate::remote) const fn refund(&mut self, messages: u64, bytes: u64) {
         self.sent.messages -= messages;
         self.sent.bytes -= bytes;
     }
 
-    /// The other side takes more.
+    /// Applies a grant from the receiver. Limits never decrease.
     pub(in crate::remote) fn apply_grant(&mut self, grant: CreditGrant) {
         let CreditGrant { limit, handled } = &mut self.granted;
         limit.messages = limit.messages.max(grant.limit.messages);
@@ -154,31 +165,32 @@ impl SendWindow {
     }
 }
 
-/// The other side has written more than it was granted.
+/// The error for a peer that sends more than it was granted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::remote) struct FlowControlError;
 
 impl From<FlowControlError> for &'static str {
     fn from(_: FlowControlError) -> Self {
-        "it sends more than it was granted"
+        "flow control limit exceeded"
     }
 }
 
-/// What has come for one actor of this node, and waits for room in its mailbox.
+/// The receive buffer of one local actor, where messages wait for mailbox capacity.
 #[derive(Debug, Clone)]
 pub(in crate::remote) struct RecvBuffer<T> {
     queue: VecDeque<T>,
     window: u64,
-    /// How many there can be.
+    /// The upper bound of `window`, in messages.
     max_window: u64,
     received: Credit,
-    /// What of that the mailbox has taken.
+    /// The part of `received` that has been moved into the mailbox.
     delivered: Credit,
-    /// What the other side was told.
+    /// The last grant sent to the peer.
     last_grant: CreditGrant,
-    /// How many the mailbox had taken of these, and of all, when it was last looked at.
+    /// At the last checkpoint, the number of messages delivered from this buffer, and the number
+    /// that the mailbox had queued from all senders.
     checkpoint: (u64, u64),
-    /// Whether the other side had no place left since the mailbox has last taken all.
+    /// Whether the sender has run out of credit since the buffer was last empty.
     was_exhausted: bool,
 }
 
@@ -196,7 +208,7 @@ impl<T> RecvBuffer<T> {
         }
     }
 
-    /// Messages have come, which are so much.
+    /// Buffers received `messages` of total size `amount`. Fails if they exceed the granted credit.
     pub(in crate::remote) fn push(
         &mut self,
         messages: T,
@@ -214,30 +226,31 @@ impl<T> RecvBuffer<T> {
         Ok(())
     }
 
-    /// Puts something that is no message behind all that waits, if anything does.
+    /// Queues a non-message `item` behind the pending messages, or drops it if there are none.
     pub(in crate::remote) fn push_if_pending(&mut self, item: T) {
         if self.has_pending() {
             self.queue.push_back(item);
         }
     }
 
-    /// Whether the mailbox has not taken all that has come.
+    /// Returns `true` if some received messages are not yet in the mailbox.
     pub(in crate::remote) fn has_pending(&self) -> bool {
         self.delivered != self.received
     }
 
-    /// Hands out all that waits, in place of a queue that is empty.
+    /// Takes all queued items by swapping the queue with `empty`.
     pub(in crate::remote) fn swap_queue(&mut self, empty: &mut VecDeque<T>) {
         std::mem::swap(&mut self.queue, empty);
     }
 
-    /// The mailbox has taken so much. Whether it is worth a frame to tell the other side: an eighth
-    /// of the places or bytes is free again, or it waits for the first.
+    /// Records that `delivered` has moved into the mailbox. Returns `true` if a grant should be
+    /// sent: an eighth of the window, in messages or bytes, is free again, or the sender is
+    /// blocked.
     pub(in crate::remote) fn record_delivered(&mut self, delivered: Credit) -> bool {
         self.delivered += delivered;
         let is_busy = self.delivered.messages >= self.window * WINDOW_GROWTH_ROUNDS;
         if !self.has_pending() && (std::mem::take(&mut self.was_exhausted) || is_busy) {
-            // The mailbox is faster than the link.
+            // The mailbox drains faster than the link delivers, so grow the window.
             self.window = self.max_window.min(self.window * 2);
         }
         let new_limit = Credit {
@@ -256,21 +269,24 @@ impl<T> RecvBuffer<T> {
         should_grant
     }
 
-    /// How many messages the mailbox has taken.
+    /// Returns the number of messages that have been moved into the mailbox.
     pub(in crate::remote) const fn delivered_count(&self) -> u64 {
         self.delivered.messages
     }
 
-    /// How many are handled, at least. The mailbox has taken `moved` of these, had been sent
-    /// `queued` messages by then or later, if they leave in that order, and has `open` ones that
-    /// are not handled.
+    /// Returns a lower bound on the number of messages from this buffer that the actor has handled.
+    ///
+    /// `delivered` is the number moved into the mailbox. `queued` is the mailbox's total from all
+    /// senders, read no earlier than `delivered`, or `None` if the mailbox is not FIFO. `unhandled`
+    /// is the number of messages in the mailbox or in progress.
     pub(in crate::remote) fn estimate_handled(
         &mut self,
         delivered: u64,
         queued: Option<u64>,
         unhandled: u64,
     ) -> u64 {
-        // All that are open may be of these; unless it is past all that it had the last time.
+        // Assume that all unhandled messages are from this buffer, except for those delivered
+        // before a checkpoint that the actor has passed.
         let mut handled = delivered.saturating_sub(unhandled);
         if let Some(queued) = queued
             && queued.saturating_sub(unhandled) >= self.checkpoint.1
@@ -281,13 +297,14 @@ impl<T> RecvBuffer<T> {
         handled
     }
 
-    /// What to tell the other side, of whose messages at least so many are handled.
+    /// Returns the grant to send to the peer, reporting at least `handled` messages as handled.
     pub(in crate::remote) fn grant(&mut self, handled: u64) -> CreditGrant {
         self.last_grant.handled = handled.max(self.last_grant.handled);
         self.last_grant
     }
 
-    /// How many the other side knows to be handled, and whether that is all that have come.
+    /// Returns the handled count last reported to the peer, and whether it covers all received
+    /// messages.
     pub(in crate::remote) const fn reported_handled(&self) -> (u64, bool) {
         let reported = self.last_grant.handled;
         (reported, reported == self.received.messages)

@@ -1,21 +1,21 @@
-//! Both ends of a flow, and what is on its way between them.
+//! Tests of flow control with a model of the sender, the receiver and the network between them.
 
 use proptest::prelude::*;
 
 use super::*;
 
-/// What happens at either end, or on the way between them.
+/// An event at the sender, at the receiver or in the network.
 #[derive(Debug, Clone)]
 enum Step {
-    /// A sender that has waited has a place.
+    /// A sender reserves credit.
     Reserve,
-    /// One of them writes so many bytes.
+    /// A sender with a reservation sends a message of this many bytes.
     Write(u64),
     Receive,
     Deliver,
-    /// What was granted arrives.
+    /// The next grant reaches the sender.
     ReceiveGrant,
-    /// The connection is another one, and what was on its way is lost.
+    /// The connection is replaced, and messages in transit are lost.
     Reconnect,
 }
 
@@ -34,7 +34,7 @@ fn single_message(bytes: u64) -> Credit {
     Credit { messages: 1, bytes }
 }
 
-/// Both ends, and what is on its way.
+/// A sender, a receiver, and the messages and grants in transit.
 struct FlowModel {
     window: SendWindow,
     reserved: usize,
@@ -69,7 +69,7 @@ impl FlowModel {
             Step::Receive => {
                 if let Some((bytes, credit_state)) = self.in_transit.pop_front() {
                     let accepted = self.buffer.push(bytes, single_message(bytes), credit_state);
-                    assert_eq!(accepted, Ok(()), "it was granted");
+                    assert_eq!(accepted, Ok(()), "a message with credit must be accepted");
                 }
             }
             Step::Deliver => {
@@ -90,7 +90,7 @@ impl FlowModel {
                 }
             }
             Step::Reconnect => {
-                // Grants are written again.
+                // Grants are retransmitted, so only messages are lost.
                 for (bytes, _) in self.in_transit.drain(..) {
                     self.window.refund(1, bytes);
                 }
@@ -126,7 +126,7 @@ proptest! {
             model.step(&Step::ReceiveGrant);
         }
         prop_assert_eq!(model.window.in_flight(), 0);
-        prop_assert!(model.window.reserve(), "all was handled: {:?}", model.window);
+        prop_assert!(model.window.reserve(), "no credit after draining: {:?}", model.window);
     }
 }
 
@@ -161,7 +161,7 @@ fn grants_become_less_frequent_for_sequential_sender() {
     assert!(grants < 500, "{grants}");
 }
 
-/// Who does not wait for room would be refused, though there is some.
+/// Otherwise a sender that does not wait would be refused although the receiver has capacity.
 #[test]
 fn byte_credit_is_granted_before_it_runs_out() {
     let mut model = FlowModel::new();
@@ -203,7 +203,7 @@ fn exceeding_granted_credit_is_a_flow_control_error() {
     assert_eq!(
         accepted,
         WINDOW_BYTES / BYTES_PER_RESERVATION + 1,
-        "as many as can be reserved at once"
+        "the buffer must accept the maximum number of concurrent reservations"
     );
 }
 
@@ -213,14 +213,14 @@ fn handled_count_advances_when_mailbox_is_never_empty() {
     for _ in 0..10 {
         buffer
             .push(1, single_message(1), CreditState::Available)
-            .expect("there is room");
+            .expect("credit is available");
     }
     let ten = Credit {
         messages: 10,
         bytes: 10,
     };
     buffer.record_delivered(ten);
-    // Of all that it was sent, 20 are open each time: these ten may be among them at first.
+    // The mailbox always has 20 unhandled messages, which at first may include these ten.
     let handled: Vec<_> = [30, 35, 49, 50, 70]
         .map(|queued| buffer.estimate_handled(10, Some(queued), 20))
         .into();

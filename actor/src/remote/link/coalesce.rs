@@ -1,20 +1,22 @@
-//! [`WriteCoalescer`]: many small frames in one write.
+//! [`WriteCoalescer`]: combines many small frames into one write.
 
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::yield_now;
 
-/// How often others have a turn before what there is is written.
+/// The maximum number of yields to other tasks before one write.
 const MAX_YIELDS: u8 = 8;
 
-/// After a turn that nobody used, so many writes go without one: who is alone would wait in vain.
+/// The number of writes that skip yielding after a yield produced no more commands. A lone sender
+/// gains nothing from yielding.
 const INITIAL_SKIPS: u16 = 16;
 
-/// So often that doubles while nobody uses one. Each wakes another thread, to which the link may
-/// move.
+/// The maximum number of times that the number of writes without a yield doubles while yields
+/// produce no more commands. Each yield wakes another worker thread, to which the link task may
+/// migrate.
 const MAX_BACKOFF_EXPONENT: u8 = 6;
 
-/// Lets others say more before a link writes. With 64 askers a write for each took half as long
-/// again as one for all that were about to ask.
+/// A policy that yields before a write so that other tasks can queue more messages. With 64
+/// concurrent callers, one write per ask took 1.5 times as long as coalesced writes.
 #[derive(Default)]
 pub(super) struct WriteCoalescer {
     yields: u8,
@@ -23,7 +25,7 @@ pub(super) struct WriteCoalescer {
 }
 
 impl WriteCoalescer {
-    /// Gives others a turn, unless that was in vain a moment ago, and says whether there is more.
+    /// Yields to other tasks, unless it is backing off. Returns `true` if more commands are queued.
     pub(super) async fn yield_for_more<T>(&mut self, commands: &UnboundedReceiver<T>) -> bool {
         if self.skips_left > 0 {
             self.skips_left -= 1;
@@ -92,9 +94,9 @@ mod tests {
         assert_eq!(
             yields,
             usize::from(MAX_YIELDS),
-            "then it writes all the same"
+            "the coalescer must stop yielding at the limit"
         );
         drop(commands);
-        producer.await.expect("no panic");
+        producer.await.expect("the task does not panic");
     }
 }

@@ -1,4 +1,4 @@
-//! [`Arrivals`]: what has come over a connection, on its way to actors.
+//! [`InboundDispatcher`]: routes received packets to inbound queues and to the association.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,18 +10,19 @@ use crate::remote::association::exports::AnyInboundQueue;
 use crate::remote::flow_control::FlowControlError;
 use crate::remote::wire::{ExportId, Header, MAX_ENTRY_HEADER_SIZE, Packet, measure_batch};
 
-/// How often it looks at who has messages that are not handled: there can be many.
+/// The minimum interval between reports to the peer of how many of its messages were handled. A
+/// report may have to scan many queues.
 const PROGRESS_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What has come over a connection, on its way to actors.
+/// The receiving half of a link, which reassembles packets and routes them to their destination.
 pub(in crate::remote) struct InboundDispatcher {
     association: Arc<Association>,
     reassembler: Reassembler,
-    /// Who has messages that are to be moved on, in the order in which they came.
+    /// The queues that have received messages since the last flush, in order of arrival.
     ready: Vec<(ExportId, Arc<dyn AnyInboundQueue>)>,
-    /// Who has others that the other side does not know to be handled.
+    /// The queues with messages that are not yet reported to the peer as handled.
     unreported: BTreeMap<ExportId, Arc<dyn AnyInboundQueue>>,
-    /// When it was last told of those.
+    /// The time at which the numbers of handled messages were last reported to the peer.
     last_report_at: Duration,
 }
 
@@ -36,7 +37,7 @@ impl InboundDispatcher {
         }
     }
 
-    /// Something has come; or says how the other side does not keep to the protocol.
+    /// Handles a received packet. The error describes a protocol violation by the peer.
     pub(in crate::remote) fn handle_packet(&mut self, packet: Packet) -> Result<(), &'static str> {
         if let Header::Fragment(destination) = packet.header {
             return Ok(self.reassembler.add_fragment(destination, &packet.body)?);
@@ -45,19 +46,18 @@ impl InboundDispatcher {
         match packet.header {
             Header::Messages {
                 to,
-                credit_state: place,
-                queued_micros: waited,
+                credit_state,
+                queued_micros,
             } => {
                 if packet.body.len() as u64
                     > self.association.config.max_message_size() + MAX_ENTRY_HEADER_SIZE as u64
                 {
                     return Err(FlowControlError.into());
                 }
-                let queue_time = Duration::from_micros(waited);
-                let amount =
-                    measure_batch(&packet.body).ok_or("a bundle of messages that is none")?;
+                let queue_time = Duration::from_micros(queued_micros);
+                let amount = measure_batch(&packet.body).ok_or("malformed message batch")?;
                 match self.queue_for(to) {
-                    Some(queue) => queue.push(packet.body, amount, place, queue_time)?,
+                    Some(queue) => queue.push(packet.body, amount, credit_state, queue_time)?,
                     None => self.association.reject_batch(&packet.body),
                 }
             }
@@ -66,7 +66,7 @@ impl InboundDispatcher {
         Ok(())
     }
 
-    /// Who takes messages for an actor of this node.
+    /// Returns the inbound queue of an export and schedules it for the next flush.
     fn queue_for(&mut self, export_id: ExportId) -> Option<&dyn AnyInboundQueue> {
         let is_last = self
             .ready
@@ -79,7 +79,7 @@ impl InboundDispatcher {
         self.ready.last().map(|(_, queue)| &**queue)
     }
 
-    /// Moves what has landed into the mailboxes.
+    /// Moves the received messages into their mailboxes.
     pub(in crate::remote) fn flush(&mut self) {
         for (export_id, queue) in self.ready.drain(..) {
             Arc::clone(&queue).flush();
@@ -87,7 +87,7 @@ impl InboundDispatcher {
         }
     }
 
-    /// Tells the other side now and then what is handled.
+    /// Reports handled counts to the peer, at most once per [`PROGRESS_REPORT_INTERVAL`].
     pub(in crate::remote) fn report_progress(&mut self, now: Duration) {
         if now >= self.last_report_at + PROGRESS_REPORT_INTERVAL {
             self.last_report_at = now;
@@ -96,7 +96,7 @@ impl InboundDispatcher {
         }
     }
 
-    /// The other node is another one from now on.
+    /// Flushes received messages and clears all other state after the peer is lost.
     pub(in crate::remote) fn reset(&mut self) {
         self.flush();
         self.reassembler.clear();

@@ -1,4 +1,4 @@
-//! [`Link`]: drives the session of a line, over one connection after the other.
+//! [`Link`]: the task that drives a session's I/O and timers across reconnects.
 
 use std::future::pending;
 use std::io;
@@ -16,19 +16,19 @@ use tokio::time::{Sleep, sleep};
 use super::coalesce::WriteCoalescer;
 use super::dispatcher::InboundDispatcher;
 use super::fragment::Fragmenter;
-use super::state::{LinkObserver, PeerState};
+use super::peer_state::{LinkObserver, PeerState};
 use crate::refs::ActorRef;
 use crate::remote::association::Association;
 use crate::remote::association::barrier::DropBarrier;
+use crate::remote::association::codec_scope::Message;
 use crate::remote::association::command::{Dialer, LinkCommand};
-use crate::remote::association::scope::Message;
 use crate::remote::connection::{Channel, Connection};
 use crate::remote::session::{
     Event, Frame, Hello, Input, NodeIdentity, Output, Session, SessionConfig,
 };
 use crate::remote::wire::{Header, Packet};
 
-/// The most of what it is told that is done before it looks at its connection again.
+/// The maximum number of steps that the link takes before it polls the connection again.
 const MAX_STEPS_PER_POLL: usize = 1_024;
 
 pub(in crate::remote) struct Link {
@@ -41,25 +41,26 @@ pub(in crate::remote) struct Link {
     dialer: Option<Dialer>,
     pending_dial: Option<BoxFuture<'static, io::Result<Connection>>>,
     connection: Option<Connection>,
-    /// As of the last time it woke: to read the clock for each frame costs as much as the frame.
+    /// The time at which the link task last woke up. Cached, because reading the clock costs as
+    /// much as processing a frame.
     now: Duration,
     timer: Pin<Box<Sleep>>,
     dispatcher: InboundDispatcher,
     coalescer: WriteCoalescer,
-    /// What is written in parts.
+    /// The large packets that are being sent in fragments.
     fragmenter: Fragmenter,
-    /// Whether senders wait until the other side has taken more.
+    /// Whether senders are blocked until the peer acknowledges more data.
     is_backpressured: bool,
-    /// Whether this node has opened it.
+    /// Whether this node opened the current connection.
     is_outbound: bool,
-    /// Where both nodes open a connection at once, that of the one that leads stays.
+    /// Whether this node's connection is kept when both nodes dial at the same time.
     wins_tie_break: bool,
 }
 
-/// What the end of a wait was.
+/// The event that woke the link task.
 enum Wakeup {
     Timeout,
-    /// There is room for another part of a long body.
+    /// The connection has capacity for another fragment.
     Writable,
     Frame(io::Result<Frame<Packet>>),
     Dialed(io::Result<Connection>),
@@ -67,7 +68,7 @@ enum Wakeup {
 }
 
 impl Link {
-    /// A link from the node `me` to another, which opens connections where it can `dial`.
+    /// Creates a link to the association's peer. Without a `dialer`, it only accepts connections.
     pub(in crate::remote) fn new(
         association: &Arc<Association>,
         commands: UnboundedReceiver<LinkCommand>,
@@ -83,7 +84,7 @@ impl Link {
         );
         let mut session = Session::new(config.clone(), identity, dialer.is_some(), rng);
         if association.config.channel == Channel::Main {
-            // That for control ends with it.
+            // The control link needs no timeout of its own: it ends with the main link.
             session.handle(now, Input::ExpectConnection);
         }
         Self {
@@ -107,7 +108,7 @@ impl Link {
         }
     }
 
-    /// Goes on until the session has ended. The other node may ask the `directory`.
+    /// Exports `directory` to the peer and runs until the session is closed.
     pub(in crate::remote) async fn run(mut self, directory: ActorRef<impl Message>) {
         self.association.export_directory(&directory);
         let mut is_closed = self.handle_outputs(&directory);
@@ -119,9 +120,9 @@ impl Link {
                 Wakeup::Frame(frame) => self.handle_read(frame),
                 Wakeup::Command(command) => self.handle_command(command),
                 Wakeup::Dialed(Ok(connection)) => self.set_connection(connection, true),
-                // It dials again after a while.
+                // The session schedules the next attempt.
                 Wakeup::Dialed(Err(error)) => {
-                    tracing::debug!(%error, "another node can't be reached");
+                    tracing::debug!(%error, "failed to dial a peer; retrying");
                     self.session.handle(self.now, Input::Disconnected);
                 }
             }
@@ -144,18 +145,18 @@ impl Link {
         }
     }
 
-    /// Whether there is something to write, and it may wait for more.
+    /// Returns `true` if there is buffered output that may wait for more frames.
     fn should_coalesce(&self) -> bool {
         let connection = self.connection.as_ref();
         self.association.config.channel == Channel::Main
             && connection.is_some_and(Connection::can_coalesce)
     }
 
-    /// Does what there is to do already, in turns, so that neither side waits for the other. True
-    /// once the session has ended.
+    /// Processes the frames and commands that are ready, alternating so that neither starves.
+    /// Returns `true` once the session is closed.
     fn process_ready(&mut self, directory: &ActorRef<impl Message>) -> bool {
         for _ in 0..MAX_STEPS_PER_POLL {
-            // What was to be written goes over the connection that there was.
+            // Drain outputs first: the next command may replace the connection they are meant for.
             if self.handle_outputs(directory) {
                 return true;
             }
@@ -185,7 +186,7 @@ impl Link {
             deadline.map(|deadline| self.association.environment.origin + deadline)
             && (deadline < self.timer.deadline() || self.timer.is_elapsed())
         {
-            // Else it rings too early, which does no harm and is less work.
+            // Otherwise leave the timer alone: firing early is harmless and cheaper than a reset.
             self.timer.as_mut().reset(deadline);
         }
         tokio::select! {
@@ -217,11 +218,11 @@ impl Link {
                 self.dialer = Some(dialer);
                 self.session.handle(now, Input::EnableDialing);
             }
-            // There may be one by now, over which both talk already.
+            // Another connection was established in the meantime and may be in use already.
             Some(LinkCommand::Dialed(_)) if self.connection.is_some() => {}
             Some(LinkCommand::Dialed(connection)) => self.set_connection(*connection, true),
             Some(LinkCommand::Accepted(accepted)) => self.handle_accepted(accepted.0, accepted.1),
-            // News of its last life may come when the next one has called already.
+            // The verdict on an earlier generation can arrive after its successor has connected.
             Some(LinkCommand::MarkDown(generation))
                 if self
                     .peer_generation
@@ -236,8 +237,8 @@ impl Link {
         }
     }
 
-    /// Takes the connection of the other node, unless both have opened one at once, and this node's
-    /// is to stay.
+    /// Adopts an inbound connection, unless both nodes dialed at the same time and this node wins
+    /// the tie-break.
     fn handle_accepted(&mut self, connection: Connection, hello: Hello) {
         let is_known = self
             .peer_generation
@@ -253,7 +254,7 @@ impl Link {
         match frame {
             Ok(frame) => self.handle_frame(frame),
             Err(error) => {
-                tracing::debug!(%error, "a connection to another node has ended");
+                tracing::debug!(%error, "failed to read from a peer; closing the connection");
                 self.disconnect();
             }
         }
@@ -263,13 +264,17 @@ impl Link {
         if let Frame::Hello(hello) = &frame
             && hello.identity.name != self.association.config.peer_name
         {
-            tracing::warn!(said = %hello.identity.name, "a node has two names");
+            tracing::warn!(
+                expected = %self.association.config.peer_name,
+                found = %hello.identity.name,
+                "closing the connection: the node name in the handshake is not the expected one"
+            );
             return self.disconnect();
         }
         self.session.handle(self.now, Input::Frame(frame));
     }
 
-    /// What the last connection brought and was not read is not taken.
+    /// Replaces the current connection, discarding any unread data from the previous one.
     fn set_connection(&mut self, connection: Connection, is_outbound: bool) {
         self.disconnect();
         self.pending_dial = None;
@@ -284,7 +289,7 @@ impl Link {
         }
     }
 
-    /// Does what the session wants done; true once it has ended.
+    /// Executes the session's outputs. Returns `true` if the link should end.
     fn handle_outputs(&mut self, directory: &ActorRef<impl Message>) -> bool {
         while let Some(output) = self.session.poll_output() {
             match output {
@@ -299,7 +304,7 @@ impl Link {
                         .as_mut()
                         .map(|connection| connection.write_frame(&frame));
                     if let Some(Err(error)) = written {
-                        tracing::error!(%error, "a frame can't be written");
+                        tracing::error!(%error, "failed to write a frame; closing the connection");
                         self.disconnect();
                     }
                 }
@@ -318,7 +323,7 @@ impl Link {
                     self.handle_event(event, directory);
                     // A connection that is still open belongs to the lost peer's successor.
                     if is_lost && self.dialer.is_none() && self.connection.is_none() {
-                        // If it comes back, it calls as if it had never been here.
+                        // This node cannot dial. If the peer reconnects, it gets a new link.
                         return true;
                     }
                 }
@@ -354,7 +359,7 @@ impl Link {
                 PeerState::Refused(refusal.to_string())
             }
             Event::ProtocolViolation(reason) => {
-                PeerState::Refused(format!("it broke the protocol: {reason}"))
+                PeerState::Refused(format!("protocol violation: {reason}"))
             }
             Event::Closed => return,
         };
@@ -387,8 +392,8 @@ impl Link {
         }
     }
 
-    /// The other node is gone, and what was on its way to it from here never left. Hands out what
-    /// else there was to do.
+    /// Fails all unsent packets and closes the association. Returns the queued commands that were
+    /// not sends.
     fn close_association(&mut self, is_lost: bool) -> Vec<LinkCommand> {
         let mut other_commands = Vec::new();
         while let Ok(command) = self.commands.try_recv() {
@@ -400,7 +405,7 @@ impl Link {
 
     fn send(&mut self, mut packet: Packet) {
         if matches!(packet.header, Header::Terminated(_)) && !self.fragmenter.is_empty() {
-            // It comes after all that the actor has said.
+            // A termination must not overtake the actor's messages that are still in fragments.
             let association = Arc::clone(&self.association);
             let barrier = DropBarrier::new(move || {
                 drop(association.send_command(LinkCommand::SendDeferred(packet)))
@@ -412,7 +417,7 @@ impl Link {
         {
             tracing::warn!(
                 node = %self.association.config.peer_name,
-                "answers are dropped: it asks for more than its connection carries"
+                "dropping a reply: too much data is waiting for the peer to acknowledge it"
             );
             self.association
                 .rollback_descriptors(&packet.descriptors, None);
@@ -424,7 +429,8 @@ impl Link {
         }
     }
 
-    /// Writes the next part of a long body, if there is one and room for it.
+    /// Sends the next fragment if there is one and the connection has capacity. Returns whether it
+    /// did.
     fn write_next_fragment(&mut self) -> bool {
         let has_capacity = self
             .connection
@@ -440,14 +446,14 @@ impl Link {
         fragment.is_some()
     }
 
-    /// The bytes that wait here until the other side has taken them.
+    /// Returns the number of bytes held for the peer, both unacknowledged and not yet sent.
     fn unacked_bytes(&self) -> u64 {
         let queued_command_bytes = self.commands.len() as u64 * size_of::<LinkCommand>() as u64;
         self.session.unacked_bytes() + self.fragmenter.queued_bytes() + queued_command_bytes
     }
 
-    /// Lets senders wait where the other side takes less than they write, and gives it up where it
-    /// asks for ever more and takes nothing.
+    /// Blocks senders while the unacknowledged data exceeds the backpressure threshold. Closes the
+    /// session if it exceeds the hard limit, as when a peer sends requests but never reads.
     fn update_backpressure(&mut self) {
         let unacked_bytes = self.unacked_bytes();
         let threshold = self.config.backpressure_threshold;
@@ -462,14 +468,15 @@ impl Link {
             self.association.set_backpressure(is_backpressured);
         }
         if unacked_bytes > self.config.max_unacked_bytes {
-            let reason = "it does not take what it asks for";
+            let reason = "unacknowledged data limit exceeded";
             self.session
                 .handle(self.now, Input::ProtocolViolation(reason));
         }
     }
 }
 
-/// Also of one that is dropped: nobody waits for ever, and nothing is lost uncounted.
+/// Closes the association even if the task is aborted, so that no caller waits forever and every
+/// lost message is counted.
 impl Drop for Link {
     fn drop(&mut self) {
         self.commands.close();

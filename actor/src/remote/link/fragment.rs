@@ -1,5 +1,5 @@
-//! [`Long`] and [`Reassembler`]: bodies that are too long for one frame go in parts, between which others
-//! go too.
+//! [`Fragmenter`] and [`Reassembler`]: fragmentation of large bodies, so that they interleave with
+//! other traffic.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -10,24 +10,25 @@ use crate::remote::association::barrier::DropBarrier;
 use crate::remote::flow_control::{FlowControlError, MAX_FRAGMENT_SIZE, MAX_MESSAGE_SIZE};
 use crate::remote::wire::{Destination, Header, MAX_ENTRY_HEADER_SIZE, Packet};
 
-/// How many long bodies are on their way at a time; the next wait. The other side keeps so many
-/// incomplete.
+/// The maximum number of fragmented bodies in transit at once; further ones wait. The receiver
+/// enforces the same limit on incomplete bodies.
 const MAX_INTERLEAVED_BODIES: usize = 16;
 
-/// Parcels that wait until it is their turn to be written, by where they go.
+/// The large packets that are waiting to be sent in fragments, queued by destination.
 #[derive(Default)]
 pub(in crate::remote) struct Fragmenter {
-    /// Each begins with a long one. What goes to the same place after it stays behind it.
+    /// Each queue starts with a large packet. Later packets to its destination wait behind it.
     queues: BTreeMap<Destination, VecDeque<Packet>>,
-    /// What is done once the last of a queue is written.
+    /// The deferred actions that wait until a destination's queue of packets is empty.
     barriers: BTreeMap<Destination, Vec<Arc<DropBarrier>>>,
-    /// Whose next part is written next; those behind the first few have not begun.
+    /// The order in which destinations take turns. Only the first [`MAX_INTERLEAVED_BODIES`] have
+    /// started.
     round_robin: VecDeque<Destination>,
     queued_bytes: usize,
 }
 
 impl Fragmenter {
-    /// Keeps a parcel that has to wait; hands out one that can be written at once.
+    /// Queues `packet` if it is large or must wait behind a large one. Otherwise returns it.
     pub(in crate::remote) fn enqueue_or_pass(&mut self, packet: Packet) -> Option<Packet> {
         let needs_fragmenting = packet.body.len() > MAX_FRAGMENT_SIZE;
         if !needs_fragmenting && self.round_robin.is_empty() {
@@ -48,13 +49,13 @@ impl Fragmenter {
         None
     }
 
-    /// The next to be written: a part, or a parcel of which no more is left than fits.
+    /// Returns the next packet to send: a fragment, or a packet whose remaining body fits a frame.
     pub(in crate::remote) fn pop(&mut self) -> Option<Packet> {
         let destination = self.round_robin.pop_front()?;
         let queue = self.queues.get_mut(&destination)?;
         let first = queue.front_mut()?;
         let next = if first.body.len() > MAX_FRAGMENT_SIZE {
-            // What is written in part is written to its end, whatever becomes of the connection.
+            // Once a fragment is sent, the rest must follow, even after a reconnect.
             first.is_reliable = true;
             Some(Packet::new(
                 Header::Fragment(destination),
@@ -77,7 +78,7 @@ impl Fragmenter {
         next
     }
 
-    /// Holds something until all these are written.
+    /// Holds `barrier` until the queues of all current destinations are empty.
     pub(in crate::remote) fn hold_barrier(&mut self, barrier: &Arc<DropBarrier>) {
         for destination in &self.round_robin {
             self.barriers
@@ -95,14 +96,14 @@ impl Fragmenter {
         self.queued_bytes as u64
     }
 
-    /// Gives up all of them.
+    /// Removes and returns all queued packets.
     pub(in crate::remote) fn take_all(&mut self) -> impl Iterator<Item = Packet> + use<> {
         let Self { queues, .. } = std::mem::take(self);
         queues.into_values().flatten()
     }
 }
 
-/// Bodies of which a part has come.
+/// The partially received bodies, by destination.
 #[derive(Default)]
 pub(in crate::remote) struct Reassembler(BTreeMap<Destination, Vec<u8>>);
 
@@ -124,7 +125,7 @@ impl Reassembler {
         }
     }
 
-    /// A parcel with all of its body, whose last part has come with it.
+    /// Prepends the fragments received for the packet's destination, if any, to its body.
     pub(in crate::remote) fn reassemble(
         &mut self,
         packet: Packet,
@@ -156,7 +157,7 @@ mod tests {
 
     fn reply_packet(reply_id: u64, length: usize) -> Packet {
         let mut body = vec![0; length];
-        // So that parts that change places are found out.
+        // Mark the chunks, so that reordered fragments are detected.
         for (index, fragment) in body.chunks_mut(MAX_FRAGMENT_SIZE / 2).enumerate() {
             fragment[0] = reply_id as u8;
             fragment[fragment.len() / 2] = index as u8;
@@ -175,9 +176,11 @@ mod tests {
             let mut arrive = |packet: Packet| {
                 assert!(packet.body.len() <= MAX_FRAGMENT_SIZE);
                 match packet.header {
-                    Header::Fragment(destination) => reassembler.add_fragment(destination, &packet.body).expect("it keeps to the rules"),
+                    Header::Fragment(destination) => reassembler
+                        .add_fragment(destination, &packet.body)
+                        .expect("within the limits"),
                     _ => {
-                        let whole = reassembler.reassemble(packet).expect("it keeps to the rules");
+                        let whole = reassembler.reassemble(packet).expect("within the limits");
                         arrived.entry(whole.destination()).or_default().push(whole.body);
                     }
                 }
@@ -212,7 +215,7 @@ mod tests {
         assert_eq!(
             fragmenter.enqueue_or_pass(reply_packet(1, 10)),
             None,
-            "it waits for the one before it"
+            "a small packet must wait behind a large one to the same destination"
         );
     }
 

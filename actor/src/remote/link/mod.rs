@@ -1,7 +1,7 @@
-//! A link to another node: who drives its session, over connections, with backpressure.
+//! The link task, which runs a session over successive connections and applies backpressure.
 
 mod coalesce;
 mod dispatcher;
 pub(super) mod driver;
 mod fragment;
-pub(super) mod state;
+pub(super) mod peer_state;

@@ -1,4 +1,4 @@
-//! [`Golden`]: the bytes of messages, kept so that nobody changes them by mistake.
+//! [`Golden`]: golden-file tests that detect accidental changes to the encoding of messages.
 
 use std::fmt::Write;
 use std::marker::PhantomData;
@@ -11,23 +11,24 @@ use tokio::sync::mpsc::unbounded_channel;
 
 use super::remote_message::{RemoteMessage, TypeName};
 use crate::refs::Reply;
-use crate::remote::association::scope::CodecScope;
+use crate::remote::association::codec_scope::CodecScope;
 use crate::remote::association::{Association, AssociationConfig};
 use crate::remote::connection::Channel;
 use crate::system::System;
 
-/// Set to `write`, it has the files written.
+/// The environment variable that, when set to `write`, makes tests write their golden files.
 const ENV_VAR: &str = "GREENROOM_GOLDEN";
 
-/// Compares messages with the bytes that the last release has written, in a file that is kept in
-/// the repository. A difference means that nodes of the two releases may not understand each
-/// other; the [codec](crate::codec) lists the compatible changes. The types of answers are not
-/// compared.
+/// A golden-file test for the wire encoding of a message type.
 ///
-/// The file is written by the same test with the variable `GREENROOM_GOLDEN=write`, and belongs to
-/// one version of the messages: when they change, they get another version, the former type stays
-/// for as long as nodes speak it ([`Versions`](crate::remote::Versions)), and so do its file and
-/// its test.
+/// It compares encoded messages with a checked-in file that holds the bytes of the previous
+/// release. A difference means that the two releases may be incompatible during a rolling upgrade;
+/// the [codec](crate::codec) lists the compatible changes. Reply types are not compared.
+///
+/// Run the test with `GREENROOM_GOLDEN=write` to create the file. Each file belongs to one version
+/// of the message type. When the messages change, give them a new version, and keep the old type,
+/// its file and its test for as long as any node uses it (see
+/// [`Versions`](crate::remote::Versions)).
 ///
 /// ```no_run
 /// use greenroom::prelude::*;
@@ -50,15 +51,15 @@ const ENV_VAR: &str = "GREENROOM_GOLDEN";
 /// # /*
 /// #[test]
 /// # */
-/// fn counter_messages_are_those_of_the_last_release() {
+/// fn counter_messages_match_the_previous_release() {
 ///     Golden::new("tests/golden/counter@1.txt")
 ///         .tell(&CounterMsg::Add(7))
 ///         .ask(CounterMsg::Get)
 ///         .check();
 /// }
-/// # counter_messages_are_those_of_the_last_release();
+/// # counter_messages_match_the_previous_release();
 /// ```
-#[must_use = "nothing is compared before `check`"]
+#[must_use = "nothing is compared until `check` is called"]
 pub struct Golden<M> {
     path: PathBuf,
     association: Arc<Association>,
@@ -67,11 +68,14 @@ pub struct Golden<M> {
 }
 
 impl<M: RemoteMessage> Golden<M> {
-    /// Messages whose bytes are in the file at this path, from the folder of the package.
-    #[expect(clippy::missing_panics_doc, reason = "the name is one")]
+    /// Creates a test for the golden file at `path`, relative to the package root.
+    #[expect(
+        clippy::missing_panics_doc,
+        reason = "the node name is a valid constant"
+    )]
     pub fn new(path: impl Into<PathBuf>) -> Self {
         let config = AssociationConfig {
-            peer_name: "golden".parse().expect("a name"),
+            peer_name: "golden".parse().expect("valid node name"),
             channel: Channel::Main,
             is_trusted: false,
             trace_propagator: None,
@@ -85,53 +89,53 @@ impl<M: RemoteMessage> Golden<M> {
         }
     }
 
-    /// Adds a message. One of each variant is enough, with values that are easy to tell apart.
+    /// Adds `message` to the test. One message per variant is enough; use distinct field values.
     ///
     /// # Panics
     ///
-    /// Where it can't be written, or becomes another one when it is read.
+    /// Panics if the message cannot be encoded or does not survive an encode and decode round trip.
     pub fn tell(mut self, message: &M) -> Self {
         let bytes = self.encode(message);
         let (decoded, _) = CodecScope::new(&self.association).decode::<M>(&bytes);
-        let decoded = decoded.expect("what was written can be read");
+        let decoded = decoded.expect("the encoded message must decode");
         assert_eq!(
             self.encode(&decoded),
             bytes,
-            "it is another message once it was read"
+            "the message must be unchanged after an encode and decode round trip"
         );
         for byte in &bytes {
-            write!(self.text, "{byte:02x}").expect("a text takes all");
+            write!(self.text, "{byte:02x}").expect("writing to a `String` cannot fail");
         }
         self.text.push('\n');
         self
     }
 
-    /// Adds a message with a reply.
+    /// Adds the message that `make_message` builds from a [`Reply`].
     ///
     /// # Panics
     ///
-    /// As [`tell`](Self::tell).
+    /// Panics in the same cases as [`tell`](Self::tell).
     pub fn ask<R>(self, make_message: impl FnOnce(Reply<R>) -> M) -> Self {
         self.tell(&make_message(Reply::detached()))
     }
 
     fn encode(&self, message: &M) -> Bytes {
         let (bytes, _) = CodecScope::new(&self.association).encode(message);
-        bytes.expect("the message can be written").into()
+        bytes.expect("the message must be encodable").into()
     }
 
-    /// Compares them with the file.
+    /// Compares the added messages with the golden file.
     ///
     /// # Panics
     ///
-    /// Where they differ, with what to do.
+    /// Panics if they differ or the file cannot be read. The panic message explains how to proceed.
     #[track_caller]
     pub fn check(self) {
         compare(&self.path, &self.text);
     }
 }
 
-/// Compares a text with that in a file, or writes it there if the variable says so.
+/// Compares `text` with the file at `path`, or writes the file if `GREENROOM_GOLDEN=write` is set.
 #[track_caller]
 pub(in crate::remote) fn compare(path: &Path, text: &str) {
     if env::var(ENV_VAR).is_ok_and(|value| value == "write") {
@@ -141,13 +145,14 @@ pub(in crate::remote) fn compare(path: &Path, text: &str) {
     }
     let expected = fs::read_to_string(path).unwrap_or_else(|error| {
         let path = path.display();
-        panic!("{path}: {error}; `{ENV_VAR}=write` has this test write it")
+        panic!("cannot read {path}: {error}; run this test with `{ENV_VAR}=write` to create it")
     });
     assert!(
         expected == text,
-        "nodes of the last release would not understand these messages:\n\n{text}\nwhere {} \
-         has\n\n{expected}\nGive them another version, keep the former type, and accept it; or, if no \
-         release has had them yet, `{ENV_VAR}=write` has this test write the file",
+        "the encoded messages differ from the golden file, so nodes of the previous release may \
+         not understand them:\n\n{text}\nexpected, from {}:\n\n{expected}\nGive the messages a new \
+         version and keep accepting the old type. If they were never released, run this test with \
+         `{ENV_VAR}=write` to update the file",
         path.display()
     );
 }

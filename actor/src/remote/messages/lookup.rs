@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use thiserror::Error;
 
-use super::directory::{DirectoryMsg, LookupFailure};
+use super::directory_protocol::{DirectoryMsg, LookupFailure};
 use super::remote_message::{RemoteMessage, TypeName};
 use super::versions::Versions;
 use crate::refs::{ActorRef, AskError};
@@ -71,34 +71,34 @@ async fn lookup_on<M: RemoteMessage>(
     directory.ask(request).await
 }
 
-/// Why an actor of another node was not found.
+/// The error of [`Peer::lookup`](crate::remote::Peer::lookup).
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum RemoteLookupError {
-    /// Nothing is published there under that name.
-    #[error("the node {node} has published nothing as {name:?}")]
+    /// The peer has not published an actor under this name.
+    #[error("node {node} has not published an actor named {name:?}")]
     NotFound {
-        /// The node.
+        /// The name of the peer.
         node: String,
-        /// The name.
+        /// The name that was looked up.
         name: String,
     },
-    /// It takes other messages, or another version of the same.
+    /// The actor has a different message type, or a version that is not declared as compatible.
     #[error(
-        "the node {node} has published {name:?} for messages {published}, and this node means \
-         {wanted}; declare one as a version of the other with `accepts` or `speaks`"
+        "actor {name:?} on node {node} has message type {published}, but {wanted} was requested; \
+         declare one as a version of the other with `upgrade_from` or `downgrade_to`"
     )]
     TypeMismatch {
-        /// The node.
+        /// The name of the peer.
         node: String,
-        /// The name.
+        /// The name that was looked up.
         name: String,
-        /// What the messages are called there.
+        /// The name of the published actor's message type.
         published: String,
-        /// What was looked for.
+        /// The name of the requested message type.
         wanted: String,
     },
-    /// The node did not answer.
-    #[error("the other node did not answer: {0}")]
+    /// The peer did not respond to the lookup.
+    #[error("no response to the remote lookup: {0}")]
     NoResponse(#[from] AskError),
 }

@@ -1,9 +1,9 @@
-//! Messages as bytes, with the references and replies in them.
+//! Typed remote messages: type names, versions, lookups, and embedded references and replies.
 
-pub(super) mod directory;
+pub(super) mod directory_protocol;
 #[cfg(feature = "testkit")]
 pub(super) mod golden;
 pub(super) mod lookup;
-mod references;
+mod ref_serialization;
 pub(super) mod remote_message;
 pub(super) mod versions;

@@ -1,4 +1,4 @@
-//! [`RemoteMessage`]: messages that another node knows by their name.
+//! [`RemoteMessage`]: message types that have a stable name across nodes.
 
 use std::fmt;
 
@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 
 use super::versions::Versions;
 
-/// The messages of an actor that other nodes can write to.
+/// A message type that can be sent to an actor on another node.
 ///
-/// `#[actor(remote = "shop/counter@1")]` writes it, and what it needs, for the messages of an
-/// actor. By hand it takes the serde derives and a name. Any type that the
-/// [codec](crate::codec) supports can be part of a message.
+/// `#[actor(remote = "shop/counter@1")]` implements this trait and the serde traits for an actor's
+/// messages. To implement it by hand, derive the serde traits and provide a name. A message can
+/// contain any type that the [codec](crate::codec) supports.
 ///
 /// ```
 /// use greenroom::Reply;
@@ -29,14 +29,14 @@ use super::versions::Versions;
 /// }
 /// ```
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` has no name by which other nodes know it",
-    label = "these messages can't be sent to another node",
-    note = "give its actor one, as in `#[actor(remote = \"shop/counter@1\")]`, or implement \
+    message = "`{Self}` is not a remote message type",
+    label = "this type cannot be sent to another node",
+    note = "name the actor's messages, as in `#[actor(remote = \"shop/counter@1\")]`, or implement \
             `RemoteMessage`"
 )]
 pub trait RemoteMessage: Serialize + DeserializeOwned + Send + 'static {
-    /// What it is called everywhere, whatever its type is named: a text of the program's own
-    /// choice, the same in all nodes.
+    /// The name that identifies this message type on the wire, independently of its Rust name. It
+    /// can be any string, but must be the same on all nodes.
     const NAME: &'static str;
 
     /// Whether senders recover from the loss of these messages, for example by retransmitting them.
@@ -44,8 +44,9 @@ pub trait RemoteMessage: Serialize + DeserializeOwned + Send + 'static {
     /// It is still a [dead letter](crate::DeadLetter). Default: `false`.
     const IS_LOSS_TOLERANT: bool = false;
 
-    /// Says which other versions of these messages the program knows. None unless written, or given
-    /// to the macro as `accepts(..)` and `speaks(..)`: [`Versions`] has an example.
+    /// Declares the other versions of this message type that the program supports. The macro
+    /// implements it from `upgrade_from(..)` and `downgrade_to(..)`; see [`Versions`] for an
+    /// example. Default: no other versions.
     fn versions(versions: &mut Versions<Self>)
     where
         Self: Sized,
@@ -61,7 +62,7 @@ pub(in crate::remote) fn fingerprint<M: RemoteMessage>() -> u64 {
     })
 }
 
-/// What one node has to say of a type of messages for another to know whether it means the same.
+/// The name of a message type, which nodes compare to check that they mean the same type.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::remote) struct TypeName {
     pub(in crate::remote) name: String,

@@ -1,25 +1,24 @@
-//! [`Versions`]: other versions of the messages of an actor, so that nodes are upgraded one at a
-//! time.
+//! [`Versions`]: message versioning for rolling upgrades.
 
 use std::fmt;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
 
-use super::directory::PublishedActor;
+use super::directory_protocol::PublishedActor;
 use super::lookup::{LookupTarget, RemoteLookupError, lookup};
 use super::remote_message::{RemoteMessage, TypeName};
 use crate::failure::Failure;
 use crate::refs::{ActorRef, Adapter};
 use crate::remote::connection::Channel;
 
-/// Other versions of the messages of an actor that a program knows, so that the nodes of a cluster
-/// are upgraded one at a time: see [`RemoteMessage::versions`].
+/// The other versions of a message type that a program supports, which make rolling upgrades
+/// possible. See [`RemoteMessage::versions`].
 ///
 /// ```
 /// use greenroom::prelude::*;
 ///
-/// /// What nodes of the last release say.
+/// /// The messages of the previous release.
 /// mod v1 {
 ///     use greenroom::{Reply, remote::RemoteMessage};
 ///     use serde::{Deserialize, Serialize};
@@ -36,7 +35,11 @@ use crate::remote::connection::Channel;
 ///
 /// struct Counter(u64);
 ///
-/// #[actor(remote = "shop/counter@2", accepts(v1::CounterMsg), speaks(v1::CounterMsg))]
+/// #[actor(
+///     remote = "shop/counter@2",
+///     upgrade_from(v1::CounterMsg),
+///     downgrade_to(v1::CounterMsg)
+/// )]
 /// impl Counter {
 ///     #[message]
 ///     fn add(&mut self, n: u64) -> u64 {
@@ -63,10 +66,10 @@ use crate::remote::connection::Channel;
 ///     fn try_from(new: CounterMsg) -> Result<Self, Self::Error> {
 ///         match new {
 ///             CounterMsg::Add(n, reply) => {
-///                 let n = n.try_into().map_err(|_| "too much for the last release")?;
+///                 let n = n.try_into().map_err(|_| "too large for version 1")?;
 ///                 Ok(Self::Add(n, reply.adapt(|sum: u32| sum.into())))
 ///             }
-///             CounterMsg::Reset => Err("the last release can't reset"),
+///             CounterMsg::Reset => Err("version 1 does not support reset"),
 ///         }
 ///     }
 /// }
@@ -76,7 +79,7 @@ pub struct Versions<M> {
     pub(in crate::remote) downgrades: Vec<Downgrade<M>>,
 }
 
-/// A version in which an actor of another node can be written to.
+/// Another message version to which a lookup can fall back.
 pub(in crate::remote) struct Downgrade<M> {
     pub(in crate::remote) type_name: TypeName,
     pub(in crate::remote) lookup: LookupFn<M>,
@@ -106,8 +109,8 @@ impl<M: RemoteMessage> Versions<M> {
         versions
     }
 
-    /// Takes messages of another version: from nodes that look an actor up by it.
-    pub fn accept<Other: RemoteMessage>(&mut self)
+    /// Accepts messages of version `Other` from nodes that look up an actor with that type.
+    pub fn upgrade_from<Other: RemoteMessage>(&mut self)
     where
         M: From<Other>,
     {
@@ -119,10 +122,11 @@ impl<M: RemoteMessage> Versions<M> {
         });
     }
 
-    /// Writes messages of another version: to actors that are published with it. One that can't be
-    /// converted is refused to its sender, as `Policy`. Of several that an actor takes it is the
-    /// one that was named first: so begin with the newest.
-    pub fn speak<Other>(&mut self)
+    /// Sends messages as version `Other` to remote actors that are published with that type.
+    ///
+    /// A message that cannot be converted is refused with `Unprocessable`. If the actor accepts
+    /// several declared versions, the one declared first is used, so declare the newest first.
+    pub fn downgrade_to<Other>(&mut self)
     where
         Other: RemoteMessage + TryFrom<M, Error: fmt::Display>,
     {
@@ -139,9 +143,10 @@ impl<M: RemoteMessage> Versions<M> {
 }
 
 impl<M: RemoteMessage> ActorRef<M> {
-    /// A reference to the same actor for messages of another version, each of which is converted;
-    /// one that can't be is refused, as `Policy`. For references in messages that are converted
-    /// themselves.
+    /// Returns a reference to the same actor that accepts version `N` and converts each message.
+    ///
+    /// A message that cannot be converted is refused with `Unprocessable`. Use this for references
+    /// inside messages that are themselves converted between versions.
     #[must_use]
     pub fn for_version<N: RemoteMessage>(&self) -> ActorRef<N>
     where
@@ -154,13 +159,13 @@ impl<M: RemoteMessage> ActorRef<M> {
     }
 }
 
-/// A reference to the same actor that takes other messages.
+/// Returns a reference to `actor` that converts each message with `convert`.
 fn adapt_ref<N: RemoteMessage, M: RemoteMessage>(
     actor: &ActorRef<M>,
     convert: fn(N) -> Result<M, Failure>,
 ) -> ActorRef<N> {
     let target = Arc::clone(actor.inner());
-    // It is the same actor, however often this is asked for.
+    // Reuse the actor's ID, so that repeated calls map to the same export.
     let adapter = Adapter::new(target.id(), target, convert, Arc::default());
     ActorRef::new(Arc::new(adapter))
 }

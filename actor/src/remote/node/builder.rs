@@ -1,4 +1,4 @@
-//! [`NodeBuilder`]: settings of a node.
+//! [`NodeBuilder`]: configures and starts a node.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -18,7 +18,7 @@ use super::listener::listen;
 use super::{Node, PeerEvent, PeerTable, Shared, TrustFn};
 use crate::discovery::Topic;
 use crate::remote::association::trace::TracePropagator;
-use crate::remote::connection::instance::Instance;
+use crate::remote::connection::node_instance::Instance;
 use crate::remote::session::{NodeIdentity, ProtocolVersions, SessionConfig};
 #[cfg(any(test, feature = "testkit"))]
 use crate::remote::transport::memory::MemoryNetwork;
@@ -28,17 +28,17 @@ use crate::shutdown::ShutdownPhase;
 use crate::sync::Mutex;
 use crate::system::System;
 
-/// The versions of the protocol that this release speaks.
+/// The range of wire protocol versions that this release supports.
 const PROTOCOL_VERSIONS: ProtocolVersions = ProtocolVersions {
     oldest: 2,
     newest: 2,
 };
 
-/// How long other nodes are waited for at a shutdown, to take what was written to them.
+/// How long shutdown waits for peers to acknowledge the data sent to them.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A node about to start; see [`Node::bind`].
-#[must_use = "nothing starts before `start`"]
+/// A builder for a [`Node`], created by [`Node::builder`].
+#[must_use = "the node does not start until `start` is called"]
 pub struct NodeBuilder {
     name: String,
     address: String,
@@ -72,35 +72,36 @@ impl NodeBuilder {
         }
     }
 
-    /// Sets by what nodes know each other. Without one, a node listens on loopback alone, and calls
-    /// nobody else.
+    /// Enables mutual TLS with `identity`. Without it, the node listens on and dials only loopback
+    /// addresses, unless it is [`insecure`](Self::insecure).
     pub fn tls(mut self, identity: TlsIdentity) -> Self {
         self.identity = Some(identity);
         self
     }
 
-    /// Sets what the cluster is called: nodes of different clusters refuse each other, so that a
-    /// wrong address does no harm. `greenroom` unless set.
+    /// Sets the cluster name. Nodes of different clusters refuse each other's handshake, so a wrong
+    /// address does no harm. Default: `greenroom`.
     pub fn cluster_name(mut self, name: impl Into<String>) -> Self {
         self.cluster_name = name.into();
         self
     }
 
-    /// Talks to other machines without TLS: whoever gets there can read all messages, and be any
-    /// node. For networks that are closed by other means.
+    /// Allows connections to and from other hosts without TLS. Anyone with network access can then
+    /// read all messages and impersonate any node, so use this only on a network that is secured by
+    /// other means.
     pub fn insecure(mut self) -> Self {
         self.insecure = true;
         self
     }
 
-    /// Sets where a node is called that says it has an address: for networks where others are
-    /// reached in other ways than they know, as through forwarded ports. Unless set, it is called
-    /// where it says.
+    /// Sets a function that translates a peer's address into the address to dial. Use it where
+    /// peers are not reachable at the addresses that they advertise, as with port forwarding.
+    /// Default: addresses are dialed unchanged.
     ///
     /// ```
     /// use greenroom::remote::Node;
     ///
-    /// // Others call themselves by their names, and a tunnel leads to each.
+    /// // Peers advertise their names as addresses, and each is reached through a local tunnel.
     /// let node = Node::builder("shop-1", "127.0.0.1:0").map_address(|address| match address {
     ///     "shop-2" => "127.0.0.1:7002".to_owned(),
     ///     other => other.to_owned(),
@@ -112,10 +113,12 @@ impl NodeBuilder {
         self
     }
 
-    /// Sets which other nodes, by name, may [end](crate::ActorRef::stop) actors here to which they
-    /// have references, and [start](super::Peer::spawn) actors of the types that were
-    /// [registered](Node::register). None unless set: a message is all that others can send.
-    /// Without TLS whoever connects can say any name.
+    /// Sets which peers are trusted; `is_trusted` receives the peer's name. Default: none, so peers
+    /// can only send messages.
+    ///
+    /// A trusted peer may [stop](crate::ActorRef::stop) or kill local actors to which it has
+    /// references, and [spawn](super::Peer::spawn) actors of [registered](Node::register_spawnable)
+    /// types. Without TLS, names are not authenticated, so a peer can claim any name.
     pub fn trusted_peers(
         mut self,
         is_trusted: impl Fn(&str) -> bool + Send + Sync + 'static,
@@ -124,11 +127,13 @@ impl NodeBuilder {
         self
     }
 
-    /// Has traces go on at other nodes. `write` tells the trace context of the span in which a
-    /// message is sent, as the header `traceparent` of
-    /// [W3C Trace Context](https://www.w3.org/TR/trace-context/) has it; anything else is not sent.
-    /// `read` is given that with the span of the message at its actor, where that
-    /// [traces](crate::Spawn::trace_messages) them. The example `opentelemetry` has both.
+    /// Enables the propagation of trace context between nodes.
+    ///
+    /// `inject` receives the span in which a message is sent and returns its context as a [W3C
+    /// Trace Context](https://www.w3.org/TR/trace-context/) `traceparent` value. Values in any
+    /// other format are not sent. On the receiving node, `extract` is called with the message's
+    /// span and that value, if the actor [traces its messages](crate::Spawn::trace_messages). The
+    /// `opentelemetry` example implements both.
     pub fn trace_propagation(
         mut self,
         inject: impl Fn(&Span) -> Option<String> + Send + Sync + 'static,
@@ -141,37 +146,43 @@ impl NodeBuilder {
         self
     }
 
-    /// Sets the last [life](Node::epoch) of this node that is known, by whoever keeps such things:
-    /// then this one is a later one also where the clock was set back. Others take news of an
-    /// earlier life for old.
+    /// Sets the last known [generation](Node::generation) of this node, for applications that
+    /// persist it. The new generation is then greater even if the wall clock was set back. This
+    /// matters because peers treat updates from a lower generation as stale.
     pub fn previous_generation(mut self, previous: NodeGeneration) -> Self {
         self.previous_generation = previous.number();
         self
     }
 
-    /// Puts the node on a network within this process, for tests. Its address is any text there.
+    /// Attaches the node to an in-process `network` for tests. Its address can then be any string.
     #[cfg(any(test, feature = "testkit"))]
     pub fn with_network(mut self, network: &MemoryNetwork) -> Self {
         self.network = Some(network.clone());
         self
     }
 
-    /// Sets for how long another node may be without a connection before it counts as lost, and
-    /// all references to its actors as dead. 10 s unless set: a restart of a switch takes less, and
-    /// people notice more. Until then what is sent there waits. With `Duration::MAX` it is lost
-    /// when [others say so](Node::mark_down), such as a membership; then connections between two
-    /// such nodes that know each other's address are closed after a minute without a message, and
-    /// opened again for the next one.
+    /// Sets how long a peer may be disconnected before it is considered lost and all references to
+    /// its actors become dead. Until then, messages to it are buffered.
+    ///
+    /// Default: 10 s, which outlasts the restart of a network switch; users would notice a longer
+    /// wait.
+    ///
+    /// With `Duration::MAX`, a peer is lost only through [`Node::mark_down`], typically called by
+    /// cluster membership. If two nodes both use this setting and know each other's address, they
+    /// close their connections after a minute without messages and reopen them on demand.
     pub fn down_after(mut self, timeout: Duration) -> Self {
         self.config = self.config.with_down_after(timeout);
         self
     }
 
-    /// Listens, for the actors of a system. It leaves when that shuts down.
+    /// Starts the node for `system` and listens for peers. The node leaves when the system shuts
+    /// down.
     ///
     /// # Errors
     ///
-    /// [`NodeError`], with what can't be so and what to do.
+    /// Returns [`NodeError`] if the name, timeouts or certificate are invalid, the address cannot
+    /// be bound or requires TLS, or the system cannot start the node's directory actor or event
+    /// topic.
     pub async fn start(self, system: &System) -> Result<Node, NodeError> {
         let name: NodeName = self.name.parse()?;
         self.config.validate().map_err(NodeError::InvalidTimeouts)?;
@@ -240,12 +251,13 @@ impl fmt::Debug for NodeBuilder {
     }
 }
 
-/// How a node reaches others, and they reach it.
+/// A transport for outbound connections and a bound listener for inbound ones.
 struct BoundTransport {
     transport: Box<dyn Transport>,
     listener: Box<dyn Listener>,
     address: SocketAddr,
-    /// Milliseconds since 1970, by the clock that it shares with the others.
+    /// The node's start time in milliseconds since the Unix epoch, or a counter on an in-memory
+    /// network.
     started_at_millis: u64,
 }
 
@@ -261,7 +273,7 @@ async fn start(
         Directory(Arc::clone(&directory_registry))
     });
     let directory = directory.await?;
-    let events = system.topic(&format!("nodes-that-{name}-knows"))?;
+    let events = system.topic(&format!("peer-events-of-{name}"))?;
     let event_sender = spawn_event_publisher(system, events.clone());
     let identity = NodeIdentity {
         versions: PROTOCOL_VERSIONS,
@@ -297,7 +309,7 @@ async fn start(
     });
     let listener_task = system.spawn_task(listen(Arc::downgrade(&shared), bound.listener));
     shared.peers.lock().listener_task = Some(listener_task.abort_handle());
-    // Answers that actors gave last are written still.
+    // Leave in the `Close` phase, so that the last replies of the actors are still sent.
     let node = Arc::clone(&shared);
     system.on_shutdown(
         ShutdownPhase::Close,
@@ -314,7 +326,7 @@ async fn start(
 }
 
 impl System {
-    /// Runs a task beside the actors.
+    /// Spawns a background task that does not belong to an actor.
     pub(super) fn spawn_task(
         &self,
         task: impl Future<Output = ()> + Send + 'static,
@@ -324,9 +336,9 @@ impl System {
     }
 }
 
-/// Publishes events one after the other.
+/// Spawns a task that publishes peer events to `events` in order, and returns its input channel.
 fn spawn_event_publisher(system: &System, events: Topic<PeerEvent>) -> UnboundedSender<PeerEvent> {
-    // Events are as rare as connections, so they don't pile up.
+    // Unbounded is safe here: events occur only when a connection changes state.
     let (event_sender, mut event_receiver) = unbounded_channel();
     system.spawn_task(async move {
         while let Some(event) = event_receiver.recv().await {
@@ -336,10 +348,10 @@ fn spawn_event_publisher(system: &System, events: Topic<PeerEvent>) -> Unbounded
     event_sender
 }
 
-/// Milliseconds since 1970.
+/// Returns the wall-clock time in milliseconds since the Unix epoch.
 #[expect(
     clippy::disallowed_methods,
-    reason = "nothing else tells one life of a node from the one before"
+    reason = "only the wall clock can order the generations of a node across restarts"
 )]
 fn unix_time_millis() -> u64 {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);

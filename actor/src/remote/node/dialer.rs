@@ -12,10 +12,11 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::{ConnectError, HANDSHAKE_TIMEOUT, Node, Peer, Shared};
 use crate::remote::association::command::{Dialer, LinkCommand};
 use crate::remote::connection::{Channel, Connection};
-use crate::remote::link::state::PeerState;
+use crate::remote::link::peer_state::PeerState;
 use crate::remote::transport::OpenedStream;
 
-/// The head start of each endpoint over the next, as recommended by RFC 8305.
+/// The delay before the next resolved endpoint is dialed in parallel with the previous one, as
+/// recommended by RFC 8305 (Happy Eyeballs).
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// A configured address and one endpoint that it resolved to.
@@ -45,7 +46,7 @@ impl Node {
     ///
     /// # Cancel safety
     ///
-    /// If cancelled, the connection may still be established.
+    /// If canceled, the connection may still be established.
     #[doc(alias = "connect_node")]
     pub async fn connect(&self, address: impl ToString) -> Result<Peer, ConnectError> {
         let address = address.to_string();
@@ -62,7 +63,7 @@ impl Node {
     ///
     /// # Cancel safety
     ///
-    /// If cancelled, the connection may still be established.
+    /// If canceled, the connection may still be established.
     ///
     /// ```
     /// # async fn demo(node: greenroom::remote::Node) -> Result<(), Box<dyn std::error::Error>> {
@@ -96,12 +97,12 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// Returns [`ConnectError::Unreachable`] if the name does not resolve within 5 s. Items fail like
-    /// [`connect`](Self::connect), and so does the item for this node's own address.
+    /// Returns [`ConnectError::Unreachable`] if the name does not resolve within 5 s. Items fail
+    /// like [`connect`](Self::connect), and so does the item for this node's own address.
     ///
     /// # Cancel safety
     ///
-    /// If cancelled, or if the stream is dropped, some connections may still be established.
+    /// If canceled, or if the stream is dropped, some connections may still be established.
     ///
     /// ```
     /// # use futures::StreamExt;
@@ -124,7 +125,7 @@ impl Node {
 }
 
 impl Shared {
-    /// Resolves `address` to at least one target.
+    /// Resolves `address` to one or more endpoints to dial.
     async fn resolve(&self, address: &str) -> Result<Vec<DialTarget>, ConnectError> {
         let target = |endpoint| DialTarget {
             address: address.to_owned(),
@@ -235,8 +236,7 @@ impl Shared {
                 let result = self.handshake_with_duplicate(connection).await;
                 return Err(result.unwrap_or_else(|error| target.unreachable(error)));
             }
-            let error =
-                io::Error::new(io::ErrorKind::AlreadyExists, "it has the name of this node");
+            let error = io::Error::new(io::ErrorKind::AlreadyExists, "the address is this node's");
             return Err(target.unreachable(error));
         }
         Ok(OutboundConnection {
@@ -249,7 +249,7 @@ impl Shared {
     async fn open(&self, endpoint: &str, channel: Channel) -> io::Result<(Connection, NodeName)> {
         let OpenedStream {
             stream,
-            verify_name: vouches,
+            verify_name,
         } = self.transport.dial(endpoint).await?;
         let (connection, name, _) = Connection::open(
             stream,
@@ -259,7 +259,7 @@ impl Shared {
             channel,
         )
         .await?;
-        vouches(&name)?;
+        verify_name(&name)?;
         Ok((connection, name))
     }
 
@@ -302,7 +302,7 @@ impl Shared {
     }
 }
 
-/// Why a connection failed, from the least to the most informative.
+/// The category of a connection failure, ordered from the least to the most informative.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum FailureCause {
     OwnAddress,

@@ -1,4 +1,4 @@
-//! [`Directory`]: the actor that tells other nodes what is published here.
+//! [`Directory`]: the actor that serves lookup and spawn requests from peers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,25 +7,25 @@ use super::spawn::Spawner;
 use crate::behavior::{Actor, Context};
 use crate::failure::{ActorResult, catch_panic};
 use crate::remote::connection::Channel;
-use crate::remote::messages::directory::{
+use crate::remote::messages::directory_protocol::{
     DirectoryMsg, LookupFailure, PublishedActor, SpawnFailure,
 };
 use crate::remote::messages::remote_message::TypeName;
 use crate::sync::Mutex;
 
-/// Finds an actor by the rest of its name.
+/// A function that resolves the part of a name after its prefix to an actor.
 pub(super) type PrefixResolver = Arc<dyn Fn(&str) -> Option<PublishedActor> + Send + Sync>;
 
-/// What other nodes can find and start here, by name.
+/// The actors that peers can look up and the types that they can spawn, by name.
 #[derive(Default)]
 pub(super) struct DirectoryRegistry {
     pub(super) published: BTreeMap<String, PublishedActor>,
-    /// By what stands before the first slash of a name.
+    /// The functions that resolve names of the form `prefix/suffix` to actors, by prefix.
     pub(super) resolvers: BTreeMap<String, PrefixResolver>,
     pub(super) spawners: BTreeMap<&'static str, Spawner>,
 }
 
-/// Answers the questions of other nodes.
+/// The actor that serves lookup, spawn and liveness requests from peers.
 pub(super) struct Directory(pub(super) Arc<Mutex<DirectoryRegistry>>);
 
 impl Actor for Directory {
@@ -52,8 +52,8 @@ impl Actor for Directory {
                     _ if !trusted.0 => reply.send(Err(SpawnFailure::Untrusted)),
                     None => reply.send(Err(SpawnFailure::Unregistered)),
                     Some(spawner) => {
-                        // Beside the questions of others: an actor can take long to start. With too
-                        // many of them under way there is no answer.
+                        // Spawn in a task, because a slow start must not block other requests. If
+                        // too many tasks are running, the reply is dropped.
                         let started = (spawner.spawn)(ctx.system(), name, spec);
                         let _ = ctx.spawn_task(async move { reply.send(started.await) });
                     }
@@ -68,7 +68,7 @@ impl Directory {
     fn resolve_prefix(&self, name: &str) -> Option<PublishedActor> {
         let (prefix, suffix) = name.split_once('/')?;
         let resolver = self.0.lock().resolvers.get(prefix).cloned()?;
-        // The user's code, without the lock.
+        // The resolver is user code, so call it without holding the lock.
         catch_panic(|| resolver(suffix)).ok()?
     }
 

@@ -1,4 +1,4 @@
-//! What can go wrong with nodes.
+//! Errors from starting a node, connecting to a peer and spawning a remote actor.
 
 use std::io;
 
@@ -9,65 +9,70 @@ use crate::discovery::TopicError;
 use crate::refs::AskError;
 use crate::runtime::SpawnError;
 
-/// Why a node does not start.
+/// The error of [`NodeBuilder::start`](super::NodeBuilder::start).
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum NodeError {
-    /// No node can have that name.
+    /// The node name is invalid.
     #[error(transparent)]
     InvalidName(#[from] InvalidNodeName),
-    /// The address can't be listened at.
-    #[error("can't listen at {address}: {error}")]
+    /// The listen address could not be resolved or bound.
+    #[error("failed to listen on {address}: {error}")]
     Bind {
-        /// The address.
+        /// The listen address.
         address: String,
-        /// Why not.
+        /// The underlying I/O error.
+        #[source]
         error: io::Error,
     },
-    /// Without TLS, other machines could read along and write to any actor.
+    /// The address is not a loopback address and TLS is not configured. Other hosts could read all
+    /// messages and send to any actor.
     #[error(
-        "{0} can be reached from other machines, so nodes need certificates there: \
-         give the node a `tls` identity, or say `insecure`"
+        "cannot listen on the non-loopback address {0} without TLS: configure an identity with \
+         `tls`, or opt out with `insecure`"
     )]
     Insecure(String),
     /// Peers would reject this node's certificate.
     #[error(
-        "the certificate of node {node} is unusable: {error}; it must be within its validity period, \
-         list {node} as a DNS name, allow serverAuth and clientAuth, and be followed by all \
-         intermediates up to the cluster's authority"
+        "the certificate of node {node} is unusable: {error}; it must be within its validity \
+         period, list {node} as a DNS name, allow serverAuth and clientAuth, and be followed by \
+         all intermediates up to the cluster's CA"
     )]
     Certificate {
         /// The name of this node.
         node: String,
         /// The check that failed.
+        #[source]
         error: io::Error,
     },
-    /// The times that were set can't work together.
-    #[error("{0}")]
+    /// The configured timeouts are invalid or inconsistent.
+    #[error("invalid node timeouts: {0}")]
     InvalidTimeouts(String),
-    /// The system does not take it.
+    /// The system could not spawn the node's directory actor.
     #[error(transparent)]
     System(#[from] SpawnError),
-    /// The system has too many names for another one.
+    /// The system could not create the topic for peer events, because it has too many names.
     #[error(transparent)]
     Topic(#[from] TopicError),
 }
 
-/// Why there is no way to another node.
+/// The error of [`Node::connect`](super::Node::connect) and related methods.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum ConnectError {
-    /// Nobody answers there, or nobody who can be believed.
-    #[error("no node can be reached at {address}: {error}")]
+    /// No node answered at the address, or the one that answered could not be authenticated.
+    #[error("failed to connect to {address}: {error}")]
     Unreachable {
-        /// The address.
+        /// The address that was dialed.
         address: String,
-        /// Why not.
+        /// The underlying I/O or TLS error.
+        #[source]
         error: io::Error,
     },
     /// The address leads to a different node, typically because it was reused.
     #[error(
-        "expected node {expected} at {address}, but found {found}: check the address and its DNS records"
+        "expected node {expected} at {address}, but found {found}: check the address and its DNS \
+         records"
     )]
     WrongNode {
         /// The address that was dialed.
@@ -79,57 +84,58 @@ pub enum ConnectError {
     },
     /// The process at the address has the name of this node or of a connected peer.
     #[error(
-        "duplicate node name {node}: processes at {known} and {found} both use it; give each process its own name"
+        "duplicate node name {node}: processes at {known} and {found} both use it; give each \
+         process its own name"
     )]
     Duplicate {
-        /// The name.
+        /// The duplicated node name.
         node: String,
         /// The address of this node, or of the connected peer.
         known: String,
         /// The address of the process that answered.
         found: String,
     },
-    /// One of the two does not want to talk to the other.
-    #[error("the node {node} is not for this one: {reason}")]
+    /// This node or the peer refused the handshake.
+    #[error("handshake with node {node} refused: {reason}")]
     Refused {
-        /// Its name.
+        /// The name of the peer.
         node: String,
-        /// What does not fit.
+        /// The reason for the refusal, such as a different cluster name or protocol version.
         reason: String,
     },
-    /// This node is connected to as many as it may be.
-    #[error("there are {0} other nodes already, the most that there may be")]
+    /// This node already has the maximum number of peers.
+    #[error("cannot connect: the limit of {0} peers is reached")]
     TooManyPeers(usize),
-    /// This node has left.
-    #[error("this node has left")]
+    /// This node has left the cluster and makes no more connections.
+    #[error("cannot connect: this node has left")]
     Left,
 }
 
-/// Why an actor was not started at another node.
+/// The error of [`Peer::spawn`](super::Peer::spawn).
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum RemoteSpawnError {
-    /// That node lets only those start actors that it trusts.
-    #[error("the node {node} does not let this one start actors: it has to `trust` it")]
+    /// The peer does not trust this node to spawn actors.
+    #[error("node {node} denied the spawn request: add this node to its `trusted_peers`")]
     Untrusted {
-        /// The node.
+        /// The name of the peer.
         node: String,
     },
-    /// That node does not start actors from such values, or the types differ.
-    #[error("the node {node} has not registered {spec:?}")]
+    /// The peer has not registered a spec type with this name.
+    #[error("node {node} cannot spawn {spec:?}: register it there with `register_spawnable`")]
     Unregistered {
-        /// The node.
+        /// The name of the peer.
         node: String,
-        /// What the type is called.
+        /// The name of the spec type.
         spec: &'static str,
     },
-    /// The value can't be written, as one with references in it.
-    #[error("what the actor is made from can't be sent: {0}")]
+    /// The spec could not be encoded, for example because it contains actor references.
+    #[error("failed to encode the actor spec: {0}")]
     Encode(String),
-    /// It did not start, and why.
-    #[error("{0}")]
+    /// The actor failed to start on the peer. Contains the peer's error message.
+    #[error("remote spawn failed on the peer: {0}")]
     Failed(String),
-    /// The node did not answer: whether the actor was started is not known.
-    #[error("the other node did not answer: {0}")]
+    /// The peer did not respond, so the actor may or may not have been started.
+    #[error("no response to the remote spawn request: {0}")]
     NoResponse(#[from] AskError),
 }

@@ -1,4 +1,4 @@
-//! Who comes to a node.
+//! Inbound connections: the accept loop and the accepting side of the handshake.
 
 use std::collections::VecDeque;
 use std::io;
@@ -15,19 +15,19 @@ use crate::remote::connection::{Channel, Connection};
 use crate::remote::session::{Frame, HandshakeRefusal};
 use crate::remote::transport::{Handshake, Listener, OpenedStream};
 
-/// How many connections may be without a name at a time. Of more the oldest is closed: a node says
-/// who it is within milliseconds, and whoever only occupies places keeps nobody out.
+/// The maximum number of concurrent inbound handshakes. Beyond it, the oldest is aborted. A real
+/// peer identifies itself within milliseconds, so idle connections cannot lock peers out.
 const MAX_PENDING_HANDSHAKES: usize = 512;
 
-/// Takes the connections of other nodes until the node is gone.
+/// Accepts connections from peers until the node is dropped.
 pub(super) async fn listen(node: Weak<Shared>, mut listener: Box<dyn Listener>) {
     let mut handshakes: VecDeque<AbortHandle> = VecDeque::new();
     loop {
         let (handshake, host) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
-                // Such as too many open files, which may be over soon.
-                tracing::warn!(%error, "a connection can't be taken");
+                // The error may be transient, such as too many open files.
+                tracing::warn!(%error, "failed to accept a connection; retrying in 100 ms");
                 sleep(Duration::from_millis(100)).await;
                 continue;
             }
@@ -56,7 +56,8 @@ pub(super) async fn listen(node: Weak<Shared>, mut listener: Box<dyn Listener>) 
     }
 }
 
-/// Health checks, and peers that are already connected, close the connection early.
+/// Returns `true` if the other side closed the connection. Health checks, and peers that are
+/// already connected, do so during the handshake.
 fn is_disconnect(error: &io::Error) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
     matches!(error.kind(), BrokenPipe | ConnectionReset | UnexpectedEof)
@@ -65,7 +66,7 @@ fn is_disconnect(error: &io::Error) -> bool {
 async fn handle_inbound(node: &Arc<Shared>, handshake: Handshake, host: &str) -> io::Result<()> {
     let OpenedStream {
         stream,
-        verify_name: vouches,
+        verify_name,
     } = handshake.await?;
     let opened = Connection::open(
         stream,
@@ -76,7 +77,7 @@ async fn handle_inbound(node: &Arc<Shared>, handshake: Handshake, host: &str) ->
     )
     .await?;
     let (mut connection, name, channel) = opened;
-    let refusal = match vouches(&name) {
+    let refusal = match verify_name(&name) {
         Err(_) => Some(HandshakeRefusal::CertificateMismatch(name.clone())),
         Ok(()) if name == node.identity.name => None,
         Ok(()) => {
@@ -87,9 +88,9 @@ async fn handle_inbound(node: &Arc<Shared>, handshake: Handshake, host: &str) ->
         node.warn(name.as_str(), FailureCause::Refused, &refusal);
         return connection.refuse(refusal).await;
     }
-    // Who has opened it begins; where it does not, it has another connection to this node.
+    // The dialing node sends `Hello` first, unless it already has a connection to this node.
     let Some(Frame::Hello(hello)) = connection.next_frame(false).await? else {
-        return Err(io::Error::other("it does not begin with a hello"));
+        return Err(io::Error::other("the peer's first frame was not `Hello`"));
     };
     if name == node.identity.name && !node.system.is_running() {
         // The caller is the successor of this process.

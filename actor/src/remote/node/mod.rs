@@ -1,14 +1,14 @@
-//! [`Node`]: a system that other nodes can reach.
+//! [`Node`]: makes an actor system reachable over the network.
 
 mod builder;
 mod dialer;
 mod directory;
-mod duplicates;
+mod duplicate_names;
 mod error;
 mod listener;
 mod peer;
 mod peer_ref;
-mod peers;
+mod peer_table;
 mod sharing;
 mod spawn;
 mod warnings;
@@ -26,13 +26,13 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::task::AbortHandle;
 
 use super::association::command::LinkCommand;
-use super::association::draining::DrainingQueues;
+use super::association::draining_queues::DrainingQueues;
 use super::association::trace::TracePropagator;
 use super::association::{Association, AssociationConfig};
 use super::connection::Channel;
-use super::connection::instance::Instance;
+use super::connection::node_instance::Instance;
 use super::link::driver::Link;
-use super::messages::directory::{DirectoryMsg, PublishedActor};
+use super::messages::directory_protocol::{DirectoryMsg, PublishedActor};
 use super::messages::remote_message::RemoteMessage;
 use super::session::{NodeIdentity, SessionConfig};
 use super::transport::Transport;
@@ -43,7 +43,7 @@ use crate::system::System;
 use dialer::DialTarget;
 use directory::{DirectoryRegistry, PrefixResolver};
 use peer::LinkHandle;
-use peers::PeerTable;
+use peer_table::PeerTable;
 use spawn::Spawner;
 use warnings::WarningLimiter;
 
@@ -56,13 +56,14 @@ pub use sharing::ShareError;
 pub(super) use sharing::{SenderName, SharingMsg};
 pub use spawn::ActorSpec;
 
-/// How long the other side may take to say who it is: more than any round trip and handshake.
+/// How long a peer may take to identify itself. It allows for any round trip and TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A system that other nodes can reach: its actors are used there by the same [`ActorRef`].
+/// The network endpoint of an actor system. Other nodes reach its actors through ordinary
+/// [`ActorRef`]s.
 ///
-/// Cheap to clone, and dropping it ends nothing: it belongs to its system, and leaves when that
-/// shuts down, after the actors have ended.
+/// Cloning is cheap, and dropping the handle does not stop the node. The node belongs to its system
+/// and leaves when the system shuts down, after the actors have stopped.
 #[derive(Clone)]
 #[doc(alias("remoting", "Artery", "silo"))]
 pub struct Node {
@@ -70,7 +71,7 @@ pub struct Node {
     address: SocketAddr,
 }
 
-/// What its connections share.
+/// The state shared by a node's handles, listener and links.
 struct Shared {
     system: System,
     identity: NodeIdentity,
@@ -79,7 +80,7 @@ struct Shared {
     transport: Box<dyn Transport>,
     directory: ActorRef<DirectoryMsg<PublishedActor>>,
     registry: Arc<Mutex<DirectoryRegistry>>,
-    /// Who may end actors here, and start those of registered types.
+    /// Decides which peers may stop local actors and spawn actors of registered types.
     trust_policy: TrustFn,
     trace_propagator: Option<Arc<TracePropagator>>,
     events: Topic<PeerEvent>,
@@ -91,43 +92,48 @@ struct Shared {
 type TrustFn = Box<dyn Fn(&str) -> bool + Send + Sync>;
 
 impl Node {
-    /// The most other nodes that one knows: 1,000, each with connections, buffers and tasks. Where
-    /// there are so many, one that is [lost](PeerState::Lost) makes room for the next, and is not
-    /// called any more.
+    /// The maximum number of peers, each of which uses connections, buffers and tasks. At the
+    /// limit, a [lost](crate::remote::PeerState::Lost) peer is evicted to admit a new one and is no
+    /// longer redialed.
     pub const MAX_PEERS: usize = 1_000;
 
-    /// Prepares a node of that name, which has to be its own among all nodes, at an address such as
-    /// `127.0.0.1:7401` or `[::]:7401`. With port 0 the operating system chooses one.
+    /// Returns a builder for a node that listens on `address`, such as `127.0.0.1:7401` or
+    /// `[::]:7401`. With port 0, the operating system chooses a port. `name` must be unique among
+    /// all nodes.
     pub fn builder(name: impl Into<String>, address: impl Into<String>) -> NodeBuilder {
         NodeBuilder::new(name.into(), address.into())
     }
 
-    /// Its name.
+    /// Returns the node's name.
     #[must_use]
     pub fn name(&self) -> &str {
         self.shared.identity.name.as_str()
     }
 
-    /// Where it listens.
+    /// Returns the address that the node listens on.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Which of its lives this is: another one each time that the node is started.
+    /// Returns the node's generation: a number that differs each time the node starts, so that
+    /// peers can detect a restart.
     #[must_use]
     pub fn generation(&self) -> NodeGeneration {
         self.shared.identity.generation
     }
 
-    /// Lets other nodes find an actor under a name, in place of who was published so before. Who
-    /// has found it can use it as long as it lives.
+    /// Publishes `actor` under `name`, so that peers can [look it up](Peer::lookup). Replaces any
+    /// actor published under the same name. References that peers already hold stay valid for as
+    /// long as their actor runs.
     pub fn publish<M: RemoteMessage>(&self, name: impl Into<String>, actor: &ActorRef<M>) {
         self.publish_on_channel(Channel::Main, name.into(), actor);
     }
 
-    /// Lets other nodes find many actors, under names that begin so: `shop/` and what `find` knows
-    /// for `shop`, which is told the rest of the name. It has to be quick, as others wait for it.
+    /// Publishes a family of actors under names of the form `prefix/suffix`.
+    ///
+    /// For each lookup of such a name, `resolver` is called with the suffix. It must return
+    /// quickly, because it blocks other lookups.
     pub fn publish_prefix<M: RemoteMessage>(
         &self,
         prefix: impl Into<String>,
@@ -144,9 +150,12 @@ impl Node {
         drop(previous);
     }
 
-    /// As [`publish`](Self::publish), for what has to arrive soon whatever else is under way, such
-    /// as who is there, and who leads: it goes over a connection of its own that each pair of nodes
-    /// has. Such messages have 16 KiB at most, and the actor places for 32 of each other node.
+    /// Publishes `actor` like [`publish`](Self::publish), but on the control channel.
+    ///
+    /// The control channel is a second connection between each pair of nodes, for latency-sensitive
+    /// messages that must not queue behind other traffic, such as membership and leadership
+    /// messages. Messages are limited to 16 KiB, and the flow control window is fixed at 32
+    /// messages per peer.
     pub fn publish_control<M: RemoteMessage>(&self, name: impl Into<String>, actor: &ActorRef<M>) {
         self.publish_on_channel(Channel::Control, name.into(), actor);
     }
@@ -167,38 +176,39 @@ impl Node {
         drop(previous);
     }
 
-    /// Lets other nodes that this one [trusts](NodeBuilder::trust) start actors here from values of
-    /// this type, by [`Peer::spawn`].
+    /// Allows [trusted peers](NodeBuilder::trusted_peers) to spawn actors on this node from specs
+    /// of type `S`, using [`Peer::spawn`].
     pub fn register_spawnable<S: ActorSpec>(&self) {
         let mut registry = self.shared.registry.lock();
         registry.spawners.insert(S::NAME, Spawner::new::<S>());
     }
 
-    /// Tells whoever subscribes what becomes of other nodes: each change of a [`PeerState`], in
-    /// order.
+    /// Returns the topic on which every change of a peer's [`PeerState`](crate::remote::PeerState)
+    /// is published, in order.
     #[must_use]
     #[doc(alias = "monitor_nodes")]
     pub fn events(&self) -> Topic<PeerEvent> {
         self.shared.events.clone()
     }
 
-    /// Lets nobody else find an actor under that name.
+    /// Removes the actor published under `name`. References that peers already hold stay valid.
     pub fn unpublish(&self, name: &str) {
         let previous = self.shared.registry.lock().published.remove(name);
         drop(previous);
     }
 
-    /// All other nodes that this one knows, by name.
+    /// Returns all peers of this node, sorted by name.
     #[must_use]
     pub fn peers(&self) -> Vec<Peer> {
         let mut peers = self.shared.peers.lock();
         peers.active().values().cloned().collect()
     }
 
-    /// Takes another node for lost at once, as [`lost_after`](NodeBuilder::lost_after) does when
-    /// its time is over: for who knows better than a connection tells, such as a membership. All
-    /// references to its actors are dead, unless it has come back in a later life than this one. A
-    /// node that is not known is none to lose.
+    /// Declares the peer `node` lost immediately, as if [`down_after`](NodeBuilder::down_after) had
+    /// elapsed. All references to its actors become dead.
+    ///
+    /// This is for external failure detectors, such as cluster membership. It has no effect if the
+    /// peer is unknown or has reconnected with a later generation than `generation`.
     #[doc(alias = "quarantine")]
     pub fn mark_down(&self, node: &str, generation: NodeGeneration) {
         let mut peers = self.shared.peers.lock();
@@ -207,19 +217,19 @@ impl Node {
             .into_iter()
             .flat_map(|peer| [&peer.control, &peer.main])
         {
-            // One that has ended has nothing to lose.
+            // A link that has already ended needs no action.
             let _ = link_handle
                 .association
                 .send_command(LinkCommand::MarkDown(generation));
         }
     }
 
-    /// Takes leave of all other nodes, once they have what was written to them, and is known to
-    /// none of them afterwards.
+    /// Disconnects gracefully from all peers, after they have acknowledged the data sent to them.
+    /// Afterward, no peer knows this node.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, the node leaves all the same.
+    /// If canceled, the node still leaves.
     pub async fn leave(&self) {
         self.shared.leave().await;
     }
@@ -231,7 +241,7 @@ impl Shared {
         self.peers.lock().active().get(&name).cloned()
     }
 
-    /// Takes a connection of the node of that name, which may have others.
+    /// Passes a new connection to the link for the peer `name`, creating the peer if it is unknown.
     fn add_connection(
         self: &Arc<Self>,
         name: &NodeName,
@@ -239,7 +249,7 @@ impl Shared {
         target: Option<&DialTarget>,
         connection: LinkCommand,
     ) -> Result<Peer, ConnectError> {
-        // The user's code, which may ask for the peers.
+        // The policy is user code and may call `peers`, so run it before taking the lock.
         let is_trusted = (self.trust_policy)(name.as_str());
         let mut peers = self.peers.lock();
         if peers.has_left {
@@ -257,7 +267,7 @@ impl Shared {
             }
             Entry::Vacant(entry) => entry.insert(self.start_peer(name, is_trusted, target)),
         };
-        // Else it ends in this moment, and who calls comes again.
+        // Replace a closed control link. If it is only about to close, the peer dials again.
         if channel == Channel::Control && peer.control.association.is_closed() {
             let (control, link) = self.create_link(name, channel, is_trusted, target);
             let [main, association] =
@@ -277,7 +287,7 @@ impl Shared {
         Ok(peer.clone())
     }
 
-    /// Begins the links to a node that was not known.
+    /// Starts the main and control links for a new peer.
     fn start_peer(
         self: &Arc<Self>,
         name: &NodeName,
@@ -292,7 +302,7 @@ impl Shared {
         let node = Arc::downgrade(self);
         self.system.spawn_task(async move {
             link.await;
-            // As if its connection were lost: the other node may come back over both.
+            // Abort it like a lost connection: the peer may reconnect on both channels.
             control_link.abort();
             let _ = control_link.await;
             associations
@@ -306,7 +316,8 @@ impl Shared {
         }
     }
 
-    /// A line has ended, and what has come over it may still wait for actors.
+    /// Keeps track of the messages from a closed link that still wait for mailbox capacity, and
+    /// discards any older backlog that they replace.
     fn handle_link_closed(node: &Weak<Self>, association: &Association) {
         let evicted = node
             .upgrade()
@@ -317,7 +328,7 @@ impl Shared {
             .for_each(DrainingQueues::discard);
     }
 
-    /// One of the ways to another node, and who drives it.
+    /// Creates the link for one channel to a peer. Returns its handle and the future that runs it.
     fn create_link(
         self: &Arc<Self>,
         name: &NodeName,

@@ -1,4 +1,4 @@
-//! [`Peer`]: another node, as this one knows it.
+//! [`Peer`]: a handle to another node.
 
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -17,34 +17,35 @@ use crate::refs::ActorRef;
 use crate::remote::association::command::{Dialer, LinkCommand};
 use crate::remote::association::{Association, AssociationConfig};
 use crate::remote::connection::Channel;
-use crate::remote::link::state::{LinkObserver, PeerState};
-use crate::remote::messages::directory::{DirectoryMsg, SpawnFailure, Trusted};
+use crate::remote::link::peer_state::{LinkObserver, PeerState};
+use crate::remote::messages::directory_protocol::{DirectoryMsg, SpawnFailure, Trusted};
 use crate::remote::messages::lookup::{self, LookupTarget, RemoteLookupError};
 use crate::remote::messages::remote_message::{RemoteMessage, TypeName};
 use crate::remote::session::HandshakeRefusal;
-use crate::{codec, watch};
+use crate::{codec, watch_channel};
 
-/// Something else is known of another node: see [`Node::events`](super::Node::events).
+/// A change of a peer's state, published on [`Node::events`](super::Node::events).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 #[doc(alias("nodeup", "nodedown"))]
 pub struct PeerEvent {
-    /// Its name.
+    /// The name of the peer.
     pub node: String,
-    /// What is known of it now.
+    /// The new state.
     pub state: PeerState,
 }
 
-/// Tells what is known of another node.
+/// The link observer that publishes state changes to [`Peer`] handles and to the event topic.
 pub(super) struct StateReporter {
     shared: Weak<Shared>,
     node: NodeName,
-    state: watch::Sender<PeerState>,
+    state: watch_channel::Sender<PeerState>,
     events: Option<UnboundedSender<PeerEvent>>,
 }
 
 impl LinkObserver for StateReporter {
-    /// Handles the peer's verdict that this process is a duplicate.
+    /// Handles a handshake refusal. If the peer reports that another process has this node's name,
+    /// this process may have to stop.
     fn handle_refusal(&self, refusal: &HandshakeRefusal, channel: Channel) {
         if let HandshakeRefusal::DuplicateName(duplicate) = refusal
             && let Some(shared) = self.shared.upgrade()
@@ -70,12 +71,12 @@ impl LinkObserver for StateReporter {
         }
         self.state.replace(state.clone());
         let (node, events) = (self.node.to_string(), self.events.as_ref());
-        // Nobody may listen any more.
+        // The publisher task may have ended already.
         let _ = events.map(|events| events.send(PeerEvent { node, state }));
     }
 }
 
-/// Who was refused stays so, and who is lost.
+/// Reports the peer as `Left` when its link ends, unless its state is `Refused` or `Lost`.
 impl Drop for StateReporter {
     fn drop(&mut self) {
         let is_terminal = matches!(self.state.get(), PeerState::Refused(_) | PeerState::Lost);
@@ -85,22 +86,22 @@ impl Drop for StateReporter {
     }
 }
 
-/// One of the two ways to another node.
+/// A handle to the link for one of a peer's two channels.
 #[derive(Clone)]
 pub(in crate::remote) struct LinkHandle {
     pub(in crate::remote) association: Arc<Association>,
-    pub(super) state: watch::Receiver<PeerState>,
+    pub(super) state: watch_channel::Receiver<PeerState>,
 }
 
 impl LinkHandle {
-    /// A way, with who is told by `happens` what is to go over it, and reports what becomes of it.
+    /// Creates a handle, along with the command receiver and state reporter for its link task.
     pub(super) fn new(
         shared: &Arc<Shared>,
         config: AssociationConfig,
         events: Option<UnboundedSender<PeerEvent>>,
     ) -> (Self, UnboundedReceiver<LinkCommand>, StateReporter) {
         let (command_sender, commands) = unbounded_channel();
-        let (state, state_receiver) = watch::channel(PeerState::Connecting);
+        let (state, state_receiver) = watch_channel::channel(PeerState::Connecting);
         let reporter = StateReporter {
             shared: Arc::downgrade(shared),
             node: config.peer_name.clone(),
@@ -114,8 +115,8 @@ impl LinkHandle {
         (link_handle, commands, reporter)
     }
 
-    /// Waits until the two nodes know each other this way, if that is soon: what is sent before is
-    /// refused.
+    /// Waits up to the handshake timeout for the session to be established. Messages sent before
+    /// then are refused.
     async fn wait_established(&self) {
         let mut state = self.state.clone();
         let established =
@@ -123,20 +124,21 @@ impl LinkHandle {
         let _ = timeout(HANDSHAKE_TIMEOUT, established).await;
     }
 
-    /// Takes leave, without waiting for that.
+    /// Starts a graceful leave without waiting for it.
     pub(super) fn start_leave(&self) {
-        // An ended link has nothing to leave.
+        // A link that has already ended needs no action.
         let _ = self.association.send_command(LinkCommand::Leave);
     }
 
-    /// Takes leave, and waits until that is done.
+    /// Leaves gracefully and waits until the link has ended.
     pub(super) async fn leave(&mut self) {
         self.start_leave();
         let _ = self.state.wait_for(|state| *state == PeerState::Left).await;
     }
 }
 
-/// Another node, over any number of connections. Cheap to clone; dropping it closes nothing.
+/// A handle to another node, which stays valid across reconnects. Cloning is cheap, and dropping
+/// the handle does not close any connection.
 #[derive(Clone)]
 #[doc(alias = "association")]
 pub struct Peer {
@@ -146,39 +148,41 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// Lets this node open connections, where it could not.
+    /// Gives both links a dialer, so that this node can reconnect to the peer.
     pub(super) fn set_dialer(&self, make_dialer: impl Fn(Channel) -> Option<Dialer>) {
         for LinkHandle { association, .. } in [&self.main, &self.control] {
             if let Some(dialer) = make_dialer(association.config.channel) {
-                // An ended link has nothing to open.
+                // A link that has already ended needs no dialer.
                 let _ = association.send_command(LinkCommand::SetDialer(dialer));
             }
         }
     }
 
-    /// Ends its links, without waiting for that.
+    /// Starts a graceful leave on both links without waiting for it.
     pub(super) fn start_leave(&self) {
         self.main.start_leave();
         self.control.start_leave();
     }
 
-    /// Its name.
+    /// Returns the peer's node name.
     #[must_use]
     pub fn name(&self) -> &str {
         self.name.as_str()
     }
 
-    /// What is known of it now.
+    /// Returns the peer's current state.
     #[must_use]
     pub fn state(&self) -> PeerState {
         self.main.state.get()
     }
 
-    /// Waits until something else is known of it; the last state stays.
+    /// Waits for the peer's state to change and returns the new state. After the final state has
+    /// been returned, this never completes.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, it has missed nothing: a change between two calls ends the second one at once.
+    /// This method is cancel safe. If the state changed since the last call, the next call returns
+    /// immediately.
     pub async fn changed(&mut self) -> PeerState {
         let changed = self.main.state.changed().await;
         if changed.is_err() {
@@ -187,12 +191,12 @@ impl Peer {
         self.state()
     }
 
-    /// The actor that this node has [published](super::Node::publish) under a name.
+    /// Looks up the actor that the peer has [published](super::Node::publish) under `name`.
     ///
     /// # Errors
     ///
-    /// [`RemoteLookupError`]: there is none, it takes other messages, or the node does not answer within
-    /// 5 s.
+    /// Returns [`RemoteLookupError`] if no such actor is published, its message type does not match
+    /// `M`, or the peer does not respond within 5 s.
     #[doc(alias("resolveOne", "whereis"))]
     pub async fn lookup<M: RemoteMessage>(
         &self,
@@ -201,14 +205,17 @@ impl Peer {
         lookup::lookup(self, name).await
     }
 
-    /// Starts an actor at this node, below its root, as [`System::spawn`](crate::System::spawn)
-    /// does there: from a value of a type that the node has [registered](super::Node::register). It
-    /// belongs to that node, and outlives this one.
+    /// Spawns a top-level actor named `name` on the peer, as
+    /// [`System::spawn`](crate::System::spawn) would there.
+    ///
+    /// The peer must have [registered](super::Node::register_spawnable) the type of `spec`. The
+    /// actor belongs to the peer's system and outlives the calling node.
     ///
     /// # Errors
     ///
-    /// [`RemoteSpawnError`]: this node is not [trusted](super::NodeBuilder::trust) there, the type
-    /// is not registered or another one, or the actor did not start.
+    /// Returns [`RemoteSpawnError`] if the peer does not [trust](super::NodeBuilder::trusted_peers)
+    /// this node, the spec type is not registered there or cannot be encoded, the actor fails to
+    /// start, or the peer does not respond.
     pub async fn spawn<S: ActorSpec>(
         &self,
         name: impl Into<String>,

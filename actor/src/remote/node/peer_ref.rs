@@ -7,16 +7,16 @@ use thiserror::Error;
 
 use super::{ConnectError, Node, Peer};
 use crate::refs::ActorRef;
-use crate::remote::link::state::PeerState;
+use crate::remote::link::peer_state::PeerState;
 use crate::remote::messages::lookup::RemoteLookupError;
 use crate::remote::messages::remote_message::RemoteMessage;
 use crate::sync::Mutex;
 
 /// A reference to the actor that a named node [publishes](Node::publish) under a name.
 ///
-/// An [`ActorRef`] is dead for good once its node restarts or is lost. Keep a `PeerRef` instead, and
-/// [resolve](Self::resolve) it for each use. It never leads to a different node, even if that node
-/// takes over the address. Clones share the cached result.
+/// An [`ActorRef`] is permanently dead once its node restarts or is lost. Keep a `PeerRef` instead,
+/// and [resolve](Self::resolve) it for each use. It never resolves to a different node, even if
+/// that node takes over the address. Clones share the cached result.
 ///
 /// ```
 /// use greenroom::prelude::*;
@@ -81,8 +81,8 @@ impl<M: RemoteMessage> PeerRef<M> {
     ///
     /// # Errors
     ///
-    /// Returns [`ResolveError`] if [connecting](Node::connect_to) or the [lookup](Peer::lookup) fails.
-    /// Neither is retried.
+    /// Returns [`ResolveError`] if [connecting](Node::connect_to) or the [lookup](Peer::lookup)
+    /// fails. Neither is retried.
     ///
     /// # Cancel safety
     ///

@@ -1,4 +1,9 @@
-//! [`ActorSpec`]: values from which other nodes can have actors started here.
+//! [`ActorSpec`]: serializable descriptions from which peers can spawn actors on this node.
+//!
+//! # Design
+//!
+//! A spec cannot contain actor references, because the peer's directory decodes it outside the
+//! context of a message.
 
 use std::sync::Arc;
 
@@ -9,13 +14,14 @@ use serde::de::DeserializeOwned;
 use crate::behavior::Actor;
 use crate::codec;
 use crate::remote::connection::Channel;
-use crate::remote::messages::directory::{PublishedActor, SpawnFailure};
+use crate::remote::messages::directory_protocol::{PublishedActor, SpawnFailure};
 use crate::remote::messages::remote_message::{RemoteMessage, TypeName};
 use crate::system::System;
 
-/// What an actor is made from, so that it can be started at another node: see
-/// [`Peer::spawn`](super::Peer::spawn). It is plain data: references are sent to the actor
-/// afterwards, in a message.
+/// A serializable description of an actor, which [`Peer::spawn`](super::Peer::spawn) sends to
+/// another node to start the actor there.
+///
+/// A spec must be plain data. Send any actor references in a message after the actor has started.
 ///
 /// ```
 /// use greenroom::prelude::*;
@@ -50,17 +56,17 @@ use crate::system::System;
 /// ```
 #[doc(alias("Props", "remote deployment"))]
 pub trait ActorSpec: Serialize + DeserializeOwned + Send + Sync + 'static {
-    /// What it is called everywhere, as [`RemoteMessage::NAME`].
+    /// The name that identifies this spec type on all nodes, like [`RemoteMessage::NAME`].
     const NAME: &'static str;
 
-    /// The actor that is made from it.
+    /// The type of the actor to spawn.
     type Actor: Actor<Msg: RemoteMessage>;
 
-    /// Makes the actor: at its start and after each failure.
+    /// Creates the actor. Called for the first start and for each restart after a failure.
     fn create(&self) -> Self::Actor;
 }
 
-/// Starts actors from values of one type.
+/// A type-erased function that spawns actors from encoded specs of one type.
 #[derive(Clone)]
 pub(super) struct Spawner {
     pub(super) type_name: TypeName,
@@ -94,7 +100,7 @@ async fn spawn_from_spec<S: ActorSpec>(
 }
 
 impl TypeName {
-    /// The same for what actors are made from.
+    /// Returns the name of the spec type `S`.
     pub(super) fn of_spec<S: ActorSpec>() -> Self {
         Self {
             name: S::NAME.to_owned(),

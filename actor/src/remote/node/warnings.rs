@@ -10,7 +10,8 @@ use super::dialer::FailureCause;
 /// How long a warning suppresses others with the same peer and cause.
 const SUPPRESSION_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The most warnings per interval. It bounds memory and log volume under a flood of connections.
+/// The maximum number of warnings per interval. It bounds memory and log volume under a flood of
+/// connections.
 const MAX_WARNINGS_PER_INTERVAL: usize = 128;
 
 /// The times of recent warnings.
@@ -31,7 +32,8 @@ impl WarningLimiter {
 }
 
 impl Shared {
-    /// Logs a failed connection with `peer`, a name or an address. Repeats go to the debug level.
+    /// Logs a warning about a failed connection with `peer`, a name or an address. Repeats go to
+    /// the debug level.
     pub(super) fn warn(&self, peer: &str, cause: FailureCause, error: &dyn Display) {
         let (node, now) = (&self.identity.name, self.system.environment().uptime());
         // A node is usually one of its own seeds.

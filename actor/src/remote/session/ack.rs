@@ -1,23 +1,23 @@
-//! [`Ledger`]: which parcels were written, and which were taken.
+//! [`AckTracker`]: sequence numbers and cumulative acknowledgments.
 
 use std::collections::VecDeque;
 
 use super::SessionPacket;
 
-/// The other side has taken what was never written.
+/// The error for an acknowledgment that is inconsistent with the packets sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct InvalidAck;
 
-/// What went over a link in both directions, by numbers that go on over its connections.
+/// The sequence numbers of a session in both directions. They continue across reconnects.
 #[derive(Debug, Clone)]
 pub(super) struct AckTracker<P> {
-    /// The number of the last parcel that was written.
+    /// The sequence number of the last packet sent.
     sent_seq: u64,
-    /// Those of which it is not known whether they were taken, up to the last.
+    /// The unacknowledged packets, oldest first. The last one has the number `sent_seq`.
     unacked: VecDeque<P>,
-    /// The number of the last parcel that came in.
+    /// The sequence number of the last packet received.
     received_seq: u64,
-    /// What the other side was told of that.
+    /// The last sequence number acknowledged to the peer.
     last_ack_sent: u64,
 }
 
@@ -38,7 +38,7 @@ impl<P: SessionPacket> AckTracker<P> {
         self.unacked.push_back(packet);
     }
 
-    /// The other side has taken all up to this number: says what those weigh that were open.
+    /// Removes the packets up to and including `ack_seq`, and returns their total size in bytes.
     pub(super) fn handle_ack(&mut self, ack_seq: u64) -> Result<u64, InvalidAck> {
         let acked_seq = self.sent_seq - self.unacked.len() as u64;
         if ack_seq > self.sent_seq {
@@ -52,8 +52,8 @@ impl<P: SessionPacket> AckTracker<P> {
             .sum())
     }
 
-    /// Another connection has begun, and the other side has taken all up to this number of what was
-    /// written before: hands out the rest, whose numbers are free again.
+    /// Resumes on a new connection, given that the peer has received packets up to `ack_seq`.
+    /// Returns the later packets, whose sequence numbers are reused.
     pub(super) fn resume(&mut self, ack_seq: u64) -> Result<VecDeque<P>, InvalidAck> {
         let acked_seq = self.sent_seq - self.unacked.len() as u64;
         if ack_seq < acked_seq {
@@ -64,28 +64,28 @@ impl<P: SessionPacket> AckTracker<P> {
         Ok(std::mem::take(&mut self.unacked))
     }
 
-    /// One came in.
+    /// Counts a received packet.
     pub(super) fn record_received(&mut self) {
         self.received_seq += 1;
     }
 
-    /// How many have come in of which the other side was not told.
+    /// Returns the number of received packets that are not yet acknowledged.
     pub(super) const fn pending_acks(&self) -> u64 {
         self.received_seq - self.last_ack_sent
     }
 
-    /// What to tell the other side, which is then told.
+    /// Returns the sequence number to acknowledge and records it as acknowledged.
     pub(super) fn take_ack(&mut self) -> u64 {
         self.last_ack_sent = self.received_seq;
         self.received_seq
     }
 
-    /// Whether all that was written was taken.
+    /// Returns `true` if the peer has acknowledged every sent packet.
     pub(super) fn is_all_acked(&self) -> bool {
         self.unacked.is_empty()
     }
 
-    /// Gives up what was written and is not known to be taken.
+    /// Returns the unacknowledged packets, oldest first.
     pub(super) fn into_unacked(self) -> VecDeque<P> {
         self.unacked
     }

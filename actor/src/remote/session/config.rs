@@ -1,37 +1,37 @@
-//! [`Settings`]: how long a session waits for what.
+//! [`SessionConfig`]: the timeouts and buffer limits of a session.
 
 use std::time::Duration;
 
 use greenroom_resilience::{Backoff, Jitter};
 
-/// How long a session waits for what.
+/// The timeouts and buffer limits of a session.
 #[derive(Debug, Clone, PartialEq)]
 pub(in crate::remote) struct SessionConfig {
-    /// For a connection, and then for the hello of the other side.
+    /// How long to wait for a connection, and then for the peer's `Hello`.
     pub(super) handshake_timeout: Duration,
-    /// After so long without a frame one is written that says nothing.
+    /// A heartbeat is sent when no frame has been sent for this long.
     pub(super) heartbeat_interval: Duration,
-    /// A connection over which nothing came for so long is given up.
+    /// The connection is closed when no frame has been received for this long.
     pub(super) heartbeat_timeout: Duration,
-    /// A node without a connection for so long is given up.
+    /// The peer is considered lost after being disconnected for this long.
     pub(super) down_after: Duration,
-    /// A connection over which nothing was said for so long is closed, if the other side wants that
-    /// too, and opened again when there is something to say.
+    /// The connection is closed after this long without packets, if the peer agrees, and is
+    /// reopened on demand.
     pub(super) idle_timeout: Option<Duration>,
-    /// The other side is told what was taken after so long, or after so many parcels.
+    /// An acknowledgment is sent after this delay or this many packets, whichever comes first.
     pub(super) delayed_ack: (Duration, u64),
-    /// For the other side to take what was written, before this one leaves.
+    /// How long a leaving node waits for the next acknowledgment of its remaining packets.
     pub(super) leave_timeout: Duration,
-    /// With so many bytes written and not taken, senders wait. A connection that is fast enough
-    /// never gets there, since each actor has places for 1 MiB.
+    /// The number of unacknowledged bytes above which senders wait. A fast enough connection never
+    /// reaches it, because each actor's window is 1 MiB.
     pub(in crate::remote) backpressure_threshold: u64,
-    /// A node that has not taken so much, answers that it asked for among it, is given up.
+    /// The number of unacknowledged bytes, including replies, above which the session is closed.
     pub(in crate::remote) max_unacked_bytes: u64,
-    /// Between attempts to connect.
+    /// The delay between connection attempts.
     pub(super) reconnect_backoff: Backoff,
 }
 
-/// The other side has to be heard of at least twice within the time in which silence is the end.
+/// The minimum number of heartbeat intervals that must fit in the heartbeat timeout.
 const MIN_HEARTBEATS_PER_TIMEOUT: u32 = 2;
 
 impl Default for SessionConfig {
@@ -54,12 +54,13 @@ impl Default for SessionConfig {
 }
 
 impl SessionConfig {
-    /// Gives up a node after so long without a connection. Where that is never, connections tell
-    /// nobody who is there, and need not be kept for it.
+    /// Sets `down_after`. If it is effectively infinite, connections play no part in failure
+    /// detection, so idle ones are closed.
     pub(in crate::remote) fn with_down_after(self, down_after: Duration) -> Self {
-        /// Members of a small cluster say something to each other more often than that.
+        /// The time without packets after which a connection is closed. It is longer than the
+        /// interval at which members of a small cluster exchange messages.
         const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-        /// What a clock can be set ahead by.
+        /// The upper limit of `down_after`, which can be added to an instant without overflow.
         const MAX_DOWN_AFTER: Duration = Duration::from_hours(24 * 365 * 100);
         let down_after = down_after.min(MAX_DOWN_AFTER);
         let idle_timeout = (down_after == MAX_DOWN_AFTER).then_some(IDLE_TIMEOUT);
@@ -70,19 +71,19 @@ impl SessionConfig {
         }
     }
 
-    /// What can't work, with both numbers.
+    /// Checks that the timeouts are consistent. The error names the offending values.
     pub(in crate::remote) fn validate(&self) -> Result<(), String> {
         if self.heartbeat_timeout < self.heartbeat_interval * MIN_HEARTBEATS_PER_TIMEOUT {
             let (heartbeat_timeout, heartbeat_interval) =
                 (self.heartbeat_timeout, self.heartbeat_interval);
             return Err(format!(
-                "silence of {heartbeat_timeout:?} ends connections that idle: with a frame every {heartbeat_interval:?} \
-                 it has to be {:?} at least",
+                "a heartbeat timeout of {heartbeat_timeout:?} would close healthy connections: \
+                 with a heartbeat every {heartbeat_interval:?} it must be at least {:?}",
                 heartbeat_interval * MIN_HEARTBEATS_PER_TIMEOUT
             ));
         }
         if self.down_after.is_zero() {
-            return Err("a node would be given up as soon as its connection is lost".to_owned());
+            return Err("`down_after` must be greater than zero".to_owned());
         }
         self.reconnect_backoff
             .validate()

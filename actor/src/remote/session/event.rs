@@ -1,10 +1,10 @@
-//! What a session is told, and what it wants done or known.
+//! The inputs, outputs and events of the session state machine.
 
 use greenroom_machine::{NodeGeneration, NodeName};
 
 use super::frame::{Frame, HandshakeRefusal};
 
-/// The node at the other end, in one association.
+/// The identity of the peer for the duration of one association.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(in crate::remote) struct PeerInfo {
     pub(super) name: NodeName,
@@ -12,33 +12,34 @@ pub(in crate::remote) struct PeerInfo {
     pub(super) association_id: u64,
 }
 
-/// What happens to it.
+/// An input to a session.
 #[derive(Debug)]
 pub(in crate::remote) enum Input<P> {
-    /// The other side is to call soon, or there is none.
+    /// Starts waiting for the peer to connect. The session closes unless it does so within the
+    /// handshake timeout.
     ExpectConnection,
-    /// From now on it can open connections.
+    /// The session may open connections from now on.
     EnableDialing,
-    /// There is a connection.
+    /// A connection has been opened, by either side.
     Connected,
-    /// The connection has ended, and all that came over it was handed in; or none could be opened.
+    /// The connection has closed and all its frames have been handled, or a dial has failed.
     Disconnected,
     Frame(Frame<P>),
     Send(P),
-    /// The other side does not keep to the rules of what the session carries.
+    /// A higher layer has detected a protocol violation by the peer.
     ProtocolViolation(&'static str),
-    /// The other node is lost, whatever its connection says.
+    /// Declares the peer lost, regardless of the state of the connection.
     MarkDown,
-    /// The node leaves.
+    /// The local node is leaving.
     Leave,
 }
 
-/// What it wants done or known.
+/// An action or notification for the driver of a session.
 #[derive(Debug, PartialEq)]
 pub(in crate::remote) enum Output<P> {
-    /// To open a connection, in place of one that is being opened.
+    /// Open a connection, replacing any dial in progress.
     Dial,
-    /// To end the connection; nothing more is expected of it.
+    /// Close the connection. The session expects no further input from it.
     Close,
     Write(Frame<P>),
     Received(P),
@@ -46,28 +47,28 @@ pub(in crate::remote) enum Output<P> {
     Event(Event),
 }
 
-/// What became of a parcel that was not taken, as far as this side knows.
+/// What the sender knows about a packet that was never acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(in crate::remote) enum DeliveryOutcome {
-    /// It was certainly not taken.
+    /// The peer definitely did not receive the packet.
     Unreachable,
     Unknown,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(in crate::remote) enum Event {
-    /// The other node is there, as it was before or for the first time in this association.
+    /// The handshake has completed. `resumed` is `true` if it continues the previous association.
     Established {
         peer: PeerInfo,
         resumed: bool,
     },
-    /// The connection is lost, and not the node.
+    /// The connection is lost, but the peer is not yet considered lost.
     Disconnected,
-    /// The node is lost, and with it all that was under way.
+    /// The peer is lost, along with all packets in flight.
     PeerLost,
     Refused(HandshakeRefusal),
-    /// The other side does not keep to the protocol.
+    /// The peer has violated the protocol.
     ProtocolViolation(&'static str),
-    /// The session is over, since one of the two has left.
+    /// The session has ended and produces no further output.
     Closed,
 }

@@ -1,4 +1,4 @@
-//! [`Frame`]: what travels over a connection.
+//! [`Frame`]: the messages of the session protocol.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,50 +7,51 @@ use greenroom_machine::{NodeGeneration, NodeName};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// What travels over a connection, whatever its bytes are.
+/// A message of the session protocol, independent of its encoding.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(in crate::remote) enum Frame<P> {
-    /// The first frame of either side.
+    /// The first frame that each side sends.
     Hello(Hello),
-    /// In place of an answer to a hello; the last frame.
+    /// A refusal of the handshake. It is the sender's last frame.
     Refused(HandshakeRefusal),
-    /// One of what the session is for. They are numbered from 1, in the order in which they travel.
+    /// A payload. Packets are implicitly numbered from 1, in the order in which they are sent.
     Packet(P),
-    /// The number of the last parcel that was taken.
+    /// A cumulative acknowledgment: the sequence number of the last packet received.
     Ack(u64),
-    /// Nothing, so that the other side hears something.
+    /// A keepalive, sent when there is no other traffic.
     Heartbeat,
-    /// The last frame of a node that leaves.
+    /// The last frame of a node that is leaving.
     Goodbye,
-    /// It has nothing to say, and offers to close the connection until one of the two has.
+    /// An offer or agreement to close an idle connection until either side has a packet to send.
     IdleClose,
 }
 
-/// What one node carries to another.
+/// A payload that a session carries.
 pub(in crate::remote) trait SessionPacket: Clone {
-    /// Whether it is written again where a connection ended before it was taken. What is not is
-    /// lost, and its sender knows that.
+    /// Returns `true` if the packet is retransmitted when a connection closes before the peer has
+    /// received it. Other packets are reported to the sender as undelivered.
     fn is_reliable(&self) -> bool;
 
-    /// The bytes that it takes until it was taken.
+    /// Returns the number of bytes that the packet counts for until it is acknowledged.
     fn buffered_size(&self) -> u64;
 
-    /// What is remembered of it until it was taken: all of it where it is kept.
+    /// Returns the copy to keep until the packet is acknowledged. It must be complete if the packet
+    /// is reliable.
     fn retained_copy(&self) -> Self {
         self.clone()
     }
 }
 
-/// Who is there, and what it knows of the other one.
+/// The handshake frame: the sender's identity and its state for resuming the session.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(in crate::remote) struct Hello {
     pub(in crate::remote) identity: NodeIdentity,
-    /// What this side calls the time in which neither has given up the other.
+    /// The sender's ID for the association, which lasts until either node considers the other lost.
     pub(in crate::remote) association_id: u64,
     pub(in crate::remote) resume: Option<Resume>,
 }
 
-/// Who a node is.
+/// The identity that a node presents in the handshake.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(in crate::remote) struct NodeIdentity {
     pub(in crate::remote) versions: ProtocolVersions,
@@ -60,7 +61,7 @@ pub(in crate::remote) struct NodeIdentity {
 }
 
 impl NodeIdentity {
-    /// Why not to talk to another one.
+    /// Returns the reason to refuse a handshake with `other`, if there is one.
     pub(in crate::remote) fn incompatibility_with(&self, other: &Self) -> Option<HandshakeRefusal> {
         if self.versions.negotiate(other.versions).is_none() {
             return Some(HandshakeRefusal::VersionMismatch(
@@ -76,16 +77,16 @@ impl NodeIdentity {
     }
 }
 
-/// Where the other side is to go on.
+/// The point from which the receiver of a `Hello` should resume sending.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(in crate::remote) struct Resume {
-    /// What the other side called it.
+    /// The receiver's association ID, as last seen by the sender.
     pub(in crate::remote) association_id: u64,
-    /// The number of the last parcel that was taken.
+    /// The sequence number of the last packet that the sender received.
     pub(in crate::remote) ack_seq: u64,
 }
 
-/// The versions of the protocol that a node speaks.
+/// The inclusive range of protocol versions that a node supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(in crate::remote) struct ProtocolVersions {
     pub(in crate::remote) oldest: u16,
@@ -93,41 +94,41 @@ pub(in crate::remote) struct ProtocolVersions {
 }
 
 impl ProtocolVersions {
-    /// The newest that both speak.
+    /// Returns the newest version that both ranges contain.
     pub(in crate::remote) fn negotiate(self, other: Self) -> Option<u16> {
         let newest = self.newest.min(other.newest);
         (newest >= self.oldest.max(other.oldest)).then_some(newest)
     }
 }
 
-/// Why one node does not talk to another.
+/// The reason why a node refuses a handshake.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(in crate::remote) enum HandshakeRefusal {
-    /// They have no version of the protocol in common.
+    /// The nodes have no protocol version in common.
     VersionMismatch(ProtocolVersions, ProtocolVersions),
-    /// They belong to different clusters.
+    /// The nodes have different cluster names.
     ClusterMismatch([Arc<str>; 2]),
-    /// Both have the same name.
+    /// Both nodes have the same name.
     SameName(NodeName),
-    /// Who says that name has not shown that it is the node's.
+    /// The certificate is not valid for the claimed node name.
     CertificateMismatch(NodeName),
-    /// It is connected to as many nodes as it may be.
+    /// The refusing node has reached its peer limit.
     TooManyPeers,
     /// Another running process has the caller's name.
     DuplicateName(Box<DuplicateName>),
 }
 
-/// Two running processes with one node name.
+/// The error for two running processes that use the same node name.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, Error)]
 #[error(
-    "duplicate node name {name}: the process at {refused_address} was refused because the one at {holder_address} \
-     is running; give each process its own name"
+    "duplicate node name {name}: the process at {refused_address} was refused because the one at \
+     {holder_address} is running; give each process its own name"
 )]
 pub(in crate::remote) struct DuplicateName {
     pub(in crate::remote) name: String,
     pub(in crate::remote) holder_address: String,
     pub(in crate::remote) refused_address: String,
-    /// Whether the holder started later than the refused process.
+    /// Whether the process that holds the name started later than the refused process.
     pub(in crate::remote) is_superseded: bool,
 }
 
@@ -136,23 +137,20 @@ impl fmt::Display for HandshakeRefusal {
         match self {
             Self::VersionMismatch(first, second) => write!(
                 f,
-                "one speaks protocol versions {} to {}, the other {} to {}: upgrade the older",
+                "incompatible protocol versions ({} to {} and {} to {}): upgrade the older node",
                 first.oldest, first.newest, second.oldest, second.newest
             ),
             Self::ClusterMismatch([first, second]) => {
-                write!(
-                    f,
-                    "one is of the cluster {first:?}, the other of {second:?}"
-                )
+                write!(f, "cluster names differ ({first:?} and {second:?})")
             }
             Self::SameName(name) => {
-                write!(f, "both are named {name}: each node needs its own name")
+                write!(f, "both nodes are named {name}: give each its own name")
             }
             Self::CertificateMismatch(name) => {
-                write!(f, "the certificate shown is not one of {name}")
+                write!(f, "the certificate is not valid for the node name {name}")
             }
             Self::DuplicateName(duplicate) => write!(f, "{duplicate}"),
-            Self::TooManyPeers => f.write_str("it is connected to as many nodes as it may be"),
+            Self::TooManyPeers => f.write_str("the accepting node has reached its peer limit"),
         }
     }
 }

@@ -1,5 +1,8 @@
-//! The link between two nodes: what one of them wrote is taken once by the other, or its fate is
-//! known, whatever becomes of the connections that it goes over.
+//! The sans-I/O session protocol between two nodes: handshake, acknowledgments, heartbeats and
+//! reconnects.
+//!
+//! Across any number of connections, each packet is delivered at most once, and each packet that is
+//! not known to be delivered is reported to the sender.
 
 mod ack;
 mod config;

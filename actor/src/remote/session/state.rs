@@ -1,4 +1,15 @@
-//! [`Session`]: the link between two nodes, over one connection after the other.
+//! [`Session`]: the state machine of the session protocol.
+//!
+//! # Design
+//!
+//! A session does not order the generations of its peer; any different generation counts as a
+//! different node. Two nodes alone cannot distinguish an old process that resumes late from a clock
+//! that was set back, so ordering is left to cluster membership.
+//!
+//! If membership handles failure detection, idle connections are closed by agreement. Otherwise
+//! each pair in a cluster of hundreds of nodes would keep two connections open only for heartbeats.
+//! Packets that are sent during an idle close are held until it completes, because the closing side
+//! no longer reads and they would be lost without any fault.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,34 +23,35 @@ use super::{
     Output, PeerInfo, Resume, SessionConfig, SessionPacket,
 };
 
-/// The link of one node to another.
+/// One side of a session between two nodes, which outlives individual connections.
 ///
-/// Who drives it opens connections when it is told to, hands in what comes over them, and says when
-/// one has ended: before another one has begun, so that nothing comes in that belongs to the old.
+/// The driver opens connections on request, passes in received frames, and reports when a
+/// connection closes. It must report the close before the next connection, so that no frame of an
+/// old connection is attributed to a new one.
 #[derive(Debug)]
 pub(in crate::remote) struct Session<P> {
     config: SessionConfig,
     identity: NodeIdentity,
-    /// Whether it opens connections, or waits for those of the other side.
+    /// Whether this side opens connections. If not, it waits for the peer to connect.
     can_dial: bool,
     rng: ChaCha8Rng,
     phase: Phase,
     association_id: u64,
-    /// Who is there, since they first met in this association.
+    /// The peer, from the first handshake of the association until it is lost.
     peer: Option<PeerInfo>,
     acks: AckTracker<P>,
-    /// What is written once there is a connection again.
+    /// The packets to send once the connection is established again.
     pending: VecDeque<P>,
-    /// What all weighs that the other side has not taken.
+    /// The total size of the pending and unacknowledged packets.
     unacked_bytes: u64,
     timers: Timers<Timer>,
     last_received_at: Duration,
     last_sent_at: Duration,
-    /// How often there was no connection to be had since the last one.
+    /// The number of failed connection attempts since the last successful handshake.
     dial_failures: u32,
-    /// Whether it is to leave once all that was written is taken.
+    /// Whether to send `Goodbye` once all packets are acknowledged.
     is_leaving: bool,
-    /// Whether one of the two has taken leave.
+    /// Whether either side has sent `Goodbye`.
     closed_gracefully: bool,
     idle: IdleState,
     outputs: VecDeque<Output<P>>,
@@ -49,10 +61,10 @@ pub(in crate::remote) struct Session<P> {
 enum Phase {
     /// There is no connection.
     Disconnected,
-    /// It has said who it is.
+    /// `Hello` has been sent, and the peer's `Hello` is awaited.
     Handshaking,
     Established,
-    /// It has written its last frame, and waits for the other side to end the connection.
+    /// The last frame has been sent, and the peer is expected to close the connection.
     Closing,
     Closed,
 }
@@ -69,7 +81,7 @@ enum Timer {
 }
 
 impl<P: SessionPacket> Session<P> {
-    /// A session that opens connections, if it `dials`.
+    /// Creates a disconnected session. If `can_dial` is set, it dials immediately.
     pub(in crate::remote) fn new(
         config: SessionConfig,
         identity: NodeIdentity,
@@ -102,12 +114,12 @@ impl<P: SessionPacket> Session<P> {
         }
     }
 
-    /// The bytes of all that the other side has not taken.
+    /// Returns the total size of the packets that the peer has not acknowledged, in bytes.
     pub(in crate::remote) const fn unacked_bytes(&self) -> u64 {
         self.unacked_bytes
     }
 
-    /// Whether one of the two has taken leave: then what the other side has taken is not lost.
+    /// Returns `true` if either side sent `Goodbye`. Acknowledged packets are then not lost.
     pub(in crate::remote) const fn closed_gracefully(&self) -> bool {
         self.closed_gracefully
     }
@@ -154,7 +166,8 @@ impl<P: SessionPacket> Session<P> {
         self.outputs.push_back(Output::Undelivered(packet, outcome));
     }
 
-    /// Gives up all that is under way; `fate` is that of what was written.
+    /// Reports all outstanding packets as undelivered: sent ones with `outcome`, and unsent ones as
+    /// unreachable.
     fn fail_all_packets(&mut self, outcome: DeliveryOutcome) {
         for packet in std::mem::take(&mut self.acks).into_unacked() {
             self.fail_packet(packet, outcome);
@@ -176,7 +189,7 @@ impl<P: SessionPacket> Session<P> {
         }
         let idle = std::mem::replace(&mut self.idle, IdleState::active_at(now));
         if idle.is_close_agreed {
-            // The connection stays, for whose end they have waited.
+            // This packet cancels the idle close, so send the packets that were waiting for it.
             self.flush_pending(now);
         }
     }
@@ -201,15 +214,15 @@ impl<P: SessionPacket> Session<P> {
                 Ok(size) => {
                     self.unacked_bytes -= size;
                     if self.is_leaving && size > 0 {
-                        // It gets on with it.
+                        // The peer is making progress, so extend the timeout.
                         self.timers
                             .set(Timer::LeaveTimeout, now + self.config.leave_timeout);
                     }
                     self.maybe_send_goodbye(now);
                 }
-                Err(_) => self.close_on_violation("it took parcels that were never written"),
+                Err(_) => self.close_on_violation("invalid acknowledgment number"),
             },
-            // It has told before what it took, and takes no more.
+            // The peer acknowledged all it received before `Goodbye`, and accepts nothing after it.
             (Phase::Established | Phase::Closing, Frame::Goodbye) => {
                 self.closed_gracefully = true;
                 self.close(DeliveryOutcome::Unreachable);
@@ -218,7 +231,7 @@ impl<P: SessionPacket> Session<P> {
             (Phase::Established, Frame::IdleClose) => self.handle_idle_close(now),
             (Phase::Established, Frame::Heartbeat)
             | (Phase::Closing | Phase::Disconnected | Phase::Closed, _) => {}
-            _ => self.close_on_violation("a frame that has no place there"),
+            _ => self.close_on_violation("unexpected frame for the session state"),
         }
     }
 
@@ -227,7 +240,7 @@ impl<P: SessionPacket> Session<P> {
         self.close(DeliveryOutcome::Unknown);
     }
 
-    /// Ends the connection and the session.
+    /// Closes the connection and the session. Unacknowledged packets fail with `outcome`.
     fn close(&mut self, outcome: DeliveryOutcome) {
         if self.phase == Phase::Closed {
             return;
@@ -243,7 +256,7 @@ impl<P: SessionPacket> Session<P> {
 
     fn leave(&mut self, now: Duration) {
         self.is_leaving = true;
-        // One that rests is opened once more, to take leave, or is about to be.
+        // An idle connection is reopened to send `Goodbye`, or is being reopened already.
         let is_reconnecting =
             !self.pending.is_empty() && self.timers.get(&Timer::PeerLost).is_none();
         if self.wake_from_idle(now) || self.phase == Phase::Established || is_reconnecting {
@@ -266,7 +279,7 @@ impl<P: SessionPacket> Session<P> {
         }
     }
 
-    /// The last frame is written: the other side ends the connection, so that it reads that first.
+    /// Waits for the peer to close the connection, which ensures that it reads the last frame.
     fn start_closing(&mut self, now: Duration) {
         self.phase = Phase::Closing;
         self.timers = Timers::new();
@@ -276,7 +289,7 @@ impl<P: SessionPacket> Session<P> {
 
     fn handle_disconnect(&mut self, now: Duration) {
         match self.phase {
-            // There was none to be had.
+            // A dial has failed.
             Phase::Disconnected => return self.schedule_reconnect(now),
             Phase::Closed => return,
             Phase::Closing => return self.close(DeliveryOutcome::Unknown),
@@ -313,19 +326,20 @@ impl<P: SessionPacket> Session<P> {
         }
     }
 
-    /// Ends a connection that leads nowhere.
+    /// Closes an unusable connection and schedules a reconnect.
     fn disconnect(&mut self, now: Duration) {
         self.outputs.push_back(Output::Close);
         self.handle_disconnect(now);
     }
 
-    /// All that was between the two nodes is over. If the other one comes back, they begin anew.
+    /// Ends the association and fails all outstanding packets. If the peer returns, a new
+    /// association starts.
     fn mark_peer_lost(&mut self, now: Duration) {
         if self.peer.take().is_none() {
             return;
         }
         if matches!(self.phase, Phase::Handshaking | Phase::Established) {
-            // What it has said is no longer so.
+            // The `Hello` sent on this connection names the association that is ending.
             self.disconnect(now);
         }
         self.timers.cancel(&Timer::PeerLost);
@@ -416,13 +430,13 @@ impl<P: SessionPacket> Machine for Session<P> {
 }
 
 impl<P: SessionPacket> Session<P> {
-    /// It ends if the other side does not call within the time for a greeting.
+    /// Starts the timer that closes the session unless the peer connects in time.
     fn expect_connection(&mut self, now: Duration) {
         let deadline = now + self.config.handshake_timeout;
         self.timers.set(Timer::HandshakeTimeout, deadline);
     }
 
-    /// There is a connection: says who is here.
+    /// Starts the handshake on a new connection.
     fn send_hello(&mut self, now: Duration) {
         self.phase = Phase::Handshaking;
         self.timers.cancel(&Timer::Dial);
@@ -440,7 +454,8 @@ impl<P: SessionPacket> Session<P> {
         self.write_frame(now, Frame::Hello(hello));
     }
 
-    /// The other side has said who it is: goes on where both were, or begins anew.
+    /// Completes the handshake. Resumes the association if both sides still have it, and otherwise
+    /// starts a new one.
     fn handle_hello(&mut self, now: Duration, hello: Hello) {
         if let Some(refusal) = self.identity.incompatibility_with(&hello.identity) {
             return self.refuse(now, refusal);
@@ -459,7 +474,7 @@ impl<P: SessionPacket> Session<P> {
             resume.filter(|resume| is_known && resume.association_id == self.association_id);
         let unacked = resume.map(|resume| self.acks.resume(resume.ack_seq));
         let Ok(unacked) = unacked.transpose() else {
-            return self.close_on_violation("it took parcels that were never written");
+            return self.close_on_violation("invalid acknowledgment number");
         };
         if unacked.is_none() && self.peer.is_some() {
             self.fail_all_packets(DeliveryOutcome::Unknown);
@@ -501,14 +516,14 @@ impl<P: SessionPacket> Session<P> {
     }
 }
 
-/// Whether a connection is needed.
+/// The state for closing idle connections.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct IdleState {
-    /// When the last parcel was written or came in.
+    /// The time at which the last packet was sent or received.
     last_packet_at: Duration,
-    /// The other side may close the connection, and no parcel has come since that was said.
+    /// Whether this side has agreed to an idle close and has received no packet since.
     is_close_agreed: bool,
-    /// There is no connection, as agreed.
+    /// Whether the connection has been closed by agreement.
     is_closed: bool,
 }
 
@@ -522,8 +537,8 @@ impl IdleState {
 }
 
 impl<P: SessionPacket> Session<P> {
-    /// Whether nothing was said for this part of the time after which the connection is closed. Who
-    /// can't open another one never agrees, or what it has to say would wait for ever.
+    /// Returns `true` if there has been no packet for `fraction` of the idle timeout. A side that
+    /// cannot dial is never idle, because it could not reopen the connection to send.
     fn is_idle(&self, now: Duration, fraction: f64) -> bool {
         let has_elapsed = |idle_timeout: Duration| {
             self.idle.last_packet_at + idle_timeout.mul_f64(fraction) <= now
@@ -534,21 +549,22 @@ impl<P: SessionPacket> Session<P> {
             && self.config.idle_timeout.is_some_and(has_elapsed)
     }
 
-    /// Of two nodes one closes, so that it knows by the answer that the other one has agreed.
+    /// Returns `true` if this node offers and performs the close of an idle connection, which the
+    /// node with the smaller name does. The other node's `IdleClose` is then always an agreement.
     fn initiates_idle_close(&self) -> bool {
         let peer = self.peer.as_ref();
         peer.is_some_and(|peer| self.identity.name < peer.name)
     }
 
-    /// Offers to close the connection, if it is time for that.
+    /// Offers to close the connection if the idle timeout has elapsed.
     fn maybe_offer_idle_close(&mut self, now: Duration) {
         if self.initiates_idle_close() && self.is_idle(now, 1.0) {
             self.write_frame(now, Frame::IdleClose);
         }
     }
 
-    /// The other side offers to, or agrees. Both have heard the last parcel at nearly the same
-    /// time, so half of it is enough.
+    /// Handles the peer's offer or agreement. Both sides saw the last packet at nearly the same
+    /// time, so half of the idle timeout is enough to accept.
     fn handle_idle_close(&mut self, now: Duration) {
         if !self.is_idle(now, 0.5) {
             return;
@@ -562,7 +578,8 @@ impl<P: SessionPacket> Session<P> {
         }
     }
 
-    /// There is no connection any more, as agreed; unless there is something to say already.
+    /// Enters the idle state after both nodes agreed to close the connection, and redials if there
+    /// is already a need to send.
     fn enter_idle(&mut self, now: Duration) {
         self.phase = Phase::Disconnected;
         self.timers = Timers::new();
@@ -574,7 +591,7 @@ impl<P: SessionPacket> Session<P> {
         }
     }
 
-    /// There is something to say. True if there was no need for a connection until now.
+    /// Dials if the connection was closed for being idle. Returns whether it was.
     fn wake_from_idle(&mut self, now: Duration) -> bool {
         let was_idle = std::mem::take(&mut self.idle.is_closed);
         if was_idle {

@@ -1,4 +1,4 @@
-//! Names with several addresses, and addresses that change their owner.
+//! Tests of DNS names with several addresses, and of addresses that move to another node.
 
 use super::*;
 use crate::remote::{PeerRef, ResolveError};

@@ -1,4 +1,4 @@
-//! Two processes with one node name.
+//! Tests of two processes that use the same node name.
 
 use futures::FutureExt;
 use tokio::time::sleep;

@@ -1,4 +1,4 @@
-//! Bounds on what nodes have of each other.
+//! Tests of the limits on the resources that a peer can use.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use super::*;
 use crate::refs::Adapter;
 use crate::remote::ConnectError;
 use crate::remote::association::inbound_asks::RemoteReply;
-use crate::remote::association::references::WireRef;
+use crate::remote::association::ref_counting::WireRef;
 use crate::remote::messages::remote_message::fingerprint;
 use crate::remote::wire::ExportId;
 
@@ -21,19 +21,23 @@ async fn peer_limit_is_enforced_in_both_directions() {
         others.push(MaliciousPeer::new(&pair.network, &pair.remote, &format!("n-{number}")).await);
     }
     let late = start_node(&pair.network, "late", "shop").await;
-    let refused = late.node.connect("there").await.expect_err("it is full");
+    let refused = late
+        .node
+        .connect("there")
+        .await
+        .expect_err("the peer limit is reached");
     assert!(
         matches!(refused, ConnectError::Refused { .. }),
         "{refused:?}"
     );
     let refused = pair.remote.node.connect("late").await;
-    let refused = refused.expect_err("it is full").to_string();
+    let refused = refused.expect_err("the peer limit is reached").to_string();
     assert_eq!(
         refused,
-        "there are 1000 other nodes already, the most that there may be"
+        "cannot connect: the limit of 1000 peers is reached"
     );
     let known = pair.remote.node.connect("here").await;
-    known.expect("it is one of them");
+    known.expect("an existing entry is exempt from the limit");
 }
 
 #[tokio::test(start_paused = true)]
@@ -46,7 +50,7 @@ async fn lost_peer_is_evicted_at_the_peer_limit() {
         .connect("gone")
         .await
         .inspect(|_| drop(lost_peer));
-    let lost_peer = lost_peer.as_mut().expect("it was there");
+    let lost_peer = lost_peer.as_mut().expect("the connection succeeds");
     let mut others = Vec::new();
     for number in 2..Node::MAX_PEERS {
         others.push(MaliciousPeer::new(&pair.network, &pair.remote, &format!("n-{number}")).await);
@@ -58,7 +62,7 @@ async fn lost_peer_is_evicted_at_the_peer_limit() {
     }
     let late = start_node(&pair.network, "late", "shop").await;
     let known = late.node.connect("there").await;
-    known.expect("there is room");
+    known.expect("the limit is not exceeded");
     let peers: Vec<_> = pair.remote.node.peers();
     assert!(peers.iter().all(|peer| peer.name() != "gone"));
     assert_eq!(peers.len(), Node::MAX_PEERS);
@@ -68,7 +72,7 @@ async fn lost_peer_is_evicted_at_the_peer_limit() {
 async fn peer_with_only_a_control_connection_times_out() {
     let pair = NodePair::new().await;
     let mut stream = dial_raw(&pair.network).await;
-    send_handshake(&mut *stream, "nobody/control", "nobody").await;
+    send_handshake(&mut *stream, "unknown/control", "unknown").await;
     tokio::time::sleep(ms(100)).await;
     assert_eq!(pair.remote.node.peers().len(), 2);
     tokio::time::sleep(ms(5_000)).await;
@@ -85,13 +89,17 @@ async fn excess_replies_are_dropped_without_disconnecting() {
     remote
         .node
         .publish("it", &spawn_counter(&remote.system, "sum", 1_000).await);
-    let peer = local.node.connect("there").await.expect("it is there");
-    let counter: ActorRef<Msg> = peer.lookup("it").await.expect("it is published");
+    let peer = local
+        .node
+        .connect("there")
+        .await
+        .expect("the node connects");
+    let counter: ActorRef<Msg> = peer.lookup("it").await.expect("the actor is published");
     let asked = (0..200).map(|_| counter.ask(|reply| Msg::GetText(100_000, reply)));
     let responses = futures::future::join_all(asked).await;
     let (answered, dropped): (Vec<_>, Vec<_>) = responses.into_iter().partition(Result::is_ok);
-    assert!(answered.len() > 10, "{} answers", answered.len());
-    assert!(!dropped.is_empty(), "or this shows nothing");
+    assert!(answered.len() > 10, "only {} replies", answered.len());
+    assert!(!dropped.is_empty(), "some replies must be dropped");
     for response in dropped {
         assert!(matches!(response, Err(AskError::NoReply)), "{response:?}");
     }
@@ -107,13 +115,13 @@ async fn ref_with_overlong_path_is_rejected() {
     let association = &pair.peer.main.association;
     association
         .decode_ref::<Msg>(wire_ref(4_097))
-        .expect_err("it is too long");
+        .expect_err("the path is too long");
     association
         .decode_ref::<Msg>(wire_ref(4_096))
-        .expect("it is not");
+        .expect("the path is within the limit");
 }
 
-/// Where the actor takes nothing for long, each life of a node adds what it may.
+/// With a stuck actor, each generation of the peer would otherwise add a full window of backlog.
 #[tokio::test(start_paused = true)]
 async fn backlog_of_departed_peer_is_kept_for_one_generation() {
     let network = MemoryNetwork::default();
@@ -122,8 +130,12 @@ async fn backlog_of_departed_peer_is_kept_for_one_generation() {
     remote.node.publish("stuck", &stuck);
     for generation in 1..=4 {
         let local = start_node(&network, "here", "shop").await;
-        let peer = local.node.connect("there").await.expect("it is there");
-        let stuck: ActorRef<Msg> = peer.lookup("stuck").await.expect("it is published");
+        let peer = local
+            .node
+            .connect("there")
+            .await
+            .expect("the node connects");
+        let stuck: ActorRef<Msg> = peer.lookup("stuck").await.expect("the actor is published");
         let slow = || Msg::Slow(600_000, Reply::detached());
         while stuck.tell(slow()).timeout(ms(100)).await.is_ok() {}
         local.node.leave().await;
@@ -134,7 +146,10 @@ async fn backlog_of_departed_peer_is_kept_for_one_generation() {
         } else {
             0
         };
-        assert!(lost.abs_diff(expected) <= 2, "{lost} in life {generation}");
+        assert!(
+            lost.abs_diff(expected) <= 2,
+            "{lost} lost in generation {generation}"
+        );
     }
 }
 
@@ -146,13 +161,13 @@ async fn buffered_messages_from_lost_peer_are_dropped() {
     let sent = 20;
     for _ in 0..sent {
         let slow = Msg::Slow(60_000, Reply::detached());
-        remote_ref.tell(slow).await.expect("there is room");
+        remote_ref.tell(slow).await.expect("the send succeeds");
     }
     tokio::time::sleep(ms(100)).await;
     let generation = pair.local.node.generation();
     pair.remote.node.mark_down("here", generation);
     tokio::time::sleep(ms(100)).await;
-    // One is in hand, and one is in the mailbox.
+    // One message is being handled, and one is in the mailbox.
     let lost = pair.remote.system.dead_letter_counts().node_lost;
     assert_eq!(lost, sent - 2);
 }
@@ -164,7 +179,12 @@ async fn oversized_reply_fails_with_no_reply() {
         .remote_ref(&spawn_counter(&pair.remote.system, "sum", 4).await)
         .await;
     let response = counter.ask(|reply| Msg::GetText(4_000_000, reply)).await;
-    assert_eq!(response.expect("it fits").len(), 4_000_000);
+    assert_eq!(
+        response
+            .expect("the message is within the size limit")
+            .len(),
+        4_000_000
+    );
     let response = counter.ask(|reply| Msg::GetText(5_000_000, reply)).await;
     assert!(matches!(response, Err(AskError::NoReply)), "{response:?}");
 }
@@ -178,14 +198,14 @@ async fn inbound_asks_per_peer_are_limited() {
     let association = &pair.reverse_peer().main.association;
     let replies = (0..100_000).map(|number| RemoteReply::new(association, number, 0));
     let replies: Result<Vec<_>, _> = replies.collect();
-    let replies = replies.expect("there is room");
+    let replies = replies.expect("the limit is not exceeded");
     let refused = counter.ask(Msg::Get).await;
     assert!(
         matches!(refused, Err(AskError::Unprocessable)),
         "{refused:?}"
     );
     drop(replies);
-    counter.ask(Msg::Get).await.expect("an answer");
+    counter.ask(Msg::Get).await.expect("the ask succeeds");
 }
 
 #[tokio::test(start_paused = true)]
@@ -202,9 +222,9 @@ async fn imports_per_association_are_limited() {
         ))
     };
     let known: Result<Vec<_>, _> = (1..=100_000).map(import).collect();
-    let known = known.expect("there is room");
-    import(0).expect_err("there is none");
-    import(1).expect("it is one of them");
+    let known = known.expect("the limit is not exceeded");
+    import(0).expect_err("the limit is reached");
+    import(1).expect("an existing entry is exempt from the limit");
     drop(known);
 }
 
@@ -213,7 +233,7 @@ async fn exports_per_association_are_limited() {
     let pair = NodePair::new().await;
     let local = spawn_counter(&pair.local.system, "here", 4).await;
     let association = &pair.peer.main.association;
-    // Each is another way to the same actor; the directory is lent too.
+    // Each adapter is a separate export of the same actor. The directory takes one more entry.
     let export_adapter = |_| {
         let (id, port) = (
             local.inner().environment().next_id(),
@@ -223,8 +243,10 @@ async fn exports_per_association_are_limited() {
         association.encode_ref(&ActorRef::new(Arc::new(adapter)))
     };
     let exported: Result<Vec<_>, _> = (1..100_000).map(export_adapter).collect();
-    exported.expect("there is room");
-    association.encode_ref(&local).expect_err("there is none");
+    exported.expect("the limit is not exceeded");
+    association
+        .encode_ref(&local)
+        .expect_err("the limit is reached");
 }
 
 #[tokio::test(start_paused = true)]
@@ -234,7 +256,11 @@ async fn repeated_lookup_grants_no_extra_credit() {
     pair.remote.node.publish("slow", &slow);
     let mut sent = 0;
     let found = loop {
-        let found: ActorRef<Msg> = pair.peer.lookup("slow").await.expect("it is published");
+        let found: ActorRef<Msg> = pair
+            .peer
+            .lookup("slow")
+            .await
+            .expect("the actor is published");
         let tell_result = found.tell(Msg::Slow(60_000, Reply::detached()));
         let tell_result = tell_result.timeout(ms(50)).await;
         if sent > 100 || tell_result.is_err() {
@@ -242,6 +268,6 @@ async fn repeated_lookup_grants_no_extra_credit() {
         }
         sent += 1;
     };
-    assert!(sent < 50, "{sent} are under way");
+    assert!(sent < 50, "{sent} messages are in flight");
     assert!(found.try_tell(Msg::Add(1)).is_err());
 }

@@ -1,11 +1,11 @@
-//! The same code with an actor of its own node and one of another.
+//! Tests that the same code behaves the same with a local and a remote actor.
 
 use greenroom_resilience::Outcome;
 
 use super::*;
 use crate::Overflow;
 
-/// The two that must behave alike.
+/// A local and a remote counter, which must behave alike.
 struct Fixture {
     pair: NodePair,
     counters: [ActorRef<Msg>; 2],
@@ -20,7 +20,7 @@ async fn fixture(capacity: usize) -> Fixture {
     Fixture { pair, counters }
 }
 
-/// Makes the actor busy for 2 s, and takes all places; says how many.
+/// Makes the actor busy for 2 s and sends until it is full. Returns the number of messages sent.
 async fn fill(counter: &ActorRef<Msg>) -> u64 {
     let busy = counter.clone();
     tokio::spawn(async move { busy.ask(|reply| Msg::Slow(2_000, reply)).await });
@@ -30,7 +30,7 @@ async fn fill(counter: &ActorRef<Msg>) -> u64 {
             return sent;
         }
     }
-    panic!("it is never full");
+    panic!("the mailbox never filled up");
 }
 
 #[tokio::test(start_paused = true)]
@@ -47,11 +47,14 @@ async fn full_mailbox_applies_backpressure_and_returns_messages() {
         counter
             .tell(Msg::Add(4))
             .await
-            .expect("there is room in time");
-        assert_eq!(counter.ask(Msg::Get).await.expect("an answer"), sent + 4);
+            .expect("capacity frees up in time");
+        assert_eq!(
+            counter.ask(Msg::Get).await.expect("the ask succeeds"),
+            sent + 4
+        );
     }
     let waiting = fixture.pair.peer.main.association.outbound_asks.len();
-    assert_eq!(waiting, 0, "nothing was sent along in vain");
+    assert_eq!(waiting, 0, "refused asks must not stay registered");
 }
 
 #[tokio::test(start_paused = true)]
@@ -77,15 +80,15 @@ async fn blocked_senders_fail_when_the_actor_stops() {
 async fn failed_ask_reports_its_cause() {
     let fixture = fixture(4).await;
     for counter in &fixture.counters {
-        let failed = counter.ask(Msg::Fail).await.expect_err("it fails");
-        assert_eq!(failed.to_string(), "its handler failed: no such sum");
+        let failed = counter.ask(Msg::Fail).await.expect_err("the handler fails");
+        assert_eq!(failed.to_string(), "the handler failed: no such sum");
         let ignored = counter.ask(Msg::Ignore).await;
         assert!(matches!(ignored, Err(AskError::NoReply)), "{ignored:?}");
         let late = counter
             .ask(|reply| Msg::Slow(100, reply))
             .timeout(ms(10))
             .await;
-        let late = late.expect_err("it takes longer");
+        let late = late.expect_err("the ask times out");
         assert!(matches!(late, AskError::Timeout));
         assert_eq!(late.outcome(), Outcome::Unknown);
         let kill = async {
@@ -115,7 +118,10 @@ async fn timed_out_remote_ask_has_unknown_outcome() {
     let asked = local.ask(Msg::Get).timeout(ms(10)).await;
     assert!(matches!(asked, Err(AskError::Expired)), "{asked:?}");
     let asked = remote.ask(Msg::Get).timeout(ms(10)).await;
-    assert_eq!(asked.expect_err("it waits").outcome(), Outcome::Unknown);
+    assert_eq!(
+        asked.expect_err("the ask times out").outcome(),
+        Outcome::Unknown
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -123,10 +129,15 @@ async fn rejecting_mailbox_loses_no_remote_messages() {
     let pair = NodePair::new().await;
     let strict = pair.remote.system.spawn("strict", Counter::default);
     let strict = strict.mailbox(|m| m.capacity(1).overflow(Overflow::Reject));
-    let strict = pair.remote_ref(&strict.await.expect("it starts")).await;
+    let strict = pair
+        .remote_ref(&strict.await.expect("the actor starts"))
+        .await;
     let sent = fill(&strict).await;
-    assert!(sent > 1, "it has places for this node");
-    assert_eq!(strict.ask(Msg::Get).await.expect("an answer"), sent);
+    assert!(
+        sent > 1,
+        "the receive buffer must accept more than the mailbox"
+    );
+    assert_eq!(strict.ask(Msg::Get).await.expect("the ask succeeds"), sent);
     assert_eq!(pair.remote.system.dead_letter_counts().total(), 0);
 }
 
@@ -137,16 +148,19 @@ async fn priority_messages_overtake_and_each_lane_stays_ordered() {
     let spawn = async |system: &System| {
         let counter = system.spawn("sum", Counter::default);
         let counter = counter.mailbox(move |m| m.priority(2, lane).weights(&[8, 1]));
-        counter.await.expect("it starts")
+        counter.await.expect("the actor starts")
     };
     let remote = pair.remote_ref(&spawn(&pair.remote.system).await).await;
     for counter in [spawn(&pair.local.system).await, remote] {
         for number in [1, 11, 2, 12, 3, 13] {
             counter
                 .try_tell(Msg::Record(number))
-                .expect("there is room");
+                .expect("the send succeeds");
         }
-        let notes = counter.ask(Msg::GetRecords).await.expect("an answer");
+        let notes = counter
+            .ask(Msg::GetRecords)
+            .await
+            .expect("the ask succeeds");
         assert_eq!(notes, [11, 12, 13, 1, 2, 3]);
     }
 }

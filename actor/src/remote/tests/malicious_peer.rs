@@ -1,4 +1,4 @@
-//! Nodes that do not keep to the rules: each is cut off, and nobody else notices.
+//! Tests that a peer that violates the protocol is disconnected without affecting other peers.
 
 use bytes::{Bytes, BytesMut};
 use greenroom_machine::NodeGeneration;
@@ -11,15 +11,15 @@ use crate::remote::session::{Frame, Hello, NodeIdentity, ProtocolVersions};
 use crate::remote::transport::{ByteStream, OpenedStream, Transport};
 use crate::remote::wire::{BatchEntry, Destination, ExportId, Header, Packet, encode};
 
-/// Another program that talks to a node.
+/// A fake peer that writes raw frames to a node.
 pub(super) struct MaliciousPeer {
     stream: Box<dyn ByteStream>,
-    /// What its node is, as the other one knows it.
+    /// The attacked node's handle to this peer.
     peer: Peer,
 }
 
 async fn write_length_prefixed(stream: &mut dyn ByteStream, bytes: &[u8]) -> std::io::Result<()> {
-    let length = u32::try_from(bytes.len()).expect("it is short");
+    let length = u32::try_from(bytes.len()).expect("the length fits in a `u32`");
     stream.write_all(&length.to_be_bytes()).await?;
     stream.write_all(bytes).await
 }
@@ -33,7 +33,7 @@ fn hello(name: &str) -> Frame<Packet> {
         identity: NodeIdentity {
             versions,
             cluster: "shop".into(),
-            name: name.parse().expect("a name"),
+            name: name.parse().expect("valid node name"),
             generation: NodeGeneration::new(1, 0, 1),
         },
         association_id: 1,
@@ -66,7 +66,7 @@ impl MaliciousPeer {
         write_length_prefixed(&mut *self.stream, &bytes).await
     }
 
-    /// Sends more and more of something until it is cut off, and why.
+    /// Sends packets until the node disconnects. Returns the number sent and the node's reason.
     async fn flood(mut self, header: impl Fn(u64) -> Header, body: &[u8]) -> (u64, String) {
         for number in 0..1_000_000 {
             if self.send(header(number), body).await.is_err() {
@@ -77,28 +77,28 @@ impl MaliciousPeer {
                 return (number, reason);
             }
         }
-        panic!("nothing stops it");
+        panic!("the peer was never disconnected");
     }
 }
 
-/// Says who it is, and begins.
+/// Sends the preamble and `Hello`.
 pub(super) async fn send_handshake(stream: &mut dyn ByteStream, preamble_name: &str, name: &str) {
     write_length_prefixed(stream, format!("{preamble_name} 1 1 x").as_bytes())
         .await
-        .expect("it listens");
+        .expect("the node is listening");
     let mut bytes = BytesMut::new();
     encode(&hello(name), &mut bytes);
     write_length_prefixed(stream, &bytes)
         .await
-        .expect("it listens");
+        .expect("the node is listening");
 }
 
 pub(super) async fn dial_raw(network: &MemoryNetwork) -> Box<dyn ByteStream> {
-    let OpenedStream { stream, .. } = network.dial("there").await.expect("it is there");
+    let OpenedStream { stream, .. } = network.dial("there").await.expect("the dial succeeds");
     stream
 }
 
-/// A node with an actor that two others use, one of which is rude.
+/// Starts a node that publishes a counter, and a second, well-behaved node.
 async fn setup() -> (MemoryNetwork, TestNode, TestNode, ActorRef<Msg>) {
     let network = MemoryNetwork::default();
     let mut config = SessionConfig::default();
@@ -120,7 +120,7 @@ fn messages_header(to: ExportId) -> Header {
     }
 }
 
-/// A bundle of one tell.
+/// Encodes a batch that contains one tell.
 fn single_batch(body: &[u8]) -> Vec<u8> {
     let mut batch = Vec::new();
     BatchEntry {
@@ -134,58 +134,62 @@ fn single_batch(body: &[u8]) -> Vec<u8> {
 #[tokio::test(start_paused = true)]
 async fn protocol_violation_disconnects_only_the_offender() {
     let (network, remote, local, counter) = setup().await;
-    // What it does, how often at most, and why it is cut off.
+    // The header and body to send, the maximum number of packets tolerated, and the reason.
     type Violation<'a> = (Box<dyn Fn(u64) -> Header>, &'a [u8], u64, &'a str);
     let violations: [Violation<'_>; 7] = [
         (
             Box::new(|_| messages_header(ExportId::DIRECTORY)),
             &single_batch(b"no question"),
             2_000,
-            "it sends more than it was granted",
+            "flow control limit exceeded",
         ),
         (
             Box::new(|_| messages_header(ExportId::DIRECTORY)),
-            b"no bundle",
+            b"no batch!",
             1_000,
-            "a bundle of messages that is none",
+            "malformed message batch",
         ),
         (
             Box::new(|number| Header::Fragment(Destination::Reply(number))),
             b"part",
             2_000,
-            "it sends more than it was granted",
+            "flow control limit exceeded",
         ),
         (
             Box::new(|_| Header::Fragment(Destination::Reply(0))),
             &[0; 60_000],
             MAX_MESSAGE_SIZE / 60_000 + 10,
-            "it sends more than it was granted",
+            "flow control limit exceeded",
         ),
-        // It reads none of the answers.
+        // In the remaining cases, the attacker never reads the responses.
         (
             Box::new(|_| Header::Watch(UNKNOWN_EXPORT)),
             b"",
             20_000,
-            "it does not take what it asks for",
+            "unacknowledged data limit exceeded",
         ),
         (
             Box::new(|_| messages_header(UNKNOWN_EXPORT)),
-            // Ten replies that somebody is said to wait for.
+            // A descriptor list with ten replies.
             &single_batch(&[
                 10, 0, 1, 0, 2, 0, 3, 0, 4, 0, 5, 0, 6, 0, 7, 0, 8, 0, 9, 0, 10,
             ]),
             20_000,
-            "it does not take what it asks for",
+            "unacknowledged data limit exceeded",
         ),
         (
             Box::new(Header::Reply),
-            // Ten references to its own actors.
+            // A descriptor list with three references to the attacker's own actors.
             &[3, 1, 1, 1, 1, 2, 2, 1, 3, 3],
             20_000,
-            "it does not take what it asks for",
+            "unacknowledged data limit exceeded",
         ),
     ];
-    let peer = local.node.connect("there").await.expect("it is there");
+    let peer = local
+        .node
+        .connect("there")
+        .await
+        .expect("the node connects");
     for (header, body, max_packets, reason) in violations {
         remote
             .node
@@ -195,12 +199,12 @@ async fn protocol_violation_disconnects_only_the_offender() {
         let attacker = MaliciousPeer::new(&network, &remote, "rude").await;
         let (sent, actual) = attacker.flood(header, body).await;
         assert!(sent <= max_packets, "{reason}: after {sent}");
-        assert_eq!(actual, format!("it broke the protocol: {reason}"));
-        let counter: ActorRef<Msg> = peer.lookup("it").await.expect("it is there");
-        counter.tell(Msg::Add(1)).await.expect("there is room");
-        counter.ask(Msg::Get).await.expect("an answer");
+        assert_eq!(actual, format!("protocol violation: {reason}"));
+        let counter: ActorRef<Msg> = peer.lookup("it").await.expect("the lookup succeeds");
+        counter.tell(Msg::Add(1)).await.expect("the send succeeds");
+        counter.ask(Msg::Get).await.expect("the ask succeeds");
     }
-    assert_eq!(counter.ask(Msg::Get).await.expect("an answer"), 7);
+    assert_eq!(counter.ask(Msg::Get).await.expect("the ask succeeds"), 7);
 }
 
 #[tokio::test(start_paused = true)]
@@ -214,21 +218,24 @@ async fn invalid_or_stalled_handshake_is_closed_in_time() {
         (b"\xff\xff\xff\xff", 0),
         // The preamble of protocol version 1.
         (b"\0\0\0\x04rude", 0),
-        // Longer than a name, and than a frame.
+        // A preamble, and then a frame, that exceeds its size limit.
         (b"\0\0\x10\0", 0),
         (b"\0\0\0\x0arude 1 1 x\0\x02\0\0", 0),
         (b"\0\0\0\x0arude 1 1 x\0\0\0\x03abc", 0),
         (b"\0\0\0\x0arude 1 1 x\0\0\0\x01\x04", 0),
     ] {
         let mut stream = dial_raw(&network).await;
-        stream.write_all(input).await.expect("it listens");
+        stream
+            .write_all(input)
+            .await
+            .expect("the node is listening");
         let before = started.elapsed();
         let mut response = Vec::new();
         // The node sends only its preamble.
         stream
             .read_to_end(&mut response)
             .await
-            .expect("it hangs up");
+            .expect("the node closes the connection");
         let generation = remote.node.generation();
         let preamble = format!("there {} {} there", generation.number(), generation.nonce());
         let length = [0, 0, 0, preamble.len() as u8];
@@ -246,9 +253,9 @@ async fn invalid_or_stalled_handshake_is_closed_in_time() {
 async fn unlimited_credit_from_non_reading_peer_still_backpressures() {
     let (network, remote, ..) = setup().await;
     let mut attacker = MaliciousPeer::new(&network, &remote, "rude").await;
-    // Its only actor has room for all, so it says, and it reads nothing.
+    // The attacker grants unlimited credit for its only actor, but never reads.
     let type_fingerprint = fingerprint::<Msg>();
-    let wire_ref = crate::remote::association::references::WireRef::SenderHosted(
+    let wire_ref = crate::remote::association::ref_counting::WireRef::SenderHosted(
         UNKNOWN_EXPORT,
         "/user/greedy".to_owned(),
         type_fingerprint,
@@ -258,7 +265,7 @@ async fn unlimited_credit_from_non_reading_peer_still_backpressures() {
         .main
         .association
         .decode_ref(wire_ref)
-        .expect("it is its own");
+        .expect("the reference decodes");
     let unlimited = CreditGrant {
         limit: Credit {
             messages: u64::MAX,
@@ -269,7 +276,7 @@ async fn unlimited_credit_from_non_reading_peer_still_backpressures() {
     attacker
         .send(Header::Credit(UNKNOWN_EXPORT, unlimited), b"")
         .await
-        .expect("it listens");
+        .expect("the node is listening");
     tokio::time::sleep(ms(10)).await;
     let mut sent = 0;
     while greedy
@@ -279,13 +286,13 @@ async fn unlimited_credit_from_non_reading_peer_still_backpressures() {
         .is_ok()
     {
         sent += 1;
-        // It is not silent.
+        // Keep sending frames, so that the heartbeat timeout does not fire.
         attacker
             .send(Header::Watch(UNKNOWN_EXPORT), b"")
             .await
-            .expect("it listens");
+            .expect("the node is listening");
     }
-    assert!((200..500).contains(&sent), "{sent} were written");
+    assert!((200..500).contains(&sent), "{sent} messages were sent");
     assert_eq!(attacker.peer.state(), PeerState::Connected);
 }
 
@@ -302,7 +309,7 @@ async fn silent_peer_is_disconnected_and_then_lost() {
     let peers = remote.node.peers();
     assert!(
         peers.iter().all(|peer| peer.name() != "rude"),
-        "its place is free"
+        "the lost peer must be removed"
     );
 }
 
@@ -322,15 +329,17 @@ async fn control_connection_closes_with_the_main_connection() {
     first
         .send(header, &single_batch(&[0; 17 << 10]))
         .await
-        .expect("it reads");
+        .expect("the write succeeds");
     tokio::time::sleep(ms(10)).await;
     assert!(
         first.peer.control.association.is_closed(),
-        "too long for control"
+        "an oversized control message must close the link"
     );
     let second = control().await;
     assert!(!second.peer.control.association.is_closed());
-    main.send(header, b"no bundle").await.expect("it reads");
+    main.send(header, b"no batch!")
+        .await
+        .expect("the write succeeds");
     tokio::time::sleep(ms(10)).await;
     assert!(second.peer.control.association.is_closed());
 }

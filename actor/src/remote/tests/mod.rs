@@ -1,4 +1,4 @@
-//! Actors of one system, written to from another one over a connection of bytes.
+//! End-to-end tests of remoting, and their shared fixtures.
 
 mod addresses;
 mod duplicates;
@@ -31,20 +31,20 @@ fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// What the actor of these tests can be sent.
+/// The messages of the test actor, [`Counter`].
 #[derive(Serialize, Deserialize)]
 enum Msg {
     Add(u64),
     Get(Reply<u64>),
-    /// Waits so many milliseconds first.
+    /// Sleeps for this many milliseconds, then replies.
     Slow(u64, Reply<u64>),
     Fail(Reply<u64>),
     /// Drops the reply.
     Ignore(Reply<u64>),
-    /// Has another one answer.
+    /// Passes the reply to another actor.
     Delegate(ActorRef<Self>, Reply<u64>),
     GetSelf(Reply<ActorRef<Self>>),
-    /// Answers with a reply, and waits for what comes there.
+    /// Replies with a new `Reply`, and adds the number that is sent to it.
     Callback(Reply<Reply<u64>>),
     PanicOnSerde(PanicOnSerde),
     WithRefs(ActorRef<Self>, ActorRef<Self>, PanicOnSerde),
@@ -52,17 +52,17 @@ enum Msg {
     TextLen(String, Reply<u64>),
     Record(u32),
     GetRecords(Reply<Vec<u32>>),
-    /// Has the end of another one noted as 0.
+    /// Watches another actor and records 0 when it terminates.
     Watch(ActorRef<Self>),
-    /// Has another one add this.
+    /// Tells another actor to add this number.
     Forward(ActorRef<Self>, u64),
-    /// Tells another one so much, some of it at length, and ends.
+    /// Sends this many texts and records to another actor, with some large texts, then stops.
     SendAndStop(ActorRef<Self>, u32),
-    /// For how many milliseconds somebody still waits for the answer.
+    /// Replies with the milliseconds left until the ask's deadline.
     TimeLeft(Reply<u64>),
-    /// Asks another one the same, after so many milliseconds.
+    /// Sleeps for this many milliseconds, then asks another actor for `TimeLeft`.
     TimeLeftOf(ActorRef<Self>, u64, Reply<u64>),
-    /// Answers with a text of that length.
+    /// Replies with a string of this length.
     GetText(u32, Reply<String>),
 }
 
@@ -70,19 +70,19 @@ impl RemoteMessage for Msg {
     const NAME: &'static str = "test/sum@1";
 }
 
-/// Panics when it is written, or read.
+/// A value that panics when serialized if its flag is set, and always when deserialized.
 struct PanicOnSerde(bool);
 
 impl Serialize for PanicOnSerde {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        assert!(!self.0, "while it is written");
+        assert!(!self.0, "intentional panic during serialization");
         self.0.serialize(serializer)
     }
 }
 
 impl<'de> Deserialize<'de> for PanicOnSerde {
     fn deserialize<D: Deserializer<'de>>(_: D) -> Result<Self, D::Error> {
-        panic!("while it is read");
+        panic!("intentional panic during deserialization");
     }
 }
 
@@ -111,8 +111,11 @@ impl Actor for Counter {
                         reply.send(callback);
                         Msg::Add(0)
                     });
-                    let number = response.await.expect("an answer");
-                    myself.tell(Msg::Add(number)).await.expect("it is there");
+                    let number = response.await.expect("the ask succeeds");
+                    myself
+                        .tell(Msg::Add(number))
+                        .await
+                        .expect("the send succeeds");
                 });
             }
             Msg::PanicOnSerde(_) | Msg::WithRefs(..) => {}
@@ -147,21 +150,21 @@ impl Actor for Counter {
 async fn spawn_counter(system: &System, name: &str, capacity: usize) -> ActorRef<Msg> {
     let spawn = system.spawn(name, Counter::default);
     let spawn = spawn.mailbox(move |m| m.capacity(capacity));
-    spawn.await.expect("it starts")
+    spawn.await.expect("the actor starts")
 }
 
-/// One of two nodes.
+/// A node and its system.
 struct TestNode {
     system: System,
     node: Node,
 }
 
-/// Two nodes that know each other.
+/// Two connected nodes, named "here" (local) and "there" (remote).
 struct NodePair {
     network: MemoryNetwork,
     local: TestNode,
     remote: TestNode,
-    /// The other node, as the one `here` knows it.
+    /// The local node's handle to the remote node.
     peer: Peer,
 }
 
@@ -181,11 +184,11 @@ async fn start_node_with_config(
         .with_network(network);
     node.config = config;
     let node = node.trusted_peers(|name| name == "here").start(&system);
-    let node = node.await.expect("it starts");
+    let node = node.await.expect("the node starts");
     TestNode { system, node }
 }
 
-/// Starts a node that publishes a `Sum` as "sum".
+/// Starts a node that publishes a `Counter` as "sum".
 async fn start_node_at(network: &MemoryNetwork, name: &str, address: &str) -> TestNode {
     let system = System::new(name);
     let node = Node::builder(name, address)
@@ -201,7 +204,11 @@ impl NodePair {
         let network = MemoryNetwork::default();
         let remote = start_node(&network, "there", "shop").await;
         let local = start_node(&network, "here", "shop").await;
-        let peer = local.node.connect("there").await.expect("it is there");
+        let peer = local
+            .node
+            .connect("there")
+            .await
+            .expect("the node connects");
         Self {
             network,
             local,
@@ -210,18 +217,21 @@ impl NodePair {
         }
     }
 
-    /// A reference in `here` to an actor that is `there`.
+    /// Publishes `actor` on the remote node and looks it up from the local node.
     async fn remote_ref(&self, actor: &ActorRef<Msg>) -> ActorRef<Msg> {
         self.remote.node.publish("it", actor);
-        self.peer.lookup("it").await.expect("it was published")
+        self.peer
+            .lookup("it")
+            .await
+            .expect("the actor is published")
     }
 
-    /// The node `here`, as the other one knows it.
+    /// Returns the remote node's handle to the local node.
     fn reverse_peer(&self) -> Peer {
         self.remote.node.peers().remove(0)
     }
 
-    /// What was lost in a node.
+    /// Returns the number of dead letters with the reason `Lost` on `node`.
     fn lost_count(node: &TestNode) -> u64 {
         node.system.dead_letter_counts().lost
     }
@@ -236,11 +246,17 @@ async fn tell_and_ask_work_the_same_for_local_and_remote_actors() {
         .await;
     for counter in [&local, &remote_ref] {
         for number in 1..=1_000 {
-            counter.tell(Msg::Add(number)).await.expect("it is there");
+            counter
+                .tell(Msg::Add(number))
+                .await
+                .expect("the send succeeds");
         }
-        assert_eq!(counter.ask(Msg::Get).await.expect("an answer"), 500_500);
-        let failed = counter.ask(Msg::Fail).await.expect_err("it fails");
-        assert_eq!(failed.to_string(), "its handler failed: no such sum");
+        assert_eq!(
+            counter.ask(Msg::Get).await.expect("the ask succeeds"),
+            500_500
+        );
+        let failed = counter.ask(Msg::Fail).await.expect_err("the handler fails");
+        assert_eq!(failed.to_string(), "the handler failed: no such sum");
     }
     assert_eq!(remote_ref.path().as_str(), "/user/distant");
 }
@@ -261,21 +277,26 @@ async fn slow_actor_backpressures_only_its_own_senders() {
     while sent <= 100 && slow.tell(Msg::Add(1)).timeout(ms(50)).await.is_ok() {
         sent += 1;
     }
-    assert!((2..=100).contains(&sent), "{sent} are under way");
+    assert!((2..=100).contains(&sent), "{sent} messages are in flight");
     assert!(matches!(
         slow.try_tell(Msg::Add(1)),
         Err(TrySendError::Full(_))
     ));
     for _ in 0..1_000 {
-        fast.tell(Msg::Add(1)).await.expect("there is room");
+        fast.tell(Msg::Add(1)).await.expect("the send succeeds");
     }
-    assert_eq!(fast.ask(Msg::Get).await.expect("an answer"), 1_000);
+    assert_eq!(fast.ask(Msg::Get).await.expect("the ask succeeds"), 1_000);
     assert!(
         !busy.is_finished(),
-        "the quick one did not wait for the slow one"
+        "the fast actor must not wait for the slow one"
     );
-    assert_eq!(busy.await.expect("no panic").expect("an answer"), 0);
-    assert_eq!(slow.ask(Msg::Get).await.expect("an answer"), sent);
+    assert_eq!(
+        busy.await
+            .expect("the task does not panic")
+            .expect("the ask succeeds"),
+        0
+    );
+    assert_eq!(slow.ask(Msg::Get).await.expect("the ask succeeds"), sent);
 }
 
 #[tokio::test(start_paused = true)]
@@ -290,8 +311,10 @@ async fn ask_that_expires_in_the_mailbox_is_not_handled() {
     let late = counter.ask(|reply| Msg::Delegate(counter.clone(), reply));
     let late = late.timeout(ms(100)).await;
     assert!(matches!(late, Err(AskError::Timeout)), "{late:?}");
-    busy.await.expect("no panic").expect("an answer");
-    counter.ask(Msg::Get).await.expect("an answer");
+    busy.await
+        .expect("the task does not panic")
+        .expect("the ask succeeds");
+    counter.ask(Msg::Get).await.expect("the ask succeeds");
     let expired = pair.remote.system.dead_letter_counts().expired;
     assert_eq!(expired, 1);
 }
@@ -310,10 +333,12 @@ async fn tell_past_its_deadline_is_not_handled() {
             .tell(Msg::Add(number))
             .deadline(ms(deadline_ms))
             .await;
-        tell_result.expect("there is room");
+        tell_result.expect("the send succeeds");
     }
-    busy.await.expect("no panic").expect("an answer");
-    assert_eq!(counter.ask(Msg::Get).await.expect("an answer"), 2);
+    busy.await
+        .expect("the task does not panic")
+        .expect("the ask succeeds");
+    assert_eq!(counter.ask(Msg::Get).await.expect("the ask succeeds"), 2);
 }
 
 #[tokio::test(start_paused = true)]
@@ -330,22 +355,25 @@ async fn oversized_message_is_returned_to_the_sender() {
             Err(SendError::Unprocessable(Msg::Text(_)))
         ));
     }
-    // A reply that came back with it is as good as before.
+    // A reply inside a returned message is still usable.
     let local = spawn_counter(&pair.local.system, "here", 1).await;
     let response = local.ask(|reply| {
         let tell_result = counter.try_tell(Msg::TextLen("x".repeat(5 << 20), reply));
         let Err(TrySendError::Unprocessable(Msg::TextLen(_, reply))) = tell_result else {
-            panic!("it is too long");
+            panic!("the oversized message must be returned");
         };
         reply.send(5);
         Msg::Add(0)
     });
-    assert_eq!(response.await.expect("an answer"), 5);
+    assert_eq!(response.await.expect("the ask succeeds"), 5);
     for _ in 0..10 {
         let tell_result = counter.tell(Msg::Text("x".repeat(4_000_000))).await;
-        tell_result.expect("it fits");
+        tell_result.expect("the message is within the size limit");
     }
-    assert_eq!(counter.ask(Msg::Get).await.expect("an answer"), 40_000_000);
+    assert_eq!(
+        counter.ask(Msg::Get).await.expect("the ask succeeds"),
+        40_000_000
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -358,17 +386,24 @@ async fn large_message_does_not_block_other_actors() {
         .await;
     for round in 0..2 {
         let tell_result = long.tell(Msg::Text("x".repeat(4_000_000))).await;
-        tell_result.expect("it fits");
-        assert_eq!(short.ask(Msg::Get).await.expect("an answer"), 0);
-        let arrived = target.ask(Msg::Get).await.expect("an answer");
-        assert_eq!(arrived, round * 4_000_000, "the long one is under way");
+        tell_result.expect("the message is within the size limit");
+        assert_eq!(short.ask(Msg::Get).await.expect("the ask succeeds"), 0);
+        let arrived = target.ask(Msg::Get).await.expect("the ask succeeds");
+        assert_eq!(
+            arrived,
+            round * 4_000_000,
+            "the large message must still be in flight"
+        );
         let queued_behind = long.ask(Msg::Get);
         let other = short.ask(Msg::Get);
         let first = futures::future::select(queued_behind, other).await;
         let futures::future::Either::Right((Ok(0), queued_behind)) = first else {
-            panic!("it waits for the long one");
+            panic!("the other actor must reply first");
         };
-        let total = queued_behind.await.expect("an answer");
-        assert!(total > 0 && total % 4_000_000 == 0, "{total}: in order");
+        let total = queued_behind.await.expect("the ask succeeds");
+        assert!(
+            total > 0 && total % 4_000_000 == 0,
+            "{total}: the ask must follow the large message"
+        );
     }
 }

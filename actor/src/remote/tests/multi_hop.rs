@@ -1,4 +1,4 @@
-//! Messages that go over two connections, to a node that their sender does not know.
+//! Tests of messages that are relayed through an intermediate node.
 
 use futures::future::join_all;
 use greenroom_resilience::Criticality;
@@ -6,14 +6,22 @@ use greenroom_resilience::shed::CodelConfig;
 
 use super::*;
 
-/// The actor `far` of a third node, as one `there` knows it: by way of the node `here`.
+/// Returns the remote node's reference to `target` on `third`, relayed through the local node.
 async fn relayed_ref(pair: &NodePair, target: &ActorRef<Msg>, third: &TestNode) -> ActorRef<Msg> {
     third.node.publish("far", target);
-    let peer = pair.local.node.connect("third").await.expect("it is there");
-    let first_hop: ActorRef<Msg> = peer.lookup("far").await.expect("it is published");
+    let peer = pair
+        .local
+        .node
+        .connect("third")
+        .await
+        .expect("the node connects");
+    let first_hop: ActorRef<Msg> = peer.lookup("far").await.expect("the actor is published");
     pair.local.node.publish("far", &first_hop);
     let reverse_peer = pair.reverse_peer();
-    reverse_peer.lookup("far").await.expect("it is published")
+    reverse_peer
+        .lookup("far")
+        .await
+        .expect("the actor is published")
 }
 
 #[tokio::test(start_paused = true)]
@@ -24,10 +32,13 @@ async fn remaining_deadline_propagates_across_hops() {
     let target = spawn_counter(&third.system, "far", 4).await;
     let relayed = relayed_ref(&pair, &target, &third).await;
     let remaining = relayed.ask(Msg::TimeLeft).timeout(ms(1_000)).await;
-    let remaining = remaining.expect("an answer");
+    let remaining = remaining.expect("the ask succeeds");
     assert!((900..=1_000).contains(&remaining), "{remaining} ms");
     let remaining = remote.ask(|reply| Msg::TimeLeftOf(relayed, 300, reply));
-    let remaining = remaining.timeout(ms(1_000)).await.expect("an answer");
+    let remaining = remaining
+        .timeout(ms(1_000))
+        .await
+        .expect("the ask succeeds");
     assert!((600..=700).contains(&remaining), "{remaining} ms");
 }
 
@@ -38,7 +49,7 @@ async fn criticality_propagates_across_two_hops() {
     let target = CodelConfig::target(ms(10)).interval(ms(50));
     let busy = third.system.spawn("busy", Counter::default);
     let busy = busy.mailbox(move |m| m.shed(target));
-    let relayed = relayed_ref(&pair, &busy.await.expect("it starts"), &third).await;
+    let relayed = relayed_ref(&pair, &busy.await.expect("the actor starts"), &third).await;
     let ask = |criticality| {
         let asked = relayed.clone();
         tokio::spawn(async move {
@@ -47,7 +58,7 @@ async fn criticality_propagates_across_two_hops() {
         })
     };
     let (high, low) = (Criticality::CriticalPlus, Criticality::Sheddable);
-    // As many as are ahead of the others all the time: each waits for 25 ms.
+    // Build a standing queue of five messages, so that each message waits for 25 ms.
     let mut critical: Vec<_> = (0..5).map(|_| ask(high)).collect();
     let mut sheddable = Vec::new();
     for _ in 0..20 {
@@ -56,8 +67,8 @@ async fn criticality_propagates_across_two_hops() {
         tokio::time::sleep(ms(10)).await;
     }
     for asked in critical {
-        let response = asked.await.expect("no panic");
-        response.expect("it may wait that long");
+        let response = asked.await.expect("the task does not panic");
+        response.expect("critical asks are not shed");
     }
     let shed = join_all(sheddable).await.into_iter().flatten();
     let shed = shed.filter(|result| matches!(result, Err(AskError::Shed)));
@@ -78,13 +89,17 @@ async fn trace_context_propagates_across_two_hops() {
             move |_| traceparent.map(str::to_owned),
             move |_, parent| drop(sender.try_send(parent.to_owned())),
         );
-        let node = node.start(&system).await.expect("it starts");
+        let node = node.start(&system).await.expect("the node starts");
         TestNode { system, node }
     };
     let remote = traced("there", Some(PARENT)).await;
     let local = start_node(&network, "here", "shop").await;
     let third = traced("third", None).await;
-    let peer = local.node.connect("there").await.expect("it is there");
+    let peer = local
+        .node
+        .connect("there")
+        .await
+        .expect("the node connects");
     let pair = NodePair {
         network: network.clone(),
         local,
@@ -92,10 +107,10 @@ async fn trace_context_propagates_across_two_hops() {
         peer,
     };
     let target = third.system.spawn("far", Counter::default).trace_messages();
-    let relayed = relayed_ref(&pair, &target.await.expect("it starts"), &third).await;
-    relayed.tell(Msg::Add(1)).await.expect("it is there");
-    relayed.ask(Msg::Get).await.expect("an answer");
+    let relayed = relayed_ref(&pair, &target.await.expect("the actor starts"), &third).await;
+    relayed.tell(Msg::Add(1)).await.expect("the send succeeds");
+    relayed.ask(Msg::Get).await.expect("the ask succeeds");
     assert_eq!(linked.try_recv().as_deref(), Ok(PARENT));
     assert_eq!(linked.try_recv().as_deref(), Ok(PARENT));
-    linked.try_recv().expect_err("there were two messages");
+    linked.try_recv().expect_err("only two messages were sent");
 }

@@ -1,4 +1,4 @@
-//! Nodes that meet, refuse each other, leave and come back.
+//! Tests of nodes that connect, refuse each other, leave and restart.
 
 use greenroom_machine::NodeGeneration;
 use tokio::time::timeout;
@@ -19,12 +19,19 @@ async fn lookup_finds_published_actor_by_name_and_type() {
     let pair = NodePair::new().await;
     let missing = pair.peer.lookup::<Msg>("sum").await;
     let missing = missing.expect_err("nothing is published").to_string();
-    assert_eq!(missing, r#"the node there has published nothing as "sum""#);
+    assert_eq!(
+        missing,
+        r#"node there has not published an actor named "sum""#
+    );
     let remote = spawn_counter(&pair.remote.system, "sum", 4).await;
     pair.remote.node.publish("sum", &remote);
-    let found = pair.peer.lookup::<Msg>("sum").await.expect("it is there");
-    found.tell(Msg::Add(7)).await.expect("it is there");
-    assert_eq!(found.ask(Msg::Get).await.expect("an answer"), 7);
+    let found = pair
+        .peer
+        .lookup::<Msg>("sum")
+        .await
+        .expect("the lookup succeeds");
+    found.tell(Msg::Add(7)).await.expect("the send succeeds");
+    assert_eq!(found.ask(Msg::Get).await.expect("the ask succeeds"), 7);
     let other = pair.peer.lookup::<Other>("sum").await;
     assert!(
         matches!(other, Err(RemoteLookupError::TypeMismatch { .. })),
@@ -35,7 +42,7 @@ async fn lookup_finds_published_actor_by_name_and_type() {
     found
         .tell(Msg::Add(7))
         .await
-        .expect("who has found it keeps it");
+        .expect("existing references survive `unpublish`");
 }
 
 #[tokio::test(start_paused = true)]
@@ -47,16 +54,16 @@ async fn simultaneous_dials_result_in_one_connection() {
     );
     let (remote, reverse_peer) = tokio::join!(one.node.connect("two"), two.node.connect("one"));
     let (remote, reverse_peer) = (
-        remote.expect("it is there"),
-        reverse_peer.expect("it is there"),
+        remote.expect("the node connects"),
+        reverse_peer.expect("the node connects"),
     );
     for (mut peer, name) in [(remote, "two"), (reverse_peer, "one")] {
         assert_eq!((peer.name(), peer.state()), (name, PeerState::Connected));
         let changed = timeout(ms(20_000), peer.changed()).await;
-        changed.expect_err("neither ends what the other has opened");
+        changed.expect_err("the connection stays up");
     }
     assert_eq!((one.node.peers().len(), two.node.peers().len()), (1, 1));
-    let again = one.node.connect("two").await.expect("it is there");
+    let again = one.node.connect("two").await.expect("the node connects");
     assert_eq!(again.state(), PeerState::Connected);
 }
 
@@ -65,25 +72,33 @@ async fn failed_connect_reports_the_reason() {
     let network = MemoryNetwork::default();
     let shop = start_node(&network, "one", "shop").await;
     let bank = start_node(&network, "two", "bank").await;
-    let refused = bank.node.connect("one").await.expect_err("another cluster");
+    let refused = bank
+        .node
+        .connect("one")
+        .await
+        .expect_err("the cluster names differ");
     assert_eq!(
         refused.to_string(),
-        r#"the node one is not for this one: one is of the cluster "bank", the other of "shop""#
+        r#"handshake with node one refused: cluster names differ ("bank" and "shop")"#
     );
     let missing = shop
         .node
         .connect("three")
         .await
-        .expect_err("nobody is there");
+        .expect_err("no node listens there");
     assert!(
         matches!(missing, ConnectError::Unreachable { .. }),
         "{missing}"
     );
-    let self_dial = shop.node.connect("one").await.expect_err("it is itself");
+    let self_dial = shop
+        .node
+        .connect("one")
+        .await
+        .expect_err("a node cannot dial itself");
     assert!(
         self_dial
             .to_string()
-            .ends_with("it has the name of this node")
+            .ends_with("the address is this node's")
     );
 }
 
@@ -93,15 +108,24 @@ async fn restarted_node_does_not_revive_old_refs() {
     let counter = pair
         .remote_ref(&spawn_counter(&pair.remote.system, "sum", 1).await)
         .await;
-    pair.remote.system.shutdown().await.expect("it ends");
+    pair.remote
+        .system
+        .shutdown()
+        .await
+        .expect("the system shuts down");
     assert!(matches!(counter.terminated().await, StopReason::Stopped));
     assert_eq!(pair.peer.changed().await, PeerState::Left);
     pair.remote = start_node(&pair.network, "there", "shop").await;
-    pair.peer = pair.local.node.connect("there").await.expect("it is back");
+    pair.peer = pair
+        .local
+        .node
+        .connect("there")
+        .await
+        .expect("the restarted node accepts");
     let again = spawn_counter(&pair.remote.system, "sum", 1).await;
     let again = pair.remote_ref(&again).await;
-    assert_eq!(again.ask(Msg::Get).await.expect("an answer"), 0);
-    assert!(counter.is_stopped(), "the former one is not it");
+    assert_eq!(again.ask(Msg::Get).await.expect("the ask succeeds"), 0);
+    assert!(counter.is_stopped(), "the old reference must stay stopped");
 }
 
 #[tokio::test(start_paused = true)]
@@ -119,9 +143,13 @@ async fn unreachable_peer_is_lost_after_timeout_and_can_reconnect() {
     assert!(counter.is_stopped());
     pair.network.fail_next_dials(0);
     assert_eq!(pair.peer.changed().await, PeerState::Connected);
-    let again: ActorRef<Msg> = pair.peer.lookup("it").await.expect("it is published still");
-    assert_eq!(again.ask(Msg::Get).await.expect("an answer"), 0);
-    assert!(counter.is_stopped(), "what was lost stays so");
+    let again: ActorRef<Msg> = pair
+        .peer
+        .lookup("it")
+        .await
+        .expect("the actor is still published");
+    assert_eq!(again.ask(Msg::Get).await.expect("the ask succeeds"), 0);
+    assert!(counter.is_stopped(), "the old reference must stay stopped");
 }
 
 #[tokio::test(start_paused = true)]
@@ -137,13 +165,21 @@ async fn node_outlives_its_handle_and_leaves_with_its_system() {
     } = pair;
     drop(remote.node);
     let third = start_node(&network, "third", "shop").await;
-    let again = third.node.connect("there").await.expect("it is there");
+    let again = third
+        .node
+        .connect("there")
+        .await
+        .expect("the node connects");
     for peer in [peer, again] {
-        let counter: ActorRef<Msg> = peer.lookup("it").await.expect("it is published");
-        assert_eq!(counter.ask(Msg::Get).await.expect("an answer"), 0);
+        let counter: ActorRef<Msg> = peer.lookup("it").await.expect("the actor is published");
+        assert_eq!(counter.ask(Msg::Get).await.expect("the ask succeeds"), 0);
     }
-    remote.system.shutdown().await.expect("it ends");
-    assert!(local.node.peers().is_empty(), "it has left");
+    remote
+        .system
+        .shutdown()
+        .await
+        .expect("the system shuts down");
+    assert!(local.node.peers().is_empty(), "the peer must have left");
 }
 
 #[tokio::test]
@@ -157,7 +193,7 @@ async fn start_rejects_insecure_bind_invalid_name_and_bad_address() {
         "{invalid_name:?}"
     );
     let node = Node::builder("open", "127.0.0.1:0").start(&system).await;
-    let node = node.expect("loopback is safe");
+    let node = node.expect("loopback needs no TLS");
     let address_in_use = Node::builder("other", node.address().to_string());
     let address_in_use = address_in_use.start(&system).await;
     assert!(
@@ -173,7 +209,7 @@ async fn start_rejects_insecure_bind_invalid_name_and_bad_address() {
     let unresolved = node
         .connect(invalid_address)
         .await
-        .expect_err("nobody has that name");
+        .expect_err("the name does not resolve");
     assert!(
         unresolved.to_string().contains(invalid_address),
         "{unresolved}"
@@ -189,16 +225,24 @@ async fn reply_to_departed_peer_is_harmless() {
     let slow = counter.ask(|reply| Msg::Slow(1_000, reply));
     let shutdown = async {
         tokio::time::sleep(ms(10)).await;
-        // With an ask pending.
-        pair.local.system.shutdown().await.expect("it ends");
+        // Shut down while the ask is pending.
+        pair.local
+            .system
+            .shutdown()
+            .await
+            .expect("the system shuts down");
     };
     let (slow, ()) = tokio::join!(slow, shutdown);
     assert!(matches!(slow, Err(AskError::NodeLost)), "{slow:?}");
     tokio::time::sleep(ms(2_000)).await;
     let third = start_node(&pair.network, "third", "shop").await;
-    let peer = third.node.connect("there").await.expect("it is there");
-    let counter: ActorRef<Msg> = peer.lookup("it").await.expect("it is published");
-    assert_eq!(counter.ask(Msg::Get).await.expect("an answer"), 0);
+    let peer = third
+        .node
+        .connect("there")
+        .await
+        .expect("the node connects");
+    let counter: ActorRef<Msg> = peer.lookup("it").await.expect("the actor is published");
+    assert_eq!(counter.ask(Msg::Get).await.expect("the ask succeeds"), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -221,8 +265,12 @@ async fn mark_down_takes_effect_immediately_and_peer_can_reconnect() {
     while pair.peer.state() != PeerState::Connected {
         pair.peer.changed().await;
     }
-    let fresh = pair.peer.lookup::<Msg>("it").await.expect("it is there");
-    assert_eq!(fresh.ask(Msg::Get).await.expect("an answer"), 0);
+    let fresh = pair
+        .peer
+        .lookup::<Msg>("it")
+        .await
+        .expect("the lookup succeeds");
+    assert_eq!(fresh.ask(Msg::Get).await.expect("the ask succeeds"), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -231,14 +279,20 @@ async fn message_to_old_generation_never_reaches_the_new_one() {
     let first = spawn_counter(&pair.remote.system, "sum", 4).await;
     let old = pair.remote_ref(&first).await;
     assert!(!old.is_stopped());
-    // It ends without a word, and another one of its name is there at once.
+    // The node stops without sending `Goodbye`, and a new one with its name starts immediately.
     pair.network.fail_next_dials(u32::MAX);
     pair.network.reset_connections();
-    pair.remote.system.shutdown().await.expect("it ends");
+    pair.remote
+        .system
+        .shutdown()
+        .await
+        .expect("the system shuts down");
     pair.remote = start_node(&pair.network, "there", "shop").await;
     let next = spawn_counter(&pair.remote.system, "sum", 4).await;
     pair.remote.node.publish("it", &next);
-    old.tell(Msg::Add(1)).await.expect("it waits");
+    old.tell(Msg::Add(1))
+        .await
+        .expect("the message is buffered");
     pair.network.fail_next_dials(0);
     assert!(matches!(old.terminated().await, StopReason::NodeLost));
     let tell_result = old.tell(Msg::Add(1)).await;
@@ -246,8 +300,12 @@ async fn message_to_old_generation_never_reaches_the_new_one() {
     while pair.peer.state() != PeerState::Connected {
         pair.peer.changed().await;
     }
-    let new: ActorRef<Msg> = pair.peer.lookup("it").await.expect("it is published");
-    assert_eq!(new.ask(Msg::Get).await.expect("an answer"), 0);
+    let new: ActorRef<Msg> = pair
+        .peer
+        .lookup("it")
+        .await
+        .expect("the actor is published");
+    assert_eq!(new.ask(Msg::Get).await.expect("the ask succeeds"), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -258,17 +316,23 @@ async fn watcher_is_notified_once_even_if_the_node_is_lost() {
     let (one, two) = (one.await, two.await);
     for remote in [&one, &two] {
         let watched = Msg::Watch(pair.remote_ref(remote).await);
-        local.tell(watched).await.expect("it is there");
+        local.tell(watched).await.expect("the send succeeds");
     }
     tokio::time::sleep(ms(10)).await;
     one.kill();
     tokio::time::sleep(ms(10)).await;
-    assert_eq!(local.ask(Msg::GetRecords).await.expect("an answer"), [0]);
+    assert_eq!(
+        local.ask(Msg::GetRecords).await.expect("the ask succeeds"),
+        [0]
+    );
     let generation = pair.remote.node.generation();
     pair.local.node.mark_down("there", generation);
     two.kill();
     tokio::time::sleep(ms(20_000)).await;
-    assert_eq!(local.ask(Msg::GetRecords).await.expect("an answer"), [0, 0]);
+    assert_eq!(
+        local.ask(Msg::GetRecords).await.expect("the ask succeeds"),
+        [0, 0]
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -279,5 +343,5 @@ async fn generation_exceeds_the_configured_previous_generation() {
         .previous_generation(previous)
         .start(&System::new("there"))
         .await;
-    assert!(node.expect("it starts").generation() > previous);
+    assert!(node.expect("the node starts").generation() > previous);
 }

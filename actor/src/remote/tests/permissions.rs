@@ -1,4 +1,4 @@
-//! What nodes let each other do beside sending messages, and what goes over the control connection.
+//! Tests of remote spawn and stop permissions, the control channel and peer events.
 
 use super::*;
 use crate::remote::{ActorSpec, PeerEvent, RemoteLookupError, RemoteSpawnError};
@@ -34,14 +34,17 @@ async fn remote_spawn_requires_registration_and_trust() {
         .peer
         .spawn("sum", spec(false))
         .await
-        .expect("it starts");
-    assert_eq!(counter.ask(Msg::Get).await.expect("an answer"), 5);
+        .expect("the actor starts");
+    assert_eq!(counter.ask(Msg::Get).await.expect("the ask succeeds"), 5);
     assert!(pair.remote.system.lookup::<Msg>("sum").is_ok());
     let duplicate = pair.peer.spawn("sum", spec(false)).await;
-    let duplicate = duplicate.expect_err("there is one").to_string();
-    assert_eq!(duplicate, "the name `sum` is taken");
+    let duplicate = duplicate.expect_err("the name is in use").to_string();
+    assert_eq!(
+        duplicate,
+        "remote spawn failed on the peer: actor name `sum` is already in use by a sibling"
+    );
     let failed = pair.peer.spawn("other", spec(true)).await;
-    let failed = failed.expect_err("it fails").to_string();
+    let failed = failed.expect_err("the actor fails to start").to_string();
     assert!(failed.contains("no such sum"), "{failed}");
     pair.local.node.register_spawnable::<CounterSpec>();
     let untrusted = pair.reverse_peer().spawn("sum", spec(false)).await;
@@ -56,7 +59,7 @@ async fn message_sent_after_stop_does_not_overtake_it() {
     let pair = NodePair::new().await;
     let remote = spawn_counter(&pair.remote.system, "there", 8).await;
     let remote_ref = pair.remote_ref(&remote).await;
-    remote_ref.try_tell(Msg::Add(1)).expect("there is room");
+    remote_ref.try_tell(Msg::Add(1)).expect("the send succeeds");
     remote_ref.stop();
     let late = remote_ref.ask(Msg::Get).await;
     assert!(matches!(late, Err(AskError::Stopped)), "{late:?}");
@@ -71,17 +74,21 @@ async fn only_trusted_peer_can_stop_or_kill_actors() {
         remote_ref
             .tell(Msg::Record(number))
             .await
-            .expect("it is there");
+            .expect("the send succeeds");
     }
     remote_ref.stop();
     assert!(matches!(remote.terminated().await, StopReason::Stopped));
     let dead_letters = pair.remote.system.dead_letter_counts();
-    assert_eq!(dead_letters.total(), 0, "it had what came before");
+    assert_eq!(
+        dead_letters.total(),
+        0,
+        "messages sent before the stop must be handled"
+    );
     let remote = spawn_counter(&pair.remote.system, "again", 1).await;
     pair.remote_ref(&remote).await.kill();
     assert!(matches!(remote.terminated().await, StopReason::Killed));
 
-    // One that never ends by itself, with more waiting than there is room for.
+    // A kill must also reach a hung actor whose mailbox and window are full.
     let remote = spawn_counter(&pair.remote.system, "hung", 1).await;
     let remote_ref = pair.remote_ref(&remote).await;
     let busy = remote_ref.clone();
@@ -92,16 +99,25 @@ async fn only_trusted_peer_can_stop_or_kill_actors() {
     let killed = tokio::time::timeout(ms(1_000), remote.terminated()).await;
     assert!(matches!(killed, Ok(StopReason::Killed)), "{killed:?}");
 
-    // Nor by way of a node that is trusted.
+    // An untrusted node cannot kill an actor through a trusted relay either.
     let third = start_node(&pair.network, "third", "shop").await;
-    let third = third.node.connect("here").await.expect("it is there");
+    let third = third.node.connect("here").await.expect("the node connects");
     let remote = spawn_counter(&pair.remote.system, "last", 1).await;
     pair.local
         .node
         .publish("relayed", &pair.remote_ref(&remote).await);
-    let relayed: ActorRef<Msg> = third.lookup("relayed").await.expect("it is published");
+    let relayed: ActorRef<Msg> = third
+        .lookup("relayed")
+        .await
+        .expect("the actor is published");
     relayed.kill();
-    assert_eq!(relayed.ask(Msg::Get).await.expect("it is there"), 0);
+    assert_eq!(
+        relayed
+            .ask(Msg::Get)
+            .await
+            .expect("the actor is still running"),
+        0
+    );
 
     let local = spawn_counter(&pair.local.system, "here", 1).await;
     pair.local.node.publish("it", &local);
@@ -109,10 +125,16 @@ async fn only_trusted_peer_can_stop_or_kill_actors() {
         .reverse_peer()
         .lookup("it")
         .await
-        .expect("it is published");
+        .expect("the actor is published");
     remote_ref.stop();
     remote_ref.kill();
-    assert_eq!(remote_ref.ask(Msg::Get).await.expect("it is there"), 0);
+    assert_eq!(
+        remote_ref
+            .ask(Msg::Get)
+            .await
+            .expect("the actor is still running"),
+        0
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -130,27 +152,34 @@ async fn control_channel_has_its_own_connection_and_limits() {
     let pair = NodePair::new().await;
     let remote = spawn_counter(&pair.remote.system, "there", 1).await;
     pair.remote.node.publish_control("sum", &remote);
-    let counter: ActorRef<Msg> = pair.peer.lookup("sum").await.expect("it is published");
+    let counter: ActorRef<Msg> = pair
+        .peer
+        .lookup("sum")
+        .await
+        .expect("the actor is published");
     assert_eq!(
         pair.reverse_peer().control.association.export_count(),
         2,
-        "with the directory"
+        "expected the actor and the directory"
     );
     assert_eq!(
         pair.reverse_peer().main.association.export_count(),
         1,
-        "the directory alone"
+        "expected only the directory"
     );
     let text = |length| Msg::Text("x".repeat(length));
-    counter.tell(text(16_000)).await.expect("it fits");
+    counter
+        .tell(text(16_000))
+        .await
+        .expect("the message is within the size limit");
     let tell_result = counter.tell(text(16_400)).await;
     assert!(
         matches!(tell_result, Err(SendError::Unprocessable(_))),
         "{tell_result:?}"
     );
-    // Its places are as many as at the beginning, however quick it is.
+    // The window keeps its initial size, however fast the actor is.
     for _ in 0..1_000 {
-        counter.tell(Msg::Add(1)).await.expect("there is room");
+        counter.tell(Msg::Add(1)).await.expect("the send succeeds");
     }
     let busy = counter.clone();
     let busy = tokio::spawn(async move { busy.ask(|reply| Msg::Slow(500, reply)).await });
@@ -160,8 +189,10 @@ async fn control_channel_has_its_own_connection_and_limits() {
         sent += 1;
     }
     assert!((30..=40).contains(&sent), "{sent}");
-    busy.await.expect("no panic").expect("an answer");
-    let missing = pair.peer.lookup::<Msg>("nobody").await;
+    busy.await
+        .expect("the task does not panic")
+        .expect("the ask succeeds");
+    let missing = pair.peer.lookup::<Msg>("unknown").await;
     assert!(matches!(missing, Err(RemoteLookupError::NotFound { .. })));
     pair.remote.node.leave().await;
     assert!(matches!(
@@ -208,20 +239,27 @@ async fn subscribers_receive_peer_state_changes_in_order() {
     let local = start_node(&network, "here", "shop").await;
     let remote = start_node(&network, "there", "shop").await;
     let event_log = local.system.spawn("diary", EventLog::default).await;
-    let event_log = event_log.expect("it starts");
+    let event_log = event_log.expect("the actor starts");
     let log_ref = event_log.clone();
     let subscriber = local
         .system
         .spawn("reader", move || Subscriber(log_ref.clone()))
         .await;
     let events = local.node.events();
-    events.subscribe(&subscriber.expect("it starts"), SlowSubscriber::Wait);
-    local.node.connect("there").await.expect("it is there");
+    events.subscribe(&subscriber.expect("the actor starts"), SlowSubscriber::Wait);
+    local
+        .node
+        .connect("there")
+        .await
+        .expect("the node connects");
     network.reset_connections();
     tokio::time::sleep(ms(1_000)).await;
     remote.node.leave().await;
     tokio::time::sleep(ms(1_000)).await;
-    let logged = event_log.ask(EventLogMsg::Read).await.expect("an answer");
+    let logged = event_log
+        .ask(EventLogMsg::Read)
+        .await
+        .expect("the ask succeeds");
     let states = ["Connected", "Disconnected", "Connected", "Left"];
     assert_eq!(logged, states.map(|state| format!("there {state}")));
 }

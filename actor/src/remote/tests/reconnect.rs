@@ -1,4 +1,4 @@
-//! Connections that end under way.
+//! Tests of connections that are reset while messages are in flight.
 
 use super::*;
 
@@ -15,7 +15,7 @@ async fn each_message_is_handled_once_or_dead_lettered_across_resets() {
             counter
                 .tell(Msg::Record(sent))
                 .await
-                .expect("its node is there");
+                .expect("the send succeeds");
         }
         pair.network.reset_connections();
         let asked = counter.ask(Msg::Get).await;
@@ -25,14 +25,17 @@ async fn each_message_is_handled_once_or_dead_lettered_across_resets() {
         );
         unanswered += usize::from(asked.is_err());
     }
-    let handled = counter.ask(Msg::GetRecords).await.expect("an answer");
+    let handled = counter
+        .ask(Msg::GetRecords)
+        .await
+        .expect("the ask succeeds");
     assert!(
         handled.is_sorted_by(|previous, next| previous < next),
         "{handled:?}"
     );
     let lost = pair.local.system.dead_letter_counts().unreachable;
-    assert!(lost > 0, "the connection was cut under way");
-    // An ask that was lost is counted too.
+    assert!(lost > 0, "the resets must lose some messages");
+    // Lost asks are dead letters too.
     assert_eq!(
         handled.len() as u64 + lost,
         (sent as usize + unanswered) as u64
@@ -51,21 +54,31 @@ async fn reliable_messages_survive_connection_resets() {
             counter
                 .tell(Msg::Record(sent))
                 .await
-                .expect("its node is there");
+                .expect("the send succeeds");
         }
         pair.network.reset_connections();
-        counter.ask(Msg::Get).await.expect("an answer");
+        counter.ask(Msg::Get).await.expect("the ask succeeds");
     }
-    let handled = counter.ask(Msg::GetRecords).await.expect("an answer");
-    assert!(handled.into_iter().eq(1..=sent), "each once, and in order");
+    let handled = counter
+        .ask(Msg::GetRecords)
+        .await
+        .expect("the ask succeeds");
+    assert!(
+        handled.into_iter().eq(1..=sent),
+        "each message must be handled once, in order"
+    );
     assert_eq!(pair.local.system.dead_letter_counts().unreachable, 0);
-    assert_eq!(remote.reliable(), remote, "here nothing is lost anyhow");
+    assert_eq!(
+        remote.reliable(),
+        remote,
+        "a local reference must be unchanged"
+    );
     drop(counter);
     tokio::time::sleep(ms(100)).await;
     assert_eq!(
         pair.reverse_peer().main.association.export_count(),
         1,
-        "but for the directory"
+        "only the directory must remain exported"
     );
 }
 
@@ -78,12 +91,15 @@ async fn reply_survives_connection_reset() {
     for round in 0..40 {
         let asked = counter.clone();
         let asked = tokio::spawn(async move { asked.ask(|reply| Msg::Slow(50, reply)).await });
-        // While its handler is at it, and when the answer is on its way.
+        // Reset once while the handler runs, and once around the time of the reply.
         for wait in [20 + round / 4, 25] {
             tokio::time::sleep(ms(wait)).await;
             pair.network.reset_connections();
         }
-        asked.await.expect("no panic").expect("an answer");
+        asked
+            .await
+            .expect("the task does not panic")
+            .expect("the ask succeeds");
     }
 }
 
@@ -99,19 +115,19 @@ async fn fragmented_message_arrives_whole_or_not_at_all() {
         counter
             .tell(Msg::Text(text.clone()))
             .await
-            .expect("there is room");
+            .expect("the send succeeds");
         sent += 1;
-        // Now and then after some of its parts.
+        // Vary the timing, so that some resets happen between fragments.
         for _ in 0..round {
             tokio::task::yield_now().await;
         }
         pair.network.reset_connections();
     }
-    let arrived = counter.ask(Msg::Get).await.expect("an answer");
+    let arrived = counter.ask(Msg::Get).await.expect("the ask succeeds");
     let lost = pair.local.system.dead_letter_counts().unreachable;
     assert_eq!(arrived % 1_000_000, 0);
     assert_eq!(arrived / 1_000_000 + lost, sent);
-    assert!(arrived > 0, "what was begun is written to its end");
+    assert!(arrived > 0, "a partly sent message must be completed");
 }
 
 #[tokio::test(start_paused = true)]
@@ -124,27 +140,37 @@ async fn refs_in_undelivered_messages_are_released() {
         .await;
     let delegate = |actor: &ActorRef<Msg>| Msg::Delegate(actor.clone(), Reply::detached());
     for round in 0..50 {
-        // One of this node, one that goes home, and one that is dropped here before it is lost.
-        remote.tell(delegate(&local)).await.expect("it is there");
-        remote.tell(delegate(&remote)).await.expect("it is there");
+        // Send a local reference, one that returns to its node, and sometimes one that is dropped
+        // here before its message is lost.
+        remote
+            .tell(delegate(&local))
+            .await
+            .expect("the send succeeds");
+        remote
+            .tell(delegate(&remote))
+            .await
+            .expect("the send succeeds");
         if round % 5 == 0 {
             let other = pair.remote_ref(&transient).await;
-            remote.tell(delegate(&other)).await.expect("it is there");
+            remote
+                .tell(delegate(&other))
+                .await
+                .expect("the send succeeds");
         }
         pair.network.reset_connections();
         tokio::time::sleep(ms(100)).await;
     }
     let lost = pair.local.system.dead_letter_counts().unreachable;
-    assert!(lost > 50, "{lost} were lost");
+    assert!(lost > 50, "only {lost} messages were lost");
     assert_eq!(
         pair.peer.main.association.export_count(),
         1,
-        "but for the directory"
+        "only the directory must remain exported"
     );
     assert_eq!(
         pair.reverse_peer().main.association.export_count(),
         2,
-        "one is in use here"
+        "expected the directory and one actor in use"
     );
 }
 
@@ -160,16 +186,16 @@ async fn refs_in_refused_messages_are_released() {
             remote_ref.clone(),
             PanicOnSerde(false),
         ));
-        tell_result.await.expect("it can be written");
+        tell_result.await.expect("encoding succeeds");
     }
-    remote_ref.ask(Msg::Get).await.expect("an answer");
+    remote_ref.ask(Msg::Get).await.expect("the ask succeeds");
     assert_eq!(NodePair::lost_count(&pair.remote), 10);
     assert_eq!(
         pair.peer.main.association.export_count(),
         1,
-        "but for the directory"
+        "only the directory must remain exported"
     );
-    // One that has ended before they come.
+    // The target terminates before the message arrives.
     let late = remote_ref.ask(|reply| Msg::Delegate(local.clone(), reply));
     remote.kill();
     assert!(matches!(
@@ -203,13 +229,13 @@ async fn briefly_unreachable_peer_is_not_lost() {
     let counter = pair
         .remote_ref(&spawn_counter(&pair.remote.system, "sum", 1).await)
         .await;
-    assert_eq!(counter.ask(Msg::Get).await.expect("an answer"), 0);
+    assert_eq!(counter.ask(Msg::Get).await.expect("the ask succeeds"), 0);
     pair.network.fail_next_dials(5);
     pair.network.reset_connections();
     tokio::time::sleep(ms(10)).await;
-    // It waits here meanwhile.
-    counter.tell(Msg::Add(1)).await.expect("there is room");
-    assert_eq!(counter.ask(Msg::Get).await.expect("an answer"), 1);
+    // The message is buffered until the reconnect.
+    counter.tell(Msg::Add(1)).await.expect("the send succeeds");
+    assert_eq!(counter.ask(Msg::Get).await.expect("the ask succeeds"), 1);
     assert_eq!(pair.network.remaining_dial_failures(), 0);
 }
 
@@ -224,19 +250,22 @@ async fn only_unhandled_messages_to_lost_peer_become_dead_letters() {
     let released = pair.remote_ref(&released).await;
     let slow = |millis| Msg::Slow(millis, Reply::detached());
     for _ in 0..100 {
-        idle.tell(Msg::Add(1)).await.expect("there is room");
-        busy.tell(slow(1)).await.expect("there is room");
+        idle.tell(Msg::Add(1)).await.expect("the send succeeds");
+        busy.tell(slow(1)).await.expect("the send succeeds");
     }
-    // One is in hand, others are in the mailbox, and others before that.
+    // One message is being handled, some are in the mailbox, and the rest in the receive buffer.
     for message in [slow(60_000)].into_iter().chain((0..20).map(Msg::Add)) {
-        busy.tell(message).await.expect("there is room");
+        busy.tell(message).await.expect("the send succeeds");
     }
-    // Nobody has a reference any more to who has these three.
+    // These three messages go to an actor whose last reference is then dropped.
     for _ in 0..3 {
-        released.tell(slow(60_000)).await.expect("there is room");
+        released
+            .tell(slow(60_000))
+            .await
+            .expect("the send succeeds");
     }
     drop(released);
-    // It says so within a few seconds where nothing else is said.
+    // On an otherwise idle link, the peer reports its progress within a few seconds.
     tokio::time::sleep(ms(4_000)).await;
     pair.network.fail_next_dials(u32::MAX);
     pair.network.reset_connections();
@@ -252,10 +281,14 @@ async fn graceful_leave_does_not_dead_letter_handled_messages() {
     let remote = spawn_counter(&pair.remote.system, "sum", 8).await;
     let counter = pair.remote_ref(&remote).await;
     for _ in 0..10 {
-        counter.tell(Msg::Add(1)).await.expect("it is there");
+        counter.tell(Msg::Add(1)).await.expect("the send succeeds");
     }
-    assert_eq!(counter.ask(Msg::Get).await.expect("an answer"), 10);
-    pair.local.system.shutdown().await.expect("it ends");
+    assert_eq!(counter.ask(Msg::Get).await.expect("the ask succeeds"), 10);
+    pair.local
+        .system
+        .shutdown()
+        .await
+        .expect("the system shuts down");
     assert_eq!(pair.local.system.dead_letter_counts().total(), 0);
 }
 
@@ -264,7 +297,7 @@ async fn reconnect_time_counts_against_the_message_deadline() {
     let mut pair = NodePair::new().await;
     let remote = spawn_counter(&pair.remote.system, "sum", 8).await;
     let counter = pair.remote_ref(&remote).await;
-    // Not the time before it was sent.
+    // Time that passes before the send must not count.
     tokio::time::sleep(ms(60_000)).await;
     pair.network.fail_next_dials(u32::MAX);
     pair.network.reset_connections();
@@ -274,10 +307,10 @@ async fn reconnect_time_counts_against_the_message_deadline() {
             .tell(Msg::Add(number))
             .deadline(ms(deadline_ms))
             .await;
-        tell_result.expect("there is room");
+        tell_result.expect("the send succeeds");
     }
     tokio::time::sleep(ms(1_000)).await;
     pair.network.fail_next_dials(0);
-    assert_eq!(counter.ask(Msg::Get).await.expect("an answer"), 2);
+    assert_eq!(counter.ask(Msg::Get).await.expect("the ask succeeds"), 2);
     assert_eq!(pair.remote.system.dead_letter_counts().expired, 1);
 }

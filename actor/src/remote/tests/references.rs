@@ -1,33 +1,39 @@
-//! References and replies inside of messages, and ends that are told.
+//! Tests of actor references and replies inside messages, and of remote termination signals.
 
 use super::*;
 use crate::StopReason;
-use crate::remote::association::scope::CodecScope;
+use crate::remote::association::codec_scope::CodecScope;
 
 #[tokio::test(start_paused = true)]
 async fn ref_sent_back_to_its_node_becomes_local() {
     let pair = NodePair::new().await;
     let local = spawn_counter(&pair.local.system, "here", 4).await;
-    local.tell(Msg::Add(7)).await.expect("it is there");
+    local.tell(Msg::Add(7)).await.expect("the send succeeds");
     let remote = spawn_counter(&pair.remote.system, "there", 4).await;
     let remote_ref = pair.remote_ref(&remote).await;
-    // The reply goes there and comes back with the message for the one that is here.
+    // The reply travels to the peer and returns inside the message for the local actor.
     let response = remote_ref
         .ask(|reply| Msg::Delegate(local.clone(), reply))
         .await;
-    assert_eq!(response.expect("an answer"), 7);
+    assert_eq!(response.expect("the ask succeeds"), 7);
     assert_eq!(
-        remote_ref.ask(Msg::GetSelf).await.expect("an answer"),
+        remote_ref
+            .ask(Msg::GetSelf)
+            .await
+            .expect("the ask succeeds"),
         remote_ref
     );
     let other = pair.remote_ref(&remote).await;
-    assert_eq!(other, remote_ref, "one that is sent twice is one");
+    assert_eq!(
+        other, remote_ref,
+        "two references to one actor must be equal"
+    );
     let wire_ref = pair
         .peer
         .main
         .association
         .encode_ref(&remote_ref)
-        .expect("it can be written");
+        .expect("encoding succeeds");
     assert_eq!(
         pair.reverse_peer()
             .main
@@ -42,26 +48,29 @@ async fn remote_termination_reaches_watchers_and_senders() {
     let pair = NodePair::new().await;
     let remote = spawn_counter(&pair.remote.system, "sum", 4).await;
     let remote_ref = pair.remote_ref(&remote).await;
-    remote_ref.tell(Msg::Add(1)).await.expect("it is there");
+    remote_ref
+        .tell(Msg::Add(1))
+        .await
+        .expect("the send succeeds");
     assert!(!remote_ref.is_stopped());
     remote.stop();
     assert!(matches!(remote_ref.terminated().await, StopReason::Stopped));
     let tell_result = remote_ref.tell(Msg::Add(1)).await;
     assert!(matches!(tell_result, Err(SendError::Stopped(Msg::Add(1)))));
-    // Also of one whose end was told before anybody there knew of it.
+    // This also holds if the termination was reported before the reference was imported.
     let wire_ref = pair
         .reverse_peer()
         .main
         .association
         .encode_ref(&remote)
-        .expect("it can be written");
+        .expect("encoding succeeds");
     tokio::time::sleep(ms(10)).await;
     let late: ActorRef<Msg> = pair
         .peer
         .main
         .association
         .decode_ref(wire_ref)
-        .expect("it was lent");
+        .expect("the actor is exported");
     assert!(matches!(late.terminated().await, StopReason::Stopped));
 }
 
@@ -75,37 +84,38 @@ async fn forged_export_id_resolves_to_a_dead_ref() {
         .main
         .association
         .encode_ref(&remote_ref)
-        .expect("it can be written");
-    let crate::remote::association::references::WireRef::ReceiverHosted(mut export_id) = wire_ref
+        .expect("encoding succeeds");
+    let crate::remote::association::ref_counting::WireRef::ReceiverHosted(mut export_id) = wire_ref
     else {
-        panic!("it is an actor of the other side: {wire_ref:?}");
+        panic!("expected a receiver-hosted reference: {wire_ref:?}");
     };
     export_id.key ^= 1;
-    let guessed = crate::remote::association::references::WireRef::ReceiverHosted(export_id);
+    let guessed = crate::remote::association::ref_counting::WireRef::ReceiverHosted(export_id);
     let guessed = pair
         .reverse_peer()
         .main
         .association
         .decode_ref::<Msg>(guessed);
-    let guessed = guessed.expect("as one whose actor has ended");
+    let guessed = guessed.expect("a forged ID decodes to a stopped reference");
     assert_ne!(guessed, remote);
     guessed.kill();
     let tell_result = guessed.tell(Msg::Add(1)).await;
     assert!(matches!(tell_result, Err(SendError::Stopped(_))));
-    assert_eq!(remote_ref.ask(Msg::Get).await.expect("an answer"), 0);
+    assert_eq!(remote_ref.ask(Msg::Get).await.expect("the ask succeeds"), 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn refs_and_replies_cannot_be_serialized_outside_a_message() {
     let pair = NodePair::new().await;
     let counter = spawn_counter(&pair.remote.system, "sum", 4).await;
-    let expected = "a reference or a reply can only be written into a message to another node";
+    let expected =
+        "an actor reference or reply can only be serialized in a message to another node";
     for counter in [&pair.remote_ref(&counter).await, &counter] {
-        let error = serde_json::to_string(counter).expect_err("there is no message around it");
+        let error = serde_json::to_string(counter).expect_err("there is no codec scope");
         assert_eq!(error.to_string(), expected);
     }
     let reply = Reply::<u64>::detached();
-    let error = serde_json::to_string(&reply).expect_err("there is no message around it");
+    let error = serde_json::to_string(&reply).expect_err("there is no codec scope");
     assert_eq!(error.to_string(), expected);
 }
 
@@ -115,7 +125,10 @@ async fn reply_is_closed_when_the_asking_node_is_lost() {
     let remote = spawn_counter(&pair.remote.system, "sum", 4).await;
     let remote_ref = pair.remote_ref(&remote).await;
     let [first, second] = [(); 2].map(|()| remote_ref.ask(Msg::Callback));
-    let (first, second) = (first.await.expect("one"), second.await.expect("another"));
+    let (first, second) = (
+        first.await.expect("a reply"),
+        second.await.expect("a reply"),
+    );
     let second = second.adapt(|text: String| text.len() as u64);
     assert!(first.is_awaited() && second.is_awaited());
     let generation = pair.remote.node.generation();
@@ -132,10 +145,10 @@ async fn reply_nested_in_a_response_reaches_its_asker() {
     let counter = pair
         .remote_ref(&spawn_counter(&pair.remote.system, "sum", 4).await)
         .await;
-    let callback = counter.ask(Msg::Callback).await.expect("an answer");
+    let callback = counter.ask(Msg::Callback).await.expect("the ask succeeds");
     callback.send(7);
     tokio::time::sleep(ms(10)).await;
-    assert_eq!(counter.ask(Msg::Get).await.expect("an answer"), 7);
+    assert_eq!(counter.ask(Msg::Get).await.expect("the ask succeeds"), 7);
 }
 
 #[tokio::test(start_paused = true)]
@@ -148,10 +161,10 @@ async fn serde_panic_affects_only_its_own_message() {
         let tell_result = counter.tell(Msg::PanicOnSerde(PanicOnSerde(true))).await;
         assert!(matches!(tell_result, Err(SendError::Unprocessable(_))));
         let tell_result = counter.tell(Msg::PanicOnSerde(PanicOnSerde(false))).await;
-        tell_result.expect("it can be written");
+        tell_result.expect("encoding succeeds");
     }
-    counter.tell(Msg::Add(1)).await.expect("there is room");
-    assert_eq!(counter.ask(Msg::Get).await.expect("an answer"), 1);
+    counter.tell(Msg::Add(1)).await.expect("the send succeeds");
+    assert_eq!(counter.ask(Msg::Get).await.expect("the ask succeeds"), 1);
     assert_eq!(NodePair::lost_count(&pair.remote), 100);
 }
 
@@ -162,36 +175,40 @@ async fn export_is_released_when_peer_drops_its_last_ref() {
     let target = spawn_counter(&pair.remote.system, "there", 4).await;
     let remote = pair.remote_ref(&target).await;
     for round in 0..100 {
-        // It goes there with the message, and may come back with another one.
+        // The reference travels to the peer, and may return in another message.
         let response = remote
             .ask(|reply| Msg::Delegate(local.clone(), reply))
             .await;
-        assert_eq!(response.expect("an answer"), 0);
+        assert_eq!(response.expect("the ask succeeds"), 0);
         if round % 3 == 0 {
-            let self_ref = remote.ask(Msg::GetSelf).await.expect("an answer");
+            let self_ref = remote.ask(Msg::GetSelf).await.expect("the ask succeeds");
             remote
                 .tell(Msg::Delegate(self_ref, Reply::detached()))
                 .await
-                .expect("room");
+                .expect("the send succeeds");
         }
     }
-    // Who has handled what is looked at now and then.
+    // Released exports are swept periodically.
     tokio::time::sleep(ms(4_000)).await;
     assert_eq!(
         pair.peer.main.association.export_count(),
         1,
-        "but for the directory"
+        "only the directory must remain exported"
     );
     assert_eq!(
         pair.reverse_peer().main.association.export_count(),
         2,
-        "one is in use here"
+        "expected the directory and one actor in use"
     );
     drop(remote);
     tokio::time::sleep(ms(4_000)).await;
     assert_eq!(pair.reverse_peer().main.association.export_count(), 1);
-    let again: ActorRef<Msg> = pair.peer.lookup("it").await.expect("it is published");
-    assert_eq!(again.ask(Msg::Get).await.expect("an answer"), 0);
+    let again: ActorRef<Msg> = pair
+        .peer
+        .lookup("it")
+        .await
+        .expect("the actor is published");
+    assert_eq!(again.ask(Msg::Get).await.expect("the ask succeeds"), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -202,25 +219,28 @@ async fn reimported_ref_keeps_its_flow_control_state() {
         &pair.peer.main.association,
         &pair.reverse_peer().main.association,
     );
-    let export = || association.encode_ref(&local).expect("there is room");
+    let export = || association.encode_ref(&local).expect("encoding succeeds");
     let mut remote_ref = reverse_association
         .decode_ref::<Msg>(export())
-        .expect("it was lent");
+        .expect("the actor is exported");
     for _ in 0..5 {
-        // Its places have become many by then.
+        // Send enough to grow the window.
         for _ in 0..3_000 {
             let tell_result = remote_ref.tell(Msg::Add(1)).timeout(ms(100)).await;
-            tell_result.expect("there is room");
+            tell_result.expect("the send succeeds");
         }
-        // Another one is on its way when the last one is dropped.
+        // Another reference is in flight when the last one is dropped.
         let next = export();
         drop(remote_ref);
         tokio::time::sleep(ms(10)).await;
         remote_ref = reverse_association
             .decode_ref(next)
-            .expect("it is lent still");
+            .expect("the actor is still exported");
     }
-    assert_eq!(remote_ref.ask(Msg::Get).await.expect("an answer"), 15_000);
+    assert_eq!(
+        remote_ref.ask(Msg::Get).await.expect("the ask succeeds"),
+        15_000
+    );
     drop(remote_ref);
     tokio::time::sleep(ms(10)).await;
     assert_eq!(
@@ -232,7 +252,7 @@ async fn reimported_ref_keeps_its_flow_control_state() {
     );
 }
 
-/// Messages that are called the same as others, and have other content.
+/// An outer message type with the same name as below, but a different inner type.
 mod changed {
     use super::*;
 
@@ -269,7 +289,7 @@ impl RemoteMessage for Outer {
     const NAME: &'static str = "test/outer@1";
 }
 
-/// Takes messages and does nothing.
+/// An actor that ignores all messages.
 pub(super) struct Sink<M>(pub(super) std::marker::PhantomData<fn(M)>);
 
 impl<M: Send + 'static> Actor for Sink<M> {
@@ -283,7 +303,7 @@ impl<M: Send + 'static> Actor for Sink<M> {
 async fn sink<M: Send + 'static>(system: &System) -> ActorRef<M> {
     let name = std::any::type_name::<M>();
     let sink = system.spawn(name, || Sink(std::marker::PhantomData));
-    sink.await.expect("it starts")
+    sink.await.expect("the actor starts")
 }
 
 #[tokio::test(start_paused = true)]
@@ -292,21 +312,29 @@ async fn ref_with_mismatched_message_type_is_refused() {
     let outer = sink::<Outer>(&pair.remote.system).await;
     pair.remote.node.publish("outer", &outer);
     // Only the names of the inner message types differ.
-    let changed: ActorRef<changed::Outer> = pair.peer.lookup("outer").await.expect("it is there");
-    let same: ActorRef<Outer> = pair.peer.lookup("outer").await.expect("it is there");
+    let changed: ActorRef<changed::Outer> = pair
+        .peer
+        .lookup("outer")
+        .await
+        .expect("the lookup succeeds");
+    let same: ActorRef<Outer> = pair
+        .peer
+        .lookup("outer")
+        .await
+        .expect("the lookup succeeds");
     let inner = sink::<changed::Inner>(&pair.local.system).await;
     changed
         .tell(changed::Outer(inner))
         .await
-        .expect("there is room");
+        .expect("the send succeeds");
     let inner = sink::<Inner>(&pair.local.system).await;
-    same.tell(Outer(inner)).await.expect("there is room");
+    same.tell(Outer(inner)).await.expect("the send succeeds");
     tokio::time::sleep(ms(100)).await;
     assert_eq!(NodePair::lost_count(&pair.remote), 1);
     assert_eq!(
         pair.peer.main.association.export_count(),
         1,
-        "both are given back"
+        "both exports must be released"
     );
 }
 
@@ -316,8 +344,12 @@ async fn termination_is_reported_to_every_peer() {
     let remote = spawn_counter(&pair.remote.system, "sum", 4).await;
     let near = pair.remote_ref(&remote).await;
     let third = start_node(&pair.network, "third", "shop").await;
-    let peer = third.node.connect("there").await.expect("it is there");
-    let far: ActorRef<Msg> = peer.lookup("it").await.expect("it is published");
+    let peer = third
+        .node
+        .connect("there")
+        .await
+        .expect("the node connects");
+    let far: ActorRef<Msg> = peer.lookup("it").await.expect("the actor is published");
     remote.stop();
     for counter in [near, far] {
         assert!(matches!(counter.terminated().await, StopReason::Stopped));
@@ -334,13 +366,13 @@ async fn termination_signal_follows_all_messages_from_the_actor() {
         local
             .tell(Msg::Watch(sender.clone()))
             .await
-            .expect("it is there");
+            .expect("the send succeeds");
         let send_and_stop = Msg::SendAndStop(local.clone(), 20);
-        sender.tell(send_and_stop).await.expect("it is there");
+        sender.tell(send_and_stop).await.expect("the send succeeds");
         let reason = sender.terminated().await;
         assert!(matches!(reason, StopReason::Finished), "{reason:?}");
         tokio::time::sleep(ms(1_000)).await;
-        let notes = local.ask(Msg::GetRecords).await.expect("an answer");
+        let notes = local.ask(Msg::GetRecords).await.expect("the ask succeeds");
         assert!(notes.iter().copied().eq((1..=20).chain([0])), "{notes:?}");
     }
 }
@@ -353,13 +385,18 @@ async fn ref_can_be_forwarded_to_a_third_node() {
         .await;
     let third = start_node(&pair.network, "third", "shop").await;
     let far = spawn_counter(&third.system, "far", 4).await;
-    far.tell(Msg::Add(7)).await.expect("it is there");
+    far.tell(Msg::Add(7)).await.expect("the send succeeds");
     third.node.publish("far", &far);
-    let peer = pair.local.node.connect("third").await.expect("it is there");
-    let far: ActorRef<Msg> = peer.lookup("far").await.expect("it is published");
-    // These two nodes know nothing of each other: all goes over the one between them.
+    let peer = pair
+        .local
+        .node
+        .connect("third")
+        .await
+        .expect("the node connects");
+    let far: ActorRef<Msg> = peer.lookup("far").await.expect("the actor is published");
+    // The remote and third nodes are not connected, so the local node relays everything.
     let response = remote.ask(|reply| Msg::Delegate(far.clone(), reply)).await;
-    assert_eq!(response.expect("an answer"), 7);
+    assert_eq!(response.expect("the ask succeeds"), 7);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,18 +1,18 @@
-//! Services and topics that nodes have in common.
+//! Tests of receptionist listings and topics that are shared between nodes.
 
 use super::*;
 use crate::{ServiceKey, SlowSubscriber};
 
 static COUNTERS: ServiceKey<Msg> = ServiceKey::new("sums");
 
-/// Nodes that are all connected to the first.
+/// Starts `count` nodes and connects each to the first.
 async fn start_nodes(network: &MemoryNetwork, count: usize) -> Vec<TestNode> {
     let mut nodes = Vec::new();
     for number in 0..count {
         nodes.push(start_node(network, &format!("n{number}"), "shop").await);
     }
     for node in &nodes[1..] {
-        node.node.connect("n0").await.expect("it is there");
+        node.node.connect("n0").await.expect("the node connects");
     }
     nodes
 }
@@ -36,28 +36,35 @@ async fn shared_service_is_listed_on_all_sharing_nodes() {
         let counter = spawn_counter(&node.system, &format!("s{number}"), 4).await;
         assert!(node.system.receptionist().register(&COUNTERS, &counter));
         counters.push(counter);
-        // One after the other, in the order in which they do not all find the others.
-        node.node.share(&COUNTERS).await.expect("there is room");
-        node.node.share(&COUNTERS).await.expect("twice is once");
+        // Nodes start sharing one by one, so the earlier ones do not find the later ones at first.
+        node.node.share(&COUNTERS).await.expect("sharing starts");
+        node.node
+            .share(&COUNTERS)
+            .await
+            .expect("sharing is idempotent");
     }
     tokio::time::sleep(ms(1_000)).await;
-    // Who is not connected to another one knows nothing of it.
+    // A node sees only the actors of its direct peers.
     assert_eq!(
         listed_paths(&nodes[0]),
         ["/user/s0", "/user/s1", "/user/s2"]
     );
     assert_eq!(listed_paths(&nodes[1]), ["/user/s0", "/user/s1"]);
-    nodes[1].node.connect("n2").await.expect("it is there");
+    nodes[1]
+        .node
+        .connect("n2")
+        .await
+        .expect("the node connects");
     tokio::time::sleep(ms(1_000)).await;
     for node in &nodes {
         assert_eq!(listed_paths(node), ["/user/s0", "/user/s1", "/user/s2"]);
         for counter in node.system.receptionist().find(&COUNTERS) {
-            counter.tell(Msg::Add(1)).await.expect("it is there");
-            counter.ask(Msg::Get).await.expect("an answer");
+            counter.tell(Msg::Add(1)).await.expect("the send succeeds");
+            counter.ask(Msg::Get).await.expect("the ask succeeds");
         }
     }
     for counter in &counters {
-        assert_eq!(counter.ask(Msg::Get).await.expect("an answer"), 3);
+        assert_eq!(counter.ask(Msg::Get).await.expect("the ask succeeds"), 3);
     }
     counters[0].stop();
     nodes[1]
@@ -77,7 +84,7 @@ async fn shared_service_is_listed_on_all_sharing_nodes() {
 async fn node_advertises_only_its_local_actors() {
     let nodes = start_nodes(&MemoryNetwork::default(), 2).await;
     for node in &nodes {
-        node.node.share(&COUNTERS).await.expect("there is room");
+        node.node.share(&COUNTERS).await.expect("sharing starts");
     }
     let [first, second] = [0, 1].map(|index| nodes[index].system.receptionist());
     let counter = spawn_counter(&nodes[0].system, "sum", 4).await;
@@ -86,10 +93,13 @@ async fn node_advertises_only_its_local_actors() {
     let found = second.find(&COUNTERS).remove(0);
     first.deregister(&COUNTERS, &counter);
     tokio::time::sleep(ms(1_000)).await;
-    // As in a listing from before that is looked at only now.
+    // Simulate a stale listing that is processed late.
     assert!(second.register(&COUNTERS, &found));
     tokio::time::sleep(ms(1_000)).await;
-    assert!(listed_paths(&nodes[0]).is_empty(), "it was withdrawn");
+    assert!(
+        listed_paths(&nodes[0]).is_empty(),
+        "the actor must stay deregistered"
+    );
 }
 
 #[derive(Default)]
@@ -121,21 +131,28 @@ impl Actor for Subscriber {
 async fn shared_topic_delivers_each_message_once_per_node() {
     let network = MemoryNetwork::default();
     let nodes = start_nodes(&network, 3).await;
-    nodes[1].node.connect("n2").await.expect("it is there");
+    nodes[1]
+        .node
+        .connect("n2")
+        .await
+        .expect("the node connects");
     let mut subscribers = Vec::new();
     for node in &nodes {
         let subscriber = node.system.spawn("listener", Subscriber::default).await;
-        subscribers.push(subscriber.expect("it starts"));
-        let topic = node.system.topic::<u32>("numbers").expect("there is room");
+        subscribers.push(subscriber.expect("the actor starts"));
+        let topic = node
+            .system
+            .topic::<u32>("numbers")
+            .expect("the topic is created");
         let shared = node.node.share_topic(&topic, SlowSubscriber::Wait).await;
-        shared.expect("there is room");
+        shared.expect("sharing starts");
     }
     tokio::time::sleep(ms(1_000)).await;
     for number in 0..300 {
         let topic = nodes[number as usize / 100].system.topic::<u32>("numbers");
-        topic.expect("there is room").publish(number).await;
+        topic.expect("the topic is created").publish(number).await;
         if number == 150 {
-            network.reset_connections(); // They find together again.
+            network.reset_connections(); // The nodes reconnect automatically.
             tokio::time::sleep(ms(1_000)).await;
         }
     }
@@ -144,7 +161,7 @@ async fn shared_topic_delivers_each_message_once_per_node() {
         let mut received = subscriber
             .ask(SubscriberMsg::GetAll)
             .await
-            .expect("an answer");
+            .expect("the ask succeeds");
         for chunk in received.chunk_by(|previous, next| previous / 100 == next / 100) {
             assert!(chunk.is_sorted(), "{chunk:?}");
         }
@@ -153,7 +170,7 @@ async fn shared_topic_delivers_each_message_once_per_node() {
     }
 }
 
-/// Is never done with what it hears.
+/// An actor whose handler never returns.
 struct Stuck;
 
 impl Actor for Stuck {
@@ -169,9 +186,12 @@ async fn stuck_subscriber_does_not_block_new_peers() {
     let network = MemoryNetwork::default();
     let nodes = start_nodes(&network, 2).await;
     let share = async |node: &TestNode| {
-        let topic = node.system.topic::<u32>("numbers").expect("there is room");
+        let topic = node
+            .system
+            .topic::<u32>("numbers")
+            .expect("the topic is created");
         let shared = node.node.share_topic(&topic, SlowSubscriber::Miss).await;
-        shared.expect("there is room");
+        shared.expect("sharing starts");
         topic
     };
     let (local_topic, remote_topic) = (share(&nodes[0]).await, share(&nodes[1]).await);
@@ -179,7 +199,10 @@ async fn stuck_subscriber_does_not_block_new_peers() {
         .system
         .spawn("stuck", || Stuck)
         .mailbox(|m| m.capacity(1));
-    local_topic.subscribe(&stuck.await.expect("it starts"), SlowSubscriber::Wait);
+    local_topic.subscribe(
+        &stuck.await.expect("the actor starts"),
+        SlowSubscriber::Wait,
+    );
     tokio::time::sleep(ms(1_000)).await;
     for number in 0..5_000 {
         remote_topic.publish(number).await;
@@ -188,13 +211,13 @@ async fn stuck_subscriber_does_not_block_new_peers() {
     let late = start_node(&network, "late", "shop").await;
     share(&late).await;
     let subscriber = late.system.spawn("listener", Subscriber::default).await;
-    let subscriber = subscriber.expect("it starts");
-    late.node.connect("n0").await.expect("it is there");
+    let subscriber = subscriber.expect("the actor starts");
+    late.node.connect("n0").await.expect("the node connects");
     tokio::time::sleep(ms(1_000)).await;
     local_topic.publish(7).await;
     let received = subscriber
         .ask(SubscriberMsg::GetAll)
         .await
-        .expect("an answer");
+        .expect("the ask succeeds");
     assert_eq!(received, [7]);
 }

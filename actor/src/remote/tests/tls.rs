@@ -1,4 +1,4 @@
-//! Nodes over TCP with certificates, right ones and wrong ones.
+//! Tests of mutual TLS over TCP, with valid and invalid certificates.
 
 use std::net::IpAddr;
 
@@ -11,12 +11,12 @@ use crate::remote::transport::TestCa;
 use crate::remote::{NodeError, TlsIdentity};
 
 fn new_ca() -> TestCa {
-    TestCa::new().expect("there is randomness")
+    TestCa::new().expect("key generation succeeds")
 }
 
 fn identity(ca: &TestCa, name: &str, expiry_year: i32) -> TlsIdentity {
     let issued = ca.issue_until(name, expiry_year);
-    issued.expect("a name").identity()
+    issued.expect("valid node name").identity()
 }
 
 /// Starts with a valid certificate and then switches to `identity`, which may be invalid.
@@ -26,7 +26,7 @@ async fn start_tls_node(name: &str, identity: TlsIdentity) -> TestNode {
     identity.rotate(&self::identity(&new_ca(), name, 4000));
     let system = System::new(name);
     let node = Node::builder(name, "127.0.0.1:0").tls(identity.clone());
-    let node = node.start(&system).await.expect("it starts");
+    let node = node.start(&system).await.expect("the node starts");
     identity.rotate(&saved);
     TestNode { system, node }
 }
@@ -88,11 +88,21 @@ async fn nodes_with_the_same_ca_communicate_over_tls() {
     let target = spawn_counter(&remote.system, "sum", 64).await;
     remote.node.publish("sum", &target);
     let peer = local.node.connect(remote.node.address().to_string()).await;
-    let counter: ActorRef<Msg> = peer.expect("they fit").lookup("sum").await.expect("a sum");
+    let counter: ActorRef<Msg> = peer
+        .expect("the handshake succeeds")
+        .lookup("sum")
+        .await
+        .expect("the lookup succeeds");
     for number in 1..=1_000 {
-        counter.tell(Msg::Add(number)).await.expect("it is there");
+        counter
+            .tell(Msg::Add(number))
+            .await
+            .expect("the send succeeds");
     }
-    assert_eq!(counter.ask(Msg::Get).await.expect("an answer"), 500_500);
+    assert_eq!(
+        counter.ask(Msg::Get).await.expect("the ask succeeds"),
+        500_500
+    );
 }
 
 #[tokio::test]
@@ -107,10 +117,14 @@ async fn invalid_certificate_is_refused_in_both_directions() {
     ] {
         let remote = start_tls_node(name, identity).await;
         let error = remote.node.connect(address.clone()).await;
-        let error = error.expect_err("it is not let in").to_string();
+        let error = error
+            .expect_err("the inbound connection is refused")
+            .to_string();
         assert!(error.to_lowercase().contains("certificate"), "{error}");
         let error = local.node.connect(remote.node.address().to_string()).await;
-        let error = error.expect_err("it is not called").to_string();
+        let error = error
+            .expect_err("the outbound connection is refused")
+            .to_string();
         assert!(error.to_lowercase().contains("certificate"), "{error}");
         assert!(local.node.peers().is_empty());
     }
@@ -119,15 +133,15 @@ async fn invalid_certificate_is_refused_in_both_directions() {
 #[tokio::test]
 async fn ca_can_be_rotated_while_nodes_run() {
     let (old, new) = (new_ca(), new_ca());
-    let issue = |ca: &TestCa, name: &str| ca.issue(name).expect("a name");
+    let issue = |ca: &TestCa, name: &str| ca.issue(name).expect("valid node name");
     let [old_pem, new_pem] = [&old, &new].map(|ca| issue(ca, "node").ca_certificate);
     let both = format!("{old_pem}{new_pem}");
     let trusting_both = |ca: &TestCa, name: &str| {
         let issued = issue(ca, name);
         let identity = TlsIdentity::from_pem(issued.certificate, issued.key, both.clone());
-        identity.expect("both are certificates")
+        identity.expect("both CA certificates are valid")
     };
-    // As `Identity::renew` says it, one node after the other.
+    // Follow the steps documented on `TlsIdentity::rotate`, one node at a time.
     let steps: [&dyn Fn(&str) -> TlsIdentity; 3] = [
         &|name| trusting_both(&old, name),
         &|name| trusting_both(&new, name),
@@ -141,16 +155,20 @@ async fn ca_can_be_rotated_while_nodes_run() {
             rotated.rotate(&step(name));
             let remote = start_tls_node("there", identities[1].clone()).await;
             let connected = remote.node.connect(local.node.address()).await;
-            connected.expect("they know each other");
-            remote.system.shutdown().await.expect("it ends");
+            connected.expect("the nodes trust each other");
+            remote
+                .system
+                .shutdown()
+                .await
+                .expect("the system shuts down");
         }
     }
     let late = start_tls_node("late", issue(&old, "late").identity()).await;
     let refused = late.node.connect(local.node.address()).await;
-    refused.expect_err("nobody knows that authority any more");
+    refused.expect_err("the old CA is no longer trusted");
 }
 
-/// How many files this process may have open.
+/// Returns this process's limit on open files.
 fn max_open_files() -> usize {
     let limits = std::fs::read_to_string("/proc/self/limits").unwrap_or_default();
     let line = limits
@@ -165,25 +183,31 @@ async fn flood_of_silent_connections_does_not_block_peers() {
     let ca = new_ca();
     let remote = start_tls_node("there", identity(&ca, "there", 4000)).await;
     let address = remote.node.address();
-    // All at once, where this process may have so many.
+    // Keep as many connections open at once as the file limit allows.
     let max_open = max_open_files().saturating_sub(1_000).max(500);
     let mut silent = std::collections::VecDeque::new();
     for number in 0..10_000 {
-        silent.push_back(TcpStream::connect(address).await.expect("it listens"));
+        silent.push_back(
+            TcpStream::connect(address)
+                .await
+                .expect("the node is listening"),
+        );
         if silent.len() > max_open {
             silent.pop_front();
         }
         if number == 600 && max_open > 600 {
-            // Who says nothing gives way to others long before its time is over.
-            let mut first = silent.pop_front().expect("it is there");
+            // The oldest silent connection is evicted long before the handshake timeout.
+            let mut first = silent.pop_front().expect("the queue is not empty");
             let closed = timeout(ms(2_000), first.read(&mut [0])).await;
-            assert!(!matches!(closed.expect("at once"), Ok(1)));
+            assert!(!matches!(closed.expect("no timeout"), Ok(1)));
         }
         if number % 2_000 == 1_999 {
             let name = format!("here-{number}");
             let local = start_tls_node(&name, identity(&ca, &name, 4000)).await;
             let connected = timeout(ms(4_000), local.node.connect(address.to_string())).await;
-            connected.expect("at once").expect("it is known");
+            connected
+                .expect("no timeout")
+                .expect("the real peer connects");
         }
     }
     assert_eq!(remote.node.peers().len(), 5);
@@ -193,7 +217,7 @@ async fn flood_of_silent_connections_does_not_block_peers() {
 async fn certificate_can_be_rotated_while_the_node_runs() {
     let ca = new_ca();
     let (expired, valid) = (2000, 4000);
-    // That of who calls, and that of who is called.
+    // Expire first the dialing node's certificate, then the accepting node's.
     for years in [(expired, valid), (valid, expired)] {
         let local_identity = identity(&ca, "here", years.0);
         let remote_identity = identity(&ca, "there", years.1);
@@ -201,18 +225,18 @@ async fn certificate_can_be_rotated_while_the_node_runs() {
         let remote = start_tls_node("there", remote_identity.clone()).await;
         let address = remote.node.address().to_string();
         let refused = local.node.connect(address.clone()).await;
-        refused.expect_err("one is out of date");
+        refused.expect_err("one certificate has expired");
         local_identity.rotate(&identity(&ca, "here", valid));
         remote_identity.rotate(&identity(&ca, "there", valid));
         let connected = local.node.connect(address).await;
-        connected.expect("none is any more");
+        connected.expect("both certificates are valid");
     }
 }
 
-/// By which others reach this machine, if they do.
+/// Returns this host's non-loopback address, if it has one.
 async fn own_address() -> Option<IpAddr> {
     let socket = UdpSocket::bind("0.0.0.0:0").await.ok()?;
-    // Nothing is sent: the system only looks for the way there.
+    // No packet is sent: connecting a UDP socket only selects a route.
     socket.connect("192.0.2.1:9").await.ok()?;
     let ip = socket.local_addr().ok()?.ip();
     Some(ip).filter(|ip| !ip.is_loopback())
@@ -233,7 +257,7 @@ async fn listening_beyond_loopback_without_tls_requires_opt_in() {
     );
     start_plaintext("there", "0.0.0.0:0", true)
         .await
-        .expect("it is wanted");
+        .expect("`insecure` allows plaintext");
 }
 
 #[tokio::test]
@@ -246,12 +270,15 @@ async fn connecting_beyond_loopback_without_tls_requires_opt_in() {
     let address = format!("{ip}:{}", remote.address().port());
     let local = start_plaintext("here", "127.0.0.1:0", false)
         .await
-        .expect("it starts");
+        .expect("the node starts");
     let refused = local.connect(address.clone()).await;
-    let refused = refused.expect_err("it is another machine").to_string();
-    assert!(refused.contains("say `insecure`"), "{refused}");
+    let refused = refused.expect_err("TLS is required").to_string();
+    assert!(refused.contains("opt out with `insecure`"), "{refused}");
     let local = start_plaintext("other", "127.0.0.1:0", true)
         .await
-        .expect("it starts");
-    local.connect(address).await.expect("it is wanted");
+        .expect("the node starts");
+    local
+        .connect(address)
+        .await
+        .expect("`insecure` allows plaintext");
 }

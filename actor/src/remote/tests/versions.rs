@@ -1,4 +1,4 @@
-//! Nodes of different releases.
+//! Tests of message versioning between nodes of different releases.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -8,12 +8,14 @@ use tokio::sync::mpsc::unbounded_channel;
 use super::references::Sink;
 use super::*;
 use crate::StopReason;
-use crate::remote::association::references::WireRef;
+use crate::remote::association::codec_scope::CodecScope;
+use crate::remote::association::ref_counting::WireRef;
 use crate::remote::association::reply::{WireReply, WireStopReason};
-use crate::remote::association::scope::CodecScope;
 use crate::remote::association::{Association, AssociationConfig};
 use crate::remote::connection::Channel;
-use crate::remote::messages::directory::{DirectoryMsg, LookupFailure, SpawnFailure, Trusted};
+use crate::remote::messages::directory_protocol::{
+    DirectoryMsg, LookupFailure, SpawnFailure, Trusted,
+};
 use crate::remote::messages::golden::compare;
 use crate::remote::messages::remote_message::{TypeName, fingerprint};
 use crate::remote::node::{SenderName, SharingMsg};
@@ -21,7 +23,7 @@ use crate::remote::wire::ExportId;
 use crate::remote::{RemoteLookupError, Versions};
 use crate::testkit::Golden;
 
-/// The messages of the last release.
+/// The messages of the previous release.
 #[derive(Serialize, Deserialize)]
 enum V1 {
     Add(u32, Reply<u32>),
@@ -41,8 +43,8 @@ impl RemoteMessage for V2 {
     const NAME: &'static str = "test/tally@2";
 
     fn versions(versions: &mut Versions<Self>) {
-        versions.accept::<V1>();
-        versions.speak::<V1>();
+        versions.upgrade_from::<V1>();
+        versions.downgrade_to::<V1>();
     }
 }
 
@@ -61,12 +63,12 @@ impl TryFrom<V2> for V1 {
     fn try_from(new: V2) -> Result<Self, Self::Error> {
         match new {
             V2::Add(number, reply) => Ok(Self::Add(number as u32, reply.adapt(u64::from))),
-            V2::Fail(_) => Err("it can't fail yet"),
+            V2::Fail(_) => Err("version 1 does not support `Fail`"),
         }
     }
 }
 
-/// Of a release that knows the first one, and not the one between.
+/// A version that can be converted to `V1`, but not to `V2`.
 #[derive(Serialize, Deserialize)]
 struct V3(u32, Reply<u32>);
 
@@ -74,7 +76,7 @@ impl RemoteMessage for V3 {
     const NAME: &'static str = "test/tally@3";
 
     fn versions(versions: &mut Versions<Self>) {
-        versions.speak::<V1>();
+        versions.downgrade_to::<V1>();
     }
 }
 
@@ -84,7 +86,7 @@ impl From<V3> for V1 {
     }
 }
 
-/// Of the next release, which knows two before it.
+/// A version that can be converted to both `V2` and `V1`.
 #[derive(Serialize, Deserialize)]
 struct V4(u64, Reply<u64>);
 
@@ -92,8 +94,8 @@ impl RemoteMessage for V4 {
     const NAME: &'static str = "test/tally@4";
 
     fn versions(versions: &mut Versions<Self>) {
-        versions.speak::<V2>();
-        versions.speak::<V1>();
+        versions.downgrade_to::<V2>();
+        versions.downgrade_to::<V1>();
     }
 }
 
@@ -105,7 +107,7 @@ impl From<V4> for V2 {
 
 impl From<V4> for V1 {
     fn from(V4(..): V4) -> Self {
-        unreachable!("there is a newer one that both know")
+        unreachable!("both nodes support the newer `V2`")
     }
 }
 
@@ -143,42 +145,56 @@ impl Actor for OldTally {
 async fn message_versions_interoperate_during_rolling_upgrade() {
     let pair = NodePair::new().await;
     let new = pair.remote.system.spawn("new", || Tally(0)).await;
-    let new = new.expect("it starts");
+    let new = new.expect("the actor starts");
     pair.remote.node.publish("new", &new);
     let old = pair.remote.system.spawn("old", || OldTally(0)).await;
-    pair.remote.node.publish("old", &old.expect("it starts"));
+    pair.remote
+        .node
+        .publish("old", &old.expect("the actor starts"));
 
-    let from_v1: ActorRef<V1> = pair.peer.lookup("new").await.expect("it takes both");
-    let from_v2: ActorRef<V2> = pair.peer.lookup("new").await.expect("it takes both");
+    let from_v1: ActorRef<V1> = pair
+        .peer
+        .lookup("new")
+        .await
+        .expect("the actor accepts V1 and V2");
+    let from_v2: ActorRef<V2> = pair
+        .peer
+        .lookup("new")
+        .await
+        .expect("the actor accepts V1 and V2");
     for total in 1..=3 {
         let response = from_v1.ask(|reply| V1::Add(1, reply)).await;
-        assert_eq!(response.expect("an answer"), 2 * total - 1);
+        assert_eq!(response.expect("the ask succeeds"), 2 * total - 1);
         let response = from_v2.ask(|reply| V2::Add(1, reply)).await;
-        assert_eq!(response.expect("an answer"), u64::from(2 * total));
+        assert_eq!(response.expect("the ask succeeds"), u64::from(2 * total));
     }
     let failed = from_v1.ask(|reply| V1::Add(0, reply)).await;
-    let failed = failed.expect_err("it fails").to_string();
-    assert_eq!(failed, "its handler failed: no such sum");
+    let failed = failed.expect_err("the handler fails").to_string();
+    assert_eq!(failed, "the handler failed: no such sum");
 
     let from_v3: ActorRef<V3> = pair
         .peer
         .lookup("new")
         .await
-        .expect("both know the old ones");
+        .expect("both nodes support V1");
     let response = from_v3.ask(|reply| V3(1, reply)).await;
-    assert_eq!(response.expect("an answer"), 1);
+    assert_eq!(response.expect("the ask succeeds"), 1);
 
     let from_v4: ActorRef<V4> = pair
         .peer
         .lookup("new")
         .await
-        .expect("both know the new ones");
+        .expect("both nodes support V2");
     let response = from_v4.ask(|reply| V4(1, reply)).await;
-    assert_eq!(response.expect("an answer"), 2);
+    assert_eq!(response.expect("the ask succeeds"), 2);
 
-    let to_v1: ActorRef<V2> = pair.peer.lookup("old").await.expect("it can be written to");
+    let to_v1: ActorRef<V2> = pair
+        .peer
+        .lookup("old")
+        .await
+        .expect("the lookup falls back to V1");
     let response = to_v1.ask(|reply| V2::Add(7, reply)).await;
-    assert_eq!(response.expect("an answer"), 7);
+    assert_eq!(response.expect("the ask succeeds"), 7);
     let refused = to_v1.ask(V2::Fail).await;
     assert!(
         matches!(refused, Err(AskError::Unprocessable)),
@@ -195,15 +211,20 @@ async fn message_versions_interoperate_during_rolling_upgrade() {
 async fn repeated_lookup_by_old_version_reuses_the_export() {
     let pair = NodePair::new().await;
     let new = pair.remote.system.spawn("new", || Tally(0)).await;
-    let new = new.expect("it starts");
+    let new = new.expect("the actor starts");
     pair.remote
         .node
         .publish_prefix("new", move |_| Some(new.clone()));
     let mut found: Vec<ActorRef<V1>> = Vec::new();
     for _ in 0..10 {
-        found.push(pair.peer.lookup("new/1").await.expect("it takes both"));
+        found.push(
+            pair.peer
+                .lookup("new/1")
+                .await
+                .expect("the actor accepts V1 and V2"),
+        );
         let export_count = pair.reverse_peer().main.association.export_count();
-        assert_eq!(export_count, 2, "it, and the directory");
+        assert_eq!(export_count, 2, "expected the actor and the directory");
     }
 }
 
@@ -214,15 +235,14 @@ fn golden_check_detects_changed_messages() {
         Golden::new("src/remote/tests/golden/tally@2.txt").ask(add)
     };
     golden().ask(V2::Fail).check();
-    let changed = std::panic::catch_unwind(|| golden().check()).expect_err("one is missing");
-    let message = changed.downcast_ref::<String>().expect("it says why");
-    assert!(
-        message.contains("would not understand these messages"),
-        "{message}"
-    );
+    let changed = std::panic::catch_unwind(|| golden().check()).expect_err("a message is missing");
+    let message = changed
+        .downcast_ref::<String>()
+        .expect("the panic has a message");
+    assert!(message.contains("differ from the golden file"), "{message}");
 }
 
-/// Bodies as text, each by a name.
+/// A builder for a golden file with one labeled, hex-encoded body per line.
 struct GoldenBodies<'a> {
     association: &'a Arc<Association>,
     text: String,
@@ -232,17 +252,17 @@ impl GoldenBodies<'_> {
     fn add<M: Serialize>(&mut self, name: &str, messages: impl IntoIterator<Item = M>) {
         for message in messages {
             let (body, _) = CodecScope::new(self.association).encode(&message);
-            let body = body.expect("it can be written");
+            let body = body.expect("encoding succeeds");
             let hex: String = body.iter().map(|byte| format!("{byte:02x}")).collect();
             self.text += &format!("{name} {hex}\n");
         }
     }
 }
 
-/// One that leads nowhere.
+/// Creates an association without a link.
 fn detached_association(system: &System) -> Arc<Association> {
     let config = AssociationConfig {
-        peer_name: "other".parse().expect("a name"),
+        peer_name: "other".parse().expect("valid node name"),
         channel: Channel::Main,
         is_trusted: false,
         trace_propagator: None,
@@ -250,10 +270,10 @@ fn detached_association(system: &System) -> Arc<Association> {
     Association::new(system.environment(), config, unbounded_channel().0)
 }
 
-/// What nodes say to each other beside the messages of users.
+/// Covers the messages that nodes exchange besides user messages.
 #[tokio::test]
 async fn internal_message_encodings_match_golden_file() {
-    // An actor has the same key each time.
+    // A fixed seed makes the export keys deterministic.
     let system = System::builder("golden").seed([7; 32]).build();
     let association = detached_association(&system);
     let (type_name, error_text) = (TypeName::of::<V2>, || "no".to_owned());
@@ -290,8 +310,34 @@ async fn internal_message_encodings_match_golden_file() {
             not_spawned,
         ],
     );
+    add_replies(&mut bodies);
+    add_stop_reasons(&mut bodies);
+    let export_id = ExportId {
+        number: 3,
+        key: 200,
+    };
+    let sender_hosted =
+        WireRef::SenderHosted(export_id, "/user/it".to_owned(), fingerprint::<V2>());
+    bodies.add(
+        "reference",
+        [sender_hosted, WireRef::ReceiverHosted(export_id)],
+    );
+    let receiver = system.spawn("sharer", || Sink::<SharingMsg<u64>>(PhantomData));
+    let join = SharingMsg::Join(
+        SenderName::default(),
+        receiver.await.expect("the actor starts"),
+    );
+    bodies.add(
+        "sharing",
+        [join, SharingMsg::Update(SenderName::default(), 7)],
+    );
+    compare("src/remote/tests/golden/nodes.txt".as_ref(), &bodies.text);
+}
+
+/// Adds a successful reply and one reply for each ask error.
+fn add_replies(bodies: &mut GoldenBodies<'_>) {
     let errors = [
-        AskError::Failed(Failure::message(error_text())),
+        AskError::Failed(Failure::message("no".to_owned())),
         AskError::Killed,
         AskError::NoReply,
         AskError::Stopped,
@@ -305,33 +351,19 @@ async fn internal_message_encodings_match_golden_file() {
     ];
     let replies = errors.map(|error| WireReply::from(Err(error)));
     bodies.add("answer", [WireReply::Value(7)].into_iter().chain(replies));
+}
+
+fn add_stop_reasons(bodies: &mut GoldenBodies<'_>) {
     let reasons = [
         StopReason::Stopped,
         StopReason::Finished,
         StopReason::Killed,
-        StopReason::Failed(Failure::message(error_text())),
+        StopReason::Failed(Failure::message("no".to_owned())),
         StopReason::Abandoned,
         StopReason::NodeLost,
     ];
     for reason in reasons {
-        let bytes = postcard::to_stdvec(&WireStopReason::from(reason)).expect("it is plain data");
+        let bytes = postcard::to_stdvec(&WireStopReason::from(reason)).expect("encoding succeeds");
         bodies.text += &format!("end {bytes:02x?}\n");
     }
-    let export_id = ExportId {
-        number: 3,
-        key: 200,
-    };
-    let sender_hosted =
-        WireRef::SenderHosted(export_id, "/user/it".to_owned(), fingerprint::<V2>());
-    bodies.add(
-        "reference",
-        [sender_hosted, WireRef::ReceiverHosted(export_id)],
-    );
-    let receiver = system.spawn("sharer", || Sink::<SharingMsg<u64>>(PhantomData));
-    let join = SharingMsg::Join(SenderName::default(), receiver.await.expect("it starts"));
-    bodies.add(
-        "sharing",
-        [join, SharingMsg::Update(SenderName::default(), 7)],
-    );
-    compare("src/remote/tests/golden/nodes.txt".as_ref(), &bodies.text);
 }

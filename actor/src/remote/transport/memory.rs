@@ -1,4 +1,9 @@
-//! Streams within one process, which a test can cut.
+//! [`MemoryNetwork`]: an in-process transport with fault injection.
+//!
+//! # Design
+//!
+//! Node generations come from a counter in the network instead of the wall clock, so that a seed
+//! reproduces a run exactly.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,9 +17,11 @@ use tokio::task::JoinSet;
 use super::{ByteStream, Handshake, Listener, OpenedStream, Transport};
 use crate::sync::Mutex;
 
-/// A network within one process, for tests of several nodes: it needs no ports, works in virtual
-/// time, and can be cut. Nodes are put on it by [`NodeBuilder::over`](crate::remote::NodeBuilder),
-/// and reach each other by whatever text they are bound to.
+/// An in-process network for tests with several nodes.
+///
+/// It needs no ports, works in virtual time, and can inject connection failures. Attach nodes with
+/// [`NodeBuilder::with_network`](crate::remote::NodeBuilder::with_network); any string can serve as
+/// an address.
 ///
 /// ```
 /// use std::time::Duration;
@@ -28,15 +35,17 @@ use crate::sync::Mutex;
 /// # impl Counter { #[message] fn add(&mut self, n: u64) -> u64 { self.0 += n; self.0 } }
 /// testkit::run(7, async |shop| {
 ///     let (network, till) = (MemoryNetwork::default(), System::new("till"));
-///     let there = Node::builder("shop-1", "shop").with_network(&network).start(&shop).await.unwrap();
-///     there.publish("counter", &shop.spawn("counter", Counter::default).await.unwrap());
+///     let server = Node::builder("shop-1", "shop").with_network(&network);
+///     let server = server.start(&shop).await.unwrap();
+///     server.publish("counter", &shop.spawn("counter", Counter::default).await.unwrap());
 ///
-///     let here = Node::builder("till-1", "till").with_network(&network).start(&till).await.unwrap();
-///     let mut peer = here.connect("shop").await.unwrap();
+///     let client = Node::builder("till-1", "till").with_network(&network);
+///     let client = client.start(&till).await.unwrap();
+///     let mut peer = client.connect("shop").await.unwrap();
 ///     let counter: ActorRef<CounterMsg> = peer.lookup("counter").await.unwrap();
 ///     assert_eq!(counter.add(3).await.unwrap(), 3);
 ///
-///     network.reset_connections(); // It is connected again in no time.
+///     network.reset_connections(); // The nodes reconnect automatically.
 ///     assert_eq!(peer.changed().await, PeerState::Disconnected);
 ///     assert_eq!(counter.add(3).await.unwrap(), 6);
 /// });
@@ -45,20 +54,20 @@ use crate::sync::Mutex;
 pub struct MemoryNetwork {
     state: Arc<Mutex<State>>,
     links: Arc<dyn LinkModel>,
-    /// The address of the node that calls others.
+    /// The address of the node that dials through this handle.
     local_address: Arc<str>,
 }
 
-/// What lies between the nodes of a network.
+/// A model of the latency and faults of the links between hosts.
 pub(crate) trait LinkModel: Send + Sync {
-    /// Ends when one node hears that another one calls.
+    /// Returns a future that completes when a connection attempt from `from` reaches `to`.
     fn connect_delay(&self, from: &str, to: &str) -> BoxFuture<'static, ()>;
 
-    /// Joins the two ends of a stream that one node has opened to another, until it is over.
+    /// Returns a future that copies data between the two `ends` of a connection until it closes.
     fn relay(&self, from: &str, to: &str, ends: [DuplexStream; 2]) -> BoxFuture<'static, ()>;
 }
 
-/// Wires that take no time, and on which nothing happens.
+/// A simulated network without latency or faults.
 struct IdealLinks;
 
 #[derive(Default)]
@@ -66,12 +75,13 @@ struct State {
     listeners: BTreeMap<String, UnboundedSender<(OpenedStream, String)>>,
     /// Simulated DNS records.
     dns_records: BTreeMap<String, Vec<String>>,
-    /// The host of each reassigned address. Faults apply to hosts.
+    /// The simulated machine behind each reassigned address. Injected faults apply to machines, not
+    /// to addresses.
     hosts: BTreeMap<String, String>,
-    /// How many lives of nodes have begun.
+    /// The number of node starts so far.
     last_generation: u64,
     streams: JoinSet<()>,
-    /// How often no stream can be had.
+    /// The number of upcoming dials that will fail.
     dials_to_fail: u32,
 }
 
@@ -84,7 +94,7 @@ impl State {
     }
 }
 
-/// The bytes that are under way in one direction, at each end.
+/// The buffer size at each end of a connection, in bytes per direction.
 const BUFFER_SIZE: usize = 4_096;
 
 impl MemoryNetwork {
@@ -106,7 +116,7 @@ impl MemoryNetwork {
             .insert(address.to_owned(), host.to_owned());
     }
 
-    /// The same network, as the node at that address sees it.
+    /// Returns a handle to the same network that dials from `address`.
     pub(in crate::remote) fn with_local_address(&self, address: &str) -> Self {
         Self {
             local_address: address.into(),
@@ -123,8 +133,7 @@ impl MemoryNetwork {
         MemoryListener(receiver)
     }
 
-    /// What a clock shows when a node begins: later than for all that began before it, and the same
-    /// in each run.
+    /// Returns a deterministic substitute for a node's start time, greater than all earlier ones.
     pub(in crate::remote) fn next_generation(&self) -> u64 {
         let mut state = self.state.lock();
         state.last_generation += 1;
@@ -144,24 +153,24 @@ impl MemoryNetwork {
             .insert(name.to_owned(), addresses);
     }
 
-    /// Ends all connections, with what is under way.
+    /// Resets all connections, dropping any data in transit.
     pub fn reset_connections(&self) {
         self.state.lock().streams.abort_all();
     }
 
-    /// Lets the next attempts to connect fail: so many, or all with `u32::MAX` until this is set to
-    /// 0.
+    /// Makes the next `attempts` connection attempts fail. Pass `u32::MAX` to fail all attempts,
+    /// and 0 to stop failing them.
     pub fn fail_next_dials(&self, attempts: u32) {
         self.state.lock().dials_to_fail = attempts;
     }
 
-    /// How many of them are left.
+    /// Returns the number of upcoming dials that will still fail.
     #[cfg(test)]
     pub(in crate::remote) fn remaining_dial_failures(&self) -> u32 {
         self.state.lock().dials_to_fail
     }
 
-    /// Opens a stream to a node that hears of it now.
+    /// Connects to the listener at `address` without delay.
     fn open(&self, address: &str) -> io::Result<OpenedStream> {
         let state = &mut *self.state.lock();
         let (client, client_side) = duplex(BUFFER_SIZE);
@@ -205,7 +214,7 @@ impl LinkModel for IdealLinks {
         [mut client_side, mut server_side]: [DuplexStream; 2],
     ) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            // Either end may go first.
+            // An error only means that one end was closed first.
             let _ = copy_bidirectional(&mut client_side, &mut server_side).await;
         })
     }
@@ -243,7 +252,7 @@ fn unverified_stream(stream: impl ByteStream + 'static) -> OpenedStream {
     }
 }
 
-/// An address that is listened at.
+/// A listener on a [`MemoryNetwork`].
 pub(in crate::remote) struct MemoryListener(UnboundedReceiver<(OpenedStream, String)>);
 
 impl Listener for MemoryListener {

@@ -1,4 +1,4 @@
-//! How nodes reach each other: the port [`Transport`], over TCP and in memory.
+//! The [`Transport`] abstraction, with TCP and in-memory implementations.
 
 #[cfg(any(test, feature = "testkit"))]
 pub(super) mod memory;
@@ -17,7 +17,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 pub use test_ca::{IssuedCertificate, TestCa};
 pub use tls::{IdentityError, TlsIdentity};
 
-/// Opens streams of bytes to other nodes.
+/// A way to open byte streams to other nodes.
 pub(super) trait Transport: Send + Sync {
     /// Returns the endpoints that `address` currently resolves to.
     fn resolve(&self, address: &str) -> BoxFuture<'static, io::Result<Vec<String>>>;
@@ -26,25 +26,25 @@ pub(super) trait Transport: Send + Sync {
     fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<OpenedStream>>;
 }
 
-/// Takes the streams that other nodes open.
+/// A source of inbound streams from other nodes.
 pub(super) trait Listener: Send {
-    /// The next one, whose handshake is still to be done: that can take the other side long.
-    /// Also returns the remote host.
+    /// Accepts the next connection. Returns the remote host and the transport handshake, which the
+    /// caller runs separately because the peer can delay it.
     fn accept(&mut self) -> BoxFuture<'_, io::Result<(Handshake, String)>>;
 }
 
 pub(super) type Handshake = BoxFuture<'static, io::Result<OpenedStream>>;
 
-/// A stream to another node, and whether its name can be believed.
+/// A stream to a peer, with the means to authenticate the peer's name.
 pub(super) struct OpenedStream {
     pub(super) stream: Box<dyn ByteStream>,
     pub(super) verify_name: NameVerifier,
 }
 
-/// Says whether the other side is the node of that name.
+/// A function that fails unless the peer is authenticated as the given node.
 pub(super) type NameVerifier = Box<dyn FnOnce(&NodeName) -> io::Result<()> + Send>;
 
-/// A stream of bytes to another node, which keeps order.
+/// An ordered, bidirectional byte stream.
 pub(super) trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}

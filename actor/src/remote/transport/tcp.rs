@@ -1,4 +1,4 @@
-//! TCP, with mutual TLS unless that was given up.
+//! The TCP transport, with optional mutual TLS.
 
 use std::io;
 use std::net::SocketAddr;
@@ -10,16 +10,16 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::{Handshake, Listener, OpenedStream, TlsIdentity, Transport};
 
-/// Where to call a node that says it has this address.
+/// A function that translates a peer's address into the address to dial.
 pub(in crate::remote) type AddressMapper = Arc<dyn Fn(&str) -> String + Send + Sync>;
 
-const TLS_REQUIRED: &str = "without TLS anybody on the way to another machine could read all messages: \
-                        give the node a `tls` identity, or say `insecure`";
+const TLS_REQUIRED: &str = "cannot connect to a non-loopback address without TLS: configure an \
+                            identity with `tls`, or opt out with `insecure`";
 
-/// Opens streams over TCP.
+/// A transport that dials over TCP.
 pub(in crate::remote) struct TcpTransport {
     pub(in crate::remote) identity: Option<TlsIdentity>,
-    /// Whether it may call other machines without an identity.
+    /// Whether non-loopback addresses may be dialed without TLS.
     pub(in crate::remote) is_insecure: bool,
     pub(in crate::remote) map_address: AddressMapper,
 }
@@ -58,7 +58,7 @@ impl Transport for TcpTransport {
     }
 }
 
-/// A TCP port that is listened on.
+/// A TCP listener that performs the TLS handshake if it has an identity.
 pub(in crate::remote) struct TcpAcceptor {
     listener: TcpListener,
     identity: Option<TlsIdentity>,
@@ -99,7 +99,7 @@ impl Listener for TcpAcceptor {
     }
 }
 
-/// Without TLS whoever says a name is believed.
+/// Wraps a stream without TLS, on which any claimed node name is accepted.
 fn plaintext_stream(stream: TcpStream) -> OpenedStream {
     OpenedStream {
         stream: Box::new(stream),

@@ -1,4 +1,4 @@
-//! [`Authority`]: certificates of a cluster that is only tried out.
+//! [`TestCa`]: a certificate authority for tests and development.
 
 use std::fmt;
 
@@ -8,8 +8,8 @@ use rcgen::{
 
 use super::TlsIdentity;
 
-/// An authority that issues certificates to nodes, for tests and for development: its key is in
-/// memory, and gone with it.
+/// A certificate authority (CA) that issues node certificates for tests and development. Its key
+/// exists only in memory and is lost when it is dropped.
 ///
 /// ```
 /// use greenroom::System;
@@ -18,32 +18,32 @@ use super::TlsIdentity;
 ///
 /// # #[tokio::main]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let authority = TestCa::new()?;
+/// let ca = TestCa::new()?;
 /// let system = System::new("shop");
-/// let node = Node::builder("shop-1", "127.0.0.1:0").tls(authority.issue("shop-1")?.identity());
+/// let node = Node::builder("shop-1", "127.0.0.1:0").tls(ca.issue("shop-1")?.identity());
 /// node.start(&system).await?;
 /// # system.shutdown().await?;
 /// # Ok(()) }
 /// ```
 pub struct TestCa(CertifiedIssuer<'static, KeyPair>);
 
-/// What a node needs to be one of the cluster, as PEM: to hand out, or to write to files.
+/// The PEM-encoded credentials of one node, to pass to the node or write to files.
 #[derive(Clone)]
 pub struct IssuedCertificate {
-    /// Its certificate.
+    /// The node's certificate.
     pub certificate: String,
-    /// Its private key.
+    /// The node's private key.
     pub key: String,
-    /// The certificate of the authority.
+    /// The certificate of the issuing CA.
     pub ca_certificate: String,
 }
 
 impl TestCa {
-    /// One with a key of its own.
+    /// Creates a self-signed CA with a new key.
     ///
     /// # Errors
     ///
-    /// When the operating system has no randomness to give.
+    /// Returns an error if the operating system cannot provide randomness for the key.
     pub fn new() -> Result<Self, Error> {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -53,16 +53,17 @@ impl TestCa {
         )?))
     }
 
-    /// A certificate for the node of that name.
+    /// Issues a certificate for the node named `node`.
     ///
     /// # Errors
     ///
-    /// When no certificate can hold the name, or as of [`new`](Self::new).
+    /// Returns an error if `node` is not a valid name for a certificate, or if key generation
+    /// fails.
     pub fn issue(&self, node: &str) -> Result<IssuedCertificate, Error> {
         self.issue_until(node, 4_000)
     }
 
-    /// One that is valid until that year.
+    /// Issues a certificate that expires on January 1 of `year`.
     pub(crate) fn issue_until(&self, node: &str, year: i32) -> Result<IssuedCertificate, Error> {
         let mut params = CertificateParams::new([node.to_owned()])?;
         params.not_after = date_time_ymd(year, 1, 1);
@@ -76,15 +77,15 @@ impl TestCa {
 }
 
 impl IssuedCertificate {
-    /// The same, ready for a node.
+    /// Returns a [`TlsIdentity`] built from these credentials.
     ///
     /// # Panics
     ///
-    /// When the texts were changed to what is no certificate.
+    /// Panics if the fields were modified and no longer hold valid certificates and a matching key.
     #[must_use]
     pub fn identity(&self) -> TlsIdentity {
         let identity = TlsIdentity::from_pem(&self.certificate, &self.key, &self.ca_certificate);
-        identity.expect("what was issued together fits")
+        identity.expect("the issued certificates and key are valid")
     }
 }
 
@@ -94,7 +95,7 @@ impl fmt::Debug for TestCa {
     }
 }
 
-/// Without the key.
+/// Omits the private key.
 impl fmt::Debug for IssuedCertificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("IssuedCertificate")

@@ -1,4 +1,4 @@
-//! [`Identity`]: by what nodes know each other.
+//! [`TlsIdentity`]: mutual TLS authentication between nodes.
 
 use std::fmt;
 use std::io;
@@ -25,17 +25,17 @@ use tokio_rustls::rustls::{
 use super::NameVerifier;
 use crate::sync::Mutex;
 
-/// What a node shows to others, and what it wants to see of them: a certificate with its key, and
-/// the authority that issued those of the cluster.
+/// A node's credentials for mutual TLS: its certificate and private key, and the certificate
+/// authority (CA) of the cluster.
 ///
-/// A node is who its certificate says: the node's name has to be among the names in it. Others are
-/// refused, whoever has issued theirs, and so is a certificate that is out of date. Connections are
-/// TLS 1.3.
+/// Connections use TLS 1.3. A peer is refused unless its certificate was issued by the cluster's
+/// CA, has not expired, and lists the peer's node name.
 ///
-/// A node validates its own certificate when it starts. The certificate needs the node's name as a DNS
-/// subject alternative name and, if it restricts extended key usage, both `serverAuth` and `clientAuth`.
+/// A node validates its own certificate when it starts. The certificate needs the node's name as a
+/// DNS subject alternative name and, if it restricts extended key usage, both `serverAuth` and
+/// `clientAuth`.
 ///
-/// Clones are one identity: to [renew](Self::renew) one renews all, while nodes run.
+/// Clones share their credentials, so [`rotate`](Self::rotate) also updates running nodes.
 ///
 /// ```no_run
 /// use std::fs::read;
@@ -51,8 +51,9 @@ use crate::sync::Mutex;
 /// };
 /// let identity = load()?;
 /// let system = System::new("shop");
-/// let node = Node::builder("shop-1", "0.0.0.0:7401").tls(identity.clone()).start(&system).await?;
-/// // Whenever there is a new certificate:
+/// let node = Node::builder("shop-1", "0.0.0.0:7401").tls(identity.clone());
+/// let node = node.start(&system).await?;
+/// // After the certificate files have been renewed:
 /// identity.rotate(&load()?);
 /// # let _ = node;
 /// # Ok(()) }
@@ -69,37 +70,40 @@ struct TlsConfigs {
     client_verifier: Arc<dyn ClientCertVerifier>,
 }
 
-/// What is wrong with an [`Identity`].
+/// The error of [`TlsIdentity::from_pem`].
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum IdentityError {
-    /// A text is no PEM, or holds no such thing.
-    #[error("the {input} can't be read: {error}")]
+    /// An input is not valid PEM or lacks the expected section.
+    #[error("failed to parse the {input} PEM: {error}")]
     Pem {
-        /// Which text.
+        /// The input that failed to parse: `certificate`, `key` or `CA`.
         input: &'static str,
-        /// Why not.
+        /// The underlying parse error.
+        #[source]
         error: pem::Error,
     },
-    /// There is no certificate in it.
-    #[error("there is no certificate in the {0}")]
+    /// The named input contains no certificate.
+    #[error("the {0} PEM contains no certificate")]
     NoCertificate(&'static str),
-    /// The key is not that of the certificate, or of a kind that is not known.
-    #[error("the certificate and the key can't be used: {0}")]
+    /// The key does not match the certificate or is of an unsupported type.
+    #[error("invalid certificate or private key: {0}")]
     InvalidCertificateOrKey(#[from] rustls::Error),
-    /// The authority can't be one.
-    #[error("the authority can't be used: {0}")]
+    /// The CA certificates cannot be used as trust anchors.
+    #[error("invalid CA certificate: {0}")]
     InvalidCa(#[from] VerifierBuilderError),
 }
 
 impl TlsIdentity {
-    /// Reads PEM: the node's certificate, with those between it and the authority; its private key;
-    /// and the certificates of the cluster's authority, of which there may be several while one
-    /// replaces another.
+    /// Creates an identity from PEM data.
+    ///
+    /// `certificate` is the node's certificate followed by any intermediates, and `key` is its
+    /// private key. `ca_certificates` holds the cluster's CA certificate, or several during a CA
+    /// rotation.
     ///
     /// # Errors
     ///
-    /// [`IdentityError`], with which of the three can't be used and why.
+    /// Returns [`IdentityError`] if any of the three inputs is invalid.
     pub fn from_pem(
         certificate: impl AsRef<[u8]>,
         key: impl AsRef<[u8]>,
@@ -112,7 +116,7 @@ impl TlsIdentity {
             error,
         })?;
         let mut roots = RootCertStore::empty();
-        for root in parse_certificates("authority", ca_certificates.as_ref())? {
+        for root in parse_certificates("CA", ca_certificates.as_ref())? {
             roots.add(root)?;
         }
         let (roots, provider) = (Arc::new(roots), Arc::new(aws_lc_rs::default_provider()));
@@ -123,7 +127,7 @@ impl TlsIdentity {
             .with_protocol_versions(&[&TLS13])?
             .with_client_cert_verifier(Arc::clone(&client_verifier))
             .with_single_cert(chain.clone(), key.clone_key())?;
-        // Who comes back shows its certificate again, which may be out of date by then.
+        // Disable resumption, so that each reconnect rechecks a certificate that may have expired.
         server.send_tls13_tickets = 0;
         let server_verifier = Arc::new(ClusterCertVerifier {
             roots,
@@ -144,11 +148,11 @@ impl TlsIdentity {
         }))))
     }
 
-    /// Shows and wants to see from the next connection on what another identity does. Connections
-    /// that there are go on.
+    /// Replaces the certificate, key and trusted CAs with those of `replacement`. Only new
+    /// connections are affected; existing ones stay open.
     ///
-    /// To replace an authority, renew all nodes three times: first with both authorities, then with
-    /// certificates of the new one, then with the new one alone.
+    /// To replace the CA, rotate all nodes three times: first to trust both CAs, then to use
+    /// certificates from the new CA, and finally to trust only the new CA.
     pub fn rotate(&self, replacement: &Self) {
         let configs = replacement.0.lock().clone();
         let previous = std::mem::replace(&mut *self.0.lock(), configs);
@@ -185,17 +189,17 @@ impl TlsIdentity {
         Arc::clone(&self.0.lock().client)
     }
 
-    /// Whom a connection leads to is not known before the other side has said its name.
+    /// Returns a dummy server name, because the peer's name is known only after its preamble.
     pub(super) fn placeholder_server_name(&self) -> ServerName<'static> {
         ServerName::IpAddress(Ipv4Addr::UNSPECIFIED.into())
     }
 
-    /// Believes the names in the certificate that the other side has shown.
+    /// Returns a verifier that accepts only the names in the peer's leaf certificate.
     pub(super) fn name_verifier(certificates: Option<&[CertificateDer<'_>]>) -> NameVerifier {
         let leaf = certificates.and_then(|chain| chain.first());
         let leaf = leaf.map(|certificate| certificate.clone().into_owned());
         Box::new(move |name| {
-            let leaf = leaf.ok_or_else(|| io::Error::other("it has shown no certificate"))?;
+            let leaf = leaf.ok_or_else(|| io::Error::other("the peer sent no certificate"))?;
             let certificate = ParsedCertificate::try_from(&leaf).map_err(io::Error::other)?;
             let name = ServerName::try_from(name.as_str()).map_err(io::Error::other)?;
             verify_server_name(&certificate, &name).map_err(io::Error::other)
@@ -221,7 +225,8 @@ fn parse_certificates(
     }
 }
 
-/// Takes every server whose certificate is the cluster's. Which node it is is asked afterwards.
+/// A verifier that accepts any server certificate issued by the cluster's CA. The node name is
+/// verified later, after the preamble.
 #[derive(Debug)]
 struct ClusterCertVerifier {
     roots: Arc<RootCertStore>,

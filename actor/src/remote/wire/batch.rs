@@ -1,12 +1,12 @@
-//! Bundles: messages to one actor that travel in one parcel.
+//! The encoding of batches: messages for one actor that are sent in one packet.
 
 use super::MessageMetadata;
 use crate::remote::flow_control::{Credit, MAX_WINDOW};
 
-/// The most bytes that stand before a message: three numbers of 64 bits, and a few cases.
+/// The maximum size of an entry's header in bytes: three 64-bit varints and a few tags.
 pub(in crate::remote) const MAX_ENTRY_HEADER_SIZE: usize = 40;
 
-/// One message of a bundle.
+/// One message in a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::remote) struct BatchEntry<'a> {
     pub(in crate::remote) metadata: Option<MessageMetadata>,
@@ -14,24 +14,24 @@ pub(in crate::remote) struct BatchEntry<'a> {
 }
 
 impl BatchEntry<'_> {
-    /// Puts it behind those that are in a bundle, and says how many bytes that takes.
+    /// Appends the entry to `batch` and returns its encoded size in bytes.
     pub(in crate::remote) fn encode(&self, batch: &mut Vec<u8>) -> u64 {
         let start = batch.len();
         batch.reserve(MAX_ENTRY_HEADER_SIZE + self.body.len());
         let entry_header = postcard::to_io(&(&self.metadata, self.body.len()), &mut *batch);
-        entry_header.expect("memory takes all");
+        entry_header.expect("writing to a `Vec` cannot fail");
         batch.extend_from_slice(self.body);
         (batch.len() - start) as u64
     }
 }
 
-/// The messages of a bundle, up to the first that is none, each with the bytes that it takes.
+/// Returns the entries of `batch` with their encoded sizes, stopping at the first invalid one.
 pub(in crate::remote) fn decode_batch(
     mut batch: &[u8],
 ) -> impl Iterator<Item = (BatchEntry<'_>, u64)> {
     std::iter::from_fn(move || {
         let (metadata, rest) = match batch {
-            // A plain tell, as most are.
+            // Fast path for the common case: a tell without metadata.
             [0, rest @ ..] => (None, rest),
             _ => postcard::take_from_bytes(batch).ok()?,
         };
@@ -42,8 +42,8 @@ pub(in crate::remote) fn decode_batch(
     })
 }
 
-/// How much is in a bundle, if it is one: messages and nothing else, at least one, and no more than
-/// an actor can have places.
+/// Returns the credit that `batch` consumes, or `None` unless it consists of exactly 1 to
+/// [`MAX_WINDOW`] valid entries.
 pub(in crate::remote) fn measure_batch(batch: &[u8]) -> Option<Credit> {
     let mut total = Credit::ZERO;
     for (_, size) in decode_batch(batch).take(MAX_WINDOW as usize) {

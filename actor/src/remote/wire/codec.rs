@@ -1,4 +1,9 @@
-//! Frames as bytes, and back.
+//! Encoding and decoding of frames.
+//!
+//! # Design
+//!
+//! An invalid frame header closes the connection, because nothing after it can be trusted. A
+//! message body that cannot be decoded fails only that message.
 
 use std::sync::Arc;
 
@@ -12,17 +17,17 @@ use crate::remote::session::{
     DuplicateName, Frame, HandshakeRefusal, Hello, NodeIdentity, ProtocolVersions, Resume,
 };
 
-/// Bytes that are no frame.
+/// The error for bytes that are not a valid frame.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub(in crate::remote) enum FrameDecodeError {
-    #[error("no frame begins so: {0}")]
-    InvalidHeader(postcard::Error),
-    #[error("{0}")]
-    InvalidNodeName(greenroom_machine::InvalidNodeName),
+    #[error("invalid frame header: {0}")]
+    InvalidHeader(#[source] postcard::Error),
+    #[error("invalid handshake frame: {0}")]
+    InvalidNodeName(#[source] greenroom_machine::InvalidNodeName),
 }
 
-/// The head of a frame as it is written. New kinds and new fields come at the end, so that a number
-/// never changes its meaning.
+/// The wire form of a frame header. The encoding is positional, so add new variants and fields only
+/// at the end.
 #[derive(Debug, Serialize, Deserialize)]
 enum WireFrame<'a> {
     #[serde(borrow)]
@@ -57,33 +62,31 @@ enum WireRefusal<'a> {
     DuplicateName(Box<DuplicateName>),
 }
 
-/// Writes a frame, without its length.
+/// Appends `frame` to `dst`, without a length prefix.
 pub(in crate::remote) fn encode(frame: &Frame<Packet>, dst: &mut BytesMut) {
     let (wire_frame, body) = match frame {
         Frame::Hello(hello) => (WireFrame::Hello(hello.into()), None),
         Frame::Refused(refusal) => (WireFrame::Refused(refusal.into()), None),
-        Frame::Packet(Packet {
-            header: head, body, ..
-        }) => (WireFrame::Packet(*head), Some(body)),
+        Frame::Packet(Packet { header, body, .. }) => (WireFrame::Packet(*header), Some(body)),
         Frame::Ack(ack_seq) => (WireFrame::Ack(*ack_seq), None),
         Frame::Heartbeat => (WireFrame::Heartbeat, None),
         Frame::Goodbye => (WireFrame::Goodbye, None),
         Frame::IdleClose => (WireFrame::IdleClose, None),
     };
-    // Byte by byte into a buffer that grows would take longer than all the rest.
+    // Encode on the stack: appending byte by byte to a growable buffer would dominate the cost.
     let mut stack_buf = [0; 64];
     match postcard::to_slice(&wire_frame, &mut stack_buf) {
         Ok(header) => dst.extend_from_slice(header),
         Err(_) => {
             let result = postcard::to_io(&wire_frame, dst.writer());
-            result.expect("memory takes all, and each head has a form");
+            result.expect("every header is serializable, and writing to memory cannot fail");
         }
     }
     dst.extend_from_slice(body.map_or(&[], |body| body));
 }
 
-/// Reads a frame that is these bytes. What follows the head of a frame without a body is ignored:
-/// a newer version may have more to say.
+/// Decodes one frame. Trailing bytes after the header of a frame without a body are ignored, so
+/// that newer versions can add fields.
 pub(in crate::remote) fn decode(mut bytes: Bytes) -> Result<Frame<Packet>, FrameDecodeError> {
     let (wire_frame, rest) =
         postcard::take_from_bytes(&bytes).map_err(FrameDecodeError::InvalidHeader)?;
@@ -108,14 +111,14 @@ impl<'a> From<&'a Hello> for WireHello<'a> {
             versions,
             cluster,
             name,
-            generation: epoch,
+            generation,
         } = &hello.identity;
         Self {
             versions: (*versions).into(),
             cluster,
             name: name.as_str(),
-            generation: epoch.number(),
-            nonce: epoch.nonce(),
+            generation: generation.number(),
+            nonce: generation.nonce(),
             association_id: hello.association_id,
             resume: hello
                 .resume

@@ -1,4 +1,4 @@
-//! What travels between nodes, as bytes; `docs/wire.md` describes them to others.
+//! The wire format, which is specified in `docs/wire.md`.
 
 mod batch;
 mod codec;

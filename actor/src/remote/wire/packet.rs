@@ -1,4 +1,4 @@
-//! [`Parcel`]: what a session carries from node to node.
+//! [`Packet`]: the payload that a session carries between nodes.
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -13,130 +13,132 @@ use crate::mailbox::TraceParent;
 use crate::remote::flow_control::{CreditGrant, CreditState};
 use crate::remote::session;
 
-/// What a session carries: a head that says what is to be done, and a body that only the actors at
-/// both ends understand.
+/// A header that identifies the operation, and a body that is opaque to the session. The other
+/// fields are local bookkeeping and are not transmitted.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(in crate::remote) struct Packet {
     pub(in crate::remote) header: Header,
     pub(in crate::remote) body: Bytes,
-    /// How long that is, and how many messages are in it: those that are lost give back their
-    /// places by these.
+    /// The original body length in bytes. With `message_count`, it is the flow control credit to
+    /// refund if the packet is lost.
     pub(in crate::remote) body_len: u32,
     pub(in crate::remote) message_count: u16,
-    /// When the link has taken it, in microseconds of this node's clock.
+    /// The time at which the link received the packet, in microseconds of local uptime.
     pub(in crate::remote) enqueued_at_micros: u64,
-    /// What is in it, known to who has written it: nobody reads that from here.
+    /// The references and replies in the body, which the sender rolls back if the packet is lost.
     pub(in crate::remote) descriptors: Box<[Descriptor]>,
     /// The recipient of the messages, for dead letters. Not sent. The packet holds it because it
     /// can outlive the recipient's entry in the import table.
     pub(in crate::remote) recipient: Option<Arc<Recipient>>,
-    /// Whether it is written again where a connection ended before it was taken: all but messages
-    /// is, since who waits for it would do so for ever.
+    /// Whether the packet is retransmitted after a reconnect. Packets other than message batches
+    /// always are, because the peer would otherwise wait for them forever.
     pub(in crate::remote) is_reliable: bool,
 }
 
-/// Where a body goes.
+/// The recipient of a packet's body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(in crate::remote) enum Destination {
     Actor(ExportId),
-    /// To who waits for the answer of that number.
+    /// The pending ask with this reply ID.
     Reply(u64),
 }
 
-/// An actor that may be written to from outside its node.
+/// The ID under which a node exports an actor to a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(in crate::remote) struct ExportId {
-    /// Its number among them.
+    /// The actor's number on the exporting node.
     pub(in crate::remote) number: u64,
-    /// What nobody knows who was not given it.
+    /// A random key that makes the ID unguessable.
     pub(in crate::remote) key: u64,
 }
 
 impl ExportId {
-    /// That of no actor, and before all others.
+    /// An ID that refers to no actor and sorts before all others.
     pub(in crate::remote) const NULL: Self = Self { number: 0, key: 0 };
 
-    /// The actor of each node that others may ask before they were given anything.
+    /// The well-known ID of a node's directory, which peers can use without receiving a reference.
     pub(in crate::remote) const DIRECTORY: Self = Self {
         number: u64::MAX,
         key: 0,
     };
 }
 
-/// What is in a message and means something only to the two nodes that it goes between.
+/// An entry in the list that precedes an encoded message: one of its replies or actor references,
+/// or its trace context. It is meaningful only within one association.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(in crate::remote) enum Descriptor {
-    /// A reply, by the number under which the answer comes back.
+    /// A reply, identified by the ID under which its result is sent back.
     Reply(u64),
-    /// A reference to an actor of who writes.
+    /// A reference to an actor on the sending node.
     SenderHosted(ExportId),
-    /// A reference to an actor of who reads.
+    /// A reference to an actor on the receiving node.
     ReceiverHosted(ExportId),
-    /// Before all others: in which span the message was sent.
+    /// The trace context in which the message was sent. If present, it comes first.
     Trace(TraceParent),
 }
 
-/// What is to be done with a body.
+/// The operation that a packet requests from its receiver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(in crate::remote) enum Header {
-    /// To hand it to an actor: a bundle of messages, of which one may have taken the last place.
+    /// Delivers the body, a batch of messages, to the actor `to`.
     Messages {
         to: ExportId,
         credit_state: CreditState,
-        /// For how many microseconds they have waited at their node, as for a connection: so much
-        /// less is left of their deadlines.
+        /// How long the batch waited on the sending node, for example for a reconnect. The receiver
+        /// subtracts this from the messages' timeouts.
         queued_micros: u64,
     },
-    /// To hand it to who waits for this answer.
+    /// Completes the ask with this reply ID. The body is the result.
     Reply(u64),
-    /// To know what may be written to this actor, and how much it has handled, both counted since
-    /// the two nodes know each other.
+    /// Grants credit for this actor and reports how many messages it has handled. Both values count
+    /// from the start of the association.
     Credit(ExportId, CreditGrant),
-    /// To know that this actor has ended; the body says why.
+    /// Reports that this actor has terminated. The body is the stop reason.
     Terminated(ExportId),
-    /// To say when this actor has ended, also if it has already.
+    /// Requests a `Terminated` packet for this actor, even if it has already terminated.
     Watch(ExportId),
-    /// To know that there is no reference to this actor any more.
+    /// Reports that the sender has dropped its last reference to this actor.
     Release(ExportId, ReleaseCounts),
-    /// To put it before the next one that goes there, which is too long for one frame.
+    /// Carries a leading part of the body of the next packet for this destination.
     Fragment(Destination),
-    /// To end this actor.
+    /// Requests that this actor be stopped or killed.
     Stop(ExportId, StopMode),
-    /// To undo what was written into a message that was not read to its end: the body says why, and
-    /// what that was.
+    /// Asks the receiver to roll back a message that was not fully decoded. The body holds the
+    /// error and the affected descriptors.
     DecodeFailed,
 }
 
-/// How an actor is ended.
+/// The way in which a remote actor is stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(in crate::remote) enum StopMode {
-    /// After what is queued.
+    /// Stop after handling the queued messages.
     Graceful,
     Kill,
 }
 
-/// How often references to an actor went over a line since it was met, as the side says that has
-/// none any more. Others may still be under way.
+/// The reference counts that a node reports when it drops its last reference to an import. Further
+/// references may still be in flight.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(in crate::remote) struct ReleaseCounts {
-    /// How often it has read one.
+    /// The number of references that the node has received.
     pub(in crate::remote) received: u64,
-    /// How often it has written one home. Less than zero where one was lost that was counted.
+    /// The number of references that the node has sent back. Negative if one that was already
+    /// reported was then lost.
     pub(in crate::remote) sent_back: i64,
 }
 
-/// What travels beside a message that is more than told.
+/// The reply ID, timeout and criticality of a message. A plain tell has none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(in crate::remote) struct MessageMetadata {
-    /// Of an ask: its reply, which is in the body under the same number.
+    /// For an ask, the ID of its reply, which also appears in the body.
     pub(in crate::remote) reply_id: Option<NonZeroU64>,
-    /// For how long somebody waits for the answer, or within which time a handler has to begin, in
-    /// microseconds.
+    /// The time left in microseconds: for an ask, until the caller stops waiting; for a tell, until
+    /// the handler must have started.
     pub(in crate::remote) timeout_micros: Option<NonZeroU64>,
     pub(in crate::remote) criticality: WireCriticality,
 }
 
-/// How much it matters that a message is handled, as [`Criticality`] says it.
+/// The wire form of [`Criticality`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(in crate::remote) enum WireCriticality {
     Sheddable,
@@ -176,18 +178,14 @@ impl Packet {
         }
     }
 
-    /// It is written at this time, perhaps not for the first.
+    /// Records in the header how long a batch has waited. Called for each transmission.
     pub(in crate::remote) const fn stamp_queue_time(&mut self, now: Duration) {
-        if let Header::Messages {
-            queued_micros: waited,
-            ..
-        } = &mut self.header
-        {
-            *waited = now.as_micros() as u64 - self.enqueued_at_micros;
+        if let Header::Messages { queued_micros, .. } = &mut self.header {
+            *queued_micros = now.as_micros() as u64 - self.enqueued_at_micros;
         }
     }
 
-    /// Where it goes, if that is an actor or an asker: in the order in which it was sent.
+    /// Returns the packet's destination, if any. Packets to one destination are kept in order.
     pub(in crate::remote) const fn destination(&self) -> Option<Destination> {
         match self.header {
             Header::Messages { to, .. } | Header::Release(to, _) | Header::Stop(to, _) => {
@@ -204,7 +202,7 @@ impl session::SessionPacket for Packet {
         self.is_reliable
     }
 
-    /// With what is remembered of it.
+    /// Returns the body length plus the size of the retained `Packet` itself.
     fn buffered_size(&self) -> u64 {
         u64::from(self.body_len) + size_of::<Self>() as u64
     }
@@ -223,6 +221,6 @@ impl session::SessionPacket for Packet {
     }
 }
 
-/// Each goes through several queues. What is larger than this is copied by a call of its own, which
+/// Packets move through several queues. Above this size each move needs a separate copy call, which
 /// took a sixth of the sender's time.
 const _: () = assert!(size_of::<session::Output<Packet>>() <= 128);

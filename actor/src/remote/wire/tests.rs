@@ -1,4 +1,4 @@
-//! The bytes of frames are those that `docs/wire.md` has.
+//! Tests of the wire format, including that it matches the examples in `docs/wire.md`.
 
 use std::num::NonZeroU64;
 
@@ -28,7 +28,7 @@ fn hello() -> Hello {
                 newest: 1,
             },
             cluster: "shop".into(),
-            name: "shop-1".parse().expect("a name"),
+            name: "shop-1".parse().expect("valid node name"),
             generation: NodeGeneration::new(1_000, 0, 7),
         },
         association_id: 300,
@@ -39,7 +39,16 @@ fn hello() -> Hello {
     }
 }
 
-/// One frame of each kind, by the name that the page has for it.
+/// Returns an encoded batch of two messages, each with `metadata`.
+fn sample_batch(metadata: Option<MessageMetadata>) -> Bytes {
+    let mut batch = Vec::new();
+    for body in [b"hi", b"ho"] {
+        BatchEntry { metadata, body }.encode(&mut batch);
+    }
+    batch.into()
+}
+
+/// Returns one frame of each kind, labeled as in the table of examples in `docs/wire.md`.
 fn sample_frames() -> Vec<(&'static str, Frame<Packet>)> {
     let to = ExportId {
         number: 3,
@@ -48,18 +57,12 @@ fn sample_frames() -> Vec<(&'static str, Frame<Packet>)> {
     let packet =
         |header, body: &'static [u8]| Frame::Packet(Packet::new(header, Bytes::from_static(body)));
     let messages = |credit_state, queued_micros, metadata| {
-        let mut batch = Vec::new();
-        for body in [b"hi", b"ho"] {
-            BatchEntry { metadata, body }.encode(&mut batch);
-        }
-        Frame::Packet(Packet::new(
-            Header::Messages {
-                to,
-                credit_state,
-                queued_micros,
-            },
-            batch.into(),
-        ))
+        let header = Header::Messages {
+            to,
+            credit_state,
+            queued_micros,
+        };
+        Frame::Packet(Packet::new(header, sample_batch(metadata)))
     };
     let ask_metadata = MessageMetadata {
         reply_id: NonZeroU64::new(9),
@@ -84,12 +87,12 @@ fn sample_frames() -> Vec<(&'static str, Frame<Packet>)> {
             "asks",
             messages(CreditState::Exhausted, 100, Some(ask_metadata)),
         ),
-        ("answer", packet(Header::Reply(9), b"ok")),
-        ("granted", packet(Header::Credit(to, grant), b"")),
-        ("ended", packet(Header::Terminated(to), b"")),
+        ("reply", packet(Header::Reply(9), b"ok")),
+        ("credit", packet(Header::Credit(to, grant), b"")),
+        ("terminated", packet(Header::Terminated(to), b"")),
         ("watch", packet(Header::Watch(to), b"")),
         (
-            "returned",
+            "release",
             packet(
                 Header::Release(
                     to,
@@ -102,15 +105,15 @@ fn sample_frames() -> Vec<(&'static str, Frame<Packet>)> {
             ),
         ),
         (
-            "part",
+            "fragment",
             packet(Header::Fragment(Destination::Reply(9)), b"ok"),
         ),
         ("stop", packet(Header::Stop(to, StopMode::Kill), b"")),
-        ("unread", packet(Header::DecodeFailed, b"no")),
-        ("taken", Frame::Ack(128)),
-        ("alive", Frame::Heartbeat),
-        ("bye", Frame::Goodbye),
-        ("rest", Frame::IdleClose),
+        ("decode failed", packet(Header::DecodeFailed, b"no")),
+        ("ack", Frame::Ack(128)),
+        ("heartbeat", Frame::Heartbeat),
+        ("goodbye", Frame::Goodbye),
+        ("idle close", Frame::IdleClose),
     ]
 }
 
@@ -124,7 +127,7 @@ fn encoded_frames_match_wire_documentation() {
     });
     let missing: Vec<_> = rows.filter(|row| !WIRE_DOC.contains(row)).collect();
     let missing = missing.join("\n");
-    assert_eq!(missing, "", "rows that docs/wire.md does not have");
+    assert_eq!(missing, "", "these rows are missing from docs/wire.md");
 }
 
 #[test]
@@ -138,11 +141,11 @@ fn trailing_bytes_from_newer_version_are_ignored() {
 fn invalid_frame_error_states_the_cause() {
     let error_text =
         |bytes: &'static [u8]| decode(Bytes::from_static(bytes)).unwrap_err().to_string();
-    assert!(error_text(b"").starts_with("no frame begins so"));
-    assert!(error_text(b"GET / HTTP/1.1").starts_with("no frame begins so"));
+    assert!(error_text(b"").starts_with("invalid frame header"));
+    assert!(error_text(b"GET / HTTP/1.1").starts_with("invalid frame header"));
     assert_eq!(
         error_text(&[1, 2, 2, b'a', b'_']),
-        "a node can't be named \"a_\": '_' is neither a to z, a digit nor a hyphen"
+        "invalid node name \"a_\": '_' is not a lowercase ASCII letter, digit or hyphen"
     );
 }
 

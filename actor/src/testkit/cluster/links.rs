@@ -1,4 +1,4 @@
-//! [`SimLinks`]: what lies between the nodes of a cluster, with the faults of the simulator's links.
+//! [`SimLinks`]: simulated network links for a test cluster, with delays, partitions and resets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -16,34 +16,34 @@ use tokio::time::{Instant, sleep_until};
 use crate::remote::LinkModel;
 use crate::sync::Mutex;
 
-/// What is under way at most in one direction of a stream, as between the buffers of two sockets.
+/// The maximum number of chunks in flight in one direction of a stream. Models socket buffers.
 const MAX_CHUNKS_IN_FLIGHT: usize = 64;
 const CHUNK_SIZE: usize = 4_096;
 
-/// The ways between all nodes, by their addresses.
+/// The simulated links between all nodes, keyed by address.
 #[derive(Clone)]
 pub(super) struct SimLinks(Arc<Shared>);
 
 struct Shared {
     started_at: Instant,
     state: Mutex<State>,
-    /// Something is blocked, free or cut now.
+    /// Notified whenever a link is changed, blocked, healed or reset.
     changed: Notify,
 }
 
 struct State {
-    /// The link between any two for which no other is set.
+    /// The link used for directions that have no entry in `links`.
     default_link: Link,
     links: BTreeMap<Direction, Link>,
     blocked: BTreeSet<Direction>,
-    /// How often the streams between two nodes were cut.
+    /// The number of connection resets for each pair of nodes.
     reset_counts: BTreeMap<Direction, u64>,
     last_stream_id: u64,
     rng: ChaCha8Rng,
     trace_hasher: DefaultHasher,
 }
 
-/// From one node to another.
+/// A source and destination address.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Direction(Arc<str>, Arc<str>);
 
@@ -56,7 +56,7 @@ impl Direction {
         Self(Arc::clone(&self.1), Arc::clone(&self.0))
     }
 
-    /// The same for both directions.
+    /// Returns a key that is the same for both directions.
     fn undirected(&self) -> Self {
         self.clone().min(self.reversed())
     }
@@ -86,7 +86,7 @@ impl SimLinks {
         }))
     }
 
-    /// Makes something that has happened part of the trace.
+    /// Adds `event` and the current virtual time to the trace hash.
     pub(super) fn record(&self, event: impl Hash) {
         let now = self.0.started_at.elapsed();
         (now, event).hash(&mut self.0.state.lock().trace_hasher);
@@ -119,7 +119,7 @@ impl SimLinks {
         });
     }
 
-    /// Frees the ways between two nodes, with the links that they had at first.
+    /// Unblocks both directions between `a` and `b`, and restores the default link.
     pub(super) fn heal(&self, a: &str, b: &str) {
         let direction = Direction::new(a, b);
         self.update(|state| {
@@ -137,7 +137,7 @@ impl SimLinks {
 
     async fn wait_until(&self, condition: impl Fn(&State) -> bool) {
         loop {
-            // Made before the look, so that no change slips between.
+            // Register before checking the condition, to avoid a lost wakeup.
             let changed = self.0.changed.notified();
             if condition(&self.0.state.lock()) {
                 return;
@@ -146,7 +146,7 @@ impl SimLinks {
         }
     }
 
-    /// Brings what one end of a stream writes to the other one, and at last its end.
+    /// Copies bytes from `reader` to `writer` with the link's delays and blocks, then forwards EOF.
     async fn forward(
         &self,
         direction: &Direction,
@@ -159,7 +159,7 @@ impl SimLinks {
         let send = async move {
             loop {
                 let mut bytes = Vec::with_capacity(CHUNK_SIZE);
-                // Its end is empty.
+                // EOF and read errors leave the chunk empty.
                 let _ = reader.read_buf(&mut bytes).await;
                 let is_eof = bytes.is_empty();
                 let arrival = self.schedule_arrival(direction, stream_id, &mut delay_model, &bytes);
@@ -173,7 +173,7 @@ impl SimLinks {
                 sleep_until(arrival).await;
                 self.wait_until(|state| !state.blocked.contains(direction))
                     .await;
-                // Whoever is gone misses it.
+                // If the receiver has closed the stream, discard the remaining data.
                 if bytes.is_empty() || writer.write_all(&bytes).await.is_err() {
                     break;
                 }
@@ -183,7 +183,8 @@ impl SimLinks {
         join(send, deliver).await;
     }
 
-    /// When this arrives, unless it has to wait for the way to be free.
+    /// Returns the time at which `bytes` arrive if the link is not blocked, and adds them to the
+    /// trace hash.
     fn schedule_arrival(
         &self,
         direction: &Direction,

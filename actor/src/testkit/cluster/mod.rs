@@ -1,4 +1,4 @@
-//! Several nodes in one thread, in virtual time, with everything between them that can go wrong.
+//! A simulated multi-node cluster on one thread, with virtual time and fault injection.
 
 mod links;
 mod random_faults;

@@ -1,4 +1,4 @@
-//! Faults at random: what a cluster has to stand.
+//! Random fault injection for a test cluster.
 
 use std::time::Duration;
 
@@ -8,25 +8,26 @@ use tokio::time::{Instant, sleep_until};
 
 use super::test_cluster::TestCluster;
 
-/// The longest that a fault lasts, and the longest between two: each is most often much shorter,
-/// and one in three is longer than a node may be away before it is lost.
+/// The maximum duration of a fault, and of the gap between two faults. Most are much shorter, but
+/// about one in three exceeds the time after which an unreachable node is declared down.
 const MAX_FAULT_DURATION: Duration = Duration::from_secs(20);
 
 impl TestCluster {
-    /// Lets faults happen for a time, by the seed, and makes everything good at its end: streams
-    /// between any two nodes are cut, delayed, stalled or blocked in one direction or both; of the
-    /// nodes that are named here, each is paused or killed and started again, several times. It
-    /// ends when all of them are up.
+    /// Injects random faults for `duration`, determined by the seed, and then heals them.
     ///
-    /// It goes on beside the test, in `tokio::join!(cluster.storm(..), ..)`.
+    /// Connections between any two nodes are reset, delayed, stalled, or blocked in one or both
+    /// directions. Each node in `killable` is repeatedly paused and resumed, or killed and
+    /// restarted. The future completes when all of these nodes are running again.
+    ///
+    /// Run it concurrently with the test: `tokio::join!(cluster.inject_random_faults(..), ..)`.
     ///
     /// # Panics
     ///
-    /// When no node has such a name, or one can't be started again.
+    /// Panics if `killable` names an unknown node, or a node fails to restart.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, it leaves everything as it is then: see [`heal_all`](Self::heal_all).
+    /// Dropping the future leaves the current faults in place. See [`heal_all`](Self::heal_all).
     pub async fn inject_random_faults(&self, duration: Duration, killable: &[&str]) {
         let deadline = Instant::now() + duration;
         let names = self.names();
@@ -40,7 +41,7 @@ impl TestCluster {
         join(join_all(pairs), join_all(nodes)).await;
     }
 
-    /// Lets one thing after the other happen between two nodes.
+    /// Injects one fault at a time between `a` and `b` until `deadline`.
     async fn inject_link_faults(&self, a: &str, b: &str, deadline: Instant) {
         while self.sleep_random(deadline).await {
             match self.random_below(5) {
@@ -60,7 +61,7 @@ impl TestCluster {
         }
     }
 
-    /// Lets one thing after the other happen to a node.
+    /// Repeatedly pauses or kills the node `name` until `deadline`.
     async fn inject_node_faults(&self, name: &str, deadline: Instant) {
         while self.sleep_random(deadline).await {
             if self.random_below(2) == 0 {
@@ -75,7 +76,8 @@ impl TestCluster {
         }
     }
 
-    /// Lets some time pass; false once it is over.
+    /// Sleeps for a random time, but not past `deadline`. Returns `false` if the deadline was
+    /// reached.
     async fn sleep_random(&self, deadline: Instant) -> bool {
         let fraction = self.random_below(1_000) as f64 / 1_000.0;
         let duration = MAX_FAULT_DURATION.mul_f64(fraction * fraction);

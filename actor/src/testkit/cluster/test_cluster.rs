@@ -1,4 +1,4 @@
-//! [`Cluster`]: nodes that a test starts, kills and starts again.
+//! [`TestCluster`]: simulated nodes that a test can start, kill and restart.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -17,19 +17,21 @@ use crate::remote::{MemoryNetwork, Node, NodeBuilder};
 use crate::system::System;
 use crate::testkit::run::in_virtual_time;
 
-/// After so much virtual time nothing will come of a test any more.
+/// The virtual time after which a test is considered stuck.
 const TEST_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Runs a test on a [`Cluster`], from a seed: nodes with systems of their own, real connections
-/// between them, one thread and one clock, which is virtual. The same seed gives the same run,
-/// which its [trace](Cluster::trace) shows.
+/// Runs `test` on a deterministic [`TestCluster`].
 ///
-/// All nodes that are up are shut down at the end, after everything between them was
-/// [healed](Cluster::heal_all).
+/// Each node has its own actor system and uses the real remoting protocol. All nodes share one
+/// thread and one virtual clock. The same `seed` produces the same run, which
+/// [`trace_hash`](TestCluster::trace_hash) can verify.
+///
+/// After the test, all faults are [healed](TestCluster::heal_all) and the running nodes are shut
+/// down.
 ///
 /// # Panics
 ///
-/// When the test panics or takes longer than a day of virtual time, or a node can't be shut down.
+/// Panics if the test panics or exceeds 24 hours of virtual time, or if a node fails to shut down.
 ///
 /// ```
 /// use greenroom::prelude::*;
@@ -44,16 +46,16 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 ///             let node = node.start(&system).await.unwrap();
 ///             node.publish("counter", &system.spawn("counter", Counter::default).await.unwrap());
 ///         }).await;
-///         let till = cluster.start("till", async |system, node| {
+///         let client = cluster.start("client", async |system, node| {
 ///             node.start(&system).await.unwrap()
 ///         }).await;
-///         let shop = till.connect("shop").await.unwrap();
+///         let shop = client.connect("shop").await.unwrap();
 ///         let counter: ActorRef<CounterMsg> = shop.lookup("counter").await.unwrap();
 ///         assert_eq!(counter.add(3).await.unwrap(), 3);
 ///
-///         cluster.kill("shop"); // It says nothing to anybody.
+///         cluster.kill("shop"); // The node crashes without notifying its peers.
 ///         assert!(counter.add(3).await.is_err());
-///         cluster.restart("shop").await; // Its actors are others now.
+///         cluster.restart("shop").await; // Old references do not reach the new actors.
 ///         assert!(counter.add(3).await.is_err());
 ///     });
 /// });
@@ -62,17 +64,17 @@ pub fn run_cluster<T>(seed: u64, test: impl AsyncFnOnce(&TestCluster) -> T) -> T
     in_virtual_time(async {
         let cluster = TestCluster::new(seed);
         let Ok(result) = timeout(TEST_TIMEOUT, test(&cluster)).await else {
-            panic!("nothing came of the test with seed {seed} within a day");
+            panic!("the test with seed {seed} did not finish within 24 hours of virtual time");
         };
         cluster.shutdown(seed).await;
         result
     })
 }
 
-/// Nodes in one thread, for a test of what they do together: see [`run_cluster`].
+/// A simulated cluster whose nodes all run on one thread. See [`run_cluster`].
 ///
-/// Nodes have names, by which they also reach each other. Links can be set before their nodes are
-/// there.
+/// Nodes are identified by name, and also connect to each other by name. Links can be configured
+/// before their nodes are started.
 pub struct TestCluster {
     network: MemoryNetwork,
     links: SimLinks,
@@ -81,7 +83,7 @@ pub struct TestCluster {
 
 type SetupFn = Rc<dyn Fn(System, NodeBuilder) -> LocalBoxFuture<'static, ()>>;
 
-/// Where a node is, or was.
+/// A simulated machine. It persists while its node is killed and restarted.
 struct Host {
     node_name: String,
     address: String,
@@ -106,20 +108,24 @@ impl TestCluster {
         }
     }
 
-    /// Starts a node by a function, which is called again when the node is
-    /// [restarted](Self::restart): it has a system for its actors and a node that is not started
-    /// yet. What it returns the test can use, if only in this life of the node.
+    /// Starts a node called `name` and returns the result of `setup`.
     ///
-    /// The node is what its system runs: actors, their tasks and timers, connections. What a
-    /// handler starts by `tokio::spawn` outlives it.
+    /// `setup` receives the node's actor system and a builder for the node, which it must start. It
+    /// is called again on every [restart](Self::restart). Its first result remains usable only
+    /// until the node is killed or restarted.
+    ///
+    /// The simulated process consists of everything that the system runs: actors, their tasks and
+    /// timers, and connections. Tasks started with `tokio::spawn` are not part of it and survive a
+    /// kill.
     ///
     /// # Panics
     ///
-    /// When there is a node of that name already, or it is killed before the function has ended.
+    /// Panics if a node called `name` already exists, or if the node is killed before `setup`
+    /// completes.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, it leaves a node that is set up in part.
+    /// Dropping the future leaves the node partially set up.
     pub async fn start<T>(
         &self,
         name: &str,
@@ -133,11 +139,11 @@ impl TestCluster {
     ///
     /// # Panics
     ///
-    /// As [`start`](Self::start).
+    /// Panics in the same cases as [`start`](Self::start).
     ///
     /// # Cancel safety
     ///
-    /// As [`start`](Self::start).
+    /// See [`start`](Self::start).
     ///
     /// ```
     /// # async fn demo(cluster: &greenroom::testkit::TestCluster) {
@@ -164,23 +170,23 @@ impl TestCluster {
             running: None,
         };
         let previous = self.hosts.borrow_mut().insert(name.to_owned(), host);
-        assert!(previous.is_none(), "there is a node `{name}` already");
+        assert!(previous.is_none(), "node `{name}` already exists");
         let started = self.boot(name, async |system, node| initial_setup(system, node).await);
         match started.await {
             Some(started) => started,
-            None => panic!("the node `{name}` was killed before it was set up"),
+            None => panic!("node `{name}` was killed before its setup completed"),
         }
     }
 
-    /// Starts a node again, as a new process on the same machine; one that is up is killed before.
+    /// Restarts a node as a new process on the same host. Kills the node first if it is running.
     ///
     /// # Panics
     ///
-    /// When there never was a node of that name.
+    /// Panics if there is no node `name`.
     ///
     /// # Cancel safety
     ///
-    /// As [`start`](Self::start).
+    /// See [`start`](Self::start).
     pub async fn restart(&self, name: &str) {
         self.kill(name);
         let setup = self.with_host(name, |host| Rc::clone(&host.setup));
@@ -188,7 +194,8 @@ impl TestCluster {
             .await;
     }
 
-    /// [Restarts](Self::restart) a node on another address, and makes its name resolve to that address.
+    /// [Restarts](Self::restart) a node on another address, and makes its name resolve to that
+    /// address.
     ///
     /// A node's first address is its name. To simulate address reuse, pass the address of a killed
     /// node: both names resolve to it until that node is moved too.
@@ -199,7 +206,7 @@ impl TestCluster {
     ///
     /// # Cancel safety
     ///
-    /// As [`start`](Self::start).
+    /// See [`start`](Self::start).
     ///
     /// ```
     /// # async fn demo(cluster: &greenroom::testkit::TestCluster) {
@@ -214,29 +221,32 @@ impl TestCluster {
         self.restart(name).await;
     }
 
-    /// Ends a node as SIGKILL ends a process: no hook runs, and nobody is told. Others find their
-    /// connections closed, once that gets there: over a way that is [blocked](Self::block) it does
-    /// not, as if the whole machine had died.
+    /// Kills a node, like SIGKILL. No hooks run and no peer is notified.
+    ///
+    /// Peers see their connections close after the link delay. Over a [blocked](Self::block) link
+    /// they do not, which simulates a failure of the whole host.
     ///
     /// # Panics
     ///
-    /// When there never was a node of that name.
+    /// Panics if there is no node `name`.
     pub fn kill(&self, name: &str) {
         if let Some(running) = self.with_host(name, |host| host.running.take()) {
             self.links.record(("kill", name));
             running.process.kill();
-            // They refer to the system, which goes with the last reference to it.
+            // The hooks hold references to the system and would keep it from being dropped.
             let hooks = std::mem::take(&mut running.system.environment().shutdown.lock().hooks);
             drop(hooks);
         }
     }
 
-    /// Lets nothing of a node go on, as SIGSTOP does: others find that it is silent. Its clock goes
-    /// on, so that all that was due meanwhile is so when it is [resumed](Self::resume).
+    /// Pauses a node, like SIGSTOP. The node stops responding to its peers.
+    ///
+    /// Its clock keeps running, so timers that expire during the pause fire when it is
+    /// [resumed](Self::resume).
     ///
     /// # Panics
     ///
-    /// When there never was a node of that name.
+    /// Panics if there is no node `name`.
     pub fn pause(&self, name: &str) {
         if let Some(running) = self.with_host(name, |host| host.running.clone()) {
             self.links.record(("pause", name));
@@ -244,11 +254,11 @@ impl TestCluster {
         }
     }
 
-    /// Lets a paused node go on.
+    /// Resumes a paused node.
     ///
     /// # Panics
     ///
-    /// When there never was a node of that name.
+    /// Panics if there is no node `name`.
     pub fn resume(&self, name: &str) {
         if let Some(running) = self.with_host(name, |host| host.running.clone()) {
             self.links.record(("resume", name));
@@ -256,33 +266,32 @@ impl TestCluster {
         }
     }
 
-    /// Makes `name` resolve to `addresses`; see [`Network::set_dns`].
+    /// Makes `name` resolve to `addresses`. See [`MemoryNetwork::set_dns`].
     pub fn set_dns(&self, name: &str, addresses: &[&str]) {
         self.network.set_dns(name, addresses);
     }
 
-    /// Sets the link from one node to another, for that direction alone: a
-    /// [stream](Link::stream) with its delay, and how often and long it [stalls](Link::stalls).
-    /// Unless set, it takes 1 to 5 ms, and never stalls.
+    /// Sets the link from `from` to `to`, in that direction only.
     ///
-    /// What is under way then arrives as it would have.
+    /// `link` is a [stream](Link::stream) link, which defines the delay and the frequency and
+    /// length of [stalls](Link::stalls). Default: a delay of 1 to 5 ms and no stalls. Data already
+    /// in flight is not affected.
     ///
     /// # Panics
     ///
-    /// For a link of datagrams.
+    /// Panics if `link` is a datagram link.
     pub fn set_link(&self, from: &str, to: &str, link: Link) {
-        // It would do so later, in a task where nobody saw it.
+        // Panic now for a datagram link, not later in a task where the panic would go unnoticed.
         let _ = LinkDelayModel::new(0).next_arrival(&link, Duration::ZERO);
         self.links.set_link(from, to, link);
     }
 
-    /// Blocks the way from one node to another: what is sent there waits until it is
-    /// [free](Self::heal) again.
+    /// Blocks traffic from `from` to `to`. Data is held until the link is [healed](Self::heal).
     pub fn block(&self, from: &str, to: &str) {
         self.links.block(from, to);
     }
 
-    /// [Blocks](Self::block) the ways between two nodes in both directions.
+    /// Creates a network partition by [blocking](Self::block) both directions between `a` and `b`.
     pub fn partition(&self, a: &str, b: &str) {
         self.links.block(a, b);
         self.links.block(b, a);
@@ -303,18 +312,19 @@ impl TestCluster {
         }
     }
 
-    /// Ends all connections between two nodes, with what is under way. They can open others at
-    /// once.
+    /// Resets all connections between `a` and `b`, discarding the data in flight. The nodes can
+    /// reconnect immediately.
     pub fn reset_connections(&self, a: &str, b: &str) {
         self.links.reset_connections(a, b);
     }
 
-    /// Frees the ways between two nodes, and makes their links as they were at first.
+    /// Unblocks both directions between `a` and `b`, and restores their default links.
     pub fn heal(&self, a: &str, b: &str) {
         self.links.heal(a, b);
     }
 
-    /// [Heals](Self::heal) what is between any two nodes, and [resumes](Self::resume) all.
+    /// [Heals](Self::heal) the links between all nodes and [resumes](Self::resume) all paused
+    /// nodes.
     pub fn heal_all(&self) {
         let names = self.names();
         for name in &names {
@@ -323,13 +333,13 @@ impl TestCluster {
         }
     }
 
-    /// A number that stands for all that has happened between the nodes: each byte that was sent,
-    /// by whom, to whom and when, and each start and end of a node. With the same seed it is the
-    /// same each time that one program runs, in one process or in two.
+    /// Returns a hash of the run so far: every byte sent, with its sender, receiver and time, and
+    /// every start and kill of a node.
     ///
-    /// Where they differ, something in the test or in an actor is decided by something else than
-    /// the seed: the iteration order of a `HashMap`, `tokio::select!` without `biased`, a clock of
-    /// the standard library, a [pipeline](greenroom_resilience::Pipeline) without a seed.
+    /// For a given binary and seed, the hash is the same in every run, even in separate processes.
+    /// A difference means that the test or an actor is nondeterministic. Common causes are
+    /// `HashMap` iteration order, `tokio::select!` without `biased`, a standard library clock, and
+    /// an unseeded [pipeline](greenroom_resilience::Pipeline).
     #[must_use]
     pub fn trace_hash(&self) -> u64 {
         self.links.trace_hash()
@@ -339,7 +349,7 @@ impl TestCluster {
         self.hosts.borrow().keys().cloned().collect()
     }
 
-    /// One of so many numbers, from 0.
+    /// Returns a random number in `0..bound`.
     pub(super) fn random_below(&self, bound: u64) -> u64 {
         self.links.next_random() % bound
     }
@@ -347,11 +357,11 @@ impl TestCluster {
     fn with_host<T>(&self, name: &str, f: impl FnOnce(&mut Host) -> T) -> T {
         match self.hosts.borrow_mut().get_mut(name) {
             Some(host) => f(host),
-            None => panic!("there never was a node `{name}`"),
+            None => panic!("the cluster has no node `{name}`"),
         }
     }
 
-    /// Begins a life of a node; nothing if it is killed before it is set up.
+    /// Starts a new process for the node. Returns `None` if it is killed before `setup` completes.
     async fn boot<T>(
         &self,
         name: &str,
@@ -387,7 +397,7 @@ impl TestCluster {
             if let Some(running) = host.running
                 && let Err(error) = running.system.shutdown().await
             {
-                panic!("the node `{name}` of seed {seed} did not shut down well: {error}");
+                panic!("node `{name}` failed to shut down cleanly (seed {seed}): {error}");
             }
         });
         join_all(shutdowns).await;

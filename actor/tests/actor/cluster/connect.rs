@@ -1,4 +1,4 @@
-//! Nodes that meet over ways that take their time.
+//! Connection setup over links with latency.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use greenroom::remote::{Node, NodeBuilder, Peer};
 use greenroom::testkit::{Link, TestCluster, for_seeds, run_cluster};
 use tokio::time::{Instant, timeout};
 
-/// From one node to the other.
+/// One-way latency between the nodes.
 const LATENCY: Duration = Duration::from_millis(100);
 
 struct Echo;
@@ -20,12 +20,12 @@ impl Echo {
     }
 }
 
-/// Two nodes that don't know each other, each with an actor for control.
+/// Starts two unconnected nodes that each publish an `Echo` actor on the control channel.
 async fn start_unconnected_nodes(cluster: &TestCluster, link: Link) -> [Node; 2] {
     let setup = async |system: System, node: NodeBuilder| {
-        let node = node.start(&system).await.expect("it starts");
+        let node = node.start(&system).await.expect("node starts");
         let echo = system.spawn("echo", || Echo).await;
-        node.publish_control("echo", &echo.expect("it starts"));
+        node.publish_control("echo", &echo.expect("actor starts"));
         node
     };
     let nodes = [
@@ -38,8 +38,8 @@ async fn start_unconnected_nodes(cluster: &TestCluster, link: Link) -> [Node; 2]
 }
 
 async fn assert_echoes(peer: &Peer) {
-    let echo: ActorRef<EchoMsg> = peer.lookup("echo").await.expect("it is published");
-    assert_eq!(echo.echo(7).await.expect("an answer"), 7);
+    let echo: ActorRef<EchoMsg> = peer.lookup("echo").await.expect("actor is published");
+    assert_eq!(echo.echo(7).await.expect("ask succeeds"), 7);
 }
 
 #[test]
@@ -48,7 +48,7 @@ fn control_actor_is_reachable_immediately_after_connect() {
         run_cluster(seed, async |cluster| {
             let [one, _] =
                 start_unconnected_nodes(cluster, Link::stream(Duration::ZERO..LATENCY)).await;
-            assert_echoes(&one.connect("two").await.expect("it is there")).await;
+            assert_echoes(&one.connect("two").await.expect("peer is reachable")).await;
         });
     });
 }
@@ -62,10 +62,10 @@ fn simultaneous_connect_keeps_one_connection() {
                 tokio::spawn(async move { two.connect("one").await });
             }
             let start = Instant::now();
-            let mut peer = one.connect("two").await.expect("it is there");
+            let mut peer = one.connect("two").await.expect("peer is reachable");
             let elapsed = start.elapsed();
             let changed = timeout(100 * LATENCY, peer.changed()).await;
-            changed.expect_err("they have not each taken that of the other");
+            changed.expect_err("both nodes keep the same connection");
             assert_echoes(&peer).await;
             elapsed
         })
@@ -73,6 +73,6 @@ fn simultaneous_connect_keeps_one_connection() {
     assert_eq!(
         connect_time(true),
         connect_time(false),
-        "nobody has to call again"
+        "a simultaneous connect should need no retry"
     );
 }

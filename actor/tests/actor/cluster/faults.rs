@@ -1,4 +1,4 @@
-//! What a test does to nodes, and to what lies between them, is what happens.
+//! Fault injection in `TestCluster`: kills, pauses, partitions, latency and connection resets.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -10,7 +10,7 @@ use greenroom::remote::{Node, NodeBuilder, Peer, PeerState};
 use greenroom::testkit::{Link, TestCluster, run_cluster};
 use tokio::time::{Instant, sleep};
 
-/// What the clocks of all nodes have struck together, and how many have ended in order.
+/// Ticks and `stopped` hook calls, summed over all `Clock` instances.
 #[derive(Default)]
 struct Counters {
     ticks: AtomicU64,
@@ -51,7 +51,7 @@ impl Clock {
     }
 }
 
-/// A node with a clock, and another one that knows it.
+/// A remote node that runs a `Clock`, and a local node connected to it.
 struct Pair {
     counters: Arc<Counters>,
     local: Node,
@@ -64,21 +64,21 @@ impl Pair {
         let counters = Arc::<Counters>::default();
         let shared = Arc::clone(&counters);
         let setup = async move |system: System, node: NodeBuilder| {
-            let node = node.start(&system).await.expect("it starts");
+            let node = node.start(&system).await.expect("node starts");
             let clock = Clock {
                 counters: Arc::clone(&shared),
                 count: 0,
             };
             let clock = system.spawn("clock", move || clock.clone()).await;
-            node.publish("clock", &clock.expect("it starts"));
+            node.publish("clock", &clock.expect("actor starts"));
         };
         cluster.start("there", setup).await;
         let local = cluster.start("here", async |system, node| {
-            node.start(&system).await.expect("it starts")
+            node.start(&system).await.expect("node starts")
         });
         let local = local.await;
-        let peer = local.connect("there").await.expect("it is there");
-        let clock = peer.lookup("clock").await.expect("it is published");
+        let peer = local.connect("there").await.expect("peer is reachable");
+        let clock = peer.lookup("clock").await.expect("actor is published");
         Self {
             counters,
             local,
@@ -96,28 +96,31 @@ impl Pair {
 fn killed_node_stops_running_and_restarts_as_new_generation() {
     run_cluster(1, async |cluster| {
         let mut pair = Pair::start(cluster).await;
-        assert_eq!(pair.clock.increment().await.expect("an answer"), 1);
+        assert_eq!(pair.clock.increment().await.expect("ask succeeds"), 1);
         cluster.kill("there");
         let ticks = pair.ticks();
         assert_eq!(pair.peer.changed().await, PeerState::Disconnected);
         sleep(5 * SECOND).await;
-        assert_eq!(pair.ticks(), ticks, "its tasks have ended");
+        assert_eq!(pair.ticks(), ticks, "tasks of a killed node should stop");
         assert_eq!(
             pair.counters.stopped.load(Ordering::Relaxed),
             0,
-            "no hook runs"
+            "a kill should not run the `stopped` hook"
         );
 
         cluster.restart("there").await;
         assert_eq!(pair.peer.changed().await, PeerState::Connected);
-        assert!(pair.clock.increment().await.is_err(), "that clock is gone");
+        assert!(
+            pair.clock.increment().await.is_err(),
+            "old ref should be dead"
+        );
         let peer = pair
             .local
             .connect("there")
             .await
-            .expect("it is there again");
-        let clock: ActorRef<ClockMsg> = peer.lookup("clock").await.expect("it is published");
-        assert_eq!(clock.increment().await.expect("an answer"), 1);
+            .expect("restarted peer is reachable");
+        let clock: ActorRef<ClockMsg> = peer.lookup("clock").await.expect("actor is published");
+        assert_eq!(clock.increment().await.expect("ask succeeds"), 1);
     });
 }
 
@@ -125,7 +128,7 @@ fn killed_node_stops_running_and_restarts_as_new_generation() {
 fn paused_node_is_unresponsive_and_resumes_with_its_state() {
     run_cluster(1, async |cluster| {
         let pair = Pair::start(cluster).await;
-        assert_eq!(pair.clock.increment().await.expect("an answer"), 1);
+        assert_eq!(pair.clock.increment().await.expect("ask succeeds"), 1);
         cluster.pause("there");
         let ticks = pair.ticks();
         let response = pair.clock.increment().timeout(3 * SECOND).await;
@@ -133,11 +136,11 @@ fn paused_node_is_unresponsive_and_resumes_with_its_state() {
         assert_eq!(
             pair.peer.state(),
             PeerState::Connected,
-            "nobody has hung up"
+            "a pause should not close the connection"
         );
         assert_eq!(pair.ticks(), ticks);
         cluster.resume("there");
-        assert!(pair.clock.increment().await.expect("an answer") > 1);
+        assert!(pair.clock.increment().await.expect("ask succeeds") > 1);
         sleep(2 * SECOND).await;
         assert!(pair.ticks() > ticks);
     });
@@ -166,16 +169,16 @@ fn one_way_block_holds_outbound_traffic_and_passes_inbound() {
         cluster.set_link("there", "here", Link::stream(SECOND..SECOND));
         let response = tokio::spawn(async move { clock.increment().await });
         sleep(SECOND / 2).await;
-        // The answer is on its way.
+        // The request has arrived and the reply is in flight.
         cluster.block("here", "there");
-        assert_eq!(response.await.expect("no panic").expect("an answer"), 1);
+        assert_eq!(response.await.expect("no panic").expect("ask succeeds"), 1);
 
         let clock = pair.clock.clone();
         let response = tokio::spawn(async move { clock.increment().await });
         sleep(3 * SECOND).await;
         assert!(!response.is_finished());
         cluster.heal("here", "there");
-        assert_eq!(response.await.expect("no panic").expect("an answer"), 2);
+        assert_eq!(response.await.expect("no panic").expect("ask succeeds"), 2);
     });
 }
 
@@ -186,11 +189,11 @@ fn link_applies_latency_and_stalls() {
         let slow = Link::stream(SECOND..SECOND);
         cluster.set_link("here", "there", slow.clone());
         let start = Instant::now();
-        pair.clock.increment().await.expect("an answer");
+        pair.clock.increment().await.expect("ask succeeds");
         assert_eq!(start.elapsed().as_secs(), 1);
         cluster.set_link("here", "there", slow.stalls(1.0, 2 * SECOND..2 * SECOND));
         let start = Instant::now();
-        pair.clock.increment().await.expect("an answer");
+        pair.clock.increment().await.expect("ask succeeds");
         assert_eq!(start.elapsed().as_secs(), 3);
     });
 }
@@ -200,14 +203,14 @@ fn node_that_connected_last_reconnects() {
     run_cluster(1, async |cluster| {
         let setup = async |system: System, node: NodeBuilder| {
             let node = node.start(&system).await;
-            node.expect("it starts")
+            node.expect("node starts")
         };
         let local = cluster.start("here", setup).await;
         let remote = cluster.start("there", setup).await;
-        remote.connect("here").await.expect("it is there");
-        // In its next life it calls nobody.
+        remote.connect("here").await.expect("peer is reachable");
+        // The new generation of "there" does not dial, so "here" has to reconnect.
         cluster.restart("there").await;
-        let mut peer = local.connect("there").await.expect("it is there again");
+        let mut peer = local.connect("there").await.expect("peer is reachable");
         for _ in 0..3 {
             cluster.reset_connections("here", "there");
             assert_eq!(peer.changed().await, PeerState::Disconnected);
@@ -222,7 +225,7 @@ fn killed_node_runs_no_shutdown_hook_and_leaks_nothing() {
     let hook = Arc::clone(&ran);
     run_cluster(1, async move |cluster| {
         let setup = async move |system: System, node: NodeBuilder| {
-            node.start(&system).await.expect("it starts");
+            node.start(&system).await.expect("node starts");
             let ran = Arc::clone(&hook);
             system.on_shutdown(ShutdownPhase::Close, "store", SECOND, move || async move {
                 ran.store(true, Ordering::Relaxed);

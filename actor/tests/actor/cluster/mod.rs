@@ -1,4 +1,4 @@
-//! Nodes in one thread, from a seed: runs that repeat, faults on purpose, and what holds then.
+//! Deterministic cluster simulation: seeded single-threaded runs with injected faults.
 #![cfg(all(feature = "testkit", feature = "remote"))]
 
 mod connect;

@@ -1,4 +1,4 @@
-//! What holds between nodes whatever happens to them and to the ways between them.
+//! Delivery guarantees between nodes under random node and link faults.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use super::workload::{Flow, Log, NODES, start};
 
-/// Longer than a node may be away before it is lost, and than anybody waits for anything.
+/// Longer than the time after which an unreachable node is declared lost, and than any timeout.
 const SETTLE_TIME: Duration = Duration::from_secs(30);
 
 #[test]
@@ -36,31 +36,35 @@ fn delivery_guarantees_hold_under_random_faults() {
             assert_eq!(active.len(), NODES.len() * (NODES.len() - 1), "{active:?}");
         });
     });
-    assert!(lost > 0, "messages are lost that were not sent reliably");
-    assert!(terminations > 0, "nodes are lost");
+    assert!(lost > 0, "the faults should lose some unreliable messages");
+    assert!(terminations > 0, "the faults should cause some node losses");
 }
 
 fn check_flow(flow: &Flow, (writer_alive, ledger_alive): (bool, bool)) {
     for handled in [&flow.tells, &flow.asks] {
         let is_in_order = handled.is_sorted_by(|previous, next| previous < next);
-        assert!(is_in_order, "at most once, and in order: {flow:?}");
+        assert!(
+            is_in_order,
+            "expected in-order, at-most-once delivery: {flow:?}"
+        );
     }
     if flow.is_reliable {
         let expected = 1..=flow.tells.len() as u64;
         assert!(
             flow.tells.iter().copied().eq(expected),
-            "none is missing: {flow:?}"
+            "a reliable flow should have no gaps: {flow:?}"
         );
     }
-    // One that is there may have been lost for a while.
+    // A ledger that is still alive may have been reported as terminated while its node was
+    // unreachable.
     let expected_terminations = u32::from(!ledger_alive)..=1;
     assert!(
         !writer_alive || expected_terminations.contains(&flow.terminations),
-        "one end: {flow:?}"
+        "expected one termination for a dead ledger, at most one otherwise: {flow:?}"
     );
 }
 
-/// The ways on which more was handled than before.
+/// Returns the `(from, to)` node pairs that handled messages since the snapshot `before`.
 fn active_links(log: &Log, before: &[Flow]) -> BTreeSet<(&'static str, &'static str)> {
     let handled = |flow: &Flow| flow.tells.len() + flow.asks.len();
     let flows = log.flows.iter().enumerate();

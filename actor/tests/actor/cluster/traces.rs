@@ -1,4 +1,4 @@
-//! One seed gives one run, wherever it runs.
+//! A seed determines the whole run, even in another process.
 
 use std::env;
 use std::process::Command;
@@ -8,7 +8,7 @@ use greenroom::testkit::run_cluster;
 
 use super::workload::{NODES, start};
 
-/// The trace of a storm.
+/// Runs the workload for 20 s under random faults and returns the trace hash.
 fn trace_hash(seed: u64) -> u64 {
     run_cluster(seed, async |cluster| {
         start(cluster).await;
@@ -37,11 +37,11 @@ fn another_process_gives_the_same_trace() {
         return;
     }
     let test = "cluster::traces::another_process_gives_the_same_trace";
-    let child = Command::new(env::current_exe().expect("this is a program"))
+    let child = Command::new(env::current_exe().expect("test binary has a path"))
         .args([test, "--exact", "--nocapture"])
         .env(CHILD_ENV_VAR, "")
         .output();
-    let child = child.expect("it runs again");
+    let child = child.expect("child process runs");
     let stderr = String::from_utf8_lossy(&child.stderr);
     assert!(
         stderr.contains(&format!("trace {own_hash:x}")),

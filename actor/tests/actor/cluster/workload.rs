@@ -1,4 +1,4 @@
-//! A service whose nodes write to each other all the time, and what became of all that.
+//! A workload in which all nodes continuously send to each other, and a log of the deliveries.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,31 +12,32 @@ use parking_lot::Mutex;
 
 pub(crate) const NODES: [&str; 4] = ["ann", "bea", "cal", "dot"];
 
-/// What one actor has written to another one, since it found it.
+/// The traffic from one `Writer` to one `Ledger` since the writer looked it up.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Flow {
     pub(crate) endpoints: (&'static str, &'static str),
-    /// The lives of both nodes.
+    /// The generations of the sending and the receiving node.
     pub(crate) generations: (u64, u64),
     pub(crate) is_reliable: bool,
-    /// The numbers of the messages that were handled, and of the questions.
+    /// The sequence numbers of the handled tells. `asks` holds those of the handled asks.
     pub(crate) tells: Vec<u64>,
     pub(crate) asks: Vec<u64>,
-    /// How often the writer was told that the other one has ended.
+    /// The number of termination signals that the writer received for the ledger.
     pub(crate) terminations: u32,
 }
 
-/// Seen from outside of all nodes.
+/// Observations shared by all nodes. Survives node restarts.
 #[derive(Default)]
 pub(crate) struct Log {
     last_generation: u64,
-    /// The last life of each node.
+    /// The latest generation of each node.
     generations: BTreeMap<&'static str, u64>,
     pub(crate) flows: Vec<Flow>,
 }
 
 impl Log {
-    /// Whether both nodes are still in the lives in which one found the other.
+    /// Returns whether the sender and the receiver of `flow` are each still in the generation in
+    /// which the flow started.
     pub(crate) fn liveness(&self, flow: &Flow) -> (bool, bool) {
         let is_current = |name, generation| self.generations.get(name) == Some(&generation);
         let ((from, to), (from_generation, to_generation)) = (flow.endpoints, flow.generations);
@@ -66,7 +67,7 @@ impl Ledger {
         self.log.lock().flows[flow as usize].tells.push(number);
     }
 
-    /// Some reader has a new list.
+    /// Notifies the ledger that a `ListingSubscriber` received a new listing.
     #[message]
     fn listed(&mut self, _subscriber: u8) {}
 
@@ -79,7 +80,7 @@ impl Ledger {
 
 static LEDGERS: ServiceKey<LedgerMsg> = ServiceKey::new("ledgers");
 
-/// Tells all ledgers when there are others.
+/// Notifies every listed ledger whenever the listing changes.
 struct ListingSubscriber(u8);
 
 impl Actor for ListingSubscriber {
@@ -93,14 +94,14 @@ impl Actor for ListingSubscriber {
 
     async fn handle(&mut self, listing: Listing<LedgerMsg>, _: &mut Context<Self>) -> ActorResult {
         for ledger in listing.actors {
-            // Whoever is gone is listed no more soon.
+            // Errors are ignored: a terminated ledger is soon removed from the listing.
             let _ = ledger.try_tell(LedgerMsg::Listed(self.0));
         }
         Ok(())
     }
 }
 
-/// Writes to the ledger of another node, which it looks for again when that has ended.
+/// Writes to the ledger on another node, and looks it up again after it terminates.
 struct Writer {
     node: Node,
     generation: u64,
@@ -118,7 +119,7 @@ impl Writer {
     #[started]
     fn on_start(&mut self, ctx: &mut Context<Self>) -> ActorResult {
         let period = Duration::from_millis(1_000);
-        Ok(ctx.set_interval("go on", period, || WriterMsg::Tick)?)
+        Ok(ctx.set_interval("tick", period, || WriterMsg::Tick)?)
     }
 
     #[message]
@@ -176,7 +177,7 @@ impl Writer {
     fn index(&self) -> usize {
         let name = self.node.name();
         let index = NODES.iter().position(|candidate| *candidate == name);
-        index.expect("it is one of them")
+        index.expect("node is in `NODES`")
     }
 
     #[message]
@@ -196,21 +197,21 @@ async fn setup_node(name: &'static str, log: SharedLog, system: System, node: No
         log.generations.insert(name, next_generation);
         next_generation
     };
-    let node = node.start(&system).await.expect("it starts");
+    let node = node.start(&system).await.expect("node starts");
     let log_clone = Arc::clone(&log);
     let ledger = system.spawn("ledger", move || Ledger {
         generation,
         log: Arc::clone(&log_clone),
     });
-    let ledger = ledger.await.expect("it starts");
+    let ledger = ledger.await.expect("actor starts");
     node.publish("ledger", &ledger);
     assert!(system.receptionist().register(&LEDGERS, &ledger));
-    node.share(&LEDGERS).await.expect("there is room");
+    node.share(&LEDGERS).await.expect("key can be shared");
     for number in 0..3 {
         let subscriber = system.spawn(format!("reader-{number}"), move || {
             ListingSubscriber(number)
         });
-        subscriber.await.expect("it starts");
+        subscriber.await.expect("actor starts");
     }
     for to in NODES.into_iter().filter(|to| *to != name) {
         let (node, log) = (node.clone(), Arc::clone(&log));
@@ -223,11 +224,11 @@ async fn setup_node(name: &'static str, log: SharedLog, system: System, node: No
             tells_sent: 0,
             asks_sent: 0,
         });
-        writer.await.expect("it starts");
+        writer.await.expect("actor starts");
     }
 }
 
-/// Starts all nodes.
+/// Starts the workload on all nodes and returns the shared log.
 pub(crate) async fn start(cluster: &TestCluster) -> SharedLog {
     let log = SharedLog::default();
     for name in NODES {

@@ -1,4 +1,4 @@
-//! What an actor has around its messages: watches, timers, tasks, a stash.
+//! Features of `Context`: watches, timers, tasks, streams and the stash.
 
 mod stash;
 mod streams;

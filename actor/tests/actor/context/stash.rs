@@ -1,4 +1,4 @@
-//! The stash.
+//! Stashing and unstashing messages.
 
 use std::time::Duration;
 
@@ -13,17 +13,17 @@ enum Msg {
     Fail,
     SetCapacity(usize),
     Get(Reply<u32>),
-    /// Fails the door once it is open.
+    /// Fails the actor if it is open, and is stashed otherwise.
     FailWhenOpen(Reply<u32>),
-    /// Answered with the seconds that its asker still waits.
+    /// Replies with the whole seconds left until the ask's deadline.
     GetRemainingSecs(Reply<u32>),
-    /// Put aside and taken up again in one go; the next time it fails.
+    /// Stashed and unstashed in a single handler call. Fails the actor on its second delivery.
     StashAndUnstash(Reply<u32>),
-    /// Answered at once, with a number put aside.
+    /// Replies immediately and stashes a `Number`.
     ReplyAndStash(u32, Reply<u32>),
 }
 
-/// Puts numbers and asks aside until it is opened; a new instance opens by itself if told so.
+/// Stashes numbers and asks until it receives `Open`. The factory may create it already open.
 struct Stasher {
     open: bool,
     harness: Harness,
@@ -37,7 +37,7 @@ impl Actor for Stasher {
             Msg::Number(number) if self.open => self.harness.log(number.to_string()),
             Msg::Get(reply) if self.open => reply.send(7),
             Msg::FailWhenOpen(_reply) if self.open => {
-                return Err(Failure::message("off its hinges"));
+                return Err(Failure::message("failed while open"));
             }
             Msg::GetRemainingSecs(reply) if self.open => {
                 let remaining = Deadline::current().map(|deadline| deadline.remaining().as_secs());
@@ -57,7 +57,7 @@ impl Actor for Stasher {
                 self.open = true;
                 ctx.unstash_all();
             }
-            Msg::Fail => return Err(Failure::message("told to")),
+            Msg::Fail => return Err(Failure::message("injected failure")),
             Msg::SetCapacity(limit) => ctx.set_stash_capacity(limit),
             other => {
                 if ctx.stash(other).is_err() {
@@ -78,12 +78,12 @@ async fn spawn_stasher(system: &System, harness: &Harness, open_on_restart: bool
             harness: harness.clone(),
         }
     };
-    system.spawn("door", factory).await.expect("it starts")
+    system.spawn("door", factory).await.expect("actor starts")
 }
 
 fn send(stasher: &ActorRef<Msg>, messages: impl IntoIterator<Item = Msg>) {
     for message in messages {
-        stasher.try_tell(message).expect("room");
+        stasher.try_tell(message).expect("tell succeeds");
     }
 }
 
@@ -109,7 +109,11 @@ async fn restart_returns_stash_to_mailbox_front_in_order() {
     send(&stasher, [Msg::Fail, Msg::Number(4)]);
     settle().await;
     assert_eq!(harness.take_log(), ["1", "2", "3", "4"]);
-    assert_eq!(system.dead_letter_counts().total(), 1, "the poison alone");
+    assert_eq!(
+        system.dead_letter_counts().total(),
+        1,
+        "only `Fail` is lost"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -145,9 +149,9 @@ async fn spawn_overfilled_stasher(system: &System, harness: &Harness) -> ActorRe
         open: false,
         harness: harness_clone.clone(),
     };
-    let big = system.spawn("big", factory).await.expect("it starts");
+    let big = system.spawn("big", factory).await.expect("actor starts");
     for number in 0..=1_024 {
-        big.tell(Msg::Number(number)).await.expect("room in time");
+        big.tell(Msg::Number(number)).await.expect("tell succeeds");
     }
     big
 }
@@ -171,7 +175,7 @@ async fn stash_becomes_dead_letters_in_order_on_termination() {
         while let Some(dead_letter) = dead_letters.try_recv() {
             match dead_letter.take_message() {
                 Some(Msg::Number(number)) => numbers.push(number),
-                _ => panic!("not a number: {dead_letter:?}"),
+                _ => panic!("expected a `Number`: {dead_letter:?}"),
             }
         }
         let expected: &[u32] = if kill { &[1, 2, 3, 4] } else { &[1, 2, 3] };
@@ -191,10 +195,10 @@ async fn stashed_ask_is_answered_after_restart() {
     });
     settle().await;
     send(&stasher, [Msg::Fail]);
-    assert_eq!(response.await.expect("no panic").expect("an answer"), 7);
+    assert_eq!(response.await.expect("no panic").expect("ask succeeds"), 7);
 }
 
-/// What becomes of an ask that is put aside, and taken up again a second later.
+/// Sends an ask that is stashed for one second, and returns its result.
 async fn stashed_ask(
     ask: fn(Reply<u32>) -> Msg,
     timeout: Duration,
@@ -222,7 +226,11 @@ async fn stashed_ask_keeps_its_deadline() {
     assert!(matches!(response, Ok(9)), "{response:?}");
     let (response, system) = stashed_ask(Msg::GetRemainingSecs, ms(500)).await;
     assert!(matches!(response, Err(AskError::Timeout)), "{response:?}");
-    assert_eq!(system.dead_letter_counts().expired, 1, "it is not handled");
+    assert_eq!(
+        system.dead_letter_counts().expired,
+        1,
+        "the ask should expire"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -251,16 +259,16 @@ async fn unstash_may_exceed_mailbox_capacity() {
                 .capacity(1)
                 .priority(2, |m| usize::from(matches!(m, Msg::Number(_)))),
         });
-        let stasher = stasher.await.expect("it starts");
+        let stasher = stasher.await.expect("actor starts");
         for number in 1..=5 {
             stasher
                 .tell(Msg::Number(number))
                 .await
-                .expect("room in time");
+                .expect("tell succeeds");
         }
         settle().await;
-        stasher.tell(Msg::Open).await.expect("room");
-        stasher.tell(Msg::Number(6)).await.expect("room");
+        stasher.tell(Msg::Open).await.expect("tell succeeds");
+        stasher.tell(Msg::Number(6)).await.expect("tell succeeds");
         settle().await;
         assert_eq!(harness.take_log(), ["1", "2", "3", "4", "5", "6"]);
     }

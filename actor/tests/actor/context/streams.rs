@@ -12,7 +12,7 @@ use greenroom::{MailboxConfig, StreamEvent, TooManyTasks};
 
 use crate::support::*;
 
-/// What the end of a stream is noted as.
+/// The numbers logged for `StreamEvent::Finished` and `StreamEvent::Failed`.
 const ENDED: u32 = 1_000;
 const FAILED: u32 = 2_000;
 
@@ -20,7 +20,7 @@ async fn setup(capacity: usize) -> (System, Harness, ActorRef<Command>) {
     let (system, harness) = (System::new("streams"), Harness::default());
     let a = system.spawn("a", harness.factory(&spec("a")));
     let a = a.mailbox(move |m| m.capacity(capacity)).await;
-    let a = a.expect("it starts");
+    let a = a.expect("actor starts");
     harness.take_log();
     (system, harness, a)
 }
@@ -33,14 +33,15 @@ fn log_event(event: StreamEvent<u32>) -> Command {
             assert!(failure.is_panic());
             FAILED
         }
-        _ => unreachable!("there are no other events"),
+        _ => unreachable!("unexpected stream event"),
     })
 }
 
-/// Attaches a stream that is noted.
+/// Returns a command that attaches `stream` and logs its events.
 fn attach(stream: impl Stream<Item = u32> + Send + 'static) -> Command {
     exec(move |ctx| {
-        ctx.attach_stream(stream, log_event).expect("room");
+        ctx.attach_stream(stream, log_event)
+            .expect("stream attaches");
         Box::pin(async { Ok(()) })
     })
 }
@@ -49,7 +50,7 @@ fn log_lines(numbers: impl IntoIterator<Item = u32>) -> Vec<String> {
     numbers.into_iter().map(|n| format!("a {n}")).collect()
 }
 
-/// One item each period, for ever.
+/// Returns an infinite stream that yields one item every `period`.
 fn ticking(period: Duration) -> BoxStream<'static, u32> {
     let tick = move |number| async move {
         sleep(period).await;
@@ -58,7 +59,7 @@ fn ticking(period: Duration) -> BoxStream<'static, u32> {
     stream::unfold(0, tick).boxed()
 }
 
-/// Counts what is pulled out of it, and whether it lives.
+/// A stream that counts the items it yields. A `Weak` to `pulled` shows whether it was dropped.
 struct Counted<S> {
     stream: S,
     pulled: Arc<AtomicUsize>,
@@ -89,7 +90,9 @@ fn counted<S: Stream + Unpin>(stream: S) -> (Counted<S>, Arc<AtomicUsize>) {
 async fn items_arrive_in_order_followed_by_one_end_event() {
     for capacity in [1, 3, 1_024] {
         let (_system, harness, a) = setup(capacity).await;
-        a.tell(attach(stream::iter(0..100))).await.expect("room");
+        a.tell(attach(stream::iter(0..100)))
+            .await
+            .expect("tell succeeds");
         sleep(secs(1)).await;
         assert_eq!(
             harness.take_log(),
@@ -103,14 +106,14 @@ async fn items_arrive_in_order_followed_by_one_end_event() {
 async fn stream_panic_yields_failed_event_and_no_more_items() {
     let (_system, harness, a) = setup(8).await;
     let stream = stream::iter(0..10).map(|number| {
-        assert!(number < 3, "a broken source");
+        assert!(number < 3, "injected stream panic");
         number
     });
-    a.tell(attach(stream)).await.expect("room");
+    a.tell(attach(stream)).await.expect("tell succeeds");
     sleep(secs(1)).await;
     assert_eq!(harness.take_log(), log_lines([0, 1, 2, FAILED]));
     let instance = a.ask(Command::GetInstance).await;
-    assert!(matches!(instance, Ok(1)), "the actor itself has not failed");
+    assert!(matches!(instance, Ok(1)), "the actor should not restart");
 }
 
 #[tokio::test(start_paused = true)]
@@ -120,18 +123,18 @@ async fn map_panic_ends_the_stream_but_not_the_actor() {
     let weak = Arc::downgrade(&pulled);
     let attach = exec(move |ctx| {
         let map = |event| match event {
-            StreamEvent::Item(2) => panic!("no idea what that is"),
+            StreamEvent::Item(2) => panic!("injected map panic"),
             event => log_event(event),
         };
-        ctx.attach_stream(stream, map).expect("room");
+        ctx.attach_stream(stream, map).expect("stream attaches");
         Box::pin(async { Ok(()) })
     });
-    a.tell(attach).await.expect("room");
+    a.tell(attach).await.expect("tell succeeds");
     sleep(secs(1)).await;
     assert_eq!(harness.take_log(), log_lines([0, 1]));
     assert_eq!(pulled.load(Ordering::SeqCst), 3);
     drop(pulled);
-    assert!(weak.upgrade().is_none(), "the stream is dropped");
+    assert!(weak.upgrade().is_none(), "the stream should be dropped");
     assert!(matches!(a.ask(Command::GetInstance).await, Ok(1)));
     assert_eq!(system.dead_letter_counts().total(), 0);
 }
@@ -140,19 +143,29 @@ async fn map_panic_ends_the_stream_but_not_the_actor() {
 async fn stream_is_not_polled_while_mailbox_is_full() {
     let (_system, harness, a) = setup(2).await;
     let (stream, pulled) = counted(stream::iter(0..100_u32));
-    a.tell(attach(stream)).await.expect("room");
-    a.tell(Command::Work(secs(10))).await.expect("room");
+    a.tell(attach(stream)).await.expect("tell succeeds");
+    a.tell(Command::Work(secs(10)))
+        .await
+        .expect("tell succeeds");
     sleep(secs(9)).await;
     let prefetched = pulled.load(Ordering::SeqCst);
-    assert!(prefetched <= 2, "{prefetched} of them for two places");
+    assert!(
+        prefetched <= 2,
+        "{prefetched} items pulled for 2 mailbox slots"
+    );
     sleep(secs(2)).await;
     assert_eq!(pulled.load(Ordering::SeqCst), 100);
     harness.take_matching(&["works", "worked"]);
     let (_system, harness, a) = setup(2).await;
-    a.tell(attach(ticking(secs(1)))).await.expect("room");
-    a.tell(Command::Work(secs(60))).await.expect("room");
+    a.tell(attach(ticking(secs(1))))
+        .await
+        .expect("tell succeeds");
+    a.tell(Command::Work(secs(60)))
+        .await
+        .expect("tell succeeds");
     sleep(ms(60_500)).await;
-    // Those that found room, and the one that came next: the others were not due before.
+    // Only the items that fit in the mailbox and the next one have arrived. Later items are not due
+    // yet, because the stream is not polled while the mailbox is full.
     let logged = harness.take_log();
     assert_eq!(
         logged,
@@ -171,9 +184,9 @@ async fn infinite_stream_does_not_starve_other_senders() {
         tokio::task::yield_now().await;
         number % 10
     });
-    a.tell(attach(endless)).await.expect("room");
+    a.tell(attach(endless)).await.expect("tell succeeds");
     for number in 100..200 {
-        a.tell(Command::Log(number)).await.expect("room in time");
+        a.tell(Command::Log(number)).await.expect("tell succeeds");
     }
     let mut logged = harness.take_log();
     a.kill();
@@ -188,13 +201,13 @@ async fn restart_drops_stream_without_notifying_next_instance() {
         let (_system, harness, a) = setup(64).await;
         let (stream, pulled) = counted(ticking(secs(1)));
         let weak = Arc::downgrade(&pulled);
-        a.tell(attach(stream)).await.expect("room");
+        a.tell(attach(stream)).await.expect("tell succeeds");
         sleep(ms(2_500)).await;
-        a.tell(failure).await.expect("room");
+        a.tell(failure).await.expect("tell succeeds");
         sleep(ms(100)).await;
         assert_eq!(pulled.load(Ordering::SeqCst), 2);
         drop(pulled);
-        assert!(weak.upgrade().is_none(), "the stream is dropped");
+        assert!(weak.upgrade().is_none(), "the stream should be dropped");
         sleep(secs(60)).await;
         assert_eq!(
             harness.take_matching(&["0", "1", "2", "1000"]),
@@ -207,22 +220,24 @@ async fn restart_drops_stream_without_notifying_next_instance() {
 #[tokio::test(start_paused = true)]
 async fn items_queued_for_previous_instance_become_stale_dead_letters() {
     let (system, harness, a) = setup(64).await;
-    a.tell(attach(stream::iter(0..10))).await.expect("room");
+    a.tell(attach(stream::iter(0..10)))
+        .await
+        .expect("tell succeeds");
     a.tell(exec(|_| {
         Box::pin(async {
             sleep(secs(1)).await;
-            Err(Failure::message("told to"))
+            Err(Failure::message("injected failure"))
         })
     }))
     .await
-    .expect("room");
-    a.tell(Command::Log(77)).await.expect("room");
+    .expect("tell succeeds");
+    a.tell(Command::Log(77)).await.expect("tell succeeds");
     sleep(secs(3)).await;
     assert_eq!(
         harness.take_matching(&["0", "1", "77", "1000"]),
         log_lines([77])
     );
-    // The end of the stream, too.
+    // Ten items plus the `Finished` event.
     assert_eq!(system.dead_letter_counts().stale, 11);
 }
 
@@ -232,7 +247,7 @@ async fn stream_is_dropped_on_stop_or_kill() {
         let (system, harness, a) = setup(4).await;
         let (stream, pulled) = counted(ticking(ms(10)));
         let weak = Arc::downgrade(&pulled);
-        a.tell(attach(stream)).await.expect("room");
+        a.tell(attach(stream)).await.expect("tell succeeds");
         sleep(ms(35)).await;
         if kill {
             a.kill()
@@ -242,7 +257,7 @@ async fn stream_is_dropped_on_stop_or_kill() {
         a.terminated().await;
         assert_eq!(pulled.load(Ordering::SeqCst), 3);
         drop(pulled);
-        assert!(weak.upgrade().is_none(), "the stream is dropped");
+        assert!(weak.upgrade().is_none(), "the stream should be dropped");
         assert_eq!(
             harness.take_matching(&["0", "1", "2", "3"]),
             log_lines(0..3)
@@ -254,18 +269,23 @@ async fn stream_is_dropped_on_stop_or_kill() {
 #[tokio::test(start_paused = true)]
 async fn infinite_stream_does_not_prevent_stop() {
     let (system, harness, a) = setup(4).await;
-    a.tell(attach(stream::iter(0..))).await.expect("room");
-    // A clock that is paused stands still while there is always something to do.
+    a.tell(attach(stream::iter(0..)))
+        .await
+        .expect("tell succeeds");
+    // Yield instead of sleeping: the paused clock does not advance while a task is runnable.
     for _ in 0..20 {
         tokio::task::yield_now().await;
     }
     a.stop();
     assert!(matches!(a.terminated().await, StopReason::Stopped));
     let logged = harness.take_matching(&["0", "1", "2", "3", "4", "5", "6", "7", "8", "9"]);
-    let count = u32::try_from(logged.len()).expect("few enough");
-    assert!(count > 4, "it has gone on: {count}");
-    assert_eq!(logged, log_lines(0..count), "none is left out");
-    // One may have been pulled when the mailbox closed.
+    let count = u32::try_from(logged.len()).expect("count fits in u32");
+    assert!(
+        count > 4,
+        "expected more than one mailbox of items: {count}"
+    );
+    assert_eq!(logged, log_lines(0..count), "no item should be skipped");
+    // One item may already have been pulled when the mailbox closed.
     assert!(system.dead_letter_counts().total() <= 1);
 }
 
@@ -275,16 +295,16 @@ async fn aborting_one_stream_leaves_others_running() {
     let attach = exec(|ctx| {
         let first = ctx
             .attach_stream(ticking(secs(1)), log_event)
-            .expect("room");
+            .expect("stream attaches");
         ctx.attach_stream(ticking(secs(2)).map(|n| n + 100), log_event)
-            .expect("room");
+            .expect("stream attaches");
         Box::pin(async move {
             sleep(ms(1_500)).await;
             first.abort();
             Ok(())
         })
     });
-    a.tell(attach).await.expect("room");
+    a.tell(attach).await.expect("tell succeeds");
     sleep(ms(4_500)).await;
     assert_eq!(harness.take_log(), log_lines([0, 100, 101]));
 }
@@ -296,37 +316,38 @@ async fn streams_count_toward_the_task_limit() {
     let attach = exec(move |ctx| {
         for _ in 0..10_000 {
             ctx.attach_stream(stream::pending(), log_event)
-                .expect("room");
+                .expect("stream attaches");
         }
         let excess = ctx.attach_stream(stream::pending(), log_event);
         harness_clone.log(format!("{}", matches!(excess, Err(TooManyTasks))));
         Box::pin(async { Ok(()) })
     });
-    a.tell(attach).await.expect("room");
+    a.tell(attach).await.expect("tell succeeds");
     sleep(ms(1)).await;
     assert_eq!(harness.take_log(), ["true"]);
 }
 
 type Configure = fn(MailboxConfig<Command>) -> MailboxConfig<Command>;
 
-/// Far more than any mailbox here holds, and an end for a stream that nothing else ends.
+/// The stream length: far above any mailbox capacity used here, but finite so that the tests end.
 const ITEM_COUNT: u32 = 20_000;
 
-/// A player with this mailbox, attached to a stream that always has an item, busy for 10 s; and
-/// how many items were pulled.
+/// Spawns an actor with the given mailbox, attaches an always-ready stream and keeps the actor busy
+/// for 10 s. The returned counter holds the number of items pulled.
 async fn spawn_with_stream(configure: Configure) -> (System, Harness, Arc<AtomicUsize>) {
     let (system, harness) = (System::new("streams"), Harness::default());
     let spawn = system.spawn("a", harness.factory(&spec("a")));
-    let a = spawn.mailbox(configure).await.expect("it starts");
+    let a = spawn.mailbox(configure).await.expect("actor starts");
     let (items, pulled) = counted(stream::iter(0..ITEM_COUNT));
     let command = exec(move |ctx| {
-        ctx.attach_stream(items, log_event).expect("room");
+        ctx.attach_stream(items, log_event)
+            .expect("stream attaches");
         Box::pin(async {
             sleep(secs(10)).await;
             Ok(())
         })
     });
-    a.tell(command).await.expect("room");
+    a.tell(command).await.expect("tell succeeds");
     harness.take_log();
     (system, harness, pulled)
 }
@@ -356,12 +377,15 @@ async fn stream_loses_no_items_under_any_overflow_policy() {
 
 #[tokio::test(start_paused = true)]
 async fn stream_into_unbounded_mailbox_yields_to_other_tasks() {
-    let (_system, _stage, pulled) = spawn_with_stream(|m| m.unbounded()).await;
+    let (_system, _harness, pulled) = spawn_with_stream(|m| m.unbounded()).await;
     let mut max_per_turn = 0;
     while pulled.load(Ordering::SeqCst) < ITEM_COUNT as usize {
         let before = pulled.load(Ordering::SeqCst);
         tokio::task::yield_now().await;
         max_per_turn = max_per_turn.max(pulled.load(Ordering::SeqCst) - before);
     }
-    assert!(max_per_turn <= 256, "{max_per_turn} in one turn");
+    assert!(
+        max_per_turn <= 256,
+        "{max_per_turn} items pulled without yielding"
+    );
 }

@@ -1,4 +1,4 @@
-//! Tasks that an actor owns.
+//! Tasks owned by an actor.
 
 use std::sync::Arc;
 
@@ -13,16 +13,17 @@ async fn setup() -> (System, Harness) {
     (system, harness)
 }
 
-/// Sends `NAME N` after the time, `NAME 99` when it panicked.
+/// Returns a command that pipes `Log(number)` to the actor after `delay`. If `number` is 13 the
+/// task panics, and the actor logs 99 instead.
 fn pipe(delay: std::time::Duration, number: u32) -> Command {
     exec(move |ctx| {
         let future = async move {
             tokio::time::sleep(delay).await;
-            assert!(number != 13, "bad luck");
+            assert!(number != 13, "injected panic");
             number
         };
         ctx.pipe_to_self(future, |result| Command::Log(result.unwrap_or(99)))
-            .expect("room");
+            .expect("task spawns");
         Box::pin(async { Ok(()) })
     })
 }
@@ -51,9 +52,9 @@ async fn tasks_are_aborted_with_their_instance() {
                 let task = async move {
                     let _held = held;
                     tokio::time::sleep(secs(1)).await;
-                    harness_clone.log("it went on");
+                    harness_clone.log("task finished");
                 };
-                ctx.spawn_task(task).expect("room");
+                ctx.spawn_task(task).expect("task spawns");
                 Box::pin(async { Ok(()) })
             }),
         );
@@ -63,7 +64,7 @@ async fn tasks_are_aborted_with_their_instance() {
         harness.tell("a", command);
         sleep(secs(5)).await;
         assert_eq!(Arc::strong_count(&alive), 1);
-        assert_eq!(harness.take_matching(&["it went on", "a 1"]), [""; 0]);
+        assert_eq!(harness.take_matching(&["task finished", "a 1"]), [""; 0]);
     }
 }
 
@@ -77,7 +78,7 @@ async fn result_queued_for_previous_instance_becomes_stale_dead_letter() {
         exec(|_| {
             Box::pin(async {
                 tokio::time::sleep(secs(2)).await;
-                Err(Failure::message("told to"))
+                Err(Failure::message("injected failure"))
             })
         }),
     );
@@ -94,22 +95,23 @@ async fn results_and_items_awaiting_capacity_become_stale_on_restart() {
     let a = system
         .spawn("a", harness.factory(&spec("a")))
         .mailbox(|m| m.capacity(1));
-    let a = a.await.expect("it starts");
+    let a = a.await.expect("actor starts");
     let command = exec(|ctx| {
         ctx.pipe_to_self(tokio::time::sleep(ms(9)), |_| Command::Log(1))
-            .expect("room");
-        // The place is free while the item is pulled, and taken when it is there.
+            .expect("task spawns");
+        // The mailbox has a free slot when the stream is first polled, but is full by the time the
+        // item is ready.
         let delayed = futures::stream::once(tokio::time::sleep(ms(9)));
         ctx.attach_stream(Box::pin(delayed), |_| Command::Log(2))
-            .expect("room");
+            .expect("stream attaches");
         Box::pin(async {
             tokio::time::sleep(secs(1)).await;
-            Err(Failure::message("told to"))
+            Err(Failure::message("injected failure"))
         })
     });
-    a.try_tell(command).expect("room");
+    a.try_tell(command).expect("tell succeeds");
     sleep(ms(1)).await;
-    a.try_tell(Command::Log(3)).expect("room");
+    a.try_tell(Command::Log(3)).expect("tell succeeds");
     sleep(secs(2)).await;
     assert_eq!(harness.take_matching(&["a 1", "a 2", "a 3"]), ["a 3"]);
     let counts = system.dead_letter_counts();
@@ -136,14 +138,16 @@ async fn task_result_waits_for_mailbox_capacity() {
     let a = system
         .spawn("a", harness.factory(&spec("a")))
         .mailbox(|m| m.capacity(1));
-    let a = a.await.expect("it starts");
+    let a = a.await.expect("actor starts");
     for number in 1..=5 {
-        a.tell(pipe(secs(1), number)).await.expect("room");
+        a.tell(pipe(secs(1), number)).await.expect("tell succeeds");
         tokio::task::yield_now().await;
     }
-    a.tell(Command::Work(secs(10))).await.expect("room");
+    a.tell(Command::Work(secs(10)))
+        .await
+        .expect("tell succeeds");
     sleep(ms(1)).await;
-    a.try_tell(Command::Log(6)).expect("room");
+    a.try_tell(Command::Log(6)).expect("tell succeeds");
     sleep(secs(9)).await;
     assert_eq!(harness.take_matching(&["a 1"]), [""; 0]);
     sleep(secs(2)).await;
@@ -178,12 +182,12 @@ async fn task_result_waits_for_capacity_under_any_overflow_policy() {
         let a = system
             .spawn("a", harness.factory(&spec("a")))
             .mailbox(move |m| m.capacity(1).overflow(overflow));
-        let a = a.await.expect("it starts");
-        a.tell(pipe(secs(1), 1)).await.expect("room");
+        let a = a.await.expect("actor starts");
+        a.tell(pipe(secs(1), 1)).await.expect("tell succeeds");
         sleep(ms(1)).await;
-        a.tell(Command::Work(secs(3))).await.expect("room");
+        a.tell(Command::Work(secs(3))).await.expect("tell succeeds");
         sleep(ms(1)).await;
-        a.tell(Command::Log(2)).await.expect("room");
+        a.tell(Command::Log(2)).await.expect("tell succeeds");
         sleep(secs(5)).await;
         assert_eq!(harness.take_matching(&["a 1", "a 2"]), ["a 2", "a 1"]);
         assert_eq!(system.dead_letter_counts().total(), 0, "{overflow:?}");
@@ -196,9 +200,10 @@ async fn task_panic_does_not_fail_the_actor() {
     harness.tell(
         "a",
         exec(|ctx| {
-            ctx.spawn_task(async { panic!("alone") }).expect("room");
-            ctx.pipe_to_self(async {}, |_| panic!("in the map"))
-                .expect("room");
+            ctx.spawn_task(async { panic!("task panic") })
+                .expect("task spawns");
+            ctx.pipe_to_self(async {}, |_| panic!("map panic"))
+                .expect("task spawns");
             Box::pin(async { Ok(()) })
         }),
     );
@@ -215,7 +220,7 @@ async fn aborting_one_task_leaves_others_running() {
             let delayed = async { tokio::time::sleep(secs(1)).await };
             let task = ctx
                 .pipe_to_self(delayed, |_| Command::Log(1))
-                .expect("room");
+                .expect("task spawns");
             task.abort();
             Box::pin(async { Ok(()) })
         }),

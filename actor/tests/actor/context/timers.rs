@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::support::*;
 
-/// Runs `script` in the handler of the player `a`.
+/// Runs `script` in the handler of the actor `a`.
 async fn with_context(
     harness: &Harness,
     script: impl FnOnce(&mut Context<TestActor>) + Send + 'static,
@@ -37,7 +37,7 @@ async fn single_timer_fires_once_after_its_delay() {
     let (_system, harness) = setup().await;
     with_context(&harness, |ctx| {
         ctx.set_timer("t", secs(2), Command::Log(1))
-            .expect("it is set");
+            .expect("timer is set");
         assert!(ctx.has_timer("t"));
     })
     .await;
@@ -49,7 +49,10 @@ async fn single_timer_fires_once_after_its_delay() {
     assert_eq!(harness.count("a 1"), 1);
     with_context(&harness, |ctx| {
         assert!(!ctx.has_timer("t"));
-        assert!(!ctx.cancel_timer("t"), "it has ticked");
+        assert!(
+            !ctx.cancel_timer("t"),
+            "the timer should have fired already"
+        );
     })
     .await;
     assert_eq!(harness.instance("a").await, 1);
@@ -60,17 +63,17 @@ async fn setting_a_timer_replaces_only_the_timer_with_that_key() {
     let (_system, harness) = setup().await;
     with_context(&harness, |ctx| {
         ctx.set_timer("t", secs(1), Command::Log(1))
-            .expect("it is set");
+            .expect("timer is set");
         ctx.set_timer("u", secs(1), Command::Log(2))
-            .expect("it is set");
+            .expect("timer is set");
         ctx.set_timer("t", secs(3), Command::Log(3))
-            .expect("it is set");
+            .expect("timer is set");
         ctx.set_interval("u", secs(2), || Command::Log(4))
-            .expect("it is set");
+            .expect("timer is set");
         ctx.set_timer(7u64, secs(1), Command::Log(5))
-            .expect("it is set");
+            .expect("timer is set");
         ctx.set_timer(Key::from("7"), secs(1), Command::Log(6))
-            .expect("it is set");
+            .expect("timer is set");
     })
     .await;
     sleep(ms(4_500)).await;
@@ -84,19 +87,20 @@ async fn cancel_suppresses_tick_due_at_the_same_instant() {
         let cancel = exec(|ctx| {
             assert!(
                 ctx.cancel_timer("second"),
-                "it is due, and not delivered yet"
+                "a due but undelivered timer should be cancellable"
             );
             ctx.set_timer("third", secs(5), Command::Log(3))
-                .expect("it is set");
+                .expect("timer is set");
             Box::pin(async { Ok(()) })
         });
-        ctx.set_timer("first", secs(1), cancel).expect("it is set");
+        ctx.set_timer("first", secs(1), cancel)
+            .expect("timer is set");
         ctx.set_timer("second", secs(1), Command::Log(2))
-            .expect("it is set");
+            .expect("timer is set");
         ctx.set_timer("third", secs(1), Command::Log(3))
-            .expect("it is set");
+            .expect("timer is set");
         ctx.set_timer("fourth", secs(1), Command::Log(4))
-            .expect("it is set");
+            .expect("timer is set");
     })
     .await;
     sleep(secs(2)).await;
@@ -105,7 +109,7 @@ async fn cancel_suppresses_tick_due_at_the_same_instant() {
     assert_eq!(
         harness.take_log(),
         ["a 3"],
-        "set again, it is another timer"
+        "the reset timer should fire after its new delay"
     );
 }
 
@@ -140,7 +144,7 @@ async fn interval_keeps_its_schedule_and_coalesces_missed_ticks() {
             Command::Log(1)
         };
         ctx.set_interval("t", secs(1), make_tick)
-            .expect("it is set");
+            .expect("timer is set");
     })
     .await;
     sleep(ms(2_500)).await;
@@ -161,7 +165,7 @@ async fn ticks_precede_queued_messages_and_use_no_mailbox_slot() {
     let a = system
         .spawn("a", harness.factory(&spec("a")))
         .mailbox(|m| m.capacity(2));
-    let a = a.await.expect("it starts");
+    let a = a.await.expect("actor starts");
     let busy = exec(|ctx| {
         Box::pin(async move {
             ctx.set_timer("t", secs(1), Command::Log(1))?;
@@ -169,10 +173,10 @@ async fn ticks_precede_queued_messages_and_use_no_mailbox_slot() {
             Ok(())
         })
     });
-    a.tell(busy).await.expect("room");
+    a.tell(busy).await.expect("tell succeeds");
     sleep(ms(1)).await;
-    a.try_tell(Command::Log(2)).expect("room");
-    a.try_tell(Command::Log(3)).expect("room");
+    a.try_tell(Command::Log(2)).expect("tell succeeds");
+    a.try_tell(Command::Log(3)).expect("tell succeeds");
     sleep(secs(3)).await;
     assert_eq!(
         harness.take_matching(&["a 1", "a 2", "a 3"]),
@@ -198,19 +202,23 @@ async fn shortest_interval_coalesces_ticks_missed_in_long_handler() {
     sleep(ms(10)).await;
     assert_eq!(harness.instance("a").await, 1);
     let ticks = harness.count("a 1");
-    assert!((5..=12).contains(&ticks), "{ticks}, one a millisecond");
+    assert!(
+        (5..=12).contains(&ticks),
+        "expected one tick per ms, got {ticks}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn zero_delay_timer_does_not_starve_other_work() {
     let (_system, harness) = setup().await;
-    /// Ticks on and on, though not for ever when each tick follows at once.
+    /// Returns a command that sets the timer again. Stops after 5,000 ticks so that the test cannot
+    /// hang if ticks fire without delay.
     fn reschedule(ticks: &Arc<AtomicU32>) -> Command {
         let ticks = Arc::clone(ticks);
         exec(move |ctx| {
             if ticks.fetch_add(1, Ordering::Relaxed) < 5_000 {
                 ctx.set_timer("t", Duration::ZERO, reschedule(&ticks))
-                    .expect("it is set");
+                    .expect("timer is set");
             }
             Box::pin(async { Ok(()) })
         })
@@ -219,7 +227,7 @@ async fn zero_delay_timer_does_not_starve_other_work() {
     let first = reschedule(&ticks);
     with_context(&harness, |ctx| {
         ctx.set_timer("t", Duration::ZERO, first)
-            .expect("it is set")
+            .expect("timer is set")
     })
     .await;
     sleep(secs(1)).await;
@@ -227,7 +235,7 @@ async fn zero_delay_timer_does_not_starve_other_work() {
     let ticks = ticks.load(Ordering::Relaxed);
     assert!(
         (100..=1_001).contains(&ticks),
-        "{ticks} ticks in a second, one a millisecond at most"
+        "expected at most one tick per ms, got {ticks} in 1 s"
     );
 }
 
@@ -237,9 +245,9 @@ async fn timers_are_cancelled_with_their_instance() {
         let (_system, harness) = setup().await;
         with_context(&harness, |ctx| {
             ctx.set_timer("t", secs(1), Command::Log(1))
-                .expect("it is set");
+                .expect("timer is set");
             ctx.set_interval("u", secs(1), || Command::Log(2))
-                .expect("it is set");
+                .expect("timer is set");
         })
         .await;
         harness.tell("a", command);
@@ -257,7 +265,7 @@ async fn due_tick_is_discarded_with_its_instance() {
             Box::pin(async move {
                 ctx.set_timer("t", secs(1), Command::Log(1))?;
                 tokio::time::sleep(secs(2)).await;
-                Err(Failure::message("told to"))
+                Err(Failure::message("injected failure"))
             })
         }),
     );
@@ -267,7 +275,7 @@ async fn due_tick_is_discarded_with_its_instance() {
     assert_eq!(
         system.dead_letter_counts().total(),
         1,
-        "a tick is no message"
+        "a discarded tick should not become a dead letter"
     );
 }
 
@@ -276,7 +284,7 @@ async fn timers_fire_while_stopping_actor_drains() {
     let (_system, harness) = setup().await;
     with_context(&harness, |ctx| {
         ctx.set_timer("t", ms(10), Command::Log(1))
-            .expect("it is set")
+            .expect("timer is set")
     })
     .await;
     harness.tell("a", Command::Work(ms(50)));
@@ -295,15 +303,15 @@ async fn zero_period_and_too_many_timers_are_errors() {
         assert_eq!(zero, Err(TimerError::ZeroPeriod));
         for key in 0..1_024u64 {
             ctx.set_timer(key, Duration::MAX, Command::Log(1))
-                .expect("it is set");
+                .expect("timer is set");
         }
         let excess = ctx.set_timer("t", secs(1), Command::Log(1));
         assert_eq!(excess, Err(TimerError::TooMany));
         ctx.set_timer(0u64, secs(1), Command::Log(7))
-            .expect("it replaces one");
+            .expect("replacing a timer is allowed at the limit");
         assert!(ctx.cancel_timer(1u64));
         ctx.set_timer("t", secs(2), Command::Log(8))
-            .expect("there is room again");
+            .expect("cancelling freed a timer slot");
     })
     .await;
     sleep(secs(10)).await;
@@ -315,8 +323,8 @@ async fn zero_period_and_too_many_timers_are_errors() {
 async fn panic_in_interval_closure_fails_the_actor() {
     let (_system, harness) = setup().await;
     with_context(&harness, |ctx| {
-        ctx.set_interval("t", secs(1), || panic!("no tick"))
-            .expect("it is set");
+        ctx.set_interval("t", secs(1), || panic!("injected interval panic"))
+            .expect("timer is set");
     })
     .await;
     sleep(secs(5)).await;

@@ -6,15 +6,18 @@ use greenroom::prelude::*;
 
 use crate::support::*;
 
-/// Tells `watcher` to watch, and waits until it does.
+/// Makes `watcher` watch `other`, and waits until the watch is registered.
 async fn watch(watcher: &ActorRef<Command>, other: &ActorRef<Command>) {
     let other = other.clone();
     let command = exec(move |ctx| {
         ctx.watch(&other);
         Box::pin(async { Ok(()) })
     });
-    watcher.tell(command).await.expect("room");
-    watcher.ask(Command::GetInstance).await.expect("it answers");
+    watcher.tell(command).await.expect("tell succeeds");
+    watcher
+        .ask(Command::GetInstance)
+        .await
+        .expect("actor replies");
 }
 
 async fn spawn_pair(system: &System, harness: &Harness) -> (ActorRef<Command>, ActorRef<Command>) {
@@ -22,7 +25,7 @@ async fn spawn_pair(system: &System, harness: &Harness) -> (ActorRef<Command>, A
     (watcher, harness.spawn(system, &spec("a")).await)
 }
 
-const TERMINATED_LINE: &str = "watcher hears a ended: stopped";
+const TERMINATED_LINE: &str = "watcher observes a ended: stopped";
 
 #[tokio::test(start_paused = true)]
 async fn termination_is_signalled_exactly_once() {
@@ -38,7 +41,7 @@ async fn termination_is_signalled_exactly_once() {
     assert_eq!(
         harness.take_matching(&["killed", "stopped"]).len(),
         1,
-        "watched twice, told once"
+        "two watches should produce one signal"
     );
 }
 
@@ -53,7 +56,7 @@ async fn each_watch_of_terminated_actor_signals_immediately() {
         sleep(ms(1)).await;
         assert_eq!(harness.count(TERMINATED_LINE), times);
     }
-    system.shutdown().await.expect("an orderly end");
+    system.shutdown().await.expect("clean shutdown");
     drop(watcher);
 }
 
@@ -93,9 +96,9 @@ async fn unwatch_cancels_only_that_watch() {
     sleep(secs(1)).await;
     assert_eq!(harness.count(TERMINATED_LINE), 0);
     assert_eq!(
-        harness.count("watcher hears other ended: stopped"),
+        harness.count("watcher observes other ended: stopped"),
         1,
-        "this one is kept"
+        "the other watch should remain"
     );
 }
 
@@ -129,12 +132,12 @@ async fn watch_through_dropped_adapter_is_removed_when_watcher_stops() {
     harness.tell(
         "a",
         exec(move |ctx| {
-            let adapter = ctx.adapt(|()| Command::Log(1)).expect("room");
-            sender.try_send(adapter).expect("room");
+            let adapter = ctx.adapt(|()| Command::Log(1)).expect("adapter is created");
+            sender.try_send(adapter).expect("send succeeds");
             Box::pin(async { Ok(()) })
         }),
     );
-    let adapter = adapters.recv().await.expect("it was sent");
+    let adapter = adapters.recv().await.expect("adapter was sent");
     let held = Arc::new(());
     let held_clone = Arc::clone(&held);
     harness.tell(
@@ -152,7 +155,11 @@ async fn watch_through_dropped_adapter_is_removed_when_watcher_stops() {
     assert_eq!(Arc::strong_count(&held), 2);
     watcher.stop();
     watcher.terminated().await;
-    assert_eq!(Arc::strong_count(&held), 1, "while `a` lives on");
+    assert_eq!(
+        Arc::strong_count(&held),
+        1,
+        "should be released while `a` runs"
+    );
     assert!(!a.is_stopped());
 }
 
@@ -163,11 +170,11 @@ async fn thousands_of_watched_actors_signal_once_each() {
     let mut targets = Vec::new();
     for number in 0..2_000 {
         let spawn = system.spawn(format!("a{number}"), harness.factory(&spec("a")));
-        targets.push(spawn.await.expect("the name is free"));
+        targets.push(spawn.await.expect("name is unused"));
     }
     let watched = targets.clone();
     let command = exec(move |ctx| {
-        // Twice: the second replaces the first.
+        // Watch each target twice. The second watch replaces the first.
         for target in watched.iter().chain(&watched) {
             ctx.watch(target);
         }
@@ -175,16 +182,16 @@ async fn thousands_of_watched_actors_signal_once_each() {
         ctx.unwatch(&watched[1]);
         Box::pin(async { Ok(()) })
     });
-    watcher.tell(command).await.expect("room");
+    watcher.tell(command).await.expect("tell succeeds");
     harness.instance("watcher").await;
     targets.iter().for_each(|target| target.stop());
     sleep(secs(1)).await;
     let mut lines = harness.take_log();
-    lines.retain(|line| line.starts_with("watcher hears"));
+    lines.retain(|line| line.starts_with("watcher observes"));
     assert_eq!(lines.len(), 1_999);
     lines.sort();
     lines.dedup();
-    assert_eq!(lines.len(), 1_999, "each once");
+    assert_eq!(lines.len(), 1_999, "each target should be signaled once");
 }
 
 #[tokio::test(start_paused = true)]
@@ -193,8 +200,8 @@ async fn watch_survives_restarts_of_watcher_and_target() {
     let (watcher, a) = spawn_pair(&system, &harness).await;
     watch(&watcher, &a).await;
     for _ in 0..2 {
-        a.tell(Command::Panic).await.expect("room");
-        watcher.tell(Command::Fail).await.expect("room");
+        a.tell(Command::Panic).await.expect("tell succeeds");
+        watcher.tell(Command::Fail).await.expect("tell succeeds");
         sleep(secs(40)).await;
     }
     assert_eq!(
@@ -204,7 +211,11 @@ async fn watch_survives_restarts_of_watcher_and_target() {
         ),
         (3, 3)
     );
-    assert_eq!(harness.count(TERMINATED_LINE), 0, "a restart is no end");
+    assert_eq!(
+        harness.count(TERMINATED_LINE),
+        0,
+        "a restart should not signal"
+    );
     a.stop();
     sleep(secs(1)).await;
     assert_eq!(harness.count(TERMINATED_LINE), 1);
@@ -215,7 +226,7 @@ async fn termination_during_watcher_backoff_reaches_next_instance() {
     let (system, harness) = (System::new("watch"), Harness::default());
     let (watcher, a) = spawn_pair(&system, &harness).await;
     watch(&watcher, &a).await;
-    watcher.tell(Command::Fail).await.expect("room");
+    watcher.tell(Command::Fail).await.expect("tell succeeds");
     sleep(ms(1)).await;
     a.stop();
     a.terminated().await;
@@ -244,10 +255,18 @@ async fn stopped_watcher_releases_its_watch_messages() {
         }),
     );
     harness.instance("watcher").await;
-    assert_eq!(Arc::strong_count(&alive), 2, "the watch holds its message");
+    assert_eq!(
+        Arc::strong_count(&alive),
+        2,
+        "the watch should hold its message"
+    );
     watcher.stop();
     watcher.terminated().await;
-    assert_eq!(Arc::strong_count(&alive), 1, "it went with the watcher");
+    assert_eq!(
+        Arc::strong_count(&alive),
+        1,
+        "the message should be released"
+    );
     a.stop();
     a.terminated().await;
 }
@@ -267,11 +286,11 @@ async fn mutual_watchers_shut_down_without_deadlock() {
     let (watcher, a) = spawn_pair(&system, &harness).await;
     watch(&watcher, &a).await;
     watch(&a, &watcher).await;
-    system.shutdown().await.expect("an orderly end");
+    system.shutdown().await.expect("clean shutdown");
     assert_eq!(
         harness.count(TERMINATED_LINE),
         1,
-        "it was told before it ended itself"
+        "the watcher should get the signal before it terminates"
     );
 }
 
@@ -280,13 +299,16 @@ async fn rewatch_before_pending_signal_does_not_duplicate_it() {
     let (system, harness) = (System::new("watch"), Harness::default());
     let (watcher, a) = spawn_pair(&system, &harness).await;
     watch(&watcher, &a).await;
-    watcher.tell(Command::Work(secs(1))).await.expect("room");
+    watcher
+        .tell(Command::Work(secs(1)))
+        .await
+        .expect("tell succeeds");
     let other = a.clone();
     let rewatch = exec(move |ctx| {
         ctx.watch(&other);
         Box::pin(async { Ok(()) })
     });
-    watcher.tell(rewatch).await.expect("room");
+    watcher.tell(rewatch).await.expect("tell succeeds");
     a.stop();
     a.terminated().await;
     sleep(secs(60)).await;

@@ -1,4 +1,4 @@
-//! The end of an actor is told after everything that it had sent.
+//! A termination signal arrives after all messages that the terminated actor sent.
 
 use greenroom::prelude::*;
 use greenroom::supervision::RestartType;
@@ -6,7 +6,7 @@ use greenroom::supervision::RestartType;
 const WORKERS: u32 = 200;
 const RESULTS: u32 = 8;
 
-/// Sends its results to the collector, and ends in one way or another.
+/// Sends its results to the collector, then stops, fails or panics, depending on its number.
 struct Worker {
     number: u32,
     collector: ActorRef<CollectorMsg>,
@@ -14,7 +14,7 @@ struct Worker {
 
 enum CollectorMsg {
     Watch(ActorRef<()>),
-    /// The result's number, of the worker with this number.
+    /// The worker number and the result number.
     Result(u32, u32),
     Terminated(u32),
     GetViolations(Reply<Vec<String>>),
@@ -40,7 +40,7 @@ impl Actor for Worker {
     }
 }
 
-/// Counts results, and notes each end that came before one of them.
+/// Counts results, and records a violation for each termination that overtakes a result.
 #[derive(Default)]
 struct Collector {
     results: std::collections::BTreeMap<u32, u32>,
@@ -54,7 +54,7 @@ impl Collector {
         let received = self.results.remove(&number).unwrap_or(0);
         if received != RESULTS {
             self.violations
-                .push(format!("{number} ended after {received} results"));
+                .push(format!("{number} terminated after {received} results"));
         }
         self.terminated += 1;
         if self.terminated == WORKERS
@@ -66,7 +66,9 @@ impl Collector {
 }
 
 fn worker_number(name: &str) -> u32 {
-    name.trim_start_matches('w').parse().expect("a number")
+    name.trim_start_matches('w')
+        .parse()
+        .expect("name ends in a number")
 }
 
 impl Actor for Collector {
@@ -120,7 +122,7 @@ async fn run(kind: MailboxKind) {
             }),
         })
         .await
-        .expect("it starts");
+        .expect("actor starts");
     let report = {
         let collector = collector.clone();
         tokio::spawn(async move {
@@ -140,15 +142,18 @@ async fn run(kind: MailboxKind) {
         let worker = system
             .spawn(format!("w{number}"), factory)
             .restart(RestartType::Temporary);
-        let worker = worker.await.expect("it starts");
+        let worker = worker.await.expect("actor starts");
         collector
             .tell(CollectorMsg::Watch(worker))
             .await
-            .expect("room in time");
+            .expect("tell succeeds");
     }
-    let violations = report.await.expect("no panic").expect("all end");
+    let violations = report
+        .await
+        .expect("no panic")
+        .expect("all workers terminate");
     assert_eq!(violations, [""; 0], "{kind:?}");
-    system.shutdown().await.expect("an orderly end");
+    system.shutdown().await.expect("clean shutdown");
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,4 +1,4 @@
-//! Overflow while many threads send: what is dropped and what is handled add up.
+//! Overflow policies with concurrent senders: every message is handled, refused or dead-lettered.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,13 +8,13 @@ use greenroom::prelude::*;
 const SENDERS: u64 = 8;
 const MESSAGES_PER_SENDER: u64 = 2_000;
 
-/// Counts what it handles, and checks that each sender's messages come in order.
+/// Counts handled messages and checks that each sender's messages arrive in order.
 struct Counter {
     handled: Arc<AtomicU64>,
     last: [Option<u64>; SENDERS as usize],
 }
 
-/// The sender, and the number of its message.
+/// A sender index and that sender's sequence number.
 struct Sequenced(u64, u64);
 
 impl Actor for Counter {
@@ -35,12 +35,12 @@ impl Actor for Counter {
 
 struct FloodReport {
     handled: u64,
-    /// How many sends ended with an error that gave the message back.
+    /// The number of sends that failed and returned the message to the sender.
     refused: u64,
     dead_letters: greenroom::DeadLetterCounts,
 }
 
-/// Lets all senders send at once, half of them by `tell`, half by `try_tell`.
+/// Runs all senders concurrently. Half of them use `tell` and half use `try_tell`.
 async fn flood(overflow: Overflow) -> FloodReport {
     let system = System::new("contention");
     let handled = Arc::new(AtomicU64::new(0));
@@ -51,7 +51,7 @@ async fn flood(overflow: Overflow) -> FloodReport {
     };
     let actor = system.spawn("counter", factory);
     let actor = actor.mailbox(move |m| m.capacity(4).overflow(overflow));
-    let actor = actor.await.expect("it starts");
+    let actor = actor.await.expect("actor starts");
     let senders: Vec<_> = (0..SENDERS)
         .map(|sender| {
             let actor = actor.clone();
@@ -90,7 +90,10 @@ const SENT: u64 = SENDERS * MESSAGES_PER_SENDER;
 async fn waiting_senders_lose_nothing() {
     let report = flood(Overflow::Wait).await;
     assert_eq!(report.handled + report.refused, SENT);
-    assert!(report.refused <= SENT / 2, "only those that do not wait");
+    assert!(
+        report.refused <= SENT / 2,
+        "only `try_tell` should be refused"
+    );
     assert_eq!(report.dead_letters.total(), 0);
 }
 

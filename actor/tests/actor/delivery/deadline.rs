@@ -1,4 +1,4 @@
-//! A deadline that passes while the message is queued.
+//! Deadlines that expire while the message is queued.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use greenroom_resilience::deadline::Deadline;
 use crate::delivery::recorder::{HandlerAction, Harness, Msg, settle};
 use crate::delivery::scenario::spawn_ask;
 
-/// An actor busy with a held message.
+/// Spawns an actor and blocks it in a handler until `Harness::release` is called.
 async fn spawn_busy() -> (System, Harness, ActorRef<Msg>, DeadLetters) {
     let system = System::new("deadline");
     let dead_letters = system.dead_letters(10);
@@ -61,7 +61,7 @@ async fn ask_after_task_deadline_is_not_sent() {
     assert_eq!(
         system.dead_letter_counts().total(),
         0,
-        "it was never queued"
+        "the ask should never be queued"
     );
 }
 
@@ -79,7 +79,7 @@ async fn ask_that_times_out_in_handler_has_unknown_outcome() {
     assert_eq!(error.outcome(), Outcome::Unknown);
     harness.release();
     settle().await;
-    assert_eq!(harness.handled(), [0, 1], "what was begun is finished");
+    assert_eq!(harness.handled(), [0, 1], "a started handler should finish");
 }
 
 #[tokio::test(start_paused = true)]
@@ -107,7 +107,7 @@ async fn tell_that_expires_while_queued_is_dropped_and_counted() {
     assert_eq!(
         harness.handled(),
         [0, 2],
-        "a tell without a deadline has none"
+        "a tell without a deadline should not expire"
     );
     let dead_letter = dead_letters.try_recv().unwrap();
     assert!(matches!(dead_letter.reason, DeadLetterReason::Expired));
@@ -128,7 +128,7 @@ async fn tell_within_its_deadline_is_handled() {
 
 #[tokio::test(start_paused = true)]
 async fn ask_expires_at_task_deadline() {
-    let (_system, _stage, actor, _) = spawn_busy().await;
+    let (_system, _harness, actor, _) = spawn_busy().await;
     let start = tokio::time::Instant::now();
     let deadline = Deadline::after(Duration::from_millis(70));
     let response = deadline.scope(actor.ask(|reply| Msg::Get(1, reply)));

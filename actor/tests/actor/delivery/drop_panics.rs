@@ -1,5 +1,4 @@
-//! Messages and replies whose drop does something, and code of the user's that panics where it is
-//! not expected to.
+//! Messages and replies with side effects in `Drop`, and panics in user code outside of handlers.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
@@ -10,35 +9,36 @@ use tokio::time::Instant;
 
 use crate::delivery::recorder::settle;
 
-/// Panics when dropped, unless defused.
+/// Panics when dropped if the flag is `true`.
 struct PanicOnDrop(bool);
 
 impl Drop for PanicOnDrop {
     fn drop(&mut self) {
         if self.0 && !std::thread::panicking() {
-            panic!("dropped a bomb");
+            panic!("injected drop panic");
         }
     }
 }
 
 enum Msg {
-    PanicOnDrop(#[expect(dead_code, reason = "it is there to be dropped")] PanicOnDrop),
+    PanicOnDrop(#[expect(dead_code, reason = "only dropped, never read")] PanicOnDrop),
     Ping(Reply<u32>),
     Hang(PanicOnDrop, Reply<u32>),
     Watch(ActorRef<Self>),
-    /// Sends to its own actor when dropped.
-    SendOnDrop(#[expect(dead_code, reason = "it is there to be dropped")] SendOnDrop),
+    /// Sends a message to the receiving actor when dropped.
+    SendOnDrop(#[expect(dead_code, reason = "only dropped, never read")] SendOnDrop),
     PanicInDescribe(#[expect(dead_code, reason = "never handled")] Reply<u32>),
-    /// The reply goes to another task, the handler goes on.
+    /// Moves the reply to another task, which drops it while the handler is still running.
     DropReplyElsewhere(Reply<u32>),
 }
 
-/// With how many messages its actor has taken.
+/// The actor to send to on drop, and a count of the messages that its mailbox accepted.
 struct SendOnDrop(ActorRef<Msg>, Arc<AtomicU64>);
 
 impl Drop for SendOnDrop {
     fn drop(&mut self) {
-        // To a full mailbox, to a stopped one, from under whatever lock there may be.
+        // This may run while the mailbox is full or closed, and would deadlock if the runtime
+        // dropped messages while holding the mailbox lock.
         let sent = self.0.try_tell(Msg::PanicOnDrop(PanicOnDrop(false)));
         self.1.fetch_add(u64::from(sent.is_ok()), Relaxed);
     }
@@ -71,7 +71,7 @@ impl Actor for Handler {
 
     fn describe(message: &Msg) -> &'static str {
         match message {
-            Msg::PanicInDescribe(_) => panic!("no words"),
+            Msg::PanicInDescribe(_) => panic!("injected describe panic"),
             _ => "message",
         }
     }
@@ -81,7 +81,6 @@ async fn setup(capacity: usize) -> (System, ActorRef<Msg>) {
     let system = System::builder("drops")
         .stop_grace(Duration::from_secs(1))
         .build();
-    // So that the ids of actors are not the first ones.
     let actor = system
         .spawn("actor", || Handler)
         .mailbox(move |m| m.capacity(capacity).overflow(Overflow::DropOldest));
@@ -172,7 +171,7 @@ async fn watch_message_queued_for_killed_watcher_is_dropped_safely() {
     assert_eq!(
         system.dead_letter_counts().stopped,
         1,
-        "the notice was a message too"
+        "the watch message should become a dead letter"
     );
 }
 
@@ -197,7 +196,11 @@ async fn message_drop_may_send_to_same_mailbox_without_deadlock() {
     actor.kill();
     assert!(matches!(actor.terminated().await, StopReason::Killed));
     let lost = system.dead_letter_counts().total();
-    assert_eq!(handled + lost, accepted.load(Relaxed), "each exactly once");
+    assert_eq!(
+        handled + lost,
+        accepted.load(Relaxed),
+        "each message counts once"
+    );
     drop(dead_letters);
     drop(actor.try_tell(Msg::SendOnDrop(SendOnDrop(actor.clone(), accepted))));
 }
@@ -222,7 +225,7 @@ async fn reply_dropped_by_another_task_fails_the_ask_immediately() {
     assert_eq!(start.elapsed(), Duration::from_millis(10));
 }
 
-/// Panics with something that is no string.
+/// Panics with a non-string payload.
 struct PanicsWithPayload(Arc<Mutex<Vec<bool>>>);
 
 impl Actor for PanicsWithPayload {
@@ -246,16 +249,16 @@ async fn panic_payload_that_panics_on_drop_is_an_ordinary_failure() {
     let actor = actor.await.unwrap();
     for _ in 0..2 {
         let Err(AskError::Failed(failure)) = actor.ask(|reply| reply).await else {
-            panic!("not failed")
+            panic!("expected `AskError::Failed`")
         };
         assert!(failure.is_panic());
         assert!(failure.to_string().contains("not a string"), "{failure}");
     }
-    // Until there is an instance again.
+    // Wait for the restart.
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert!(
         stops.lock().unwrap().is_empty(),
-        "no `stopped` after a panic"
+        "`stopped` should not run after a panic"
     );
     actor.stop();
     actor.terminated().await;

@@ -1,4 +1,4 @@
-//! An actor that is ended while it waits to be started again.
+//! Stopping or killing an actor during its restart backoff.
 
 use std::time::Duration;
 
@@ -26,7 +26,10 @@ async fn stop_or_kill_during_backoff_dead_letters_queued_messages() {
         }
         let response = spawn_ask(&actor, |reply| Msg::Get(3, reply));
         settle().await;
-        assert!(!response.is_finished(), "it waits for the next instance");
+        assert!(
+            !response.is_finished(),
+            "the ask should wait for the restart"
+        );
         let start = Instant::now();
         if kill {
             actor.kill()
@@ -37,7 +40,10 @@ async fn stop_or_kill_during_backoff_dead_letters_queued_messages() {
         assert!(matches!(later, Err(TrySendError::Stopped(Msg::Record(4)))));
         let (result, finished_at) = response.await.unwrap();
         assert!(matches!(result, Err(AskError::Stopped)), "{result:?}");
-        assert!(finished_at - start < Duration::from_millis(5), "at once");
+        assert!(
+            finished_at - start < Duration::from_millis(5),
+            "should fail at once"
+        );
         let reason = actor.terminated().await;
         assert_eq!(matches!(reason, StopReason::Killed), kill, "{reason}");
         let dead_letter = dead_letters.try_recv().unwrap();

@@ -1,4 +1,5 @@
-//! The handler fails: with a restart, without one, resumed, and on the way to an end.
+//! Message delivery when a handler fails and the actor is restarted, stopped or resumed, escalates,
+//! or is already stopping.
 
 use greenroom::supervision::OnFailure;
 use greenroom::{AskError, DeadLetterReason, Outcome};
@@ -15,7 +16,7 @@ fn assert_current_message_failed(report: &Report) {
     let DeadLetterReason::Failed(failure) = report.current_dead_letter() else {
         panic!("{:?}", report.dead_letters)
     };
-    assert_eq!(failure.to_string(), "held and failed");
+    assert_eq!(failure.to_string(), "failed after release");
     assert!(!report.handled.contains(&0));
 }
 
@@ -24,7 +25,7 @@ fn assert_ask_failed(report: &Report) {
     let Err(error @ AskError::Failed(failure)) = &report.current_ask else {
         panic!("{:?}", report.current_ask)
     };
-    assert_eq!(failure.to_string(), "held and failed");
+    assert_eq!(failure.to_string(), "failed after release");
     assert_eq!(error.outcome(), Outcome::Unknown);
 }
 
@@ -111,7 +112,7 @@ async fn failure_without_restart_fails_queued_asks_immediately() {
 #[tokio::test(start_paused = true)]
 async fn failure_without_restart_refuses_later_sends() {
     let report = fail_with(OnFailure::Stop).await;
-    assert_eq!(report.late_tell, Err("stopped, and given back"));
+    assert_eq!(report.late_tell, Err("stopped, message returned"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -138,7 +139,7 @@ async fn escalation_fails_queued_asks_immediately() {
 #[tokio::test(start_paused = true)]
 async fn escalation_refuses_later_sends() {
     let report = fail_with(OnFailure::Escalate).await;
-    assert_eq!(report.late_tell, Err("stopped, and given back"));
+    assert_eq!(report.late_tell, Err("stopped, message returned"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -160,7 +161,7 @@ async fn resumed_failure_keeps_queued_tells() {
 async fn resumed_failure_keeps_queued_asks() {
     let report = fail_with(OnFailure::Resume).await;
     assert_asks_answered(&report);
-    assert!(report.asks_elapsed.as_millis() <= 1, "without a backoff");
+    assert!(report.asks_elapsed.as_millis() <= 1, "expected no backoff");
 }
 
 #[tokio::test(start_paused = true)]
@@ -168,7 +169,8 @@ async fn resumed_failure_queues_later_sends() {
     assert!(fail_with(OnFailure::Resume).await.late_tell_was_handled());
 }
 
-/// After a `stop()`, and after a `ctx.stop()`; both would be restarted otherwise.
+/// Fails a handler after `stop()` and after `ctx.stop()`. Without the stop request, the actor would
+/// be restarted in both cases.
 async fn fail_while_stopping() -> [Report; 2] {
     let self_stop = Scenario::HandlerEnds(HandlerAction::FinishAndFail, OnFailure::Restart);
     [
@@ -208,6 +210,6 @@ async fn failure_while_stopping_fails_queued_asks_immediately() {
 #[tokio::test(start_paused = true)]
 async fn failure_while_stopping_refuses_later_sends() {
     for report in fail_while_stopping().await {
-        assert_eq!(report.late_tell, Err("stopped, and given back"));
+        assert_eq!(report.late_tell, Err("stopped, message returned"));
     }
 }

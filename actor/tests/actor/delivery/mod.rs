@@ -1,9 +1,7 @@
-//! What becomes of each message when something happens to its actor: the table, cell by cell.
+//! The outcome of each message when its actor fails, stops or is killed. The tests cover every cell
+//! of the documented delivery table.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test may end where something is not as it has to be"
-)]
+#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 mod contention;
 mod deadline;

@@ -1,4 +1,4 @@
-//! A full mailbox, policy by policy: what the sender, the asker and the displaced asker are told.
+//! The result that senders, askers and displaced askers get under each overflow policy.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ struct FullMailbox {
     queued: AskHandle,
 }
 
-/// A busy actor with a mailbox for one, which holds an ask.
+/// Spawns a blocked actor whose single mailbox slot is occupied by an ask.
 async fn full_mailbox(overflow: Overflow) -> FullMailbox {
     let system = System::new("overflow");
     let dead_letters = system.dead_letters(10);
@@ -43,7 +43,7 @@ async fn full_mailbox(overflow: Overflow) -> FullMailbox {
 }
 
 impl FullMailbox {
-    /// Lets the actor handle what is queued, and says what it handled.
+    /// Unblocks the actor and returns the numbers of the messages that it handled.
     async fn drain(&self) -> Vec<u32> {
         self.harness.release();
         settle().await;

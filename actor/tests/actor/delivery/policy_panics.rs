@@ -1,4 +1,4 @@
-//! Closures of a mailbox's policy that panic: the message comes back, and the mailbox goes on.
+//! Panics in mailbox policy closures: the message is returned and the mailbox keeps working.
 
 use greenroom::prelude::*;
 use greenroom::{MailboxConfig, Outcome};
@@ -6,11 +6,11 @@ use greenroom::{MailboxConfig, Outcome};
 use crate::delivery::recorder::{HandlerAction, Harness, Msg, settle};
 use crate::delivery::scenario::spawn_ask;
 
-/// No closure can bear that number.
+/// The message number that makes every policy closure panic.
 const POISON: u32 = 13;
 
 fn panic_on_poison(msg: &Msg) -> usize {
-    assert!(msg.number() != POISON, "bad luck");
+    assert!(msg.number() != POISON, "injected panic");
     0
 }
 
@@ -53,7 +53,7 @@ async fn policy_panic_returns_policy_error_for_tell_and_ask() {
         assert_eq!(
             system.dead_letter_counts().total(),
             0,
-            "{name}: all came back"
+            "{name}: every message should be returned to its sender"
         );
     }
 }
@@ -92,8 +92,8 @@ async fn policy_panic_returns_waiting_message_and_frees_the_slot() {
 async fn panic_in_mailbox_config_fails_the_spawn() {
     let (system, harness) = (System::new("policies"), Harness::new());
     let spawn = system.spawn("actor", harness.factory());
-    let refused = spawn.mailbox(|_| panic!("no idea")).await;
+    let refused = spawn.mailbox(|_| panic!("injected config panic")).await;
     assert!(matches!(refused, Err(SpawnError::Failed(_))), "{refused:?}");
     let spawned = system.spawn("actor", harness.factory()).await;
-    assert!(spawned.is_ok(), "the name is free");
+    assert!(spawned.is_ok(), "the name should have been released");
 }

@@ -1,4 +1,4 @@
-//! An actor that does what its messages say, and keeps a record.
+//! An actor that is controlled by its messages and records which ones it handled.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -6,27 +6,27 @@ use std::time::Duration;
 use greenroom::prelude::*;
 use tokio::sync::Semaphore;
 
-/// How a held message ends.
+/// The action that a `Msg::Block` handler takes once it is released.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum HandlerAction {
     Reply,
     Fail,
     Panic,
-    /// With `ctx.stop()`, and an await between that and its answer.
+    /// Calls `ctx.stop()`, yields, and then replies.
     Finish,
-    /// With `ctx.stop()` and a failure.
+    /// Calls `ctx.stop()`, yields, and then fails.
     FinishAndFail,
 }
 
 #[derive(Debug)]
 pub(crate) enum Msg {
-    /// Recorded.
+    /// Records the number.
     Record(u32),
-    /// Recorded and answered with its number.
+    /// Records the number and replies with it.
     Get(u32, Reply<u32>),
-    /// Waits for the gate first.
+    /// Waits for `Harness::release`, then takes the action.
     Block(u32, HandlerAction, Reply<u32>),
-    /// Fails at once.
+    /// Fails immediately.
     Fail,
 }
 
@@ -39,7 +39,8 @@ impl Msg {
     }
 }
 
-/// What the puppets of one test share: the gate, and the record of what was handled to its end.
+/// State shared by the recorders of one test: the semaphore that blocked handlers wait on, and the
+/// numbers of the messages that were handled successfully.
 #[derive(Clone)]
 pub(crate) struct Harness {
     gate: Arc<Semaphore>,
@@ -54,15 +55,15 @@ impl Harness {
         }
     }
 
-    /// Lets one held message go on.
+    /// Unblocks one `Msg::Block` handler.
     pub(crate) fn release(&self) {
         self.gate.add_permits(1);
     }
 
-    /// Waits until it may go on.
+    /// Waits for a call to `release`.
     pub(crate) async fn wait_for_release(&self) {
         let permit = self.gate.acquire().await;
-        permit.expect("the gate is never closed").forget();
+        permit.expect("the semaphore is never closed").forget();
     }
 
     pub(crate) fn record(&self, number: u32) {
@@ -107,9 +108,9 @@ impl Actor for Recorder {
                         reply.send(number);
                     }
                     HandlerAction::Fail | HandlerAction::FinishAndFail => {
-                        return Err(Failure::message("held and failed"));
+                        return Err(Failure::message("failed after release"));
                     }
-                    HandlerAction::Panic => panic!("held and panicked"),
+                    HandlerAction::Panic => panic!("panicked after release"),
                 }
             }
             Msg::Fail => return Err(Failure::message("failed")),
@@ -127,7 +128,7 @@ impl Actor for Recorder {
     }
 }
 
-/// Lets everything happen that can without time going on; the clock is paused.
+/// Runs all tasks until they are idle, by sleeping for 1 ms on the paused clock.
 pub(crate) async fn settle() {
     tokio::time::sleep(Duration::from_millis(1)).await;
 }

@@ -1,4 +1,4 @@
-//! Instances that can't be resumed, whatever the supervisor chooses.
+//! Cases in which an instance is restarted even though the supervisor chooses `Resume`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -7,7 +7,7 @@ use std::time::Duration;
 use greenroom::prelude::*;
 use greenroom::supervision::{OnFailure, RestartType, Strategy};
 
-/// Starts once, then fails to, some times.
+/// Starts successfully once, then fails its next `failed_starts` starts.
 struct FlakyStarter {
     starts: Arc<AtomicU32>,
     failed_starts: u32,
@@ -20,7 +20,7 @@ impl Actor for FlakyStarter {
     async fn started(&mut self, _ctx: &mut Context<Self>) -> ActorResult {
         let before = self.starts.fetch_add(1, Ordering::SeqCst);
         if (1..=self.failed_starts).contains(&before) {
-            return Err(Failure::message("not yet"));
+            return Err(Failure::message("injected start failure"));
         }
         self.is_up = true;
         Ok(())
@@ -96,6 +96,9 @@ async fn self_stopped_permanent_child_is_restarted_despite_resume() {
     let actor = spawn.await.unwrap();
     actor.try_tell(None).unwrap();
     assert!(matches!(actor.ask(Some).await, Ok(true)));
-    assert!(matches!(actor.ask(Some).await, Ok(true)), "and only once");
+    assert!(
+        matches!(actor.ask(Some).await, Ok(true)),
+        "expected a single restart"
+    );
     assert_eq!(starts.load(Ordering::SeqCst), 2);
 }

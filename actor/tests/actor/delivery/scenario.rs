@@ -1,5 +1,5 @@
-//! One scene for all rows: a message in hand, tells and asks queued behind it, then the event, then
-//! a later send.
+//! The scenario shared by all rows of the delivery table: one message is being handled, tells and
+//! asks are queued behind it, an event occurs, and one more message is sent.
 
 use std::time::Duration;
 
@@ -11,42 +11,42 @@ use tokio::time::Instant;
 
 use crate::delivery::recorder::{HandlerAction, Harness, Msg, settle};
 
-/// Queued behind the message in hand, which is number 0.
+/// The numbers of the tells and asks queued behind the current message, which is number 0.
 pub(crate) const TELLS: [u32; 2] = [1, 3];
 pub(crate) const ASKS: [u32; 2] = [2, 4];
-/// Sent after the event.
+/// The number of the tell that is sent after the event.
 pub(crate) const LATE_TELL: u32 = 5;
-/// The grace of every actor here.
+/// The stop grace period of every actor in the scenario.
 pub(crate) const STOP_GRACE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scenario {
-    /// The handler ends so, and the supervisor chooses this.
+    /// The handler takes the given action, and the supervisor makes the given decision.
     HandlerEnds(HandlerAction, OnFailure),
-    /// A sibling fails, and the handler ends within its grace, or never.
+    /// A sibling fails. The handler finishes within the grace period, or never.
     SiblingFails {
         within_grace: bool,
     },
-    /// `stop()`, and the handler ends so, or never.
+    /// `stop()` is called. The handler takes the given action, or never finishes if `None`.
     Stop(Option<HandlerAction>),
     Kill,
 }
 
-/// What became of it all.
+/// The outcome of every message in a scenario.
 #[derive(Debug)]
 pub(crate) struct Report {
-    /// What was handled to its end, in order.
+    /// The numbers of the messages that were handled successfully, in order.
     pub(crate) handled: Vec<u32>,
     pub(crate) current_ask: Result<u32, AskError>,
     pub(crate) queued_asks: Vec<Result<u32, AskError>>,
-    /// How long after the event the queued asks had ended.
+    /// The time from the event until the last queued ask completed.
     pub(crate) asks_elapsed: Duration,
     pub(crate) late_tell: Result<(), &'static str>,
     pub(crate) dead_letters: Vec<DeadLetter>,
 }
 
 impl Report {
-    /// The dead letter of the message in hand.
+    /// Returns the dead-letter reason of the message that was being handled.
     #[track_caller]
     pub(crate) fn current_dead_letter(&self) -> &DeadLetterReason {
         let mut matching = self
@@ -55,12 +55,13 @@ impl Report {
             .filter(|dead_letter| dead_letter.variant == "Block");
         let dead_letter = matching
             .next()
-            .expect("the message in hand is a dead letter");
-        assert!(matching.next().is_none(), "once");
+            .expect("the current message is a dead letter");
+        assert!(matching.next().is_none(), "expected a single dead letter");
         &dead_letter.reason
     }
 
-    /// The numbers of the dead letters that say the actor had stopped, and have the message.
+    /// Returns the numbers of the dead letters that have the reason `Stopped` and carry their
+    /// message.
     pub(crate) fn stopped_dead_letters(&self) -> Vec<u32> {
         let stopped = self
             .dead_letters
@@ -72,7 +73,7 @@ impl Report {
             .collect()
     }
 
-    /// Whether the later message was queued and handled.
+    /// Returns whether the tell sent after the event was accepted and handled.
     pub(crate) fn late_tell_was_handled(&self) -> bool {
         self.late_tell.is_ok() && self.handled.contains(&LATE_TELL)
     }
@@ -106,9 +107,9 @@ fn strategy(scenario: Scenario) -> Strategy {
     }
 }
 
-/// Plays the scene; every row of the table is one event.
+/// Runs `scenario`, which corresponds to one row of the delivery table.
 pub(crate) async fn run_scenario(scenario: Scenario) -> Report {
-    let system = System::builder("fate")
+    let system = System::builder("delivery")
         .supervision(strategy(scenario))
         .stop_grace(STOP_GRACE)
         .build();
@@ -135,8 +136,8 @@ pub(crate) async fn run_scenario(scenario: Scenario) -> Report {
     let late_tell = actor
         .try_tell(Msg::Record(LATE_TELL))
         .map_err(|error| match error {
-            TrySendError::Stopped(Msg::Record(LATE_TELL)) => "stopped, and given back",
-            _ => "something else",
+            TrySendError::Stopped(Msg::Record(LATE_TELL)) => "stopped, message returned",
+            _ => "unexpected error",
         });
     let (current_ask, _) = current.await.unwrap();
     let mut report = Report {

@@ -1,4 +1,5 @@
-//! Restarted for a sibling's sake: within the grace, and beyond it.
+//! Message delivery when a sibling's failure restarts the actor, and the current handler either
+//! finishes within the grace period or exceeds it.
 
 use greenroom::{AskError, DeadLetterReason, Outcome};
 

@@ -1,4 +1,4 @@
-//! `stop()`, `ctx.stop()` and `kill()`.
+//! Message delivery on `stop()`, `ctx.stop()` and `kill()`.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::delivery::failure::{assert_asks_answered, assert_asks_stopped_immedia
 use crate::delivery::recorder::{HandlerAction, Harness, Msg, settle};
 use crate::delivery::scenario::{Report, STOP_GRACE, Scenario, TELLS, run_scenario, spawn_ask};
 
-/// By `stop()`, and by `ctx.stop()`.
+/// Runs the scenario once with `stop()` and once with `ctx.stop()`.
 async fn run_stop_scenarios() -> [Report; 2] {
     let self_stop = Scenario::HandlerEnds(HandlerAction::Finish, OnFailure::Stop);
     [
@@ -62,7 +62,7 @@ async fn stop_handles_queued_asks() {
 #[tokio::test(start_paused = true)]
 async fn stop_refuses_later_sends() {
     for report in run_stop_scenarios().await {
-        assert_eq!(report.late_tell, Err("stopped, and given back"));
+        assert_eq!(report.late_tell, Err("stopped, message returned"));
     }
 }
 
@@ -87,7 +87,7 @@ async fn kill_drops_current_message() {
 #[tokio::test(start_paused = true)]
 async fn kill_fails_current_ask() {
     let Err(error @ AskError::Killed) = run_kill_scenario().await.current_ask else {
-        panic!("not killed")
+        panic!("expected `AskError::Killed`")
     };
     assert_eq!(error.outcome(), Outcome::Unknown);
 }
@@ -109,17 +109,17 @@ async fn kill_fails_queued_asks() {
 async fn kill_refuses_later_sends() {
     assert_eq!(
         run_kill_scenario().await.late_tell,
-        Err("stopped, and given back")
+        Err("stopped, message returned")
     );
 }
 
-/// Has a child that takes its time to end, and does what its messages say itself.
+/// Has a child that is slow to stop. Blocks on `Msg::Block` and fails on `Msg::Fail`.
 struct Parent {
     harness: Harness,
     child_stop_delay: Duration,
 }
 
-/// Takes its time in `stopped`.
+/// Sleeps for the given duration in `stopped`.
 struct SlowStopper(Duration);
 
 impl Actor for SlowStopper {
@@ -212,7 +212,7 @@ async fn parent_killed_while_children_stop_is_not_abandoned() {
     assert!(matches!(reason, StopReason::Stopped), "{reason:?}");
     assert!(
         start.elapsed() < Duration::from_secs(1),
-        "its children are killed with it"
+        "the kill should propagate to the children"
     );
     system.shutdown().await.unwrap();
 }
@@ -236,7 +236,7 @@ async fn stopping_a_terminated_actor_does_not_abandon_it() {
     system.shutdown().await.unwrap();
 }
 
-/// Ends itself at its first message.
+/// Stops itself on its first message.
 struct SelfStopper;
 
 impl Actor for SelfStopper {
@@ -253,20 +253,20 @@ async fn pending_ask_still_times_out_after_shutdown() {
     let system = System::new("down");
     let retained = ReplyCell::default();
     let slot = Arc::clone(&retained);
-    let holder = system.spawn("keeper", move || ReplyHolder(Arc::clone(&slot)));
+    let holder = system.spawn("holder", move || ReplyHolder(Arc::clone(&slot)));
     let holder = holder.await.unwrap();
     let response = spawn_holder_ask(&holder);
     settle().await;
     system.shutdown().await.unwrap();
     let completed = tokio::time::timeout(Duration::from_secs(100), response).await;
-    let result = completed.expect("no wait is for ever").unwrap();
+    let result = completed.expect("the ask completes").unwrap();
     assert!(matches!(result, Err(AskError::Timeout)), "{result:?}");
     drop(retained);
 }
 
 type ReplyCell = Arc<Mutex<Option<Reply<u32>>>>;
 
-/// Puts its replies where they outlive it.
+/// Stores each `Reply` in a cell that outlives the actor.
 struct ReplyHolder(ReplyCell);
 
 impl Actor for ReplyHolder {

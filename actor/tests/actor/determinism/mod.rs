@@ -1,9 +1,6 @@
-//! One seed gives one run: failures, restarts with jitter, timers and many actors, twice.
+//! Two runs with the same seed are identical, including failures, jittered restarts and timers.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test may end where something is not as it has to be"
-)]
+#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -12,7 +9,7 @@ use greenroom::prelude::*;
 use greenroom::supervision::{Backoff, Jitter, Strategy};
 use tokio::time::Instant;
 
-/// What happened, and when; shared by all actors of a run.
+/// A timestamped event log shared by all actors of a run.
 #[derive(Clone)]
 struct Trace {
     start: Instant,
@@ -34,13 +31,13 @@ enum Msg {
     SetPeers(Vec<ActorRef<Self>>),
 }
 
-/// Ticks, sends work around, asks its neighbour, fails now and then.
+/// On each tick, sends work to one peer and asks its neighbor. Fails on some work items.
 struct Worker {
     number: u32,
     trace: Trace,
     peers: Vec<ActorRef<Msg>>,
     handled: u32,
-    /// Outlives the instance, so that failures end.
+    /// The failure count of all workers. Survives restarts, so that the total can be capped.
     failures: Arc<Mutex<u32>>,
 }
 
@@ -92,7 +89,7 @@ impl Actor for Worker {
             Msg::Work(number) => {
                 self.trace.record(ctx.path(), &format!("work {number}"));
                 if (number + self.number).is_multiple_of(11) && self.may_fail() {
-                    return Err(Failure::message("unlucky"));
+                    return Err(Failure::message("injected failure"));
                 }
             }
         }
@@ -113,7 +110,7 @@ impl Worker {
     }
 }
 
-/// The trace of one run.
+/// Runs the workload with `seed` and returns its trace.
 fn run(seed: u8) -> Vec<String> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
@@ -176,7 +173,7 @@ fn same_seed_gives_identical_run() {
     assert!(restarts > 100, "{restarts} starts");
     let first_difference = first.iter().zip(&second).position(|(a, b)| a != b);
     if let Some(index) = first_difference {
-        panic!("line {index}: {:?} and {:?}", first[index], second[index]);
+        panic!("line {index}: {:?} != {:?}", first[index], second[index]);
     }
     assert_eq!(first.len(), second.len());
 }

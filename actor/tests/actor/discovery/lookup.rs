@@ -1,4 +1,4 @@
-//! Look-up by path and message type.
+//! Lookup by path and message type.
 
 use greenroom::LookupError;
 use greenroom::prelude::*;
@@ -39,19 +39,20 @@ async fn lookup_distinguishes_not_found_from_type_mismatch() {
     ));
 }
 
-/// Has a keeper below it.
+/// Spawns a `Recorder` as its child.
 struct Parent;
 
 impl Actor for Parent {
     type Msg = Reply<ActorRef<RecorderMsg>>;
 
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
-        ctx.spawn("keeper", || super::Recorder(Vec::new())).await?;
+        ctx.spawn("recorder", || super::Recorder(Vec::new()))
+            .await?;
         Ok(())
     }
 
     async fn handle(&mut self, reply: Self::Msg, ctx: &mut Context<Self>) -> ActorResult {
-        reply.send(ctx.system().lookup("shelf/keeper")?);
+        reply.send(ctx.system().lookup("parent/recorder")?);
         Ok(())
     }
 }
@@ -60,24 +61,27 @@ impl Actor for Parent {
 async fn lookup_finds_nested_actor_across_restart() {
     let system = System::new("lookup");
     let parent = system
-        .spawn("shelf", || Parent)
+        .spawn("parent", || Parent)
         .await
-        .expect("the name is free");
+        .expect("name is unused");
     let found = system
-        .lookup::<RecorderMsg>("/user/shelf/keeper")
-        .expect("it is there");
+        .lookup::<RecorderMsg>("/user/parent/recorder")
+        .expect("actor is found");
     assert_eq!(parent.ask(|reply| reply).await.ok(), Some(found.clone()));
-    found.tell(RecorderMsg::Fail).await.expect("room");
+    found.tell(RecorderMsg::Fail).await.expect("tell succeeds");
     assert_eq!(
-        system.lookup("shelf/keeper"),
+        system.lookup("parent/recorder"),
         Ok(found.clone()),
-        "as it waits for its restart"
+        "the actor should be found during its restart backoff"
     );
     assert_eq!(
-        found.ask(RecorderMsg::GetAll).await.expect("restarted"),
+        found
+            .ask(RecorderMsg::GetAll)
+            .await
+            .expect("actor restarts"),
         [0u32; 0]
     );
-    assert_eq!(system.lookup("shelf/keeper"), Ok(found));
+    assert_eq!(system.lookup("parent/recorder"), Ok(found));
 }
 
 #[tokio::test(start_paused = true)]
@@ -97,6 +101,6 @@ async fn invalid_paths_are_not_found() {
         let found = system.lookup::<RecorderMsg>(path);
         assert_eq!(found, Err(LookupError::NotFound(path.to_owned())), "{path}");
     }
-    system.shutdown().await.expect("nobody was abandoned");
+    system.shutdown().await.expect("no actor is abandoned");
     assert!(system.lookup::<RecorderMsg>("known").is_err());
 }

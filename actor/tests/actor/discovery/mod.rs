@@ -1,4 +1,4 @@
-//! Finding actors: receptionist, topics, look-up by path.
+//! Actor discovery: the receptionist, topics and lookup by path.
 
 mod lookup;
 mod receptionist;
@@ -6,7 +6,7 @@ mod topic;
 
 use greenroom::prelude::*;
 
-/// Keeps what it is told, as long as an instance lives.
+/// Records the numbers that it receives. A restart clears them.
 pub(crate) struct Recorder(Vec<u32>);
 
 pub(crate) enum RecorderMsg {
@@ -22,7 +22,7 @@ impl Actor for Recorder {
         match message {
             RecorderMsg::Number(number) => self.0.push(number),
             RecorderMsg::GetAll(reply) => reply.send(self.0.clone()),
-            RecorderMsg::Fail => return Err(Failure::message("told to")),
+            RecorderMsg::Fail => return Err(Failure::message("injected failure")),
         }
         Ok(())
     }
@@ -30,5 +30,5 @@ impl Actor for Recorder {
 
 pub(crate) async fn spawn_recorder(system: &System, name: &str) -> ActorRef<RecorderMsg> {
     let recorder = system.spawn(name, || Recorder(Vec::new()));
-    recorder.await.expect("the name is free")
+    recorder.await.expect("name is unused")
 }

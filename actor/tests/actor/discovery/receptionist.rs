@@ -1,4 +1,4 @@
-//! Publishing under a key, finding, and following who is there.
+//! The receptionist: registering under a key, finding actors and subscribing to listings.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,9 +9,9 @@ use tokio::sync::{Notify, mpsc};
 
 use super::{RecorderMsg, spawn_recorder};
 
-static RECORDERS: ServiceKey<RecorderMsg> = ServiceKey::new("keepers");
+static RECORDERS: ServiceKey<RecorderMsg> = ServiceKey::new("recorders");
 
-/// Hands on how many are listed.
+/// Forwards the size of each listing to a channel.
 struct Subscriber(mpsc::Sender<usize>);
 
 impl Actor for Subscriber {
@@ -27,12 +27,12 @@ impl Actor for Subscriber {
     }
 }
 
-/// Follows by an adapter that panics over each listing.
+/// Creates adapters that panic on every message.
 struct PanickingAdapter;
 
 enum AdapterRequest {
     Adapt(Reply<ActorRef<Listing<RecorderMsg>>>),
-    /// An adapter that holds this.
+    /// Requests an adapter whose closure owns the given `Arc`.
     AdaptHolding(Arc<()>, Reply<ActorRef<RecorderMsg>>),
 }
 
@@ -42,12 +42,12 @@ impl Actor for PanickingAdapter {
     async fn handle(&mut self, message: AdapterRequest, ctx: &mut Context<Self>) -> ActorResult {
         match message {
             AdapterRequest::Adapt(reply) => {
-                reply.send(ctx.adapt(|_: Listing<RecorderMsg>| panic!("clumsy"))?);
+                reply.send(ctx.adapt(|_: Listing<RecorderMsg>| panic!("adapter panic"))?);
             }
             AdapterRequest::AdaptHolding(held, reply) => {
                 reply.send(ctx.adapt(move |_: RecorderMsg| {
                     let _ = &held;
-                    panic!("clumsy")
+                    panic!("adapter panic")
                 })?)
             }
         }
@@ -55,7 +55,7 @@ impl Actor for PanickingAdapter {
     }
 }
 
-/// Handles a listing when the gate lets it.
+/// Forwards the size of each listing, then blocks until it is notified.
 struct GatedSubscriber(mpsc::Sender<usize>, Arc<Notify>);
 
 impl Actor for GatedSubscriber {
@@ -76,8 +76,8 @@ async fn spawn_subscriber(
     system: &System,
 ) -> (ActorRef<Listing<RecorderMsg>>, mpsc::Receiver<usize>) {
     let (sender, counts) = mpsc::channel(64);
-    let subscriber = system.spawn("follower", move || Subscriber(sender.clone()));
-    (subscriber.await.expect("the name is free"), counts)
+    let subscriber = system.spawn("subscriber", move || Subscriber(sender.clone()));
+    (subscriber.await.expect("name is unused"), counts)
 }
 
 #[tokio::test(start_paused = true)]
@@ -90,12 +90,15 @@ async fn registration_survives_restart_and_ends_on_termination() {
     );
     assert!(receptionist.register(&RECORDERS, &a));
     assert!(receptionist.register(&RECORDERS, &b));
-    assert!(receptionist.register(&RECORDERS, &a), "twice is once");
+    assert!(
+        receptionist.register(&RECORDERS, &a),
+        "should be idempotent"
+    );
     assert_eq!(receptionist.find(&RECORDERS), [a.clone(), b.clone()]);
-    a.tell(RecorderMsg::Number(1)).await.expect("room");
-    a.tell(RecorderMsg::Fail).await.expect("room");
+    a.tell(RecorderMsg::Number(1)).await.expect("tell succeeds");
+    a.tell(RecorderMsg::Fail).await.expect("tell succeeds");
     assert_eq!(
-        a.ask(RecorderMsg::GetAll).await.expect("restarted"),
+        a.ask(RecorderMsg::GetAll).await.expect("actor restarts"),
         [0u32; 0]
     );
     assert_eq!(receptionist.find(&RECORDERS), [a.clone(), b.clone()]);
@@ -114,7 +117,7 @@ async fn termination_in_another_system_does_not_deregister_local_actor() {
         spawn_recorder(&local, "k").await,
         spawn_recorder(&other, "k").await,
     );
-    assert_eq!(ours.id(), theirs.id(), "ids are of a system");
+    assert_eq!(ours.id(), theirs.id(), "ids are unique only per system");
     assert!(receptionist.register(&RECORDERS, &ours));
     assert!(receptionist.register(&RECORDERS, &theirs));
     theirs.stop();
@@ -124,7 +127,7 @@ async fn termination_in_another_system_does_not_deregister_local_actor() {
 
 #[tokio::test(start_paused = true)]
 async fn keys_with_same_name_and_different_types_are_distinct() {
-    static OTHER_TYPE_KEY: ServiceKey<u8> = ServiceKey::new("keepers");
+    static OTHER_TYPE_KEY: ServiceKey<u8> = ServiceKey::new("recorders");
     let system = System::new("names");
     let receptionist = system.receptionist();
     assert!(receptionist.register(&RECORDERS, &spawn_recorder(&system, "a").await));
@@ -140,7 +143,7 @@ async fn subscriber_receives_current_listing_and_updates() {
     assert_eq!(
         counts.recv().await,
         Some(0),
-        "what is there now comes first"
+        "the current listing should arrive first"
     );
     let a = spawn_recorder(&system, "a").await;
     assert!(receptionist.register(&RECORDERS, &a));
@@ -161,7 +164,7 @@ async fn terminated_actor_is_not_registered() {
     assert_eq!(receptionist.find(&RECORDERS), []);
 }
 
-/// Hands on how many are listed; fails over a listing of two.
+/// Forwards the size of each listing, and fails on a listing of two actors.
 struct FailingSubscriber(mpsc::Sender<usize>);
 
 impl Actor for FailingSubscriber {
@@ -174,7 +177,7 @@ impl Actor for FailingSubscriber {
     ) -> ActorResult {
         self.0.try_send(listing.actors.len())?;
         if listing.actors.len() == 2 {
-            return Err(Failure::message("too many"));
+            return Err(Failure::message("injected failure"));
         }
         Ok(())
     }
@@ -185,8 +188,8 @@ async fn restarted_subscriber_receives_later_listings() {
     let system = System::new("names");
     let receptionist = system.receptionist();
     let (sender, mut counts) = mpsc::channel(16);
-    let subscriber = system.spawn("fickle", move || FailingSubscriber(sender.clone()));
-    let subscriber = subscriber.await.expect("the name is free");
+    let subscriber = system.spawn("failing", move || FailingSubscriber(sender.clone()));
+    let subscriber = subscriber.await.expect("name is unused");
     assert!(receptionist.subscribe(&RECORDERS, &subscriber));
     assert_eq!(counts.recv().await, Some(0));
     for (name, count) in [("a", 1), ("b", 2), ("c", 3)] {
@@ -216,8 +219,8 @@ async fn terminated_subscriber_is_removed_without_leaking_tasks() {
     let a = spawn_recorder(&system, "a").await;
     assert!(receptionist.register(&RECORDERS, &a));
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(counts.recv().await, None, "nobody holds its end any more");
-    assert_eq!(tasks(), before + 1, "of the keeper alone");
+    assert_eq!(counts.recv().await, None, "all senders should be dropped");
+    assert_eq!(tasks(), before + 1, "only the recorder should add a task");
     assert_eq!(system.dead_letter_counts().total(), 0);
 }
 
@@ -225,9 +228,12 @@ async fn terminated_subscriber_is_removed_without_leaking_tasks() {
 async fn listing_lost_to_adapter_panic_is_not_resent() {
     let system = System::new("names");
     let receptionist = system.receptionist();
-    let actor = system.spawn("clumsy", || PanickingAdapter).await;
-    let actor = actor.expect("the name is free");
-    let adapter = actor.ask(AdapterRequest::Adapt).await.expect("it answers");
+    let actor = system.spawn("adapter", || PanickingAdapter).await;
+    let actor = actor.expect("name is unused");
+    let adapter = actor
+        .ask(AdapterRequest::Adapt)
+        .await
+        .expect("actor replies");
     assert!(receptionist.subscribe(&RECORDERS, &adapter));
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(system.dead_letter_counts().lost, 1);
@@ -254,12 +260,12 @@ async fn slow_subscriber_gets_latest_listing_under_any_overflow_policy() {
                 GatedSubscriber(sender.clone(), Arc::clone(&gate))
             })
             .mailbox(move |m| m.capacity(1).overflow(overflow));
-        let slow = slow.await.expect("the name is free");
+        let slow = slow.await.expect("name is unused");
         assert!(receptionist.subscribe(&RECORDERS, &slow));
         assert_eq!(counts.recv().await, Some(0));
         for name in ["a", "b", "c", "d"] {
             assert!(receptionist.register(&RECORDERS, &spawn_recorder(&system, name).await));
-            // Longer than any time-out, with one listing queued and another that waits.
+            // Sleep past every timeout while one listing is queued and the next waits for capacity.
             tokio::time::sleep(Duration::from_secs(60)).await;
         }
         for expected in [1, 4] {
@@ -277,7 +283,11 @@ async fn resubscribe_replaces_and_unsubscribe_cancels_subscription() {
     let (subscriber, mut counts) = spawn_subscriber(&system).await;
     for _ in 0..3 {
         assert!(receptionist.subscribe(&RECORDERS, &subscriber));
-        assert_eq!(counts.recv().await, Some(0), "each is told anew");
+        assert_eq!(
+            counts.recv().await,
+            Some(0),
+            "each call should send a listing"
+        );
     }
     let a = spawn_recorder(&system, "a").await;
     assert!(receptionist.register(&RECORDERS, &a));
@@ -296,7 +306,10 @@ async fn reregistered_actor_is_deregistered_on_termination() {
     let a = spawn_recorder(&system, "a").await;
     for _ in 0..3 {
         assert!(receptionist.register(&RECORDERS, &a));
-        assert!(receptionist.register(&RECORDERS, &a), "twice is once");
+        assert!(
+            receptionist.register(&RECORDERS, &a),
+            "should be idempotent"
+        );
         receptionist.deregister(&RECORDERS, &a);
         assert_eq!(receptionist.find(&RECORDERS), []);
     }
@@ -310,12 +323,12 @@ async fn reregistered_actor_is_deregistered_on_termination() {
 async fn deregister_releases_the_reference() {
     let system = System::new("names");
     let receptionist = system.receptionist();
-    let actor = system.spawn("clumsy", || PanickingAdapter).await;
-    let actor = actor.expect("the name is free");
+    let actor = system.spawn("adapter", || PanickingAdapter).await;
+    let actor = actor.expect("name is unused");
     let held = Arc::new(());
     for _ in 0..3 {
         let adapter = actor.ask(|reply| AdapterRequest::AdaptHolding(Arc::clone(&held), reply));
-        let adapter = adapter.await.expect("it answers");
+        let adapter = adapter.await.expect("actor replies");
         assert!(receptionist.register(&RECORDERS, &adapter));
         assert!(receptionist.register(&RECORDERS, &adapter));
         receptionist.deregister(&RECORDERS, &adapter);

@@ -1,9 +1,9 @@
-//! Topics: everybody who subscribed, each with its own answer to being too slow.
+//! Topics: delivery to all subscribers, with a slow-subscriber policy per subscription.
 
 use greenroom::prelude::*;
 use greenroom::{PublishReport, SlowSubscriber, TopicError};
 
-/// Is told numbers, and asked for them.
+/// Records numbers, and blocks on `Event::Wait` until it is notified.
 struct Subscriber(Vec<u32>);
 
 #[derive(Clone)]
@@ -24,7 +24,7 @@ impl Actor for Subscriber {
     }
 }
 
-/// A subscriber with room for one, whose handler waits at the gate and whose mailbox is full.
+/// Spawns a subscriber that is blocked on `gate` and whose single mailbox slot is occupied.
 async fn spawn_blocked_subscriber(
     system: &System,
     gate: &std::sync::Arc<tokio::sync::Notify>,
@@ -33,10 +33,12 @@ async fn spawn_blocked_subscriber(
     let slow = spawn
         .mailbox(|m| m.capacity(1))
         .await
-        .expect("the name is free");
-    slow.tell(Event::Wait(gate.clone())).await.expect("room");
+        .expect("name is unused");
+    slow.tell(Event::Wait(gate.clone()))
+        .await
+        .expect("tell succeeds");
     tokio::task::yield_now().await;
-    slow.tell(Event::Number(0)).await.expect("room for one");
+    slow.tell(Event::Number(0)).await.expect("one slot is free");
     slow
 }
 
@@ -52,12 +54,12 @@ async fn slow_subscriber_is_skipped_removed_or_awaited_per_policy() {
         (SlowSubscriber::Wait, (2, 0, 0)),
     ] {
         let system = System::new("topics");
-        let topic = system.topic::<Event>("news").expect("few names");
+        let topic = system.topic::<Event>("news").expect("topic opens");
         let gate = std::sync::Arc::default();
         let slow = spawn_blocked_subscriber(&system, &gate).await;
         let fast = system.spawn("quick", || Subscriber(Vec::new())).await;
         topic.subscribe(&slow, policy);
-        topic.subscribe(&fast.expect("the name is free"), SlowSubscriber::Miss);
+        topic.subscribe(&fast.expect("name is unused"), SlowSubscriber::Miss);
         let publish = topic.publish(Event::Number(1));
         let open = async {
             tokio::task::yield_now().await;
@@ -65,7 +67,7 @@ async fn slow_subscriber_is_skipped_removed_or_awaited_per_policy() {
         };
         let (report, ()) = tokio::join!(publish, open);
         assert_eq!(counts(report), expected, "{policy:?}");
-        let dead_letters = system.dead_letter_counts().unsubscribed;
+        let dead_letters = system.dead_letter_counts().subscriber_full;
         assert_eq!(dead_letters, (expected.1 + expected.2) as u64, "{policy:?}");
         let remaining = if policy == SlowSubscriber::Remove {
             1
@@ -79,12 +81,12 @@ async fn slow_subscriber_is_skipped_removed_or_awaited_per_policy() {
 #[tokio::test(start_paused = true)]
 async fn topic_is_shared_by_name_and_drops_terminated_subscribers() {
     let system = System::new("topics");
-    let topic = system.topic::<Event>("news").expect("few names");
+    let topic = system.topic::<Event>("news").expect("topic opens");
     let subscriber = system.spawn("one", || Subscriber(Vec::new())).await;
-    let subscriber = subscriber.expect("the name is free");
+    let subscriber = subscriber.expect("name is unused");
     system
         .topic("news")
-        .expect("few names")
+        .expect("topic opens")
         .subscribe(&subscriber, SlowSubscriber::Wait);
     assert_eq!(topic.subscriber_count(), 1);
     subscriber.stop();
@@ -96,7 +98,7 @@ async fn topic_is_shared_by_name_and_drops_terminated_subscribers() {
 #[tokio::test(start_paused = true)]
 async fn stopping_subscriber_is_removed_on_publish() {
     let system = System::new("topics");
-    let topic = system.topic::<Event>("news").expect("few names");
+    let topic = system.topic::<Event>("news").expect("topic opens");
     let gate = std::sync::Arc::default();
     let slow = spawn_blocked_subscriber(&system, &gate).await;
     topic.subscribe(&slow, SlowSubscriber::Wait);
@@ -105,7 +107,7 @@ async fn stopping_subscriber_is_removed_on_publish() {
     assert_eq!(topic.subscriber_count(), 0);
 }
 
-/// Tells what it holds, in order, and fails where it is told to.
+/// Forwards numbers to a channel in order, and fails on `Fail`.
 struct Forwarder(tokio::sync::mpsc::Sender<u32>);
 
 #[derive(Clone)]
@@ -120,7 +122,7 @@ impl Actor for Forwarder {
     async fn handle(&mut self, message: ForwarderMsg, _ctx: &mut Context<Self>) -> ActorResult {
         match message {
             ForwarderMsg::Number(number) => self.0.try_send(number)?,
-            ForwarderMsg::Fail => return Err(Failure::message("told to")),
+            ForwarderMsg::Fail => return Err(Failure::message("injected failure")),
         }
         Ok(())
     }
@@ -129,12 +131,12 @@ impl Actor for Forwarder {
 #[tokio::test(start_paused = true)]
 async fn subscription_survives_restart_and_preserves_order() {
     let system = System::new("topics");
-    let topic = system.topic::<ForwarderMsg>("pages").expect("few names");
+    let topic = system.topic::<ForwarderMsg>("pages").expect("topic opens");
     let (sender, mut receiver) = tokio::sync::mpsc::channel(100);
     let subscriber = system
         .spawn("reader", move || Forwarder(sender.clone()))
         .await;
-    let subscriber = subscriber.expect("the name is free");
+    let subscriber = subscriber.expect("name is unused");
     topic.subscribe(&subscriber, SlowSubscriber::Miss);
     for number in 0..100 {
         if number % 30 == 10 {
@@ -151,7 +153,7 @@ async fn subscription_survives_restart_and_preserves_order() {
     assert_eq!(
         system.dead_letter_counts().total(),
         3,
-        "what it failed over"
+        "only the `Fail` messages should be dead letters"
     );
     assert_eq!(topic.subscriber_count(), 1);
 }
@@ -159,7 +161,7 @@ async fn subscription_survives_restart_and_preserves_order() {
 #[tokio::test(start_paused = true)]
 async fn subscriber_killed_while_awaited_unblocks_the_publisher() {
     let system = System::new("topics");
-    let topic = system.topic::<Event>("news").expect("few names");
+    let topic = system.topic::<Event>("news").expect("topic opens");
     let gate = std::sync::Arc::default();
     let slow = spawn_blocked_subscriber(&system, &gate).await;
     topic.subscribe(&slow, SlowSubscriber::Wait);
@@ -171,33 +173,37 @@ async fn subscriber_killed_while_awaited_unblocks_the_publisher() {
     };
     let (report, ()) = tokio::join!(publish, kill);
     assert_eq!(counts(report), (0, 0, 1));
-    assert_eq!(start.elapsed().as_secs(), 1, "as soon as it has ended");
+    assert_eq!(
+        start.elapsed().as_secs(),
+        1,
+        "the kill should unblock `publish`"
+    );
     assert_eq!(topic.subscriber_count(), 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn wait_for_full_subscriber_is_bounded_by_send_timeout() {
     let system = System::new("topics");
-    let topic = system.topic::<Event>("news").expect("few names");
+    let topic = system.topic::<Event>("news").expect("topic opens");
     let gate = std::sync::Arc::default();
     let slow = spawn_blocked_subscriber(&system, &gate).await;
     topic.subscribe(&slow, SlowSubscriber::Wait);
     let start = tokio::time::Instant::now();
     assert_eq!(counts(topic.publish(Event::Number(1)).await), (0, 1, 0));
     assert_eq!(start.elapsed().as_secs(), 5);
-    assert_eq!(system.dead_letter_counts().unsubscribed, 1);
+    assert_eq!(system.dead_letter_counts().subscriber_full, 1);
     assert_eq!(topic.subscriber_count(), 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn resubscribe_replaces_and_unsubscribe_cancels_subscription() {
     let system = System::new("topics");
-    let topic = system.topic::<Event>("news").expect("few names");
+    let topic = system.topic::<Event>("news").expect("topic opens");
     let gate = std::sync::Arc::default();
     let slow = spawn_blocked_subscriber(&system, &gate).await;
     topic.subscribe(&slow, SlowSubscriber::Wait);
     topic.subscribe(&slow, SlowSubscriber::Miss);
-    assert_eq!(topic.subscriber_count(), 1, "once is enough");
+    assert_eq!(topic.subscriber_count(), 1, "expected one subscription");
     assert_eq!(counts(topic.publish(Event::Number(1)).await), (0, 1, 0));
     topic.unsubscribe(&slow);
     assert_eq!(counts(topic.publish(Event::Number(1)).await), (0, 0, 0));
@@ -208,27 +214,36 @@ fn topics_beyond_the_limit_are_refused() {
     let system = System::new("topics");
     for number in 0..65_536 {
         let topic = system.topic::<u8>(&number.to_string());
-        assert!(topic.is_ok(), "{number} names are too many");
+        assert!(topic.is_ok(), "topic {number} should be within the limit");
     }
     let excess = system.topic::<u8>("one more");
     assert!(matches!(excess, Err(TopicError::TooManyNames)));
-    assert!(system.topic::<u8>("7").is_ok(), "it is known");
+    assert!(
+        system.topic::<u8>("7").is_ok(),
+        "an existing topic should still open"
+    );
 }
 
 #[tokio::test]
 async fn publisher_yields_to_subscribers() {
     let system = System::new("topics");
-    let topic = system.topic::<Event>("news").expect("the name is free");
+    let topic = system.topic::<Event>("news").expect("topic opens");
     let subscriber = system.spawn("reader", || Subscriber(Vec::new()));
-    topic.subscribe(&subscriber.await.expect("it starts"), SlowSubscriber::Miss);
+    topic.subscribe(
+        &subscriber.await.expect("actor starts"),
+        SlowSubscriber::Miss,
+    );
     let mut delivered = 0;
     for number in 0..20_000 {
         delivered += topic.publish(Event::Number(number)).await.delivered;
     }
-    assert_eq!(delivered, 20_000, "on one thread, with room for 1,024");
+    assert_eq!(
+        delivered, 20_000,
+        "the mailbox of 1,024 should never overflow"
+    );
 }
 
-/// Subscribes whenever it starts.
+/// Subscribes to the topic on every start.
 #[derive(Default)]
 struct Trader(u32);
 
@@ -250,7 +265,7 @@ impl Actor for Trader {
         match message {
             TraderMsg::Quote(quote) => self.0 += quote,
             TraderMsg::GetTotal(reply) => reply.send(self.0),
-            TraderMsg::Fail => return Err(Failure::message("told to")),
+            TraderMsg::Fail => return Err(Failure::message("injected failure")),
         }
         Ok(())
     }
@@ -260,12 +275,18 @@ impl Actor for Trader {
 async fn subscribing_on_every_start_delivers_each_message_once() {
     let system = System::new("topics");
     let trader = system.spawn("trader", Trader::default).await;
-    let trader = trader.expect("the name is free");
-    let quotes = system.topic::<u32>("quotes").expect("few names");
+    let trader = trader.expect("name is unused");
+    let quotes = system.topic::<u32>("quotes").expect("topic opens");
     for _ in 0..1_100 {
-        trader.tell(TraderMsg::Fail).await.expect("it is there");
+        trader
+            .tell(TraderMsg::Fail)
+            .await
+            .expect("actor is running");
         tokio::time::sleep(std::time::Duration::from_secs(60)).await;
     }
     assert_eq!(counts(quotes.publish(7).await), (1, 0, 0));
-    assert_eq!(trader.ask(TraderMsg::GetTotal).await.expect("an answer"), 7);
+    assert_eq!(
+        trader.ask(TraderMsg::GetTotal).await.expect("ask succeeds"),
+        7
+    );
 }

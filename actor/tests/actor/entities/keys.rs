@@ -1,4 +1,4 @@
-//! One actor for each key, whoever asks for it and however it ended.
+//! Each key maps to one actor, under concurrent lookups and after any kind of termination.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ async fn concurrent_lookups_of_a_key_get_the_same_actor() {
             .all(|result| matches!(result, Ok(Ok(_))))
     );
     assert_eq!(bank.balance("ann"), 100);
-    assert_eq!(bank.log(), ["ann comes"]);
+    assert_eq!(bank.log(), ["ann started"]);
     let (one, other) = (
         accounts.get(&"ann".to_owned()),
         accounts.get(&"bob".to_owned()),
@@ -67,7 +67,7 @@ async fn keys_allow_any_characters_within_length_limits() {
             .deposit(1)
             .await
             .unwrap();
-        assert_eq!(bank.balance(key), 1, "{key:?} is one of its own");
+        assert_eq!(bank.balance(key), 1, "{key:?} should be a distinct entity");
     }
     accounts.get(&"k".repeat(1_024)).unwrap();
     for length in [0, 1_025] {
@@ -101,7 +101,7 @@ async fn entity_that_fails_to_start_does_not_affect_others() {
     let accounts = spawn_accounts(&system, &bank).await;
     let ann = accounts.get(&"ann".to_owned()).unwrap();
     ann.deposit(1).await.unwrap();
-    let broken = accounts.get(&"cursed".to_owned()).unwrap();
+    let broken = accounts.get(&"broken".to_owned()).unwrap();
     let refused = broken.deposit(1).await;
     assert!(matches!(refused, Err(AskError::Stopped)), "{refused:?}");
     let reason = broken.terminated().await;
@@ -110,7 +110,7 @@ async fn entity_that_fails_to_start_does_not_affect_others() {
     assert_eq!(
         bank.log()
             .iter()
-            .filter(|line| *line == "ann comes")
+            .filter(|line| *line == "ann started")
             .count(),
         1
     );
@@ -134,7 +134,7 @@ async fn stop_drains_all_entities_and_refuses_new_ones() {
     ann.try_tell(AccountMsg::Passivate).unwrap();
     accounts.stop();
     assert!(matches!(accounts.terminated().await, StopReason::Stopped));
-    assert_eq!(bank.log(), ["ann comes", "ann goes: finished"]);
+    assert_eq!(bank.log(), ["ann started", "ann stopped: finished"]);
     let refused = accounts.get(&"ann".to_owned());
     assert!(matches!(
         refused,

@@ -1,4 +1,4 @@
-//! Who stays in memory: those that are used, within a bound.
+//! Passivation of idle entities, and the limit on active entities.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ async fn spawn_bounded_accounts(
 ) -> Entities<u32, AccountMsg> {
     let bank = bank.clone();
     let accounts = system.entities("accounts", move |key: &u32| bank.account(&key.to_string()));
-    accounts.max_active(max).await.expect("the name is free")
+    accounts.max_active(max).await.expect("name is unused")
 }
 
 #[tokio::test(start_paused = true)]
@@ -32,12 +32,15 @@ async fn idle_entity_is_passivated_and_busy_entity_stays_active() {
         bob.deposit(1).await.unwrap();
         tokio::time::sleep(MINUTE).await;
     }
-    assert_eq!(bank.log(), ["ann comes", "bob comes", "ann goes: finished"]);
+    assert_eq!(
+        bank.log(),
+        ["ann started", "bob started", "ann stopped: finished"]
+    );
     assert_eq!(accounts.active_count(), 1);
     assert_eq!(
         ann.deposit(1).await.unwrap(),
         2,
-        "its reference is good still"
+        "the ref should stay valid after passivation"
     );
 }
 
@@ -55,7 +58,7 @@ async fn passivated_entity_without_references_is_removed() {
         .unwrap();
     tokio::time::sleep(5 * MINUTE).await;
     assert!(actor_info(&system, "/user/accounts/bob").is_none());
-    let ann_info = actor_info(&system, "/user/accounts/ann").expect("she has a reference");
+    let ann_info = actor_info(&system, "/user/accounts/ann").expect("a ref to ann is still held");
     assert_eq!(ann_info.state, ActorState::Passivated);
     drop(ann);
     tokio::time::sleep(MINUTE).await;
@@ -84,7 +87,10 @@ async fn watched_entity_is_not_removed_after_passivation() {
         .await
         .unwrap();
     tokio::time::sleep(10 * MINUTE).await;
-    assert!(!terminated.is_finished(), "to go out of memory is no end");
+    assert!(
+        !terminated.is_finished(),
+        "passivation should not be a termination"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -96,14 +102,18 @@ async fn least_recently_used_entities_are_passivated_above_limit() {
         accounts.get(&0).unwrap().deposit(1).await.unwrap();
         assert!(
             accounts.active_count() <= 110,
-            "{} after {key}",
+            "{} active after key {key}",
             accounts.active_count()
         );
     }
-    let activations = bank.log().iter().filter(|line| *line == "0 comes").count();
+    let activations = bank
+        .log()
+        .iter()
+        .filter(|line| *line == "0 started")
+        .count();
     assert!(
         activations < 10,
-        "it is used all the time, and came {activations} times"
+        "a hot entity should stay active, but was activated {activations} times"
     );
     assert_eq!(bank.balance("0"), 1_001);
 }
@@ -134,7 +144,7 @@ async fn idle_timeout_mailbox_and_supervision_config_is_applied() {
     assert!(matches!(account.terminated().await, StopReason::Failed(_)));
 }
 
-/// Takes a second to leave.
+/// Takes one second to stop.
 struct SlowStopper;
 
 #[actor]
@@ -168,7 +178,7 @@ async fn entities_stop_concurrently() {
     );
 }
 
-/// Few fit into memory, and all are used in turn: none of their state is lost.
+/// Only 1,000 entities may be active, so most accesses passivate or reactivate one.
 #[tokio::test(start_paused = true)]
 async fn random_access_to_100k_entities_loses_no_state() {
     let (system, bank) = (System::new("test"), Bank::default());

@@ -1,4 +1,4 @@
-//! Instances that go when they have nothing to do, and come back with the next message.
+//! Entities and passivation: an idle instance is dropped, and the next message creates a new one.
 
 mod keys;
 mod limits;
@@ -12,7 +12,7 @@ use greenroom::prelude::*;
 use greenroom::{ActorInfo, ActorState, Entities};
 use parking_lot::Mutex;
 
-/// What the accounts of one test leave behind, and what happened to them.
+/// The stored balances and the lifecycle log of the accounts in one test.
 #[derive(Clone, Default)]
 struct Bank {
     balances: Arc<Mutex<BTreeMap<String, u64>>>,
@@ -41,7 +41,7 @@ impl Bank {
     }
 }
 
-/// Loads its balance when it starts, and stores it before it answers.
+/// Loads its balance on start, and stores it before each reply.
 struct Account {
     owner: String,
     balance: u64,
@@ -52,9 +52,9 @@ struct Account {
 impl Account {
     #[started]
     fn load(&mut self) -> ActorResult {
-        self.bank.record(format!("{} comes", self.owner));
-        if self.owner == "cursed" {
-            return Err(Failure::message("it never starts"));
+        self.bank.record(format!("{} started", self.owner));
+        if self.owner == "broken" {
+            return Err(Failure::message("injected start failure"));
         }
         self.balance = self.bank.balance(&self.owner);
         Ok(())
@@ -62,7 +62,8 @@ impl Account {
 
     #[stopped]
     fn on_stop(&mut self, reason: StopReason) {
-        self.bank.record(format!("{} goes: {reason}", self.owner));
+        self.bank
+            .record(format!("{} stopped: {reason}", self.owner));
     }
 
     #[message]
@@ -73,13 +74,13 @@ impl Account {
         self.balance
     }
 
-    /// Is to go as soon as it has nothing to do.
+    /// Requests passivation as soon as the actor is idle.
     #[message]
     fn passivate(&mut self, ctx: &mut Context<Self>) {
         ctx.passivate();
     }
 
-    /// Deposits after a while, and is to go meanwhile.
+    /// Deposits after one second, and requests passivation while the deposit is pending.
     #[message]
     fn deposit_later(
         &mut self,
@@ -100,7 +101,7 @@ impl Account {
 
     #[message]
     fn fail(&mut self) -> ActorResult {
-        Err(Failure::message("told to"))
+        Err(Failure::message("injected failure"))
     }
 
     #[message]
@@ -112,7 +113,7 @@ impl Account {
 async fn spawn_accounts(system: &System, bank: &Bank) -> Entities<String, AccountMsg> {
     let bank = bank.clone();
     let accounts = system.entities("accounts", move |owner: &String| bank.account(owner));
-    accounts.await.expect("the name is free")
+    accounts.await.expect("name is unused")
 }
 
 fn actor_info(system: &System, path: &str) -> Option<ActorInfo> {
@@ -123,7 +124,7 @@ fn actor_info(system: &System, path: &str) -> Option<ActorInfo> {
         .find(|actor| actor.path.to_string() == path)
 }
 
-/// Waits until the actor there has no instance.
+/// Waits until the actor at `path` is passivated.
 async fn wait_until_passivated(system: &System, path: &str) {
     for _ in 0..100_000 {
         if actor_info(system, path).is_some_and(|actor| actor.state == ActorState::Passivated) {
@@ -131,5 +132,5 @@ async fn wait_until_passivated(system: &System, path: &str) {
         }
         tokio::task::yield_now().await;
     }
-    panic!("{path} stays");
+    panic!("{path} was not passivated");
 }

@@ -1,4 +1,4 @@
-//! `Context::passivate`: the instance goes, and all that others know of the actor stays.
+//! `Context::passivate` drops the instance but keeps the actor's identity, mailbox and references.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,7 +12,7 @@ use crate::entities::{AccountCalls, Bank, actor_info, wait_until_passivated};
 async fn spawn_ann(system: &System, bank: &Bank) -> ActorRef<crate::entities::AccountMsg> {
     let bank = bank.clone();
     let ann = system.spawn("ann", move || bank.account("ann"));
-    ann.await.expect("it starts")
+    ann.await.expect("actor starts")
 }
 
 #[tokio::test(start_paused = true)]
@@ -22,12 +22,12 @@ async fn next_message_reactivates_passivated_actor() {
     assert_eq!(ann.deposit(3).await.unwrap(), 3);
     ann.passivate().await.unwrap();
     wait_until_passivated(&system, "/user/ann").await;
-    assert_eq!(bank.log(), ["ann comes", "ann goes: finished"]);
+    assert_eq!(bank.log(), ["ann started", "ann stopped: finished"]);
     assert!(!ann.is_stopped());
     assert_eq!(ann.deposit(4).await.unwrap(), 7);
     assert_eq!(bank.log().len(), 3);
     let ann = actor_info(&system, "/user/ann").unwrap();
-    assert_eq!((ann.restarts, ann.failed), (0, 0), "that is no restart");
+    assert_eq!((ann.restarts, ann.failed), (0, 0), "expected no restart");
 }
 
 #[tokio::test(start_paused = true)]
@@ -41,7 +41,7 @@ async fn queued_messages_are_handled_before_passivation() {
     }
     assert_eq!(ann.deposit(1).await.unwrap(), 1);
     wait_until_passivated(&system, "/user/ann").await;
-    assert_eq!(bank.log(), ["ann comes", "ann goes: finished"]);
+    assert_eq!(bank.log(), ["ann started", "ann stopped: finished"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -50,7 +50,7 @@ async fn passivation_waits_for_tasks() {
     let ann = spawn_ann(&system, &bank).await;
     assert_eq!(ann.deposit_later(5).await.unwrap(), 5);
     wait_until_passivated(&system, "/user/ann").await;
-    assert_eq!(bank.log(), ["ann comes", "ann goes: finished"]);
+    assert_eq!(bank.log(), ["ann started", "ann stopped: finished"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -61,7 +61,7 @@ async fn passivated_actor_can_be_stopped_or_killed() {
     wait_until_passivated(&system, "/user/ann").await;
     first.stop();
     assert!(matches!(first.terminated().await, StopReason::Stopped));
-    assert_eq!(bank.log().len(), 2, "nobody has to come for that");
+    assert_eq!(bank.log().len(), 2, "stop should not reactivate the actor");
 
     let second = spawn_ann(&system, &bank).await;
     second.passivate().await.unwrap();
@@ -102,7 +102,7 @@ async fn passivated_sibling_does_not_block_one_for_all_restart() {
     assert_eq!(
         bank.log()
             .iter()
-            .filter(|line| *line == "ann comes")
+            .filter(|line| *line == "ann started")
             .count(),
         1
     );
@@ -110,11 +110,11 @@ async fn passivated_sibling_does_not_block_one_for_all_restart() {
     let both = async { (ann.deposit(1).await, bob.deposit(1).await) };
     let both = tokio::time::timeout(limit, both)
         .await
-        .expect("nobody hangs");
+        .expect("both deposits complete");
     assert!(matches!(both, (Ok(1), Ok(1))), "{both:?}");
 }
 
-/// Counts what it is told, and goes after each message.
+/// Adds to a counter and passivates after each message.
 struct EagerPassivator(Arc<AtomicU64>);
 
 #[actor]
@@ -126,13 +126,13 @@ impl EagerPassivator {
     }
 }
 
-/// Senders on other threads meet it at each moment of its going and coming.
+/// Senders on other threads race with every stage of passivation and reactivation.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn no_message_is_lost_during_passivation_or_reactivation() {
     let (system, sum) = (System::new("test"), Arc::new(AtomicU64::new(0)));
     let counter = Arc::clone(&sum);
     let actor = system
-        .spawn("flighty", move || EagerPassivator(Arc::clone(&counter)))
+        .spawn("eager", move || EagerPassivator(Arc::clone(&counter)))
         .await
         .unwrap();
     let senders = (0..4).map(|_| {
@@ -155,7 +155,7 @@ async fn no_message_is_lost_during_passivation_or_reactivation() {
     assert_eq!(system.dead_letter_counts().total(), 0);
 }
 
-/// Has a child, a timer and a message that it keeps for later, and takes long to leave.
+/// Has a child and an interval timer, takes 3 s to stop, and hangs when it is reactivated.
 struct SlowPassivator(Arc<AtomicU64>);
 
 #[actor]
@@ -166,7 +166,7 @@ impl SlowPassivator {
         ctx.spawn("child", || EagerPassivator(Arc::default()))
             .await?;
         if instance > 0 {
-            // Nobody answers any more.
+            // A reactivated instance never finishes starting.
             std::future::pending::<()>().await;
         }
         Ok(ctx.set_interval("tick", Duration::from_secs(1), || SlowPassivatorMsg::Tick)?)
@@ -186,20 +186,21 @@ impl SlowPassivator {
     }
 }
 
-/// Its grace is one for the whole way, also where it begins while the last instance leaves.
+/// One grace period covers the whole stop, even if the stop is requested while the previous
+/// instance is still passivating.
 #[tokio::test(start_paused = true)]
 async fn stop_during_passivation_is_bounded_by_the_grace_period() {
     let (system, instances) = (System::new("test"), Arc::new(AtomicU64::new(0)));
     let counter = Arc::clone(&instances);
     let actor = system
-        .spawn("burdened", move || SlowPassivator(Arc::clone(&counter)))
+        .spawn("slow", move || SlowPassivator(Arc::clone(&counter)))
         .await
         .unwrap();
     actor.passivate().await.unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert!(
-        actor_info(&system, "/user/burdened/child").is_none(),
-        "it goes too"
+        actor_info(&system, "/user/slow/child").is_none(),
+        "the child should stop on passivation"
     );
     actor.try_tell(SlowPassivatorMsg::Passivate).unwrap();
     actor.stop();

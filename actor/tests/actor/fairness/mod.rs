@@ -1,4 +1,4 @@
-//! Fairness: nobody keeps a thread to itself as long as its handlers end.
+//! Fairness: no actor or sender monopolizes a thread, provided that its handlers return.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,7 +10,7 @@ use greenroom::MailboxConfig;
 use greenroom::prelude::*;
 use tokio::time::Instant;
 
-/// Counts messages; each takes this much of the processor.
+/// Counts messages and spins for `work_per_message` on each.
 struct Busy {
     count: Arc<AtomicU64>,
     work_per_message: Duration,
@@ -18,7 +18,7 @@ struct Busy {
 
 enum Msg {
     Noop,
-    /// Tells itself another one, so that its mailbox never runs empty.
+    /// Sends another `Resend` to the actor, so that its mailbox never empties.
     Resend,
     Count(Reply<u64>),
     Adapt(Reply<ActorRef<()>>),
@@ -62,7 +62,7 @@ async fn spawn_busy(
         work_per_message,
     };
     let spawn = system.spawn(name, factory).mailbox(|m| m.capacity(100_000));
-    (spawn.await.expect("it starts"), count)
+    (spawn.await.expect("actor starts"), count)
 }
 
 #[tokio::test]
@@ -71,27 +71,28 @@ async fn flooded_actor_does_not_starve_another_actor() {
     let (flooded, handled) = spawn_busy(&system, "loud", Duration::ZERO).await;
     let (quiet, _) = spawn_busy(&system, "quiet", Duration::ZERO).await;
     for _ in 0..50_000 {
-        flooded.try_tell(Msg::Noop).expect("room");
+        flooded.try_tell(Msg::Noop).expect("tell succeeds");
     }
     for _ in 0..1_000 {
-        flooded.try_tell(Msg::Resend).expect("room");
+        flooded.try_tell(Msg::Resend).expect("tell succeeds");
     }
     for round in 1..=50 {
         let before = handled.load(Ordering::Relaxed);
-        quiet.ask(Msg::Count).await.expect("it answers");
+        quiet.ask(Msg::Count).await.expect("actor replies");
         let delta = handled.load(Ordering::Relaxed) - before;
-        // A few turns of the loud one for the turns that a question and its answer take.
+        // An ask round trip takes a few scheduler turns, and the flooded actor gets a time slice in
+        // each.
         assert!(
             delta <= 4 * 256,
-            "round {round}: {delta} of the loud one's came between"
+            "round {round}: the flooded actor handled {delta} messages during one ask"
         );
     }
     assert!(
         handled.load(Ordering::Relaxed) > 50,
-        "the loud one was at it all the time"
+        "the flooded actor should have kept running"
     );
     flooded.kill();
-    system.shutdown().await.expect("an orderly end");
+    system.shutdown().await.expect("clean shutdown");
 }
 
 #[tokio::test]
@@ -108,9 +109,9 @@ async fn cancelled_asks_do_not_starve_a_task() {
         let before = expired();
         tokio::task::yield_now().await;
         let delta = expired() - before;
-        assert!(delta <= 4 * 256, "{delta} messages in one turn");
+        assert!(delta <= 4 * 256, "{delta} messages in one scheduler turn");
     }
-    system.shutdown().await.expect("an orderly end");
+    system.shutdown().await.expect("clean shutdown");
 }
 
 #[tokio::test]
@@ -119,23 +120,23 @@ async fn actor_with_slow_handlers_yields_when_time_slice_expires() {
     let (slow, handled) = spawn_busy(&system, "slow", Duration::from_millis(1)).await;
     let (quiet, _) = spawn_busy(&system, "quiet", Duration::ZERO).await;
     for _ in 0..400 {
-        slow.try_tell(Msg::Noop).expect("room");
+        slow.try_tell(Msg::Noop).expect("tell succeeds");
     }
     for round in 1..=10 {
         let before = handled.load(Ordering::Relaxed);
-        quiet.ask(Msg::Count).await.expect("it answers");
+        quiet.ask(Msg::Count).await.expect("actor replies");
         let delta = handled.load(Ordering::Relaxed) - before;
         assert!(
             delta <= 16,
-            "round {round}: {delta} ms of handlers came between"
+            "round {round}: {delta} ms of slow handlers ran during one ask"
         );
     }
     assert!(
         handled.load(Ordering::Relaxed) < 400,
-        "the slow one was at it all the time"
+        "the slow actor should still have a backlog"
     );
     slow.kill();
-    system.shutdown().await.expect("an orderly end");
+    system.shutdown().await.expect("clean shutdown");
 }
 
 #[tokio::test]
@@ -143,21 +144,21 @@ async fn flooded_actor_does_not_starve_a_task() {
     let system = System::new("fairness");
     let (flooded, handled) = spawn_busy(&system, "loud", Duration::ZERO).await;
     for _ in 0..1_000 {
-        flooded.try_tell(Msg::Resend).expect("room");
+        flooded.try_tell(Msg::Resend).expect("tell succeeds");
     }
     for _ in 0..100 {
         let before = handled.load(Ordering::Relaxed);
         tokio::task::yield_now().await;
         let delta = handled.load(Ordering::Relaxed) - before;
-        assert!(delta <= 2 * 256, "{delta} messages in one turn");
+        assert!(delta <= 2 * 256, "{delta} messages in one scheduler turn");
     }
     flooded.kill();
-    system.shutdown().await.expect("an orderly end");
+    system.shutdown().await.expect("clean shutdown");
 }
 
 #[tokio::test]
 async fn burst_of_termination_signals_is_handled_over_several_slices() {
-    /// Watches all that it is sent.
+    /// Watches every actor that it is sent, and counts the signals.
     struct Watcher(Arc<AtomicU64>);
     impl Actor for Watcher {
         type Msg = ActorRef<Msg>;
@@ -178,7 +179,7 @@ async fn burst_of_termination_signals_is_handled_over_several_slices() {
     let watcher = watcher
         .mailbox(|m| m.capacity(3_000))
         .await
-        .expect("it starts");
+        .expect("actor starts");
     let mut targets = Vec::new();
     for number in 0..3_000 {
         let (stopped, _) = spawn_busy(&system, &format!("gone-{number}"), Duration::ZERO).await;
@@ -187,7 +188,7 @@ async fn burst_of_termination_signals_is_handled_over_several_slices() {
         targets.push(stopped);
     }
     for stopped in targets {
-        watcher.try_tell(stopped).expect("room");
+        watcher.try_tell(stopped).expect("tell succeeds");
     }
     let mut max_per_turn = 0;
     while signals.load(Ordering::Relaxed) < 3_000 {
@@ -195,13 +196,16 @@ async fn burst_of_termination_signals_is_handled_over_several_slices() {
         tokio::task::yield_now().await;
         max_per_turn = max_per_turn.max(signals.load(Ordering::Relaxed) - before);
     }
-    assert!(max_per_turn <= 512, "{max_per_turn} in one turn");
-    system.shutdown().await.expect("an orderly end");
+    assert!(
+        max_per_turn <= 512,
+        "{max_per_turn} signals in one scheduler turn"
+    );
+    system.shutdown().await.expect("clean shutdown");
 }
 
 type Configure = fn(MailboxConfig<Msg>) -> MailboxConfig<Msg>;
 
-/// Mailboxes that never let a sender wait.
+/// Mailbox configurations under which a send never waits.
 const NON_BLOCKING_MAILBOXES: [(&str, Configure); 4] = [
     ("oldest", |m| m.capacity(4).overflow(Overflow::DropOldest)),
     ("newest", |m| m.capacity(4).overflow(Overflow::DropNewest)),
@@ -209,7 +213,8 @@ const NON_BLOCKING_MAILBOXES: [(&str, Configure); 4] = [
     ("unbounded", |m| m.unbounded()),
 ];
 
-/// More than any turn is to take; a sender that starves others would go on until here.
+/// A cap far above the sends allowed in one scheduler turn. Only a sender that never yields reaches
+/// it.
 const MAX_SENDS: u64 = 20_000;
 
 #[tokio::test]
@@ -221,11 +226,11 @@ async fn sender_that_never_blocks_does_not_starve_other_tasks() {
             work_per_message: Duration::ZERO,
         };
         let actor = system.spawn(name, factory).mailbox(configure).await;
-        let actor = actor.expect("it starts");
+        let actor = actor.expect("actor starts");
         let sent = Arc::new(AtomicU64::new(0));
         for method in ["tell", "adapter", "sink"] {
             sent.store(0, Ordering::Relaxed);
-            let adapter = actor.ask(Msg::Adapt).await.expect("it answers");
+            let adapter = actor.ask(Msg::Adapt).await.expect("actor replies");
             let (actor, count) = (actor.clone(), Arc::clone(&sent));
             let should_send = move || count.fetch_add(1, Ordering::Relaxed) < MAX_SENDS;
             let sender = tokio::spawn(async move {
@@ -248,7 +253,7 @@ async fn sender_that_never_blocks_does_not_starve_other_tasks() {
             sender.abort();
         }
     }
-    system.shutdown().await.expect("an orderly end");
+    system.shutdown().await.expect("clean shutdown");
 }
 
 #[tokio::test]
@@ -275,5 +280,5 @@ async fn sender_retrying_refused_sends_does_not_starve_other_tasks() {
         );
         sender.abort();
     }
-    system.shutdown().await.expect("an orderly end");
+    system.shutdown().await.expect("clean shutdown");
 }

@@ -1,4 +1,4 @@
-//! Asks: which attempts are repeated, and with which message.
+//! Guarded asks: which attempts are retried, and whether the message is reused or rebuilt.
 
 use futures::FutureExt;
 use greenroom::prelude::*;
@@ -12,7 +12,7 @@ use crate::guarded::shop::{
     spawn_busy_shop, spawn_full_shop, spawn_shop, trip_on_first_failure,
 };
 
-/// What can be neither copied nor cloned.
+/// A payload that is neither `Copy` nor `Clone`.
 struct NotClone;
 
 #[tokio::test(start_paused = true)]
@@ -31,7 +31,7 @@ async fn ask_refused_by_full_mailbox_is_retried_with_same_message() {
     });
     let (answer, ()) = tokio::join!(request, open_gate);
     assert_eq!(answer.unwrap(), 3);
-    assert_eq!(start.elapsed(), ms(20), "the third attempt found room");
+    assert_eq!(start.elapsed(), ms(20), "the third attempt should succeed");
 }
 
 #[tokio::test(start_paused = true)]
@@ -44,7 +44,7 @@ async fn message_is_returned_when_all_attempts_are_refused() {
         .ask(ShopMsg::Count)
         .await
         .unwrap_err();
-    assert_eq!(start.elapsed(), ms(30), "four attempts");
+    assert_eq!(start.elapsed(), ms(30), "expected four attempts");
     assert!(matches!(ask_error(&error), AskError::Full));
     assert_eq!(error.outcome(), Outcome::Refused);
     assert!(matches!(error.into_message(), Some(ShopMsg::Count(_))));
@@ -66,9 +66,9 @@ async fn message_rejected_by_policy_is_returned_unsent() {
     assert_eq!(error.outcome(), Outcome::Refused);
     assert_eq!(gate.handled(), 1);
     let Some(ShopMsg::Count(reply)) = error.into_message() else {
-        panic!("it was not sent");
+        panic!("the unsent message should be returned");
     };
-    assert!(!reply.is_awaited(), "nobody asks any more");
+    assert!(!reply.is_awaited(), "the ask should have completed");
 }
 
 #[tokio::test(start_paused = true)]
@@ -107,14 +107,18 @@ async fn ask_expired_in_mailbox_is_rebuilt_and_retried() {
     let system = System::new("asks");
     let (shop, gate) = spawn_busy_shop(&system).await;
     let guarded = shop.guarded(&retry_pipeline());
-    // Expires in the mailbox, and is refused therefore.
+    // The first attempt expires in the mailbox, so its outcome is `Refused`.
     let request = guarded.ask_retryable(ShopMsg::Count).timeout(ms(5));
     let (start, open_gate) = (Instant::now(), async {
         tokio::time::sleep(ms(12)).await;
         gate.open(1);
     });
     let (answer, ()) = tokio::join!(request, open_gate);
-    assert_eq!(answer.unwrap(), 3, "two orders before it, and no double");
+    assert_eq!(
+        answer.unwrap(),
+        3,
+        "expected two earlier messages and no duplicate"
+    );
     assert_eq!(start.elapsed(), ms(15));
 }
 
@@ -131,7 +135,7 @@ async fn ask_to_stopped_actor_is_not_retried() {
         .await
         .unwrap_err();
     assert!(matches!(ask_error(&error), AskError::Stopped));
-    assert_eq!(start.elapsed(), ms(0), "it would stay stopped");
+    assert_eq!(start.elapsed(), ms(0), "`Stopped` should not be retried");
 }
 
 #[tokio::test(start_paused = true)]
@@ -144,7 +148,7 @@ async fn classifier_decides_whether_a_reply_is_retried() {
     assert_eq!(
         (answer, gate.handled()),
         (Err("busy"), 1),
-        "any answer is one"
+        "by default, every reply should count as a success"
     );
     let classify_busy = |answer: &Result<u32, &str>| match answer {
         Ok(_) => Classification::Success,
@@ -155,7 +159,11 @@ async fn classifier_decides_whether_a_reply_is_retried() {
         .classify(classify_busy)
         .await
         .unwrap();
-    assert_eq!((answer, gate.handled()), (Err("busy"), 5), "four attempts");
+    assert_eq!(
+        (answer, gate.handled()),
+        (Err("busy"), 5),
+        "expected 4 attempts"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -198,6 +206,6 @@ async fn dropped_ask_releases_its_permit_and_is_not_handled() {
     }
     gate.open(1);
     let answer = guarded.ask(ShopMsg::Count).await;
-    assert_eq!(answer.unwrap(), 2, "the dropped one was not handled");
+    assert_eq!(answer.unwrap(), 2, "the dropped ask should not be handled");
     assert_eq!(system.dead_letter_counts().expired, 1);
 }

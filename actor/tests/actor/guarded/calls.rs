@@ -1,4 +1,4 @@
-//! The calls that `#[actor]` writes, on a guarded reference and a guarded pool.
+//! The methods that `#[actor]` generates, called on a guarded reference and a guarded pool.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -19,7 +19,7 @@ impl Stock {
         self.0.fetch_add(by, Ordering::SeqCst);
     }
 
-    /// Works at the third attempt.
+    /// Hangs until the shared counter reaches 3.
     #[message(idempotent)]
     async fn find(&mut self, _name: String) -> Result<u32, Failure> {
         let calls = self.0.fetch_add(1, Ordering::SeqCst) + 1;
@@ -60,7 +60,7 @@ async fn generated_methods_work_on_guarded_reference() {
 #[tokio::test(start_paused = true)]
 async fn only_idempotent_messages_are_retried_after_timeout() {
     let system = System::new("calls");
-    // One worker for each attempt: those that time out never come to their end.
+    // One worker per attempt, because handlers that time out never return.
     let count = Arc::new(AtomicU32::new(0));
     let count_clone = Arc::clone(&count);
     let pool = system.pool("stock", 4, move || Stock(Arc::clone(&count_clone)));
@@ -76,13 +76,13 @@ async fn only_idempotent_messages_are_retried_after_timeout() {
     assert_eq!(
         error.rejected().unwrap().attempts,
         1,
-        "its arguments are spent"
+        "a non-idempotent message should not be retried"
     );
     let found = guarded.find("a".into()).await.unwrap();
     assert_eq!(found.unwrap(), 3);
 }
 
-/// Guarded references can be kept, sent and called from anywhere.
+/// Guarded references can be cloned, moved to other tasks and used concurrently.
 #[tokio::test(start_paused = true)]
 async fn guarded_calls_work_in_spawned_tasks() {
     let system = System::new("calls");

@@ -1,4 +1,4 @@
-//! Deadlines: they travel with asks, shrink through nested ones, and tells keep going.
+//! Deadlines propagate with asks and bound nested asks, but do not apply to tells.
 
 use std::time::Duration;
 
@@ -15,20 +15,20 @@ use crate::guarded::shop::{
     spawn_shop,
 };
 
-/// Hands asks on to a shop.
+/// Forwards requests to a shop.
 struct Proxy(ActorRef<ShopMsg>);
 
 enum ProxyMsg {
-    /// Says how much time was left in its handler, before and after an await.
+    /// Replies with the time left until the handler's deadline, before and after an await.
     GetRemaining(Reply<(Option<Duration>, Option<Duration>)>),
-    /// Asks the shop, and answers with what came of it.
+    /// Asks the shop and replies with the result.
     AskShop(Reply<Result<u32, AskError>>),
-    /// Answers, and asks the shop after it.
+    /// Replies first, then asks the shop and sends the result on the channel.
     AskShopAfterReply(
         Reply<()>,
         tokio::sync::oneshot::Sender<Result<u32, AskError>>,
     ),
-    /// Tells the shop when it has waited so long.
+    /// Sends a tell to the shop after the given delay.
     TellLater(Duration, Reply<()>),
 }
 
@@ -63,7 +63,7 @@ impl Actor for Proxy {
 async fn spawn_proxy(system: &System, shop: &ActorRef<ShopMsg>) -> ActorRef<ProxyMsg> {
     let shop = shop.clone();
     system
-        .spawn("clerk", move || Proxy(shop.clone()))
+        .spawn("proxy", move || Proxy(shop.clone()))
         .await
         .unwrap()
 }
@@ -92,11 +92,11 @@ async fn handler_runs_under_the_deadline_of_its_ask() {
     assert_eq!(
         after_await,
         Some(ms(4_990)),
-        "the default time-out, once the handler awaits"
+        "the default timeout should apply once the handler awaits"
     );
 }
 
-/// The asker's task may be busy elsewhere; its handler must not be without a deadline for that.
+/// The handler must get a deadline even if the caller's task is busy and does not poll the ask.
 #[tokio::test(start_paused = true)]
 async fn handler_has_deadline_before_caller_polls_again() {
     let system = System::new("deadlines");
@@ -109,7 +109,7 @@ async fn handler_has_deadline_before_caller_polls_again() {
     assert_eq!(
         request.await.unwrap(),
         (None, full_timeout),
-        "it counts for both from here"
+        "the default timeout should start when the handler first awaits"
     );
 }
 
@@ -124,14 +124,14 @@ async fn nested_ask_expires_with_outer_ask_and_is_never_handled() {
         proxy.ask(ProxyMsg::AskShop).timeout(ms(100)),
     );
     let (error, _) = tokio::join!(request, async {
-        // Its own ask is in the mailbox of the shop by now.
+        // By now the nested ask is queued in the shop's mailbox.
         tokio::time::sleep(ms(150)).await;
         gate.open(1);
     });
     assert!(matches!(error.unwrap_err(), AskError::Timeout));
     assert_eq!(start.elapsed(), ms(150));
     tokio::time::sleep(ms(1)).await;
-    assert_eq!(gate.handled(), 2, "nobody waits for it");
+    assert_eq!(gate.handled(), 2, "the expired ask should not be handled");
     let dead_letter = dead_letters.try_recv().unwrap();
     assert!(matches!(dead_letter.reason, DeadLetterReason::Expired));
     assert_eq!(dead_letter.target, shop.path());
@@ -152,7 +152,7 @@ async fn nested_ask_inherits_default_timeout_of_outer_ask() {
     assert!(matches!(outer.unwrap_err(), AskError::Timeout));
     gate.open(1);
     tokio::time::sleep(ms(1)).await;
-    assert_eq!(gate.handled(), 1, "the nested one expired with it");
+    assert_eq!(gate.handled(), 1, "the nested ask should expire too");
 }
 
 #[tokio::test(start_paused = true)]
@@ -189,14 +189,18 @@ async fn attempt_that_times_out_before_handler_starts_is_refused() {
     tokio::spawn(async move { asker.ask(ShopMsg::Block).timeout(ms(60_000)).await });
     tokio::time::sleep(ms(1)).await;
     let guarded = shop.guarded(&build(pipeline_builder().attempt_timeout(ms(50))));
-    // Rings at the same time, and before the timer of the pipeline.
+    // This ask times out at the same instant as the pipeline's attempt, but its timer fires first.
     let asker = shop.clone();
     tokio::spawn(async move { asker.ask(ShopMsg::Count).timeout(ms(51)).await });
     tokio::time::sleep(ms(1)).await;
     let request = tokio::spawn(async move { guarded.ask(ShopMsg::Count).await });
     let error = request.await.unwrap().unwrap_err();
     assert_eq!(reject_reason(&error), RejectReason::AttemptTimeout(ms(50)));
-    assert_eq!(error.outcome(), Outcome::Refused, "and it will not begin");
+    assert_eq!(
+        error.outcome(),
+        Outcome::Refused,
+        "the handler never started"
+    );
     gate.open(1);
     tokio::time::sleep(ms(1)).await;
     assert_eq!(gate.handled(), 1);
@@ -238,7 +242,7 @@ async fn ask_timed_out_waiting_for_capacity_is_retried() {
         let guarded = small_shop.guarded(&build(builder));
         let ask = guarded.ask(ShopMsg::Count);
         let ask = match timeout {
-            // By its own alarm, and by the pipeline.
+            // Covers both the ask's own timeout and the pipeline's attempt timeout.
             Some(timeout) => ask.timeout(timeout),
             None => ask,
         };

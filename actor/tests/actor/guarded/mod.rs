@@ -1,9 +1,7 @@
-//! References behind a pipeline: what is repeated, what comes back, what the policies are told.
+//! References guarded by a resilience pipeline: retries, returned messages and the outcomes that
+//! the policies record.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test may end where something is not as it has to be"
-)]
+#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 mod asks;
 mod calls;

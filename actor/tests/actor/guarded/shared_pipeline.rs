@@ -1,4 +1,4 @@
-//! One pipeline value around a closure, a tower service and a reference.
+//! One `Pipeline` shared by a closure, a tower service and an actor reference.
 
 use greenroom::prelude::*;
 use greenroom_resilience::breaker::BreakerState;
@@ -24,7 +24,7 @@ async fn pipeline_is_shared_by_closure_tower_layer_and_guarded_ref() {
     assert_eq!(guarded.ask(ShopMsg::Count).await.unwrap(), 1);
     assert_eq!(shared.call(|| async { Ok::<_, ()>(7) }).await, Ok(7));
     assert_eq!(service.ready().await.unwrap().call(4).await.unwrap(), 8);
-    // A failure that one of them meets is known to the others.
+    // A failure through the closure opens the circuit breaker for all three.
     let failed = shared.call(|| async { Err::<(), _>("down") }).await;
     assert!(matches!(failed, Err(CallError::Inner("down", _))));
     let error = guarded.ask(ShopMsg::Count).await.unwrap_err();
@@ -33,7 +33,7 @@ async fn pipeline_is_shared_by_closure_tower_layer_and_guarded_ref() {
         RejectReason::Breaker(BreakerState::Open)
     );
     let Err(CallError::Rejected(rejected)) = service.ready().await.unwrap().call(4).await else {
-        panic!("it was called");
+        panic!("the open breaker should reject the call");
     };
     assert_eq!(rejected.reason, RejectReason::Breaker(BreakerState::Open));
     assert_eq!(gate.handled(), 1);

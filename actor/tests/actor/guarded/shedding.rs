@@ -1,4 +1,4 @@
-//! Mailboxes that shed: what askers are told, what becomes of tells, what is counted.
+//! Load shedding in mailboxes: its effect on asks, tells and counters.
 
 use greenroom::prelude::*;
 use greenroom::{DeadLetterReason, MailboxConfig};
@@ -11,7 +11,7 @@ use crate::guarded::shop::{
     shop_factory, spawn_shop,
 };
 
-/// A shop that is busy, and sheds what waited longer than 10 ms for 50 ms, when it is overloaded.
+/// Spawns a shop whose mailbox sheds with CoDel, using a 10 ms target and a 50 ms interval.
 async fn spawn_shedding_shop(system: &System) -> (ActorRef<ShopMsg>, Gate) {
     let (_, gate) = spawn_shop(system, 8).await;
     let shed = CodelConfig::target(ms(10)).interval(ms(50));
@@ -23,7 +23,8 @@ async fn spawn_shedding_shop(system: &System) -> (ActorRef<ShopMsg>, Gate) {
     (actor, gate)
 }
 
-/// Lets it come to be overloaded: two orders that take 100 ms each.
+/// Sends three blocking asks and releases one after 30 ms, so that the queue delay exceeds the
+/// target.
 async fn overload(actor: &ActorRef<ShopMsg>, gate: &Gate) {
     for _ in 0..3 {
         let actor = actor.clone();
@@ -58,7 +59,7 @@ async fn shed_ask_is_refused_and_never_handled() {
     let error = ask.await.unwrap().unwrap_err();
     assert!(matches!(error, AskError::Shed), "{error:?}");
     assert_eq!(error.outcome(), Outcome::Refused);
-    assert!(start.elapsed() < ms(70), "not at its time-out");
+    assert!(start.elapsed() < ms(70), "should fail before its timeout");
     tokio::time::sleep(ms(1)).await;
     let received: Vec<_> = std::iter::from_fn(|| dead_letters.try_recv()).collect();
     assert!(
@@ -73,7 +74,10 @@ async fn shed_ask_is_refused_and_never_handled() {
     let shed = system.inspect().find("/user/shedding").unwrap().shed;
     assert_eq!(shed, received.len() as u64);
     assert_eq!(system.dead_letter_counts().shed, shed);
-    assert!(gate.handled() <= handled + 1, "neither was handled");
+    assert!(
+        gate.handled() <= handled + 1,
+        "shed messages should not be handled"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -120,7 +124,11 @@ async fn criticality_decides_shedding_for_plain_and_guarded_sends() {
     assert!(matches!(a, Err(AskError::Shed)), "{a:?}");
     assert!(matches!(ask_error(&c.unwrap_err()), AskError::Shed));
     assert!(b.is_ok() && d.is_ok());
-    assert_eq!(gate.handled(), handled + 4, "two tells, two asks");
+    assert_eq!(
+        gate.handled(),
+        handled + 4,
+        "expected two tells and two asks"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -172,7 +180,7 @@ async fn mailbox_fill_lowers_the_adaptive_limit() {
         .tell(ShopMsg::Record(0))
         .await
         .unwrap();
-    assert_eq!(limit(), 20, "there is room");
+    assert_eq!(limit(), 20, "a nearly empty mailbox should keep the limit");
     let blocker = shop.clone();
     tokio::spawn(async move { blocker.ask(ShopMsg::Block).timeout(ms(60_000)).await });
     tokio::time::sleep(ms(200)).await;
@@ -181,7 +189,7 @@ async fn mailbox_fill_lowers_the_adaptive_limit() {
         .tell(ShopMsg::Record(0))
         .await
         .unwrap();
-    assert_eq!(limit(), 18, "a tenth less");
+    assert_eq!(limit(), 18, "the limit should drop by 10%");
     gate.open(1);
 }
 
@@ -198,11 +206,14 @@ fn invalid_codel_config_fails_the_spawn() {
             .mailbox(|mailbox| mailbox.shed(CodelConfig::target(ms(0))))
             .await;
         let error = spawned.unwrap_err().to_string();
-        assert!(error.contains("the mailbox can't shed so"), "{error}");
+        assert!(
+            error.contains("invalid mailbox `shed` configuration"),
+            "{error}"
+        );
     });
 }
 
-/// How full a mailbox with these settings is when four notes of 10 bytes each wait in it.
+/// Returns the mailbox utilization before and after four messages are queued.
 async fn fill_before_and_after(
     configure: impl FnOnce(MailboxConfig<ShopMsg>) -> MailboxConfig<ShopMsg> + Send + 'static,
 ) -> (f64, f64) {

@@ -1,4 +1,4 @@
-//! An actor that answers as it is told, and pipelines around it.
+//! A test actor that is controlled by its messages, and helpers that build pipelines for it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -16,15 +16,15 @@ pub(crate) fn ms(millis: u64) -> Duration {
 }
 
 pub(crate) enum ShopMsg {
-    /// Counted.
+    /// Increments the count.
     Record(u32),
-    /// Counted and answered with how many were counted.
+    /// Increments the count and replies with it.
     Count(Reply<u32>),
-    /// Counted; the reply is dropped the first so many times.
+    /// Increments the count. Drops the reply unless the count exceeds the given number.
     Flaky(u32, Reply<u32>),
-    /// Counted; waits for the gate, and answers.
+    /// Increments the count, waits for the gate, and then replies.
     Block(Reply<u32>),
-    /// Answered with what it is, an error or not.
+    /// Increments the count and replies with the given result.
     Echo(Result<u32, &'static str>, Reply<Result<u32, &'static str>>),
 }
 
@@ -35,7 +35,7 @@ pub(crate) struct Gate {
 }
 
 impl Gate {
-    /// Lets so many held messages go on.
+    /// Releases `permits` blocked handlers.
     pub(crate) fn open(&self, permits: usize) {
         self.permits.add_permits(permits);
     }
@@ -75,7 +75,7 @@ impl Actor for Shop {
     }
 }
 
-/// A shop with room for so many orders that wait, which refuses the others.
+/// Spawns a shop whose mailbox holds `capacity` messages and rejects any more.
 pub(crate) async fn spawn_shop(system: &System, capacity: usize) -> (ActorRef<ShopMsg>, Gate) {
     let gate = Gate {
         permits: Arc::new(Semaphore::new(0)),
@@ -88,7 +88,7 @@ pub(crate) async fn spawn_shop(system: &System, capacity: usize) -> (ActorRef<Sh
     (shop.await.unwrap(), gate)
 }
 
-/// A shop that handles a held order and has no room for another, and those two orders' tasks.
+/// Spawns a shop that is blocked in a handler and whose mailbox is full.
 pub(crate) async fn spawn_full_shop(system: &System) -> (ActorRef<ShopMsg>, Gate) {
     let (shop, gate) = spawn_shop(system, 1).await;
     for _ in 0..2 {
@@ -100,7 +100,7 @@ pub(crate) async fn spawn_full_shop(system: &System) -> (ActorRef<ShopMsg>, Gate
     (shop, gate)
 }
 
-/// A shop that handles a held order and has room for another.
+/// Spawns a shop that is blocked in a handler and has one free mailbox slot.
 pub(crate) async fn spawn_busy_shop(system: &System) -> (ActorRef<ShopMsg>, Gate) {
     let (shop, gate) = spawn_full_shop(system).await;
     gate.open(1);
@@ -118,7 +118,7 @@ pub(crate) fn build(builder: PipelineBuilder) -> Pipeline {
     builder.build().unwrap()
 }
 
-/// With a seed, so that each run draws the same.
+/// Returns a pipeline builder with a fixed seed, so that runs are reproducible.
 pub(crate) fn pipeline_builder() -> PipelineBuilder {
     Pipeline::builder("shop").seed(1)
 }
@@ -127,12 +127,12 @@ pub(crate) fn retry_pipeline() -> Pipeline {
     build(pipeline_builder().retry(retry_config()))
 }
 
-/// Opens at the first failure, for ever.
+/// Returns a circuit breaker config that opens on the first failure and stays open for an hour.
 pub(crate) fn trip_on_first_failure() -> CircuitBreakerConfig {
     CircuitBreakerConfig::consecutive_failures(1).open_duration(ms(3_600_000))
 }
 
-/// Why a policy ended the call.
+/// Returns the reason for which a policy rejected the call.
 pub(crate) fn reject_reason<M>(error: &GuardedError<M>) -> RejectReason {
     error
         .rejected()
@@ -140,7 +140,7 @@ pub(crate) fn reject_reason<M>(error: &GuardedError<M>) -> RejectReason {
         .reason
 }
 
-/// How the last ask ended.
+/// Returns the error of the last attempt.
 pub(crate) fn ask_error<M>(error: &GuardedError<M>) -> &AskError {
     match error.cause() {
         GuardedCause::Ask(error) => error,
@@ -148,7 +148,7 @@ pub(crate) fn ask_error<M>(error: &GuardedError<M>) -> &AskError {
     }
 }
 
-/// A second shop that counts with the first.
+/// Returns a factory for another shop that shares `gate` and its count.
 pub(crate) fn shop_factory(gate: &Gate) -> impl FnMut() -> Shop + Send + 'static {
     let gate = gate.clone();
     move || Shop(gate.clone())

@@ -1,4 +1,4 @@
-//! Tells: the message comes back whenever it was not queued, so nothing has to be cloned.
+//! Guarded tells. A message that was not queued is returned, so retries need no `Clone`.
 
 use greenroom::GuardedCause;
 use greenroom::prelude::*;
@@ -65,12 +65,16 @@ async fn timeout_bounds_wait_for_capacity_but_not_queued_tells() {
     let error = guarded.tell(ShopMsg::Record(2)).await.unwrap_err();
     assert_eq!(start.elapsed(), ms(50));
     assert_eq!(reject_reason(&error), RejectReason::Timeout(ms(50)));
-    assert_eq!(error.outcome(), Outcome::Refused, "it was never queued");
+    assert_eq!(
+        error.outcome(),
+        Outcome::Refused,
+        "the tell was never queued"
+    );
     assert!(matches!(error.into_message(), Some(ShopMsg::Record(2))));
     tokio::time::sleep(ms(1_000)).await;
     gate.open(1);
     tokio::time::sleep(ms(1)).await;
-    assert_eq!(gate.handled(), 3, "a queued tell has no deadline");
+    assert_eq!(gate.handled(), 3, "a queued tell should not expire");
     assert_eq!(system.dead_letter_counts().total(), 0);
 }
 

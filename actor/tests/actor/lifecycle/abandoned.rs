@@ -1,4 +1,4 @@
-//! Handlers that never yield.
+//! Abandonment of actors whose handlers never yield.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,15 +8,15 @@ use greenroom::prelude::*;
 
 use crate::support::*;
 
-/// Lets a handler hold its thread until the flag is cleared; returns once it does.
+/// Makes `actor` block its thread until `flag` is cleared, and waits until the handler has started.
 pub(crate) async fn block_actor(actor: &ActorRef<Command>, flag: &Arc<AtomicBool>) {
     let (command, entered) = blocking_command(flag, |_| {}, |_| {});
-    actor.tell(command).await.expect("room");
+    actor.tell(command).await.expect("tell succeeds");
     wait_until(|| entered.load(Ordering::SeqCst)).await;
 }
 
-/// A message whose handler does something, holds its thread until the flag is cleared, and does
-/// something else; and whether it holds it.
+/// Returns a command whose handler calls `before`, blocks its thread until `flag` is cleared, and
+/// calls `after`. The returned flag is set once the handler blocks.
 pub(crate) fn blocking_command(
     flag: &Arc<AtomicBool>,
     before: impl FnOnce(&mut Context<TestActor>) + Send + 'static,
@@ -34,14 +34,15 @@ pub(crate) fn blocking_command(
     (command, entered)
 }
 
-/// Holds the thread until the flag is cleared.
+/// Blocks the thread until `flag` is cleared.
 pub(crate) fn spin_while(flag: &AtomicBool) {
     while flag.load(Ordering::SeqCst) {
         std::thread::yield_now();
     }
 }
 
-/// A system with short graces, and a flag that is cleared also when a test fails.
+/// A system with short grace periods. `flag` is cleared on drop, so that a failed test does not
+/// leave a thread blocked.
 pub(crate) struct Fixture {
     pub(crate) system: System,
     pub(crate) harness: Harness,
@@ -73,7 +74,7 @@ pub(crate) async fn wait_until(condition: impl Fn() -> bool) {
     };
     tokio::time::timeout(secs(10), bounded)
         .await
-        .expect("it comes true");
+        .expect("condition holds within 10 s");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -95,10 +96,10 @@ async fn stuck_actor_is_abandoned_and_reported_at_shutdown() {
                 Box::pin(async { Ok(()) })
             }))
             .await
-            .expect("room");
+            .expect("tell succeeds");
         harness.instance("watcher").await;
         block_actor(&parent, flag).await;
-        parent.tell(Command::Log(1)).await.expect("room");
+        parent.tell(Command::Log(1)).await.expect("tell succeeds");
         if kill {
             parent.kill();
         } else {
@@ -106,12 +107,12 @@ async fn stuck_actor_is_abandoned_and_reported_at_shutdown() {
         }
         let reason = parent.terminated().await;
         assert!(matches!(reason, StopReason::Abandoned), "{reason}");
-        let expected_line = "watcher hears boss ended: abandoned: its handler does not yield";
+        let expected_line = "watcher observes boss ended: abandoned: its handler does not yield";
         wait_until(|| harness.count(expected_line) == 1).await;
         wait_until(|| harness.count("deep dropped") == 1 && harness.count("child dropped") == 1)
             .await;
         harness.spawn(system, &spec("boss")).await;
-        let error = system.shutdown().await.expect_err("one is stuck");
+        let error = system.shutdown().await.expect_err("an actor is stuck");
         assert_eq!(
             error
                 .abandoned
@@ -124,7 +125,11 @@ async fn stuck_actor_is_abandoned_and_reported_at_shutdown() {
         flag.store(false, Ordering::SeqCst);
         wait_until(|| harness.count("boss dropped") == 2).await;
         wait_until(|| system.dead_letter_counts().stopped == 1).await;
-        assert_eq!(harness.count("boss 1"), 0, "nothing more is handled");
+        assert_eq!(
+            harness.count("boss 1"),
+            0,
+            "no later message should be handled"
+        );
     }
 }
 
@@ -144,7 +149,7 @@ async fn stuck_child_only_delays_parent_termination() {
     assert!(matches!(reason, StopReason::Stopped), "{reason}");
     let lines = harness.take_matching(&["ended"]);
     assert_eq!(lines, ["a ended", "boss ended"]);
-    let error = system.shutdown().await.expect_err("one is stuck");
+    let error = system.shutdown().await.expect_err("an actor is stuck");
     assert!(error.to_string().contains("/user/boss/b"), "{error}");
 }
 
@@ -167,7 +172,7 @@ async fn stuck_sibling_does_not_block_group_restart() {
     assert_eq!(harness.instance("a").await, 2);
     let reason = b.terminated().await;
     assert!(matches!(reason, StopReason::Abandoned), "{reason}");
-    let expected_line = "boss hears b stopped: abandoned: its handler does not yield";
+    let expected_line = "boss observes b stopped: abandoned: its handler does not yield";
     wait_until(|| harness.count(expected_line) == 1).await;
 }
 
@@ -181,7 +186,7 @@ async fn actor_that_yields_within_kill_grace_is_not_abandoned() {
     let a = harness.spawn(&system, &spec("a")).await;
     block_actor(&a, &flag).await;
     a.stop();
-    // The stop becomes a kill meanwhile; the handler ends after it.
+    // The stop escalates to a kill after 5 ms, and the handler returns after that.
     let clear = tokio::spawn(async move {
         tokio::time::sleep(ms(20)).await;
         flag.store(false, Ordering::SeqCst);
@@ -189,7 +194,7 @@ async fn actor_that_yields_within_kill_grace_is_not_abandoned() {
     let reason = a.terminated().await;
     assert!(matches!(reason, StopReason::Killed), "{reason}");
     clear.await.expect("no panic");
-    system.shutdown().await.expect("nobody was abandoned");
+    system.shutdown().await.expect("no actor is abandoned");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -207,7 +212,7 @@ async fn watch_message_to_abandoned_actor_becomes_dead_letter() {
         ctx.watch_with(&watched, Command::Log(1));
         Box::pin(async { Ok(()) })
     });
-    stuck.tell(watch).await.expect("room");
+    stuck.tell(watch).await.expect("tell succeeds");
     harness.instance("stuck").await;
     block_actor(&stuck, flag).await;
     stuck.kill();
@@ -218,7 +223,7 @@ async fn watch_message_to_abandoned_actor_becomes_dead_letter() {
     wait_until(|| system.dead_letter_counts().stopped == before + 1).await;
 }
 
-/// What takes long to drop: until the flag is cleared.
+/// A value whose `Drop` blocks until `flag` is cleared.
 struct SlowDrop {
     flag: Arc<AtomicBool>,
     entered: Arc<AtomicBool>,
@@ -251,15 +256,18 @@ async fn slow_message_drop_delays_only_its_own_actor() {
         drop(slow_drop);
         Box::pin(async { Ok(()) })
     });
-    stuck.tell(never_handled).await.expect("room");
+    stuck.tell(never_handled).await.expect("tell succeeds");
     stuck.kill();
     wait_until(|| entered.load(Ordering::SeqCst)).await;
-    // All time-outs of the system ring as ever.
-    other.tell(Command::Work(secs(3_600))).await.expect("room");
+    // The system's timers still fire while the drop is blocked.
+    other
+        .tell(Command::Work(secs(3_600)))
+        .await
+        .expect("tell succeeds");
     let answer = other.ask(Command::GetInstance).timeout(ms(20));
     let answer = tokio::time::timeout(secs(10), answer).await;
     assert!(matches!(answer, Ok(Err(AskError::Expired))), "{answer:?}");
-    // Who learns of the end can start another one of that name.
+    // Termination is not signaled until the drop finishes, so that an observer can reuse the name.
     assert!(stuck.terminated().now_or_never().is_none());
     flag.store(false, Ordering::SeqCst);
     stuck.terminated().await;
@@ -288,5 +296,5 @@ async fn abandoned_actor_that_finishes_is_no_longer_reported() {
         .system
         .shutdown()
         .await
-        .expect("nobody is stuck any more");
+        .expect("no actor is stuck any longer");
 }

@@ -1,5 +1,5 @@
-//! What the task of a stuck actor had taken or stashed: counted when the actor is given up, and
-//! dropped, not counted again, when the task goes on.
+//! Messages that a stuck actor has dequeued or stashed. They are counted as dead letters when the
+//! actor is abandoned, and dropped without being counted again when its task resumes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,7 +12,7 @@ use crate::lifecycle::abandoned::{
 };
 use crate::support::*;
 
-/// A message that is only there to be dropped, with whatever it holds.
+/// Returns a command that owns `held`, so that a test can observe when the command is dropped.
 fn command_holding(held: impl Send + 'static) -> Command {
     exec(move |_| {
         drop(held);
@@ -20,7 +20,7 @@ fn command_holding(held: impl Send + 'static) -> Command {
     })
 }
 
-/// Does something when dropped.
+/// Calls the closure when dropped.
 struct OnDrop<F: Fn()>(F);
 
 impl<F: Fn()> Drop for OnDrop<F> {
@@ -33,7 +33,7 @@ fn log_commands(count: u32) -> impl Iterator<Item = Command> {
     (0..count).map(Command::Log)
 }
 
-/// Lets the actor take the first message, over which it gets stuck, together with the others.
+/// Makes `actor` dequeue `first` and `others` as one batch, and waits until it blocks.
 async fn block_with_batch(
     actor: &ActorRef<Command>,
     (first, entered): (Command, Arc<AtomicBool>),
@@ -42,26 +42,26 @@ async fn block_with_batch(
     let busy = Arc::new(AtomicBool::new(true));
     block_actor(actor, &busy).await;
     for message in std::iter::once(first).chain(others) {
-        actor.try_tell(message).expect("room");
+        actor.try_tell(message).expect("tell succeeds");
     }
     busy.store(false, Ordering::SeqCst);
     wait_until(|| entered.load(Ordering::SeqCst)).await;
 }
 
 impl Fixture {
-    /// A message over which its actor gets stuck, and whether it is.
+    /// Returns a command that blocks its actor, and a flag that is set once it does.
     fn blocking_command(&self) -> (Command, Arc<AtomicBool>) {
         blocking_command(&self.flag, |_| {}, |_| {})
     }
 
-    /// Kills an actor that is stuck, and waits until it is given up.
+    /// Kills a stuck actor and waits until it is abandoned.
     async fn abandon(&self, actor: &ActorRef<Command>) {
         actor.kill();
         let reason = actor.terminated().await;
         assert!(matches!(reason, StopReason::Abandoned), "{reason}");
     }
 
-    /// Lets the actor's task go on to its end.
+    /// Unblocks the actor and waits until its instance is dropped.
     async fn unblock(&self, name: &str) {
         self.flag.store(false, Ordering::SeqCst);
         wait_until(|| self.harness.count(&format!("{name} dropped")) == 1).await;
@@ -80,29 +80,31 @@ async fn dequeued_messages_are_counted_on_abandon_and_dropped_later() {
     let a = fixture.harness.spawn(&fixture.system, &spec("a")).await;
     let mut dead_letters = fixture.system.dead_letters(512);
     let held = Arc::new(());
-    // More than one visit lets it have: some of them still count as queued.
+    // The batch is larger than one time slice, so some of these messages still count as queued.
     let batch = log_commands(299).chain([command_holding(Arc::clone(&held))]);
     block_with_batch(&a, fixture.blocking_command(), batch).await;
-    a.try_tell(Command::Log(0)).expect("room");
+    a.try_tell(Command::Log(0)).expect("tell succeeds");
 
     fixture.abandon(&a).await;
     assert_eq!(fixture.stopped_count(), 301);
     let queued = dead_letters
         .try_recv()
-        .expect("what was queued comes first");
+        .expect("the queued message is reported first");
     assert!(queued.take_message::<Command>().is_some());
-    let dead_letter = dead_letters.try_recv().expect("it was counted");
+    let dead_letter = dead_letters
+        .try_recv()
+        .expect("dequeued messages are counted");
     assert_eq!(dead_letter.variant, std::any::type_name::<Command>());
     assert!(matches!(dead_letter.reason, DeadLetterReason::Stopped));
     assert!(
         dead_letter.take_message::<Command>().is_none(),
-        "out of reach"
+        "a message held by the stuck task should not be recoverable"
     );
     assert_eq!(Arc::strong_count(&held), 2);
 
     fixture.unblock("a").await;
     assert_eq!(Arc::strong_count(&held), 1);
-    assert_eq!(fixture.stopped_count(), 301, "not counted again");
+    assert_eq!(fixture.stopped_count(), 301, "none should be counted twice");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -112,17 +114,20 @@ async fn dequeued_asks_fail_when_the_thread_unblocks() {
     let busy = Arc::new(AtomicBool::new(true));
     block_actor(&a, &busy).await;
     let (blocking, entered) = fixture.blocking_command();
-    a.try_tell(blocking).expect("room");
+    a.try_tell(blocking).expect("tell succeeds");
     a.try_tell(command_holding(OnDrop(|| panic!("dropped"))))
-        .expect("room");
+        .expect("tell succeeds");
     let mut ask = a.ask(Command::GetInstance).timeout(secs(60));
-    assert!(is_pending(&mut ask).await, "it is queued");
+    assert!(is_pending(&mut ask).await, "the ask should be queued");
     busy.store(false, Ordering::SeqCst);
     wait_until(|| entered.load(Ordering::SeqCst)).await;
 
     fixture.abandon(&a).await;
     assert_eq!(fixture.stopped_count(), 2);
-    assert!(is_pending(&mut ask).await, "out of reach");
+    assert!(
+        is_pending(&mut ask).await,
+        "the stuck task still holds the ask"
+    );
     fixture.flag.store(false, Ordering::SeqCst);
     let response = ask.await;
     assert!(matches!(response, Err(AskError::Stopped)), "{response:?}");
@@ -140,19 +145,19 @@ async fn stashed_and_unstashed_messages_are_counted_on_abandon() {
                 if index == unstashed {
                     ctx.unstash_all();
                 }
-                ctx.stash(log_command).expect("room");
+                ctx.stash(log_command).expect("stash succeeds");
             }
             if unstashed == 5 {
                 ctx.unstash_all();
             }
         };
         let (blocking, entered) = blocking_command(&fixture.flag, stash, |_| {});
-        a.tell(blocking).await.expect("room");
+        a.tell(blocking).await.expect("tell succeeds");
         wait_until(|| entered.load(Ordering::SeqCst)).await;
         fixture.abandon(&a).await;
         assert_eq!(fixture.stopped_count(), 5);
         fixture.unblock("a").await;
-        assert_eq!(fixture.stopped_count(), 5, "not counted again");
+        assert_eq!(fixture.stopped_count(), 5, "none should be counted twice");
     }
 }
 
@@ -163,11 +168,11 @@ async fn messages_unstashed_by_restart_are_counted_on_abandon() {
     let (blocking, entered) = fixture.blocking_command();
     let stash = exec(|ctx| {
         for command in std::iter::once(blocking).chain(log_commands(2)) {
-            ctx.stash(command).expect("room");
+            ctx.stash(command).expect("stash succeeds");
         }
-        Box::pin(async { Err(Failure::message("told to")) })
+        Box::pin(async { Err(Failure::message("injected failure")) })
     });
-    a.tell(stash).await.expect("room");
+    a.tell(stash).await.expect("tell succeeds");
     wait_until(|| entered.load(Ordering::SeqCst)).await;
     fixture.abandon(&a).await;
     let counts = fixture.system.dead_letter_counts();
@@ -182,10 +187,10 @@ async fn messages_stashed_after_abandon_are_counted_on_exit() {
     let fixture = setup();
     let a = fixture.harness.spawn(&fixture.system, &spec("a")).await;
     let stash = |ctx: &mut Context<TestActor>| {
-        log_commands(2).for_each(|log_command| ctx.stash(log_command).expect("room"))
+        log_commands(2).for_each(|log_command| ctx.stash(log_command).expect("stash succeeds"))
     };
     let (blocking, entered) = blocking_command(&fixture.flag, stash, stash);
-    a.tell(blocking).await.expect("room");
+    a.tell(blocking).await.expect("tell succeeds");
     wait_until(|| entered.load(Ordering::SeqCst)).await;
     fixture.abandon(&a).await;
     assert_eq!(fixture.stopped_count(), 2);
@@ -199,11 +204,12 @@ async fn remaining_messages_are_counted_when_a_drop_blocks() {
     let a = fixture.harness.spawn(&fixture.system, &spec("a")).await;
     let busy = Arc::new(AtomicBool::new(true));
     block_actor(&a, &busy).await;
-    a.try_tell(Command::Work(secs(3_600))).expect("room");
+    a.try_tell(Command::Work(secs(3_600)))
+        .expect("tell succeeds");
     let flag = Arc::clone(&fixture.flag);
     let blocks_on_drop = OnDrop(move || spin_while(&flag));
     for command in std::iter::once(command_holding(blocks_on_drop)).chain(log_commands(3)) {
-        a.try_tell(command).expect("room");
+        a.try_tell(command).expect("tell succeeds");
     }
     busy.store(false, Ordering::SeqCst);
     wait_until(|| fixture.harness.count("a works") == 1).await;
@@ -237,7 +243,7 @@ async fn blocked_timer_tick_does_not_change_dead_letter_counts() {
         let set = exec(move |ctx| {
             let set = ctx.set_interval("tick", ms(1), make_tick);
             Box::pin(async {
-                // So that its thread sees to the alarm before it is stuck.
+                // Yield so that this thread arms the timer before it blocks.
                 tokio::task::yield_now().await;
                 Ok(set?)
             })
@@ -250,12 +256,12 @@ async fn blocked_timer_tick_does_not_change_dead_letter_counts() {
             [blocker].into_iter().chain(log_commands(3)),
         )
         .await;
-        // Alarms ring one after the other: when this one has, the one before it has.
+        // Timers fire in order, so once this one has fired, the earlier tick is due as well.
         let later = exec(|ctx| {
             let set = ctx.set_timer("later", ms(2), Command::Log(1));
             Box::pin(async { Ok(set?) })
         });
-        other.tell(later).await.expect("room");
+        other.tell(later).await.expect("tell succeeds");
         wait_until(|| fixture.harness.count("other 1") == 1).await;
         busy.store(false, Ordering::SeqCst);
         wait_until(|| entered.load(Ordering::SeqCst)).await;
@@ -279,7 +285,8 @@ async fn messages_are_counted_once_when_unblock_races_with_abandon() {
             .chain([command_holding(marker)])
             .chain(log_commands(299 - before));
         block_with_batch(&a, fixture.blocking_command(), batch).await;
-        // What is queued is buried first, so its drop comes between the end and the count.
+        // Queued messages are dead-lettered first, so this drop runs after the actor is abandoned
+        // but before the dequeued messages are counted.
         let flag = Arc::clone(&fixture.flag);
         let release = OnDrop(move || {
             flag.store(false, Ordering::SeqCst);
@@ -288,7 +295,7 @@ async fn messages_are_counted_once_when_unblock_races_with_abandon() {
                 std::thread::yield_now();
             }
         });
-        a.try_tell(command_holding(release)).expect("room");
+        a.try_tell(command_holding(release)).expect("tell succeeds");
         fixture.abandon(&a).await;
         fixture.unblock("a").await;
         assert_eq!(fixture.stopped_count(), 301);
@@ -315,6 +322,10 @@ async fn actor_abandoned_in_group_restart_exits_when_unblocked() {
     assert_eq!(fixture.system.dead_letter_counts().stopped, 1);
     fixture.unblock("b").await;
     wait_until(|| Arc::strong_count(&held) == 1).await;
-    assert_eq!(fixture.harness.count("b ended"), 0, "no hook of it runs");
+    assert_eq!(
+        fixture.harness.count("b ended"),
+        0,
+        "`stopped` should not run"
+    );
     assert_eq!(fixture.system.dead_letter_counts().stopped, 1);
 }

@@ -1,7 +1,7 @@
-//! Actors on threads of their own: the whole life, and what their hooks may do.
+//! Blocking actors, which run on dedicated threads: their lifecycle and what their hooks may call.
 //!
-//! The clock is real here, since a paused one does not wait for threads. All that is waited for is
-//! an event; the bound is for a test that fails.
+//! These tests use the real clock, because a paused clock does not wait for other threads. They
+//! always wait for an event, and `TEST_TIMEOUT` only bounds a failing test.
 
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
@@ -17,14 +17,14 @@ use crate::support::*;
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A runtime whose workers go on while the test blocks.
+/// Returns a runtime whose workers keep running while the test thread blocks.
 fn multi_thread_runtime() -> Runtime {
     let mut builder = Builder::new_multi_thread();
     let builder = builder.worker_threads(2).enable_all();
-    builder.build().expect("a runtime")
+    builder.build().expect("runtime builds")
 }
 
-/// A system in which one that blocks is soon given up on.
+/// Returns a system that abandons a blocked actor quickly.
 fn short_grace_system() -> System {
     let builder = System::builder("hasty").stop_grace(ms(20));
     builder.kill_grace(ms(20)).build()
@@ -36,39 +36,45 @@ async fn spawn_blocking(
     spec: &TestActorSpec,
 ) -> ActorRef<Command> {
     let spawn = system.spawn_blocking_actor(spec.name, harness.factory(spec));
-    spawn.await.expect("it starts")
+    spawn.await.expect("actor starts")
 }
 
-/// A handler that blocks its thread until the sender is dropped, and says when it begins.
+/// Returns a command whose handler blocks its thread, a receiver that is signaled when the handler
+/// starts, and a sender that unblocks the handler when dropped.
 fn blocking_command() -> (Command, Receiver<()>, Sender<()>) {
     let ((entered_tx, entered), (release, release_rx)) = (channel(), channel::<()>());
     let command = exec(move |_| {
-        entered_tx.send(()).expect("the test waits");
-        assert!(release_rx.recv().is_err(), "nothing is sent");
+        entered_tx.send(()).expect("the test holds the receiver");
+        assert!(
+            release_rx.recv().is_err(),
+            "the sender should only be dropped"
+        );
         Box::pin(async { Ok(()) })
     });
     (command, entered, release)
 }
 
-/// Blocks the test until a line stands in the log.
+/// Blocks the test thread until `line` appears in the log.
 fn wait_for_line(harness: &Harness, line: &str) {
     let start = Instant::now();
     while harness.count(line) == 0 {
         assert!(
             start.elapsed() < TEST_TIMEOUT,
-            "no `{line}`: {:?}",
+            "timed out waiting for `{line}`: {:?}",
             harness.take_log()
         );
         thread::yield_now();
     }
 }
 
-/// Says on which thread each hook runs.
+/// Reports the thread on which each hook runs.
 struct ThreadReporter(Sender<(&'static str, thread::Thread)>);
 
 impl ThreadReporter {
     fn report(&self, hook: &'static str) {
-        self.0.send((hook, thread::current())).expect("it is read");
+        self.0
+            .send((hook, thread::current()))
+            .expect("receiver is open");
     }
 }
 
@@ -83,7 +89,7 @@ impl Actor for ThreadReporter {
     async fn handle(&mut self, (): (), _: &mut Context<Self>) -> ActorResult {
         tokio::task::yield_now().await;
         self.report("handle");
-        Err(Failure::message("told to"))
+        Err(Failure::message("injected failure"))
     }
 
     async fn stopped(&mut self, _: StopReason, _: &mut Context<Self>) {
@@ -97,13 +103,13 @@ fn all_hooks_run_on_one_thread_named_after_the_actor() {
         (multi_thread_runtime(), System::new("blocking"), channel());
     let spawn = async {
         system
-            .spawn_blocking_actor("clerk", move || ThreadReporter(sender.clone()))
+            .spawn_blocking_actor("worker", move || ThreadReporter(sender.clone()))
             .await
     };
-    let actor = runtime.block_on(spawn).expect("it starts");
-    actor.blocking_tell(()).expect("room");
+    let actor = runtime.block_on(spawn).expect("actor starts");
+    actor.blocking_tell(()).expect("tell succeeds");
     let mut lines: Vec<_> = (0..4)
-        .map(|_| receiver.recv_timeout(TEST_TIMEOUT).expect("it comes"))
+        .map(|_| receiver.recv_timeout(TEST_TIMEOUT).expect("hook runs"))
         .collect();
     actor.stop();
     lines.extend(receiver.iter());
@@ -115,7 +121,7 @@ fn all_hooks_run_on_one_thread_named_after_the_actor() {
     assert!(
         lines
             .iter()
-            .all(|(_, thread)| thread.name() == Some("clerk"))
+            .all(|(_, thread)| thread.name() == Some("worker"))
     );
     assert!(
         lines
@@ -129,15 +135,15 @@ async fn blocking_handler_does_not_stall_single_threaded_runtime() {
     let (system, harness) = (System::new("blocking"), Harness::default());
     let blocker = spawn_blocking(&system, &harness, &spec("blocker")).await;
     let other = harness.spawn(&system, &spec("other")).await;
-    let (command, _begun, release) = blocking_command();
-    blocker.tell(command).await.expect("room");
-    blocker.tell(Command::Log(1)).await.expect("room");
+    let (command, _entered, release) = blocking_command();
+    blocker.tell(command).await.expect("tell succeeds");
+    blocker.tell(Command::Log(1)).await.expect("tell succeeds");
     assert_eq!(other.ask(Command::GetInstance).await.ok(), Some(1));
     assert_eq!(harness.count("blocker 1"), 0);
     drop(release);
     assert_eq!(blocker.ask(Command::GetInstance).await.ok(), Some(1));
     assert_eq!(harness.count("blocker 1"), 1);
-    system.shutdown().await.expect("an orderly end");
+    system.shutdown().await.expect("clean shutdown");
 }
 
 #[test]
@@ -149,10 +155,10 @@ fn failure_restarts_blocking_actor_and_keeps_queued_messages() {
             .build();
         let a = runtime.block_on(spawn_blocking(&system, &harness, &spec("a")));
         let (command, entered, release) = blocking_command();
-        a.blocking_tell(command).expect("room");
-        entered.recv_timeout(TEST_TIMEOUT).expect("it begins");
-        a.blocking_tell(fail()).expect("room");
-        a.blocking_tell(Command::Log(1)).expect("room");
+        a.blocking_tell(command).expect("tell succeeds");
+        entered.recv_timeout(TEST_TIMEOUT).expect("handler starts");
+        a.blocking_tell(fail()).expect("tell succeeds");
+        a.blocking_tell(Command::Log(1)).expect("tell succeeds");
         drop(release);
         assert_eq!(a.blocking_ask(Command::GetInstance).ok(), Some(2));
         assert_eq!(harness.count("a 1"), 1);
@@ -160,7 +166,7 @@ fn failure_restarts_blocking_actor_and_keeps_queued_messages() {
         let failing = |reply: Reply<u8>| exec(move |_| panic!("with {reply:?}"));
         let response = a.blocking_ask(failing);
         assert!(matches!(response, Err(AskError::Failed(_))), "{response:?}");
-        runtime.block_on(system.shutdown()).expect("an orderly end");
+        runtime.block_on(system.shutdown()).expect("clean shutdown");
     }
 }
 
@@ -174,7 +180,7 @@ fn failed_first_start_ends_the_thread() {
     let a = spec("a").start_behaviors(&[StartBehavior::Fails, StartBehavior::FactoryPanics]);
     for _ in 0..2 {
         let spawn = async { system.spawn_blocking_actor("a", harness.factory(&a)).await };
-        let error = runtime.block_on(spawn).expect_err("a bad start");
+        let error = runtime.block_on(spawn).expect_err("the start fails");
         assert!(matches!(error, SpawnError::Failed(_)), "{error}");
     }
     runtime.block_on(spawn_blocking(&system, &harness, &a));
@@ -189,9 +195,9 @@ fn stop_drains_queued_messages() {
     );
     let a = runtime.block_on(spawn_blocking(&system, &harness, &spec("a")));
     let (command, entered, release) = blocking_command();
-    a.blocking_tell(command).expect("room");
-    a.blocking_tell(Command::Log(1)).expect("room");
-    entered.recv_timeout(TEST_TIMEOUT).expect("it begins");
+    a.blocking_tell(command).expect("tell succeeds");
+    a.blocking_tell(Command::Log(1)).expect("tell succeeds");
+    entered.recv_timeout(TEST_TIMEOUT).expect("handler starts");
     a.stop();
     assert!(matches!(
         a.try_tell(Command::Log(2)),
@@ -212,7 +218,8 @@ fn kill_drops_awaiting_handler() {
         Harness::default(),
     );
     let a = runtime.block_on(spawn_blocking(&system, &harness, &spec("a")));
-    a.blocking_tell(Command::Work(secs(600))).expect("room");
+    a.blocking_tell(Command::Work(secs(600)))
+        .expect("tell succeeds");
     wait_for_line(&harness, "a works");
     a.kill();
     let reason = runtime.block_on(a.terminated());
@@ -231,9 +238,9 @@ fn actor_blocked_past_grace_is_abandoned_and_exits_later() {
         );
         let a = runtime.block_on(spawn_blocking(&system, &harness, &spec("a")));
         let (command, entered, release) = blocking_command();
-        a.blocking_tell(command).expect("room");
-        a.blocking_tell(Command::Log(1)).expect("room");
-        entered.recv_timeout(TEST_TIMEOUT).expect("it begins");
+        a.blocking_tell(command).expect("tell succeeds");
+        a.blocking_tell(Command::Log(1)).expect("tell succeeds");
+        entered.recv_timeout(TEST_TIMEOUT).expect("handler starts");
         if kill {
             a.kill();
         } else {
@@ -241,11 +248,17 @@ fn actor_blocked_past_grace_is_abandoned_and_exits_later() {
         }
         let reason = runtime.block_on(a.terminated());
         assert!(matches!(reason, StopReason::Abandoned), "{reason}");
-        let error = runtime.block_on(system.shutdown()).expect_err("one blocks");
+        let error = runtime
+            .block_on(system.shutdown())
+            .expect_err("`a` is stuck");
         assert!(error.to_string().contains("/user/a"), "{error}");
         drop(release);
         wait_for_line(&harness, "a dropped");
-        assert_eq!(harness.count("a 1"), 0, "nothing more is handled");
+        assert_eq!(
+            harness.count("a 1"),
+            0,
+            "no later message should be handled"
+        );
     }
 }
 
@@ -275,7 +288,7 @@ fn blocking_actor_in_backoff_terminates_with_its_runtime() {
     let (runtime, harness) = (multi_thread_runtime(), Harness::default());
     let system = System::builder("blocking").supervision(strategy).build();
     let a = runtime.block_on(spawn_blocking(&system, &harness, &spec("a")));
-    a.blocking_tell(Command::Fail).expect("room");
+    a.blocking_tell(Command::Fail).expect("tell succeeds");
     wait_for_line(&harness, "a dropped");
     drop(runtime);
     let reason = multi_thread_runtime().block_on(a.terminated());
@@ -292,17 +305,21 @@ fn blocked_actor_exits_after_handler_when_runtime_is_dropped() {
     );
     let a = runtime.block_on(spawn_blocking(&system, &harness, &spec("a")));
     let (command, entered, release) = blocking_command();
-    a.blocking_tell(command).expect("room");
-    a.blocking_tell(Command::Log(1)).expect("room");
-    entered.recv_timeout(TEST_TIMEOUT).expect("it begins");
+    a.blocking_tell(command).expect("tell succeeds");
+    a.blocking_tell(Command::Log(1)).expect("tell succeeds");
+    entered.recv_timeout(TEST_TIMEOUT).expect("handler starts");
     drop(runtime);
     drop(release);
     wait_for_line(&harness, "a dropped");
-    assert_eq!(harness.count("a 1"), 0, "nothing more is handled");
+    assert_eq!(
+        harness.count("a 1"),
+        0,
+        "no later message should be handled"
+    );
     assert_eq!(system.dead_letter_counts().stopped, 1);
 }
 
-/// Runs a check in a handler, whose result is the answer.
+/// Returns an ask constructor that runs `check` in the handler and replies with its result.
 fn check_in_handler<F>(check: F) -> impl FnOnce(Reply<bool>) -> Command
 where
     F: FnOnce(&mut Context<TestActor>) -> bool + Send + 'static,
@@ -330,9 +347,12 @@ async fn blocking_tell_and_ask_work_in_blocking_actor_hooks() {
     }));
     assert_eq!(response.await.ok(), Some(true));
     assert_eq!(harness.count("other 1"), 1);
-    // To itself there is no waiting for room either.
+    // A `blocking_tell` to the actor's own full mailbox fails instead of waiting.
     let spawn = system.spawn_blocking_actor("b", harness.factory(&spec("b")));
-    let b = spawn.mailbox(|m| m.capacity(1)).await.expect("it starts");
+    let b = spawn
+        .mailbox(|m| m.capacity(1))
+        .await
+        .expect("actor starts");
     let response = b.ask(check_in_handler(|ctx| {
         let myself = ctx.myself();
         let sent: Vec<_> = (0..1_000)
@@ -366,14 +386,14 @@ async fn blocking_actor_can_await_spawn_and_set_timers() {
         harness
     });
     let harness = harness.await.expect("no panic");
-    system.shutdown().await.expect("an orderly end");
+    system.shutdown().await.expect("clean shutdown");
     assert_eq!(
         harness.take_matching(&["ended"]),
         ["child ended", "a ended"]
     );
 }
 
-/// Has a blocking child.
+/// Spawns a blocking child, and fails on every message.
 struct Parent(Harness);
 
 impl Actor for Parent {
@@ -386,7 +406,7 @@ impl Actor for Parent {
     }
 
     async fn handle(&mut self, _: Command, _: &mut Context<Self>) -> ActorResult {
-        Err(Failure::message("told to"))
+        Err(Failure::message("injected failure"))
     }
 }
 
@@ -398,8 +418,8 @@ async fn blocking_child_stops_with_parent_instance() {
         .build();
     let harness_clone = harness.clone();
     let spawn = system.spawn("boss", move || Parent(harness_clone.clone()));
-    let parent = spawn.await.expect("it starts");
-    parent.tell(Command::Fail).await.expect("room");
+    let parent = spawn.await.expect("actor starts");
+    parent.tell(Command::Fail).await.expect("tell succeeds");
     parent.stop();
     parent.terminated().await;
     let lines = harness.take_matching(&["starts", "dropped"]);
@@ -408,14 +428,15 @@ async fn blocking_child_stops_with_parent_instance() {
     assert_eq!(lines, instance_lines.repeat(lines.len() / 2));
 }
 
-/// The one test with a paused clock: it goes on while a thread is stuck.
+/// Unlike the other tests here, this one pauses the clock, which advances while the actor's thread
+/// is blocked.
 #[tokio::test(start_paused = true)]
 async fn default_stop_and_kill_grace_are_5s_each() {
     for (kill, expected) in [(true, secs(5)), (false, secs(10))] {
         let (system, harness) = (System::new("patient"), Harness::default());
         let a = spawn_blocking(&system, &harness, &spec("a")).await;
         let (command, entered, release) = blocking_command();
-        a.try_tell(command).expect("room");
+        a.try_tell(command).expect("tell succeeds");
         assert_eq!(entered.recv_timeout(TEST_TIMEOUT), Ok(()));
         let start = Instant::now();
         match kill {

@@ -1,4 +1,4 @@
-//! Children belong to an instance of their parent.
+//! Children are owned by one instance of their parent and stop with it.
 
 use greenroom::prelude::*;
 
@@ -44,7 +44,7 @@ async fn panicked_parent_stops_its_children_before_restart() {
     assert_ne!(harness.actor("a"), first);
 }
 
-/// Spawns a child in its `stopped` hook.
+/// Tries to spawn a child in its `stopped` hook.
 struct SpawnsOnStop(Harness, Option<TestActorSpec>);
 
 impl Actor for SpawnsOnStop {
@@ -58,7 +58,7 @@ impl Actor for SpawnsOnStop {
     }
 
     async fn handle(&mut self, _: Command, _: &mut Context<Self>) -> ActorResult {
-        Err(Failure::message("told to"))
+        Err(Failure::message("injected failure"))
     }
 
     async fn stopped(&mut self, _: StopReason, ctx: &mut Context<Self>) {
@@ -76,8 +76,8 @@ async fn stopping_instance_cannot_spawn_children() {
         let (system, harness) = (System::new("children"), Harness::default());
         let harness_clone = harness.clone();
         let factory = move || SpawnsOnStop(harness_clone.clone(), early.clone());
-        let parent = system.spawn("parent", factory).await.expect("it starts");
-        parent.tell(Command::Fail).await.expect("room");
+        let parent = system.spawn("parent", factory).await.expect("actor starts");
+        parent.tell(Command::Fail).await.expect("tell succeeds");
         sleep(secs(1)).await;
         parent.stop();
         parent.terminated().await;
@@ -86,9 +86,9 @@ async fn stopping_instance_cannot_spawn_children() {
         assert_eq!(
             lines,
             ["refused", "refused"],
-            "at the restart and at the end"
+            "the spawn should be refused on both restart and stop"
         );
-        system.shutdown().await.expect("an orderly end");
+        system.shutdown().await.expect("clean shutdown");
     }
 }
 
@@ -113,7 +113,7 @@ async fn actors_spawned_during_shutdown_do_not_outlive_the_system() {
             })
         };
         tokio::task::yield_now().await;
-        system.shutdown().await.expect("an orderly end");
+        system.shutdown().await.expect("clean shutdown");
         for actor in spawner.await.expect("no panic") {
             assert!(actor.is_stopped(), "{actor:?} outlived its system");
         }
@@ -133,6 +133,6 @@ async fn parent_stops_gracefully_when_child_panic_escalates() {
     assert_eq!(
         harness.take_matching(&["ended"]),
         ["boss ended"],
-        "its own state is sound"
+        "the parent did not panic, so its `stopped` hook should run"
     );
 }

@@ -1,9 +1,9 @@
-//! Trees so deep that nothing may take a stack frame, or build a path, for each level.
+//! Very deep actor trees, which rule out recursion and building a full path at each level.
 
 use greenroom::prelude::*;
 use tokio::sync::mpsc;
 
-/// One of a row of actors, each the child of the one before.
+/// A link in a chain of actors, each the child of the previous one.
 struct ChainActor {
     remaining_depth: u32,
     last: mpsc::Sender<ActorRef<()>>,
@@ -31,7 +31,7 @@ impl Actor for ChainActor {
     }
 }
 
-/// A row of this many, and the last of it.
+/// Spawns a chain 20,000 levels deep and returns its first and last actor.
 async fn spawn_chain(system: &System) -> (ActorRef<()>, ActorRef<()>) {
     let (last, mut receiver) = mpsc::channel(1);
     let remaining_depth = 20_000;
@@ -39,8 +39,8 @@ async fn spawn_chain(system: &System) -> (ActorRef<()>, ActorRef<()>) {
         remaining_depth,
         last: last.clone(),
     };
-    let first = system.spawn("c", factory).await.expect("it starts");
-    (first, receiver.recv().await.expect("the last one sends it"))
+    let first = system.spawn("c", factory).await.expect("actor starts");
+    (first, receiver.recv().await.expect("last actor reports"))
 }
 
 #[tokio::test(start_paused = true)]
@@ -50,7 +50,7 @@ async fn deep_tree_stops_and_drops_without_stack_overflow() {
     first.stop();
     assert!(matches!(first.terminated().await, StopReason::Stopped));
     assert!(matches!(last.terminated().await, StopReason::Stopped));
-    system.shutdown().await.expect("an orderly end");
+    system.shutdown().await.expect("clean shutdown");
     drop((system, first));
     drop(last);
 }
@@ -60,7 +60,7 @@ fn deep_tree_can_be_dropped_with_its_runtime() {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .expect("a runtime");
+        .expect("runtime builds");
     let (_, last) = runtime.block_on(async { spawn_chain(&System::new("deep")).await });
     drop(runtime);
     assert!(last.is_stopped());

@@ -1,4 +1,4 @@
-//! Which hooks run when, and what happens when they go wrong.
+//! When each lifecycle hook runs, and what happens if it hangs or panics.
 
 use std::time::Duration;
 
@@ -15,15 +15,19 @@ async fn stopped_runs_after_stop_and_errors_not_after_panic_or_kill() {
         ("stop", |a| a.stop(), &["a ends, stopped"]),
         (
             "itself",
-            |a| a.try_tell(Command::Finish).expect("room"),
+            |a| a.try_tell(Command::Finish).expect("tell succeeds"),
             &["a ends, finished"],
         ),
         (
             "err",
-            |a| a.try_tell(Command::Fail).expect("room"),
-            &["a ends, failed: told to"],
+            |a| a.try_tell(Command::Fail).expect("tell succeeds"),
+            &["a ends, failed: injected failure"],
         ),
-        ("panic", |a| a.try_tell(Command::Panic).expect("room"), &[]),
+        (
+            "panic",
+            |a| a.try_tell(Command::Panic).expect("tell succeeds"),
+            &[],
+        ),
         ("kill", |a| a.kill(), &[]),
     ];
     for (case, terminate, expected) in cases {
@@ -35,7 +39,7 @@ async fn stopped_runs_after_stop_and_errors_not_after_panic_or_kill() {
         assert_eq!(
             lines.pop().as_deref(),
             Some("a dropped"),
-            "{case}: the instance is gone"
+            "{case}: the instance should be dropped"
         );
         lines.retain(|line| line.starts_with("a ends"));
         assert_eq!(lines, expected, "{case}");
@@ -79,11 +83,11 @@ async fn hanging_stopped_hook_is_bounded_by_stop_grace() {
         system
             .shutdown()
             .await
-            .expect("it was cut short, not abandoned");
+            .expect("the hook is cancelled, so the actor is not abandoned");
     }
 }
 
-/// Panics wherever it is told to.
+/// Panics in the place named by `panic_in`.
 struct Panicker {
     instance: u32,
     panic_in: &'static str,
@@ -94,7 +98,7 @@ struct PanicOnDrop(bool);
 
 impl Drop for PanicOnDrop {
     fn drop(&mut self) {
-        assert!(!self.0, "a broken drop");
+        assert!(!self.0, "injected drop panic");
     }
 }
 
@@ -110,8 +114,8 @@ impl Actor for Panicker {
 
     async fn handle(&mut self, message: PanickerMsg, _: &mut Context<Self>) -> ActorResult {
         match message {
-            PanickerMsg::Panic => panic!("told to"),
-            PanickerMsg::Fail => Err(Failure::message("told to")),
+            PanickerMsg::Panic => panic!("injected failure"),
+            PanickerMsg::Fail => Err(Failure::message("injected failure")),
             PanickerMsg::Hang => {
                 let _guard = PanicOnDrop(self.panic_in == "handler");
                 std::future::pending().await
@@ -124,12 +128,12 @@ impl Actor for Panicker {
     }
 
     async fn stopped(&mut self, _: StopReason, _: &mut Context<Self>) {
-        assert!(self.panic_in != "stopped", "a broken stopped");
+        assert!(self.panic_in != "stopped", "injected hook panic");
     }
 
     fn describe(message: &PanickerMsg) -> &'static str {
         match message {
-            PanickerMsg::Panic => panic!("a broken describe"),
+            PanickerMsg::Panic => panic!("injected describe panic"),
             _ => "PanickerMsg",
         }
     }
@@ -145,7 +149,10 @@ async fn spawn_panicker(system: &System, panic_in: &'static str) -> ActorRef<Pan
             _drop: PanicOnDrop(panic_in == "drop"),
         }
     };
-    system.spawn("brittle", factory).await.expect("it starts")
+    system
+        .spawn("brittle", factory)
+        .await
+        .expect("actor starts")
 }
 
 #[tokio::test(start_paused = true)]
@@ -153,13 +160,13 @@ async fn panics_in_stopped_or_drop_block_neither_restart_nor_stop() {
     for panic_in in ["stopped", "drop", "handler"] {
         let system = System::new("hooks");
         let a = spawn_panicker(&system, panic_in).await;
-        a.tell(PanickerMsg::Fail).await.expect("room");
+        a.tell(PanickerMsg::Fail).await.expect("tell succeeds");
         let instance = a
             .ask(PanickerMsg::GetInstance)
             .await
-            .expect("it is restarted");
+            .expect("actor restarts");
         assert_eq!(instance, 2, "{panic_in}");
-        a.tell(PanickerMsg::Hang).await.expect("room");
+        a.tell(PanickerMsg::Hang).await.expect("tell succeeds");
         sleep(Duration::from_millis(1)).await;
         if panic_in == "stopped" {
             a.stop();
@@ -168,7 +175,7 @@ async fn panics_in_stopped_or_drop_block_neither_restart_nor_stop() {
         }
         let reason = a.terminated().await;
         assert!(matches!(reason, StopReason::Killed), "{panic_in}: {reason}");
-        system.shutdown().await.expect("an orderly end");
+        system.shutdown().await.expect("clean shutdown");
     }
 }
 
@@ -176,11 +183,11 @@ async fn panics_in_stopped_or_drop_block_neither_restart_nor_stop() {
 async fn panic_in_describe_fails_the_actor_and_counts_a_dead_letter() {
     let system = System::new("hooks");
     let a = spawn_panicker(&system, "nothing").await;
-    a.tell(PanickerMsg::Panic).await.expect("room");
+    a.tell(PanickerMsg::Panic).await.expect("tell succeeds");
     assert_eq!(
         a.ask(PanickerMsg::GetInstance)
             .await
-            .expect("it is restarted"),
+            .expect("actor restarts"),
         2
     );
     assert_eq!(system.dead_letter_counts().failed, 1);
@@ -205,7 +212,7 @@ async fn panic_in_signal_hook_fails_the_actor() {
             Ok(())
         }
         async fn signal(&mut self, _: Signal, _: &mut Context<Self>) -> ActorResult {
-            panic!("nerves")
+            panic!("injected signal panic")
         }
     }
     let system = System::new("hooks");
@@ -214,11 +221,14 @@ async fn panic_in_signal_hook_fails_the_actor() {
         instance += 1;
         PanicsOnSignal(instance)
     };
-    let actor = system.spawn("nervous", factory).await.expect("it starts");
+    let actor = system
+        .spawn("nervous", factory)
+        .await
+        .expect("actor starts");
     sleep(secs(1)).await;
-    let instance = actor.ask(|reply| reply).await.expect("it is restarted");
+    let instance = actor.ask(|reply| reply).await.expect("actor restarts");
     assert_eq!(
         instance, 3,
-        "for the child of the instance, and for the watch of the actor"
+        "expected one restart for `ChildStopped` and one for `Terminated`"
     );
 }

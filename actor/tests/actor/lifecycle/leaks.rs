@@ -1,4 +1,4 @@
-//! What is left of a system that nobody holds any more: nothing.
+//! A system is freed completely once its last handle is dropped.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,7 +9,7 @@ use greenroom::{ShutdownPhase, SlowSubscriber};
 
 use crate::support::*;
 
-/// A system whose root holds `held`.
+/// Returns a system whose root supervision strategy owns a clone of `held`.
 fn system_holding(held: &Arc<()>) -> System {
     let held = Arc::clone(held);
     let strategy = Strategy::one_for_one().on_failure(move |_| {
@@ -35,16 +35,16 @@ fn system_is_freed_when_runtime_drops_with_pending_timer() {
         .enable_time()
         .start_paused(true)
         .build()
-        .expect("a runtime");
+        .expect("runtime builds");
     runtime.block_on(async {
         let (system, harness) = (system_holding(&held), Harness::default());
         let a = harness.spawn(&system, &spec("a")).await;
         let command = exec(|ctx| {
             ctx.set_timer("t", secs(100), Command::Log(1))
-                .expect("room");
+                .expect("timer is set");
             Box::pin(async { Ok(()) })
         });
-        a.tell(command).await.expect("room");
+        a.tell(command).await.expect("tell succeeds");
         assert_eq!(harness.instance("a").await, 1);
     });
     assert_eq!(Arc::strong_count(&held), 2);
@@ -56,13 +56,17 @@ fn system_is_freed_when_runtime_drops_with_pending_timer() {
 async fn system_with_topics_and_subscribers_is_freed() {
     let (held, held_by_hook) = (Arc::new(()), Arc::new(()));
     let (system, harness) = (system_holding(&held), Harness::default());
-    let subscriber = system.spawn("one", || NoopActor).await.expect("it starts");
-    let topic = system.topic::<u8>("news").expect("few names");
+    let subscriber = system
+        .spawn("one", || NoopActor)
+        .await
+        .expect("actor starts");
+    let topic = system.topic::<u8>("news").expect("topic opens");
     topic.subscribe(&subscriber, SlowSubscriber::Miss);
     assert_eq!(topic.publish(1).await.delivered, 1);
-    system.shutdown().await.expect("an orderly end");
+    system.shutdown().await.expect("clean shutdown");
     assert_eq!(topic.subscriber_count(), 0);
-    // Too late to run: it stays with the surroundings of the system for as long as they are there.
+    // This hook is registered too late to run. It is retained until the system's shared state is
+    // freed.
     let (ran, hook_ref) = (Arc::new(AtomicBool::new(false)), Arc::clone(&held_by_hook));
     let flag = Arc::clone(&ran);
     system.on_shutdown(ShutdownPhase::Close, "late", secs(1), move || {

@@ -1,4 +1,4 @@
-//! The life of an actor: how it starts, how it ends, and what it leaves behind.
+//! The actor lifecycle: spawning, stopping, abandonment and cleanup.
 
 mod abandoned;
 mod abandoned_messages;

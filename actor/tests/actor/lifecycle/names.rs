@@ -1,4 +1,4 @@
-//! Names and paths.
+//! Actor names and paths.
 
 use greenroom::prelude::*;
 
@@ -11,7 +11,7 @@ async fn names_are_unique_only_among_siblings() {
     let outer = system
         .spawn("a", harness.factory(&nested))
         .await
-        .expect("it starts");
+        .expect("actor starts");
     let duplicate = system.spawn("a", harness.factory(&nested)).await;
     assert!(
         matches!(&duplicate, Err(SpawnError::NameTaken(name)) if name == "a"),
@@ -44,9 +44,9 @@ async fn invalid_name_or_mailbox_config_fails_the_spawn() {
     assert!(matches!(zero.await, Err(SpawnError::Mailbox(_))));
     let panics = system
         .spawn("a", harness.factory(&spec("a")))
-        .mailbox(|_| panic!("no idea"));
+        .mailbox(|_| panic!("injected config panic"));
     assert!(matches!(panics.await, Err(SpawnError::Failed(_))));
-    assert_eq!(harness.take_log(), [""; 0], "nothing was made");
+    assert_eq!(harness.take_log(), [""; 0], "no instance should be created");
     harness.spawn(&system, &spec("a")).await;
 }
 
@@ -54,7 +54,7 @@ async fn invalid_name_or_mailbox_config_fails_the_spawn() {
 async fn name_stays_reserved_while_actor_restarts_or_stops() {
     let (system, harness) = (System::new("names"), Harness::default());
     let a = harness.spawn(&system, &spec("a").stop_delay(secs(1))).await;
-    a.try_tell(Command::Panic).expect("room");
+    a.try_tell(Command::Panic).expect("tell succeeds");
     sleep(ms(1)).await;
     let duplicate = system.spawn("a", harness.factory(&spec("a"))).await;
     assert!(
@@ -80,12 +80,12 @@ async fn name_is_free_once_termination_is_signalled() {
         match round % 3 {
             0 => a.stop(),
             1 => a.kill(),
-            _ => a.try_tell(Command::Finish).expect("room"),
+            _ => a.try_tell(Command::Finish).expect("tell succeeds"),
         }
         a.terminated().await;
         assert!(
             last.replace(a.id()) < Some(a.id()),
-            "later actors have larger ids"
+            "later actors should have larger ids"
         );
     }
 }
@@ -107,9 +107,12 @@ async fn child_names_are_free_when_parent_restarts() {
         for name in ["a", "c", "e"] {
             let _ = harness.actor(name).try_tell(Command::Fail);
         }
-        parent.tell(Command::Fail).await.expect("room");
-        let instance = parent.ask(Command::GetInstance).await.expect("it answers");
-        assert_eq!(instance, round + 1, "each start went well");
+        parent.tell(Command::Fail).await.expect("tell succeeds");
+        let instance = parent
+            .ask(Command::GetInstance)
+            .await
+            .expect("actor replies");
+        assert_eq!(instance, round + 1, "every restart should succeed");
     }
-    system.shutdown().await.expect("an orderly end");
+    system.shutdown().await.expect("clean shutdown");
 }

@@ -1,4 +1,4 @@
-//! The end of a system, in order and otherwise.
+//! System shutdown, both graceful and by dropping the runtime.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::support::*;
 async fn sends_after_shutdown_fail_with_stopped() {
     let (system, harness) = (System::new("shutdown"), Harness::default());
     let a = harness.spawn(&system, &spec("a")).await;
-    system.shutdown().await.expect("an orderly end");
+    system.shutdown().await.expect("clean shutdown");
     assert!(a.is_stopped());
     assert!(matches!(
         a.tell(Command::Log(1)).await,
@@ -24,7 +24,7 @@ async fn sends_after_shutdown_fail_with_stopped() {
     assert!(matches!(a.terminated().await, StopReason::Stopped));
     a.stop();
     a.kill();
-    system.shutdown().await.expect("a second time is the same");
+    system.shutdown().await.expect("shutdown is idempotent");
     assert!(matches!(system.terminated().await, StopReason::Stopped));
 }
 
@@ -44,7 +44,7 @@ async fn spawn_during_or_after_shutdown_is_refused() {
         matches!(refused, Err(SpawnError::ShuttingDown)),
         "{refused:?}"
     );
-    shutdown.await.expect("no panic").expect("an orderly end");
+    shutdown.await.expect("no panic").expect("clean shutdown");
     let refused = system.spawn("late", harness.factory(&spec("late"))).await;
     assert!(
         matches!(refused, Err(SpawnError::ShuttingDown)),
@@ -86,7 +86,7 @@ async fn actor_awaiting_shutdown_is_killed_after_its_grace() {
 #[tokio::test(start_paused = true)]
 async fn unused_system_shuts_down_and_refuses_spawns() {
     let (system, harness) = (System::new("shutdown"), Harness::default());
-    system.shutdown().await.expect("an orderly end");
+    system.shutdown().await.expect("clean shutdown");
     let refused = system.spawn("late", harness.factory(&spec("late"))).await;
     assert!(
         matches!(refused, Err(SpawnError::ShuttingDown)),
@@ -103,7 +103,7 @@ async fn ask_with_retained_reply_times_out_after_shutdown() {
         let forward_reply = |reply: Reply<u32>| {
             exec(move |_| {
                 Box::pin(async move {
-                    reply_tx.try_send(reply).expect("room");
+                    reply_tx.try_send(reply).expect("channel has capacity");
                     Ok(())
                 })
             })
@@ -111,11 +111,11 @@ async fn ask_with_retained_reply_times_out_after_shutdown() {
         a.ask(forward_reply).timeout(secs(3)).await
     });
     sleep(ms(1)).await;
-    let reply = reply_rx.recv().await.expect("it was handed on");
-    system.shutdown().await.expect("an orderly end");
+    let reply = reply_rx.recv().await.expect("the reply is forwarded");
+    system.shutdown().await.expect("clean shutdown");
     let answer = tokio::time::timeout(secs(60), response)
         .await
-        .expect("no wait is for ever");
+        .expect("the ask completes");
     assert!(matches!(answer.expect("no panic"), Err(AskError::Timeout)));
     drop(reply);
 }
@@ -127,11 +127,11 @@ async fn systems_share_nothing() {
     let a = harness.spawn(&one, &spec("a")).await;
     let b = harness.spawn(&two, &spec("a")).await;
     assert_eq!((a.path(), a.id()), (b.path(), b.id()));
-    assert_ne!(a, b, "equal ids of two systems are two actors");
-    one.shutdown().await.expect("an orderly end");
+    assert_ne!(a, b, "actors of different systems should differ");
+    one.shutdown().await.expect("clean shutdown");
     assert!(a.is_stopped());
-    assert_eq!(b.ask(Command::GetInstance).await.expect("it answers"), 1);
-    b.tell(Command::Fail).await.expect("room");
+    assert_eq!(b.ask(Command::GetInstance).await.expect("actor replies"), 1);
+    b.tell(Command::Fail).await.expect("tell succeeds");
     sleep(secs(1)).await;
     assert_eq!(two.dead_letter_counts().failed, 1);
     assert_eq!(one.dead_letter_counts().total(), 0);
@@ -143,7 +143,10 @@ fn runtimes() -> [Runtime; 2] {
         .enable_time()
         .build();
     let single = Builder::new_current_thread().enable_time().build();
-    [single.expect("a runtime"), multi.expect("a runtime")]
+    [
+        single.expect("runtime builds"),
+        multi.expect("runtime builds"),
+    ]
 }
 
 #[test]
@@ -183,7 +186,7 @@ fn dropping_the_runtime_kills_live_actors() {
                 "{refused:?}"
             );
             let shutdown = tokio::time::timeout(Duration::from_secs(5), system.shutdown()).await;
-            shutdown.expect("no hang").expect("nobody was abandoned");
+            shutdown.expect("no timeout").expect("clean shutdown");
         });
     }
 }
@@ -196,11 +199,11 @@ async fn failed_system_reports_failure_on_every_shutdown() {
     harness.spawn(&system, &spec("a")).await;
     harness.tell("a", Command::Panic);
     let error = system.shutdown_on_signal().await;
-    let error = error.expect_err("there was no signal, and a failure");
+    let error = error.expect_err("the system fails without a signal");
     assert!(error.failure.is_some());
     assert!(matches!(system.terminated().await, StopReason::Failed(_)));
     for _ in 0..2 {
-        let error = system.shutdown().await.expect_err("it had failed");
+        let error = system.shutdown().await.expect_err("the system failed");
         assert!(matches!(error.failure, Some(f) if f.is_panic()));
     }
 }

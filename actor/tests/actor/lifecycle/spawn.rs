@@ -1,4 +1,4 @@
-//! The first start, and what is left of one that failed.
+//! An actor's first start, and cleanup after a failed start.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,18 +24,18 @@ async fn failed_first_start_is_returned_to_spawner_and_frees_the_name() {
         assert_eq!(failure.is_panic(), is_panic);
         assert!(
             failure.to_string().contains("a b"),
-            "its text is there: {failure}"
+            "the failure should keep its message: {failure}"
         );
         assert_eq!(
             harness.take_matching(&["ended", "is up"]),
             [""; 0],
-            "no hook of it is called"
+            "`started` should not complete and `stopped` should not run"
         );
         harness.spawn(&system, &fails_once).await;
         assert_eq!(
             harness.instance("a").await,
             1,
-            "the name is free at once: {bad:?}"
+            "the name should be reusable immediately: {bad:?}"
         );
     }
 }
@@ -49,7 +49,7 @@ async fn spawn_returns_after_started_hook() {
     sleep(secs(1)).await;
     assert!(is_pending(&mut spawn).await);
     assert_eq!(harness.count("a starts"), 1);
-    spawn.await.expect("it starts");
+    spawn.await.expect("actor starts");
     assert_eq!(harness.count("a is up"), 1);
 }
 
@@ -68,8 +68,12 @@ async fn dropped_spawn_leaves_no_actor() {
         ["b dropped", "a dropped"]
     );
     harness.spawn(&system, &spec("a")).await;
-    assert_eq!(harness.instance("a").await, 1, "the name is free");
-    system.shutdown().await.expect("nobody was abandoned");
+    assert_eq!(
+        harness.instance("a").await,
+        1,
+        "the name should be reusable"
+    );
+    system.shutdown().await.expect("no actor is abandoned");
 }
 
 #[tokio::test(start_paused = true)]
@@ -86,8 +90,8 @@ async fn kill_during_first_start_fails_the_spawn() {
     impl Actor for HangsOnStart {
         type Msg = ();
         async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
-            let ref_tx = self.0.take().expect("it starts once");
-            ref_tx.send(ctx.myself()).expect("somebody waits");
+            let ref_tx = self.0.take().expect("actor starts only once");
+            ref_tx.send(ctx.myself()).expect("receiver is open");
             std::future::pending().await
         }
         async fn handle(&mut self, (): (), _: &mut Context<Self>) -> ActorResult {
@@ -103,7 +107,7 @@ async fn kill_during_first_start_fails_the_spawn() {
             .spawn("slow", move || HangsOnStart(sender.take()))
             .await
     });
-    let slow = receiver.await.expect("it starts");
+    let slow = receiver.await.expect("actor sends its ref");
     slow.kill();
     let refused = spawn.await.expect("no panic");
     assert!(matches!(refused, Err(SpawnError::Stopped)), "{refused:?}");
@@ -120,7 +124,7 @@ async fn child_start_failure_is_returned_to_the_parent() {
     assert!(matches!(refused, Err(SpawnError::Failed(_))), "{refused:?}");
     assert!(
         harness.actor("a").is_stopped(),
-        "the child before it is not left behind"
+        "the child spawned earlier should be stopped"
     );
     let _boss = harness.spawn(&system, &bad).await;
     assert_eq!(harness.instance("b").await, 1);
@@ -145,7 +149,11 @@ async fn message_sent_from_started_is_handled_first() {
     let actor = system
         .spawn("eager", move || SendsOnStart(harness_clone.clone()))
         .await;
-    actor.expect("it starts").tell(2).await.expect("room");
+    actor
+        .expect("actor starts")
+        .tell(2)
+        .await
+        .expect("tell succeeds");
     sleep(ms(1)).await;
     assert_eq!(harness.take_log(), ["1", "2"]);
 }
@@ -163,7 +171,7 @@ fn spawn_without_time_driver_fails_with_no_runtime() {
     let (system, harness) = (System::new("spawn"), Harness::default());
     let spawn = system.spawn("a", harness.factory(&spec("a"))).into_future();
     let runtime = tokio::runtime::Builder::new_current_thread().build();
-    let runtime = runtime.expect("it needs nothing");
+    let runtime = runtime.expect("runtime builds");
     let refused = runtime.block_on(spawn);
     assert!(matches!(refused, Err(SpawnError::NoRuntime)), "{refused:?}");
 }
@@ -185,7 +193,7 @@ async fn reference_and_mailbox_survive_a_restart() {
         );
     }
     sleep(secs(3)).await;
-    assert_eq!(a.ask(Command::GetInstance).await.expect("it answers"), 4);
+    assert_eq!(a.ask(Command::GetInstance).await.expect("actor replies"), 4);
     assert_eq!(a.id(), id);
     assert_eq!(
         harness.take_matching(&["a 0", "a 1", "a 2"]),
@@ -209,12 +217,12 @@ async fn factory_is_dropped_with_its_actor() {
         let _ = &flag;
         inner_factory()
     };
-    let a = system.spawn("a", factory).await.expect("it starts");
+    let a = system.spawn("a", factory).await.expect("actor starts");
     a.stop();
     a.terminated().await;
     sleep(ms(1)).await;
     assert!(
         dropped.load(Ordering::SeqCst),
-        "though a reference is left: {a:?}"
+        "the factory should be dropped even though a ref remains: {a:?}"
     );
 }

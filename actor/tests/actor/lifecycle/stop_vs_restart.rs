@@ -1,4 +1,4 @@
-//! What is to end is not started again, whatever happens before it has.
+//! An actor that was asked to stop is not restarted, whatever happens before it terminates.
 
 use greenroom::prelude::*;
 use greenroom::supervision::{OnFailure, RestartType, Strategy};
@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use crate::support::*;
 
-/// `boss` with the child `a`, supervised so.
+/// Spawns `boss` with the child `a`, supervised by `strategy`.
 async fn setup(strategy: Strategy, a: TestActorSpec) -> (System, Harness, ActorRef<Command>) {
     let (system, harness) = (System::new("ending"), Harness::default());
     let parent = spec("boss").strategy(strategy).child(a);
@@ -15,17 +15,17 @@ async fn setup(strategy: Strategy, a: TestActorSpec) -> (System, Harness, ActorR
     (system, harness, a)
 }
 
-/// `ctx.stop()`, and then a failure in the same handler.
+/// Returns a command that calls `ctx.stop()` and then fails.
 fn finish_and_fail() -> Command {
     exec(|ctx| {
         ctx.stop();
-        Box::pin(async { Err(Failure::message("told to")) })
+        Box::pin(async { Err(Failure::message("injected failure")) })
     })
 }
 
 fn assert_failed(reason: &StopReason) {
     let failure = reason.failure().map(ToString::to_string);
-    assert_eq!(failure.as_deref(), Some("told to"), "{reason}");
+    assert_eq!(failure.as_deref(), Some("injected failure"), "{reason}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -40,7 +40,10 @@ async fn stop_during_backoff_dead_letters_queued_messages() {
     a.stop();
     assert_failed(&a.terminated().await);
     assert!(matches!(response.await, Err(AskError::Stopped)));
-    assert!(start.elapsed() < ms(2), "the backoff is not waited for");
+    assert!(
+        start.elapsed() < ms(2),
+        "stop should not wait for the backoff"
+    );
     assert_eq!(harness.count("a starts"), 1);
     assert_eq!(harness.count("a 1"), 0);
     assert_eq!(system.dead_letter_counts().stopped, 2);
@@ -57,12 +60,12 @@ async fn failure_while_draining_dead_letters_remaining_messages() {
         sleep(ms(1)).await;
         a.stop();
         assert_failed(&a.terminated().await);
-        assert_eq!(harness.instance("boss").await, 1, "nobody fails for it");
-        let lines = harness.take_matching(&["a starts", "a 1", "told to"]);
+        assert_eq!(harness.instance("boss").await, 1, "should not escalate");
+        let lines = harness.take_matching(&["a starts", "a 1", "injected failure"]);
         let expected = [
             "a starts",
-            "a ends, failed: told to",
-            "boss hears a stopped: failed: told to",
+            "a ends, failed: injected failure",
+            "boss observes a stopped: failed: injected failure",
         ];
         assert_eq!(lines, expected);
         let counts = system.dead_letter_counts();
@@ -91,10 +94,10 @@ async fn resumed_failure_does_not_interrupt_draining() {
         assert_eq!(matches!(reason, StopReason::Finished), !stops, "{reason}");
         assert_eq!((harness.count("a starts"), harness.count("a 1")), (1, 1));
         assert_eq!(system.dead_letter_counts().stopped, 0);
-        // The whole system stops as orderly.
+        // The same holds during system shutdown, which stays clean.
         harness.tell("boss", Command::Fail);
         harness.tell("boss", Command::Log(2));
-        system.shutdown().await.expect("an orderly end");
+        system.shutdown().await.expect("clean shutdown");
     }
 }
 
@@ -160,5 +163,5 @@ async fn failure_while_stopping_does_not_wait_for_group_restart() {
         );
         harness.instance("c").await;
     }
-    system.shutdown().await.expect("an orderly end");
+    system.shutdown().await.expect("clean shutdown");
 }

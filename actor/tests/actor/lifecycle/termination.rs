@@ -1,4 +1,4 @@
-//! Stop, kill and `ctx.stop()`: what is still handled, and what is told.
+//! `stop()`, `kill()` and `ctx.stop()`: which messages are still handled, and the stop reason.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -43,7 +43,7 @@ async fn no_queued_message_is_handled_after_kill() {
     let (system, harness) = (System::new("ends"), Harness::default());
     let a = harness.spawn(&system, &spec("a")).await;
     sleep(ms(1)).await;
-    // Asleep at the time, it is woken by the message first.
+    // The actor is idle, so the message wakes it before the kill does.
     harness.tell("a", Command::Log(1));
     a.kill();
     assert!(matches!(a.terminated().await, StopReason::Killed));
@@ -125,9 +125,9 @@ async fn terminated_actor_is_never_reported_as_abandoned() {
         sleep(secs(60)).await;
         assert!(
             matches!(a.terminated().await, StopReason::Finished),
-            "still the same reason"
+            "the stop reason should not change"
         );
-        system.shutdown().await.expect("nobody was abandoned");
+        system.shutdown().await.expect("no actor is abandoned");
     }
 }
 
@@ -142,8 +142,12 @@ async fn kill_while_children_stop_kills_them_without_abandoning() {
     let start = Instant::now();
     parent.terminated().await;
     assert!(start.elapsed() < secs(1), "{:?}", start.elapsed());
-    assert_eq!(harness.count("child ended"), 0, "it was killed too");
-    system.shutdown().await.expect("both yielded all the time");
+    assert_eq!(
+        harness.count("child ended"),
+        0,
+        "the child should be killed too"
+    );
+    system.shutdown().await.expect("no actor is abandoned");
 }
 
 #[tokio::test(start_paused = true)]
@@ -190,7 +194,7 @@ async fn all_termination_waiters_are_notified() {
     }
 }
 
-/// Counts what it handles.
+/// Counts the messages that it handles.
 struct Counter(Arc<AtomicU32>);
 
 impl Actor for Counter {
@@ -202,8 +206,8 @@ impl Actor for Counter {
     }
 }
 
-/// A kill that comes while an actor looks for its next message finds a mailbox that a stop would
-/// have left alike: in some of so many rounds it comes right there.
+/// An actor that is polling for its next message sees the same closed mailbox after a kill as after
+/// a stop. The test runs many rounds so that some kills land in that window.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kill_racing_with_mailbox_poll_reports_killed() {
     const MESSAGES: u32 = 3;
@@ -212,9 +216,9 @@ async fn kill_racing_with_mailbox_poll_reports_killed() {
         let handled = Arc::new(AtomicU32::new(0));
         let count = Arc::clone(&handled);
         let actor = system.spawn(round.to_string(), move || Counter(Arc::clone(&count)));
-        let actor = actor.await.expect("it starts");
+        let actor = actor.await.expect("actor starts");
         for _ in 0..MESSAGES {
-            actor.try_tell(()).expect("there is room");
+            actor.try_tell(()).expect("tell succeeds");
         }
         while handled.load(Ordering::SeqCst) < MESSAGES {
             tokio::task::yield_now().await;

@@ -1,4 +1,4 @@
-//! Call methods: what they send, what they answer, and what they can be called on.
+//! Generated call methods: the messages they send, their replies and the targets they work on.
 
 use std::time::Duration;
 
@@ -54,7 +54,7 @@ impl Counter {
         Ok(())
     }
 
-    /// Answers once there is so much.
+    /// Replies once the count has reached `threshold`.
     #[message]
     fn reached(
         &mut self,
@@ -70,9 +70,9 @@ impl Counter {
         Ok(myself.try_tell(CounterMsg::Reached(threshold, reply))?)
     }
 
-    // Names that the written code could be thought to use itself.
+    // These parameter names could clash with identifiers in the generated code.
     #[message]
-    #[allow(clippy::too_many_arguments, reason = "each is a name that could clash")]
+    #[allow(clippy::too_many_arguments, reason = "each tests a name clash")]
     fn names(
         &mut self,
         message: u64,
@@ -93,7 +93,7 @@ impl Counter {
 async fn spawn_counter() -> (System, ActorRef<CounterMsg>) {
     let system = System::new("calls");
     let counter = system.spawn("counter", Counter::default).await;
-    (system, counter.expect("there is no other"))
+    (system, counter.expect("name is unused"))
 }
 
 #[tokio::test]
@@ -151,7 +151,8 @@ async fn context_parameter_is_not_part_of_the_message() {
         "/user/counter!!"
     );
     counter.add_later(5).await.unwrap();
-    // The first call told the actor itself, so the second question comes after it.
+    // `add_later` sends `Add` to the actor itself. The first `get` may overtake it, the second
+    // cannot.
     counter.get().await.unwrap();
     assert_eq!(counter.get().await.unwrap(), 5);
 }
@@ -181,7 +182,7 @@ async fn calls_work_through_references_and_generic_targets() {
         T: Target<Msg = CounterMsg, AskError = AskError> + ?Sized,
         T::TellError: std::fmt::Debug,
     {
-        target.add(1).await.expect("there is room");
+        target.add(1).await.expect("tell succeeds");
         target.get().await
     }
     let (_system, counter) = spawn_counter().await;

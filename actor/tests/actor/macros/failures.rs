@@ -1,4 +1,4 @@
-//! `ActorResult`: a tell that may fail its actor.
+//! A method that returns `ActorResult` is a tell that can fail its actor.
 
 use std::time::Duration;
 
@@ -50,13 +50,13 @@ async fn actor_result_error_fails_the_actor() {
             _ => parser.parse_at_once("y".into()).await.unwrap(),
         }
         let dead_letter = timeout(Duration::from_secs(1), dead_letters.recv()).await;
-        let dead_letter = dead_letter.expect("the message fails its actor").unwrap();
+        let dead_letter = dead_letter.expect("the message fails the actor").unwrap();
         assert_eq!(dead_letter.variant, variant);
         let DeadLetterReason::Failed(failure) = dead_letter.reason else {
             panic!("{dead_letter:?}")
         };
         assert!(failure.downcast_ref::<std::num::ParseIntError>().is_some());
-        assert_eq!(parser.sum().await.unwrap(), 0, "a new instance");
+        assert_eq!(parser.sum().await.unwrap(), 0, "expected a restart");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Forms a block can take: `Self` in signatures, conditions, other names, other macros.
+//! Syntax that `#[actor]` accepts: `Self` in signatures, `cfg`, custom names and nested macros.
 
 use greenroom::prelude::*;
 
@@ -57,7 +57,7 @@ impl shapes::Shape {
     #[allow(
         clippy::needless_arbitrary_self_type,
         clippy::unused_unit,
-        reason = "tried here"
+        reason = "this syntax is under test"
     )]
     async fn unit(self: &mut Self, _unused: ()) -> () {}
 }
@@ -101,7 +101,7 @@ async fn enum_and_trait_names_can_be_overridden() {
     assert_eq!(calls(&shape).await.unwrap(), 1);
 }
 
-/// An actor written by another macro: its types come in invisible groups.
+/// Generates an actor from `macro_rules!`, which wraps its types in invisible groups.
 macro_rules! cell {
     ($name:ident, $value:ty, $context:ty) => {
         #[derive(Default)]
@@ -134,7 +134,7 @@ async fn actor_impl_can_be_generated_by_another_macro() {
     assert_eq!(text.get().await.unwrap(), "x");
 }
 
-/// Nothing imported, and the names of the prelude taken by something else.
+/// A module without imports, in which unrelated items shadow the prelude names.
 mod bare {
     pub(super) type Result = ();
     pub(super) struct Option;

@@ -1,4 +1,4 @@
-//! Generic actors: parameters and bounds are carried to the enum and the trait.
+//! Generic actors: parameters and bounds carry over to the generated enum and trait.
 
 use std::fmt::Display;
 use std::marker::PhantomData;
@@ -54,7 +54,7 @@ async fn type_parameters_are_inferred_from_the_reference() {
     );
 }
 
-/// Neither parameter is part of a message, and `N` is a constant.
+/// An actor with two type parameters that appear in no message, and a const parameter.
 struct Repeat<T, D, const N: usize> {
     value: T,
     marker: PhantomData<fn(D)>,
@@ -73,7 +73,7 @@ impl<T: Display + Send + Sync + 'static, D: 'static, const N: usize> Repeat<T, D
 #[tokio::test]
 async fn unused_parameters_leave_the_enum_exhaustive() {
     let system = System::new("generics");
-    // `D` need not be `Send`: nothing of it is ever sent.
+    // `D` need not be `Send`, because no message contains it.
     let factory = || Repeat::<_, std::rc::Rc<u8>, 2> {
         value: 7,
         marker: PhantomData,
@@ -113,7 +113,7 @@ async fn associated_types_of_parameters_are_supported() {
     assert_eq!(pipe.push(2).await.unwrap(), Some(1));
 }
 
-/// A parameter has the name that the written code would like to use.
+/// An actor whose type parameter has the name that the generated code uses by default.
 struct NameClash<T>(T);
 
 #[actor]

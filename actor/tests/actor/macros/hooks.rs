@@ -1,4 +1,4 @@
-//! Hooks under their attributes, with what they ask for.
+//! Hook attributes and the optional parameters of hook methods.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ impl Parent {
         Ok(())
     }
 
-    // The name may be the hook's own, and the order is free.
+    // A method may be named after its hook, and may take its parameters in any order.
     #[signal]
     async fn signal(&mut self, _ctx: &mut Context<Self>, signal: Signal) {
         if let Signal::Terminated(terminated) = signal {
@@ -45,7 +45,7 @@ impl Parent {
     }
 
     fn record(&self, text: String) {
-        self.log.send(text).expect("the test listens");
+        self.log.send(text).expect("log is open");
     }
 }
 
@@ -59,21 +59,21 @@ impl Child {
     fn open(&mut self) {
         self.log
             .send("child started".to_owned())
-            .expect("the test listens");
+            .expect("log is open");
     }
 
     #[stopped]
     async fn close(&mut self) {
         self.log
             .send("child stopped".to_owned())
-            .expect("the test listens");
+            .expect("log is open");
     }
 }
 
 async fn next_line(lines: &mut UnboundedReceiver<String>) -> String {
     let line = tokio::time::timeout(Duration::from_secs(1), lines.recv()).await;
-    line.expect("a hook did not run")
-        .expect("the actor has ended")
+    line.expect("a hook logs within 1 s")
+        .expect("the log channel is open")
 }
 
 #[tokio::test(start_paused = true)]
@@ -98,7 +98,7 @@ struct FailsToStart;
 impl FailsToStart {
     #[started]
     fn open(&mut self) -> ActorResult {
-        Err(Failure::message("no room"))
+        Err(Failure::message("init failed"))
     }
 }
 
@@ -108,7 +108,7 @@ async fn started_hook_failure_is_returned_to_spawner() {
         .spawn("refusing", || FailsToStart)
         .await
         .unwrap_err();
-    assert!(refused.to_string().contains("no room"), "{refused}");
+    assert!(refused.to_string().contains("init failed"), "{refused}");
 }
 
 struct CustomStrategy;

@@ -1,4 +1,4 @@
-//! What `#[actor]` writes, used as a service would use it.
+//! The code that `#[actor]` generates, used as an application would use it.
 
 #![cfg(not(greenroom_loom))]
 

@@ -1,4 +1,4 @@
-//! `#[message(idempotent)]`: arguments that can be sent again, on a target that tries again.
+//! `#[message(idempotent)]` lets a retrying target rebuild the message from its arguments.
 
 use std::future::{Ready, ready};
 
@@ -26,7 +26,8 @@ impl Store {
     fn flush(&mut self) {}
 }
 
-/// Makes the message of a call three times, and says how often there was one.
+/// A target that tries to build each tell three times, and returns the number of successes as its
+/// error.
 struct ThreeAttempts;
 
 impl Target for ThreeAttempts {

@@ -1,4 +1,4 @@
-//! What other modules see of an actor.
+//! Visibility of the generated items from other modules.
 
 use greenroom::prelude::*;
 
@@ -6,10 +6,7 @@ mod actors {
     use greenroom::prelude::*;
 
     #[derive(Default)]
-    #[allow(
-        unreachable_pub,
-        reason = "an actor that is `pub` itself is what is tried here"
-    )]
+    #[allow(unreachable_pub, reason = "a `pub` actor is under test")]
     pub struct Open(u8);
 
     #[actor(pub)]

@@ -1,4 +1,4 @@
-//! Pools that grow and shrink by how full their workers' mailboxes are.
+//! Pools that scale with the mailbox utilization of their workers.
 
 use std::time::Duration;
 
@@ -30,9 +30,9 @@ async fn spawn_pool(
 #[tokio::test(start_paused = true)]
 async fn pool_grows_under_load_and_shrinks_when_idle() {
     let (system, job_log) = (System::new("pools"), JobLog::default());
-    let pool = spawn_pool(&system, &job_log, 2).await.expect("it starts");
+    let pool = spawn_pool(&system, &job_log, 2).await.expect("pool starts");
     assert!(pool.mailbox_utilization() == 0.0);
-    // Each takes a second: 5 a second are more than two or three can do.
+    // Each job takes 1 s, so 5 jobs per second overload two or three workers.
     let (mut max_size, mut refused) = (0, 0);
     for key in 0..200 {
         refused += u32::from(pool.try_tell(Job::Work(key)).is_err());
@@ -40,26 +40,26 @@ async fn pool_grows_under_load_and_shrinks_when_idle() {
         max_size = max_size.max(pool.size());
     }
     assert!((5..=8).contains(&max_size), "{max_size}");
-    assert_eq!(refused, 0, "it grew before a mailbox was full");
+    assert_eq!(refused, 0, "the pool should grow before a mailbox fills");
     tokio::time::sleep(seconds(60)).await;
     assert_eq!(pool.size(), 2);
     assert_eq!(
         system.dead_letter_counts().total(),
         0,
-        "those that went had time"
+        "removed workers should drain their mailboxes"
     );
 }
 
 #[tokio::test(start_paused = true)]
 async fn autoscaling_continues_from_manual_resize() {
     let (system, job_log) = (System::new("pools"), JobLog::default());
-    let pool = spawn_pool(&system, &job_log, 2).await.expect("it starts");
-    pool.resize(5).await.expect("it can be resized");
+    let pool = spawn_pool(&system, &job_log, 2).await.expect("pool starts");
+    pool.resize(5).await.expect("resize succeeds");
     tokio::time::sleep(Duration::from_millis(3_500)).await;
-    assert_eq!(pool.size(), 4, "after three looks");
-    pool.resize(20).await.expect("it can be resized");
+    assert_eq!(pool.size(), 4, "should shrink after three samples");
+    pool.resize(20).await.expect("resize succeeds");
     tokio::time::sleep(seconds(1)).await;
-    assert_eq!(pool.size(), 8, "its bounds hold at the next look");
+    assert_eq!(pool.size(), 8, "the next sample should enforce the maximum");
 }
 
 #[tokio::test(start_paused = true)]
@@ -67,7 +67,7 @@ async fn initial_size_outside_bounds_fails_the_spawn() {
     let (system, job_log) = (System::new("pools"), JobLog::default());
     let error = spawn_pool(&system, &job_log, 9)
         .await
-        .expect_err("too many");
+        .expect_err("9 exceeds the maximum");
     let PoolError::Autoscale(error) = error else {
         panic!("{error:?}");
     };

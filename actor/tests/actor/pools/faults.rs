@@ -1,4 +1,4 @@
-//! Workers that fail, that end for good, and a pool that has to be started again.
+//! Worker failures, worker terminations and restarts of the whole pool.
 
 use std::future::Future;
 use std::pin::pin;
@@ -14,7 +14,7 @@ use greenroom::supervision::{OnFailure, RestartType, Strategy};
 
 use super::{Job, JobLog, worker_name};
 
-/// A waker that wakes nobody, to count how many there are.
+/// A waker that does nothing. Its `Arc` count shows how many clones are still registered.
 struct NoopWaker;
 
 impl Wake for NoopWaker {
@@ -29,7 +29,7 @@ async fn failed_worker_restarts_and_preserves_per_key_order() {
         let pool = pool
             .routing(Routing::by_key(Job::key))
             .await
-            .expect("it starts");
+            .expect("pool starts");
         for number in 0..50 {
             for key in 0..8 {
                 if number == 20 && key == 3 {
@@ -38,23 +38,25 @@ async fn failed_worker_restarts_and_preserves_per_key_order() {
                     } else {
                         Job::Fail(key)
                     };
-                    pool.tell(job).await.expect("room");
+                    pool.tell(job).await.expect("tell succeeds");
                 }
-                pool.tell(Job::Record(key, number)).await.expect("room");
+                pool.tell(Job::Record(key, number))
+                    .await
+                    .expect("tell succeeds");
             }
         }
         for key in 0..8 {
             worker_name(&pool, key).await;
         }
         for (key, numbers) in job_log.by_key() {
-            assert_eq!(numbers, Vec::from_iter(0..50), "of {key}");
-            assert_eq!(job_log.workers_for_key(key).len(), 1, "one worker a key");
+            assert_eq!(numbers, Vec::from_iter(0..50), "key {key}");
+            assert_eq!(job_log.workers_for_key(key).len(), 1, "expected one worker");
         }
         let counts = system.dead_letter_counts();
         assert_eq!(
             (counts.failed, counts.total()),
             (1, 1),
-            "only what it failed over"
+            "only the failing job should be a dead letter"
         );
     }
 }
@@ -65,9 +67,9 @@ async fn asks_queued_at_failed_worker_are_answered_after_restart() {
     let pool = system
         .pool("pool", 1, job_log.factory())
         .await
-        .expect("it starts");
-    pool.tell(Job::Work(0)).await.expect("room");
-    pool.tell(Job::Fail(0)).await.expect("room");
+        .expect("pool starts");
+    pool.tell(Job::Work(0)).await.expect("tell succeeds");
+    pool.tell(Job::Fail(0)).await.expect("tell succeeds");
     assert_eq!(worker_name(&pool, 0).await, "worker-0");
     assert_eq!(pool.size(), 1);
 }
@@ -79,17 +81,17 @@ async fn stopped_worker_is_removed_from_routing() {
     let pool = pool
         .routing(Routing::by_key(Job::key))
         .await
-        .expect("it starts");
+        .expect("pool starts");
     let before = worker_name(&pool, 7).await;
     let workers = pool.workers();
     let owner = workers.iter().find(|worker| worker.path().name() == before);
-    let owner = owner.expect("it is one of them");
+    let owner = owner.expect("worker is in the pool");
     owner.stop();
     owner.terminated().await;
     tokio::time::sleep(Duration::from_millis(1)).await;
-    assert_eq!(pool.size(), 2, "no kind of child is restarted after a stop");
-    assert_ne!(worker_name(&pool, 7).await, before, "its keys have moved");
-    pool.resize(3).await.expect("it can be resized");
+    assert_eq!(pool.size(), 2, "a stopped worker should not be restarted");
+    assert_ne!(worker_name(&pool, 7).await, before, "its keys should move");
+    pool.resize(3).await.expect("resize succeeds");
     assert_eq!(pool.size(), 3);
 }
 
@@ -101,8 +103,8 @@ async fn self_stopped_worker_restarts_if_permanent_not_if_temporary() {
             .pool("pool", 2, job_log.factory())
             .restart(kind)
             .await;
-        let pool = pool.expect("it starts");
-        pool.tell(Job::Finish(0)).await.expect("room");
+        let pool = pool.expect("pool starts");
+        pool.tell(Job::Finish(0)).await.expect("tell succeeds");
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(pool.size(), remaining, "{kind:?}");
         for _ in 0..4 {
@@ -116,8 +118,8 @@ async fn empty_pool_refuses_and_returns_messages() {
     let (system, job_log) = (System::new("pools"), JobLog::default());
     let pool = system.pool("pool", 1, job_log.factory());
     let strategy = Strategy::one_for_one().on_failure(|_| OnFailure::Stop);
-    let pool = pool.supervision(strategy).await.expect("it starts");
-    pool.tell(Job::Fail(0)).await.expect("room");
+    let pool = pool.supervision(strategy).await.expect("pool starts");
+    pool.tell(Job::Fail(0)).await.expect("tell succeeds");
     tokio::time::sleep(Duration::from_millis(1)).await;
     assert_eq!(pool.size(), 0);
     let sent = pool.tell(Job::Record(1, 2)).await;
@@ -127,7 +129,7 @@ async fn empty_pool_refuses_and_returns_messages() {
     );
     let response = pool.ask(|reply| Job::GetName(0, reply)).await;
     assert!(matches!(response, Err(AskError::Stopped)), "{response:?}");
-    pool.resize(1).await.expect("it can be resized");
+    pool.resize(1).await.expect("resize succeeds");
     assert_eq!(worker_name(&pool, 0).await, "worker-1");
 }
 
@@ -136,10 +138,10 @@ async fn restarted_pool_keeps_its_last_size() {
     let (system, job_log) = (System::new("pools"), JobLog::default());
     let pool = system.pool("pool", 2, job_log.factory());
     let strategy = Strategy::one_for_one().on_failure(|_| OnFailure::Escalate);
-    let pool = pool.supervision(strategy).await.expect("it starts");
+    let pool = pool.supervision(strategy).await.expect("pool starts");
     for workers in [5, 3] {
-        pool.resize(workers).await.expect("it can be resized");
-        pool.tell(Job::Fail(0)).await.expect("room");
+        pool.resize(workers).await.expect("resize succeeds");
+        pool.tell(Job::Fail(0)).await.expect("tell succeeds");
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(pool.size(), workers);
         assert!(worker_name(&pool, 0).await.starts_with("worker-"));
@@ -151,8 +153,8 @@ async fn senders_wait_while_pool_restarts() {
     let (system, job_log) = (System::new("pools"), JobLog::default());
     let pool = system.pool("pool", 2, job_log.factory());
     let strategy = Strategy::one_for_one().on_failure(|_| OnFailure::Escalate);
-    let pool = pool.supervision(strategy).await.expect("it starts");
-    pool.tell(Job::Fail(0)).await.expect("room");
+    let pool = pool.supervision(strategy).await.expect("pool starts");
+    pool.tell(Job::Fail(0)).await.expect("tell succeeds");
     while pool.workers().iter().any(|worker| !worker.is_stopped()) {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
@@ -174,14 +176,14 @@ async fn senders_wait_while_pool_restarts() {
     assert_eq!(
         Arc::strong_count(&noop),
         1,
-        "who gives up leaves nothing behind"
+        "cancelled sends should release their wakers"
     );
     let (sent, response) = tokio::join!(pool.tell(Job::Record(1, 1)), worker_name(&pool, 2));
-    sent.expect("it has workers again");
+    sent.expect("the pool has restarted");
     assert!(response.starts_with("worker-"), "{response}");
     tokio::time::sleep(Duration::from_millis(5)).await;
     assert_eq!(job_log.by_key()[&1], [1]);
-    // For good it is another matter.
+    // Once the pool has terminated, sends fail with `Stopped` instead of `Full`.
     pool.stop();
     pool.terminated().await;
     let refused = pool.try_tell(Job::Record(1, 2));
@@ -191,7 +193,7 @@ async fn senders_wait_while_pool_restarts() {
     );
 }
 
-/// Whoever waited is woken for a worker that may be gone before it is sent anything.
+/// A waiting sender is woken for a new worker, which may terminate before the message is sent.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sender_keeps_waiting_if_pool_restarts_again_during_routing() {
     let (system, job_log) = (System::new("pools"), JobLog::default());
@@ -216,11 +218,11 @@ async fn sender_keeps_waiting_if_pool_restarts_again_during_routing() {
     let started = system
         .pool("pool", 1, job_log.factory())
         .routing(Routing::by_key(key));
-    let started = started.supervision(strategy).await.expect("it starts");
+    let started = started.supervision(strategy).await.expect("pool starts");
     let pool = pool.get_or_init(|| started);
     pool.tell(Job::Record(1, 1))
         .await
-        .expect("it starts again, three times");
+        .expect("the send survives three pool restarts");
     worker_name(pool, 1).await;
     assert_eq!(job_log.by_key()[&1], [1]);
 }
@@ -230,16 +232,19 @@ async fn key_closure_panic_propagates_to_the_sender() {
     let (system, job_log) = (System::new("pools"), JobLog::default());
     let pool = system.pool("pool", 2, job_log.factory());
     let key = |job: &Job| {
-        assert!(job.key() != 13, "bad luck");
+        assert!(job.key() != 13, "injected panic");
         job.key()
     };
-    let pool = pool.routing(Routing::by_key(key)).await.expect("it starts");
+    let pool = pool
+        .routing(Routing::by_key(key))
+        .await
+        .expect("pool starts");
     let sender = pool.clone();
     let sent = tokio::spawn(async move { sender.tell(Job::Record(13, 1)).await.is_ok() });
-    assert!(sent.await.expect_err("it panicked").is_panic());
+    assert!(sent.await.expect_err("the sender panics").is_panic());
     assert!(
         worker_name(&pool, 1).await.starts_with("worker-"),
-        "the pool goes on"
+        "the pool should keep working"
     );
     assert_eq!(job_log.count(), 0);
 }

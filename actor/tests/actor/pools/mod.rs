@@ -1,4 +1,4 @@
-//! Pools: who gets which message, and what becomes of it when workers come, go and fail.
+//! Worker pools: routing, and message delivery when workers are added, removed or restarted.
 
 mod autoscale;
 mod faults;
@@ -12,14 +12,14 @@ use std::time::Duration;
 use greenroom::prelude::*;
 use parking_lot::Mutex;
 
-/// What the workers of one test share: who handled what, in order.
+/// The `(worker name, key, number)` of each job handled in one test, in order.
 #[derive(Clone, Default)]
 struct JobLog {
     handled: Arc<Mutex<Vec<(String, u64, u32)>>>,
 }
 
 impl JobLog {
-    /// The numbers handled for each key, in order.
+    /// Returns the numbers handled for each key, in order.
     fn by_key(&self) -> BTreeMap<u64, Vec<u32>> {
         let mut keys = BTreeMap::<u64, Vec<u32>>::new();
         for (_, key, number) in &*self.handled.lock() {
@@ -32,7 +32,7 @@ impl JobLog {
         self.handled.lock().len()
     }
 
-    /// Who handled messages of a key, each once.
+    /// Returns the distinct names of the workers that handled `key`.
     fn workers_for_key(&self, key: u64) -> Vec<String> {
         let handled = self.handled.lock();
         let matching = handled
@@ -52,17 +52,17 @@ impl JobLog {
 
 #[derive(Debug)]
 enum Job {
-    /// Noted under its key, after a moment.
+    /// Records the number under the key after 1 ms.
     Record(u64, u32),
-    /// Answered with the worker's name.
+    /// Replies with the worker's name.
     GetName(u64, Reply<String>),
-    /// Fails over it.
+    /// Fails the worker.
     Fail(u64),
-    /// Panics over it.
+    /// Panics in the handler.
     Panic(u64),
-    /// Ends itself.
+    /// Stops the worker with `ctx.stop()`.
     Finish(u64),
-    /// Busy for a second.
+    /// Keeps the worker busy for one second.
     Work(u64),
 }
 
@@ -88,8 +88,8 @@ impl Actor for Worker {
                 self.0.handled.lock().push((name, key, number));
             }
             Job::GetName(_, reply) => reply.send(name),
-            Job::Fail(_) => return Err(Failure::message("told to")),
-            Job::Panic(_) => panic!("told to"),
+            Job::Fail(_) => return Err(Failure::message("injected failure")),
+            Job::Panic(_) => panic!("injected failure"),
             Job::Finish(_) => ctx.stop(),
             Job::Work(_) => tokio::time::sleep(Duration::from_secs(1)).await,
         }
@@ -99,5 +99,5 @@ impl Actor for Worker {
 
 async fn worker_name(pool: &Pool<Job>, key: u64) -> String {
     let response = pool.ask(|reply| Job::GetName(key, reply)).await;
-    response.expect("a worker answers")
+    response.expect("a worker replies")
 }

@@ -1,4 +1,4 @@
-//! Resizing a pool, and stopping it.
+//! Resizing and stopping a pool.
 
 use std::sync::mpsc;
 use std::time::Duration;
@@ -14,15 +14,15 @@ use super::{Job, JobLog, worker_name};
 async fn resize_under_load_loses_nothing() {
     let (system, job_log) = (System::new("pools"), JobLog::default());
     let pool = system.pool("pool", 4, job_log.factory());
-    let pool = pool.mailbox(|m| m.capacity(4)).await.expect("it starts");
+    let pool = pool.mailbox(|m| m.capacity(4)).await.expect("pool starts");
     let senders: Vec<_> = (0..8)
         .map(|key| {
             let pool = pool.clone();
             tokio::spawn(async move {
                 for number in 0..200 {
-                    // Whose worker goes while it waits for room is sent to another one.
+                    // A send is rerouted if its worker is removed while it waits for capacity.
                     let sent = pool.tell(Job::Record(key, number)).await;
-                    sent.expect("the pool lives on");
+                    sent.expect("the pool is running");
                     if number % 10 == 0 {
                         worker_name(&pool, key).await;
                     }
@@ -32,20 +32,18 @@ async fn resize_under_load_loses_nothing() {
         .collect();
     for workers in [1, 6, 2, 8, 3, 1, 5] {
         tokio::time::sleep(Duration::from_millis(17)).await;
-        pool.resize(workers).await.expect("it can be resized");
+        pool.resize(workers).await.expect("resize succeeds");
         assert_eq!(pool.size(), workers);
         assert_eq!(pool.workers().len(), workers);
     }
     for sender in senders {
-        sender
-            .await
-            .expect("no message is refused for another reason");
+        sender.await.expect("no send is refused");
     }
     pool.stop();
     assert!(matches!(pool.terminated().await, StopReason::Stopped));
     for (key, mut numbers) in job_log.by_key() {
         numbers.sort_unstable();
-        assert_eq!(numbers, Vec::from_iter(0..200), "of {key}");
+        assert_eq!(numbers, Vec::from_iter(0..200), "key {key}");
     }
     assert_eq!(job_log.count(), 8 * 200);
     assert_eq!(system.dead_letter_counts().total(), 0);
@@ -57,13 +55,16 @@ async fn removed_worker_drains_its_mailbox() {
     let pool = system
         .pool("pool", 2, job_log.factory())
         .await
-        .expect("it starts");
+        .expect("pool starts");
     let removed = pool.workers()[1].clone();
     for number in 0..10 {
-        removed.tell(Job::Record(0, number)).await.expect("room");
+        removed
+            .tell(Job::Record(0, number))
+            .await
+            .expect("tell succeeds");
     }
-    pool.resize(1).await.expect("it can be resized");
-    assert_eq!(pool.size(), 1, "nobody is sent there any more");
+    pool.resize(1).await.expect("resize succeeds");
+    assert_eq!(pool.size(), 1, "the worker should be removed from routing");
     assert!(removed.try_tell(Job::Record(0, 99)).is_err());
     removed.terminated().await;
     assert_eq!(job_log.by_key()[&0], Vec::from_iter(0..10));
@@ -76,12 +77,12 @@ async fn resize_moves_only_keys_of_added_or_removed_workers() {
     let pool = pool
         .routing(Routing::by_key(Job::key))
         .await
-        .expect("it starts");
+        .expect("pool starts");
     let mut before = Vec::new();
     for key in 0..100 {
         before.push(worker_name(&pool, key).await);
     }
-    pool.resize(5).await.expect("it can be resized");
+    pool.resize(5).await.expect("resize succeeds");
     let mut moved = 0;
     for (key, old) in (0..100).zip(&before) {
         let new = worker_name(&pool, key).await;
@@ -93,9 +94,9 @@ async fn resize_moves_only_keys_of_added_or_removed_workers() {
     }
     assert!(
         (1..50).contains(&moved),
-        "the new one has its share: {moved}"
+        "the new worker should get a fair share, got {moved} keys"
     );
-    pool.resize(4).await.expect("it can be resized");
+    pool.resize(4).await.expect("resize succeeds");
     for (key, old) in (0..100).zip(&before) {
         assert_eq!(worker_name(&pool, key).await, *old);
     }
@@ -109,7 +110,7 @@ async fn invalid_spawn_or_resize_fails_and_changes_nothing() {
     let pool = system
         .pool("pool", 2, job_log.factory())
         .await
-        .expect("it starts");
+        .expect("pool starts");
     let duplicate = system.pool("pool", 2, job_log.factory()).await;
     assert!(
         matches!(duplicate, Err(PoolError::Spawn(SpawnError::NameTaken(_)))),
@@ -134,16 +135,16 @@ async fn worker_start_failure_during_resize_keeps_started_workers() {
         use std::sync::atomic::Ordering::Relaxed;
         let decremented =
             remaining.fetch_update(Relaxed, Relaxed, |remaining| remaining.checked_sub(1));
-        assert!(decremented.is_ok(), "no more of them");
+        assert!(decremented.is_ok(), "injected factory panic");
         worker()
     };
-    let pool = system.pool("pool", 2, factory).await.expect("it starts");
+    let pool = system.pool("pool", 2, factory).await.expect("pool starts");
     let grown = pool.resize(5).await;
     assert!(
         matches!(grown, Err(PoolError::Spawn(SpawnError::Failed(_)))),
         "{grown:?}"
     );
-    assert_eq!(pool.size(), 3, "those that started stay");
+    assert_eq!(pool.size(), 3, "started workers should remain");
     assert!(worker_name(&pool, 0).await.starts_with("worker-"));
 }
 
@@ -153,11 +154,11 @@ async fn stopped_pool_drains_queued_messages_and_refuses_new_ones() {
     let pool = system
         .pool("pool", 3, job_log.factory())
         .await
-        .expect("it starts");
+        .expect("pool starts");
     for number in 0..30 {
         pool.tell(Job::Record(u64::from(number % 3), number))
             .await
-            .expect("room");
+            .expect("tell succeeds");
     }
     pool.stop();
     assert!(matches!(pool.terminated().await, StopReason::Stopped));
@@ -173,7 +174,7 @@ async fn stopped_pool_drains_queued_messages_and_refuses_new_ones() {
     let response = pool.ask(|reply| Job::GetName(0, reply)).await;
     assert!(matches!(response, Err(AskError::Stopped)), "{response:?}");
     let counts = system.dead_letter_counts();
-    assert_eq!(counts.total(), 0, "each came back: {counts:?}");
+    assert_eq!(counts.total(), 0, "expected no dead letters: {counts:?}");
 }
 
 #[derive(Clone)]
@@ -197,13 +198,13 @@ async fn broadcast_reaches_each_worker_once_and_reports_refusals() {
     let pool = system.pool("pool", 5, move || {
         Counter(std::sync::Arc::clone(&received_clone))
     });
-    let pool = pool.await.expect("it starts");
+    let pool = pool.await.expect("pool starts");
     let report = pool.broadcast(Ping).await;
     assert_eq!((report.delivered, report.refused), (5, 0));
     tokio::time::sleep(Duration::from_millis(1)).await;
     let killed = pool.workers()[2].clone();
     killed.kill();
-    // Not yet heard of by the pool.
+    // The pool has not processed the worker's termination yet.
     let report = pool.broadcast(Ping).await;
     assert_eq!((report.delivered, report.refused), (4, 1));
     pool.stop();
@@ -211,14 +212,14 @@ async fn broadcast_reaches_each_worker_once_and_reports_refusals() {
     assert_eq!(received.load(std::sync::atomic::Ordering::Relaxed), 9);
 }
 
-/// Looks, when it is dropped, whether another thread can look into the pool.
+/// On drop, reports whether another thread can take the pool's lock.
 struct LockProbe(Pool<Job>, mpsc::Sender<bool>);
 
 impl Drop for LockProbe {
     fn drop(&mut self) {
         let (pool, (sender, receiver)) = (self.0.clone(), mpsc::channel());
         std::thread::spawn(move || sender.send(pool.size()).is_ok());
-        // Only where it fails is this waited for.
+        // The timeout elapses only if the lock is held, which fails the test.
         let unlocked = receiver.recv_timeout(Duration::from_secs(5)).is_ok();
         let _ = self.1.send(unlocked);
     }
@@ -238,9 +239,9 @@ async fn removed_worker_is_dropped_outside_the_lock() {
     let pool = pool
         .supervision(Strategy::one_for_one())
         .await
-        .expect("it starts");
+        .expect("pool starts");
     *slot.lock() = Some(LockProbe(pool.clone(), results.0));
-    pool.resize(2).await.expect("it can be resized");
+    pool.resize(2).await.expect("resize succeeds");
     pool.workers()[1].stop();
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(pool.size(), 1);
@@ -253,17 +254,17 @@ async fn waiting_tell_is_rerouted_when_its_worker_stops() {
         for stopped_index in [0, 1] {
             let (system, job_log) = (System::new("pools"), JobLog::default());
             let pool = system.pool("pool", 2, job_log.factory());
-            let pool = pool.mailbox(|m| m.capacity(1)).await.expect("it starts");
+            let pool = pool.mailbox(|m| m.capacity(1)).await.expect("pool starts");
             for _ in 0..2 {
-                pool.tell(Job::Work(0)).await.expect("one in each hand");
+                pool.tell(Job::Work(0)).await.expect("a worker is idle");
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
             for _ in 0..2 {
-                pool.tell(Job::Work(0)).await.expect("one in each mailbox");
+                pool.tell(Job::Work(0)).await.expect("a mailbox is empty");
             }
             let mut sent = Box::pin(pool.tell(Job::Work(0)));
             for _ in 0..polls {
-                assert!((&mut sent).now_or_never().is_none(), "both are full");
+                assert!((&mut sent).now_or_never().is_none(), "both should be full");
             }
             pool.workers()[stopped_index].stop();
             let response = pool.ask(|reply| Job::GetName(0, reply));

@@ -1,9 +1,6 @@
-//! Whom the routing of a pool chooses, and when.
+//! Which worker each routing strategy chooses, and when the choice is made.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test may end where something is not as it has to be"
-)]
+#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,7 +9,7 @@ use futures::future::join_all;
 use greenroom::prelude::*;
 use tokio::sync::Semaphore;
 
-/// Answers with its name, then is busy until the gate opens.
+/// Replies with its name, then blocks until it acquires a permit from `gate`.
 struct Worker {
     gate: Arc<Semaphore>,
 }
@@ -66,7 +63,7 @@ async fn least_loaded_counts_queued_messages() {
     for _ in 0..3 {
         pool.ask(|reply| reply).await.unwrap();
     }
-    // All are busy; of six more each gets two.
+    // All workers are busy, so six more asks should be spread two per worker.
     let asks: Vec<_> = (0..6).map(|_| pool.ask(|reply| reply)).collect();
     let (names, ()) = tokio::join!(join_all(asks), async { gate.add_permits(9) });
     for worker in 0..3 {
@@ -88,7 +85,7 @@ async fn worker_is_chosen_when_ask_is_polled_not_when_created() {
     system.shutdown().await.unwrap();
 }
 
-/// Who answers to so many asks, one after the other.
+/// Sends `times` sequential asks and returns the name of the worker that handled each.
 async fn worker_names(system: &System, routing: Routing<NameRequest>, times: usize) -> Vec<String> {
     let gate = Arc::new(Semaphore::new(times));
     let pool = spawn_pool(system, &gate, routing).await;

@@ -1,4 +1,4 @@
-//! Draws one operation after the other, and does it.
+//! Generates and executes random operations.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use crate::random_ops::rng::SplitMix64;
 use crate::random_ops::tree_actor::{Action, ActorConfig, Op, Tree, factory, spawn_with_config};
 
-/// Above this many living actors it stops more than it spawns.
+/// Above this number of live actors, spawn operations are replaced by stops and kills.
 const MAX_LIVE_ACTORS: usize = 150;
 
 pub(crate) struct Driver {
@@ -53,7 +53,7 @@ impl Driver {
         driver
     }
 
-    /// One operation.
+    /// Executes one random operation.
     pub(crate) async fn step(&mut self) {
         let at_limit = self.tree.tracker.live_count() > MAX_LIVE_ACTORS;
         match self.rng.below(100) {
@@ -85,32 +85,32 @@ impl Driver {
         self.drain_dead_letters();
     }
 
-    /// Shuts down, waits for everything, and settles the ledger.
+    /// Shuts the system down, waits for in-flight sends and verifies the outcome of every message.
     pub(crate) async fn finish(mut self, timeout: Duration) {
         self.assert_all_respond().await;
         let shutdown = tokio::time::timeout(timeout, self.system.shutdown()).await;
         shutdown
-            .expect("the shutdown hangs")
-            .expect("an orderly end");
+            .expect("shutdown does not hang")
+            .expect("clean shutdown");
         let drain = async { while self.in_flight.join_next().await.is_some() {} };
         tokio::time::timeout(timeout, drain)
             .await
-            .expect("an ask or a tell hangs");
+            .expect("no ask or tell hangs");
         for actor in self.tree.actors.lock().iter() {
-            assert!(actor.is_stopped(), "{actor:?} outlives its system");
+            assert!(actor.is_stopped(), "{actor:?} outlived its system");
         }
         self.drain_dead_letters();
         assert_eq!(self.dead_letters.missed(), 0);
         let outcomes = self.tree.tracker.verify(self.system.dead_letter_counts());
-        for kind in ["handled", "broken", "returned", "dead", "refused"] {
+        for kind in ["handled", "interrupted", "returned", "dead", "refused"] {
             assert!(
                 outcomes.contains_key(kind),
-                "this run shows little: {outcomes:?}"
+                "the run should cover {kind:?}: {outcomes:?}"
             );
         }
     }
 
-    /// Everyone who has not ended answers, once the failures have ceased.
+    /// Asserts that every running actor replies once failures have ceased.
     async fn assert_all_respond(&mut self) {
         tokio::time::sleep(Duration::from_secs(60)).await;
         let actors: Vec<_> = self.tree.actors.lock().clone();
@@ -124,13 +124,13 @@ impl Driver {
             let result = ask.timeout(Duration::from_secs(60)).await;
             assert!(
                 matches!(result, Ok(_) | Err(AskError::Stopped)),
-                "{actor:?} says nothing: {result:?}"
+                "{actor:?} did not reply: {result:?}"
             );
             self.tree.tracker.ask_completed(id, result);
         }
     }
 
-    /// Some node, mostly one that lives.
+    /// Picks a random actor, preferring those that are still running.
     fn random_actor(&mut self) -> ActorRef<Op> {
         let actors = self.tree.actors.lock();
         let allow_stopped = self.rng.below(8) == 0;
@@ -150,12 +150,12 @@ impl Driver {
         let spawn = self.system.spawn(format!("top{}", self.spawned), factory);
         let started =
             tokio::time::timeout(Duration::from_secs(600), spawn_with_config(spawn, config));
-        if let Ok(actor) = started.await.expect("a spawn hangs") {
+        if let Ok(actor) = started.await.expect("spawn does not hang") {
             self.tree.actors.lock().push(actor);
         }
     }
 
-    /// Several failures among siblings, as close together as can be.
+    /// Fails several siblings at the same instant.
     fn fail_siblings(&mut self) {
         let parent = |actor: &ActorRef<Op>| {
             let path = actor.path().to_string();
@@ -189,13 +189,14 @@ impl Driver {
             Ok(()) => {}
             Err(error) => error
                 .into_message()
-                .expect("it comes back")
+                .expect("the error returns the message")
                 .token
                 .mark_returned(),
         }
     }
 
-    /// The token in the task is another message, which may never come to be.
+    /// Sends an `Action::Pipe`. Its inner token is a second message, which is lost if the task is
+    /// aborted.
     fn pipe(&mut self) {
         let inner = self.tree.tracker.new_token(false);
         let (id, actor) = (inner.id(), self.random_actor());
@@ -204,7 +205,7 @@ impl Driver {
         if let Err(error) = actor.try_tell(Op { action, token }) {
             error
                 .into_message()
-                .expect("it comes back")
+                .expect("the error returns the message")
                 .token
                 .mark_returned();
         }
@@ -225,7 +226,7 @@ impl Driver {
                 Err(_) => tracker.allow_loss(id),
                 Ok(Err(error)) => error
                     .into_message()
-                    .expect("it comes back")
+                    .expect("the error returns the message")
                     .token
                     .mark_returned(),
                 Ok(Ok(())) => {}
@@ -276,7 +277,7 @@ impl Driver {
             _ => self
                 .tree
                 .tracker
-                .report_violation(format!("an odd letter: {dead_letter:?}")),
+                .report_violation(format!("unexpected dead letter: {dead_letter:?}")),
         }
     }
 }

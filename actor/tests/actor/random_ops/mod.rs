@@ -1,4 +1,5 @@
-//! Random work on a random tree: the tree stays a tree, and every message is accounted for.
+//! Random operations on a random supervision tree. Checks that the tree stays consistent and that
+//! every message is accounted for.
 
 mod driver;
 mod rng;
@@ -11,7 +12,7 @@ use driver::Driver;
 
 const OPERATIONS: usize = 10_000;
 
-/// More virtual time than any chain of graces, backoffs and time-outs here can take.
+/// More virtual time than any sequence of grace periods, backoffs and timeouts here can take.
 const HANG_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 async fn run(seed: u64) {
@@ -22,14 +23,14 @@ async fn run(seed: u64) {
     driver.finish(HANG_TIMEOUT).await;
 }
 
-/// One paused runtime a seed; a failure names the seed.
+/// Runs each seed on its own paused runtime, and prints the seed on failure.
 fn run_seeds(seeds: std::ops::Range<u64>) {
     for seed in seeds {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .start_paused(true)
             .build()
-            .expect("a runtime");
+            .expect("runtime builds");
         let run = std::panic::AssertUnwindSafe(|| runtime.block_on(run(seed)));
         if let Err(panic) = std::panic::catch_unwind(run) {
             eprintln!("seed {seed} failed");

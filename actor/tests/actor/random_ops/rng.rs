@@ -1,4 +1,4 @@
-//! A small generator of random numbers (SplitMix64), so that a seed means the same for ever.
+//! A SplitMix64 generator, implemented here so that dependency updates cannot change a seeded run.
 
 pub(crate) struct SplitMix64(u64);
 

@@ -1,4 +1,4 @@
-//! What became of each message, and which instances live.
+//! Tracks the outcome of each message and the set of live instances.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,25 +6,25 @@ use std::sync::Arc;
 use greenroom::{AskError, DeadLetterCounts, Outcome};
 use parking_lot::Mutex;
 
-/// The fate of one message.
+/// The events observed for one message.
 #[derive(Debug, Default, Clone)]
 struct MessageRecord {
-    /// How often a handler began with it.
+    /// The number of times that a handler started on the message.
     started: u32,
     finished: u32,
     returned: u32,
-    /// Dead letters that hold it.
+    /// The number of dead letters that contain the message.
     dead_lettered: u32,
     dropped: bool,
-    /// For an ask: how often it ended, and whether refused, unknown or answered (`None`).
+    /// The number of times that the ask completed. `outcome` is `None` if it got a reply.
     completions: u32,
     outcome: Option<Outcome>,
     is_ask: bool,
-    /// It was dropped by its sender, or by a task that was aborted.
+    /// Whether the message may be dropped silently, by its sender or by an aborted task.
     may_be_lost: bool,
 }
 
-/// Fates by number, and the live instances by path.
+/// Message records by id, live instance counts by path, and the violations found so far.
 #[derive(Debug, Default)]
 pub(crate) struct Tracker {
     records: Mutex<Vec<MessageRecord>>,
@@ -32,7 +32,7 @@ pub(crate) struct Tracker {
     violations: Mutex<Vec<String>>,
 }
 
-/// What makes a message one of its kind; it says where it ends.
+/// Identifies one message, and reports to the tracker what happens to it.
 #[derive(Debug)]
 pub(crate) struct Token {
     id: usize,
@@ -52,28 +52,29 @@ impl Tracker {
         }
     }
 
-    /// An instance is made: the only one of its path, and its parent lives.
+    /// Records a new instance, and checks that it is the only one at `path` and that its parent is
+    /// alive.
     pub(crate) fn instance_started(&self, path: &str) {
         let mut alive = self.alive.lock();
         let parent = path.rsplit_once('/').map_or("", |(parent, _)| parent);
         if parent != "/user" && !alive.contains_key(parent) {
-            self.report_violation(format!("{path} is born without a parent"));
+            self.report_violation(format!("{path} started without a live parent"));
         }
         let count = alive.entry(path.to_owned()).or_default();
         *count += 1;
         if *count > 1 {
-            self.report_violation(format!("{path} lives {count} times"));
+            self.report_violation(format!("{path} has {count} live instances"));
         }
     }
 
-    /// An instance is dropped: none of its children lives any more.
+    /// Records that an instance was dropped, and checks that none of its children is alive.
     pub(crate) fn instance_dropped(&self, path: &str) {
         let mut alive = self.alive.lock();
         let prefix = format!("{path}/");
         if let Some((child, _)) = alive.range(prefix.clone()..).next()
             && child.starts_with(&prefix)
         {
-            self.report_violation(format!("{child} outlives its parent"));
+            self.report_violation(format!("{child} outlived its parent"));
         }
         match alive.get_mut(path) {
             Some(count) if *count > 1 => *count -= 1,
@@ -94,16 +95,16 @@ impl Tracker {
         record.completions += 1;
         record.outcome = result.as_ref().err().map(AskError::outcome);
         if result.is_ok_and(|answer| answer != id) {
-            self.report_violation(format!("{id} got the answer of another ask"));
+            self.report_violation(format!("ask {id} got the reply to another ask"));
         }
     }
 
-    /// Nobody promises that this one is delivered or told of.
+    /// Allows message `id` to be neither delivered nor reported.
     pub(crate) fn allow_loss(&self, id: usize) {
         self.records.lock()[id].may_be_lost = true;
     }
 
-    /// Checks all of it, once everything has ended. Says how often each fate was met.
+    /// Checks all invariants after shutdown, and returns the number of messages per outcome.
     pub(crate) fn verify(&self, counts: DeadLetterCounts) -> BTreeMap<&'static str, u64> {
         let mut violations = self.violations.lock().clone();
         let mut outcomes = BTreeMap::<&str, u64>::new();
@@ -115,15 +116,17 @@ impl Tracker {
         }
         let count_of = |kind: &str| outcomes.get(kind).copied().unwrap_or(0);
         let interrupted = counts.failed + counts.killed;
-        if count_of("broken") != interrupted || count_of("dead") != counts.total() - interrupted {
-            violations.push(format!("{outcomes:?} does not fit {counts:?}"));
+        if count_of("interrupted") != interrupted
+            || count_of("dead") != counts.total() - interrupted
+        {
+            violations.push(format!("{outcomes:?} does not match {counts:?}"));
         }
         if self.live_count() != 0 {
             violations.push(format!("still alive: {:?}", self.alive.lock()));
         }
         assert!(
             violations.is_empty(),
-            "{} complaints: {:#?}",
+            "{} violations: {:#?}",
             violations.len(),
             &violations[..violations.len().min(9)]
         );
@@ -132,22 +135,24 @@ impl Tracker {
 }
 
 impl MessageRecord {
-    /// Exactly one end: handled, broken off, given back, a dead letter, or refused to its asker.
+    /// Returns the outcome of the message, or the invariant that it violates. Each message must
+    /// have exactly one outcome: handled, interrupted, returned, dead-lettered, refused or, if
+    /// allowed, lost.
     fn classify(&self) -> Result<&'static str, &'static str> {
         if !self.dropped {
-            return Err("is kept by somebody");
+            return Err("was never dropped");
         }
         if self.started > 1 {
             return Err("was handled twice");
         }
         if self.is_ask && self.completions != 1 {
-            return Err("did not end once");
+            return Err("did not complete exactly once");
         }
         if self.is_ask && self.outcome == Some(Outcome::Refused) && self.started > 0 {
-            return Err("was refused though a handler had begun");
+            return Err("was refused although its handler started");
         }
         if self.is_ask && self.outcome.is_none() && self.started != 1 {
-            return Err("was answered by nobody");
+            return Err("got a reply without being handled");
         }
         match (
             self.started,
@@ -156,13 +161,13 @@ impl MessageRecord {
             self.dead_lettered,
         ) {
             (1, 1, 0, 0) => Ok("handled"),
-            (1, 0, 0, 0) => Ok("broken"),
+            (1, 0, 0, 0) => Ok("interrupted"),
             (0, 0, 1, 0) => Ok("returned"),
             (0, 0, 0, 1) => Ok("dead"),
             (0, 0, 0, 0) if self.is_ask && self.outcome == Some(Outcome::Refused) => Ok("refused"),
-            (0, 0, 0, 0) if self.may_be_lost => Ok("given up"),
+            (0, 0, 0, 0) if self.may_be_lost => Ok("lost"),
             (0, 0, 0, 0) => Err("vanished"),
-            _ => Err("has two ends"),
+            _ => Err("has more than one outcome"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The actor of the tree: does as it is told, badly if need be.
+//! The actor of the random tree. It executes `Action`s and injects random lifecycle failures.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,21 +13,21 @@ use crate::random_ops::tracker::{Token, Tracker};
 
 pub(crate) enum Action {
     Noop,
-    /// Awaits this many milliseconds.
+    /// Sleeps for the given number of milliseconds.
     Work(u64),
     Fail,
     Panic,
     Finish,
-    /// Puts the message aside first, when it comes for the first time.
+    /// Stashes the message the first time that an instance receives it.
     Stash,
     Unstash,
-    /// Spawns a child that was drawn from this seed.
+    /// Spawns a child whose config is sampled from the given seed.
     Spawn(u64),
-    /// Does the rest in a task of the instance, and is told so by a message.
+    /// Spawns a task that pipes the token back to the actor as another message.
     Pipe(Token),
     Reply(Reply<usize>),
     ReplyAfter(Reply<usize>, u64),
-    /// Keeps the reply until the instance ends.
+    /// Holds the reply until the instance is dropped.
     RetainReply(Reply<usize>),
     FailWithoutReply(Reply<usize>),
 }
@@ -37,14 +37,14 @@ pub(crate) struct Op {
     pub(crate) token: Token,
 }
 
-/// What all nodes share.
+/// State shared by all actors in the tree.
 #[derive(Clone)]
 pub(crate) struct Tree {
     pub(crate) tracker: Arc<Tracker>,
     pub(crate) actors: Arc<Mutex<Vec<ActorRef<Op>>>>,
 }
 
-/// What a node is like; drawn once, the same for all its instances.
+/// The randomly sampled config of an actor, shared by all its instances.
 #[derive(Clone, Copy)]
 pub(crate) struct ActorConfig {
     pub(crate) seed: u64,
@@ -96,6 +96,8 @@ impl ActorConfig {
             .intensity(intensity, Duration::from_secs(1))
             .backoff(Backoff::constant(Duration::from_millis(backoff)))
             .on_failure(move |failure| {
+                // The decision depends on the length of the failure text, so changing a text
+                // changes the seeded runs.
                 let length = failure.to_string().len() as u64;
                 match (offset + length) % 10 {
                     0 => OnFailure::Resume,
@@ -141,12 +143,12 @@ pub(crate) fn factory(
     }
 }
 
-/// Panics without a line in the log: there are thousands of them.
+/// Panics without running the panic hook, because a run has thousands of panics.
 fn panic_silently(text: impl Into<String>) -> ! {
     std::panic::resume_unwind(Box::new(text.into()))
 }
 
-/// Gives a spawn what the nature says.
+/// Applies `config` to `spawn` and awaits it.
 pub(crate) async fn spawn_with_config<F: FnMut() -> TreeActor + Send + 'static>(
     spawn: greenroom::Spawn<'_, TreeActor, F>,
     config: ActorConfig,
@@ -179,21 +181,18 @@ impl TreeActor {
             Err(SpawnError::NameTaken(name)) => {
                 self.tree
                     .tracker
-                    .report_violation(format!("{name} is taken below {}", ctx.path()));
+                    .report_violation(format!("duplicate name {name} under {}", ctx.path()));
             }
             Err(_) => {}
         }
         Ok(())
     }
 
-    /// Everything but what is put aside; `Ok` says that the message has been handled.
+    /// Executes an operation that is not being stashed. `Ok` means that the message was handled.
     async fn execute(&mut self, op: Op, ctx: &mut Context<Self>) -> ActorResult {
-        let Op {
-            action: order,
-            token,
-        } = op;
+        let Op { action, token } = op;
         token.mark_started();
-        match order {
+        match action {
             Action::Noop | Action::Stash => {}
             Action::Work(delay) => tokio::time::sleep(Duration::from_millis(delay)).await,
             Action::Fail => return Err(Failure::message("x".repeat(token.id() % 10))),
@@ -213,7 +212,7 @@ impl TreeActor {
                 };
                 let map = |result: Result<Token, Failure>| Op {
                     action: Action::Noop,
-                    token: result.expect("it does not panic"),
+                    token: result.expect("the task does not panic"),
                 };
                 let _ = ctx.pipe_to_self(future, map);
             }
@@ -276,7 +275,7 @@ impl Actor for TreeActor {
             {
                 self.tree
                     .tracker
-                    .report_violation("a child of an ended instance".to_owned());
+                    .report_violation("spawn succeeded in `stopped`".to_owned());
             }
             _ => {}
         }

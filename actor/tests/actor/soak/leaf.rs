@@ -1,4 +1,4 @@
-//! One of the million, and what is counted of them.
+//! The leaf actor of the soak test, its scenarios and its counters.
 
 use std::ops::AddAssign;
 use std::sync::Arc;
@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use greenroom::prelude::*;
 
-/// Longer than any machine takes to get round to an actor among so many; nothing waits for it.
+/// Long enough for a slow host to schedule any one of the actors. A passing test never reaches it.
 pub(crate) const ASK_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// What is to become of a leaf.
+/// The scripted outcome of a leaf.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scenario {
     Survives,
@@ -21,7 +21,7 @@ pub(crate) enum Scenario {
 }
 
 impl Scenario {
-    /// By its number among the leaves of its branch.
+    /// Returns the scenario of the leaf with index `number` in its branch.
     pub(crate) fn for_leaf(number: u64) -> Self {
         match number % 100 {
             7 | 17 | 27 | 37 | 47 | 57 | 67 | 77 | 87 | 97 => Self::FailsOnce,
@@ -32,14 +32,14 @@ impl Scenario {
         }
     }
 
-    /// How many leaves of a branch it is the fate of.
+    /// Returns the number of leaves per branch that have this scenario.
     pub(crate) fn count(self) -> u64 {
         (0..crate::soak::tree::LEAVES)
             .filter(|number| Self::for_leaf(*number) == self)
             .count() as u64
     }
 
-    /// What such a leaf is told.
+    /// Returns the messages to send to a leaf with this scenario.
     pub(crate) fn script(self) -> Vec<Message> {
         let last = match self {
             Self::Survives | Self::Killed => {
@@ -52,18 +52,18 @@ impl Scenario {
         vec![Message::Work, Message::Work, last, Message::Work]
     }
 
-    /// Whether it ends by what it is told.
+    /// Returns whether the script terminates the leaf.
     pub(crate) fn terminates(self) -> bool {
         matches!(self, Self::Finishes | Self::FailsFatally)
     }
 
-    /// What it has counted at the end: an instance begins anew.
+    /// Returns the leaf's count after its script. A restart resets the count.
     pub(crate) fn final_count(self) -> u64 {
         if self == Self::FailsOnce { 1 } else { 3 }
     }
 }
 
-/// What the test has sent.
+/// The numbers of accepted tells, answered asks and refused sends.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct SendCounts {
     pub(crate) tells: u64,
@@ -87,7 +87,7 @@ struct Counts {
     stopped: AtomicU64,
 }
 
-/// Counts of all leaves together.
+/// Counters shared by all leaves.
 #[derive(Clone, Default)]
 pub(crate) struct LeafStats(Arc<Counts>);
 
@@ -142,13 +142,13 @@ impl Drop for Leaf {
     }
 }
 
-/// The error after which a leaf is not started again.
+/// The error on which the supervisor stops a leaf instead of restarting it.
 #[derive(Debug)]
 pub(crate) struct FatalError;
 
 impl std::fmt::Display for FatalError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("for good")
+        f.write_str("fatal error")
     }
 }
 
@@ -160,7 +160,7 @@ impl Actor for Leaf {
     async fn handle(&mut self, message: Message, ctx: &mut Context<Self>) -> ActorResult {
         match message {
             Message::Work => self.count += 1,
-            Message::Fail => return Err(Failure::message("once")),
+            Message::Fail => return Err(Failure::message("transient error")),
             Message::FailFatally => return Err(FatalError.into()),
             Message::Finish => ctx.stop(),
             Message::Count(reply) => {

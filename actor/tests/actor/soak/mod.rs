@@ -1,8 +1,8 @@
-//! A million actors alive at the same time: told, failed, restarted, ended, shut down, and all
-//! accounted for.
+//! A soak test with up to a million live actors. They receive messages, fail, restart and stop, and
+//! after shutdown every actor and message must be accounted for.
 //!
-//! `GREENROOM_SOAK_ACTORS` says how many. The full tier uses a million; unless set they are fewer,
-//! so that `cargo test` stays quick and small.
+//! `GREENROOM_SOAK_ACTORS` sets the number of actors. The full CI tier uses one million. The
+//! default is lower, to keep `cargo test` fast and its memory use small.
 
 mod leaf;
 mod tree;
@@ -13,7 +13,7 @@ use greenroom::prelude::*;
 use leaf::{ASK_TIMEOUT, LeafStats, Message, Scenario, SendCounts};
 use tree::{Branch, LEAVES, Leaves};
 
-/// Unless set: what a debug build is done with in seconds.
+/// The default number of actors, which a debug build gets through in seconds.
 const DEFAULT_ACTORS: u64 = 50_000;
 
 fn branch_count() -> u64 {
@@ -24,7 +24,8 @@ fn branch_count() -> u64 {
     (actors / LEAVES).max(1)
 }
 
-/// What each leaf of a branch is told, and what it says at the end; all by the order of messages.
+/// Sends each leaf of a branch its script and checks the result. Relies only on message order, not
+/// on timing.
 async fn drive(leaves: Leaves) -> SendCounts {
     let mut sent = SendCounts::default();
     for (leaf, number) in leaves.iter().zip(0..) {
@@ -32,7 +33,7 @@ async fn drive(leaves: Leaves) -> SendCounts {
         for message in scenario.script() {
             match leaf.try_tell(message) {
                 Ok(()) => sent.tells += 1,
-                // It may have ended over the one before.
+                // The previous message may already have terminated the leaf.
                 Err(TrySendError::Stopped(Message::Work)) if scenario.terminates() => {}
                 Err(error) => panic!("{scenario:?}: {error}"),
             }
@@ -43,7 +44,7 @@ async fn drive(leaves: Leaves) -> SendCounts {
             Scenario::Survives | Scenario::FailsOnce => {
                 let response = leaf.ask(Message::Count).timeout(ASK_TIMEOUT).await;
                 assert_eq!(
-                    response.expect("it answers"),
+                    response.expect("actor replies"),
                     Scenario::for_leaf(number).final_count()
                 );
                 sent.answers += 1;
@@ -79,12 +80,12 @@ async fn soak() {
     for number in 0..branches {
         let stats = stats.clone();
         let spawn = system.spawn(format!("branch-{number}"), move || Branch::new(&stats));
-        roots.push(spawn.await.expect("it starts with all its leaves"));
+        roots.push(spawn.await.expect("branch and leaves start"));
     }
-    assert_eq!(stats.alive(), total, "all at the same time");
+    assert_eq!(stats.alive(), total, "all leaves should be alive at once");
     assert_eq!(system.inspect().actors.len() as u64, 1 + branches + total);
 
-    // Two of them side by side, for two cores.
+    // Run two drivers concurrently, one per worker thread.
     let mut drivers = Vec::new();
     for half in roots.chunks(roots.len().div_ceil(2)) {
         let half = half.to_vec();
@@ -92,35 +93,35 @@ async fn soak() {
             let mut sent = SendCounts::default();
             for root in half {
                 let leaves = root.ask(tree::get_leaves).timeout(ASK_TIMEOUT).await;
-                sent += drive(leaves.expect("it answers")).await;
+                sent += drive(leaves.expect("actor replies")).await;
             }
             sent
         }));
     }
     let mut sent = SendCounts::default();
     for driver in drivers {
-        sent += driver.await.expect("each leaf did as it was told");
+        sent += driver.await.expect("every leaf follows its script");
     }
     for root in &roots {
         tree::wait_for_all_signals(root).await;
     }
-    system.shutdown().await.expect("nobody was abandoned");
+    system.shutdown().await.expect("no actor is abandoned");
     drop(roots);
     verify_counts(&system, &stats, branches, sent);
 }
 
-/// Each actor and each message, once.
+/// Checks that each actor and each message was counted exactly once.
 fn verify_counts(system: &System, stats: &LeafStats, branches: u64, sent: SendCounts) {
     let (total, count_of) = (branches * LEAVES, |scenario| {
         branches * Scenario::count(scenario)
     });
-    assert_eq!(stats.alive(), 0, "each instance is dropped");
+    assert_eq!(stats.alive(), 0, "every instance should be dropped");
     assert_eq!(stats.created(), total + count_of(Scenario::FailsOnce));
     let graceful = total - count_of(Scenario::Killed);
     assert_eq!(
         stats.stopped(),
         graceful + count_of(Scenario::FailsOnce),
-        "`stopped` is called"
+        "`stopped` should run for every instance that was not killed"
     );
     let counts = system.dead_letter_counts();
     assert_eq!(
@@ -131,16 +132,20 @@ fn verify_counts(system: &System, stats: &LeafStats, branches: u64, sent: SendCo
     assert_eq!(
         counts.total(),
         counts.failed + terminated,
-        "for no other reason"
+        "expected no other dead-letter reasons"
     );
     let handled = stats.handled() + sent.answers;
     assert_eq!(
         sent.tells + sent.answers,
         handled + counts.total(),
-        "each message, once"
+        "each message should be handled or dead-lettered exactly once"
     );
     assert_eq!(sent.refused, count_of(Scenario::FailsFatally));
-    assert_eq!(system.inspect().actors.len(), 1, "nobody is left");
+    assert_eq!(
+        system.inspect().actors.len(),
+        1,
+        "only the root should remain"
+    );
 }
 
 #[test]
@@ -149,5 +154,5 @@ fn every_actor_and_message_is_accounted_for_at_scale() {
         .worker_threads(2)
         .enable_time()
         .build();
-    runtime.expect("a runtime").block_on(soak());
+    runtime.expect("runtime builds").block_on(soak());
 }

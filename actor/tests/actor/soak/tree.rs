@@ -1,4 +1,4 @@
-//! The branches: each has a thousand leaves, and hears of all that becomes of them.
+//! The branch actor, which supervises 1,000 leaves and counts their restarts and terminations.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,14 +9,14 @@ use greenroom_resilience::backoff::{Backoff, Jitter};
 
 use crate::soak::leaf::{ASK_TIMEOUT, FatalError, Leaf, LeafStats, Message, Scenario};
 
-/// How many leaves a branch has.
+/// The number of leaves per branch.
 pub(crate) const LEAVES: u64 = 1_000;
 
 pub(crate) type Leaves = Arc<[ActorRef<Message>]>;
 
 pub(crate) enum BranchMsg {
     GetLeaves(Reply<Leaves>),
-    /// Answered once it has heard of that many restarts and ends.
+    /// Replies once the branch has seen exactly the given numbers of restarts and terminations.
     AwaitSignals(u64, u64, Reply<()>),
 }
 
@@ -53,7 +53,7 @@ pub(crate) fn get_leaves(reply: Reply<Leaves>) -> BranchMsg {
     BranchMsg::GetLeaves(reply)
 }
 
-/// Waits until a branch has heard of each restart and each end of its leaves.
+/// Waits until `branch` has received a signal for every restart and termination of its leaves.
 pub(crate) async fn wait_for_all_signals(branch: &ActorRef<BranchMsg>) {
     let restarts = Scenario::FailsOnce.count();
     let terminations = [Scenario::Finishes, Scenario::FailsFatally, Scenario::Killed];
@@ -62,7 +62,7 @@ pub(crate) async fn wait_for_all_signals(branch: &ActorRef<BranchMsg>) {
     response
         .timeout(ASK_TIMEOUT)
         .await
-        .expect("of no more and no fewer");
+        .expect("the signal counts match exactly");
 }
 
 impl Actor for Branch {

@@ -1,4 +1,4 @@
-//! How long a restart waits, and what ends the wait.
+//! Restart backoff delays, and the events that interrupt them.
 
 use std::time::Duration;
 
@@ -20,12 +20,12 @@ async fn setup_exponential(reset_after: Duration) -> (System, Harness) {
     (system, harness)
 }
 
-/// Lets the child fail, and says how many seconds it took to answer again.
+/// Like `restart_delay`, in whole seconds.
 async fn restart_delay_secs(harness: &Harness) -> u64 {
     restart_delay(harness).await.as_secs()
 }
 
-/// Lets the child fail, and says how long it took to answer again.
+/// Fails the child and returns the time until it replies again.
 pub(crate) async fn restart_delay(harness: &Harness) -> Duration {
     let start = Instant::now();
     harness.tell("a", Command::Fail);
@@ -34,7 +34,7 @@ pub(crate) async fn restart_delay(harness: &Harness) -> Duration {
         .ask(Command::GetInstance)
         .timeout(secs(1_000))
         .await
-        .expect("it comes back");
+        .expect("the child restarts");
     start.elapsed()
 }
 
@@ -57,7 +57,7 @@ async fn backoff_resets_after_healthy_period() {
     assert_eq!(
         restart_delay_secs(&harness).await,
         4,
-        "15 s were not enough"
+        "15 s should not reset the backoff"
     );
     sleep(secs(21)).await;
     assert_eq!(restart_delay_secs(&harness).await, 1);
@@ -118,7 +118,11 @@ async fn kill_during_restart_terminates_the_child() {
     harness.spawn(&system, &spec("boss").child(slow)).await;
     harness.tell("a", Command::Fail);
     sleep(secs(1)).await;
-    assert_eq!(harness.count("a starts"), 2, "it is starting");
+    assert_eq!(
+        harness.count("a starts"),
+        2,
+        "the restart should have started"
+    );
     let start = Instant::now();
     harness.actor("a").kill();
     let reason = harness.actor("a").terminated().await;
@@ -143,7 +147,7 @@ async fn stop_during_restart_waits_for_start_up_to_the_grace() {
         assert_eq!(matches!(reason, StopReason::Stopped), handled, "{reason}");
         assert_eq!(harness.count("a 1"), usize::from(handled));
         assert!(start.elapsed() < ms(5_010), "{:?}", start.elapsed());
-        system.shutdown().await.expect("nobody was abandoned");
+        system.shutdown().await.expect("no actor is abandoned");
     }
 }
 
@@ -178,5 +182,5 @@ async fn maximum_backoff_delay_does_not_overflow() {
     sleep(secs(3_600)).await;
     assert_eq!(harness.count("a starts"), 1);
     assert!(!harness.actor("a").is_stopped());
-    system.shutdown().await.expect("an orderly end");
+    system.shutdown().await.expect("clean shutdown");
 }

@@ -1,4 +1,4 @@
-//! What a strategy does of which nothing was said.
+//! The default values of `Strategy`.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::supervision::backoff::restart_delay;
 use crate::support::*;
 
 async fn setup(strategy: Strategy) -> (System, Harness) {
-    // The jitter is the same each time.
+    // A fixed seed makes the jitter reproducible.
     let system = System::builder("defaults").seed([7; 32]).build();
     let harness = Harness::default();
     let parent = spec("boss").strategy(strategy).child(spec("a"));
@@ -18,7 +18,8 @@ async fn setup(strategy: Strategy) -> (System, Harness) {
     (system, harness)
 }
 
-/// Lets the child fail so many times, this far apart, and says whether its supervisor stood it.
+/// Fails the child `failures` times, `interval` apart, and returns whether the supervisor tolerated
+/// that without escalating.
 async fn is_tolerated(failures: u32, interval: Duration) -> bool {
     let (_system, harness) = setup(Strategy::one_for_one()).await;
     for _ in 0..failures {
@@ -31,8 +32,8 @@ async fn is_tolerated(failures: u32, interval: Duration) -> bool {
 #[tokio::test(start_paused = true)]
 async fn default_intensity_is_five_restarts_in_30s() {
     assert!(is_tolerated(5, secs(1)).await);
-    assert!(!is_tolerated(6, ms(5_900)).await, "six in 29.5 s");
-    assert!(is_tolerated(20, ms(6_100)).await, "six in 30.5 s");
+    assert!(!is_tolerated(6, ms(5_900)).await, "6 failures in 29.5 s");
+    assert!(is_tolerated(20, ms(6_100)).await, "6 failures in 30.5 s");
 }
 
 #[tokio::test(start_paused = true)]
@@ -43,7 +44,7 @@ async fn default_backoff_doubles_from_20ms_to_5s_with_equal_jitter() {
     for attempt in 0..12 {
         let max_delay = ms(20 << attempt).min(secs(5));
         let delay = restart_delay(&harness).await;
-        // Timers have a resolution of a millisecond.
+        // Timers have a resolution of 1 ms.
         assert!(
             (max_delay / 2..=max_delay + ms(1)).contains(&delay),
             "{attempt}: {delay:?}"

@@ -1,4 +1,4 @@
-//! What the closure of a strategy can choose.
+//! The decisions that an `on_failure` closure can return.
 
 use greenroom::prelude::*;
 use greenroom::supervision::{OnFailure, RestartType};
@@ -33,8 +33,8 @@ async fn resume_after_a_panic_restarts() {
     harness.tell("a", Command::Panic);
     harness.tell("a", Command::Log(1));
     assert_eq!(harness.instance("a").await, 2);
-    assert_eq!(harness.count("a 1"), 1, "what is queued is kept");
-    assert_eq!(harness.count("a ended"), 0, "no hook after a panic");
+    assert_eq!(harness.count("a 1"), 1, "queued messages should be kept");
+    assert_eq!(harness.count("a ended"), 0, "`stopped` should not run");
 }
 
 #[tokio::test(start_paused = true)]
@@ -42,7 +42,7 @@ async fn resume_does_not_apply_to_self_stopped_permanent_child() {
     let (_system, harness) = setup(OnFailure::Resume, RestartType::Permanent).await;
     harness.tell("a", Command::Finish);
     assert_eq!(harness.instance("a").await, 2);
-    assert_eq!(harness.instance("a").await, 2, "and it goes on");
+    assert_eq!(harness.instance("a").await, 2, "expected a single restart");
 }
 
 #[tokio::test(start_paused = true)]
@@ -55,7 +55,7 @@ async fn resume_keeps_timers_and_children() {
             Box::pin(async move {
                 ctx.set_timer("t", ms(100), Command::Log(5))?;
                 ctx.spawn("child", factory).await?;
-                Err(Failure::message("told to"))
+                Err(Failure::message("injected failure"))
             })
         }),
     );
@@ -72,8 +72,11 @@ async fn stop_terminates_the_child_with_its_failure() {
     let response = harness.actor("a").ask(Command::GetInstance).await;
     assert!(matches!(response, Err(AskError::Stopped)), "{response:?}");
     let reason = harness.actor("a").terminated().await;
-    assert_eq!(reason.failure().expect("a failure").to_string(), "told to");
-    assert_eq!(harness.count("a ends, failed: told to"), 1);
+    assert_eq!(
+        reason.failure().expect("reason is a failure").to_string(),
+        "injected failure"
+    );
+    assert_eq!(harness.count("a ends, failed: injected failure"), 1);
     let counts = system.dead_letter_counts();
     assert_eq!((counts.failed, counts.stopped), (1, 2), "{counts:?}");
 }
@@ -82,7 +85,7 @@ async fn stop_terminates_the_child_with_its_failure() {
 async fn panicking_decider_falls_back_to_restart() {
     let (system, harness) = (System::new("directives"), Harness::default());
     let parent = spec("boss")
-        .strategy(one_for_one().on_failure(|_| panic!("no idea")))
+        .strategy(one_for_one().on_failure(|_| panic!("injected decider panic")))
         .child(spec("a"));
     harness.spawn(&system, &parent).await;
     harness.tell("a", Command::Fail);
@@ -98,21 +101,21 @@ async fn failed_ask_returns_the_failure_and_becomes_a_dead_letter() {
         exec(move |_| {
             Box::pin(async move {
                 let _reply = reply;
-                Err(Failure::message("told to"))
+                Err(Failure::message("injected failure"))
             })
         })
     };
     let answer = harness.actor("a").ask(failing).await;
-    assert!(matches!(&answer, Err(AskError::Failed(f)) if f.to_string() == "told to"));
-    let dead_letter = dead_letters.recv().await.expect("a letter");
+    assert!(matches!(&answer, Err(AskError::Failed(f)) if f.to_string() == "injected failure"));
+    let dead_letter = dead_letters.recv().await.expect("a dead letter arrives");
     assert_eq!(dead_letter.target.as_str(), "/user/boss/a");
     assert_eq!(
         dead_letter.reason.to_string(),
-        "its handler failed: told to"
+        "handler failed: injected failure"
     );
     assert!(
         dead_letter.take_message::<Command>().is_none(),
-        "the handler had it"
+        "the handler should have consumed the message"
     );
 }
 

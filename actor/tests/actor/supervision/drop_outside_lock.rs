@@ -1,4 +1,5 @@
-//! What a family lets go of is dropped outside its lock: errors of failures, cells of children.
+//! A parent drops user values, such as failure errors and child cells, outside the lock on its
+//! children.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock, mpsc};
@@ -9,7 +10,7 @@ use parking_lot::Mutex;
 
 use crate::support::*;
 
-/// Looks, when it is dropped, whether another thread can look at every family of the system.
+/// On drop, records whether another thread can lock the children of every actor in the system.
 struct LockProbe {
     system: System,
     results: ProbeResults,
@@ -23,7 +24,7 @@ impl Drop for LockProbe {
         std::thread::spawn(move || {
             let _ = sender.send(system.inspect().actors.len());
         });
-        // Only where it fails is this waited for.
+        // The timeout elapses only if a lock is held, which fails the test.
         let unlocked = receiver.recv_timeout(secs(5)).is_ok();
         self.results.lock().push(unlocked);
     }
@@ -31,13 +32,13 @@ impl Drop for LockProbe {
 
 impl fmt::Debug for LockProbe {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a witness")
+        f.write_str("lock probe")
     }
 }
 
 impl fmt::Display for LockProbe {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a witness")
+        f.write_str("lock probe")
     }
 }
 
@@ -72,15 +73,15 @@ impl Fixture {
         }
     }
 
-    /// Makes a player fail with a witness.
+    /// Makes the actor `name` fail with a `LockProbe` as its error.
     fn fail(&self, name: &str) {
         let probe = self.probe();
         let command = exec(move |_| Box::pin(async { Err(probe.into()) }));
         self.harness.tell(name, command);
     }
 
-    /// Makes a player fail with a witness and end before it hears from its parent, so that nobody
-    /// but the parent has the failure.
+    /// Like `fail`, but the actor kills itself before the parent's decision arrives, so that the
+    /// parent holds the only reference to the failure.
     fn fail_and_kill(&self, name: &str) {
         let probe = self.probe();
         let command = exec(move |ctx| {
@@ -90,13 +91,19 @@ impl Fixture {
         self.harness.tell(name, command);
     }
 
-    /// Shuts down, and says of how many witnesses it was seen that no family was locked.
+    /// Shuts the system down, asserts that no probe was dropped under a lock, and returns the
+    /// number of dropped probes.
     async fn shutdown_and_count(self) -> usize {
-        // Failures of the parent that nobody above handles may have stopped it all.
+        // An unhandled failure of the parent may already have stopped the system.
         drop(self.system.shutdown().await);
         let results = self.results.lock();
         let locked = results.iter().filter(|unlocked| !**unlocked).count();
-        assert_eq!(locked, 0, "dropped under a lock, of {}", results.len());
+        assert_eq!(
+            locked,
+            0,
+            "{locked} of {} dropped under a lock",
+            results.len()
+        );
         results.len()
     }
 }
@@ -117,7 +124,7 @@ async fn coalesced_failures_are_dropped_outside_the_lock() {
     assert_eq!(
         fixture.results.lock().len(),
         2,
-        "the hook is told of the last"
+        "only the last failure should be kept for the `signal` hook"
     );
     assert_eq!(fixture.shutdown_and_count().await, 3);
 }
@@ -129,15 +136,19 @@ async fn undelivered_signals_are_dropped_outside_the_lock() {
         let fail_later = exec(move |_| {
             Box::pin(async move {
                 sleep(secs(1)).await;
-                assert!(!panics, "told to");
-                Err(Failure::message("told to"))
+                assert!(!panics, "injected failure");
+                Err(Failure::message("injected failure"))
             })
         });
         fixture.harness.tell("p", fail_later);
         sleep(ms(1)).await;
         fixture.fail("a");
         sleep(ms(500)).await;
-        assert_eq!(fixture.results.lock().len(), 0, "it waits to be told");
+        assert_eq!(
+            fixture.results.lock().len(),
+            0,
+            "the signal should be pending"
+        );
         sleep(secs(1)).await;
         assert_eq!(fixture.results.lock().len(), 1);
         assert_eq!(fixture.harness.instance("p").await, 2);
@@ -161,8 +172,8 @@ async fn child_exits_during_parent_stop_are_dropped_outside_the_lock() {
                     Err(probe.into())
                 })
             });
-            child.try_tell(fail).expect("it has room");
-            panic!("told to")
+            child.try_tell(fail).expect("tell succeeds");
+            panic!("injected failure")
         })
     });
     fixture.harness.tell("p", spawn_child);
@@ -212,17 +223,22 @@ async fn pending_failures_drop_outside_the_lock_when_parent_stops() {
     sleep(ms(1)).await;
     fixture.harness.actor("a").kill();
     sleep(ms(1)).await;
-    assert_eq!(fixture.results.lock().len(), 0, "it waits for its turn");
+    assert_eq!(
+        fixture.results.lock().len(),
+        0,
+        "failures should be pending"
+    );
     fixture.harness.tell("p", Command::Fail);
     sleep(ms(1)).await;
-    // The other one is why its child ended, which the child's reference knows still.
+    // The other probe is a child's stop reason, which the child's reference still holds.
     assert_eq!(fixture.shutdown_and_count().await, 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn member_leaving_group_restart_is_dropped_outside_the_lock() {
     let fixture = Fixture::with_parent(parent_of_three().strategy(one_for_all())).await;
-    // A mailbox with a closure that owns a witness, which goes with the last reference.
+    // The mailbox's priority closure owns a probe, which is dropped with the last reference to the
+    // child.
     let (fixture_clone, probe) = (fixture.clone(), fixture.probe());
     let spawn_child = exec(move |ctx| {
         Box::pin(async move {
@@ -232,7 +248,9 @@ async fn member_leaving_group_restart_is_dropped_outside_the_lock() {
             };
             let child = ctx.spawn("d", fixture_clone.harness.factory(&spec("d")));
             let child = child.mailbox(move |m| m.priority(2, closure)).await?;
-            child.try_tell(Command::Work(secs(1))).expect("it has room");
+            child
+                .try_tell(Command::Work(secs(1)))
+                .expect("tell succeeds");
             ctx.spawn_task(async move {
                 sleep(ms(500)).await;
                 child.stop();
@@ -245,11 +263,11 @@ async fn member_leaving_group_restart_is_dropped_outside_the_lock() {
     fixture.fail("a");
     sleep(secs(2)).await;
     assert_eq!(fixture.harness.instance("a").await, 2);
-    assert_eq!(fixture.results.lock().len(), 2, "nobody holds it any more");
+    assert_eq!(fixture.results.lock().len(), 2, "both should be dropped");
     assert_eq!(fixture.shutdown_and_count().await, 2);
 }
 
-/// What a strategy has to look at: it is made without an instance, and without arguments.
+/// A static, because `Actor::supervision` has neither a receiver nor arguments.
 static FIXTURE: OnceLock<Fixture> = OnceLock::new();
 
 struct Supervisor;
@@ -258,12 +276,12 @@ impl Actor for Supervisor {
     type Msg = ();
 
     fn supervision() -> Strategy {
-        drop(FIXTURE.get().expect("it is set").probe());
+        drop(FIXTURE.get().expect("fixture is set").probe());
         Strategy::one_for_one()
     }
 
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
-        let harness = &FIXTURE.get().expect("it is set").harness;
+        let harness = &FIXTURE.get().expect("fixture is set").harness;
         ctx.spawn("child", harness.factory(&spec("child"))).await?;
         Ok(())
     }
@@ -277,6 +295,6 @@ impl Actor for Supervisor {
 async fn strategy_is_built_outside_the_lock() {
     let fixture = FIXTURE.get_or_init(Fixture::new);
     let spawned = fixture.system.spawn("supervises", || Supervisor).await;
-    spawned.expect("it starts");
+    spawned.expect("actor starts");
     assert_eq!(fixture.clone().shutdown_and_count().await, 1);
 }

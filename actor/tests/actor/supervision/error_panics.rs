@@ -1,4 +1,4 @@
-//! Errors of the user's that do more than say what went wrong.
+//! User error types that panic in `Drop` or `Display`.
 
 use std::fmt;
 
@@ -6,33 +6,33 @@ use greenroom::prelude::*;
 
 use crate::support::*;
 
-/// Panics when it is dropped.
+/// An error that panics when dropped.
 #[derive(Debug)]
 struct PanicOnDrop;
 
 impl Drop for PanicOnDrop {
     fn drop(&mut self) {
         if !std::thread::panicking() {
-            panic!("dropped a bomb");
+            panic!("injected drop panic");
         }
     }
 }
 
 impl fmt::Display for PanicOnDrop {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a bomb")
+        f.write_str("panics on drop")
     }
 }
 
 impl std::error::Error for PanicOnDrop {}
 
-/// Panics when it is to say what it is.
+/// An error that panics when formatted with `Display`.
 #[derive(Debug)]
 struct PanicOnDisplay;
 
 impl fmt::Display for PanicOnDisplay {
     fn fmt(&self, _: &mut fmt::Formatter<'_>) -> fmt::Result {
-        panic!("no words");
+        panic!("injected display panic");
     }
 }
 
@@ -46,7 +46,8 @@ async fn error_that_panics_on_drop_harms_neither_child_nor_parent() {
         harness.tell("a", exec(|_| Box::pin(async { Err(PanicOnDrop.into()) })));
         assert_eq!(harness.instance("a").await, instance);
     }
-    // Counted together: the hook is told of the last, the others are dropped by the parent.
+    // The restart signals are coalesced: the hook receives the last failure and the parent drops
+    // the others.
     harness.tell("p", Command::Work(secs(1)));
     sleep(ms(1)).await;
     harness.tell("a", exec(|_| Box::pin(async { Err(PanicOnDrop.into()) })));
@@ -54,14 +55,20 @@ async fn error_that_panics_on_drop_harms_neither_child_nor_parent() {
     sleep(secs(2)).await;
     assert_eq!(harness.instance("a").await, 6);
     assert_eq!(harness.instance("p").await, 1);
-    system.shutdown().await.expect("nobody else failed");
+    system.shutdown().await.expect("clean shutdown");
 }
 
 #[test]
 fn error_that_panics_on_display_gets_placeholder_text() {
     let failure = Failure::from(PanicOnDisplay);
-    assert_eq!(failure.to_string(), "an error whose text panicked");
+    assert_eq!(
+        failure.to_string(),
+        "error whose `Display` implementation panicked"
+    );
     assert!(failure.downcast_ref::<PanicOnDisplay>().is_some());
     let reason = StopReason::Failed(failure);
-    assert_eq!(reason.to_string(), "failed: an error whose text panicked");
+    assert_eq!(
+        reason.to_string(),
+        "failed: error whose `Display` implementation panicked"
+    );
 }

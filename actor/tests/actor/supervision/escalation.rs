@@ -1,4 +1,4 @@
-//! Restart intensity, and what happens above it.
+//! Restart intensity, and escalation when it is exceeded.
 
 use greenroom::SpawnError;
 use greenroom::prelude::*;
@@ -23,10 +23,10 @@ async fn exceeding_intensity_restarts_parent_and_children() {
     harness.tell("a", Command::Log(1));
     sleep(secs(1)).await;
     assert_eq!(harness.instance("boss").await, 2);
-    assert_eq!(harness.instance("a").await, 1, "a new actor");
+    assert_eq!(harness.instance("a").await, 1, "expected a new actor");
     assert_ne!(harness.actor("a"), first);
     assert!(first.is_stopped());
-    assert_eq!(harness.count("a 1"), 0, "what it had queued is dead");
+    assert_eq!(harness.count("a 1"), 0, "queued messages should be lost");
     assert_eq!(system.dead_letter_counts().stopped, 1);
     assert_eq!(system.dead_letter_counts().failed, 3);
 }
@@ -83,7 +83,7 @@ async fn failed_starts_count_and_escalate() {
     assert_eq!(
         harness.instance("boss").await,
         2,
-        "one failure and three bad starts"
+        "one failure and three failed starts should escalate"
     );
 }
 
@@ -110,17 +110,20 @@ async fn escalation_to_the_root_stops_the_system_with_the_failure() {
             failures += 1;
         }
         sleep(secs(1)).await;
-        assert!(failures < 20, "the system does not stop");
+        assert!(failures < 20, "the system should have stopped");
     }
-    assert_eq!(failures, 8, "two at each of three levels");
+    assert_eq!(failures, 8, "expected two failures at each of three levels");
     let reason = watch.await.expect("no panic");
-    assert_eq!(reason.failure().expect("a failure").to_string(), "told to");
+    assert_eq!(
+        reason.failure().expect("reason is a failure").to_string(),
+        "injected failure"
+    );
     assert!(harness.actor("bystander").is_stopped());
     let bystander = harness.actor("bystander").terminated().await;
     assert!(matches!(bystander, StopReason::Stopped), "{bystander}");
-    let error = system.shutdown().await.expect_err("it had failed");
+    let error = system.shutdown().await.expect_err("the system failed");
     assert!(
-        matches!(&error.failure, Some(f) if f.to_string() == "told to"),
+        matches!(&error.failure, Some(f) if f.to_string() == "injected failure"),
         "{error}"
     );
     let refused = system.spawn("late", harness.factory(&spec("late"))).await;
@@ -136,7 +139,7 @@ async fn escalate_passes_the_failure_to_the_grandparent() {
         .supervision(one_for_one().on_failure(|failure| {
             assert!(
                 failure.downcast_ref::<std::fmt::Error>().is_some(),
-                "its type is kept"
+                "escalation should preserve the error type"
             );
             OnFailure::Stop
         }))
@@ -174,7 +177,7 @@ async fn escalation_restarts_parent_despite_resume() {
     assert_eq!(
         harness.instance("boss").await,
         2,
-        "its child waited for a decision"
+        "the parent should restart, because its child awaits a decision"
     );
     assert_eq!(harness.instance("a").await, 1);
 }

@@ -1,4 +1,4 @@
-//! Failures in the middle of a group restart.
+//! Failures during a group restart.
 
 use greenroom::prelude::*;
 use greenroom::supervision::{OnFailure, Strategy};
@@ -16,7 +16,7 @@ fn parent_of_three(strategy: Strategy) -> TestActorSpec {
         .child(spec("c"))
 }
 
-/// All three answer, as instances with these numbers.
+/// Asserts that `a`, `b` and `c` reply with the `expected` instance numbers.
 async fn assert_instances(harness: &Harness, expected: [u32; 3]) {
     let mut found = [0; 3];
     for (instance, name) in found.iter_mut().zip(["a", "b", "c"]) {
@@ -60,7 +60,7 @@ async fn failure_right_after_start_restarts_the_group_again() {
         .spawn(&system, &parent_of_three(one_for_all()))
         .await;
     harness.take_log();
-    // The second poison waits for the new instance, which meets it before its siblings are up.
+    // The new instance handles the second `Fail` before its siblings have restarted.
     harness.tell("a", Command::Fail);
     harness.tell("a", Command::Fail);
     sleep(secs(1)).await;
@@ -72,7 +72,7 @@ async fn failure_right_after_start_restarts_the_group_again() {
     assert_eq!(
         lines,
         ["a is up", "b is up", "c is up"],
-        "and the next one works as well"
+        "a later group restart should also work"
     );
 }
 
@@ -215,7 +215,7 @@ async fn parent_stop_during_group_restart_stops_all_children() {
                 "{name} after {delay_ms} ms"
             );
             let reason = harness.actor(name).terminated().await;
-            // Stopped before its failure was decided, it ends for that failure.
+            // If it is stopped before the supervisor's decision, `a` terminates with its failure.
             let failed = name == "a" && reason.failure().is_some();
             let stopped = matches!(reason, StopReason::Stopped);
             assert!(stopped || failed, "{name}: {reason}");
@@ -238,7 +238,7 @@ async fn child_spawned_during_group_restart_is_supervised() {
         exec(move |ctx| {
             Box::pin(async move {
                 let late = ctx.spawn("d", factory).await?;
-                late.try_tell(Command::Fail).expect("there is room");
+                late.try_tell(Command::Fail).expect("tell succeeds");
                 Ok(())
             })
         }),
@@ -248,7 +248,7 @@ async fn child_spawned_during_group_restart_is_supervised() {
     assert_eq!(harness.count("d is up"), 2);
 }
 
-/// Asks another player for its instance, out of a handler.
+/// Returns a command whose handler asks the actor `other` for its instance number.
 fn ask_from_handler(harness: &Harness, other: &'static str) -> Command {
     let other = harness.actor(other);
     exec(move |_| {
@@ -261,7 +261,7 @@ fn ask_from_handler(harness: &Harness, other: &'static str) -> Command {
 
 #[tokio::test(start_paused = true)]
 async fn member_awaiting_failed_sibling_does_not_delay_restart() {
-    // By itself, and through a child of its own.
+    // `b` waits for `a` either directly or through its child `d`.
     for (asker, strategy) in [
         ("b", rest_for_one()),
         ("d", rest_for_one()),
@@ -296,7 +296,7 @@ async fn child_that_later_awaits_failed_member_does_not_delay_restart() {
         .child(spec("a"))
         .child(spec("b").child(spec("d")));
     harness.spawn(&system, &parent).await;
-    // Asked before it, "a" would still answer.
+    // Delay the ask from `d` until `a` has failed. Otherwise `a` would still reply.
     harness.tell("d", Command::Work(ms(500)));
     harness.tell("d", ask_from_handler(&harness, "a"));
     harness.tell("b", ask_from_handler(&harness, "d"));
@@ -318,7 +318,7 @@ async fn member_awaiting_unrelated_actor_gets_its_grace_period() {
     other
         .tell(Command::Work(secs(2)))
         .await
-        .expect("it has room");
+        .expect("tell succeeds");
     harness.tell("b", ask_from_handler(&harness, "other"));
     sleep(ms(1)).await;
     harness.tell("a", Command::Fail);
@@ -328,7 +328,7 @@ async fn member_awaiting_unrelated_actor_gets_its_grace_period() {
     assert!((ms(1_900)..ms(2_100)).contains(&elapsed), "{elapsed:?}");
 }
 
-/// Ends at last with a panic in a drop, when its grace is over.
+/// Hangs in `started` or `stopped`, and panics when that hook is dropped after the grace period.
 struct HangingActor {
     harness: Harness,
     hang_in_started: bool,
@@ -338,7 +338,7 @@ struct PanicOnDrop;
 
 impl Drop for PanicOnDrop {
     fn drop(&mut self) {
-        assert!(std::thread::panicking(), "a drop that panics");
+        assert!(std::thread::panicking(), "injected drop panic");
     }
 }
 
@@ -381,12 +381,12 @@ async fn panic_while_dropping_a_hook_does_not_terminate_the_member() {
             }
         };
         let hanging = system.spawn("b", factory).stop_grace(ms(50));
-        let hanging = hanging.await.expect("it starts");
+        let hanging = hanging.await.expect("actor starts");
         for _ in 0..2 {
-            failing.tell(Command::Fail).await.expect("room");
+            failing.tell(Command::Fail).await.expect("tell succeeds");
             sleep(secs(60)).await;
         }
-        assert!(!hanging.is_stopped(), "in its start: {hang_in_started}");
+        assert!(!hanging.is_stopped(), "hang_in_started: {hang_in_started}");
         assert!(harness.count("starts") >= 3);
     }
 }

@@ -1,4 +1,4 @@
-//! Supervision: what follows after a child has failed, and in which order.
+//! Supervision: what happens after a child fails, and in which order.
 
 mod backoff;
 mod defaults;

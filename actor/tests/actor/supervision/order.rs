@@ -1,4 +1,4 @@
-//! In which order children end and start.
+//! The order in which children stop and start.
 
 use greenroom::prelude::*;
 use greenroom::supervision::Strategy;
@@ -47,7 +47,7 @@ async fn shutdown_stops_children_in_reverse_order_and_parent_last() {
         "other is up",
     ];
     assert_eq!(starts, expected);
-    system.shutdown().await.expect("an orderly end");
+    system.shutdown().await.expect("clean shutdown");
     let stops = harness.take_matching(&LIFECYCLE_EVENTS);
     assert_eq!(
         stops,
@@ -84,7 +84,7 @@ async fn rest_for_one_stops_in_reverse_and_starts_from_failed_child() {
     assert_eq!(
         harness.take_matching(&LIFECYCLE_EVENTS),
         expected,
-        "b panicked: no hook of it is called"
+        "b panicked, so its `stopped` hook should not run"
     );
 }
 
@@ -112,7 +112,7 @@ async fn children_stop_before_their_parent_restarts() {
         "boss is up",
     ];
     assert_eq!(harness.take_matching(&LIFECYCLE_EVENTS), expected);
-    assert_eq!(harness.instance("a").await, 1, "an actor of its own");
+    assert_eq!(harness.instance("a").await, 1, "expected a new actor");
 }
 
 #[tokio::test(start_paused = true)]
@@ -133,7 +133,7 @@ async fn sibling_finishes_current_message_within_its_grace() {
     let expected = [
         "b worked", "b ended", "a ended", "a starts", "b starts", "b 7",
     ];
-    assert_eq!(lines, expected, "what was queued is kept");
+    assert_eq!(lines, expected, "queued messages should be kept");
 }
 
 #[tokio::test(start_paused = true)]
@@ -165,7 +165,7 @@ async fn sibling_exceeding_its_grace_is_cancelled_at_its_await() {
     assert_eq!(
         harness.take_matching(&["dropped"]),
         [""; 0],
-        "it still has its grace"
+        "b should still be within its grace period"
     );
     sleep(ms(200)).await;
     let lines = harness.take_matching(&["ended", "dropped", "starts", "7"]);
@@ -177,7 +177,7 @@ async fn sibling_exceeding_its_grace_is_cancelled_at_its_await() {
         "b starts",
         "b 7",
     ];
-    assert_eq!(lines, expected, "b was cut short: no stopped hook");
+    assert_eq!(lines, expected, "b should be dropped without `stopped`");
     let answer = response.await.expect("no panic");
     assert!(matches!(answer, Err(AskError::Killed)), "{answer:?}");
     assert_eq!(system.dead_letter_counts().killed, 1);
@@ -201,7 +201,7 @@ async fn each_child_has_its_own_grace_when_the_parent_stops() {
     assert_eq!(
         lines,
         ["a worked", "a ended", "boss ended"],
-        "b was killed, a was not"
+        "only b should be killed"
     );
-    system.shutdown().await.expect("nobody was abandoned");
+    system.shutdown().await.expect("no actor is abandoned");
 }

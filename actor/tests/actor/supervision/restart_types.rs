@@ -1,4 +1,4 @@
-//! Every kind of child under every strategy, for every way to end.
+//! Every combination of restart type, supervision strategy and exit cause.
 
 use greenroom::prelude::*;
 use greenroom::supervision::{RestartType, Strategy};
@@ -14,7 +14,8 @@ enum Exit {
     Kill,
 }
 
-/// Ends the middle one of three children, and says who is which instance afterwards.
+/// Makes the second of three children exit, and returns the instance number of each child
+/// afterwards, or `None` if it terminated.
 async fn instances_after(strategy: Strategy, kind: RestartType, exit: Exit) -> [Option<u32>; 3] {
     let (system, harness) = (System::new("kinds"), Harness::default());
     let parent = spec("boss")
@@ -38,8 +39,8 @@ async fn instances_after(strategy: Strategy, kind: RestartType, exit: Exit) -> [
             Err(error) => assert!(matches!(error, AskError::Stopped), "{name}: {error}"),
         }
     }
-    assert_eq!(harness.instance("boss").await, 1, "the supervisor stays");
-    system.shutdown().await.expect("an orderly end");
+    assert_eq!(harness.instance("boss").await, 1, "boss should not restart");
+    system.shutdown().await.expect("clean shutdown");
     instances
 }
 
@@ -135,12 +136,12 @@ async fn permanent_child_that_self_stops_in_started_is_restarted() {
     let actor = system
         .spawn("brief", factory)
         .restart(RestartType::Permanent);
-    let actor = actor.await.expect("it starts");
+    let actor = actor.await.expect("actor starts");
     sleep(secs(1)).await;
     assert_eq!(
         harness.take_log(),
         ["1 finished"],
-        "without waiting for a message"
+        "the instance should stop without waiting for a message"
     );
-    assert_eq!(actor.ask(|reply| reply).await.expect("it answers"), 2);
+    assert_eq!(actor.ask(|reply| reply).await.expect("actor replies"), 2);
 }

@@ -1,4 +1,4 @@
-//! What a supervisor is told of its children, and when.
+//! The signals that a supervisor receives about its children, and their timing.
 
 use greenroom::prelude::*;
 
@@ -17,7 +17,10 @@ async fn supervisor_is_signalled_on_child_restart_and_stop() {
     lines.retain(|line| line.starts_with("boss"));
     assert_eq!(
         lines,
-        ["boss hears a restarted: 1", "boss hears a stopped: stopped"]
+        [
+            "boss observes a restarted: 1",
+            "boss observes a stopped: stopped"
+        ]
     );
 }
 
@@ -35,13 +38,13 @@ async fn restart_signals_are_coalesced_while_supervisor_is_busy() {
     assert_eq!(
         harness.instance("a").await,
         4,
-        "restarted though its parent's handler awaits"
+        "the child should restart while the parent's handler awaits"
     );
     assert_eq!(harness.count("boss worked"), 0);
     sleep(secs(1)).await;
     let mut lines = harness.take_log();
     lines.retain(|line| line.starts_with("boss"));
-    assert_eq!(lines, ["boss worked", "boss hears a restarted: 3"]);
+    assert_eq!(lines, ["boss worked", "boss observes a restarted: 3"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -58,7 +61,7 @@ async fn group_restarts_while_supervisor_handler_awaits() {
     sleep(ms(500)).await;
     assert_eq!(harness.instance("a").await, 2);
     assert_eq!(harness.instance("b").await, 2);
-    assert_eq!(harness.count("boss worked"), 0, "it is still at it");
+    assert_eq!(harness.count("boss worked"), 0, "boss should still be busy");
 }
 
 #[tokio::test(start_paused = true)]
@@ -84,7 +87,7 @@ async fn group_restarts_while_supervisor_awaits_a_slow_spawn() {
     assert_eq!(
         harness.count("late starts"),
         2,
-        "it belongs to the group too"
+        "the new child should restart with the group"
     );
 }
 
@@ -100,12 +103,12 @@ async fn signals_of_children_with_the_same_name_stay_in_order() {
         exec(move |ctx| {
             Box::pin(async move {
                 let first = harness_clone.actor("a");
-                first.try_tell(Command::Fail).expect("there is room");
+                first.try_tell(Command::Fail).expect("tell succeeds");
                 tokio::time::sleep(ms(100)).await;
                 first.stop();
                 first.terminated().await;
                 let second = ctx.spawn("a", factory).await?;
-                second.try_tell(Command::Fail).expect("there is room");
+                second.try_tell(Command::Fail).expect("tell succeeds");
                 tokio::time::sleep(ms(100)).await;
                 harness_clone.take_log();
                 Ok(())
@@ -114,9 +117,9 @@ async fn signals_of_children_with_the_same_name_stay_in_order() {
     );
     sleep(secs(1)).await;
     let expected = [
-        "boss hears a restarted: 1",
-        "boss hears a stopped: stopped",
-        "boss hears a restarted: 1",
+        "boss observes a restarted: 1",
+        "boss observes a stopped: stopped",
+        "boss observes a restarted: 1",
     ];
     assert_eq!(harness.take_log(), expected);
 }
@@ -155,6 +158,6 @@ async fn new_instance_gets_no_signals_from_previous_children() {
     harness.tell("boss", Command::Fail);
     sleep(secs(1)).await;
     let mut lines = harness.take_log();
-    lines.retain(|line| line.starts_with("boss hears"));
+    lines.retain(|line| line.starts_with("boss observes"));
     assert_eq!(lines, [""; 0]);
 }

@@ -1,4 +1,5 @@
-//! Adapters convert once a place is reserved, and give back what they did not convert.
+//! Adapters convert a message only after reserving a mailbox slot, and return it unconverted if the
+//! send fails.
 
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use greenroom::{AdapterError, DeadLetterReason};
 
 use crate::tell_ask::worker::settle;
 
-/// Hands out adapters of itself; records texts.
+/// Creates adapters to itself and records texts.
 #[derive(Default)]
 struct Recorder {
     texts: Vec<String>,
@@ -50,7 +51,7 @@ fn text(number: u32) -> Msg {
 }
 
 fn panic_on_13(number: u32) -> Msg {
-    assert_ne!(number, 13, "unlucky");
+    assert_ne!(number, 13, "injected panic");
     text(number)
 }
 
@@ -67,7 +68,7 @@ async fn adapter(actor: &ActorRef<Msg>, convert: Convert) -> ActorRef<u32> {
     response.unwrap().unwrap()
 }
 
-/// Makes the actor busy and its mailbox full.
+/// Blocks the actor and fills its mailbox.
 async fn fill(actor: &ActorRef<Msg>) {
     actor.try_tell(Msg::Block).unwrap();
     settle().await;
@@ -101,7 +102,7 @@ async fn full_mailbox_returns_the_unconverted_message() {
 #[tokio::test(start_paused = true)]
 async fn stopped_actor_returns_the_unconverted_message() {
     let (_system, actor) = spawn_recorder(Overflow::Wait).await;
-    let adapter = adapter(&actor, |_| panic!("nothing is converted for the dead")).await;
+    let adapter = adapter(&actor, |_| panic!("conversion must not run")).await;
     actor.kill();
     actor.terminated().await;
     assert!(matches!(adapter.try_tell(7), Err(TrySendError::Stopped(7))));
@@ -171,10 +172,8 @@ async fn ask_returns_stopped_when_its_conversion_stops_the_actor() {
     assert_eq!(system.dead_letter_counts().lost, 1);
 }
 
-/// Has an adapter whose conversion stops the actor.
-struct StoppingAdapter(
-    #[expect(dead_code, reason = "keeps the other one referenced")] ActorRef<Msg>,
-);
+/// Creates an adapter whose conversion stops the actor.
+struct StoppingAdapter(#[expect(dead_code, reason = "only holds the reference")] ActorRef<Msg>);
 
 enum StoppingAdapterMsg {
     Adapter(Reply<ActorRef<Reply<u32>>>),
@@ -200,13 +199,13 @@ impl Actor for StoppingAdapter {
 async fn adapters_are_bounded_and_freed_with_their_last_reference() {
     let (_system, actor) = spawn_recorder(Overflow::Wait).await;
     let ask = |count| actor.ask(move |reply| Msg::Adapters(count, reply));
-    let adapters = ask(1_024).await.unwrap().expect("as many as may be");
+    let adapters = ask(1_024).await.unwrap().expect("1,024 is the limit");
     assert!(ask(1).await.unwrap().is_none());
     let clone = adapters[0].clone();
     drop(adapters);
     let again = ask(1_023).await.unwrap();
     assert!(again.is_some());
-    assert!(ask(1).await.unwrap().is_none(), "the clone keeps one");
+    assert!(ask(1).await.unwrap().is_none(), "the clone holds one slot");
     drop(clone);
     assert!(ask(1).await.unwrap().is_some());
 }

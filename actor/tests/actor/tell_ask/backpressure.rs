@@ -1,4 +1,5 @@
-//! Waiting for room: in order, bounded in time, and without a trace when given up.
+//! Waiting for mailbox capacity: senders are served in order, time out, and leave nothing behind
+//! when cancelled.
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;
@@ -16,7 +17,7 @@ fn poll_once<F: Future + Unpin>(future: &mut F) -> Poll<F::Output> {
     std::pin::Pin::new(future).poll(&mut Context::from_waker(Waker::noop()))
 }
 
-/// Fills its own mailbox, then tells and asks itself.
+/// Fills its own mailbox, then sends itself a tell and an ask.
 struct SelfFiller;
 
 impl Actor for SelfFiller {
@@ -44,7 +45,7 @@ async fn self_send_to_full_mailbox_returns_self_full_immediately() {
     assert_eq!(answer, (true, true, Duration::ZERO));
 }
 
-/// Tells its peer twice as fast as that one can take it, and says how the last tell ended.
+/// Fills its peer's mailbox, sends one more tell, and replies whether that tell timed out.
 struct Flooder;
 
 enum FlooderMsg {
@@ -61,7 +62,7 @@ impl Actor for Flooder {
         _ctx: &mut greenroom::Context<Self>,
     ) -> ActorResult {
         if let FlooderMsg::Start(peer, reply) = msg {
-            // So that both are busy with it.
+            // Wait until both actors are in this handler.
             settle().await;
             while peer.try_tell(FlooderMsg::Noop).is_ok() {}
             let sent = peer.tell(FlooderMsg::Noop).await;
@@ -85,7 +86,7 @@ async fn two_actors_filling_each_others_mailboxes_time_out() {
         }
     };
     let (one, other) = tokio::join!(ask(&left, &right), ask(&right, &left));
-    // The first to give up may make room for the other.
+    // The first actor to time out may free capacity for the other.
     assert!(one.unwrap() || other.unwrap());
     let elapsed = start.elapsed();
     assert!((5_000..5_010).contains(&elapsed.as_millis()), "{elapsed:?}");
@@ -132,7 +133,7 @@ async fn cancelled_tell_passes_its_permit_to_the_next_waiter() {
     settle().await;
     assert!(
         actor.try_tell(Msg::Record(9)).is_err(),
-        "the place is granted"
+        "the free slot should be reserved for the first waiter"
     );
     drop(first);
     assert!(matches!(second.await, Ok(3)));
@@ -229,7 +230,7 @@ async fn sink_waits_for_capacity_and_releases_its_permit_on_drop() {
     poll_fn(|cx| sink.poll_ready_unpin(cx)).await.unwrap();
     assert!(
         actor.try_tell(Msg::Record(3)).is_err(),
-        "the sink has the place"
+        "the sink should hold the only slot"
     );
     drop(sink);
     assert!(actor.try_tell(Msg::Record(3)).is_ok());

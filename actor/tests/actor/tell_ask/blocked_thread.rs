@@ -1,4 +1,4 @@
-//! Asks of an actor that holds the very thread on which its asker waits.
+//! Asks to an actor that blocks the worker thread on which the asker is waiting.
 
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
@@ -8,11 +8,11 @@ use greenroom::prelude::*;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::Instant;
 
-/// For what takes a moment at most.
+/// A generous bound for steps that normally complete immediately.
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Holds its thread until it is let go. One that is woken by an asker runs on that one's thread, as
-/// what comes next there, and no other thread can take it over.
+/// Blocks its thread until it is released. When an asker wakes it, it is scheduled next on the
+/// asker's worker thread (tokio's LIFO slot), from which no other worker can steal it.
 struct Blocker(Receiver<()>);
 
 struct Block(Reply<()>);
@@ -21,7 +21,7 @@ impl Actor for Blocker {
     type Msg = Block;
 
     async fn handle(&mut self, Block(reply): Block, _: &mut Context<Self>) -> ActorResult {
-        // An error is as good: nobody holds it any more.
+        // An error means that the sender was dropped, which also releases the actor.
         let _ = self.0.recv();
         reply.send(());
         Ok(())
@@ -36,7 +36,8 @@ fn multi_thread_runtime() -> Runtime {
     runtime.unwrap()
 }
 
-/// The actor, and what lets it go, also when a test fails.
+/// Spawns a `Blocker` and returns it with a sender that releases it on drop, even if the test
+/// fails.
 fn spawn_blocker(runtime: &Runtime, system: &System) -> (ActorRef<Block>, Sender<()>) {
     let (release, release_rx) = channel();
     let mut release_rx = Some(release_rx);
@@ -59,7 +60,7 @@ fn ask_times_out_while_its_handler_blocks_the_thread() {
     drop(release);
 }
 
-/// Asks `Stuck`, with the default time-out.
+/// Sends an ask to the `Blocker` with the default timeout.
 struct Asker(ActorRef<Block>);
 
 struct Start;
@@ -84,7 +85,7 @@ fn asker_is_polled_again_while_its_thread_is_blocked() {
         let asker = system.spawn("asker", factory).await.unwrap();
         asker.tell(Start).await.unwrap();
     });
-    // Only then its alarm is set, and it is shown for whom it waits.
+    // The ask sets its timer and shows up in `waits_for` only once it is polled again.
     let start = Instant::now();
     let is_waiting = || {
         let mut actors = system.inspect().actors.into_iter();

@@ -1,4 +1,4 @@
-//! The verbs of code that is not async, from a thread of its own.
+//! `blocking_tell` and `blocking_ask`, called from threads outside the runtime.
 
 use std::sync::mpsc;
 use std::thread;

@@ -1,4 +1,4 @@
-//! Dead letters: counted, streamed, and with their message where it still exists.
+//! Dead letters are counted and streamed, and carry their message if it still exists.
 
 use futures::StreamExt;
 use greenroom::prelude::*;
@@ -6,7 +6,7 @@ use greenroom::{DeadLetterCounts, DeadLetterReason};
 
 use crate::tell_ask::worker::{Harness, Msg, settle, spawn, spawn_full};
 
-/// Kills an actor with `count` notes queued.
+/// Kills a blocked actor that has `count` messages queued.
 async fn kill_with_queued(system: &System, name: &str, count: u32) {
     let harness = Harness::default();
     let actor = spawn(system, name, &harness, 100).await;
@@ -37,16 +37,16 @@ async fn all_subscribers_see_a_dead_letter_but_one_takes_its_message() {
     assert!(matches!(killed.reason, DeadLetterReason::Killed));
     assert!(
         killed.take_message::<Msg>().is_none(),
-        "it went with its handler"
+        "the message should be dropped with its handler"
     );
     let dead_letter = one.recv().await.unwrap();
     assert_eq!(dead_letter.target.as_str(), "/user/actor");
     assert!(dead_letter.message_type.ends_with("worker::Msg"));
-    assert!(dead_letter.take_message::<u8>().is_none(), "another type");
+    assert!(dead_letter.take_message::<u8>().is_none(), "wrong type");
     assert!(matches!(dead_letter.take_message(), Some(Msg::Record(0))));
     drop(two.recv().await.unwrap());
     let same = two.recv().await.unwrap();
-    assert!(same.take_message::<Msg>().is_none(), "taken already");
+    assert!(same.take_message::<Msg>().is_none(), "already taken");
     assert!(two.try_recv().is_none());
 }
 
@@ -60,7 +60,10 @@ async fn full_subscription_counts_missed_dead_letters() {
     assert!(dead_letters.try_recv().is_none());
     assert_eq!(system.dead_letter_counts().total(), 6);
     kill_with_queued(&system, "second", 0).await;
-    assert!(dead_letters.try_recv().is_some(), "there is room again");
+    assert!(
+        dead_letters.try_recv().is_some(),
+        "capacity should be free again"
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,20 +1,20 @@
-//! An actor that rests after the only message there was misses none that came meanwhile.
+//! An actor that goes idle after its only message does not miss messages sent in the meantime.
 
 use greenroom::prelude::*;
 use tokio::sync::oneshot;
 
-/// More than an actor handles before it lets others have a turn.
+/// More messages than an actor handles before it yields.
 const MORE_THAN_ONE_SLICE: u32 = 300;
 
 enum Msg {
     Stash,
-    /// Handles what was put aside, and sends the last message while it does.
+    /// Unstashes all messages. The handler of the first one sends `Last`.
     Open(oneshot::Sender<u32>),
     WaitFor(oneshot::Receiver<()>),
     Last(oneshot::Sender<u32>),
 }
 
-/// Counts what it handles.
+/// Counts the unstashed messages that it handles.
 #[derive(Default)]
 struct Counter {
     open: bool,
@@ -30,7 +30,9 @@ impl Actor for Counter {
             Msg::Stash if self.open => {
                 self.handled += 1;
                 if let Some(last) = self.last.take() {
-                    ctx.myself().try_tell(Msg::Last(last)).expect("room");
+                    ctx.myself()
+                        .try_tell(Msg::Last(last))
+                        .expect("tell succeeds");
                 }
             }
             Msg::Stash => drop(ctx.stash(Msg::Stash)),
@@ -38,7 +40,7 @@ impl Actor for Counter {
                 (self.open, self.last) = (true, Some(last));
                 ctx.unstash_all();
             }
-            Msg::WaitFor(signal) => signal.await.expect("the test signals"),
+            Msg::WaitFor(signal) => signal.await.expect("the test sends the signal"),
             Msg::Last(handled) => drop(handled.send(self.handled)),
         }
         Ok(())
@@ -47,10 +49,11 @@ impl Actor for Counter {
 
 async fn spawn_counter(system: &System) -> ActorRef<Msg> {
     let counter = system.spawn("counter", Counter::default).await;
-    counter.expect("it starts")
+    counter.expect("actor starts")
 }
 
-/// Lets the actor come to rest: on this one thread it is polled whenever the test yields.
+/// Lets the actor go idle. The runtime is single-threaded, so the actor runs whenever the test
+/// yields.
 async fn settle() {
     for _ in 0..100 {
         tokio::task::yield_now().await;

@@ -1,9 +1,6 @@
-//! What each verb waits for, what it ends with, and what it leaves behind.
+//! `tell`, `ask` and their variants: waiting, errors and cancellation.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test may end where something is not as it has to be"
-)]
+#![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 mod adapters;
 mod backpressure;

@@ -1,4 +1,4 @@
-//! Two systems in one process have nothing in common, not even what their ids mean.
+//! Systems in one process are independent, even when their actors have equal ids.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ async fn send_to_same_id_in_another_system_waits_for_capacity() {
     let (ours, theirs) = (Harness::default(), Harness::default());
     let target = spawn_full(&other, &theirs, 1).await;
     let sender = spawn(&local, "sender", &ours, 4).await;
-    assert_eq!(sender.id(), target.id(), "or this shows nothing");
+    assert_eq!(sender.id(), target.id(), "the test requires equal ids");
     assert_ne!(sender, target);
     sender.try_tell(Msg::TellTo(target, 2)).unwrap();
     settle().await;
@@ -23,7 +23,7 @@ async fn send_to_same_id_in_another_system_waits_for_capacity() {
     assert_eq!(theirs.log(), ["1", "2"]);
 }
 
-/// Watches, and counts who has ended.
+/// Watches the target and logs the name of its own system on termination. Unwatches on any message.
 struct Watcher(ActorRef<Msg>, Harness);
 
 impl Actor for Watcher {
@@ -60,7 +60,7 @@ async fn watchers_with_same_id_in_different_systems_are_distinct() {
     let target = spawn(&home, "target", &harness, 4).await;
     let first = spawn_watcher(&one, &target, &harness).await;
     let second = spawn_watcher(&two, &target, &harness).await;
-    assert_eq!(first.id(), second.id(), "or this shows nothing");
+    assert_eq!(first.id(), second.id(), "the test requires equal ids");
     target.kill();
     target.terminated().await;
     settle().await;

@@ -1,4 +1,4 @@
-//! Every error says what is known of its message.
+//! The `Outcome` that each send and ask error reports.
 
 use greenroom::{AskError, Failure, Outcome, SendError, TrySendError};
 
@@ -22,7 +22,7 @@ fn send_errors_are_refused_and_return_the_message_unless_lost() {
         );
         assert!(
             !format!("{error:?}").contains('7'),
-            "no `Debug` of the message"
+            "`Debug` should not print the message"
         );
         assert_eq!(error.into_message(), (!is_lost).then_some(7));
     }

@@ -1,4 +1,4 @@
-//! Replies: kept, passed on, dropped, lost with their handler.
+//! Replies that are retained, forwarded, dropped or lost with their handler.
 
 use std::time::Duration;
 
@@ -81,17 +81,17 @@ async fn dropped_reply_fails_ask_immediately_and_handler_continues() {
     assert!(matches!(response, Err(AskError::NoReply)), "{response:?}");
     assert!(start.elapsed().is_zero());
     tokio::time::sleep(Duration::from_secs(2)).await;
-    assert_eq!(harness.log(), ["went on"]);
+    assert_eq!(harness.log(), ["continued"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn reply_dropped_by_failing_handler_reports_the_failure() {
     let (_system, _, actor) = setup().await;
     let response = spawn_ask(&actor, Msg::Fail).await.unwrap();
-    assert!(matches!(&response, Err(AskError::Failed(f)) if f.to_string() == "failed over it"));
+    assert!(matches!(&response, Err(AskError::Failed(f)) if f.to_string() == "handler error"));
     let response = spawn_ask(&actor, Msg::Panic).await.unwrap();
     assert!(
-        matches!(&response, Err(AskError::Failed(f)) if f.to_string().contains("panicked over"))
+        matches!(&response, Err(AskError::Failed(f)) if f.to_string().contains("handler panic"))
     );
 }
 
@@ -111,7 +111,7 @@ async fn try_send_returns_the_value_after_ask_timed_out() {
     assert_eq!(reply.try_send(9), Err(9));
 }
 
-/// Gives its first reply away.
+/// Passes its first `Reply` to the test.
 struct ReplyForwarder(Option<tokio::sync::oneshot::Sender<Reply<u32>>>);
 
 impl Actor for ReplyForwarder {

@@ -1,4 +1,4 @@
-//! How large the types are that programs keep and pass on by the thousand.
+//! Size limits for types that applications store and pass around in large numbers.
 
 use std::mem::size_of;
 
@@ -18,7 +18,7 @@ fn reply_is_no_larger_than_a_reference() {
     assert!(size_of::<Reply<u64>>() <= 2 * WORD);
     assert!(
         size_of::<Reply<[u64; 100]>>() <= 2 * WORD,
-        "whatever it answers"
+        "the size should not depend on the reply type"
     );
     assert!(size_of::<Option<Reply<u64>>>() <= 2 * WORD);
 }

@@ -1,4 +1,4 @@
-//! Wakers of another executor than tokio's, which may do anything.
+//! Wakers from executors other than tokio, which may run arbitrary code on wake or drop.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -11,7 +11,7 @@ use greenroom::prelude::*;
 
 use crate::tell_ask::worker::*;
 
-/// Panics when it wakes.
+/// A waker that panics when woken.
 struct PanickingWaker;
 
 impl Wake for PanickingWaker {
@@ -26,7 +26,7 @@ async fn waker_panic_on_timeout_does_not_break_other_timeouts() {
     let actor = spawn(&system, "actor", &harness, 8).await;
     let mut ask = pin!(actor.ask(Msg::RetainReply).timeout(Duration::from_secs(1)));
     let panicking = Waker::from(Arc::new(PanickingWaker));
-    // The alarm is set at the second poll, when the first was not answered at once.
+    // The ask sets its timer on the second poll, if there is still no reply.
     for waker in [Waker::noop(), &panicking] {
         let polled = ask.as_mut().poll(&mut Context::from_waker(waker));
         assert!(polled.is_pending());
@@ -41,7 +41,7 @@ async fn waker_panic_on_timeout_does_not_break_other_timeouts() {
     );
 }
 
-/// Looks, when it is dropped, whether another thread can do something that takes a lock.
+/// On drop, reports whether another thread can run `take_lock`.
 struct LockProbe {
     take_lock: Option<Box<dyn FnOnce() + Send + Sync>>,
     result_tx: mpsc::Sender<bool>,
@@ -58,15 +58,15 @@ impl Drop for LockProbe {
             take_lock.into_iter().for_each(|take_lock| take_lock());
             sender.send(()).is_ok()
         });
-        // Only where it fails is this waited for.
+        // The timeout elapses only if the lock is held, which fails the test.
         let unlocked = receiver.recv_timeout(Duration::from_secs(5)).is_ok();
         self.result_tx
             .send(unlocked)
-            .expect("the test waits for it");
+            .expect("the test holds the receiver");
     }
 }
 
-/// A waker that is a witness, and what it saw.
+/// Returns a `LockProbe` waker and the receiver of its result.
 fn probe_waker(take_lock: impl FnOnce() + Send + Sync + 'static) -> (Waker, mpsc::Receiver<bool>) {
     let (result_tx, result_rx) = mpsc::channel();
     let take_lock = Some(Box::new(take_lock) as _);
@@ -79,7 +79,7 @@ fn probe_waker(take_lock: impl FnOnce() + Send + Sync + 'static) -> (Waker, mpsc
     )
 }
 
-/// Polls with a waker that nobody else keeps.
+/// Polls `future` once and drops `waker`, so that the future holds the only clone.
 fn poll_with<F: Future + Unpin>(future: &mut F, waker: Waker) {
     let polled = Pin::new(future).poll(&mut Context::from_waker(&waker));
     assert!(polled.is_pending());
@@ -97,7 +97,7 @@ async fn ask_waker_is_replaced_outside_the_lock() {
             _: &mut greenroom::Context<Self>,
         ) -> ActorResult {
             let sent = self.0.send(reply);
-            sent.map_err(|_| Failure::message("nobody there"))
+            sent.map_err(|_| Failure::message("receiver dropped"))
         }
     }
     let (system, (sender, replies)) = (System::new("wakers"), mpsc::channel());

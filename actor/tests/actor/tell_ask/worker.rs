@@ -1,4 +1,4 @@
-//! The actor that the verbs are tried on.
+//! The actor that the tell and ask tests send to.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -9,23 +9,23 @@ use tokio::sync::Notify;
 pub(crate) enum Msg {
     Record(u32),
     Get(u32, Reply<u32>),
-    /// Busy until it is let go.
+    /// Blocks until `Harness::release` is called.
     Block,
-    /// Tells the peer, and notes how that ended.
+    /// Sends a tell to the peer and logs the result.
     TellTo(ActorRef<Self>, u32),
-    /// Keeps the reply for later.
+    /// Stores the reply for `SendRetained`.
     RetainReply(Reply<u32>),
-    /// Answers what was kept.
+    /// Sends the number on the stored reply.
     SendRetained(u32),
-    /// Drops the reply, and handles on.
+    /// Drops the reply and keeps running for one second.
     DropReply(Reply<u32>),
-    /// Hands the reply to another actor.
+    /// Forwards the reply to another actor.
     Forward(ActorRef<Self>, Reply<u32>),
     Fail(Reply<u32>),
     Panic(Reply<u32>),
 }
 
-/// What the test and its actors share.
+/// State shared by a test and its actors.
 #[derive(Clone, Default)]
 pub(crate) struct Harness {
     pub(crate) log: Arc<Mutex<Vec<String>>>,
@@ -85,14 +85,14 @@ impl Actor for Worker {
             Msg::DropReply(reply) => {
                 drop(reply);
                 tokio::time::sleep(Duration::from_secs(1)).await;
-                self.harness.record("went on");
+                self.harness.record("continued");
             }
             Msg::Forward(peer, reply) => peer
                 .tell(Msg::Get(77, reply))
                 .await
                 .map_err(|error| error.without_message())?,
-            Msg::Fail(_reply) => return Err(Failure::message("failed over it")),
-            Msg::Panic(_reply) => panic!("panicked over it"),
+            Msg::Fail(_reply) => return Err(Failure::message("handler error")),
+            Msg::Panic(_reply) => panic!("handler panic"),
         }
         Ok(())
     }
@@ -108,7 +108,7 @@ pub(crate) async fn spawn(
     spawn.mailbox(move |m| m.capacity(capacity)).await.unwrap()
 }
 
-/// An actor that is busy and whose mailbox, of that capacity, is full of notes from 1 on.
+/// Spawns a blocked actor whose mailbox is filled with `Record(1)` to `Record(capacity)`.
 pub(crate) async fn spawn_full(system: &System, harness: &Harness, capacity: u32) -> ActorRef<Msg> {
     let actor = spawn(system, "full", harness, capacity as usize).await;
     actor.try_tell(Msg::Block).unwrap();
@@ -117,7 +117,7 @@ pub(crate) async fn spawn_full(system: &System, harness: &Harness, capacity: u32
     actor
 }
 
-/// Lets everything happen that can without time going on; the clock is paused.
+/// Runs all tasks until they are idle, by sleeping for 1 ms on the paused clock.
 pub(crate) async fn settle() {
     tokio::time::sleep(Duration::from_millis(1)).await;
 }

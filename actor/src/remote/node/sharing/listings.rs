@@ -1,4 +1,4 @@
-//! Services that several nodes have in common.
+//! Receptionist listings that are shared between nodes.
 
 use std::collections::BTreeMap;
 
@@ -12,13 +12,15 @@ use crate::remote::node::Node;
 use crate::sync::Mutex;
 
 impl Node {
-    /// Lists in this system's [receptionist](crate::System::receptionist) also the actors that are
-    /// registered under a key at other nodes that share it, now and later, and lets those know the
-    /// actors of this node that are registered here.
+    /// Shares the [receptionist](crate::System::receptionist) listing for `key` with every current
+    /// and future peer that shares the same key.
+    ///
+    /// Actors registered on those peers appear in the local listing, and local actors registered
+    /// under `key` appear in theirs.
     ///
     /// # Errors
     ///
-    /// [`ShareError`]: the system takes no more names, or is about to end.
+    /// Returns [`ShareError`] if the system has reached its limit on names or is shutting down.
     pub async fn share<M: RemoteMessage>(&self, key: &ServiceKey<M>) -> Result<(), ShareError> {
         let name = format!("greenroom/service/{}", key.name());
         let resource = SharedListing {
@@ -40,7 +42,7 @@ struct SharedListing<M> {
     registrations: Mutex<Registrations<M>>,
 }
 
-/// Who is registered at this node, and at others.
+/// The actors registered under the key, locally and on each peer.
 struct Registrations<M> {
     local: Actors<M>,
     remote: BTreeMap<String, Actors<M>>,
@@ -55,13 +57,15 @@ impl<M: RemoteMessage> SharedResource for SharedListing<M> {
     fn subscribe_local(&self, ctx: &mut Context<UpdatePublisher<Self>>) -> ActorResult {
         match self.receptionist.subscribe(&self.key, &ctx.myself()) {
             true => Ok(()),
-            false => Err(Failure::message("the system has too many names")),
+            false => Err(Failure::message(
+                "cannot subscribe to the service key: the system's name limit is reached",
+            )),
         }
     }
 
     fn update_for(&self, listing: Listing<M>) -> Option<Actors<M>> {
         let mut listed = listing.actors;
-        // By what they are, not by what others have told: that may be newer than this listing.
+        // Check each reference itself: the recorded remote actors may be newer than this listing.
         listed.retain(|actor| !actor.inner().is_remote());
         let previous = std::mem::replace(&mut self.registrations.lock().local, listed.clone());
         (previous != listed).then_some(listed)
@@ -71,11 +75,11 @@ impl<M: RemoteMessage> SharedResource for SharedListing<M> {
         let mut last_sent = None;
         loop {
             let local = self.registrations.lock().local.clone();
-            // It may have been told of something newer just before this.
+            // Repeat until stable: this send may have followed, and overwritten, a newer update.
             if last_sent.as_ref() == Some(&local) {
                 return;
             }
-            // It has all its places still.
+            // A new peer still has all its credit.
             let _ = peer.try_tell(SharingMsg::Update(SenderName::default(), local.clone()));
             last_sent = Some(local);
         }
@@ -95,13 +99,13 @@ impl<M: RemoteMessage> SharedResource for SharedListing<M> {
             self.receptionist.deregister(&self.key, removed);
         }
         for actor in actors {
-            // The key is known, so there is room for it.
+            // The key already exists, so this cannot hit the name limit.
             let _ = self.receptionist.register(&self.key, &actor);
         }
     }
 
     fn remove_peer(&self, node: &str) {
-        // They have ended with their node, which the receptionist notices.
+        // The receptionist deregisters these actors itself, as they terminate with their node.
         let removed = self.registrations.lock().remote.remove(node);
         drop(removed);
     }

@@ -1,4 +1,5 @@
-//! [`UpdateReceiver`]: an actor of each node that keeps something in common with those of other nodes.
+//! Sharing of receptionist listings and topics: each node runs actors that exchange updates with
+//! their counterparts on its peers.
 
 mod listings;
 mod peer_set;
@@ -15,36 +16,36 @@ use crate::behavior::{Actor, Context};
 use crate::discovery::{SlowSubscriber, TopicError};
 use crate::failure::ActorResult;
 use crate::refs::ActorRef;
-use crate::remote::association::scope::{self, Message};
+use crate::remote::association::codec_scope::{self, Message};
 use crate::remote::messages::remote_message::RemoteMessage;
 use crate::runtime::SpawnError;
 use crate::sync::Mutex;
 
-/// What nodes have in common.
+/// A resource, such as a listing or a topic, whose changes are propagated between nodes.
 trait SharedResource: Sized + Send + Sync + 'static {
-    /// What happens at this node.
+    /// A local change to the resource.
     type Event: Send + 'static;
 
-    /// What other nodes are told of that.
+    /// The update that is sent to peers for a local change.
     type Update: Message + Clone;
 
-    /// Has that actor told what happens here.
+    /// Subscribes the publisher actor to local changes.
     fn subscribe_local(&self, ctx: &mut Context<UpdatePublisher<Self>>) -> ActorResult;
 
-    /// What others are to be told of an event.
+    /// Returns the update to send to peers for `event`, if any.
     fn update_for(&self, event: Self::Event) -> Option<Self::Update>;
 
-    /// Tells a node that was not there before what is so already. It hears of what is new too.
+    /// Sends the current state to a new peer, which is already subscribed to later updates.
     fn send_initial_state(&self, peer: &ActorRef<SharingMsg<Self::Update>>);
 
-    /// Something happened at another node.
+    /// Applies an update from the peer `node`.
     fn apply_update(&self, node: String, update: Self::Update) -> impl Future<Output = ()> + Send;
 
-    /// Another node is gone.
+    /// Removes the state of a peer that has left or is lost.
     fn remove_peer(&self, node: &str);
 }
 
-/// What such actors of different nodes say to each other.
+/// A message between the [`UpdateReceiver`] actors of different nodes.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(bound = "T: Message")]
 pub(in crate::remote) enum SharingMsg<T: Message> {
@@ -56,7 +57,8 @@ impl<T: Message> RemoteMessage for SharingMsg<T> {
     const NAME: &'static str = "greenroom/sharing@1";
 }
 
-/// The node that says it. It is not written: who reads knows it, and nobody can say another one.
+/// The name of the sending node. The value is not transmitted: the receiver fills it in from the
+/// association, so it cannot be forged.
 #[derive(Clone, Default)]
 pub(in crate::remote) struct SenderName(String);
 
@@ -69,12 +71,13 @@ impl Serialize for SenderName {
 impl<'de> Deserialize<'de> for SenderName {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         <()>::deserialize(deserializer)?;
-        let name = scope::with_current(|scope| scope.association.config.peer_name.to_string());
+        let name =
+            codec_scope::with_current(|scope| scope.association.config.peer_name.to_string());
         Ok(Self(name.unwrap_or_default()))
     }
 }
 
-/// Hears what happens at other nodes.
+/// The actor that applies updates from peers.
 struct UpdateReceiver<C: SharedResource>(Arc<PeerSet<C>>);
 
 impl<C: SharedResource> Actor for UpdateReceiver<C> {
@@ -89,8 +92,8 @@ impl<C: SharedResource> Actor for UpdateReceiver<C> {
     }
 }
 
-/// Tells others what happens here. An actor of its own, since it may have to wait for them: if
-/// nodes that wait for each other did not listen meanwhile, they would do so for ever.
+/// The actor that sends local changes to peers. It is separate from the receiver because sending
+/// can block: two nodes that stopped receiving while blocked on each other would deadlock.
 struct UpdatePublisher<C: SharedResource>(Arc<PeerSet<C>>);
 
 impl<C: SharedResource> Actor for UpdatePublisher<C> {
@@ -110,7 +113,7 @@ impl<C: SharedResource> Actor for UpdatePublisher<C> {
 }
 
 impl Node {
-    /// Keeps something in common with the nodes that do the same under that name.
+    /// Starts sharing `resource` with the peers that share one under the same `name`.
     async fn start_sharing<C: SharedResource>(
         &self,
         name: String,
@@ -126,7 +129,7 @@ impl Node {
             name: name.clone(),
             resource,
             members: Mutex::default(),
-            updates: system.topic(&format!("{name} of other nodes"))?,
+            updates: system.topic(&format!("{name}/outbound-updates"))?,
             slow_subscriber,
         });
         let [receiver_peers, publisher_peers, watcher_peers] =
@@ -137,11 +140,11 @@ impl Node {
         });
         let receiver = spawn_receiver.await?;
         self.publish(name, &receiver);
-        let publisher = system.spawn(format!("sharing-{id}-outbox"), move || {
+        let publisher = system.spawn(format!("sharing-{id}-publisher"), move || {
             UpdatePublisher(Arc::clone(&publisher_peers))
         });
         publisher.await?;
-        let watcher = system.spawn(format!("sharing-{id}-lookout"), move || PeerWatcher {
+        let watcher = system.spawn(format!("sharing-{id}-watcher"), move || PeerWatcher {
             peer_set: Arc::clone(&watcher_peers),
             receiver: receiver.clone(),
         });
@@ -150,14 +153,14 @@ impl Node {
     }
 }
 
-/// Why something can't be shared with other nodes.
+/// The error of [`Node::share`] and [`Node::share_topic`].
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ShareError {
-    /// The actor that does it did not start.
+    /// One of the actors that exchange updates with peers failed to start.
     #[error(transparent)]
     Spawn(#[from] SpawnError),
-    /// The system has too many names for another one.
+    /// The system could not create an internal topic, because it has too many names.
     #[error(transparent)]
     Topic(#[from] TopicError),
 }

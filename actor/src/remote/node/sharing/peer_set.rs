@@ -1,4 +1,4 @@
-//! [`Circle`]: the nodes that have something in common with this one.
+//! [`PeerSet`]: the peers that share a receptionist listing or topic with this node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,30 +8,32 @@ use crate::behavior::{Actor, Context};
 use crate::discovery::{SlowSubscriber, Topic};
 use crate::failure::ActorResult;
 use crate::refs::ActorRef;
-use crate::remote::link::state::PeerState;
+use crate::remote::link::peer_state::PeerState;
 use crate::remote::messages::lookup::RemoteLookupError;
 use crate::remote::node::{Node, Peer, PeerEvent};
 use crate::sync::Mutex;
 
-/// The nodes that have something in common with this one.
+/// A receptionist listing or topic, and the peers that share it with this node.
 pub(super) struct PeerSet<C: SharedResource> {
     pub(super) node: Node,
     pub(super) name: String,
     pub(super) resource: C,
-    /// The others, by node.
+    /// The receiver actor of each peer, by node name.
     pub(super) members: Mutex<BTreeMap<String, ActorRef<SharingMsg<C::Update>>>>,
     pub(super) updates: Topic<SharingMsg<C::Update>>,
     pub(super) slow_subscriber: SlowSubscriber,
 }
 
 impl<C: SharedResource> PeerSet<C> {
-    /// Makes the actor of this node and that of the other one known to each other, if that has one.
+    /// Looks up the peer's receiver actor and, if it exists, introduces the local `receiver` to it.
     async fn discover(&self, peer: Peer, receiver: ActorRef<SharingMsg<C::Update>>) {
         let remote_receiver: ActorRef<SharingMsg<C::Update>> = match peer.lookup(&self.name).await {
             Ok(remote_receiver) => remote_receiver,
-            // It does not share this, or is gone by now: it is met when it comes back.
+            // The peer does not share the resource, or is gone and is rediscovered on its return.
             Err(RemoteLookupError::NotFound { .. } | RemoteLookupError::NoResponse(_)) => return,
-            Err(error) => return tracing::error!(%error, "a node can't share {:?}", self.name),
+            Err(error) => {
+                return tracing::error!(%error, "failed to share {:?} with a peer", self.name);
+            }
         };
         let _ = remote_receiver
             .tell(SharingMsg::Join(SenderName::default(), receiver))
@@ -41,7 +43,7 @@ impl<C: SharedResource> PeerSet<C> {
 
     pub(super) fn add(&self, node: String, remote_receiver: &ActorRef<SharingMsg<C::Update>>) {
         if remote_receiver.is_stopped() {
-            // It was said in an earlier life of that node.
+            // The reference comes from an earlier generation of the peer.
             return;
         }
         let previous = self.members.lock().insert(node, remote_receiver.clone());
@@ -51,13 +53,13 @@ impl<C: SharedResource> PeerSet<C> {
         if let Some(previous) = previous {
             self.updates.unsubscribe(&previous);
         }
-        // First, so that it misses nothing that is new.
+        // Subscribe before sending the initial state, so that the peer misses no update.
         self.updates
             .subscribe(remote_receiver, self.slow_subscriber);
         self.resource.send_initial_state(remote_receiver);
     }
 
-    /// A node is gone, unless it has come back already.
+    /// Removes a peer that has left or is lost, unless it has already reconnected.
     fn remove(&self, node: &str) {
         let is_reconnected =
             |peer: &Peer| peer.name() == node && peer.state() == PeerState::Connected;
@@ -72,11 +74,11 @@ impl<C: SharedResource> PeerSet<C> {
     }
 }
 
-/// Notices which nodes come and go. An actor of its own: who hears what others say may have to wait
-/// for those here that listen, and would miss that.
+/// The actor that tracks peers as they connect and leave. It is separate from the receiver, which
+/// can block on slow local subscribers and would then miss peer events.
 pub(super) struct PeerWatcher<C: SharedResource> {
     pub(super) peer_set: Arc<PeerSet<C>>,
-    /// The actor of this node, as others know it.
+    /// The local receiver actor, which is introduced to each peer.
     pub(super) receiver: ActorRef<SharingMsg<C::Update>>,
 }
 

@@ -1,4 +1,4 @@
-//! Topics that several nodes have in common.
+//! Publish/subscribe topics that are shared between nodes.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -8,20 +8,21 @@ use crate::behavior::Context;
 use crate::discovery::{SlowSubscriber, Topic};
 use crate::failure::ActorResult;
 use crate::refs::{ActorRef, WatcherId};
-use crate::remote::association::scope::Message;
+use crate::remote::association::codec_scope::Message;
 use crate::remote::node::Node;
 use crate::sync::Mutex;
 
 impl Node {
-    /// Lets subscribers of a topic hear what is published at other nodes that share the topic of
-    /// the same name, now and later. `slow` says what happens when another node does not keep up.
+    /// Shares `topic` with every current and future peer that shares a topic of the same name, so
+    /// that subscribers receive the messages published on any of these nodes.
     ///
-    /// The messages of one publisher reach each subscriber in order. What is published while a node
-    /// is not connected does not reach it.
+    /// `slow_subscriber` sets what happens when a peer does not keep up. Messages from one
+    /// publisher reach each subscriber in order. A node does not receive messages that are
+    /// published while it is not connected.
     ///
     /// # Errors
     ///
-    /// [`ShareError`]: the system takes no more names, or is about to end.
+    /// Returns [`ShareError`] if the system has reached its limit on names or is shutting down.
     pub async fn share_topic<M>(
         &self,
         topic: &Topic<M>,
@@ -43,7 +44,7 @@ impl Node {
 struct SharedTopic<M> {
     topic: Topic<M>,
     slow_subscriber: SlowSubscriber,
-    /// The actor that tells others, which is not to hear what they have said.
+    /// The local publisher actor. Updates from peers skip it, so that they are not echoed back.
     publisher_id: Mutex<Option<WatcherId>>,
 }
 

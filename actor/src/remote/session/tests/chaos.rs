@@ -1,4 +1,4 @@
-//! Whatever chance does to the connections, each parcel is taken once or its fate is known.
+//! Under random connection faults, each packet is delivered once or reported as undelivered.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use rand_core::Rng;
 
 use super::*;
 
-/// What became of all letters of one run.
+/// The outcomes of all packets in one run.
 #[derive(Default)]
 struct Outcomes {
     received: BTreeMap<u32, u32>,
@@ -51,17 +51,18 @@ impl Outcomes {
             match (received, lost) {
                 (Some(1), None | Some(DeliveryOutcome::Unknown))
                 | (None, Some(DeliveryOutcome::Unknown | DeliveryOutcome::Unreachable)) => {}
-                other => panic!("letter {seq}: {other:?}"),
+                other => panic!("packet {seq}: {other:?}"),
             }
         }
     }
 }
 
-/// One run: letters in both directions, and connections that are cut, or lead nowhere for a while.
+/// Sends packets in both directions while connections are randomly reset or blocked. Returns the
+/// outcomes and the trace hash.
 fn run(seed: u64) -> (Outcomes, u64) {
     let link = Link::stream(ms(1)..ms(20)).stalls(0.05, ms(50)..ms(500));
     let mut pair = SessionPair::new(seed, link);
-    // Who is never called has nobody there.
+    // Connect before injecting faults: an accepting side that is never dialed closes its session.
     pair.run(ms(2_000));
     let mut rng = ChaCha8Rng::seed_from_u64(!seed);
     let (a, b) = (pair.a, pair.b);
@@ -96,7 +97,7 @@ fn run(seed: u64) -> (Outcomes, u64) {
         assert_eq!(
             received.get(&packet.seq),
             Some(&1),
-            "they have found together"
+            "the nodes must reconnect after the faults end"
         );
     }
     (outcomes, pair.world.trace_hash())
@@ -114,9 +115,9 @@ fn each_packet_is_delivered_once_or_reported_undelivered() {
             *outcomes.entry(format!("{outcome:?}")).or_insert(0) += 1;
         }
     });
-    // A run in which nothing went wrong would show nothing.
+    // Check that the faults exercised every outcome; otherwise the test proves nothing.
     let observed = format!(
-        "{received} received, {resumed} resumed, {fresh_sessions} anew, lost: {outcomes:?}"
+        "{received} received, {resumed} resumed, {fresh_sessions} fresh, lost: {outcomes:?}"
     );
     assert!(
         received > 20_000 && resumed > 1_000 && fresh_sessions > 220,

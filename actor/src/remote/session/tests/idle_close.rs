@@ -1,8 +1,8 @@
-//! Connections that are closed while nobody has anything to say.
+//! Tests of closing idle connections and reopening them on demand.
 
 use super::*;
 
-/// Two nodes that both can open connections, and lose each other only when they are told to.
+/// Returns two connected nodes that can both dial and never consider each other lost.
 fn idle_closing_pair(seed: u64) -> SessionPair {
     let config = SessionConfig::default().with_down_after(Duration::MAX);
     let identities = [identity("a"), identity("b-1")];
@@ -27,7 +27,7 @@ fn idle_connection_closes_and_reopens_on_send() {
             assert_eq!(
                 delivered_count(&pair),
                 before,
-                "they go on to say that they are there"
+                "an idle pair must not send heartbeats"
             );
             pair.world.take_events();
             let packet = pair.send(from, true);
@@ -73,7 +73,7 @@ fn leaving_node_reconnects_to_idle_peer_to_send_goodbye() {
     );
 }
 
-/// At every moment around the one at which the connection is closed.
+/// Sweeps the send time across the moment of the idle close.
 #[test]
 fn packet_sent_during_idle_close_is_delivered() {
     for delay_ms in (59_800..60_100).step_by(2) {

@@ -1,4 +1,4 @@
-//! How a session begins, and how it ends.
+//! Tests of the session's handshake, reconnects and shutdown.
 
 use std::collections::BTreeSet;
 
@@ -85,9 +85,9 @@ fn incompatible_nodes_both_report_the_refusal_reason() {
         a.clone(),
     ];
     let expected = [
-        "one speaks protocol versions 1 to 2, the other 3 to 4: upgrade the older",
-        "one is of the cluster \"shop\", the other of \"bank\"",
-        "both are named a: each node needs its own name",
+        "incompatible protocol versions (1 to 2 and 3 to 4): upgrade the older node",
+        "cluster names differ (\"shop\" and \"bank\")",
+        "both nodes are named a: give each its own name",
     ];
     for (other, expected) in others.into_iter().zip(expected) {
         let mut pair = SessionPair::with_identities(1, link(), [a.clone(), other]);
@@ -141,7 +141,7 @@ fn heartbeat_timeout_below_two_intervals_is_rejected() {
         heartbeat_timeout: ms(4_000),
         ..SessionConfig::default()
     };
-    let error = config.validate().expect_err("a pause is no silence");
+    let error = config.validate().expect_err("the timeout is too short");
     assert!(
         error.contains("4s") && error.contains("every 3s"),
         "{error}"
@@ -177,7 +177,7 @@ fn peer_with_older_generation_is_treated_as_restarted() {
     assert_eq!(
         connect(500, 9),
         ["lost", "up"],
-        "and in the same millisecond"
+        "a restart within the same millisecond must be detected"
     );
 }
 
@@ -194,7 +194,7 @@ fn peer_lost_during_handshake_restarts_with_new_association() {
                 Output::Write(Frame::Hello(hello)) => Some(hello),
                 _ => None,
             });
-        written.expect("it says who it is")
+        written.expect("the session sends `Hello`")
     };
     let (mut a, mut b) = (a, b);
     let peer_hello = hello(&mut b, ms(0));
@@ -210,7 +210,7 @@ fn peer_lost_during_handshake_restarts_with_new_association() {
     let outputs: Vec<_> = std::iter::from_fn(|| a.poll_output()).collect();
     assert!(
         outputs.contains(&Output::Close),
-        "what it said is no longer so: {outputs:?}"
+        "the connection with the stale `Hello` must be closed: {outputs:?}"
     );
     assert!(!matches!(
         outputs.last(),
@@ -255,7 +255,7 @@ fn reconnect_attempts_back_off_with_jitter() {
             Session::<TestPacket>::new(SessionConfig::default(), identity("a"), true, rng);
         let (mut gaps, mut last) = (Vec::new(), None);
         while gaps.len() < 12 {
-            let now = session.poll_timeout().expect("it goes on");
+            let now = session.poll_timeout().expect("a redial is scheduled");
             session.handle_timeout(now);
             while let Some(output) = session.poll_output() {
                 assert_eq!(output, Output::Dial);

@@ -1,4 +1,4 @@
-//! Sessions in the simulator: two nodes, and what chance does to their connections.
+//! Simulation tests of two sessions connected by a faulty network.
 
 mod chaos;
 mod idle_close;
@@ -17,7 +17,7 @@ fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// A parcel with its number in the order in which they were sent.
+/// A packet, numbered in send order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct TestPacket {
     seq: u32,
@@ -34,7 +34,7 @@ impl SessionPacket for TestPacket {
     }
 }
 
-/// What a scenario sees of a session.
+/// A session output that tests can assert on.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum Observed {
     Received(TestPacket),
@@ -42,11 +42,11 @@ enum Observed {
     Event(Event),
 }
 
-/// One end of a link, as a node of a simulated world.
+/// A session, wrapped as a node of the simulator.
 #[derive(Debug)]
 struct Endpoint {
     session: Session<TestPacket>,
-    /// Known to the one that dials, and to the other once it was called.
+    /// Known from the start on the dialing side, and after the first connection on the other.
     peer: Option<NodeId>,
 }
 
@@ -78,7 +78,7 @@ impl Machine for Endpoint {
     }
 
     fn poll_output(&mut self) -> Option<Self::Output> {
-        let to = || self.peer.expect("nothing is written to nobody");
+        let to = || self.peer.expect("the peer is known before any I/O");
         Some(match self.session.poll_output()? {
             Output::Dial => Effect::Open(to()),
             Output::Close => Effect::Close(to()),
@@ -117,12 +117,12 @@ fn identity(name: &str) -> NodeIdentity {
             newest: 2,
         },
         cluster: "shop".into(),
-        name: name.parse().expect("a name"),
+        name: name.parse().expect("valid node name"),
         generation: NodeGeneration::new(1, 0, name.len() as u64),
     }
 }
 
-/// Two nodes: `a` dials, `b` is called.
+/// Two simulated nodes: `a` dials and `b` accepts.
 struct SessionPair {
     world: World<Endpoint>,
     a: NodeId,
@@ -189,7 +189,7 @@ impl SessionPair {
         self.world.run(duration);
     }
 
-    /// What a node has seen since the last time; the other one's is forgotten.
+    /// Returns the outputs of `observer` since the last call, and discards those of the other node.
     fn take_observed(&mut self, observer: NodeId) -> Vec<Observed> {
         let observed = self.world.take_events().into_iter();
         observed

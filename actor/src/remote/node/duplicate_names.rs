@@ -1,7 +1,7 @@
-//! Telling two processes with one name from a restart, and deciding which of them stops.
+//! Distinguishes a duplicate node name from a restart, and decides which process stops.
 //!
 //! A process is a duplicate only if the known holder of the name answers a probe that is sent after
-//! the other process has connected. Addresses and clocks are no evidence.
+//! the other process has connected. Addresses and clocks are not used as evidence.
 
 use std::io;
 use std::time::Duration;
@@ -12,13 +12,14 @@ use tokio::task::AbortHandle;
 use super::dialer::FailureCause;
 use super::{ConnectError, Shared};
 use crate::remote::connection::Connection;
-use crate::remote::connection::instance::Instance;
-use crate::remote::link::state::PeerState;
-use crate::remote::messages::directory::{DirectoryMsg, PublishedActor};
+use crate::remote::connection::node_instance::Instance;
+use crate::remote::link::peer_state::PeerState;
+use crate::remote::messages::directory_protocol::{DirectoryMsg, PublishedActor};
 use crate::remote::session::{DuplicateName, Frame, HandshakeRefusal, Hello};
 use crate::system::System;
 
-/// How long a silent predecessor delays a restarted node. It must fit in the handshake timeout.
+/// How long to wait for the process known under a node name to answer a liveness probe before a new
+/// process is accepted as its restart. It must fit in the handshake timeout.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Shared {
@@ -64,7 +65,8 @@ impl Shared {
         Err(error)
     }
 
-    /// Returns the refusal for a caller that has the name of this node or of another running peer.
+    /// Returns the handshake refusal for a connecting process that has the name of this node or of
+    /// another running peer, or `None` if its name is not in use.
     pub(super) async fn check_inbound(
         &self,
         name: &NodeName,
@@ -94,7 +96,8 @@ impl Shared {
         })
     }
 
-    /// Completes the handshake with another process that has this node's name, to get its verdict.
+    /// Completes the handshake with another process that has this node's name, to learn from its
+    /// refusal whether this process must stop.
     pub(super) async fn handshake_with_duplicate(
         &self,
         mut connection: Connection,
@@ -119,8 +122,9 @@ impl Shared {
         ))
     }
 
-    /// Stops this process, unless it is the newer one and another node has admitted it. That node
-    /// stops the older process, so peers that disagree do not stop both.
+    /// Handles a refusal for a duplicate node name by stopping this process, unless it is the newer
+    /// of the two and is connected to another node. That node stops the older process, so peers
+    /// that disagree do not stop both.
     pub(super) fn handle_duplicate_refusal(&self, duplicate: &DuplicateName) {
         let (known, listener_task) = {
             let mut peers = self.peers.lock();

@@ -13,35 +13,36 @@ use crate::dead_letters::Recipient;
 use crate::id::ActorPath;
 use crate::refs::{ActorRef, Reply, Watcher, WatcherId};
 use crate::remote::association::Association;
+use crate::remote::association::codec_scope::{self, Message};
 use crate::remote::association::imports::Import;
 use crate::remote::association::inbound_asks::RemoteReply;
-use crate::remote::association::references::{TypedActorId, WireRef};
+use crate::remote::association::ref_counting::{TypedActorId, WireRef};
 use crate::remote::association::reply::PendingReply;
-use crate::remote::association::scope::{self, Message};
 use crate::remote::inbound::InboundQueue;
 use crate::remote::outbound::RemoteRef;
 use crate::remote::wire::{Descriptor, ExportId};
 use crate::signal::{StopReason, Terminated};
 
-/// How many actors of one node another one may write to at a time: each can cost both 1 MiB, where
-/// it is slow.
+/// The maximum size of an association's export table, and of its import table. Each slow actor can
+/// use 1 MiB of buffer on both nodes.
 const MAX_ACTORS_PER_ASSOCIATION: usize = 100_000;
 
-/// The most bytes of where an actor stands: some ten names.
+/// The maximum length of an actor path in a reference, in bytes. It allows about ten names.
 const MAX_PATH_LEN: usize = 4_096;
 
-/// Why a reference can't be written or read.
-const TOO_MANY_ACTORS: &str =
-    "100,000 actors are known already that may be written to over this connection";
-const PATH_TOO_LONG: &str = "a reference to an actor whose path is longer than 4 KiB";
+/// The error for a reference that exceeds [`MAX_ACTORS_PER_ASSOCIATION`].
+const TOO_MANY_ACTORS: &str = "the limit of 100,000 actor references for this peer is reached";
+const PATH_TOO_LONG: &str = "the path of a referenced actor exceeds 4 KiB";
 
 impl<M: RemoteMessage> ActorRef<M> {
-    /// A reference to the same actor whose messages outlast a lost connection to its node: what was
-    /// under way is written again, and handled once and in order, unless the node itself is
-    /// [lost](crate::remote::PeerState::Lost). What waits for that is bounded by the places that
-    /// the actor has for this node. Of an actor of this node it is the same reference.
+    /// Returns a reference to the same actor whose messages survive a lost connection.
     ///
-    /// It costs memory: each message is kept until the other node has taken it.
+    /// Unacknowledged messages are retransmitted after a reconnect and are handled once and in
+    /// order, unless the node itself is [lost](crate::remote::PeerState::Lost). For a local actor,
+    /// this returns a clone of the reference.
+    ///
+    /// Each message stays in memory until the peer acknowledges it. The flow control credit that
+    /// the actor has granted to this node bounds that memory.
     #[must_use]
     pub fn reliable(&self) -> Self {
         self.inner()
@@ -52,17 +53,17 @@ impl<M: RemoteMessage> ActorRef<M> {
 
 impl<M: RemoteMessage> Serialize for ActorRef<M> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        scope::serialize_ref(serializer, |association| association.encode_ref(self))
+        codec_scope::serialize_ref(serializer, |association| association.encode_ref(self))
     }
 }
 
 impl<'de, M: RemoteMessage> Deserialize<'de> for ActorRef<M> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let wire_ref = Deserialize::deserialize(deserializer)?;
-        let actor = scope::try_with_current(|scope| {
+        let actor = codec_scope::try_with_current(|scope| {
             let descriptor = Descriptor::from(&wire_ref);
             if !scope.claim_descriptor(descriptor) {
-                return Err(scope::UNLISTED_DESCRIPTOR);
+                return Err(codec_scope::UNLISTED_DESCRIPTOR);
             }
             let actor = scope.association.decode_ref(wire_ref);
             if actor.is_err() {
@@ -76,7 +77,7 @@ impl<'de, M: RemoteMessage> Deserialize<'de> for ActorRef<M> {
 
 impl<R: Message> Serialize for Reply<R> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        scope::with_side_effects(serializer, || {
+        codec_scope::with_side_effects(serializer, || {
             export_reply(self.slot().map(|slot| Arc::clone(slot) as _))
         })
     }
@@ -87,10 +88,10 @@ impl<'de, R: Message> Deserialize<'de> for Reply<R> {
         let Some(reply_id) = Option::<u64>::deserialize(deserializer)? else {
             return Ok(Self::detached());
         };
-        let reply = scope::try_with_current(|scope| {
+        let reply = codec_scope::try_with_current(|scope| {
             let descriptor = Descriptor::Reply(reply_id);
             if !scope.claim_descriptor(descriptor) {
-                return Err(scope::UNLISTED_DESCRIPTOR);
+                return Err(codec_scope::UNLISTED_DESCRIPTOR);
             }
             let remote_reply = RemoteReply::new(&scope.association, reply_id, scope.loss_count);
             let remote_reply = remote_reply.inspect_err(|_| scope.skipped.push(descriptor))?;
@@ -104,18 +105,18 @@ impl<'de, R: Message> Deserialize<'de> for Reply<R> {
     }
 }
 
-/// Registers a reply of the message being written, and returns the number that identifies it.
+/// Registers a reply of the message being encoded, and returns its ID.
 fn export_reply(slot: Option<Arc<dyn PendingReply>>) -> Result<Option<u64>, &'static str> {
-    scope::try_with_current(|scope| {
+    codec_scope::try_with_current(|scope| {
         let Some(slot) = slot else {
-            // Nobody waits.
+            // A detached reply has no caller to answer.
             return Ok(None);
         };
         let address = Arc::as_ptr(&slot).addr();
         let reply_id = scope.association.outbound_asks.register(slot);
         scope.descriptors.push_back(Descriptor::Reply(reply_id));
         let attachment = scope.attachment.as_deref();
-        // Others may be put around it.
+        // The ask's reply slot may be wrapped in other attachments.
         let mut attachments = successors(attachment, |attachment| attachment.inner());
         if attachments.any(|attachment| from_ref(attachment).addr() == address) {
             scope.ask_reply_id = Some(reply_id);
@@ -125,7 +126,8 @@ fn export_reply(slot: Option<Arc<dyn PendingReply>>) -> Result<Option<u64>, &'st
 }
 
 impl Association {
-    /// What a reference is to the other node, which may write to its actor from now on.
+    /// Returns the wire form of `actor`. Unless the actor lives on the peer, this exports it, which
+    /// allows the peer to send messages to it.
     pub(in crate::remote) fn encode_ref<M: RemoteMessage>(
         self: &Arc<Self>,
         actor: &ActorRef<M>,
@@ -164,7 +166,7 @@ impl Association {
         Ok(WireRef::SenderHosted(export_id, path, fingerprint))
     }
 
-    /// The actor that the other node means.
+    /// Resolves a reference received from the peer, importing the actor if it lives there.
     pub(in crate::remote) fn decode_ref<M: RemoteMessage>(
         self: &Arc<Self>,
         wire_ref: WireRef,
@@ -172,7 +174,7 @@ impl Association {
         match wire_ref {
             WireRef::SenderHosted(export_id, path, peer_fingerprint) => {
                 if peer_fingerprint != fingerprint::<M>() {
-                    return Err("a reference to an actor whose message type has a different name");
+                    return Err("the referenced actor's message type has a different name");
                 }
                 if path.len() > MAX_PATH_LEN {
                     return Err(PATH_TOO_LONG);
@@ -194,7 +196,7 @@ impl Association {
                     return Ok(self.dead_ref());
                 };
                 let actor = queue.actor().downcast::<ActorRef<M>>();
-                let actor = actor.map_err(|_| "a reference to an actor of other messages")?;
+                let actor = actor.map_err(|_| "the referenced actor has another message type")?;
                 self.exports.lock().record_ref_returned(&export_id);
                 self.release_export(export_id);
                 Ok(*actor)
@@ -202,8 +204,9 @@ impl Association {
         }
     }
 
-    /// Stands for an actor of this node that has ended while a reference to it was on its way home:
-    /// the rest of that message still counts. A reference that was made up leads here too.
+    /// Returns a stopped reference in place of a local actor that terminated while its reference
+    /// was being sent back, so that the enclosing message is still delivered. Forged references
+    /// also resolve to it.
     fn dead_ref<M: RemoteMessage>(self: &Arc<Self>) -> ActorRef<M> {
         let actor = self.dead_import.get_or_init(|| {
             let actor = Import::new(
@@ -218,7 +221,7 @@ impl Association {
     }
 }
 
-/// An actor that was lent has ended: nothing more comes for it.
+/// Removes the export of a terminated actor and notifies the peer.
 fn handle_export_terminated(
     association: &Weak<Association>,
     export_id: ExportId,

@@ -1,4 +1,14 @@
 //! Reference counting for the actor references and replies that cross an association.
+//!
+//! # Design
+//!
+//! References are scoped to one association. A reference that is forwarded to a third node is
+//! relayed by the forwarding node, so references need no addresses and no node connects to a peer
+//! that it was not told about. This costs a hop, and the reference dies with the relaying node.
+//! That node forwards messages reliably, and does not stop actors on behalf of others.
+//!
+//! For the same reason, a reference that was received on one of a peer's two channels and is sent
+//! back on the other does not become local again. It is relayed through the sender.
 
 use std::sync::Arc;
 
@@ -13,15 +23,16 @@ use crate::refs::{AskError, WatcherId};
 use crate::remote::wire::{Descriptor, ExportId, Header, Packet};
 use crate::signal::StopReason;
 
-/// So much of what was not read fits into one frame.
+/// The maximum number of descriptors (entries for a message's references and replies) in a
+/// `DecodeFailed` packet, so that it fits in one frame.
 const MAX_DESCRIPTORS_PER_PACKET: usize = 1_000;
 
-/// A reference as it is written.
+/// The wire form of an actor reference.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::remote) enum WireRef {
-    /// To an actor of who writes it, where it stands there, and the fingerprint of its messages.
+    /// An actor on the sending node: its export ID, its path and its message type's fingerprint.
     SenderHosted(ExportId, String, u64),
-    /// To an actor of who reads it.
+    /// An actor on the receiving node.
     ReceiverHosted(ExportId),
 }
 
@@ -34,8 +45,8 @@ impl From<&WireRef> for Descriptor {
     }
 }
 
-/// An actor, by which it is here, and what its messages are made of: one that takes several
-/// versions is written to as several.
+/// The local identity of an actor and the fingerprint of a message type. An actor that accepts
+/// several message versions is exported once per version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::remote) struct TypedActorId(
     pub(in crate::remote) WatcherId,
@@ -59,18 +70,18 @@ impl Association {
             imports.insert(TypedActorId(self.watcher_id(id), fingerprint), &actor);
             actor
         };
-        // It may have ended since it was written.
+        // The actor may have terminated since the peer encoded the reference.
         self.send(Packet::new(Header::Watch(export_id), Bytes::new()));
         actor
     }
 
-    /// A reference to an actor of the other node was dropped.
+    /// Handles the drop of a local reference to an imported actor.
     pub(in crate::remote) fn drop_import_ref(self: &Arc<Self>, actor: &Arc<Import>) {
         self.imports.lock().drop_ref(actor);
         self.release_import(actor.export_id);
     }
 
-    /// Gives an actor back to which there is no reference any more.
+    /// Sends `Release` to the peer if the import has no local references left.
     fn release_import(self: &Arc<Self>, export_id: ExportId) {
         let released = self.imports.lock().take_release_counts(&export_id);
         if let Some(counts) = released {
@@ -81,23 +92,24 @@ impl Association {
         }
     }
 
-    /// The other side may have no reference to an actor any more, and none on its way. Then it can
-    /// forget it, once all that it has sent there is handled: until then it counts that as lost if
-    /// this node is, and the places there are taken.
+    /// Removes an export if the peer has no reference to it and none is in flight.
+    ///
+    /// Removal is deferred until all the peer's messages to the actor are handled. Until then the
+    /// peer needs its import to track credit and to count those messages if this node is lost.
     pub(in crate::remote) fn release_export(self: &Arc<Self>, export_id: ExportId) {
         if self.exports.lock().is_unreferenced(&export_id) && !self.try_remove_export(export_id) {
             self.exports.lock().released_mut().insert(export_id);
         }
     }
 
-    /// Looks again at who had messages that were not handled.
+    /// Retries the removal of released exports that had unhandled messages.
     pub(in crate::remote) fn sweep_released_exports(self: &Arc<Self>) {
         let mut released = std::mem::take(self.exports.lock().released_mut());
         released.retain(|export_id| !self.try_remove_export(*export_id));
         self.exports.lock().released_mut().append(&mut released);
     }
 
-    /// Ends a loan of which no reference is left; false if some messages are not handled.
+    /// Removes an export if it is unreferenced. Returns `false` if it has unhandled messages.
     fn try_remove_export(self: &Arc<Self>, export_id: ExportId) -> bool {
         let queue = self.exports.lock().queue(&export_id);
         if queue.is_some_and(|queue| !queue.report_progress()) {
@@ -112,7 +124,7 @@ impl Association {
         true
     }
 
-    /// A message leaves with what is in it.
+    /// Marks the replies among the `descriptors` of an outgoing message as sent.
     pub(in crate::remote) fn mark_replies_sent<'a>(
         &self,
         descriptors: impl IntoIterator<Item = &'a Descriptor>,
@@ -124,8 +136,8 @@ impl Association {
         }
     }
 
-    /// What was written into a message that nobody reads there: it stays here, or it was lost on
-    /// its way, which is then the `error` of who waits for an answer.
+    /// Undoes the effects of encoding a message that the peer will never decode, because it was not
+    /// sent or was lost. Its pending asks fail with `error`, if one is given.
     pub(in crate::remote) fn rollback_descriptors<'a>(
         self: &Arc<Self>,
         descriptors: impl IntoIterator<Item = &'a Descriptor>,
@@ -151,8 +163,8 @@ impl Association {
         }
     }
 
-    /// Has the other side undo what it has written into a message that was not read to its end. Who
-    /// waits there for an answer is told the error.
+    /// Asks the peer to roll back the `descriptors` of a message that was not fully decoded. The
+    /// affected asks on the peer fail with `error`.
     pub(in crate::remote) fn reject_descriptors(
         self: &Arc<Self>,
         descriptors: &[Descriptor],

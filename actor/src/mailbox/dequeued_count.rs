@@ -1,45 +1,50 @@
-//! The messages in the hands of an actor's task, so that they can be counted without it.
+//! Counts the messages held by an actor's task, so that they can be accounted for if it is stuck.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// How many messages the task has taken or stashed and not begun, whose burial nobody has claimed.
+/// The number of messages that the actor's task has dequeued or stashed, and that have been neither
+/// started nor claimed.
 ///
-/// Each message in it is one to claim, and who has claimed it counts it as a dead letter: the task
-/// that buries it, or who gives the actor up while the task is stuck. So each is counted once also
-/// when the task goes on just then.
+/// A message must be claimed before it is counted as a dead letter, either by the task when it
+/// drops the message or by the thread that abandons a stuck actor. Each message is therefore
+/// counted exactly once, even if the task resumes while the actor is being abandoned.
 #[derive(Debug, Default)]
 pub(crate) struct DequeuedCount(AtomicU32);
 
 impl DequeuedCount {
-    /// Messages were taken from the mailbox. Only the task calls this, and `begin`, and not once it
-    /// sees that it is killed; others claim a whole grace after that, so neither need be one atomic
-    /// step.
+    /// Adds messages that were taken from the mailbox.
+    ///
+    /// Only the actor's task calls this and `record_started`, and it stops doing so once it sees
+    /// that it has been killed. Other threads claim messages only a full grace period later, so
+    /// neither method needs an atomic read-modify-write.
     #[inline]
     pub(crate) fn record_dequeued(&self, messages: usize) {
         let count = self.0.load(Ordering::Relaxed);
-        // No message is smaller than a byte: so many would not fit into memory.
+        // The cast does not truncate in practice: that many messages would not fit in memory.
         self.0.store(count + messages as u32, Ordering::Relaxed);
     }
 
-    /// A message is begun, by an actor that is known to be at work: who sees this sees that too.
+    /// Subtracts a message whose handler is starting. The actor is already marked as active, and
+    /// the release store makes that visible to any thread that sees the new count.
     #[inline]
     pub(crate) fn record_started(&self) {
         let count = self.0.load(Ordering::Relaxed);
-        // A task held up here for the whole grace would find it claimed.
+        // Saturating, because a task stalled here for a whole grace period would find the message
+        // already claimed.
         self.0.store(count.saturating_sub(1), Ordering::Release);
     }
 
-    /// Messages are added, perhaps by a handler that goes on after its actor was given up.
+    /// Adds messages atomically. A handler may call this after its actor has been abandoned.
     pub(crate) fn add(&self, messages: usize) {
         self.0.fetch_add(messages as u32, Ordering::Relaxed);
     }
 
-    /// How many there are.
+    /// Returns the current count.
     pub(crate) fn get(&self) -> usize {
         self.0.load(Ordering::Acquire) as usize
     }
 
-    /// Claims one message; false when all have been claimed.
+    /// Claims one message for counting as a dead letter. Returns `false` if none is unclaimed.
     pub(crate) fn claim(&self) -> bool {
         let claim = |count: u32| count.checked_sub(1);
         let claimed = self
@@ -48,7 +53,7 @@ impl DequeuedCount {
         claimed.is_ok()
     }
 
-    /// Claims all messages, and says how many.
+    /// Claims all remaining messages for counting as dead letters, and returns their number.
     pub(crate) fn claim_all(&self) -> usize {
         self.0.swap(0, Ordering::Relaxed) as usize
     }

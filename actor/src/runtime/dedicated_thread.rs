@@ -1,8 +1,8 @@
-//! The task of a blocking actor, on a thread of its own.
+//! Runs the task of a blocking actor on a dedicated thread.
 //!
-//! The thread is inside the runtime's context, so that hooks can use its clock and spawn tasks, but
-//! not one of its workers and not in its `block_on`: what blocks on a runtime itself (the blocking
-//! verbs, clients that hide one) works in the hooks.
+//! The thread enters the runtime's context, so hooks can use its clock and spawn tasks. It is not a
+//! worker thread and does not run inside the runtime's `block_on`, so hooks can call code that
+//! itself blocks on a runtime, such as `blocking_ask` or a synchronous client that embeds one.
 
 use std::future::Future;
 use std::io;
@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 
 use crate::tree::AnyCell;
 
-/// Runs the task of `resident` on a new thread, which bears the actor's name.
+/// Runs `task` on a new thread that is named after the actor in `cell`.
 pub(super) fn run_on_thread(
     runtime: &Handle,
     cell: Arc<dyn AnyCell>,
@@ -34,19 +34,19 @@ pub(super) fn run_on_thread(
     })?;
     let guard = KillOnDrop(Some(cell));
     runtime.spawn(async move {
-        // An error, as nothing is sent: the thread has ended.
+        // Nothing is ever sent, so this returns an error when the thread exits.
         drop(exit_rx.await);
         guard.disarm();
     });
     Ok(())
 }
 
-/// Kills an actor that would outlive the runtime, and with it the clock of all time-outs: held by a
-/// task of the runtime, as other actors are.
+/// A guard that kills a blocking actor when the runtime shuts down. It is held by a task of that
+/// runtime. Otherwise the actor would outlive the clock that drives its timeouts.
 struct KillOnDrop(Option<Arc<dyn AnyCell>>);
 
 impl KillOnDrop {
-    /// The actor has ended.
+    /// Drops the guard without killing the actor, which has already terminated.
     fn disarm(mut self) {
         self.0 = None;
     }
@@ -60,7 +60,7 @@ impl Drop for KillOnDrop {
     }
 }
 
-/// Polls a task on this thread until it is done.
+/// Polls `task` to completion on the current thread.
 fn block_on(task: impl Future<Output = ()>) {
     let thread_waker = Arc::new(ThreadWaker {
         thread: thread::current(),
@@ -79,8 +79,8 @@ fn block_on(task: impl Future<Output = ()>) {
     }
 }
 
-/// Wakes the thread. The flag stands for the wake-up, not the thread's token, which hooks that park
-/// the thread themselves take away.
+/// A waker that unparks a thread. The wakeup is recorded in `notified`, because a hook that parks
+/// the thread itself would consume the park token.
 struct ThreadWaker {
     thread: Thread,
     notified: AtomicBool,

@@ -1,4 +1,4 @@
-//! The protocol of the directory, through which peers look up and spawn actors.
+//! The messages of the directory, the actor through which peers look up and spawn a node's actors.
 
 use std::sync::Arc;
 
@@ -9,19 +9,19 @@ use super::remote_message::{RemoteMessage, TypeName};
 use super::versions::Versions;
 use crate::refs::{ActorRef, Reply};
 use crate::remote::association::Association;
-use crate::remote::association::references::WireRef;
-use crate::remote::association::scope::{self, Message};
+use crate::remote::association::codec_scope::{self, Message};
+use crate::remote::association::ref_counting::WireRef;
 use crate::remote::connection::Channel;
 
-/// What is asked of a directory. `R` is a reference, as who asks or who answers knows it: both
-/// write the same.
+/// A request to a node's directory. `R` is the reference type: `ActorRef` for the caller and
+/// [`PublishedActor`] for the directory. Both have the same wire form.
 #[derive(Serialize, Deserialize)]
 #[serde(bound = "R: Message")]
 pub(in crate::remote) enum DirectoryMsg<R> {
     Lookup {
         name: String,
         type_name: TypeName,
-        /// Over which connection it is asked.
+        /// The channel on which the request is sent.
         channel: Channel,
         reply: Reply<Result<R, LookupFailure>>,
     },
@@ -32,31 +32,31 @@ pub(in crate::remote) enum DirectoryMsg<R> {
         trusted: Trusted,
         reply: Reply<Result<R, SpawnFailure>>,
     },
-    /// Answered with `false` if the node is shutting down.
+    /// A liveness probe, answered with `true` unless the node is shutting down.
     IsRunning(Reply<bool>),
 }
 
-/// Why an actor was not found.
+/// The reason why a lookup failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::remote) enum LookupFailure {
     NotPublished,
-    /// It takes other messages: those that it is made for, and then those that it takes too.
+    /// The actor does not accept the requested type. Lists its own type, then its other versions.
     TypeMismatch(Vec<TypeName>),
-    /// It is published for the other connection.
+    /// The actor is published on the control channel, but the request came on the main channel.
     ControlChannelOnly,
 }
 
-/// An actor under a name, whatever its messages are.
+/// A published actor, with its message type erased.
 #[derive(Clone)]
 pub(in crate::remote) struct PublishedActor {
     pub(in crate::remote) type_name: TypeName,
     pub(in crate::remote) channel: Channel,
     export: Arc<ExportFn>,
-    /// The same actor for messages of other versions.
+    /// Adapters to the same actor for the other message versions that it accepts.
     pub(in crate::remote) other_versions: Arc<[Self]>,
 }
 
-/// Makes the actor known to the node at the other end of a line.
+/// A function that exports the actor to an association's peer.
 type ExportFn = dyn Fn(&Arc<Association>) -> Result<WireRef, &'static str> + Send + Sync;
 
 impl PublishedActor {
@@ -74,17 +74,17 @@ impl PublishedActor {
 
 impl Serialize for PublishedActor {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        scope::serialize_ref(serializer, |association| (self.export)(association))
+        codec_scope::serialize_ref(serializer, |association| (self.export)(association))
     }
 }
 
 impl<'de> Deserialize<'de> for PublishedActor {
     fn deserialize<D: Deserializer<'de>>(_: D) -> Result<Self, D::Error> {
-        Err(D::Error::custom("a directory is asked, and asks nobody"))
+        Err(D::Error::custom("a published actor cannot be deserialized"))
     }
 }
 
-/// Why no actor was started.
+/// The reason why a remote spawn failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::remote) enum SpawnFailure {
     Untrusted,
@@ -92,7 +92,8 @@ pub(in crate::remote) enum SpawnFailure {
     Failed(String),
 }
 
-/// Whether who asks may have actors started here. It is not written: who reads a question knows it.
+/// Whether the requesting peer may spawn actors. The value is not transmitted: the receiver fills
+/// it in from its own trust policy.
 #[derive(Default)]
 pub(in crate::remote) struct Trusted(pub(in crate::remote) bool);
 
@@ -105,7 +106,7 @@ impl Serialize for Trusted {
 impl<'de> Deserialize<'de> for Trusted {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         <()>::deserialize(deserializer)?;
-        let is_trusted = scope::with_current(|scope| scope.association.config.is_trusted);
+        let is_trusted = codec_scope::with_current(|scope| scope.association.config.is_trusted);
         Ok(Self(is_trusted.unwrap_or_default()))
     }
 }

@@ -1,20 +1,20 @@
-//! [`Trace`]: the span in which a message was sent, as it is known beyond its node.
+//! [`TraceParent`]: the sender's span, in a form that can be propagated between nodes.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A span as [W3C Trace Context](https://www.w3.org/TR/trace-context/) names it.
+/// A span identifier in the format of [W3C Trace Context](https://www.w3.org/TR/trace-context/).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct TraceParent {
-    /// Of the trace, the higher half first.
+    /// The 128-bit trace ID, most significant half first.
     trace_id: [u64; 2],
     span_id: u64,
     flags: u8,
 }
 
 impl TraceParent {
-    /// From what the header `traceparent` is.
+    /// Parses the value of a `traceparent` header.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let parts: Vec<_> = text.split('-').collect();
         let ["00", trace_id, span_id, flags] = parts[..] else {

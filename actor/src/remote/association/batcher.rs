@@ -1,41 +1,47 @@
-//! [`Outbox`]: what is written to one actor until the link takes it.
+//! [`MessageBatcher`]: batches the outgoing messages for one remote actor.
+//!
+//! # Design
+//!
+//! A packet passes through four queues, is retained until it is acknowledged, and has a header of
+//! about 20 bytes. A sender therefore appends its message to the batch that the link has not yet
+//! taken. Nothing waits for a batch to fill, so batching adds no latency.
 
 use std::collections::VecDeque;
 
 use crate::remote::flow_control::{CreditState, MAX_SMALL_PAYLOAD_SIZE, MAX_WINDOW, SendWindow};
 use crate::remote::wire::{BatchEntry, Descriptor};
 
-/// What is written to one actor until the link takes it. All that is written meanwhile leaves in
-/// one parcel, whose way to the other node costs more than a short message does.
+/// The messages for one remote actor that the link has not yet picked up. They are batched because
+/// the overhead of a packet exceeds the cost of a small message.
 #[derive(Default)]
-pub(super) struct SendBuffer {
-    /// Those that take no more messages.
+pub(super) struct MessageBatcher {
+    /// Batches that accept no more messages, oldest first.
     sealed: VecDeque<Batch>,
-    /// The one behind them.
+    /// The newest batch, to which messages are appended.
     current: Option<Batch>,
 }
 
-/// Messages that leave together.
+/// Messages that are sent in one packet.
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) body: Vec<u8>,
     pub(super) message_count: u16,
-    /// What is in them.
+    /// The references and replies in the messages.
     pub(super) descriptors: Vec<Descriptor>,
     pub(super) credit_state: CreditState,
-    /// Whether one of them outlasts a connection, and with it the others.
+    /// Whether any message is reliable. If so, the whole batch is retransmitted after a reconnect.
     pub(super) is_reliable: bool,
 }
 
-/// A message that is to leave.
+/// An encoded message to append to a batch.
 pub(in crate::remote) struct OutgoingMessage<'a> {
     pub(in crate::remote) entry: BatchEntry<'a>,
     pub(in crate::remote) descriptors: &'a VecDeque<Descriptor>,
     pub(in crate::remote) is_reliable: bool,
 }
 
-impl SendBuffer {
-    /// Adds a message, in a place that is reserved. True if it begins a bundle.
+impl MessageBatcher {
+    /// Appends `message`, consuming reserved credit. Returns `true` if it starts a new batch.
     pub(super) fn push(&mut self, message: &OutgoingMessage<'_>, window: &mut SendWindow) -> bool {
         let length = message.entry.body.len();
         if self
@@ -56,17 +62,17 @@ impl SendBuffer {
         batch.message_count == 1
     }
 
-    /// The oldest bundle.
+    /// Removes and returns the oldest batch.
     pub(super) fn pop(&mut self) -> Option<Batch> {
         self.sealed.pop_front().or_else(|| self.current.take())
     }
 
-    /// What is added from now on does not leave with what was before.
+    /// Closes the current batch, so that later messages go into a new one.
     pub(super) fn seal(&mut self) {
         self.sealed.extend(self.current.take());
     }
 
-    /// How many messages wait.
+    /// Returns the number of buffered messages.
     pub(super) fn len(&self) -> u64 {
         let batches = self.sealed.iter().chain(&self.current);
         batches.map(|batch| u64::from(batch.message_count)).sum()
@@ -86,10 +92,10 @@ mod tests {
     use crate::remote::flow_control::{Credit, CreditGrant};
     use crate::remote::wire::measure_batch;
 
-    /// How many messages of these lengths are in each bundle.
+    /// Buffers messages of the given `lengths` and returns the number of messages in each batch.
     fn batch_sizes(lengths: &[usize]) -> Vec<u64> {
-        let (mut buffer, mut window) = (SendBuffer::default(), SendWindow::new());
-        // As only a node grants it that does not keep to the rules.
+        let (mut buffer, mut window) = (MessageBatcher::default(), SendWindow::new());
+        // Only a misbehaving peer would grant this much.
         let limit = Credit {
             messages: u64::MAX,
             bytes: u64::MAX,

@@ -21,7 +21,7 @@ pub fn encode_key<K: Display + FromStr + PartialEq>(key: &K) -> Result<String, C
     }
 }
 
-/// Decodes an entity key that [`encode_key`] wrote.
+/// Decodes an entity key from the output of [`encode_key`].
 ///
 /// # Errors
 ///

@@ -1,8 +1,8 @@
 //! Detects fields that were in the input but are missing from the decoded value.
 //!
-//! Serde ignores unknown fields, so a renamed `Option` would silently read as `None`. The deserializer
-//! marks where that happened, or could have happened unseen. The value is then encoded again, and
-//! both encodings are compared at the marks.
+//! Serde ignores unknown fields, so a renamed `Option` would silently read as `None`. The
+//! deserializer marks each place where a field was ignored or may have been dropped unnoticed. The
+//! value is then encoded again, and both encodings are compared at the marks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,15 +13,15 @@ use super::{Error, SET};
 
 type Result<T = ()> = std::result::Result<T, Error>;
 
-const LOST_FIELD_MESSAGE: &str = "the type does not keep this field; restore it, add `#[serde(alias)]`, or \
-                    migrate from the former type";
+const LOST_FIELD_MESSAGE: &str = "the type does not keep this field; restore it, add \
+    `#[serde(alias)]`, or migrate from the former type";
 
 const NULL: &[u8] = &[0xf6];
 
-/// Bounds the search for the counterpart of an aliased field or of a set element.
+/// The maximum number of candidates to search for an aliased field or a set element.
 const MAX_CANDIDATES: usize = 64;
 
-/// What the deserializer observed, by the address of the item in the input.
+/// Notes on which input items were skipped or buffered during decoding, keyed by item address.
 pub(super) type Marks = BTreeMap<usize, Mark>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub(super) enum Mark {
     Ignored,
     /// A map whose entries serde may have buffered, as it does for `tag`, `untagged` and `flatten`.
     Buffered,
-    /// A struct with marks inside, and the number of its field names.
+    /// A struct that contains skipped or buffered values, and the number of its field names.
     Struct(usize),
 }
 
@@ -56,7 +56,8 @@ impl<'a> Comparison<'a> {
         self.marks.get(&item.as_ptr().addr()).copied()
     }
 
-    /// Fails if `retained` lacks a field of `input`. It is empty if the counterpart is unknown.
+    /// Fails if decoding lost a field: `retained`, the re-encoded value, lacks a field of `input`.
+    /// `retained` is empty if the counterpart of `input` is unknown.
     pub(super) fn check(self, input: &[u8], retained: &[u8]) -> Result {
         let start = input.as_ptr().addr();
         let is_marked = self
@@ -170,7 +171,7 @@ impl<'a> Comparison<'a> {
     }
 }
 
-/// Returns the values of `added` that the input does not have under a former name.
+/// Returns the values of the `added` fields that are defaults, not renamed fields of the input.
 fn defaults<'a>(old: &Entries<'_>, new: &Entries<'_>, added: &[&'a [u8]]) -> Vec<&'a [u8]> {
     if added.is_empty() {
         return Vec::new();

@@ -1,18 +1,18 @@
-//! [`MakeMessage`]: what makes the messages of an ask, and for how many attempts.
+//! [`MakeMessage`]: builds the message for each attempt of a guarded ask.
 
 use std::fmt;
 
 use crate::refs::Reply;
 
-/// Makes the message of each attempt of a guarded ask: a closure that can do so once, one that can
-/// again and again, or the arguments of a generated call.
+/// Builds the message for each attempt of a guarded ask.
 ///
-/// Nobody else can implement it.
+/// Implemented for wrappers of an `FnOnce` closure, an `FnMut` closure, and the arguments of a
+/// generated call method. This trait is sealed.
 pub trait MakeMessage<M, R>: sealed::Sealed {
-    /// The next message; `None` once what it takes is spent.
+    /// Builds the next message, or returns `None` if its inputs have been consumed.
     fn make(&mut self, reply: Reply<R>) -> Option<M>;
 
-    /// Whether there is a next one.
+    /// Returns whether another message can be built.
     fn has_more(&self) -> bool;
 }
 
@@ -20,7 +20,7 @@ mod sealed {
     pub trait Sealed {}
 }
 
-/// A closure that makes one message.
+/// A closure that builds a single message.
 pub struct Once<F>(pub(super) Option<F>);
 
 impl<F> sealed::Sealed for Once<F> {}
@@ -35,7 +35,7 @@ impl<M, R, F: FnOnce(Reply<R>) -> M> MakeMessage<M, R> for Once<F> {
     }
 }
 
-/// A closure that makes any number.
+/// A closure that can build any number of messages.
 pub struct Repeatable<F>(pub(super) F);
 
 impl<F> sealed::Sealed for Repeatable<F> {}
@@ -50,7 +50,8 @@ impl<M, R, F: FnMut(Reply<R>) -> M> MakeMessage<M, R> for Repeatable<F> {
     }
 }
 
-/// The arguments of a generated call: spent by the first message, unless it is idempotent.
+/// The arguments of a generated call method. The first message consumes them, unless the method is
+/// idempotent.
 pub struct Arguments<A, M, R> {
     pub(super) arguments: Option<A>,
     pub(super) make_message: fn(&mut Option<A>, Reply<R>) -> Option<M>,

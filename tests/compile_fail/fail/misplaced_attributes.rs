@@ -1,4 +1,4 @@
-//! `#[actor]` goes on an inherent block, the others on methods in it.
+//! `#[actor]` requires an inherent `impl` block, and the other attributes a method inside one.
 
 #![allow(unused)]
 

@@ -1,7 +1,7 @@
-//! A value that changes, and those who wait for that.
+//! A watch channel with a deterministic wakeup order.
 //!
-//! As tokio's `watch`, which wakes them in an order that it draws by itself, so that no seed gives
-//! it again. Here it is the order in which they began to wait.
+//! tokio's `watch` wakes receivers in a random order that a seed cannot reproduce. This channel
+//! wakes them in the order they started waiting.
 
 use std::sync::Arc;
 
@@ -9,13 +9,13 @@ use tokio::sync::Notify;
 
 use crate::sync::Mutex;
 
-/// Changes the value. When it is dropped, no further change is waited for.
+/// The sending half of a watch channel. Dropping it closes the channel.
 pub(crate) struct Sender<T>(Arc<Shared<T>>);
 
-/// Sees the last value.
+/// The receiving half of a watch channel, which observes the latest value.
 pub(crate) struct Receiver<T> {
     shared: Arc<Shared<T>>,
-    /// The version of the last value that it has seen.
+    /// The version of the last value marked as seen.
     seen_version: u64,
 }
 
@@ -26,12 +26,12 @@ struct Shared<T> {
 
 struct State<T> {
     value: T,
-    /// How often it has changed.
+    /// The number of times the value has been replaced.
     version: u64,
     is_closed: bool,
 }
 
-/// There is nobody any more who would change it.
+/// The error returned when the sender has been dropped.
 #[derive(Debug)]
 pub(crate) struct Closed;
 
@@ -54,7 +54,7 @@ impl<T: Clone> Sender<T> {
         self.0.state.lock().value.clone()
     }
 
-    /// Sets it, and hands out the one before.
+    /// Stores `value`, notifies the receivers, and returns the previous value.
     pub(crate) fn replace(&self, value: T) -> T {
         let previous = {
             let mut state = self.0.state.lock();
@@ -65,7 +65,7 @@ impl<T: Clone> Sender<T> {
         previous
     }
 
-    /// Someone who has seen the value of now.
+    /// Creates a receiver that has already seen the current value.
     pub(crate) fn subscribe(&self) -> Receiver<T> {
         Receiver {
             seen_version: self.0.state.lock().version,
@@ -86,27 +86,27 @@ impl<T: Clone> Receiver<T> {
         self.shared.state.lock().value.clone()
     }
 
-    /// The value, for which it waits no more.
+    /// Returns the current value and marks it as seen, so that `changed` waits for a newer one.
     pub(crate) fn get_and_mark_seen(&mut self) -> T {
         let state = self.shared.state.lock();
         self.seen_version = state.version;
         state.value.clone()
     }
 
-    /// Waits for a value that it has not seen. Dropped, it has missed nothing.
+    /// Waits for a value that this receiver has not seen. Cancel safe.
     pub(crate) async fn changed(&mut self) -> Result<(), Closed> {
         let seen_version = self.seen_version;
         self.wait_until(|state| state.version != seen_version).await
     }
 
-    /// Waits for such a value.
+    /// Waits until the value satisfies `predicate`.
     pub(crate) async fn wait_for(&mut self, predicate: impl Fn(&T) -> bool) -> Result<(), Closed> {
         self.wait_until(|state| predicate(&state.value)).await
     }
 
     async fn wait_until(&mut self, predicate: impl Fn(&State<T>) -> bool) -> Result<(), Closed> {
         loop {
-            // Made before the look, so that no change slips between.
+            // Register before checking the predicate, to avoid a lost wakeup.
             let changed = self.shared.changed.notified();
             {
                 let state = self.shared.state.lock();
@@ -154,7 +154,7 @@ mod tests {
         assert_eq!(sender.replace(2), 1);
         drop(sender);
         for task in waiters {
-            task.await.expect("no panic");
+            task.await.expect("receiver tasks do not panic");
         }
         let expected: Vec<_> = (0..32).map(|index| (index, 2)).collect();
         assert_eq!(*woken.lock(), expected);

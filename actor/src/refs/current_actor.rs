@@ -1,7 +1,7 @@
-//! Which actor runs on this thread, for the time of one poll.
+//! Tracks which actor the current thread is polling.
 //!
-//! It is how a handler that fills its own mailbox is told so, and how `inspect()` knows who waits
-//! for whom. Set around each poll and taken back after it, so nothing outlives the poll.
+//! This detects a handler that sends to its own full mailbox, and lets `inspect()` show which actor
+//! is waiting for which. The thread-local is set before each poll and restored after it.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -12,9 +12,9 @@ thread_local! {
     static CURRENT: Cell<Option<Arc<dyn AnyActor>>> = const { Cell::new(None) };
 }
 
-/// Runs `poll` as `subject`, which is handed back afterwards, also when it panics.
+/// Runs `poll` with `actor` as the current actor. Restores `actor` afterward, even on a panic.
 pub(crate) fn enter<T>(actor: &mut Option<Arc<dyn AnyActor>>, poll: impl FnOnce() -> T) -> T {
-    /// Swaps the two, once to enter and once to leave.
+    /// A guard that swaps its value with `CURRENT` on entry and again on drop.
     struct Entered<'a>(&'a mut Option<Arc<dyn AnyActor>>);
 
     impl Entered<'_> {
@@ -43,13 +43,13 @@ fn with_current<T>(f: impl FnOnce(Option<&Arc<dyn AnyActor>>) -> T) -> T {
     })
 }
 
-/// The actor that runs here, if one does.
+/// Returns the current actor, if any.
 pub(crate) fn get() -> Option<Arc<dyn AnyActor>> {
     with_current(|actor| actor.cloned())
 }
 
-/// Whether the actor that runs here is the one behind `other`. Ids are a system's own, and actors
-/// of several systems may send to each other.
+/// Returns whether `other` refers to the current actor. Also compares the systems, because ids are
+/// unique only within a system and actors can send across systems.
 pub(crate) fn is(other: &dyn AnyActor) -> bool {
     with_current(|actor| {
         actor.is_some_and(|actor| {
@@ -58,10 +58,11 @@ pub(crate) fn is(other: &dyn AnyActor) -> bool {
     })
 }
 
-/// Shows in `inspect()` that the actor that runs here waits, until dropped.
+/// A guard that marks the current actor as waiting in `inspect()` until it is dropped.
 pub(crate) struct WaitGuard {
     waiter: Arc<dyn AnyActor>,
-    /// Where the one lies for whom it waits, and whom the waiter holds meanwhile.
+    /// The address of the awaited actor. It stays unique because `waiter` holds a reference to that
+    /// actor.
     target_address: usize,
 }
 

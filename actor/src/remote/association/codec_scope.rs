@@ -1,7 +1,8 @@
-//! [`Scope`]: what a message finds while it is written or read, such as the line that it goes over.
+//! [`CodecScope`]: the context in which one message is encoded or decoded.
 //!
-//! References and replies mean something only to the two ends of a line. serde hands a value
-//! nothing but its writer, so the line is in a thread-local while one message is written.
+//! Actor references and replies are meaningful only within one association. Serde cannot pass
+//! context to `Serialize` and `Deserialize` implementations, so the association is stored in a
+//! thread-local while a message is encoded or decoded.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -16,7 +17,7 @@ use serde::ser::Error as _;
 use serde::{Serialize, Serializer};
 
 use super::Association;
-use super::references::WireRef;
+use super::ref_counting::WireRef;
 use crate::codec::{self, CodecError};
 use crate::failure::catch_panic;
 use crate::mailbox::{Attachment, TraceParent};
@@ -28,15 +29,16 @@ thread_local! {
     static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-/// A buffer of at most so many bytes is used again: to copy a message out of it takes less than
-/// another one.
+/// The largest encode buffer that is reused, in bytes. Up to this size, copying the message out is
+/// cheaper than allocating a new buffer.
 const MAX_REUSED_BUFFER_SIZE: usize = 4_096;
 
-/// Bounds the search for references that are read out of order.
+/// The limit on the search through a message's descriptor list for a reference or reply that is
+/// decoded in a different order than it was encoded.
 const MAX_REORDERED: usize = 256;
 
-/// What can go to another node: anything that serde can write and read, references and replies
-/// among it.
+/// A value that can be sent to another node: any serde type, which may contain actor references and
+/// replies.
 pub(in crate::remote) trait Message:
     Serialize + DeserializeOwned + Send + 'static
 {
@@ -44,7 +46,7 @@ pub(in crate::remote) trait Message:
 
 impl<T: Serialize + DeserializeOwned + Send + 'static> Message for T {}
 
-/// The bytes of a message or an answer, as the thread has written them.
+/// An encoded message or reply. Dropping it returns a small buffer to the thread for reuse.
 pub(in crate::remote) struct EncodedBody(Vec<u8>);
 
 impl Deref for EncodedBody {
@@ -72,36 +74,37 @@ impl Drop for EncodedBody {
     }
 }
 
-/// One message on its way to bytes, or back.
+/// The state of encoding or decoding one message.
 pub(in crate::remote) struct CodecScope {
     pub(in crate::remote) association: Arc<Association>,
-    /// Written: what is in it, in order. Read: what of that was not found yet.
+    /// When encoding, the descriptors emitted so far, in order. When decoding, those not yet
+    /// claimed.
     pub(in crate::remote) descriptors: VecDeque<Descriptor>,
-    /// Read: what was left out.
+    /// When decoding, the descriptors that the decoder passed over or rejected.
     pub(in crate::remote) skipped: Vec<Descriptor>,
-    /// The number of the reply that its sender waits for.
+    /// The ID of the reply that the sender awaits, if the message is an ask.
     pub(in crate::remote) ask_reply_id: Option<u64>,
-    /// Read: how often its node had been lost when it came.
+    /// When decoding, the number of times the peer had been lost when the message arrived.
     pub(in crate::remote) loss_count: u64,
-    /// Read: in which span it was sent.
+    /// When decoding, the trace context in which the message was sent.
     pub(in crate::remote) trace: Option<TraceParent>,
-    /// What travels beside an ask; read, it is found with the reply.
+    /// The attachment of an ask. When decoding, it is set once the ask's reply is decoded.
     pub(in crate::remote) attachment: Option<Arc<dyn Attachment>>,
-    /// Whether the message is being read. The codec then serializes it only to inspect it.
+    /// Whether the message is being decoded. The codec then serializes it only to inspect it.
     is_reading: bool,
 }
 
-/// What anybody else is told who writes a reference: a log, a file.
+/// The error for serializing a reference or reply elsewhere, such as to a log or a file.
 const OUTSIDE_SCOPE: &str =
-    "a reference or a reply can only be written into a message to another node";
+    "an actor reference or reply can only be serialized in a message to another node";
 
-/// What a message is refused for that was not written by this codec.
+/// The error for a malformed message whose descriptor list does not match its contents.
 pub(in crate::remote) const UNLISTED_DESCRIPTOR: &str =
-    "it is not among what the message says to hold";
+    "the message contains a reference or reply that is missing from its descriptor list";
 
 impl CodecScope {
-    /// In a box: each message moves it into the thread-local and out again, and to copy what was
-    /// just written takes longer than to allocate it.
+    /// Creates a scope. It is boxed because it moves into and out of the thread-local for each
+    /// message, and copying the freshly written struct is slower than allocating it.
     pub(in crate::remote) fn new(association: &Arc<Association>) -> Box<Self> {
         Box::new(Self {
             association: Arc::clone(association),
@@ -115,8 +118,8 @@ impl CodecScope {
         })
     }
 
-    /// Writes a message or an answer, after a list of what is in it; unless that is longer than it
-    /// may be.
+    /// Encodes a message or reply, preceded by its descriptor list. Fails if the result exceeds the
+    /// channel's size limit.
     pub(in crate::remote) fn encode<M: Serialize>(
         self: Box<Self>,
         message: &M,
@@ -130,10 +133,10 @@ impl CodecScope {
     ) -> (Result<EncodedBody, CodecError>, Box<Self>) {
         let mut body = EncodedBody(BUFFER.take());
         body.0.clear();
-        // Most messages hold nothing, so theirs is the empty list.
+        // Start with an empty descriptor list, which is correct for most messages.
         body.0.push(0);
         let write = || encode(&mut body.0);
-        // How a message is written can be the user's code.
+        // `Serialize` implementations are user code and may panic.
         let (encoded, scope) = self.enter(|| catch_panic(write));
         let encoded = encoded.map_err(codec_error).flatten();
         let body = encoded.and_then(|()| {
@@ -145,7 +148,7 @@ impl CodecScope {
             }
             match body.len() as u64 > scope.association.config.max_message_size() {
                 true => Err(codec_error(format_args!(
-                    "the message has {} bytes, but the limit is {}",
+                    "the encoded message is {} bytes, which exceeds the limit of {} bytes",
                     body.len(),
                     scope.association.config.max_message_size()
                 ))),
@@ -155,8 +158,8 @@ impl CodecScope {
         (body, scope)
     }
 
-    /// Reads what was written so. What is in it and was not found, since it can't be read or is not
-    /// read to its end, is given back.
+    /// Decodes a body produced by [`encode`](Self::encode). The peer is asked to roll back any
+    /// descriptors left unclaimed because decoding failed or skipped them.
     pub(in crate::remote) fn decode<M: Serialize + DeserializeOwned>(
         self: Box<Self>,
         body: &[u8],
@@ -169,7 +172,7 @@ impl CodecScope {
         (decoded.and(message), scope)
     }
 
-    /// The part of [`read`](Self::read) that does not depend on the message type.
+    /// Runs the part of [`decode`](Self::decode) that does not depend on the message type.
     pub(in crate::remote) fn decode_with(
         mut self: Box<Self>,
         body: &[u8],
@@ -193,7 +196,7 @@ impl CodecScope {
         (decoded, scope)
     }
 
-    /// Reads the list of what is in a message, and gives the bytes after it.
+    /// Decodes the descriptor list and returns the remaining bytes.
     #[inline]
     fn decode_descriptors<'a>(&mut self, body: &'a [u8]) -> Result<&'a [u8], CodecError> {
         if let [0, message @ ..] = body {
@@ -208,8 +211,8 @@ impl CodecScope {
         Ok(message)
     }
 
-    /// Whether the message was to hold that, as all that is read from one: in the order in which it
-    /// was written. What is left out is not read.
+    /// Claims `descriptor` from the message's list, and returns `false` if it is not listed.
+    /// Descriptors are expected in encoding order; those passed over move to `skipped`.
     pub(in crate::remote) fn claim_descriptor(&mut self, descriptor: Descriptor) -> bool {
         // Serde reads flattened fields last, so a reference may have been passed over.
         let mut skipped = self.skipped.iter().enumerate().rev().take(MAX_REORDERED);
@@ -228,7 +231,7 @@ impl CodecScope {
         false
     }
 
-    /// Runs `code` in this scope, which is over afterwards, also when it panics.
+    /// Runs `f` with this scope as the current one. Restores the outer scope, even if `f` panics.
     fn enter<T>(self: Box<Self>, f: impl FnOnce() -> T) -> (T, Box<Self>) {
         struct RestoreGuard(Option<Box<CodecScope>>);
 
@@ -240,21 +243,20 @@ impl CodecScope {
 
         let guard = RestoreGuard(SCOPE.replace(Some(self)));
         let result = f();
-        let scope = SCOPE
-            .take()
-            .expect("each scope puts back the one outside of it");
+        let scope = SCOPE.take().expect("nested scopes restore the outer scope");
         drop(guard);
         (result, scope)
     }
 }
 
-/// What is in a message that is not read.
+/// Returns the descriptors of an encoded message, which list its actor references and replies,
+/// without decoding the message itself.
 pub(in crate::remote) fn peek_descriptors(body: &[u8]) -> Vec<Descriptor> {
     let descriptors = postcard::take_from_bytes(body).map(|(descriptors, _)| descriptors);
     descriptors.unwrap_or_default()
 }
 
-/// Writes a reference into the message that is written.
+/// Serializes an actor reference and adds its descriptor to the message being encoded.
 pub(in crate::remote) fn serialize_ref<S: Serializer>(
     serializer: S,
     encode_ref: impl Fn(&Arc<Association>) -> Result<WireRef, &'static str>,
@@ -268,7 +270,8 @@ pub(in crate::remote) fn serialize_ref<S: Serializer>(
     })
 }
 
-/// Serializes the result of `export`. It is not called when the codec only inspects a message.
+/// Serializes the result of `export`, a closure with side effects such as exporting an actor. The
+/// closure is not called when the codec only inspects a message.
 pub(in crate::remote) fn with_side_effects<S: Serializer, T: Serialize>(
     serializer: S,
     export: impl Fn() -> Result<T, &'static str>,
@@ -288,7 +291,7 @@ pub(in crate::remote) fn with_side_effects<S: Serializer, T: Serialize>(
     serializer.serialize_newtype_struct(codec::OPAQUE, &Deferred(&export))
 }
 
-/// Does something in the scope that this runs in, or says why not.
+/// Calls `f` with the current scope, or returns an error if there is none.
 pub(in crate::remote) fn try_with_current<T>(
     f: impl FnOnce(&mut CodecScope) -> Result<T, &'static str>,
 ) -> Result<T, &'static str> {
@@ -299,8 +302,9 @@ fn codec_error(cause: impl Display) -> CodecError {
     CodecError::new(cause.to_string())
 }
 
-/// Takes back the reply of the message being read, which the decoder has dropped. Its sender is then
-/// told that the message was refused, not that its outcome is unknown. Returns `false` for any other.
+/// Reclaims the ask reply of the message being decoded after the decoder has dropped it. The sender
+/// then learns that the message was refused, instead of getting an unknown outcome. Returns `false`
+/// for any other reply.
 pub(in crate::remote) fn reclaim_reply(association: &Arc<Association>, reply_id: u64) -> bool {
     let reclaimed = SCOPE.try_with(|scope| match scope.try_borrow_mut().as_deref_mut() {
         Ok(Some(scope))
@@ -315,7 +319,7 @@ pub(in crate::remote) fn reclaim_reply(association: &Arc<Association>, reply_id:
     reclaimed.unwrap_or(false)
 }
 
-/// Looks at the scope that this runs in; `None` outside of any.
+/// Calls `f` with the current scope, or returns `None` if there is none.
 pub(in crate::remote) fn with_current<T>(f: impl FnOnce(&mut CodecScope) -> T) -> Option<T> {
     SCOPE.with_borrow_mut(|scope| scope.as_deref_mut().map(f))
 }

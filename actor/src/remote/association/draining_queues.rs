@@ -1,12 +1,12 @@
-//! [`DrainingQueues`]: what a node has sent before it left, and its actors have not taken yet.
+//! [`DrainingQueues`]: messages from a departed peer that still wait for mailbox capacity.
 
 use std::sync::Weak;
 
 use super::Association;
 use super::exports::AnyInboundQueue;
 
-/// What a node has sent before it left, and actors have not taken yet. It waits on by itself; this
-/// is for who has to end that.
+/// The inbound queues that still hold messages from a peer that has left. They drain on their own;
+/// this handle lets the node discard them early.
 pub(in crate::remote) struct DrainingQueues(Vec<Weak<dyn AnyInboundQueue>>);
 
 impl DrainingQueues {
@@ -14,13 +14,13 @@ impl DrainingQueues {
         Self(association.take_draining_queues())
     }
 
-    /// Whether actors have taken all of it.
+    /// Returns `true` once all messages have been delivered to their mailboxes.
     pub(in crate::remote) fn is_drained(&mut self) -> bool {
         self.0.retain(|queue| queue.strong_count() > 0);
         self.0.is_empty()
     }
 
-    /// Drops it, and counts it.
+    /// Drops the remaining messages and records them as dead letters.
     pub(in crate::remote) fn discard(self) {
         let queues = self.0.iter().filter_map(Weak::upgrade);
         queues.for_each(|queue| queue.discard());

@@ -1,21 +1,21 @@
-//! [`Instance`]: which process is behind a node name.
+//! [`Instance`]: identifies the process behind a node name.
 
 use std::fmt;
 use std::net::SocketAddr;
 
 use greenroom_machine::NodeGeneration;
 
-/// One process that runs a node.
+/// The identity of one process that runs a node. It tells apart processes with the same node name.
 #[derive(Clone)]
 pub(in crate::remote) struct Instance {
     pub(in crate::remote) generation: NodeGeneration,
-    /// The address that it listens on. Used only in messages to the operator.
+    /// The address that the process listens on. Used only in messages to the operator.
     pub(in crate::remote) address: String,
 }
 
 impl Instance {
-    /// Parses the `Display` form, and ignores further fields. A wildcard IP address is replaced with
-    /// that of `remote`, the other end of the connection.
+    /// Parses the `Display` form, and ignores further fields. A wildcard IP address is replaced
+    /// with that of `remote`, the other end of the connection.
     pub(super) fn parse(text: &str, remote: &str) -> Option<Self> {
         let mut fields = text.split(' ');
         let generation_number: u64 = fields.next()?.parse().ok()?;
@@ -41,7 +41,7 @@ impl Instance {
         })
     }
 
-    /// Compares start times, breaking ties in the same way on every node.
+    /// Returns `true` if this process started after `other`. Every node breaks ties the same way.
     pub(in crate::remote) fn is_newer_than(&self, other: &Self) -> bool {
         (self.generation.number(), self.generation.nonce())
             > (other.generation.number(), other.generation.nonce())

@@ -1,4 +1,4 @@
-//! [`Peers`]: the other nodes that one knows.
+//! [`PeerTable`]: the peers of a node.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -8,31 +8,31 @@ use tokio::task::AbortHandle;
 
 use super::{Node, Peer};
 use crate::remote::association::Association;
-use crate::remote::association::draining::DrainingQueues;
+use crate::remote::association::draining_queues::DrainingQueues;
 use crate::remote::connection::Channel;
-use crate::remote::link::state::PeerState;
+use crate::remote::link::peer_state::PeerState;
 
-/// The other nodes that one knows, by name.
+/// The peers of a node, by name.
 #[derive(Default)]
 pub(super) struct PeerTable {
     by_name: BTreeMap<NodeName, Peer>,
-    /// What those had sent that have left, where actors have not taken it yet.
+    /// Messages from departed peers that still wait for mailbox capacity.
     draining: BTreeMap<(NodeName, Channel), DrainingQueues>,
-    /// Ends the listening.
+    /// The handle that aborts the accept loop.
     pub(super) listener_task: Option<AbortHandle>,
     pub(super) has_left: bool,
 }
 
 impl PeerTable {
-    /// Those whose links have not ended.
+    /// Removes the peers whose main link has ended and returns the rest.
     pub(super) fn active(&mut self) -> &mut BTreeMap<NodeName, Peer> {
         self.by_name
             .retain(|_, peer| !peer.main.association.is_closed());
         &mut self.by_name
     }
 
-    /// Whether there is room for a node of that name. Where all places are taken, one that is lost
-    /// gives up its own: who had called it calls it no more.
+    /// Returns `true` if the peer `name` is known or can be added. If the table is full, evicts a
+    /// lost peer, which is then no longer redialed.
     pub(super) fn make_room_for(&mut self, name: &NodeName) -> bool {
         let peers = self.active();
         if peers.len() < Node::MAX_PEERS || peers.contains_key(name) {
@@ -44,8 +44,12 @@ impl PeerTable {
             .is_some()
     }
 
-    /// The node of this line has left it. Hands out what is to be given up, after the lock: a
-    /// node that comes and goes can have so much waiting once, and not each time.
+    /// Stores the backlog of a closed association: its received messages that still wait for
+    /// mailbox capacity. Returns the evicted backlogs, which the caller must discard after
+    /// releasing the lock.
+    ///
+    /// Only the latest backlog per peer and channel is kept, so a peer that repeatedly joins and
+    /// leaves cannot accumulate memory.
     pub(super) fn handle_link_closed(&mut self, association: &Association) -> Vec<DrainingQueues> {
         let mut draining = DrainingQueues::take_from(association);
         self.draining.retain(|_, queues| !queues.is_drained());
@@ -63,7 +67,7 @@ impl PeerTable {
         evicted
     }
 
-    /// Takes leave of all.
+    /// Marks the node as having left, and removes and returns all peers.
     pub(super) fn leave(&mut self) -> impl Iterator<Item = Peer> + use<> {
         self.has_left = true;
         mem::take(&mut self.by_name).into_values()

@@ -1,19 +1,20 @@
-//! One typed value for each name: what the receptionist and topics keep for a whole system.
+//! The system-wide map that stores receptionist services and topics by type and name.
 
 use std::any::{Any, TypeId};
 use std::fmt;
 
 use dashmap::DashMap;
 
-/// Values by type and name. For look-up alone: it is never iterated, so its order shows nowhere.
+/// A map keyed by type and name. It is never iterated, so its order cannot affect determinism.
 #[derive(Default)]
 pub(crate) struct ServiceRegistry(DashMap<(TypeId, Box<str>), Box<dyn Any + Send + Sync>>);
 
-/// How many names a system keeps: they are for kinds of things, not for each thing.
+/// The maximum number of topics and service keys. They name categories, not single entities.
 const MAX_ENTRIES: usize = 65_536;
 
 impl ServiceRegistry {
-    /// The value of type `T` under `name`, made if there is none; `None` when there is no room.
+    /// Returns the value of type `T` called `name`, creating it if necessary. Returns `None` if it
+    /// does not exist and the registry is full.
     pub(crate) fn get_or_insert_with<T>(&self, name: &str, create: impl FnOnce() -> T) -> Option<T>
     where
         T: Any + Send + Sync + Clone,
@@ -29,7 +30,7 @@ impl ServiceRegistry {
         entry.downcast_ref::<T>().cloned()
     }
 
-    /// The value of type `T` under `name`, if there is one.
+    /// Returns the value of type `T` called `name`, if it exists.
     pub(crate) fn get<T: Any + Clone>(&self, name: &str) -> Option<T> {
         self.0
             .get(&(TypeId::of::<T>(), Box::from(name)))?
