@@ -1,29 +1,30 @@
-//! [`Verdict`]: what a call came to, in the eyes of the policies around it.
+//! [`Classification`]: how policies interpret the result of a call.
 
 use crate::outcome::Outcome;
 
-/// How the policies around a call count what came of it.
+/// The classification of a call's result, which determines how policies count it and whether they
+/// retry it.
 ///
-/// Without a classifier an `Ok` is a success and an `Err` a failure of unknown effect. A classifier
-/// can say otherwise of both: an HTTP answer of 503 is an `Ok` and a failure, a "not found" is an
-/// `Err` of a service that works.
+/// Without a classifier, `Ok` is a success and `Err` is a failure with an unknown outcome. A
+/// classifier can override both. For example, an HTTP 503 response is an `Ok` but a failure, and
+/// "not found" is an `Err` from a healthy service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[doc(alias = "ShouldHandle")]
 #[doc(alias = "PredicateBuilder")]
 pub enum Classification {
-    /// The service did its work.
+    /// The service handled the call.
     Success,
-    /// It failed, and certainly had no effect: it may be repeated.
+    /// The call failed and definitely had no effect, so it is safe to retry.
     Refused,
-    /// It failed, and may have had its effect.
+    /// The call failed, but may have taken effect.
     Unknown,
-    /// It says nothing about the service: the caller's own mistake, for example. No policy counts
-    /// it, nor repeats it.
+    /// The result is unrelated to the service's health, such as an invalid request. Policies
+    /// neither count nor retry it.
     Ignored,
 }
 
 impl Classification {
-    /// The verdict on a result nobody has classified.
+    /// Returns the default classification: `Success` for `Ok`, and `Unknown` for `Err`.
     pub fn from_result<T, E>(result: &Result<T, E>) -> Self {
         if result.is_ok() {
             Self::Success
@@ -32,14 +33,14 @@ impl Classification {
         }
     }
 
-    /// Whether it counts against the service.
+    /// Returns whether this counts as a failure of the service.
     #[must_use]
     pub const fn is_failure(self) -> bool {
         matches!(self, Self::Refused | Self::Unknown)
     }
 
-    /// The verdict on an attempt that may not have `begun`, that is, not have come as far as the
-    /// service: then it certainly had no effect.
+    /// Turns `Unknown` into `Refused` if the attempt never `started`, because an attempt that did
+    /// not reach the service had no effect.
     #[inline]
     pub(crate) const fn for_attempt(self, started: bool) -> Self {
         match self {
@@ -48,7 +49,7 @@ impl Classification {
         }
     }
 
-    /// What is known about the effect of a call that ended in an error with this verdict.
+    /// Returns the outcome of a call whose error has this classification.
     #[must_use]
     pub const fn outcome(self) -> Outcome {
         match self {

@@ -1,4 +1,5 @@
-//! [`Clock`] and [`Now`]: tokio's time as machines take it, a [`Duration`] since an origin.
+//! [`Clock`] and [`CachedNow`]: tokio's time as a [`Duration`] since an origin, for the policies'
+//! state machines.
 
 use std::time::Duration;
 
@@ -6,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::deadline::FAR_FUTURE;
 
-/// A clock that began when it was made. It is tokio's, so that a paused clock drives it.
+/// A clock whose origin is its creation time. It uses tokio's clock, so tests can pause it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Clock {
     origin: Instant,
@@ -19,21 +20,21 @@ impl Clock {
         }
     }
 
-    /// The time since the origin.
+    /// Returns the time since the origin.
     #[inline]
     pub(crate) fn now(&self) -> Duration {
         self.origin.elapsed()
     }
 
-    /// The time from the origin to an instant.
+    /// Returns the time from the origin to `instant`.
     #[inline]
     pub(crate) fn since_origin(&self, instant: Instant) -> Duration {
         instant.saturating_duration_since(self.origin)
     }
 }
 
-/// The time, read at most once in a step, and not at all where nobody asks: to read a clock costs
-/// more than most policies.
+/// The current time, read lazily and at most once per step, because reading the clock costs more
+/// than most policies do.
 #[derive(Debug, Default)]
 pub(crate) struct CachedNow(Option<Instant>);
 
@@ -43,13 +44,13 @@ impl CachedNow {
         *self.0.get_or_insert_with(Instant::now)
     }
 
-    /// As a machine with this clock has it.
+    /// Returns the current time relative to the origin of `clock`.
     #[inline]
     pub(crate) fn since_origin(&mut self, clock: &Clock) -> Duration {
         clock.since_origin(self.instant())
     }
 
-    /// So much later, at most as far as a deadline can be.
+    /// Returns the instant `timeout` from now, capped at the farthest representable deadline.
     #[inline]
     pub(crate) fn deadline_after(&mut self, timeout: Duration) -> Instant {
         self.instant() + timeout.min(FAR_FUTURE)

@@ -1,52 +1,55 @@
-//! Resilience policies that wrap any call, built so that each can be used alone.
+//! Resilience policies for any async call, usable individually or combined in a pipeline.
 //!
 //! ```toml
 //! [dependencies]
-//! greenroom-resilience = { path = "greenroom/resilience" } # Where this repository lies.
+//! greenroom-resilience = { path = "greenroom/resilience" } # The path to your checkout.
 //! tokio = { version = "1", features = ["macros", "rt-multi-thread"] }
 //! ```
 //!
-//! The crate knows nothing of actors. It holds the values that every policy shares:
+//! This crate does not depend on actors. All policies share these types:
 //!
-//! - [`Outcome`] says what is known about a call that crossed a failure boundary: done, refused or
-//!   unknown. It decides whether a call may be repeated.
-//! - [`Backoff`] says how long to wait before an attempt, with [`Jitter`] so that callers that
-//!   failed together do not come back together. It is a pure function of its arguments.
-//! - [`Verdict`] says how the policies around a call count what came of it.
-//! - [`Deadline`] is the point in time after which nobody waits for an answer any more. A task
-//!   carries it in a scope that nested calls can only shorten.
+//! - [`Outcome`] states whether a call across a failure boundary took effect: done, refused or
+//!   unknown. It determines whether the call is safe to retry.
+//! - [`Backoff`] computes the delay before an attempt, with [`Jitter`] so that callers that failed
+//!   together do not retry together. It is a pure function of its arguments.
+//! - [`Classification`] determines whether policies count a result as a success or a failure.
+//! - [`Deadline`] is the time after which the caller no longer waits for a result. It is scoped to
+//!   a task, and nested calls can only shorten it.
 //!
-//! And the policies, each a machine without clock, chance or lock, with what drives it beside it:
+//! Each policy is a state machine free of clocks, randomness and locks, plus a wrapper that drives
+//! it:
 //!
-//! - a [circuit breaker](breaker) stops calling a service that fails;
-//! - a [retry] repeats what may be repeated, within a budget;
-//! - a [bulkhead] limits how many calls run at once, with a bounded queue;
-//! - a [rate limit](rate_limit) admits so many calls in a time, at once or each at its turn;
-//! - [time-outs](timeout) end a call, or one attempt of it, that takes too long;
-//! - [load shedding](shed) refuses the least critical calls first, by how long they waited or how
-//!   much is in use;
-//! - a [throttle] does not make calls that a service would refuse anyhow;
-//! - an [adaptive limit](adaptive) finds by itself how many calls may run at once;
-//! - a [hedge] begins another attempt beside one that does not answer;
-//! - a [fallback] is the answer in place of a failure;
-//! - [single flight](coalesce) lets calls for the same thing share one;
-//! - a cache keeps their answers for a while (`cache`, with the feature of this name).
+//! - A [circuit breaker](breaker) stops calling a failing service.
+//! - A [retry] repeats failed calls that are safe to repeat, within a retry budget.
+//! - A [bulkhead] limits the number of concurrent calls, with a bounded queue.
+//! - A [rate limiter](rate_limit) limits the number of calls per period, in bursts or evenly
+//!   spaced.
+//! - [Timeouts](timeout) limit the duration of a call or of each attempt.
+//! - [Load shedding](shed) rejects the least critical calls first, based on queue delay or
+//!   utilization.
+//! - A client-side [throttle] locally rejects calls that the service would probably reject.
+//! - An [adaptive concurrency limiter](adaptive) adjusts its limit to the measured latency.
+//! - A [hedge] starts another attempt when the first is slow.
+//! - A [fallback] supplies a result when a call fails.
+//! - [Single flight](coalesce) merges concurrent calls for the same key into one.
+//! - A cache stores call results for a limited time (module and feature `cache`).
 //!
-//! A [`Pipeline`] puts them around any call, and tells by [events](pipeline::events), metrics and
-//! the log what they do. With the feature `chaos`, calls fail on purpose. A [`Registry`] has
-//! pipelines by name, from code or from configuration files (feature `config`), and keeps their
-//! state when their settings change.
+//! A [`Pipeline`] applies policies to any call, and reports their activity through
+//! [events](pipeline::events), metrics and logs. The `chaos` feature adds fault injection. A
+//! [`Registry`] holds named pipelines, defined in code or in configuration files (feature
+//! `config`), and preserves their state when they are reconfigured.
 //!
-//! Features: `tower` makes pipelines and policies tower layers, `http` reads statuses and
-//! `Retry-After`, `metrics` reports to the facade of this name. None is on by default.
+//! The `tower` feature provides pipelines and policies as tower layers, `http` interprets status
+//! codes and `Retry-After`, and `metrics` reports to the `metrics` facade. No feature is enabled by
+//! default.
 //!
-//! Time is tokio's: a paused clock drives everything here. Randomness is a
-//! [`rand_core`](https://docs.rs/rand_core) generator that the caller hands in, so a seed repeats
-//! a run.
+//! All policies use tokio's clock, so tests can pause time. Randomness comes from a
+//! [`rand_core`](https://docs.rs/rand_core) generator that the caller supplies, so a seed makes a
+//! run reproducible.
 //!
 //! # Examples
 //!
-//! A call over HTTP (`reqwest = "0.13"`), with what is usually put around one:
+//! An HTTP call (`reqwest = "0.13"`) with a typical set of policies:
 //!
 //! ```no_run
 //! use std::time::Duration;
@@ -54,15 +57,15 @@
 //! use greenroom_resilience::pipeline::{CallError, Pipeline};
 //! use greenroom_resilience::{CircuitBreakerConfig, BulkheadConfig, RetryConfig, Classification};
 //!
-//! /// What an answer says about the service, and whether the call may be repeated.
-//! fn verdict(answer: &Result<String, reqwest::Error>) -> Classification {
-//!     let Err(error) = answer else {
+//! /// Decides whether a result counts as a failure of the service, and is safe to retry.
+//! fn classify(result: &Result<String, reqwest::Error>) -> Classification {
+//!     let Err(error) = result else {
 //!         return Classification::Success;
 //!     };
 //!     match error.status().map(|status| status.as_u16()) {
-//!         Some(429) => Classification::Refused, // it was turned away before it was begun
-//!         Some(400..=499) => Classification::Ignored, // our own mistake
-//!         None if error.is_connect() => Classification::Refused, // it was never sent
+//!         Some(429) => Classification::Refused, // Rejected before processing.
+//!         Some(400..=499) => Classification::Ignored, // A client error.
+//!         None if error.is_connect() => Classification::Refused, // Never sent.
 //!         _ => Classification::Unknown,
 //!     }
 //! }
@@ -79,14 +82,14 @@
 //!     .idempotent()
 //!     .build()?;
 //!
-//! let stock = warehouse.call_builder().classify(verdict).call(|| async {
-//!     let answer = http.get("http://warehouse/stock/7").send().await?;
-//!     answer.error_for_status()?.text().await
+//! let stock = warehouse.call_builder().classify(classify).call(|| async {
+//!     let response = http.get("http://warehouse/stock/7").send().await?;
+//!     response.error_for_status()?.text().await
 //! });
 //! match stock.await {
 //!     Ok(stock) => println!("{stock} in stock"),
-//!     Err(CallError::Rejected(rejected)) => println!("the pipeline says no: {rejected}"),
-//!     Err(CallError::Inner(error, outcome)) => println!("it failed, {outcome}: {error}"),
+//!     Err(CallError::Rejected(rejected)) => println!("rejected by a policy: {rejected}"),
+//!     Err(CallError::Inner(error, outcome)) => println!("failed (outcome {outcome}): {error}"),
 //! }
 //! # Ok(())
 //! # }
@@ -147,7 +150,7 @@ pub use retry::RetryConfig;
 pub use shed::{Criticality, LoadShedderConfig};
 pub use throttle::ThrottleConfig;
 
-/// The README's example is compiled.
+/// Compiles the README's example as a doctest.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct ReadmeDoctests;

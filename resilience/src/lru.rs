@@ -1,18 +1,18 @@
-//! [`LruMap`]: a table of bounded size that knows which of its keys was used least recently.
+//! [`LruMap`]: a hash map that tracks the least recently used key, for bounded per-key state.
 
 use std::borrow::Borrow;
 use std::hash::{BuildHasher, Hash, RandomState};
 
 use hashbrown::HashTable;
 
-/// No slot: the end of the list.
+/// The null slot index, which marks the end of the list.
 const NIL: u32 = u32::MAX;
 
-/// How many of the least recently used keys are looked at for one that need not be remembered,
-/// before one that should be is evicted. A bound on the work of one call.
+/// Maximum number of least recently used entries to scan for one that is free to evict. This bounds
+/// the work per call.
 const MAX_EVICTION_SCAN: usize = 8;
 
-/// The most keys there can be: slots are numbers, and one number says that there is none.
+/// Maximum number of keys. Slot indices are `u32`, and one value is reserved for `NIL`.
 pub(crate) const MAX_KEYS: usize = NIL as usize - 1;
 
 #[derive(Debug, Clone)]
@@ -23,18 +23,18 @@ struct Slot<K, V> {
     older: u32,
 }
 
-/// Values by key, in a list from the most recently used to the least.
+/// A hash map whose entries form a doubly linked list, from most to least recently used.
 ///
-/// Slots lie in one vector without holes; table and list name them by index. The order is that of
-/// uses alone: nothing iterates over the table.
+/// Entries are stored in a dense vector, and the hash table and the list refer to them by index.
+/// The hash table is never iterated, so the order depends only on use.
 #[derive(Debug, Clone)]
 pub(crate) struct LruMap<K, V> {
     slots: Vec<Slot<K, V>>,
     table: HashTable<u32>,
     newest: u32,
     oldest: u32,
-    /// Keys come from outside, so an adversary may choose them: std's hasher, seeded for each
-    /// process, and not a quicker one.
+    /// Keys may be chosen by an attacker, so this is std's randomly seeded, HashDoS-resistant
+    /// hasher rather than a faster one.
     hasher: RandomState,
 }
 
@@ -71,9 +71,10 @@ impl<K: Hash + Eq, V> LruMap<K, V> {
         &mut self.slots[slot as usize].value
     }
 
-    /// The slot to give up for another key, and the loss. Of the least recently used ones it is the
-    /// first whose loss is the lowest; the first with the default loss, which is none, ends the
-    /// search. `None` where there are no keys.
+    /// Returns the best slot to evict and its `cost`, or `None` if the map is empty.
+    ///
+    /// Scans the least recently used slots and picks the oldest one with the lowest cost. The scan
+    /// stops early at a cost of zero (`L::default()`).
     pub(crate) fn eviction_candidate<L: Ord + Default>(
         &self,
         cost: impl Fn(&V) -> L,
@@ -92,7 +93,8 @@ impl<K: Hash + Eq, V> LruMap<K, V> {
         best
     }
 
-    /// The slots from the least recently used on. An index holds until the next removal.
+    /// Iterates over the slot indices, least recently used first. An index is valid until the next
+    /// removal.
     fn oldest_first(&self) -> impl Iterator<Item = u32> {
         let next = |slot: u32| (slot != NIL).then_some(slot);
         std::iter::successors(next(self.oldest), move |&slot| {
@@ -100,7 +102,7 @@ impl<K: Hash + Eq, V> LruMap<K, V> {
         })
     }
 
-    /// Makes a slot the most recently used.
+    /// Marks `slot` as the most recently used.
     pub(crate) fn touch(&mut self, slot: u32) {
         if self.newest != slot {
             self.unlink(slot);
@@ -108,9 +110,9 @@ impl<K: Hash + Eq, V> LruMap<K, V> {
         }
     }
 
-    /// Adds a key that is not there, as the most recently used.
+    /// Inserts `key`, which must not be present, as the most recently used.
     pub(crate) fn insert(&mut self, key: K, value: V) {
-        debug_assert!(self.find(&key).is_none(), "two slots for one key");
+        debug_assert!(self.find(&key).is_none(), "key must not be present");
         let slot = u32::try_from(self.slots.len()).expect("capacity is less than u32::MAX");
         let hash = self.hasher.hash_one(&key);
         self.slots.push(Slot {
@@ -125,7 +127,7 @@ impl<K: Hash + Eq, V> LruMap<K, V> {
         self.link(slot);
     }
 
-    /// Removes a slot, and returns what was there. The last slot takes its index.
+    /// Removes `slot` and returns its key and value. The last slot moves to its index.
     pub(crate) fn remove(&mut self, slot: u32) -> (K, V) {
         self.unlink(slot);
         self.table_entry(slot).remove();
@@ -146,7 +148,7 @@ impl<K: Hash + Eq, V> LruMap<K, V> {
         entry.expect("each slot is in the table")
     }
 
-    /// Where the slot before the given one is named.
+    /// Returns the link from `slot` to the next older slot, or the head of the list for `NIL`.
     fn older_link_mut(&mut self, slot: u32) -> &mut u32 {
         match slot {
             NIL => &mut self.newest,
@@ -154,7 +156,7 @@ impl<K: Hash + Eq, V> LruMap<K, V> {
         }
     }
 
-    /// Where the slot after the given one is named.
+    /// Returns the link from `slot` to the next newer slot, or the tail of the list for `NIL`.
     fn newer_link_mut(&mut self, slot: u32) -> &mut u32 {
         match slot {
             NIL => &mut self.oldest,

@@ -1,50 +1,50 @@
-//! [`Outcome`]: what a caller knows about a call that crossed a failure boundary.
+//! [`Outcome`]: whether a call across a failure boundary took effect.
 
 use std::fmt;
 
-/// What is known about a call across a failure boundary: to another task, process or machine.
+/// Whether a call to another task, process or host took effect, as far as the caller can tell.
 ///
-/// A caller that got no answer often cannot tell whether its request was lost or its reply. Errors
-/// therefore say which of three things holds, and nothing treats the third as the second: not a
-/// retry, not a compensation.
+/// A caller that gets no response often cannot tell whether the request or the response was lost.
+/// Errors therefore distinguish three outcomes, and neither retries nor compensations ever treat
+/// `Unknown` as `Refused`.
 ///
-/// There will be no fourth outcome, so a `match` needs no wildcard.
+/// No variants will be added, so a `match` needs no wildcard.
 ///
 /// # Examples
 ///
 /// ```
 /// use greenroom_resilience::Outcome;
 ///
-/// fn of_connect(connected: bool, replied: bool) -> Outcome {
+/// fn outcome(connected: bool, replied: bool) -> Outcome {
 ///     match (connected, replied) {
-///         (false, _) => Outcome::Refused,     // the request never left
-///         (true, false) => Outcome::Unknown,  // it left, and then silence
+///         (false, _) => Outcome::Refused,     // The request was never sent.
+///         (true, false) => Outcome::Unknown,  // It was sent, but no response arrived.
 ///         (true, true) => Outcome::Done,
 ///     }
 /// }
 ///
-/// assert!(of_connect(false, false).is_safe_to_retry());
-/// assert!(!of_connect(true, false).is_safe_to_retry());
+/// assert!(outcome(false, false).is_safe_to_retry());
+/// assert!(!outcome(true, false).is_safe_to_retry());
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Outcome {
-    /// The call was carried out and its effect stands, whatever its answer was.
+    /// The call was executed and its effects stand, whatever result it returned.
     Done,
-    /// The call was certainly not carried out, and will not be later: repeating it cannot make it
-    /// happen twice.
+    /// The call was definitely not executed, and never will be. Retrying cannot execute it twice.
     Refused,
-    /// The call may have been carried out, may still be, or may never be: an attempt that timed
-    /// out, a connection lost after the request was written.
+    /// The call may have been executed, may still be, or may never be. Examples are a timeout, or a
+    /// connection lost after the request was written.
     ///
-    /// Repeat it only if a second execution does no harm, or if the receiver recognises repeats.
+    /// Retry only if the call is idempotent, or if the receiver deduplicates requests.
     Unknown,
 }
 
 impl Outcome {
-    /// Whether any call with this outcome may be sent again without the risk of a second effect.
+    /// Returns whether any call with this outcome can be retried without the risk of a duplicate
+    /// effect.
     ///
-    /// Only [`Refused`](Self::Refused) qualifies. For [`Unknown`](Self::Unknown) it depends on the
-    /// call (is it idempotent, does it carry a key?), which an outcome cannot know.
+    /// Only [`Refused`](Self::Refused) qualifies. For [`Unknown`](Self::Unknown), it depends on
+    /// whether the call is idempotent or has an idempotency key, which the outcome does not record.
     #[must_use]
     pub const fn is_safe_to_retry(self) -> bool {
         matches!(self, Self::Refused)
@@ -54,7 +54,7 @@ impl Outcome {
 /// Writes the lower-case name: `done`, `refused` or `unknown`.
 impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // `pad` and not `write_str`, so that width and alignment work in tables.
+        // Use `pad` rather than `write_str`, so that width and alignment work in tables.
         f.pad(match self {
             Self::Done => "done",
             Self::Refused => "refused",

@@ -1,6 +1,7 @@
-//! The lock and the atomic values of what is model-checked: loom's in a model.
+//! Mutex and atomics for model-checked code, replaced with loom's versions in loom tests.
 //!
-//! Only in tests of this crate: other crates that are model-checked have it without loom.
+//! The replacement applies only to this crate's own tests. Other crates' loom tests use this crate
+//! with the normal primitives.
 
 #[cfg(not(all(test, greenroom_loom)))]
 pub(crate) use {
@@ -14,7 +15,7 @@ pub(crate) use loom_shim::{AtomicBool, AtomicU64, AtomicUsize, Mutex, lock_with_
 
 #[cfg(all(test, greenroom_loom))]
 mod loom_shim {
-    //! loom's mutex with parking_lot's signature.
+    //! An adapter that gives loom's mutex the API of parking_lot's.
 
     pub(crate) use loom::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 

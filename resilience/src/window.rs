@@ -1,20 +1,20 @@
-//! [`BucketedWindow`]: a window of time in slices, which leave it one by one.
+//! [`BucketedWindow`]: a sliding time window divided into buckets that expire one at a time.
 
 use std::time::Duration;
 
-/// Into how many slices a window of time is cut: calls leave it by tenths, as in the breakers of
-/// linkerd2-proxy, Polly and failsafe-go. More would cost memory and hardly change a decision.
+/// Number of buckets per window, as in the circuit breakers of linkerd2-proxy, Polly and
+/// failsafe-go. More would cost memory and rarely change a decision.
 const BUCKETS: usize = 10;
 
-/// What is counted in the slices of a window that ends now. Whoever keeps their sum subtracts what
-/// leaves, so that it is exact.
+/// Per-bucket counts over a sliding window that ends now. A caller can keep an exact running total
+/// by subtracting each bucket that expires.
 #[derive(Debug, Clone)]
 pub(crate) struct BucketedWindow<C> {
     buckets: [C; BUCKETS],
     bucket_width: Duration,
-    /// The number, since the clock's origin, of the slice that is being filled.
+    /// Index of the current bucket, counted from the clock's origin.
     current: u64,
-    /// Until when it is: to divide at each call would cost more than all the rest.
+    /// End time of the current bucket, cached because a division per call would dominate the cost.
     current_end: Duration,
 }
 
@@ -29,8 +29,8 @@ impl<C: Copy + Default> BucketedWindow<C> {
         }
     }
 
-    /// Goes on to `now`, and hands out what leaves the window. A time that is earlier than one
-    /// before counts as that one. At most as many steps as there are slices.
+    /// Advances the window to `now`, and passes each expired bucket to `on_expired`, at most
+    /// `BUCKETS` times. Does nothing if `now` has gone backward.
     #[inline]
     pub(crate) fn advance(&mut self, now: Duration, on_expired: impl FnMut(C)) {
         if now >= self.current_end {
@@ -42,7 +42,7 @@ impl<C: Copy + Default> BucketedWindow<C> {
     fn advance_slow(&mut self, now: Duration, mut on_expired: impl FnMut(C)) {
         let width = self.bucket_width.as_nanos();
         let target = u64::try_from(now.as_nanos() / width).unwrap_or(u64::MAX);
-        // Whoever read the clock earlier and comes later counts as if they had come at once.
+        // A caller with an older timestamp may arrive late. It counts toward the current bucket.
         let elapsed_buckets = target.saturating_sub(self.current);
         for step in 1..=elapsed_buckets.min(BUCKETS as u64) {
             on_expired(std::mem::take(
@@ -54,30 +54,30 @@ impl<C: Copy + Default> BucketedWindow<C> {
         self.current_end = Duration::from_nanos_u128(end.min(Duration::MAX.as_nanos()));
     }
 
-    /// The slice that is being filled.
+    /// Returns the current bucket.
     #[inline]
     pub(crate) fn current_mut(&mut self) -> &mut C {
         &mut self.buckets[slot(self.current)]
     }
 
-    /// Until when that slice is being filled.
+    /// Returns the end time of the current bucket.
     pub(crate) fn current_end(&self) -> Duration {
         self.current_end
     }
 
-    /// The number of the slice that is being filled.
+    /// Returns the index of the current bucket.
     pub(crate) fn current_index(&self) -> u64 {
         self.current
     }
 
-    /// A slice by its number, while it is in the window.
+    /// Returns the bucket with this `index`, or `None` if it is outside the window.
     pub(crate) fn get_mut(&mut self, index: u64) -> Option<&mut C> {
         let age = self.current.checked_sub(index)?;
         (age < BUCKETS as u64).then(|| &mut self.buckets[slot(index)])
     }
 
-    /// What they count, in slices of another window that ends `now`, as far as it is within that.
-    /// These must have gone on to `now`. `add` adds to a slice.
+    /// Returns a window of length `period` ending at `now`, with the counts that fall within it
+    /// merged into its buckets by `add`. `self` must already have been advanced to `now`.
     pub(crate) fn resized(
         &self,
         period: Duration,
@@ -87,7 +87,7 @@ impl<C: Copy + Default> BucketedWindow<C> {
         let mut resized = Self::new(period);
         resized.advance(now, |_| {});
         for index in self.current.saturating_sub(BUCKETS as u64 - 1)..=self.current {
-            // As of the end of its slice, so that nothing leaves the window early.
+            // Use the end time of the old bucket, so that no count expires early.
             let end = self.bucket_width.as_nanos() * (u128::from(index) + 1) - 1;
             let target = end.min(now.as_nanos()) / resized.bucket_width.as_nanos();
             let target_index = u64::try_from(target)
@@ -100,7 +100,7 @@ impl<C: Copy + Default> BucketedWindow<C> {
         resized
     }
 
-    /// What is in all of them, by a function that adds one to another.
+    /// Returns the total of all buckets, combined with `add`.
     #[cold]
     pub(crate) fn sum(&self, add: impl Fn(&mut C, C)) -> C {
         self.buckets.iter().fold(C::default(), |mut sum, bucket| {
@@ -109,7 +109,7 @@ impl<C: Copy + Default> BucketedWindow<C> {
         })
     }
 
-    /// Forgets what is in them.
+    /// Resets all buckets.
     pub(crate) fn clear(&mut self) {
         self.buckets = [C::default(); BUCKETS];
     }

@@ -1,4 +1,4 @@
-//! What calls allocate, in a program whose allocator counts.
+//! Tests for heap allocations, measured with a counting allocator.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ fn five_policies() -> Pipeline {
         .rate_limit(RateLimiterConfig::per_second(1_000_000))
         .idempotent()
         .build()
-        .expect("policies that can work together")
+        .expect("the policies are valid")
 }
 
 #[tokio::test(start_paused = true)]
@@ -61,7 +61,7 @@ async fn calls_rejected_by_open_breaker_allocate_nothing() {
     let calls = || {
         for value in 0..CALLS {
             let call = pipeline.call(|| async { Ok::<_, &str>(value) });
-            let rejected = call.now_or_never().expect("it waits for nothing");
+            let rejected = call.now_or_never().expect("a rejection is immediate");
             assert!(matches!(rejected, Err(CallError::Rejected(_))));
         }
     };
@@ -73,13 +73,17 @@ async fn calls_rejected_by_open_breaker_allocate_nothing() {
 async fn event_delivery_allocates_nothing() {
     let pipeline = five_policies();
     let mut events = pipeline.subscribe();
-    let breaker = pipeline.breaker().expect("it has one");
+    let breaker = pipeline.breaker().expect("the policy is configured");
     breaker.set_control(ManualControl::ForceOpen);
     let mut received = 0;
     let mut calls = || {
         for value in 0..CALLS {
             let call = pipeline.call(|| async { Ok::<_, &str>(value) });
-            assert!(call.now_or_never().expect("it waits for nothing").is_err());
+            assert!(
+                call.now_or_never()
+                    .expect("a rejection is immediate")
+                    .is_err()
+            );
             received += std::iter::from_fn(|| events.try_recv()).count();
         }
     };
@@ -95,13 +99,13 @@ fn keyed_rate_limiter_memory_is_bounded_by_capacity() {
     let peak_memory = |keys: u64| {
         let allocated = measure(|| {
             let mut keyed =
-                KeyedRateLimiter::with_capacity(&limit, capacity).expect("a sound limit");
+                KeyedRateLimiter::with_capacity(&limit, capacity).expect("the limit is valid");
             for key in 0..keys {
                 assert!(keyed.try_acquire(&key, 5, Duration::ZERO).is_ok());
             }
         });
         allocated.bytes_max
     };
-    // Twice as much where the table that holds them is laid out anew.
+    // Peak usage can double while the hash table is rehashed.
     assert!(peak_memory(1_000_000) <= 2 * peak_memory(capacity as u64));
 }

@@ -1,35 +1,43 @@
-//! [`LimitEstimator`]: what the limit should be, by a window of calls. No state but what is measured.
+//! [`LimitEstimator`]: the AIMD, Vegas and Gradient2 algorithms, which compute the next limit from
+//! a window of samples.
+//!
+//! # Design
+//!
+//! Vegas and Gradient2 compare the current latency with a baseline. Under sustained overload there
+//! is always a queue, and the published algorithms absorb its delay into the baseline, so the limit
+//! grows without bound. Here the baseline rises only while the limit is not holding calls back, or
+//! during a probe: one window in fifty, for which the limit is halved.
 
 use super::config::{AdaptiveLimiterConfig, Algorithm};
 
-/// By what the limit is multiplied when calls fail, or are slow to AIMD.
+/// Factor applied to the limit when calls fail or, with AIMD, exceed the latency threshold.
 pub(super) const BACKOFF_RATIO: f64 = 0.9;
 
-/// Gradient2: how much longer than on the long run calls may take.
+/// Gradient2: tolerated ratio of the current latency to the long-term average.
 const RTT_TOLERANCE: f64 = 1.5;
-/// Gradient2: how many calls may wait in the queue of the service.
+/// Gradient2: number of calls allowed to queue in the service.
 const QUEUE_SIZE: f64 = 4.0;
-/// Gradient2: how far the limit goes at once to where it should be.
+/// Gradient2: fraction of the distance to the target limit that is covered per window.
 const SMOOTHING: f64 = 0.2;
-/// Gradient2: the weight of a window in the average on the long run, that of some 100 windows.
+/// Gradient2: weight of one window in the long-term moving average, which spans about 100 windows.
 const LONG_RTT_WEIGHT: f64 = 0.02;
 
-/// What was measured in a window of calls.
+/// The measurements of one window.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct WindowSample {
-    /// How long calls took on average, in seconds.
+    /// Mean latency in seconds.
     pub(super) latency: f64,
-    /// Whether the limit held calls back.
+    /// Whether the number of calls in flight reached the limit.
     pub(super) saturated: bool,
-    /// Whether the limit was lowered to see how long calls take without a queue.
+    /// Whether the limit was lowered in this window to measure the no-load latency.
     pub(super) is_probe: bool,
 }
 
-/// One of the algorithms at work.
+/// The state of the configured algorithm.
 #[derive(Debug, Clone)]
 pub(super) struct LimitEstimator {
     config: AdaptiveLimiterConfig,
-    /// How long calls take that wait in no queue, in seconds, as far as known.
+    /// Estimated no-load latency in seconds.
     base_latency: Option<f64>,
 }
 
@@ -41,7 +49,7 @@ impl LimitEstimator {
         }
     }
 
-    /// Goes by other settings from now on.
+    /// Applies `config`. The latency estimate is reset if the algorithm changes.
     pub(super) fn reconfigure(&mut self, config: AdaptiveLimiterConfig) {
         if config.algorithm != self.config.algorithm {
             self.base_latency = None;
@@ -49,12 +57,12 @@ impl LimitEstimator {
         self.config = config;
     }
 
-    /// Whether it has to see at times how long calls take without a queue.
+    /// Returns whether the algorithm needs periodic probes of the no-load latency.
     pub(super) fn needs_probing(&self) -> bool {
         self.config.algorithm != Algorithm::Aimd
     }
 
-    /// What the limit should be, not yet within its bounds.
+    /// Returns the next limit, not yet clamped to the configured range.
     pub(super) fn next_limit(&mut self, limit: f64, sample: WindowSample) -> f64 {
         match self.config.algorithm {
             Algorithm::Aimd => self.aimd(limit, sample.latency),
@@ -96,8 +104,8 @@ impl LimitEstimator {
         let base_latency = match self.base_latency {
             None => latency,
             Some(_) if sample.is_probe => latency,
-            // Learned from calls that queue, it would take the queue for how things are, and let
-            // the limit grow without an end.
+            // Averaging in the latency of queued calls would inflate the baseline, and the limit
+            // would grow without bound.
             Some(base_latency) if sample.saturated && latency > base_latency => base_latency,
             Some(base_latency) => base_latency + LONG_RTT_WEIGHT * (latency - base_latency),
         };
@@ -108,7 +116,7 @@ impl LimitEstimator {
     }
 }
 
-/// Calls that take no time at all are as quick as they can be.
+/// Returns `base_latency / latency`, or 1 (no queueing) if `latency` is zero.
 fn latency_ratio(base_latency: f64, latency: f64) -> f64 {
     if latency > 0.0 {
         base_latency / latency

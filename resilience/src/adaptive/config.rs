@@ -1,12 +1,12 @@
-//! [`AdaptiveLimiterConfig`]: how a limit of calls at once finds itself, and between which bounds.
+//! [`AdaptiveLimiterConfig`] and its validation.
 
 use std::time::Duration;
 
 use thiserror::Error;
 
-/// The settings of an adaptive limit: an algorithm, and the bounds of the limit. Plain data.
+/// The configuration of an adaptive concurrency limiter: an algorithm and the bounds of the limit.
 ///
-/// See the [module](super) for which algorithm to take.
+/// See the [module documentation](super) for how to choose an algorithm.
 ///
 /// # Examples
 ///
@@ -27,11 +27,11 @@ pub struct AdaptiveLimiterConfig {
     pub(super) initial_limit: usize,
     pub(super) window: Duration,
     pub(super) failure_rate: f64,
-    /// `None` until set, so that `check` can tell one that nothing uses.
+    /// `None` unless set, so that `validate` can detect a threshold that would be ignored.
     pub(super) latency_threshold: Option<Duration>,
 }
 
-/// How the limit finds itself.
+/// The algorithm that adjusts the limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Algorithm {
     Aimd,
@@ -40,31 +40,39 @@ pub(super) enum Algorithm {
 }
 
 impl AdaptiveLimiterConfig {
-    /// Additive increase, multiplicative decrease: one more with each window that went well, a
-    /// tenth less with each that did not. What is not well is said by [`slow`](Self::slow) and by
-    /// failures.
+    /// Creates a configuration for AIMD (additive increase, multiplicative decrease).
     ///
-    /// After Chiu and Jain, "Analysis of the Increase and Decrease Algorithms for Congestion
-    /// Avoidance in Computer Networks" (1989). The factor is that of Netflix's concurrency-limits.
+    /// The limit grows by 1 after each healthy window and shrinks by 10% after each unhealthy one.
+    /// A window is unhealthy if it exceeds the [`latency_threshold`](Self::latency_threshold) or
+    /// the [`failure_rate`](Self::failure_rate).
+    ///
+    /// Based on Chiu and Jain, "Analysis of the Increase and Decrease Algorithms for Congestion
+    /// Avoidance in Computer Networks" (1989), with the backoff ratio of Netflix's
+    /// concurrency-limits.
     #[must_use]
     pub const fn aimd() -> Self {
         Self::new(Algorithm::Aimd)
     }
 
-    /// Estimates how many calls wait in a queue of the service, from how much longer they take than
-    /// the quickest do, and holds that at some `3 × log10(limit)` to `6 × log10(limit)`.
+    /// Creates a configuration for the Vegas algorithm.
     ///
-    /// After Brakmo and Peterson, "TCP Vegas: End to End Congestion Avoidance on a Global Internet"
-    /// (1995), with the bounds of Netflix's concurrency-limits.
+    /// Vegas estimates the service's queue length by comparing the current latency with the minimum
+    /// latency, and keeps it between about `3 × log10(limit)` and `6 × log10(limit)`.
+    ///
+    /// Based on Brakmo and Peterson, "TCP Vegas: End to End Congestion Avoidance on a Global
+    /// Internet" (1995), with the thresholds of Netflix's concurrency-limits.
     #[must_use]
     pub const fn vegas() -> Self {
         Self::new(Algorithm::Vegas)
     }
 
-    /// Follows the gradient between how long calls take on the long run and now: the limit falls
-    /// when they take over 1.5 times as long, and otherwise grows, by four calls that may wait.
+    /// Creates a configuration for the Gradient2 algorithm.
     ///
-    /// After Netflix's concurrency-limits, "Performance Under Load" (2018).
+    /// Gradient2 compares the current latency with the long-term average. The limit falls when
+    /// latency exceeds 1.5 times that average, and otherwise grows, allowing for a queue of 4
+    /// calls.
+    ///
+    /// Based on Netflix's concurrency-limits, "Performance Under Load" (2018).
     #[must_use]
     pub const fn gradient2() -> Self {
         Self::new(Algorithm::Gradient2)
@@ -82,41 +90,46 @@ impl AdaptiveLimiterConfig {
         }
     }
 
-    /// Sets the least and the most that the limit can be: 4 to 200 unless set. With fewer than four
-    /// calls there is too little to measure; 200 are more than most services serve at once.
+    /// Sets the minimum and maximum concurrency limit. Default: `4..=200`.
+    ///
+    /// Fewer than 4 calls give too few samples, and few services handle more than 200 concurrently.
     #[must_use]
     pub const fn limit_range(mut self, bounds: std::ops::RangeInclusive<usize>) -> Self {
         (self.min_limit, self.max_limit) = (*bounds.start(), *bounds.end());
         self
     }
 
-    /// Sets the limit at the beginning: 20 unless set, as in Netflix's.
+    /// Sets the initial concurrency limit. Default: 20, as in Netflix's concurrency-limits.
     #[must_use]
     pub const fn initial_limit(mut self, limit: usize) -> Self {
         self.initial_limit = limit;
         self
     }
 
-    /// Sets for how long calls are measured before the limit changes, but for at least ten calls:
-    /// 100 ms unless set. A window in which hardly one call ends says nothing, and a long one sees
-    /// late that the service has become slow.
+    /// Sets how long calls are sampled before the limit is updated. A window is extended until it
+    /// has at least 10 calls. Default: 100 ms.
+    ///
+    /// A window that is too short has too few samples, and one that is too long reacts late when
+    /// the service slows down.
     #[must_use]
     pub const fn window(mut self, window: Duration) -> Self {
         self.window = window;
         self
     }
 
-    /// Sets which share of the calls in a window has to fail for the limit to fall, whatever the
-    /// algorithm says: 0.1 unless set. Lower, and the errors that there always are keep the limit
-    /// at its least.
+    /// Sets the fraction of failed calls in a window above which the limit decreases, with any
+    /// algorithm. Default: 0.1.
+    ///
+    /// With a lower `rate`, normal background errors can keep the limit at its minimum.
     #[must_use]
     pub const fn failure_rate(mut self, rate: f64) -> Self {
         self.failure_rate = rate;
         self
     }
 
-    /// For AIMD alone: lets the limit fall when the calls of a window take longer than this on
-    /// average. Without it only failures do so, those of an attempt's time-out among them.
+    /// Sets the mean latency of a window above which the limit decreases. Valid only for AIMD.
+    ///
+    /// Default: none, so that only failures, including attempt timeouts, decrease the limit.
     #[must_use]
     pub const fn latency_threshold(mut self, threshold: Duration) -> Self {
         self.latency_threshold = Some(threshold);
@@ -124,54 +137,56 @@ impl AdaptiveLimiterConfig {
     }
 }
 
-/// Why [`AdaptiveLimiterConfig::check`] refused settings.
+/// An error returned by [`AdaptiveLimiterConfig::validate`].
 #[derive(Debug, Clone, Copy, PartialEq, Error)]
 #[non_exhaustive]
 pub enum AdaptiveLimiterConfigError {
-    /// No call could ever be made. Use at least 1.
-    #[error("an adaptive limit of at least 0 calls could end at none")]
+    /// The minimum limit is 0, so the limiter could end up rejecting every call.
+    #[error("adaptive limiter minimum limit must be at least 1")]
     ZeroMin,
-    /// The bounds leave no limit between them. Swap them.
-    #[error("an adaptive limit of at least {min} and at most {max} calls does not exist")]
+    /// The minimum limit is greater than the maximum.
+    #[error("adaptive limiter minimum limit ({min}) must not exceed the maximum ({max})")]
     EmptyRange {
-        /// The least as given.
+        /// The configured minimum.
         min: usize,
-        /// The most as given.
+        /// The configured maximum.
         max: usize,
     },
-    /// The limit at the beginning is out of its bounds. Move it, or them.
-    #[error("the initial limit {initial} is not between {min} and {max}")]
+    /// The initial limit is outside the limit range.
+    #[error("adaptive limiter initial limit ({initial}) must be between {min} and {max}")]
     InitialOutOfBounds {
-        /// The initial limit as given.
+        /// The configured initial limit.
         initial: usize,
-        /// The least as given.
+        /// The configured minimum.
         min: usize,
-        /// The most as given.
+        /// The configured maximum.
         max: usize,
     },
-    /// The limit would change with every tenth call. Use some times what a call takes.
-    #[error("the window of an adaptive limit is empty")]
+    /// The window is zero, so the limit would change every 10 calls. Use a few times the latency of
+    /// a call.
+    #[error("adaptive limiter `window` must be greater than zero")]
     EmptyWindow,
-    /// It is no share of calls. Use one over 0 and at most 1.
-    #[error("failure rate {rate} is not over 0 and at most 1")]
+    /// The failure rate is not greater than 0 and at most 1.
+    #[error("adaptive limiter `failure_rate` must be greater than 0 and at most 1, got {rate}")]
     InvalidFailureRate {
-        /// The rate as given.
+        /// The configured rate.
         rate: f64,
     },
-    /// Every call is longer than nothing. Use a time that a healthy call keeps.
-    #[error("calls longer than zero are all slow")]
+    /// The latency threshold is zero, so every call would count as slow. Use a latency that healthy
+    /// calls stay below.
+    #[error("adaptive limiter `latency_threshold` must be greater than zero")]
     ZeroLatencyThreshold,
-    /// Vegas and Gradient2 find out by themselves what is slow. Leave it out, or take AIMD.
-    #[error("what is slow has no effect but with AIMD")]
+    /// A latency threshold is set for Vegas or Gradient2, which estimate their own baseline.
+    #[error("adaptive limiter `latency_threshold` applies only to AIMD: remove it or use `aimd`")]
     UnusedLatencyThreshold,
 }
 
 impl AdaptiveLimiterConfig {
-    /// Says whether these settings make sense.
+    /// Validates the configuration.
     ///
     /// # Errors
     ///
-    /// The first that applies, of [`AdaptiveLimiterConfigError`].
+    /// Returns the first [`AdaptiveLimiterConfigError`] that applies.
     pub fn validate(&self) -> Result<(), AdaptiveLimiterConfigError> {
         let &Self {
             min_limit: min,

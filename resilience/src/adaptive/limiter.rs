@@ -1,4 +1,4 @@
-//! [`AdaptiveLimiter`]: the machine behind a lock, on tokio's clock.
+//! [`AdaptiveLimiter`]: the thread-safe wrapper that runs the state machine on tokio's clock.
 
 use parking_lot::Mutex;
 
@@ -8,8 +8,8 @@ use crate::classification::Classification;
 use crate::clock::{CachedNow, Clock};
 use crate::lock::lock_with_backoff;
 
-/// An adaptive limit of calls at once that any number of callers share. Nothing is allocated after
-/// it is made.
+/// An adaptive concurrency limiter that can be shared by any number of callers. It does not
+/// allocate after construction.
 ///
 /// # Examples
 ///
@@ -20,7 +20,7 @@ use crate::lock::lock_with_backoff;
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
 /// # async fn main() -> Result<(), greenroom_resilience::adaptive::AdaptiveLimiterConfigError> {
 /// let limiter = AdaptiveLimiter::new(AdaptiveLimiterConfig::vegas().initial_limit(30))?;
-/// let permit = limiter.try_acquire().expect("30 may run at once");
+/// let permit = limiter.try_acquire().expect("the limit of 30 is not reached");
 /// assert_eq!((limiter.limit(), limiter.in_flight()), (30, 1));
 /// limiter.record(permit, Classification::Success);
 /// # Ok(())
@@ -33,11 +33,11 @@ pub struct AdaptiveLimiter {
 }
 
 impl AdaptiveLimiter {
-    /// A limit as it is at the beginning.
+    /// Creates a limiter at its initial limit.
     ///
     /// # Errors
     ///
-    /// What [`AdaptiveLimiterConfig::check`] finds.
+    /// Returns an error if `config` fails [`AdaptiveLimiterConfig::validate`].
     pub fn new(config: AdaptiveLimiterConfig) -> Result<Self, AdaptiveLimiterConfigError> {
         config.validate()?;
         Ok(Self {
@@ -46,13 +46,15 @@ impl AdaptiveLimiter {
         })
     }
 
-    /// Limits by other settings from now on. The limit stays where it is, within the new bounds,
-    /// and calls under way keep their places, but measure nothing any more. How long calls take
-    /// without a queue stays known unless the algorithm is another.
+    /// Applies a new configuration.
+    ///
+    /// The current limit is kept, clamped to the new range. Calls in flight keep their permits but
+    /// are no longer measured. The no-load latency estimate is kept unless the algorithm changes.
     ///
     /// # Errors
     ///
-    /// What [`AdaptiveLimiterConfig::check`] finds; nothing is changed then.
+    /// Returns an error, and changes nothing, if `config` fails
+    /// [`AdaptiveLimiterConfig::validate`].
     pub fn reconfigure(
         &self,
         config: AdaptiveLimiterConfig,
@@ -62,11 +64,14 @@ impl AdaptiveLimiter {
         Ok(())
     }
 
-    /// Asks for leave to make a call. Whoever drops the call [cancels](Self::cancel) the permit.
+    /// Tries to acquire a permit for one call.
+    ///
+    /// Pass the permit to [`record`](Self::record) when the call completes, or to
+    /// [`cancel`](Self::cancel) if the call is dropped.
     ///
     /// # Errors
     ///
-    /// [`LimitExceeded`], where as many run as the limit allows.
+    /// Returns [`LimitExceeded`] if the number of calls in flight has reached the limit.
     #[inline]
     pub fn try_acquire(&self) -> Result<Permit, LimitExceeded> {
         self.try_acquire_at(&mut CachedNow::default())
@@ -78,38 +83,42 @@ impl AdaptiveLimiter {
         lock_with_backoff(&self.core).try_acquire(now)
     }
 
-    /// Takes a place back, and measures how long the call took that had it.
+    /// Releases `permit`, and records the latency and `classification` of its call.
     #[inline(never)]
     pub fn record(&self, permit: Permit, classification: Classification) {
         let now = self.clock.now();
         lock_with_backoff(&self.core).record(permit, classification, now);
     }
 
-    /// Takes a place back of a call that was dropped before its end.
+    /// Releases the permit of a call that was dropped before it completed, without recording a
+    /// sample.
     #[inline(never)]
     pub fn cancel(&self, permit: Permit) {
         lock_with_backoff(&self.core).cancel(permit);
     }
 
-    /// Hears how full a queue further on is, from 0 to 1: the mailbox of whoever serves the calls.
-    /// From 0.8 on the limit falls by a tenth, at most once in a window.
+    /// Reports the `utilization`, from 0 to 1, of a downstream queue, such as the mailbox of the
+    /// actor that serves the calls.
+    ///
+    /// At 0.8 or above, the limit decreases by 10%, at most once per window.
     pub fn observe_queue_utilization(&self, utilization: f64) {
         let now = self.clock.now();
         lock_with_backoff(&self.core).observe_queue_utilization(utilization, now);
     }
 
-    /// How many calls may run at once now.
+    /// Returns the current concurrency limit.
     #[must_use]
     pub fn limit(&self) -> usize {
         lock_with_backoff(&self.core).limit()
     }
 
-    /// Whether the limit is another than at the beginning.
+    /// Returns whether the limit differs from the initial limit.
     pub(crate) fn has_limit_changed(&self) -> bool {
         lock_with_backoff(&self.core).has_limit_changed()
     }
 
-    /// How many run. More than the limit for a while after that has fallen.
+    /// Returns the number of calls in flight. It can exceed the limit for a while after the limit
+    /// has decreased.
     #[must_use]
     pub fn in_flight(&self) -> usize {
         lock_with_backoff(&self.core).in_flight()

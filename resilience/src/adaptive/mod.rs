@@ -1,4 +1,4 @@
-//! Adaptive concurrency: a limit of calls at once that finds itself by how long calls take.
+//! Adaptive concurrency limiting: a concurrency limit that adjusts to the measured latency.
 //!
 #![doc = include_str!("../../docs/adaptive.md")]
 

@@ -1,4 +1,4 @@
-//! The machine of an adaptive limit, without clock, lock or future.
+//! The state machine of the adaptive limiter, free of clocks, locks and futures.
 
 use std::time::Duration;
 
@@ -8,60 +8,59 @@ use super::algorithm::{BACKOFF_RATIO, LimitEstimator, WindowSample};
 use super::config::AdaptiveLimiterConfig;
 use crate::classification::Classification;
 
-/// How many calls a window has at least: with fewer, one slow call is the average.
+/// Minimum number of calls per window. With fewer, one slow call dominates the mean.
 const MIN_CALLS: u32 = 10;
 
-/// After how many windows the limit is halved for one, to see how long calls take without a queue:
-/// that costs a hundredth of the throughput, and finds within seconds that a service has changed.
+/// Number of windows between probes. A probe halves the limit for one window to measure the no-load
+/// latency. This costs 1% of throughput, and detects a change in the service within seconds.
 const PROBE_INTERVAL_WINDOWS: u32 = 50;
 
-/// From which fill of a queue further on the limit falls.
+/// Downstream queue utilization at which the limit decreases.
 const QUEUE_HIGH_WATERMARK: f64 = 0.8;
 
-/// Leave to make one call, stamped with the limit that gave it.
+/// A permit for one call through an adaptive limiter.
 ///
-/// When the limit falls, calls that began before say nothing more: they were measured under the
-/// limit that was too high, and would lower it again for what it has been lowered for.
+/// A call is not measured if the limit has decreased since its permit was issued. It ran under the
+/// old, excessive limit, and would lower the limit again for the same congestion event.
 #[derive(Debug, PartialEq, Eq)]
-#[must_use = "a permit that is neither recorded nor cancelled keeps its place"]
+#[must_use = "a permit is released only by `record` or `cancel`"]
 pub struct Permit {
     generation: u64,
     started_at: Duration,
 }
 
-/// As many calls run as the limit allows. The call was not begun: its outcome is
-/// [`Refused`](crate::Outcome::Refused).
+/// The error returned when the adaptive concurrency limit is reached. The call was not started, so
+/// its outcome is [`Refused`](crate::Outcome::Refused).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[error("the adaptive limit of {limit} calls at once is reached")]
+#[error("adaptive concurrency limit of {limit} calls reached")]
 #[non_exhaustive]
 pub struct LimitExceeded {
-    /// What the limit was.
+    /// The limit at the time of the rejection.
     pub limit: usize,
 }
 
-/// An adaptive limit. `now` is the time since some origin; one that is earlier than another before
-/// it counts as that one.
+/// The state of an adaptive limiter. `now` is the time since an arbitrary origin. If it goes
+/// backward, the latest value seen is used.
 #[derive(Debug, Clone)]
 pub(super) struct AdaptiveLimiterCore {
     config: AdaptiveLimiterConfig,
     estimator: LimitEstimator,
     limit: f64,
     in_flight: usize,
-    /// The most that were in flight at once since the window was opened.
+    /// Maximum of `in_flight` during the current window.
     peak_in_flight: usize,
-    /// How often the limit has fallen.
+    /// Incremented on each decrease or reconfiguration, so that older calls are not measured.
     generation: u64,
     window: Option<Window>,
-    /// Windows since the last probe.
     windows_since_probe: u32,
-    /// While it probes, the limit to come back to.
+    /// The limit to restore after the current probe, or `None` if not probing.
     limit_before_probe: Option<f64>,
-    /// Since when a full queue further on may lower the limit again.
+    /// Earliest time at which a full downstream queue may lower the limit again.
     next_decrease_at: Duration,
     last_now: Duration,
 }
 
-/// What became of calls, from the first one that ended in it on.
+/// The statistics of a sampling window, which starts when its first call completes.
 #[derive(Debug, Clone, Copy)]
 struct Window {
     started_at: Duration,
@@ -71,11 +70,10 @@ struct Window {
 }
 
 impl AdaptiveLimiterCore {
-    /// A limit as it is at the beginning. The settings must have been
-    /// [checked](AdaptiveLimiterConfig::check).
+    /// Creates the initial state. `config` must be [valid](AdaptiveLimiterConfig::validate).
     #[must_use]
     pub(super) fn new(config: AdaptiveLimiterConfig) -> Self {
-        debug_assert_eq!(config.validate(), Ok(()), "settings are checked first");
+        debug_assert_eq!(config.validate(), Ok(()), "config must be valid");
         Self {
             config,
             estimator: LimitEstimator::new(config),
@@ -93,7 +91,7 @@ impl AdaptiveLimiterCore {
 
     /// Implements [`super::AdaptiveLimiter::reconfigure`].
     pub(super) fn reconfigure(&mut self, config: AdaptiveLimiterConfig) {
-        debug_assert_eq!(config.validate(), Ok(()), "settings are checked first");
+        debug_assert_eq!(config.validate(), Ok(()), "config must be valid");
         self.estimator.reconfigure(config);
         self.config = config;
         self.limit = (self.limit_before_probe.take().unwrap_or(self.limit))
@@ -102,11 +100,11 @@ impl AdaptiveLimiterCore {
         self.generation += 1;
     }
 
-    /// Asks for leave to make a call.
+    /// Tries to acquire a permit for one call.
     ///
     /// # Errors
     ///
-    /// [`LimitExceeded`], where as many run as the limit allows.
+    /// Returns [`LimitExceeded`] if the number of calls in flight has reached the limit.
     pub(super) fn try_acquire(&mut self, now: Duration) -> Result<Permit, LimitExceeded> {
         let limit = self.limit();
         if self.in_flight >= limit {
@@ -120,8 +118,8 @@ impl AdaptiveLimiterCore {
         })
     }
 
-    /// Takes a place back, and measures how long the call took that had it. What says nothing about
-    /// the service is not measured.
+    /// Releases `permit` and records the latency of its call, unless the call is `Ignored` or from
+    /// an older generation.
     pub(super) fn record(&mut self, permit: Permit, classification: Classification, now: Duration) {
         let now = self.advance_clock(now);
         if permit.generation == self.generation && classification != Classification::Ignored {
@@ -130,11 +128,11 @@ impl AdaptiveLimiterCore {
         self.cancel(permit);
     }
 
-    /// Takes a place back of a call that was dropped before its end: nobody knows how long it would
-    /// have taken.
+    /// Releases `permit` without recording a sample, because the latency of a dropped call is
+    /// unknown.
     #[expect(
         clippy::needless_pass_by_value,
-        reason = "a permit is used up, so that no place is left twice"
+        reason = "consuming the permit prevents releasing it twice"
     )]
     pub(super) fn cancel(&mut self, permit: Permit) {
         debug_assert!(permit.generation <= self.generation && self.in_flight > 0);
@@ -151,19 +149,19 @@ impl AdaptiveLimiterCore {
         }
     }
 
-    /// How many calls may run at once now.
+    /// Returns the current concurrency limit.
     #[must_use]
     pub(super) fn limit(&self) -> usize {
         self.limit as usize
     }
 
-    /// How many run. More than the limit for a while after that has fallen.
+    /// Returns the number of calls in flight, which can exceed the limit after a decrease.
     #[must_use]
     pub(super) const fn in_flight(&self) -> usize {
         self.in_flight
     }
 
-    /// Whether the limit is another than at the beginning.
+    /// Returns whether the limit differs from the initial limit.
     pub(super) fn has_limit_changed(&self) -> bool {
         self.limit() != self.config.initial_limit
     }
@@ -205,8 +203,8 @@ impl AdaptiveLimiterCore {
             };
             self.estimator.next_limit(self.limit, sample)
         };
-        // Under half of the limit it is the callers that hold back, and not the limit: that they
-        // are served well says nothing about more of them. Nor does a probe.
+        // Do not raise the limit after a probe, or if less than half of it was in use: good latency
+        // at low concurrency predicts nothing about higher concurrency.
         let next = if is_utilized && !is_probe {
             next
         } else {
@@ -216,7 +214,7 @@ impl AdaptiveLimiterCore {
         self.maybe_start_probe();
     }
 
-    /// Lowers the limit for a window, now and then.
+    /// Halves the limit for the next window if a probe is due.
     fn maybe_start_probe(&mut self) {
         self.windows_since_probe += 1;
         if self.windows_since_probe >= PROBE_INTERVAL_WINDOWS && self.estimator.needs_probing() {

@@ -1,4 +1,4 @@
-//! [`Backoff`]: how long to wait before an attempt, as a value and a pure function.
+//! [`Backoff`]: computes the delay before the next attempt.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -9,19 +9,19 @@ use thiserror::Error;
 use super::jitter::{Jitter, clamp_fraction, random_fraction, scale};
 use super::schedule::Schedule;
 
-/// The growth of an exponential backoff unless set: the customary doubling.
+/// The default growth factor of an exponential backoff.
 const DEFAULT_FACTOR: f64 = 2.0;
 
-/// How long to wait before an attempt: a schedule, a range of delays and a [`Jitter`].
+/// A backoff strategy: a schedule, a range of delays and a [`Jitter`].
 ///
-/// A value without state: [`delay`](Self::delay) is a pure function of the attempt's number, the
-/// delay before and a random fraction. One backoff can serve any number of callers at once.
+/// A backoff is stateless, so any number of callers can share one. [`delay`](Self::delay) is a pure
+/// function of the attempt number, the previous delay and a random fraction.
 ///
-/// The schedule gives each attempt a *ceiling*, which starts at the start of the range, never falls
-/// and never exceeds the end of the range. The jitter picks the delay at or below it.
+/// The schedule assigns each attempt a *ceiling*, which starts at the minimum of the range, never
+/// decreases and never exceeds the maximum. The jitter selects a delay at or below the ceiling.
 ///
-/// Building one cannot fail. Whoever takes a backoff from a user calls [`check`](Self::check) and
-/// reports its error; what an unchecked one does is defined under [`delay`](Self::delay).
+/// The constructors never fail. Call [`validate`](Self::validate) on a backoff built from user
+/// input. [`delay`](Self::delay) describes how an invalid backoff behaves.
 ///
 /// # Examples
 ///
@@ -45,34 +45,37 @@ pub struct Backoff {
     pub(super) schedule: Schedule,
     pub(super) min: Duration,
     pub(super) max: Duration,
-    /// `None` until set, so that `check` can tell a factor that nothing uses.
+    /// `None` until set, so that `validate` can detect an unused factor.
     pub(super) factor: Option<f64>,
     pub(super) jitter: Jitter,
 }
 
 impl Backoff {
-    /// A backoff that multiplies: `min`, `min × factor`, `min × factor²` and so on, up to `max`.
+    /// Creates an exponential backoff with the ceilings `min`, `min × factor`, `min × factor²` and
+    /// so on, where `range` is `min..=max`.
     ///
-    /// The factor is 2 unless set with [`factor`](Self::factor), the jitter [`Jitter::Full`].
-    /// Growth ends after 8,192 attempts, which only a factor below 1.01 can notice.
+    /// The [`factor`](Self::factor) defaults to 2 and the jitter to [`Jitter::Full`]. The ceiling
+    /// stops growing at `max` or after 8,192 attempts; the second limit matters only for a factor
+    /// below 1.01.
     #[must_use]
     pub const fn exponential(range: RangeInclusive<Duration>) -> Self {
         Self::new(Schedule::Exponential, *range.start(), *range.end())
     }
 
-    /// A backoff with the same ceiling for every attempt.
+    /// Creates a backoff whose ceiling is `delay` for every attempt.
     ///
-    /// The jitter is [`Jitter::Full`] here too: delays lie between zero and `delay`. Set
-    /// [`Jitter::None`] to wait exactly `delay`. A `delay` of zero is allowed and means no pause.
+    /// The jitter defaults to [`Jitter::Full`], so the actual delays are between zero and `delay`.
+    /// Set [`Jitter::None`] to wait exactly `delay`. A `delay` of zero is valid and retries
+    /// immediately.
     #[must_use]
     pub const fn constant(delay: Duration) -> Self {
         Self::new(Schedule::Constant, delay, delay)
     }
 
-    /// A backoff that adds the two ceilings before: `min` times 1, 1, 2, 3, 5 and so on, up to
-    /// `max`. It grows by a factor near 1.6 and repeats its first step.
+    /// Creates a Fibonacci backoff with the ceilings `min` times 1, 1, 2, 3, 5 and so on up to
+    /// `max`, where `range` is `min..=max`. The ceiling grows by a factor of about 1.6 per attempt.
     ///
-    /// The jitter is [`Jitter::Full`].
+    /// The jitter defaults to [`Jitter::Full`].
     #[must_use]
     pub const fn fibonacci(range: RangeInclusive<Duration>) -> Self {
         Self::new(Schedule::Fibonacci, *range.start(), *range.end())
@@ -88,43 +91,44 @@ impl Backoff {
         }
     }
 
-    /// Sets what an exponential backoff multiplies by with each attempt: finite and at least 1.
-    /// 2 by default.
+    /// Sets the multiplier that an exponential backoff applies after each attempt. `factor` must be
+    /// finite and at least 1. Default: 2.
     ///
-    /// Other schedules, and [`Jitter::Decorrelated`], have no use for it; [`check`](Self::check)
-    /// says so.
+    /// [`validate`](Self::validate) rejects a factor combined with another schedule or with
+    /// [`Jitter::Decorrelated`], because it would have no effect.
     #[must_use]
     pub const fn factor(mut self, factor: f64) -> Self {
         self.factor = Some(factor);
         self
     }
 
-    /// Sets how the delays are spread. [`Jitter::Full`] by default, as callers that fail together
-    /// are the rule and not the exception.
+    /// Sets how delays are randomized. Default: [`Jitter::Full`], because callers usually fail at
+    /// the same time.
     #[must_use]
     pub const fn jitter(mut self, jitter: Jitter) -> Self {
         self.jitter = jitter;
         self
     }
 
-    /// The delay before the next attempt, after attempt number `attempt` failed. Attempts count
-    /// from 0: the wait between the first call and the second is `delay(0, ..)`.
+    /// Returns the delay before the next attempt, after attempt number `attempt` has failed.
+    /// Attempts are numbered from 0, so `delay(0, ..)` is the delay before the first retry.
     ///
-    /// - `previous` is the delay that this function returned for the attempt before, `None` at
-    ///   first. Only [`Jitter::Decorrelated`] reads it, and it then reads no `attempt`; outside the
-    ///   range it counts as the nearest end, and `None` as the range's start.
-    /// - `jitter` is the random fraction, uniform in `[0, 1)`. [`Jitter::None`] does not read it.
-    ///   [`delay_with_rng`](Self::delay_with_rng) draws it from a generator.
+    /// - `previous` is the delay returned for the previous attempt, or `None` for the first. Only
+    ///   [`Jitter::Decorrelated`] uses it, in place of `attempt`. It is clamped to the range, and
+    ///   `None` is treated as the minimum.
+    /// - `jitter` is a random fraction, uniform in `[0, 1)`. [`Jitter::None`] ignores it.
+    ///   [`delay_with_rng`](Self::delay_with_rng) samples it from a random number generator.
     ///
-    /// The result never exceeds the end of the range. It is never below the range's start with
-    /// [`Jitter::None`] and [`Jitter::Decorrelated`], never below half of the ceiling with
-    /// [`Jitter::Equal`], and may be zero with [`Jitter::Full`]. Without jitter it never falls from
-    /// one attempt to the next. It is exact to within a nanosecond up to some ten days.
+    /// The result never exceeds the maximum of the range. It is at least the minimum with
+    /// [`Jitter::None`] and [`Jitter::Decorrelated`], at least half the ceiling with
+    /// [`Jitter::Equal`], and may be zero with [`Jitter::Full`]. Without jitter it never decreases
+    /// from one attempt to the next. It is accurate to one nanosecond for delays of up to about ten
+    /// days.
     ///
-    /// Nothing panics or overflows, also where [`check`](Self::check) would refuse: an inverted
-    /// range counts as its end alone, a factor that is below 1 or NaN as 1, an infinite one as the
-    /// largest finite. A `jitter` below 0 counts as 0, one above 1 as 1, and NaN as 1, since a
-    /// delay that is too long does less harm than one that is too short.
+    /// This method never panics or overflows, even if [`validate`](Self::validate) would reject the
+    /// backoff. An inverted range is reduced to its end value. A factor that is below 1 or NaN is
+    /// treated as 1, and an infinite factor as `f64::MAX`. `jitter` is clamped to `[0, 1]`, and NaN
+    /// is treated as 1, because a delay that is too long is safer than one that is too short.
     ///
     /// # Examples
     ///
@@ -135,13 +139,14 @@ impl Backoff {
     ///
     /// let secs = Duration::from_secs;
     /// let full = Backoff::exponential(secs(1)..=secs(60));
-    /// assert_eq!(full.delay(3, None, 0.25), secs(2)); // a quarter of 8 s
+    /// assert_eq!(full.delay(3, None, 0.25), secs(2)); // 0.25 × 8 s
     ///
     /// let equal = full.clone().jitter(Jitter::Equal);
-    /// assert_eq!(equal.delay(3, None, 0.25), secs(5)); // 4 s and a quarter of 4 s
+    /// assert_eq!(equal.delay(3, None, 0.25), secs(5)); // 4 s + 0.25 × 4 s
     ///
     /// let decorrelated = full.jitter(Jitter::Decorrelated);
-    /// assert_eq!(decorrelated.delay(3, Some(secs(3)), 0.25), secs(3)); // 1 s and 1/4 of 9 s - 1 s
+    /// // 1 s + 0.25 × (9 s - 1 s)
+    /// assert_eq!(decorrelated.delay(3, Some(secs(3)), 0.25), secs(3));
     /// ```
     #[must_use]
     pub fn delay(&self, attempt: u32, previous: Option<Duration>, jitter: f64) -> Duration {
@@ -158,16 +163,16 @@ impl Backoff {
                 let min = self.min_delay();
                 let previous = previous.map_or(min, |previous| previous.clamp(min, self.max));
                 let spread = previous.saturating_mul(3) - min;
-                // Capped after the draw and not before, as in the article: under lasting failure
-                // most delays are then `max` itself, which is what keeps the load low.
+                // Cap after sampling, as the AWS article does. During a sustained outage most
+                // delays then equal `max`, which keeps the load low.
                 (min + scale(spread, fraction)).min(self.max)
             }
         }
     }
 
-    /// As [`delay`](Self::delay), with the random fraction drawn from `rng`.
+    /// Returns the same as [`delay`](Self::delay), sampling the random fraction from `rng`.
     ///
-    /// Takes one `u64` of the generator, or none with [`Jitter::None`]. The same seed gives the
+    /// Consumes one `u64` from `rng`, or none with [`Jitter::None`]. The same seed produces the
     /// same delays on every platform.
     ///
     /// # Examples
@@ -202,14 +207,14 @@ impl Backoff {
         self.delay(attempt, previous, fraction)
     }
 
-    /// The start of the range, or its end if the range is inverted.
+    /// Returns the start of the range, or its end if the range is inverted.
     fn min_delay(&self) -> Duration {
         self.min.min(self.max)
     }
 
     fn ceiling(&self, attempt: u32) -> Duration {
         let factor = self.factor.unwrap_or(DEFAULT_FACTOR);
-        // Written so that NaN takes the second way.
+        // NaN fails the comparison and takes the `else` branch.
         let factor = if factor >= 1.0 {
             factor.min(f64::MAX)
         } else {
@@ -220,63 +225,67 @@ impl Backoff {
     }
 }
 
-/// Why [`Backoff::check`](Backoff::check) refused a backoff.
+/// The error returned by [`Backoff::validate`].
 ///
-/// Compares by value, so an error about a factor that is NaN does not equal itself.
+/// Errors are compared by value, so one that contains a NaN factor is not equal to itself.
 #[derive(Debug, Clone, Copy, PartialEq, Error)]
 #[non_exhaustive]
 pub enum BackoffError {
-    /// The range of delays ends before it starts. Swap its ends.
+    /// The minimum delay is longer than the maximum. Swap the bounds of the range.
     #[error("backoff range is inverted: minimum {min:?} is longer than maximum {max:?}")]
     InvertedRange {
-        /// The start of the range.
+        /// The configured minimum delay.
         min: Duration,
-        /// The end of the range.
+        /// The configured maximum delay.
         max: Duration,
     },
-    /// A growing schedule starts at zero, where it would stay: attempts would follow each other
-    /// without a pause. Start it at a positive delay, or say
-    /// [`Backoff::constant(Duration::ZERO)`](Backoff::constant) if no pause is meant.
-    #[error("backoff cannot grow from a minimum of zero")]
+    /// An exponential or Fibonacci schedule has a minimum of zero, so every delay would be zero.
+    /// Use a positive minimum, or [`Backoff::constant(Duration::ZERO)`](Backoff::constant) to retry
+    /// immediately.
+    #[error("minimum delay of an exponential or Fibonacci backoff must be greater than zero")]
     ZeroMinimum,
-    /// The factor is below one, infinite or not a number. Use one that is finite and at least 1.
-    #[error("backoff factor {factor} is not a finite number of at least 1")]
+    /// The factor is below 1, infinite or NaN.
+    #[error("backoff factor must be finite and at least 1, but is {factor}")]
     InvalidFactor {
-        /// The factor as given.
+        /// The configured factor.
         factor: f64,
     },
-    /// A factor was set where nothing uses it: only the exponential schedule has one, and
-    /// [decorrelated jitter](Jitter::Decorrelated) replaces that schedule's growth with its
-    /// own. Leave the factor out, or choose another schedule or jitter.
-    #[error("backoff factor {factor} has no effect with this schedule and jitter")]
+    /// The factor has no effect. Only the exponential schedule uses a factor, and [decorrelated
+    /// jitter](Jitter::Decorrelated) overrides that schedule's growth. Remove the factor, or choose
+    /// another schedule or jitter.
+    #[error(
+        "backoff factor {factor} has no effect: it requires an exponential schedule without \
+         decorrelated jitter"
+    )]
     UnusedFactor {
-        /// The factor as given.
+        /// The configured factor.
         factor: f64,
     },
-    /// [Decorrelated jitter](Jitter::Decorrelated) draws from between the minimum and the
-    /// maximum, which are equal: the delays would not be spread at all. Widen the range, or choose
-    /// [full](Jitter::Full) or [equal](Jitter::Equal) jitter.
-    #[error("decorrelated jitter has no range to draw from: every delay would be {delay:?}")]
+    /// [Decorrelated jitter](Jitter::Decorrelated) is used with equal minimum and maximum delays,
+    /// so the delays would not be randomized. Widen the range, or use [full](Jitter::Full) or
+    /// [equal](Jitter::Equal) jitter.
+    #[error("decorrelated jitter requires a minimum below the maximum, but both are {delay:?}")]
     EmptyDecorrelatedRange {
-        /// The one delay that would always result.
+        /// The value of both the minimum and the maximum.
         delay: Duration,
     },
 }
 
 impl Backoff {
-    /// Says whether this backoff makes sense. For whoever takes one from a user.
+    /// Checks that this backoff is valid. Call it on a backoff built from user input.
     ///
     /// # Errors
     ///
-    /// The first that applies, of [`BackoffError`]:
+    /// Returns the first [`BackoffError`] that applies:
     ///
-    /// - [`InvertedRange`](BackoffError::InvertedRange): the range ends before it starts.
-    /// - [`ZeroMinimum`](BackoffError::ZeroMinimum): a growing schedule starts at zero.
-    /// - [`InvalidFactor`](BackoffError::InvalidFactor): below 1, infinite or NaN.
-    /// - [`UnusedFactor`](BackoffError::UnusedFactor): set on a constant or Fibonacci schedule or
-    ///   together with decorrelated jitter.
-    /// - [`EmptyDecorrelatedRange`](BackoffError::EmptyDecorrelatedRange): decorrelated jitter, and the
-    ///   range is a single delay.
+    /// - [`InvertedRange`](BackoffError::InvertedRange): the minimum is longer than the maximum.
+    /// - [`ZeroMinimum`](BackoffError::ZeroMinimum): an exponential or Fibonacci schedule has a
+    ///   minimum of zero.
+    /// - [`InvalidFactor`](BackoffError::InvalidFactor): the factor is below 1, infinite or NaN.
+    /// - [`UnusedFactor`](BackoffError::UnusedFactor): a factor is set with a constant or Fibonacci
+    ///   schedule, or with decorrelated jitter.
+    /// - [`EmptyDecorrelatedRange`](BackoffError::EmptyDecorrelatedRange): decorrelated jitter is
+    ///   used and the minimum equals the maximum.
     ///
     /// # Examples
     ///
@@ -379,7 +388,7 @@ mod tests {
     #[test]
     fn decorrelated_jitter_is_capped_after_the_draw() {
         let backoff = exponential().jitter(Jitter::Decorrelated);
-        // 50 + 0.5 × (2700 - 50) = 1375 ms. Capped before the draw it would be 525 ms.
+        // 50 + 0.5 × (2700 - 50) = 1375 ms. Capping before sampling would give 525 ms.
         assert_eq!(backoff.delay(0, Some(ms(900)), 0.5), ms(1000));
     }
 
@@ -443,7 +452,8 @@ mod tests {
             let delay = backoff.delay_with_rng(0, None, &mut rng);
             buckets[usize::try_from(delay.as_millis() / 100).unwrap()] += 1;
         }
-        // The seed is fixed. Four standard deviations (30 each) leave room for another generator.
+        // The seed is fixed. A tolerance of four standard deviations (30 each) lets the test pass
+        // with a different generator.
         assert!(
             buckets.iter().all(|count| (880..1120).contains(count)),
             "{buckets:?}"

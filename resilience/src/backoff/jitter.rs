@@ -1,45 +1,46 @@
-//! [`Jitter`]: how a delay is picked at or below its ceiling, and the arithmetic of fractions.
+//! [`Jitter`] strategies, and helpers for sampling and applying random fractions.
 
 use std::time::Duration;
 
 use rand_core::Rng;
 
-/// How the delay of an attempt is spread, so that callers that failed together part.
+/// A strategy for randomizing backoff delays, so that callers that failed at the same time do not
+/// retry at the same time.
 ///
-/// The formulas are those of the article "Exponential Backoff And Jitter" in the AWS Architecture
-/// Blog. Below, `ceiling` is what the schedule gives the attempt, `min` and `max` are the ends of
-/// the backoff's range, and `random(a, b)` is uniform between `a` and `b`.
+/// The formulas come from the article "Exponential Backoff And Jitter" in the AWS Architecture
+/// Blog. `ceiling` is the schedule's delay for the attempt, `min` and `max` are the bounds of the
+/// backoff's range, and `random(a, b)` is uniformly distributed between `a` and `b`.
 ///
-/// The default is [`Full`](Self::Full): in the article's measurements it needs the fewest calls
-/// under contention, and it needs no memory of the delay before.
+/// Default: [`Full`](Self::Full). It needs the fewest calls under contention in the article's
+/// measurements, and it does not depend on the previous delay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Jitter {
-    /// No spread: the delay is `ceiling`. For a caller that has no peers, and for tests.
+    /// No jitter: the delay is `ceiling`. Suitable for a single client and for tests.
     None,
-    /// `random(0, ceiling)`: the widest spread. Half of `ceiling` on average, and possibly next to
-    /// nothing: the minimum of the range is then a ceiling of its own and not a floor.
+    /// `random(0, ceiling)`, the widest spread. The delay averages half of `ceiling` and can be
+    /// close to zero: `min` is the first ceiling, not a lower bound on the delay.
     #[default]
     Full,
-    /// `ceiling / 2 + random(0, ceiling / 2)`: a pause is certain, at the price of more calls that
-    /// meet. For restarts, where an immediate repeat is never of use.
+    /// `ceiling / 2 + random(0, ceiling / 2)`. Guarantees a minimum delay, at the cost of more
+    /// collisions between callers. Suitable for restarts, where an immediate retry never helps.
     Equal,
-    /// `min(max, random(min, 3 × previous delay))`: grows with the delays drawn and not with the
-    /// number of the attempt. Never shorter than `min`. The schedule's own growth is not used.
+    /// `min(max, random(min, 3 × previous delay))`. The delay depends on the previous delay instead
+    /// of the attempt number and the schedule, and is never shorter than `min`.
     Decorrelated,
 }
 
-/// A uniform number in `[0, 1)` from one `u64` of `rng`.
+/// Samples a uniform value in `[0, 1)`, consuming one `u64` from `rng`.
 ///
-/// The top 53 bits, as many as the mantissa of an `f64` holds: every result is exact and 1 is never
-/// rounded up to. The low bits are left out as they are the weaker ones of many generators.
+/// Uses the top 53 bits, which fit the mantissa of an `f64`, so the result is exact and never
+/// rounds up to 1. The low bits are discarded because they are weaker in many generators.
 pub(crate) fn random_fraction(rng: &mut (impl Rng + ?Sized)) -> f64 {
     const STEP: f64 = 1.0 / (1_u64 << 53) as f64;
     (rng.next_u64() >> 11) as f64 * STEP
 }
 
-/// Forces what the caller of a pure function handed in into `[0, 1]`.
+/// Clamps a caller-supplied `fraction` to `[0, 1]`.
 ///
-/// What is not a number becomes 1: of two wrong delays the longer one does less harm.
+/// NaN becomes 1, because a delay that is too long is safer than one that is too short.
 pub(super) fn clamp_fraction(fraction: f64) -> f64 {
     if fraction.is_nan() {
         1.0
@@ -48,14 +49,14 @@ pub(super) fn clamp_fraction(fraction: f64) -> f64 {
     }
 }
 
-/// The given fraction, in `[0, 1]`, of a duration.
+/// Multiplies `duration` by `fraction`, which must be in `[0, 1]`.
 ///
-/// To the nanosecond up to some ten days; an `f64` is too coarse for more. It may then round up,
-/// past the duration or even past what a `Duration` holds, so the result is capped.
+/// The result is accurate to one nanosecond up to about ten days. Beyond that, `f64` rounding can
+/// exceed `duration` or overflow `Duration`, so the result is capped at `duration`.
 pub(super) fn scale(duration: Duration, fraction: f64) -> Duration {
     debug_assert!(
         (0.0..=1.0).contains(&fraction),
-        "fraction {fraction} is not clamped"
+        "fraction must be in [0, 1], but is {fraction}"
     );
     Duration::try_from_secs_f64(duration.as_secs_f64() * fraction)
         .map_or(duration, |scaled| scaled.min(duration))
@@ -70,14 +71,14 @@ mod tests {
 
     use super::*;
 
-    /// A generator that gives the same word for ever.
+    /// A generator that always returns the same value.
     struct FixedRng(u64);
 
     impl TryRng for FixedRng {
         type Error = Infallible;
 
         fn try_next_u32(&mut self) -> Result<u32, Infallible> {
-            unreachable!("jitter draws whole words")
+            unreachable!("jitter samples only u64 values")
         }
 
         fn try_next_u64(&mut self) -> Result<u64, Infallible> {
@@ -85,7 +86,7 @@ mod tests {
         }
 
         fn try_fill_bytes(&mut self, _: &mut [u8]) -> Result<(), Infallible> {
-            unreachable!("jitter draws whole words")
+            unreachable!("jitter samples only u64 values")
         }
     }
 
@@ -146,7 +147,7 @@ mod tests {
             let fraction = numerator as f64 / (1_u64 << 20) as f64;
             let exact = (u128::from(nanos) * u128::from(numerator)) >> 20;
             let scaled = scale(Duration::from_nanos(nanos), fraction).as_nanos();
-            prop_assert!(scaled.abs_diff(exact) <= 1, "{} for {}", scaled, exact);
+            prop_assert!(scaled.abs_diff(exact) <= 1, "got {}, expected {}", scaled, exact);
         }
     }
 }

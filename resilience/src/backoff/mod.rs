@@ -1,15 +1,15 @@
-//! How long to wait before an attempt: [`Backoff`], its [`Jitter`] and its errors.
+//! Backoff: computes the delay between attempts, with jitter.
 //!
-//! A [`Backoff`] has a schedule (exponential, constant or Fibonacci), which gives each attempt a
-//! *ceiling*, and a [`Jitter`], which picks the delay at or below that ceiling. Callers that failed
-//! at the same moment would otherwise return at the same moment, and fail again.
+//! A [`Backoff`] combines a schedule (exponential, constant or Fibonacci), which assigns each
+//! attempt a *ceiling*, with a [`Jitter`], which selects a delay at or below that ceiling. Without
+//! jitter, callers that fail at the same time would retry at the same time and fail again.
 //!
-//! The kinds of jitter are those of Marc Brooker's article "[Exponential Backoff And Jitter][1]" in
-//! the AWS Architecture Blog, which also measures them.
+//! The jitter strategies come from Marc Brooker's article "[Exponential Backoff And Jitter][1]" in
+//! the AWS Architecture Blog, which also compares them.
 //!
-//! A builder chain cannot fail, so a nonsensical backoff can be written down. Whoever takes one
-//! from a user calls [`Backoff::check`] and reports its error. Whatever was not checked still never
-//! panics and never waits longer than its maximum.
+//! The builder methods never fail, so it is possible to build an invalid backoff. Call
+//! [`Backoff::validate`] on one built from user input. Even an invalid backoff never panics and
+//! never returns a delay longer than its maximum.
 //!
 //! [1]: https://aws.amazon.com/blogs/architecture/exponential-backoff-and-jitter/
 

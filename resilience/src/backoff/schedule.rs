@@ -1,15 +1,15 @@
-//! [`Schedule`]: how the ceiling of a delay grows with the number of the attempt.
+//! [`Schedule`]: how the delay ceiling grows with the attempt number.
 
 use std::time::Duration;
 
-/// The attempt after which a ceiling grows no further.
+/// The attempt number after which the ceiling stops growing.
 ///
-/// A bound on the work of one call. It is out of reach in practice: from a nanosecond to the
-/// longest `Duration` it takes 6,541 steps with a factor of 1.01, 94 with a factor of 2, and 136
-/// Fibonacci numbers.
+/// This bounds the work needed to compute one delay. It is not reached in practice: growing from
+/// one nanosecond to `Duration::MAX` takes 6,541 steps with a factor of 1.01, 94 with a factor of
+/// 2, and 136 with the Fibonacci schedule.
 const MAX_GROWTH_STEPS: u32 = 8_192;
 
-/// The shape of a backoff. The delays it is stretched between belong to the backoff.
+/// The growth function of a backoff. `Backoff` stores the minimum and maximum delays.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Schedule {
     /// `min` for every attempt.
@@ -21,8 +21,8 @@ pub(super) enum Schedule {
 }
 
 impl Schedule {
-    /// The longest delay of the given attempt, counted from 0: `min` at 0, never less than for the
-    /// attempt before, never more than `max`.
+    /// Returns the longest delay for the zero-based `attempt`. The result is `min` for attempt 0,
+    /// never decreases and never exceeds `max`.
     ///
     /// `min` must not exceed `max`; `factor` must be finite and at least 1.
     pub(super) fn ceiling(
@@ -35,7 +35,7 @@ impl Schedule {
         debug_assert!(min <= max, "range {min:?}..={max:?} is inverted");
         debug_assert!(
             factor >= 1.0 && factor.is_finite(),
-            "factor {factor} is not clamped"
+            "factor must be finite and at least 1, but is {factor}"
         );
         let steps = attempt.min(MAX_GROWTH_STEPS);
         match self {
@@ -46,9 +46,11 @@ impl Schedule {
     }
 }
 
-/// Multiplies step by step and not with `powi`: a rounded product is never below its first factor
-/// times one, so the ceilings cannot fall; and `powi` may differ between platforms, which would
-/// make a seeded run differ too.
+/// Returns `min × factor^steps`, capped at `max`.
+///
+/// Uses repeated multiplication instead of `powi`. Multiplying by at least 1 never rounds to a
+/// smaller value, so the ceilings are monotonic. `powi` can also differ between platforms, which
+/// would make seeded runs irreproducible.
 fn exponential(min: Duration, max: Duration, factor: f64, steps: u32) -> Duration {
     let (start, limit) = (min.as_secs_f64(), max.as_secs_f64());
     let mut ceiling = start;
@@ -58,14 +60,14 @@ fn exponential(min: Duration, max: Duration, factor: f64, steps: u32) -> Duratio
             return max;
         }
         if next == ceiling {
-            break; // a factor of 1, or a minimum of zero
+            break; // The factor is 1 or the minimum is zero.
         }
         ceiling = next;
     }
     if ceiling == start {
-        return min; // exactly, and not what the conversion made of it
+        return min; // Avoids the rounding error of converting back from `f64`.
     }
-    // The conversions round; the clamp keeps the promise at the ends whatever they do.
+    // The conversions round, so clamp the result to keep it within the range.
     Duration::try_from_secs_f64(ceiling).map_or(max, |ceiling| ceiling.clamp(min, max))
 }
 
@@ -99,7 +101,7 @@ mod tests {
             .collect()
     }
 
-    /// The definition itself: multiply, then cap.
+    /// Reference implementation in integer arithmetic: multiplies, then caps at `max`.
     fn naive_power(min: u64, max: u64, factor: u32, attempt: u32) -> u128 {
         let power = u128::from(factor).saturating_pow(attempt);
         u128::from(min).saturating_mul(power).min(u128::from(max))

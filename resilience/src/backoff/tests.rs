@@ -1,4 +1,4 @@
-//! Properties of any [`Backoff`] that can be written down, sensible or not.
+//! Property tests for valid and invalid [`Backoff`] values.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ fn any_duration() -> impl Strategy<Value = Duration> {
 }
 
 prop_compose! {
-    /// Any backoff that can be written down, sensible or not.
+    /// Generates an arbitrary backoff, which may be invalid.
     fn any_backoff()(
         (a, b) in (any_duration(), any_duration()),
         schedule in 0..3,
@@ -96,7 +96,7 @@ proptest! {
         };
         let delay = backoff.delay(attempt, Some(ms(previous_ms)), fraction);
         let millis = delay.as_secs_f64() * 1e3;
-        prop_assert!((millis - expected).abs() < 1e-5, "{} for {}", millis, expected);
+        prop_assert!((millis - expected).abs() < 1e-5, "got {}, expected {}", millis, expected);
     }
 
     #[test]
@@ -112,7 +112,7 @@ proptest! {
 
     #[test]
     fn valid_backoff_grows_from_min_to_max(backoff in any_backoff()) {
-        // Slower growth than this may end early.
+        // With a smaller factor, growth may hit the step limit before reaching the maximum.
         let reaches_max = backoff.factor.is_none_or(|factor| factor > 1.01);
         if backoff.validate().is_ok() && reaches_max {
             let unjittered = backoff.clone().jitter(Jitter::None);

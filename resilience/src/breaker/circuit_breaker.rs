@@ -1,4 +1,4 @@
-//! [`CircuitBreaker`]: the machine behind a lock, on tokio's clock.
+//! [`CircuitBreaker`]: a thread-safe wrapper that drives the state machine with tokio's clock.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -17,11 +17,12 @@ use crate::classification::Classification;
 use crate::clock::{CachedNow, Clock};
 use crate::sync::{AtomicU64, Mutex, lock_with_backoff};
 
-/// A circuit breaker that any number of callers share.
+/// A circuit breaker that can be shared between tasks and threads.
 ///
-/// A closed breaker admits with one atomic load, and with another it knows a success that would
-/// change nothing. In a window of time it counts successes beside its lock. Whatever can change its
-/// state takes the lock, for nanoseconds. Nothing is allocated after it is made.
+/// While the breaker is closed, acquiring a permit costs one atomic load, and so does recording a
+/// success that would not change the window. A time-based window counts successes without locking.
+/// Operations that can change the state hold the lock for a few nanoseconds. Recording calls does
+/// not allocate.
 ///
 /// # Examples
 ///
@@ -29,37 +30,38 @@ use crate::sync::{AtomicU64, Mutex, lock_with_backoff};
 /// use std::time::Duration;
 ///
 /// use greenroom_resilience::Classification;
-/// use greenroom_resilience::breaker::{CircuitBreakerConfig, BreakerState, CircuitBreaker};
+/// use greenroom_resilience::breaker::{BreakerState, CircuitBreaker, CircuitBreakerConfig};
 ///
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
 /// # async fn main() {
-/// let breaker = CircuitBreaker::new(CircuitBreakerConfig::consecutive_failures(2), 7).expect("sound settings");
+/// let config = CircuitBreakerConfig::consecutive_failures(2);
+/// let breaker = CircuitBreaker::new(config, 7).expect("the config is valid");
 /// for _ in 0..2 {
-///     let admitted = breaker.try_acquire().expect("it is closed");
-///     breaker.record(admitted, Classification::Unknown, None);
+///     let permit = breaker.try_acquire().expect("the breaker is closed");
+///     breaker.record(permit, Classification::Unknown, None);
 /// }
 /// assert_eq!(breaker.state(), BreakerState::Open);
-/// let rejection = breaker.try_acquire().expect_err("it is open");
+/// let rejection = breaker.try_acquire().expect_err("the breaker is open");
 /// assert!(rejection.retry_after.is_some_and(|after| after <= Duration::from_secs(5)));
 /// # }
 /// ```
 #[doc(alias = "CircuitBreakerPolicy")]
 pub struct CircuitBreaker {
-    /// The machine's generation, times eight, and what callers have to know of it: [`NEEDS_LOCK`],
-    /// [`NEEDS_CLOCK`] and [`SETTLED`].
+    /// The core's generation shifted left by 3 bits, combined with the flags [`NEEDS_LOCK`],
+    /// [`NEEDS_CLOCK`] and [`SUCCESS_IS_NOOP`].
     state_word: AtomicU64,
-    /// Until when it is open, in nanoseconds since the clock's origin, so that a rejection takes no
-    /// lock; 0 while it is not.
+    /// The end of the open state in nanoseconds since the clock's origin, or 0 if the breaker is
+    /// not open. Allows calls to be rejected without locking.
     open_until: AtomicU64,
     fast_path: FastPathCounter,
     inner: Mutex<Inner>,
     clock: Clock,
     listener: Option<TransitionListener>,
-    /// Changes that were not told yet.
+    /// The number of state transitions that `notify_listener` has not finished processing.
     pending_notifications: AtomicU64,
 }
 
-/// Who is told of each change of state.
+/// A callback that is invoked on state transitions.
 type TransitionListener = Box<dyn Fn(StateTransition) + Send + Sync>;
 
 #[derive(Debug)]
@@ -68,23 +70,25 @@ struct Inner {
     rng: ChaCha8Rng,
 }
 
-/// A call that was admitted, and when.
+/// A permit for one call through a [`CircuitBreaker`].
 ///
-/// Whoever drops the call must [cancel](CircuitBreaker::cancel) it.
+/// Pass it to [`record`](CircuitBreaker::record) when the call completes, or to
+/// [`cancel`](CircuitBreaker::cancel) if the call is dropped.
 #[derive(Debug)]
-#[must_use = "a call that is neither recorded nor cancelled keeps its place in a trial"]
+#[must_use = "pass the permit to `record` or `cancel`, or a half-open breaker keeps waiting for it"]
 pub struct CallPermit {
     permit: Permit,
-    /// Known where the breaker needs the time.
+    /// The start time of the call. `None` if the breaker did not need to read the clock.
     started_at: Option<Duration>,
 }
 
 impl CircuitBreaker {
-    /// A closed breaker. `seed` decides the jitter of its open times and the draws of a ramp.
+    /// Creates a closed circuit breaker. `seed` seeds the jitter of the open duration and the
+    /// random selection of calls during a half-open ramp.
     ///
     /// # Errors
     ///
-    /// What [`Breaker::check`] finds.
+    /// Returns an error if [`CircuitBreakerConfig::validate`] rejects `config`.
     pub fn new(
         config: CircuitBreakerConfig,
         seed: u64,
@@ -105,9 +109,10 @@ impl CircuitBreaker {
         })
     }
 
-    /// Has each change of state told to `told`, after the lock and in their order. Of changes that
-    /// are made meanwhile the last one is told, as one from the first's beginning. Nothing is left
-    /// then for [`take_transition`](Self::take_transition).
+    /// Registers `listener` to receive state transitions in order, after the lock is released.
+    /// Transitions that occur while the listener is running are merged into one, from the first
+    /// source state to the last target state. The listener consumes the transitions, so
+    /// [`take_transition`](Self::take_transition) does not return them.
     pub(crate) fn on_transition(
         mut self,
         listener: impl Fn(StateTransition) + Send + Sync + 'static,
@@ -116,18 +121,20 @@ impl CircuitBreaker {
         self
     }
 
-    /// Asks for leave to make a call.
+    /// Acquires a permit for one call, without waiting.
     ///
     /// # Errors
     ///
-    /// A [`CallNotPermitted`] while it is open, and while it tries and has admitted enough.
+    /// Returns [`CallNotPermitted`] if the breaker is open, or if it is half-open and does not
+    /// admit the call as a trial call.
     pub fn try_acquire(&self) -> Result<CallPermit, CallNotPermitted> {
         let now = &mut CachedNow::default();
         self.try_acquire_fast(now)
             .map_or_else(|| self.try_acquire_slow(now), Ok)
     }
 
-    /// Lets a call in without a question to the machine, where that admits all.
+    /// Acquires a permit without locking. Returns `None` unless the current state permits every
+    /// call.
     #[inline]
     pub(crate) fn try_acquire_fast(&self, now: &mut CachedNow) -> Option<CallPermit> {
         let state_word = self.state_word.load(Ordering::Acquire);
@@ -140,7 +147,8 @@ impl CircuitBreaker {
         })
     }
 
-    /// Asks the machine for leave.
+    /// Acquires a permit from the state machine. Takes the lock unless the breaker is known to be
+    /// open.
     #[inline]
     pub(crate) fn try_acquire_slow(
         &self,
@@ -159,9 +167,15 @@ impl CircuitBreaker {
         Ok(CallPermit { permit, started_at })
     }
 
-    /// Counts how an admitted call ended; `retry_after` is when the service asked to be called
-    /// again.
-    #[expect(clippy::needless_pass_by_value, reason = "no call counts twice")]
+    /// Records the result of the call that `call_permit` was acquired for.
+    ///
+    /// `retry_after` is the delay that the service requested, if any. If this call opens the
+    /// breaker, the breaker stays open at least that long, capped at
+    /// [`max_retry_after`](CircuitBreakerConfig::max_retry_after).
+    #[expect(
+        clippy::needless_pass_by_value,
+        reason = "consuming the permit prevents recording a call twice"
+    )]
     pub fn record(
         &self,
         call_permit: CallPermit,
@@ -171,14 +185,18 @@ impl CircuitBreaker {
         self.complete(&call_permit, Some(classification), retry_after);
     }
 
-    /// Counts an admitted call that was dropped before its end, as the settings say.
-    #[expect(clippy::needless_pass_by_value, reason = "no call counts twice")]
+    /// Records that a permitted call was dropped before it completed.
+    /// [`CircuitBreakerConfig::on_cancel`] determines how the call is counted.
+    #[expect(
+        clippy::needless_pass_by_value,
+        reason = "consuming the permit prevents recording a call twice"
+    )]
     pub fn cancel(&self, call_permit: CallPermit) {
         self.complete(&call_permit, None, None);
     }
 
-    /// Counts how an admitted call ended, without a verdict one that was dropped: once, as the
-    /// caller sees to.
+    /// Records the result of a call, or a cancellation if `classification` is `None`. Must be
+    /// called only once per permit.
     #[inline]
     pub(crate) fn complete(
         &self,
@@ -193,7 +211,8 @@ impl CircuitBreaker {
         }
     }
 
-    /// Tells the machine how a call ended.
+    /// Records the result of a call in the fast-path counter if possible, and otherwise in the
+    /// state machine.
     #[inline(never)]
     fn complete_slow(
         &self,
@@ -203,8 +222,8 @@ impl CircuitBreaker {
     ) {
         let permit = Permit::new(call_permit.permit.generation());
         let is_success = classification == Some(Classification::Success);
-        // To read the clock costs more than all the rest, and hardly a success needs it where the
-        // breaker does not.
+        // Reading the clock is the most expensive step. Skip it for a success that has no start
+        // time, because such a success rarely needs the current time.
         let now = (!is_success || call_permit.started_at.is_some()).then(|| self.clock.now());
         let elapsed = now.zip(call_permit.started_at);
         let elapsed = elapsed.map_or(Duration::ZERO, |(now, started_at)| {
@@ -232,25 +251,26 @@ impl CircuitBreaker {
         });
     }
 
-    /// Does as told, and forgets what it has counted.
+    /// Sets the manual override and resets the window and all counters.
     pub fn set_control(&self, control: ManualControl) {
         self.with_core(|core, _| core.set_control(control));
     }
 
-    /// Takes on other settings, which must have been [checked](Breaker::check), and keeps its
-    /// state.
+    /// Replaces the configuration and keeps the current state.
     ///
-    /// Calls that were admitted count by the new settings when they end. Whether it is to open is
-    /// decided when the next call ends, and not before. It stays open as long as it was told, and a
-    /// trial that runs goes on with as many calls as it began with.
+    /// In-flight calls are recorded under the new configuration. The new thresholds are first
+    /// evaluated when the next call completes. An open breaker keeps its remaining open duration,
+    /// and a half-open breaker keeps its original number of trial calls.
     ///
-    /// The window keeps what fits: of the last calls the newest, of a window of time what it still
-    /// covers, within the accuracy of the old one. A window of the other kind begins empty, since
-    /// the one has forgotten the times and the other the order.
+    /// A resized count-based window keeps the newest calls that fit. A resized time-based window
+    /// keeps the calls that it still covers, at the resolution of the old window. Switching between
+    /// the two kinds clears the window, because one does not store timestamps and the other does
+    /// not store the order of calls.
     ///
     /// # Errors
     ///
-    /// What [`Breaker::check`] finds; nothing is changed then.
+    /// Returns an error, and changes nothing, if [`CircuitBreakerConfig::validate`] rejects
+    /// `config`.
     pub fn reconfigure(
         &self,
         config: CircuitBreakerConfig,
@@ -261,14 +281,14 @@ impl CircuitBreaker {
         Ok(())
     }
 
-    /// What it does with calls, as of the last one: the end of its open time is noticed by the next
-    /// call.
+    /// Returns the current state. An open breaker becomes half-open only on the first call after
+    /// its open duration has elapsed.
     #[must_use]
     pub fn state(&self) -> BreakerState {
         self.inner.lock().core.state()
     }
 
-    /// What it is now.
+    /// Returns a snapshot of the state, the call counts and the remaining open duration.
     #[must_use]
     pub fn status(&self) -> BreakerStatus {
         let now = self.clock.now();
@@ -279,19 +299,20 @@ impl CircuitBreaker {
         })
     }
 
-    /// Whether it remembers a failure, or a call that was too slow.
+    /// Returns whether the breaker is still tracking any failed or slow call.
     pub(crate) fn has_failures(&self, now: &mut CachedNow) -> bool {
         let now = now.since_origin(&self.clock);
         self.with_core(|core, _| core.has_failures(now))
     }
 
-    /// The last change of state that was not taken yet.
+    /// Removes and returns the pending state transition, if any. Several transitions since the last
+    /// call are merged into one.
     pub fn take_transition(&self) -> Option<StateTransition> {
         self.inner.lock().core.take_transition()
     }
 
-    /// Whether a success would change nothing. Nearly always it is so, and callers on several cores
-    /// then share what none of them writes.
+    /// Returns whether recording a success would change nothing. This is the common case, and it
+    /// only reads shared memory, so cores do not contend for the cache line.
     #[inline]
     fn is_success_noop(&self, permit: &Permit) -> bool {
         self.state_word.load(Ordering::Acquire) == permit.generation() << 3 | SUCCESS_IS_NOOP
@@ -300,24 +321,24 @@ impl CircuitBreaker {
     #[inline]
     fn with_core<R>(&self, f: impl FnOnce(&mut BreakerCore, &mut ChaCha8Rng) -> R) -> R {
         let mut inner = lock_with_backoff(&self.inner);
-        let Inner { core: machine, rng } = &mut *inner;
-        machine.add_successes(self.fast_path.disable_and_take());
-        let result = f(machine, rng);
-        // Under the lock, so that the gate never goes back to an earlier state. Only written where
-        // it changes: every caller reads it.
+        let Inner { core, rng } = &mut *inner;
+        core.add_successes(self.fast_path.disable_and_take());
+        let result = f(core, rng);
+        // Publish the state word under the lock, so that it never reverts to an earlier state.
+        // Write it only when it changes, because every caller reads it.
         let (previous, state_word) = (
             self.state_word.load(Ordering::Relaxed),
-            encode_state_word(machine),
+            encode_state_word(core),
         );
         if previous != state_word {
             self.state_word.store(state_word, Ordering::Release);
-            let open_until = saturating_nanos(machine.open_until().unwrap_or_default());
+            let open_until = saturating_nanos(core.open_until().unwrap_or_default());
             self.open_until.store(open_until, Ordering::Release);
         }
-        if let Some(bounds) = machine.fast_path_bounds() {
-            self.fast_path.enable(machine.generation(), bounds);
+        if let Some(bounds) = core.fast_path_bounds() {
+            self.fast_path.enable(core.generation(), bounds);
         }
-        // Another generation is another state.
+        // A new generation indicates a state transition.
         if previous >> 3 != state_word >> 3 {
             drop(inner);
             self.notify_listener();
@@ -325,9 +346,12 @@ impl CircuitBreaker {
         result
     }
 
-    /// Tells of a change. Who comes while another one tells leaves it to that one: so the last that
-    /// is told is the last that was made, and nobody waits. A panic of who is told ends there: the
-    /// call that made the change has more policies to leave.
+    /// Passes the pending transition to the listener.
+    ///
+    /// If another thread is already notifying, that thread also delivers this transition. The
+    /// latest transition is therefore delivered last, and no thread blocks. A panic in the listener
+    /// is caught, because the call that caused the transition must still release its permits from
+    /// other policies.
     #[cold]
     fn notify_listener(&self) {
         let Some(listener) = &self.listener else {
@@ -355,11 +379,11 @@ impl fmt::Debug for CircuitBreaker {
     }
 }
 
-/// Calls must ask the machine.
+/// Flag: the state does not permit every call, so acquiring must take the slow path.
 const NEEDS_LOCK: u64 = 1;
-/// The machine has to know the time.
+/// Flag: the state machine needs timestamps for calls.
 const NEEDS_CLOCK: u64 = 2;
-/// Another success would change nothing.
+/// Flag: recording a success would change nothing.
 const SUCCESS_IS_NOOP: u64 = 4;
 
 fn encode_state_word(core: &BreakerCore) -> u64 {

@@ -1,4 +1,4 @@
-//! [`Breaker`]: when a circuit breaker opens, for how long, and how it tries again.
+//! [`CircuitBreakerConfig`]: the thresholds, open duration and half-open behavior of a breaker.
 
 use std::time::Duration;
 
@@ -7,9 +7,11 @@ use thiserror::Error;
 use super::window::{MAX_WINDOW_CALLS, Window};
 use crate::backoff::{Backoff, BackoffError, Jitter};
 
-/// The settings of a circuit breaker: plain data, shared by any number of them.
+/// The configuration of a circuit breaker. It is stateless and can be used for any number of
+/// breakers.
 ///
-/// A builder cannot fail; whoever takes settings from a user calls [`check`](Self::check).
+/// The builder methods never fail. Call [`validate`](Self::validate) on a configuration built from
+/// user input.
 ///
 /// # Examples
 ///
@@ -18,12 +20,12 @@ use crate::backoff::{Backoff, BackoffError, Jitter};
 ///
 /// use greenroom_resilience::breaker::{CircuitBreakerConfig, Window};
 ///
-/// let breaker = CircuitBreakerConfig::failure_rate(0.5)
+/// let config = CircuitBreakerConfig::failure_rate(0.5)
 ///     .slow_calls(Duration::from_secs(1), 0.8)
 ///     .window(Window::time(Duration::from_secs(30)))
 ///     .min_calls(50)
 ///     .open_duration(Duration::from_secs(10));
-/// assert_eq!(breaker.validate(), Ok(()));
+/// assert_eq!(config.validate(), Ok(()));
 /// ```
 #[derive(Debug, Clone, PartialEq)]
 #[doc(alias = "CircuitBreakerStrategyOptions")]
@@ -40,40 +42,43 @@ pub struct CircuitBreakerConfig {
     pub(super) on_cancel: OnCancel,
 }
 
-/// When a call is slow, and how many may be.
+/// The duration above which a call is slow, and the fraction of slow calls that opens the breaker.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct SlowCallConfig {
     pub(super) duration_threshold: Duration,
     pub(super) rate_threshold: f64,
 }
 
-/// How a breaker whose open time is over finds out whether the service works again.
+/// The strategy that a half-open breaker uses to test whether the service has recovered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HalfOpen {
-    /// It admits so many calls, and decides when they have ended, or as soon as the decision is
-    /// certain. Places are reserved before the call: never is one more admitted.
+    /// Permits the given number of trial calls. The breaker closes when all have completed, or
+    /// reopens as soon as a threshold is reached. Permits are reserved before each call starts, so
+    /// the number is never exceeded.
     Calls(u32),
-    /// It admits a growing share of calls, drawn at random: 0.1 %, 1 %, 5 %, 10 %, 25 % and 50 %,
-    /// each for this long and for at least one call. Any step at which the rate of failures is
-    /// reached opens it again. For services that would fall over under their full load at once.
+    /// Permits a random, growing fraction of calls: 0.1%, 1%, 5%, 10%, 25% and 50%. Each step lasts
+    /// for the given duration and at least one call. The breaker reopens if any step reaches the
+    /// failure rate threshold. Use this for services that would fail again if their full load
+    /// returned at once.
     Ramp(Duration),
 }
 
-/// How a call counts that was dropped before its end.
+/// The way a breaker records a call that is dropped before it completes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum OnCancel {
-    /// Not at all: a caller that goes away says nothing about the service.
+    /// Ignores the call, because a cancellation does not indicate the health of the service.
     #[default]
     Ignore,
-    /// As a success.
+    /// Records the call as a success.
     Success,
-    /// As a failure: where callers give up because the service is slow, and no time-out inside of
-    /// the breaker would count that.
+    /// Records the call as a failure. Use this if callers cancel because the service is slow and
+    /// there is no timeout inside the breaker to record the failure.
     Failure,
 }
 
 impl CircuitBreakerConfig {
-    /// Opens when this share of the calls in its window failed; 0.5 is half of them.
+    /// Creates a configuration that opens the breaker when the fraction of failed calls in the
+    /// window reaches `failure_rate`, which must be greater than 0 and at most 1.
     #[must_use]
     pub const fn failure_rate(failure_rate: f64) -> Self {
         Self {
@@ -82,8 +87,8 @@ impl CircuitBreakerConfig {
         }
     }
 
-    /// Opens after so many failures in a row. One success in between starts the count anew; no
-    /// window and no minimum of calls is asked.
+    /// Creates a configuration that opens the breaker after `failures` consecutive failures. A
+    /// success resets the count. The window and [`min_calls`](Self::min_calls) do not apply.
     #[must_use]
     pub const fn consecutive_failures(failures: u32) -> Self {
         Self {
@@ -92,7 +97,8 @@ impl CircuitBreakerConfig {
         }
     }
 
-    /// Opens for what is given, and for [slow](Self::slow) calls where that is set.
+    /// Creates a configuration with either, both or neither of the thresholds. With neither,
+    /// [`slow_calls`](Self::slow_calls) must be set.
     #[cfg(feature = "config")]
     pub(crate) const fn from_thresholds(
         failure_rate: Option<f64>,
@@ -105,7 +111,7 @@ impl CircuitBreakerConfig {
         }
     }
 
-    /// Opens also after so many failures in a row. Not unless set.
+    /// Also opens the breaker after `failures` consecutive failures. Default: disabled.
     #[must_use]
     pub const fn or_consecutive_failures(mut self, failures: u32) -> Self {
         self.consecutive_failures = Some(failures);
@@ -129,8 +135,9 @@ impl CircuitBreakerConfig {
         }
     }
 
-    /// Opens also when the share `rate` of the calls in its window took longer than this, however
-    /// they ended. Not unless set.
+    /// Also opens the breaker when the fraction of slow calls in the window reaches
+    /// `rate_threshold`. A call is slow if it takes longer than `duration_threshold`, whether it
+    /// succeeds or fails. Default: disabled.
     #[must_use]
     pub const fn slow_calls(mut self, duration_threshold: Duration, rate_threshold: f64) -> Self {
         self.slow_calls = Some(SlowCallConfig {
@@ -140,138 +147,157 @@ impl CircuitBreakerConfig {
         self
     }
 
-    /// Sets which calls count: those of the last 10 s unless set, as long as a human would wait for
-    /// a service that is broken.
+    /// Sets the sliding window over which the rates are computed. Default: the last 10 s, about as
+    /// long as a user would wait for a broken service.
     #[must_use]
     pub const fn window(mut self, window: Window) -> Self {
         self.window = window;
         self
     }
 
-    /// Sets how many calls must be in the window before a rate means anything: 20 unless set. With
-    /// fewer, one unlucky call is a large share.
+    /// Sets the minimum number of calls in the window before the rate thresholds apply.
+    /// Default: 20. With fewer calls, a single failure changes the rate too much.
     #[must_use]
     pub const fn min_calls(mut self, calls: u32) -> Self {
         self.min_calls = calls;
         self
     }
 
-    /// Stays open for exactly this long, each time.
+    /// Sets a fixed open duration without jitter, replacing the
+    /// [`open_backoff`](Self::open_backoff).
     #[must_use]
     pub const fn open_duration(self, duration: Duration) -> Self {
         self.open_backoff(Backoff::constant(duration).jitter(Jitter::None))
     }
 
-    /// Sets how long it stays open the first, second, third time in a row: from 5 s doubling to 60
-    /// s, with equal [jitter](Jitter), unless set, so that the callers of a service don't all come
-    /// back together and a service that stays down is asked less and less.
+    /// Sets the backoff that determines the open duration each time the breaker opens without
+    /// having closed in between.
+    ///
+    /// Default: 5 s, doubling up to 60 s, with [`Jitter::Equal`], so that clients do not all resume
+    /// at once and a service that stays down is probed less often.
     #[must_use]
     pub const fn open_backoff(mut self, backoff: Backoff) -> Self {
         self.open_backoff = backoff;
         self
     }
 
-    /// Sets how far the `Retry-After` of the failure that opens it can lengthen the open time:
-    /// 5 min unless set, so that a server's mistake shuts nobody out for a day. Zero heeds none.
+    /// Sets the longest open duration that a `Retry-After` can impose. Only the `Retry-After` of
+    /// the failure that opens the breaker is used. Zero ignores `Retry-After`.
+    ///
+    /// Default: 5 min, so that a wrong value from the server cannot block calls for a day.
     #[must_use]
     pub const fn max_retry_after(mut self, max: Duration) -> Self {
         self.max_retry_after = max;
         self
     }
 
-    /// Sets how it tries again: with 10 calls unless set.
+    /// Sets how the half-open breaker tests for recovery. Default: 10 trial calls.
     #[must_use]
     pub const fn half_open(mut self, half_open: HalfOpen) -> Self {
         self.half_open = half_open;
         self
     }
 
-    /// Sets how long it waits for its trial calls, once all are admitted, before it opens again: 60
-    /// s unless set. Calls that never end would otherwise keep everybody out for ever. A ramp does
-    /// not need it: it lets in another call for each step that none has ended.
+    /// Sets how long a half-open breaker waits for its trial calls after the last one has started.
+    /// The breaker reopens when `timeout` expires. Default: 60 s.
+    ///
+    /// Without this timeout, trial calls that hang would block all other calls forever. It does not
+    /// apply to [`HalfOpen::Ramp`], which permits another call whenever a step passes without a
+    /// completed call.
     #[must_use]
     pub const fn half_open_timeout(mut self, timeout: Duration) -> Self {
         self.half_open_timeout = timeout;
         self
     }
 
-    /// Sets how a call counts that was dropped before its end: not at all unless set.
+    /// Sets how a call that is dropped before it completes is recorded. Default:
+    /// [`OnCancel::Ignore`].
     #[must_use]
     pub const fn on_cancel(mut self, on_cancel: OnCancel) -> Self {
         self.on_cancel = on_cancel;
         self
     }
 
-    /// From which time on a call is slow, where that counts.
+    /// Returns the duration above which a call is slow, if slow calls are tracked.
     pub(crate) fn slow_call_threshold(&self) -> Option<Duration> {
         self.slow_calls.map(|slow| slow.duration_threshold)
     }
 }
 
-/// Why [`Breaker::check`] refused settings.
+/// The error returned by [`CircuitBreakerConfig::validate`].
 #[derive(Debug, Clone, Copy, PartialEq, Error)]
 #[non_exhaustive]
 pub enum CircuitBreakerConfigError {
-    /// A rate is no share of calls. Use one over 0 and at most 1.
-    #[error("{name} {rate} is not over 0 and at most 1")]
+    /// The failure rate or slow-call rate threshold is not in `(0, 1]`.
+    #[error("circuit breaker {name} must be greater than 0 and at most 1, but is {rate}")]
     InvalidRate {
-        /// Which rate.
+        /// The name of the threshold: `failure rate` or `slow-call rate`.
         name: &'static str,
-        /// The rate as given.
+        /// The configured value.
         rate: f64,
     },
-    /// Nothing opens it. Give it a rate of failures or of slow calls, or a number of failures in a
-    /// row.
-    #[error("nothing opens the breaker: no failure rate, no slow-call rate, no failures in a row")]
+    /// No threshold is set, so the breaker would never open.
+    #[error(
+        "circuit breaker would never open: set `failure_rate`, `slow_calls` or \
+         `consecutive_failures`"
+    )]
     NoTripCondition,
-    /// It would open without a failure. Use at least 1.
-    #[error("a breaker needs at least 1 failure in a row to open")]
+    /// The consecutive failure threshold is zero. It must be at least 1.
+    #[error("circuit breaker `consecutive_failures` must be at least 1")]
     ZeroConsecutiveFailures,
-    /// No call is ever in the window. Give it a length.
-    #[error("the window of a breaker is empty")]
+    /// The window has a size of zero calls or zero duration.
+    #[error("circuit breaker `window` must be greater than zero")]
     EmptyWindow,
-    /// The window would take a megabyte and more. Use a window of time.
-    #[error("a window of {calls} calls is over the most, {MAX_WINDOW_CALLS}")]
+    /// The count-based window exceeds 1,000,000 calls and would use more than a megabyte. Use a
+    /// time-based window.
+    #[error(
+        "circuit breaker `window` of {calls} calls exceeds the maximum of {MAX_WINDOW_CALLS}: use \
+         a time-based window"
+    )]
     WindowTooLarge {
-        /// The calls as given.
+        /// The configured window size, in calls.
         calls: u32,
     },
-    /// The window never holds as many calls as are needed for a decision, so that it would never
-    /// open. Enlarge the window or lower the minimum.
-    #[error("at least {min_calls} calls are asked for in a window of {window}")]
+    /// The count-based window is smaller than `min_calls`, so the rate thresholds would never
+    /// apply. Enlarge the window or lower `min_calls`.
+    #[error("circuit breaker `min_calls` ({min_calls}) must not exceed `window` ({window} calls)")]
     MinCallsExceedWindow {
-        /// The minimum as given.
+        /// The configured minimum number of calls.
         min_calls: u32,
-        /// The window as given.
+        /// The configured window size, in calls.
         window: u32,
     },
-    /// A rate of nothing is no rate. Use at least 1.
-    #[error("a rate needs at least 1 call")]
+    /// `min_calls` is zero. A rate needs at least one call.
+    #[error("circuit breaker `min_calls` must be at least 1")]
     ZeroMinCalls,
-    /// Every call is longer than nothing. Use a time that a healthy call keeps.
-    #[error("calls longer than zero are all slow")]
+    /// The slow-call duration threshold is zero, so every call would be slow. Use a duration that
+    /// healthy calls do not exceed.
+    #[error("circuit breaker slow-call `duration_threshold` must be greater than zero")]
     ZeroSlowCallThreshold,
-    /// An open breaker would let the next call in. Use a time in which a service can recover.
-    #[error("an open breaker must stay open for some time")]
+    /// The open duration can be zero, so an open breaker could permit the very next call. Use a
+    /// duration that lets the service recover. [`Jitter::Full`] also causes this error, because its
+    /// shortest delay is zero.
+    #[error("circuit breaker open duration must be greater than zero and must not use full jitter")]
     ZeroOpenDuration,
-    /// The open times make no sense.
-    #[error("open time: {0}")]
+    /// The backoff for the open duration is invalid.
+    #[error("invalid circuit breaker open duration: {0}")]
     OpenBackoff(#[from] BackoffError),
-    /// It would never find out whether the service works. Use at least 1 call, or a step of some
-    /// length.
-    #[error("a half-open breaker must admit at least 1 call")]
+    /// The number of half-open trial calls or the duration of a ramp step is zero, so the breaker
+    /// could not test for recovery.
+    #[error("circuit breaker `half_open` must have at least 1 call or a nonzero ramp step")]
     ZeroHalfOpenCalls,
-    /// It would open again before a trial call can end.
-    #[error("the limit of half-open must not be zero")]
+    /// The half-open timeout is zero, so the breaker would reopen before a trial call could
+    /// complete.
+    #[error("circuit breaker `half_open_timeout` must be greater than zero")]
     ZeroHalfOpenTimeout,
 }
 
 impl CircuitBreakerConfig {
-    /// Says whether these settings make sense. For whoever takes them from a user.
+    /// Checks that this configuration is valid. Call it on a configuration built from user input.
     ///
     /// # Errors
     ///
-    /// The first that applies, of [`CircuitBreakerConfigError`].
+    /// Returns the first [`CircuitBreakerConfigError`] that applies.
     pub fn validate(&self) -> Result<(), CircuitBreakerConfigError> {
         if let Some(rate) = self.failure_rate {
             validate_rate("failure rate", rate)?;
@@ -321,7 +347,7 @@ impl CircuitBreakerConfig {
         }
     }
 
-    /// Whether it opens for a rate.
+    /// Returns whether a failure rate or slow-call rate threshold is set.
     pub(super) fn has_rate_threshold(&self) -> bool {
         self.failure_rate.is_some() || self.slow_calls.is_some()
     }

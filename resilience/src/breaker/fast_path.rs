@@ -1,4 +1,10 @@
-//! [`FastPathCounter`]: what a closed breaker counts without its lock.
+//! [`FastPathCounter`]: lock-free counting of successes while the breaker is closed.
+//!
+//! # Design
+//!
+//! The count and the breaker's generation share one atomic word, so a success is never counted
+//! toward a later state. The clock is still read twice even for a call that is ready immediately,
+//! because such a call may have blocked its thread and be slow.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -6,32 +12,32 @@ use std::time::Duration;
 use super::permit::Permit;
 use crate::sync::AtomicU64;
 
-/// The most that are counted before somebody takes the lock.
+/// The largest count, and the mask of the count bits. Further successes must take the lock.
 const MAX_COUNT: u64 = (1 << 20) - 1;
-/// They may be counted.
+/// Flag: lock-free counting is enabled.
 const ENABLED: u64 = MAX_COUNT + 1;
 
-/// Successes in a window of time that nobody has told the machine of yet.
+/// A counter of successes that have not yet been added to the time-based window.
 ///
-/// Whoever takes the breaker's lock takes them from here first, and lets others be counted when the
-/// machine has made its step. So the machine sees each call in its order, and none that is of an
-/// earlier state.
+/// A thread that takes the breaker's lock first disables and drains the counter, and enables it
+/// again after updating the state machine. The state machine therefore sees calls in order and
+/// never sees a call from an earlier generation.
 #[derive(Debug)]
 pub(super) struct FastPathCounter {
-    /// The machine's generation, whether successes may be counted, and how many were.
+    /// The generation (bits 21 and above), the `ENABLED` flag (bit 20) and the count.
     packed: AtomicU64,
-    /// Until when they belong to the newest slice, in nanoseconds since the clock's origin.
+    /// The end of the window's current bucket, in nanoseconds since the clock's origin.
     valid_until: AtomicU64,
-    /// How long a call may have taken, in nanoseconds.
+    /// The longest call duration that is not slow, in nanoseconds.
     max_elapsed: AtomicU64,
 }
 
-/// Which successes a machine need not see at once: they can't open it.
+/// The conditions under which a success cannot open the breaker and may be counted without locking.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FastPathBounds {
-    /// Those before this time.
+    /// The call must complete before this time.
     pub(super) valid_until: Duration,
-    /// Those that took no longer.
+    /// The call must not take longer than this.
     pub(super) max_elapsed: Duration,
 }
 
@@ -44,12 +50,13 @@ impl FastPathCounter {
         }
     }
 
-    /// Counts a call that succeeded `now`, unless the machine has to see it.
+    /// Counts a call that succeeded at `now`. Returns `false` if the call must be recorded in the
+    /// state machine instead.
     #[inline]
     pub(super) fn try_increment(&self, permit: &Permit, elapsed: Duration, now: Duration) -> bool {
         let tag = enabled_tag(permit.generation());
-        // Before the times, which are then of this state, or of a later step. With a later step the
-        // call counts as if it had ended then.
+        // Load `packed` first, so that the bounds come from the same update or a later one. If they
+        // come from a later update, the call is counted as if it had completed then.
         let mut packed = self.packed.load(Ordering::Acquire);
         if saturating_nanos(now) >= self.valid_until.load(Ordering::Relaxed)
             || saturating_nanos(elapsed) > self.max_elapsed.load(Ordering::Relaxed)
@@ -71,18 +78,19 @@ impl FastPathCounter {
         false
     }
 
-    /// Takes what was counted, and has none counted until they are [let](Self::resume). For who
-    /// holds the lock.
+    /// Returns the count, resets it and disables counting until the next [`enable`](Self::enable).
+    /// The caller must hold the breaker's lock.
     #[inline]
     pub(super) fn disable_and_take(&self) -> u32 {
-        // Only who holds the lock lets them be counted.
+        // A relaxed load is enough, because only the lock holder sets `ENABLED`.
         if self.packed.load(Ordering::Relaxed) & ENABLED == 0 {
             return 0;
         }
         (self.packed.swap(0, Ordering::AcqRel) & MAX_COUNT) as u32
     }
 
-    /// Has those counted that the machine need not see. For who holds the lock.
+    /// Enables counting of the successes of `generation` that are within `bounds`. The caller must
+    /// hold the breaker's lock.
     #[inline]
     pub(super) fn enable(&self, generation: u64, bounds: FastPathBounds) {
         self.valid_until
@@ -94,7 +102,7 @@ impl FastPathCounter {
     }
 }
 
-/// The word of a state in which none was counted yet.
+/// Returns the packed value for `generation` with counting enabled and a count of zero.
 #[inline]
 const fn enabled_tag(generation: u64) -> u64 {
     generation << 21 | ENABLED

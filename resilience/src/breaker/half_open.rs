@@ -1,4 +1,4 @@
-//! [`Trial`]: the calls by which a half-open breaker finds out whether the service works again.
+//! [`HalfOpenTrial`]: admits and evaluates the trial calls of a half-open breaker.
 
 use std::time::Duration;
 
@@ -8,17 +8,18 @@ use super::config::{CircuitBreakerConfig, HalfOpen};
 use super::window::{CallSample, Counts};
 use crate::backoff::random_fraction;
 
-/// The shares of calls that a ramp admits, step by step.
+/// The fraction of calls admitted in each ramp step.
 const RAMP_FRACTIONS: [f64; 6] = [0.001, 0.01, 0.05, 0.1, 0.25, 0.5];
 
-/// The share of failures that is too many where no rate is set.
+/// The failure rate threshold for trial calls if none is configured.
 const DEFAULT_FAILURE_RATE: f64 = 0.5;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct HalfOpenTrial {
-    /// When the last of its calls was let in; for a ramp, when this step of it began.
+    /// The time at which the latest trial call was admitted or, for a ramp, the current step
+    /// started.
     started_at: Duration,
-    /// Calls that are admitted and have not ended.
+    /// The number of admitted calls that have not completed.
     in_flight: u32,
     completed: Counts,
     consecutive_failures: u32,
@@ -52,17 +53,18 @@ impl HalfOpenTrial {
         }
     }
 
-    /// Whether one more call may be made; it has its place then.
+    /// Returns whether another trial call is admitted, and reserves a permit for it if so.
     pub(super) fn try_admit(&mut self, now: Duration, rng: &mut (impl Rng + ?Sized)) -> bool {
-        // Where calls are rare and quick, none may end after the time of a step.
+        // Also advance the ramp on admission. With infrequent, fast calls, no call may be in flight
+        // to complete after the step has elapsed.
         if let TrialKind::Ramp {
-            step_duration: every,
+            step_duration,
             step,
         } = self.kind
             && self.completed.calls > 0
-            && now.saturating_sub(self.started_at) >= every
+            && now.saturating_sub(self.started_at) >= step_duration
         {
-            self.next_step(every, step, now);
+            self.next_step(step_duration, step, now);
         }
         let admitted = match self.kind {
             TrialKind::Calls(max_calls) => {
@@ -73,11 +75,13 @@ impl HalfOpenTrial {
                 has_capacity
             }
             TrialKind::Ramp {
-                step_duration: every,
+                step_duration,
                 step,
             } => {
-                // Nobody would learn anything of a step without a call that ends.
-                let is_stalled = self.in_flight > 0 && now.saturating_sub(self.started_at) >= every;
+                // A step needs at least one completed call, so admit a probe regardless of the
+                // fraction if none is in flight or the one in flight has stalled.
+                let is_stalled =
+                    self.in_flight > 0 && now.saturating_sub(self.started_at) >= step_duration;
                 let needs_probe = self.completed.calls == 0 && (self.in_flight == 0 || is_stalled);
                 if needs_probe && is_stalled {
                     self.started_at = now;
@@ -89,13 +93,14 @@ impl HalfOpenTrial {
         admitted
     }
 
-    /// A call that decides nothing gives its place back.
+    /// Releases the permit of a trial call without recording a result.
     pub(super) fn release(&mut self) {
-        debug_assert!(self.in_flight > 0, "a place that is given back was taken");
+        debug_assert!(self.in_flight > 0, "a trial call must be in flight");
         self.in_flight -= 1;
     }
 
-    /// Counts a call that ended. `true` when the service works again, `false` when it does not.
+    /// Records a completed trial call. Returns `Some(true)` to close the breaker, `Some(false)` to
+    /// reopen it, or `None` to continue the trial.
     pub(super) fn record(
         &mut self,
         sample: CallSample,
@@ -112,19 +117,23 @@ impl HalfOpenTrial {
         match self.kind {
             TrialKind::Calls(max_calls) => self.evaluate_calls(max_calls, config),
             TrialKind::Ramp {
-                step_duration: every,
+                step_duration,
                 step,
-            } => self.evaluate_ramp_step(every, step, config, now),
+            } => self.evaluate_ramp_step(step_duration, step, config, now),
         }
     }
 
-    /// Whether its calls have had their time. A ramp goes on admitting others.
+    /// Returns whether all trial calls have been admitted and `half_open_timeout` has elapsed. A
+    /// ramp never times out, because it keeps admitting calls.
     pub(super) fn is_timed_out(&self, config: &CircuitBreakerConfig, now: Duration) -> bool {
-        matches!(self.kind, TrialKind::Calls(max_calls) if self.in_flight + self.completed.calls >= max_calls)
-            && now.saturating_sub(self.started_at) >= config.half_open_timeout
+        matches!(
+            self.kind,
+            TrialKind::Calls(max_calls) if self.in_flight + self.completed.calls >= max_calls
+        ) && now.saturating_sub(self.started_at) >= config.half_open_timeout
     }
 
-    /// The rate over all calls of the trial, as soon as those that are left can't change it.
+    /// Evaluates the rates over all `max_calls` trial calls. Fails early if the outstanding calls
+    /// cannot change the result.
     fn evaluate_calls(&self, max_calls: u32, config: &CircuitBreakerConfig) -> Option<bool> {
         if self.exceeds_thresholds(max_calls, config) {
             return Some(false);
@@ -152,7 +161,8 @@ impl HalfOpenTrial {
         None
     }
 
-    /// Goes on to the next step; the last one stays until a call ends after its time.
+    /// Advances to the next ramp step. The last step continues until a call completes after its
+    /// duration.
     fn next_step(&mut self, step_duration: Duration, step: usize, now: Duration) {
         if step + 1 < RAMP_FRACTIONS.len() {
             let step = step + 1;
@@ -164,7 +174,8 @@ impl HalfOpenTrial {
         }
     }
 
-    /// Whether too many of `calls` calls have failed or were slow.
+    /// Returns whether the failed or slow calls reach a threshold, with rates computed over `calls`
+    /// calls.
     fn exceeds_thresholds(&self, calls: u32, config: &CircuitBreakerConfig) -> bool {
         let Counts { failed, slow, .. } = self.completed;
         let reached =

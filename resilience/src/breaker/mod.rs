@@ -1,4 +1,4 @@
-//! Circuit breaker: stops calling a service that fails, and finds out whether it works again.
+//! Circuit breaker: rejects calls to a failing service and periodically tests it for recovery.
 
 #![doc = include_str!("../../docs/breaker.md")]
 

@@ -1,22 +1,23 @@
-//! [`Permit`]: leave to make one call, and what comes of asking for it.
+//! The state machine's [`Permit`], the result of a call, and the rejection error.
 
 use std::time::Duration;
 
 use super::status::BreakerState;
 use crate::classification::Classification;
 
-/// Leave to make one call, stamped with the state that gave it.
+/// A permit for one call, tagged with the generation of the state that issued it.
 ///
-/// What becomes of the call decides nothing once that state is over: a slow call that was admitted
-/// long before a breaker opened says nothing about a service that may be well again.
+/// The call's result is ignored after a state transition. A slow call that started before the
+/// breaker opened does not indicate whether the service has recovered since.
 #[derive(Debug, PartialEq, Eq)]
-#[must_use = "a permit that is neither recorded nor cancelled keeps its place in a trial"]
+#[must_use = "pass the permit to `record` or `cancel`, or a half-open breaker keeps waiting for it"]
 pub(super) struct Permit {
     generation: u64,
 }
 
 impl Permit {
-    /// What a state that admits every call gives without being asked.
+    /// Creates a permit for `generation`. The fast path calls this directly in states that permit
+    /// every call.
     #[inline]
     pub(super) const fn new(generation: u64) -> Self {
         Self { generation }
@@ -28,25 +29,24 @@ impl Permit {
     }
 }
 
-/// How a call ended.
+/// The result of a completed call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct CallResult {
-    /// What came of it.
     pub(super) classification: Classification,
-    /// How long it took; only looked at where slow calls count.
+    /// The duration of the call. Used only if slow calls are tracked.
     pub(super) elapsed: Duration,
-    /// When the service asked to be called again.
+    /// The delay that the service requested before the next call.
     pub(super) retry_after: Option<Duration>,
 }
 
-/// A call that was not admitted.
+/// The error returned when a circuit breaker rejects a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[doc(alias = "CallNotPermittedException")]
 #[doc(alias = "BrokenCircuitException")]
 #[doc(alias = "CircuitBreakerOpenException")]
 pub struct CallNotPermitted {
-    /// What the breaker was.
+    /// The state of the breaker when it rejected the call.
     pub state: BreakerState,
-    /// When it will try again; not known while it tries, or is forced open.
+    /// The remaining open duration. `None` if the breaker is half-open or forced open.
     pub retry_after: Option<Duration>,
 }

@@ -1,4 +1,4 @@
-//! The state machine of a circuit breaker, without clock, chance, lock or future.
+//! The circuit breaker state machine. The caller supplies the time, randomness and locking.
 
 use std::time::Duration;
 
@@ -12,8 +12,10 @@ use super::status::{BreakerState, ManualControl, StateTransition};
 use super::window::{CallSample, Counts, SlidingWindow};
 use crate::classification::Classification;
 
-/// A circuit breaker. `now` is the time since some origin, the same for all calls; one that is
-/// earlier than another before it counts as that one.
+/// The state machine of a circuit breaker.
+///
+/// Every `now` argument is the time since the same origin. A value earlier than a previous one is
+/// clamped to the latest value seen.
 #[derive(Debug, Clone)]
 pub(super) struct BreakerCore {
     config: CircuitBreakerConfig,
@@ -22,7 +24,7 @@ pub(super) struct BreakerCore {
     generation: u64,
     window: SlidingWindow,
     consecutive_failures: u32,
-    /// Openings since it was last closed, and the last open time.
+    /// The number of times the breaker has opened since it was last closed.
     consecutive_opens: u32,
     last_open_duration: Option<Duration>,
     last_now: Duration,
@@ -37,10 +39,10 @@ enum State {
 }
 
 impl BreakerCore {
-    /// A closed breaker. The settings must have been [checked](Breaker::check).
+    /// Creates a closed breaker. `config` must pass [`CircuitBreakerConfig::validate`].
     #[must_use]
     pub(super) fn new(config: CircuitBreakerConfig) -> Self {
-        debug_assert_eq!(config.validate(), Ok(()), "settings are checked first");
+        debug_assert_eq!(config.validate(), Ok(()), "config must be valid");
         Self {
             control: ManualControl::Automatic,
             state: State::Closed,
@@ -55,11 +57,12 @@ impl BreakerCore {
         }
     }
 
-    /// Asks for leave to make a call.
+    /// Acquires a permit for one call.
     ///
     /// # Errors
     ///
-    /// A [`CallNotPermitted`] while it is open, and while it tries and has admitted enough.
+    /// Returns [`CallNotPermitted`] if the breaker is open, or if it is half-open and does not
+    /// admit the call as a trial call.
     pub(super) fn try_acquire(
         &mut self,
         now: Duration,
@@ -86,10 +89,10 @@ impl BreakerCore {
         Ok(self.permit())
     }
 
-    /// Counts how an admitted call ended.
+    /// Records the result of a permitted call.
     #[expect(
         clippy::needless_pass_by_value,
-        reason = "a permit is used up, so that no call counts twice"
+        reason = "consuming the permit prevents recording a call twice"
     )]
     pub(super) fn record(
         &mut self,
@@ -131,13 +134,12 @@ impl BreakerCore {
                 Some(false) => self.open(now, result.retry_after, rng),
                 None => {}
             },
-            // It is never admitted while it is open, and what was admitted before is of another
-            // generation.
-            State::Open { .. } => debug_assert!(false, "a permit of an open breaker"),
+            // An open breaker issues no permits, and earlier permits have an older generation.
+            State::Open { .. } => debug_assert!(false, "an open breaker must not issue permits"),
         }
     }
 
-    /// Counts a call that was dropped before its end, as the settings say.
+    /// Records a call that was dropped before it completed, according to `on_cancel`.
     pub(super) fn cancel(
         &mut self,
         permit: Permit,
@@ -158,7 +160,7 @@ impl BreakerCore {
         self.record(permit, result, now, rng);
     }
 
-    /// Does as told, and forgets what it has counted.
+    /// Sets the manual override and resets the window and all counters.
     pub(super) fn set_control(&mut self, control: ManualControl) {
         let from = self.state();
         self.control = control;
@@ -170,7 +172,7 @@ impl BreakerCore {
 
     /// Implements [`super::CircuitBreaker::reconfigure`].
     pub(super) fn reconfigure(&mut self, config: CircuitBreakerConfig, now: Duration) {
-        debug_assert_eq!(config.validate(), Ok(()), "settings are checked first");
+        debug_assert_eq!(config.validate(), Ok(()), "config must be valid");
         let now = self.advance_clock(now);
         if config.window != self.config.window {
             self.window = self.window.resized(config.window, now);
@@ -178,8 +180,8 @@ impl BreakerCore {
         self.config = config;
     }
 
-    /// What it does with calls, as of the last one: the end of its open time is noticed by the next
-    /// call.
+    /// Returns the current state. An open breaker becomes half-open only on the first call after
+    /// its open duration has elapsed.
     #[must_use]
     pub(super) fn state(&self) -> BreakerState {
         match (self.control, &self.state) {
@@ -192,30 +194,31 @@ impl BreakerCore {
         }
     }
 
-    /// The change of state that the last step made, once.
+    /// Removes and returns the pending state transition, if any.
     pub(super) fn take_transition(&mut self) -> Option<StateTransition> {
         self.pending_transition.take()
     }
 
-    /// Which state, counted: permits of another one decide nothing.
+    /// Returns the generation, which increases with every transition. Permits from other
+    /// generations are ignored.
     pub(super) fn generation(&self) -> u64 {
         self.generation
     }
 
-    /// Whether it has to know the time, also while it is closed.
+    /// Returns whether calls need timestamps even while the breaker is closed.
     pub(super) fn needs_clock(&self) -> bool {
         self.control != ManualControl::Disable
             && (self.window.is_time_based() || self.config.slow_calls.is_some())
     }
 
-    /// Whether another success would change nothing.
+    /// Returns whether recording a success would change nothing.
     pub(super) fn is_success_noop(&self) -> bool {
-        // With a window full of successes there are no failures in a row either.
+        // A window full of successes implies that `consecutive_failures` is already zero.
         let is_all_success = !self.needs_clock() && self.window.is_all_success();
         self.control == ManualControl::Disable || self.state == State::Closed && is_all_success
     }
 
-    /// Until when it is open.
+    /// Returns the time at which the open state ends, or `None` if the breaker is not open.
     pub(super) fn open_until(&self) -> Option<Duration> {
         match self.state {
             State::Open { until } => Some(until),
@@ -223,14 +226,16 @@ impl BreakerCore {
         }
     }
 
-    /// For how long it will stay open; zero where that is over and no call has come since.
+    /// Returns the remaining open duration, or `None` if the breaker is not open. Returns zero if
+    /// the duration has elapsed but no call has arrived since.
     #[must_use]
     pub(super) fn open_remaining(&self, now: Duration) -> Option<Duration> {
         let until = self.open_until()?;
         Some(until.saturating_sub(now.max(self.last_now)))
     }
 
-    /// Which successes it need not see at once; `None` where it must see all.
+    /// Returns the bounds within which successes may be counted without locking, or `None` if every
+    /// call must be recorded here.
     pub(super) fn fast_path_bounds(&self) -> Option<FastPathBounds> {
         let is_recording = matches!(
             self.control,
@@ -246,8 +251,8 @@ impl BreakerCore {
         })
     }
 
-    /// Whether a success could be the one that opens it: below the minimum of calls it may make the
-    /// others count.
+    /// Returns whether a success could open the breaker, for example by bringing a window with
+    /// failures up to `min_calls`.
     pub(super) fn success_may_trip(&self) -> bool {
         let counts = self.window.last_counts();
         let is_healthy = counts.failed == 0 && counts.slow == 0;
@@ -255,7 +260,7 @@ impl BreakerCore {
         !is_healthy && (!has_min_calls || self.should_trip(counts))
     }
 
-    /// Counts so many successes that it had not to see.
+    /// Adds `calls` successes that were counted on the fast path.
     pub(super) fn add_successes(&mut self, calls: u32) {
         if calls > 0 {
             self.consecutive_failures = 0;
@@ -263,14 +268,14 @@ impl BreakerCore {
         }
     }
 
-    /// What is in the window now.
+    /// Returns the call counts of the window at `now`.
     #[must_use]
     pub(super) fn counts(&mut self, now: Duration) -> Counts {
         let now = self.advance_clock(now);
         self.window.counts(now)
     }
 
-    /// Whether it remembers a failure, or a call that was too slow.
+    /// Returns whether the breaker is still tracking any failed or slow call.
     pub(super) fn has_failures(&mut self, now: Duration) -> bool {
         let Counts { failed, slow, .. } = self.counts(now);
         let has_consecutive_failures =
@@ -313,7 +318,7 @@ impl BreakerCore {
         too_many_consecutive || rate_exceeded
     }
 
-    /// Opens again where the calls of a trial never end.
+    /// Reopens the breaker if its trial calls have not completed within `half_open_timeout`.
     fn reopen_if_trial_timed_out(&mut self, now: Duration, rng: &mut (impl Rng + ?Sized)) {
         if let State::HalfOpen(trial) = &self.state
             && trial.is_timed_out(&self.config, now)
@@ -361,7 +366,8 @@ impl BreakerCore {
         self.record_transition(from, open_duration);
     }
 
-    /// Of two changes in one step, from the first one's beginning to the last one's end.
+    /// Stores the transition from `from` to the current state. If one is already pending, the two
+    /// are merged and the earlier source state is kept.
     fn record_transition(&mut self, from: BreakerState, open_duration: Option<Duration>) {
         let from = self
             .pending_transition

@@ -1,26 +1,26 @@
-//! [`BreakerState`] and what is told about its changes.
+//! The observable state of a circuit breaker, its transitions and its manual overrides.
 
 use std::fmt;
 use std::time::Duration;
 
 use super::window::Counts;
 
-/// What a breaker does with calls.
+/// The state of a circuit breaker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 #[doc(alias = "CircuitState")]
 pub enum BreakerState {
-    /// Admits every call and counts how it ends.
+    /// Permits every call and records its result.
     Closed,
-    /// Rejects every call, until its time is over.
+    /// Rejects every call until the open duration has elapsed.
     Open,
-    /// Admits some calls to find out whether the service works again.
+    /// Permits a limited number of trial calls to test whether the service has recovered.
     HalfOpen,
-    /// Rejects every call until somebody says otherwise.
+    /// Rejects every call until the [`ManualControl`] is changed.
     ForcedOpen,
-    /// Admits every call and counts none.
+    /// Permits every call and records nothing.
     Disabled,
-    /// Admits every call and counts, but never opens: to see what settings would do.
+    /// Permits and records every call but never opens. Useful for evaluating a configuration.
     MetricsOnly,
 }
 
@@ -38,7 +38,7 @@ impl fmt::Display for BreakerState {
 }
 
 impl BreakerState {
-    /// All there are.
+    /// All states.
     pub const ALL: [Self; 6] = [
         Self::Closed,
         Self::Open,
@@ -49,43 +49,43 @@ impl BreakerState {
     ];
 }
 
-/// What a breaker is at one moment.
+/// A snapshot of a circuit breaker's state and call counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BreakerStatus {
-    /// What it does with calls, as of the last one: the end of its open time is noticed by the next
-    /// call.
+    /// The current state. An open breaker becomes half-open only on the first call after its open
+    /// duration has elapsed.
     pub state: BreakerState,
-    /// The calls in its window. While it is open or half-open, those for which it opened, as far as
-    /// they are not too old.
+    /// The call counts of the sliding window. While the breaker is open or half-open, these are the
+    /// calls that caused it to open, minus those that have expired since.
     pub window: Counts,
-    /// For how long it will stay open, where it is. Zero where that is over and no call has come
-    /// since.
+    /// The remaining open duration, or `None` if the breaker is not in the `Open` state. Zero if
+    /// the duration has elapsed but no call has arrived since.
     pub open_remaining: Option<Duration>,
 }
 
-/// What somebody told a breaker to do, whatever its calls say.
+/// A manual override of a circuit breaker's state, independent of call results.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[doc(alias = "CircuitBreakerManualControl")]
 pub enum ManualControl {
-    /// To do its work, beginning closed.
+    /// No override: the breaker operates normally, starting in the closed state.
     #[default]
     Automatic,
-    /// To reject every call.
+    /// Rejects every call.
     ForceOpen,
-    /// To admit every call and to count none.
+    /// Permits every call and records nothing.
     Disable,
-    /// To admit every call and to count.
+    /// Permits and records every call, but never opens.
     MetricsOnly,
 }
 
-/// A change of state.
+/// A transition of a circuit breaker from one state to another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StateTransition {
-    /// What it was.
+    /// The state before the transition.
     pub from: BreakerState,
-    /// What it is.
+    /// The state after the transition.
     pub to: BreakerState,
-    /// How long it will stay open, where it opened.
+    /// The open duration, if the new state is `Open`.
     pub open_duration: Option<Duration>,
 }

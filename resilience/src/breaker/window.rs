@@ -1,61 +1,62 @@
-//! [`Window`]: which calls a breaker looks back at; and the tally of them.
+//! Count-based and time-based sliding windows of call results.
 
 use std::time::Duration;
 
 use crate::window::BucketedWindow;
 
-/// The most calls a window can hold, as each takes a byte.
+/// The maximum size of a count-based window. It bounds memory, because every call is stored.
 pub(super) const MAX_WINDOW_CALLS: u32 = 1_000_000;
 
-/// Which calls count.
+/// The sliding window over which a circuit breaker computes its failure and slow-call rates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Window {
-    /// The last so many calls, however long ago they were.
+    /// A count-based window: the given number of most recent calls, regardless of their age.
     Calls(u32),
-    /// The calls that ended within this time, accurate to a tenth of it.
+    /// A time-based window: the calls that completed within the given duration, with a resolution
+    /// of one tenth of that duration.
     Time(Duration),
 }
 
 impl Window {
-    /// The last `calls` calls.
+    /// Creates a count-based window of the last `calls` calls.
     #[must_use]
     pub const fn calls(calls: u32) -> Self {
         Self::Calls(calls)
     }
 
-    /// The calls of the last `period`.
+    /// Creates a time-based window of the calls that completed in the last `period`.
     #[must_use]
     pub const fn time(period: Duration) -> Self {
         Self::Time(period)
     }
 }
 
-/// How one call counts.
+/// The recorded result of one call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct CallSample {
     pub(super) failed: bool,
     pub(super) slow: bool,
 }
 
-/// How many calls are in a window, and how many of them failed or were slow.
+/// The numbers of total, failed and slow calls in a sliding window.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Counts {
-    /// All calls that count.
+    /// The number of recorded calls.
     pub calls: u32,
-    /// Those that failed.
+    /// The number of failed calls.
     pub failed: u32,
-    /// Those that took too long, however they ended.
+    /// The number of slow calls, whether they succeeded or failed.
     pub slow: u32,
 }
 
 impl Counts {
-    /// The share that failed, from 0 to 1; 0 where there are none.
+    /// Returns the fraction of calls that failed, from 0 to 1, or 0 if there are no calls.
     #[must_use]
     pub fn failure_rate(&self) -> f64 {
         self.ratio(self.failed)
     }
 
-    /// The share that took too long, from 0 to 1; 0 where there are none.
+    /// Returns the fraction of calls that were slow, from 0 to 1, or 0 if there are no calls.
     #[must_use]
     pub fn slow_call_rate(&self) -> f64 {
         self.ratio(self.slow)
@@ -90,7 +91,7 @@ impl Counts {
     }
 }
 
-/// The calls within a window, counted exactly: each call that leaves it is subtracted.
+/// A sliding window with exact running totals: each call is subtracted when it is evicted.
 #[derive(Debug, Clone)]
 pub(super) struct SlidingWindow {
     counts: Counts,
@@ -101,7 +102,7 @@ pub(super) struct SlidingWindow {
 enum WindowStorage {
     Calls {
         samples: Box<[CallSample]>,
-        /// Where the next one goes, over the oldest.
+        /// The ring buffer index for the next sample, which overwrites the oldest.
         next: usize,
     },
     Time(BucketedWindow<Counts>),
@@ -123,20 +124,17 @@ impl SlidingWindow {
         }
     }
 
-    /// Counts a call that ended now, and forgets those that are out of the window.
+    /// Records a call that completed at `now`, evicts expired calls and returns the new totals.
     #[inline]
     pub(super) fn add(&mut self, sample: CallSample, now: Duration) -> Counts {
         self.advance(now);
         match &mut self.storage {
-            WindowStorage::Calls {
-                samples: marks,
-                next,
-            } => {
-                if self.counts.calls as usize == marks.len() {
-                    self.counts.remove(marks[*next]);
+            WindowStorage::Calls { samples, next } => {
+                if self.counts.calls as usize == samples.len() {
+                    self.counts.remove(samples[*next]);
                 }
-                marks[*next] = sample;
-                *next = if *next + 1 == marks.len() {
+                samples[*next] = sample;
+                *next = if *next + 1 == samples.len() {
                     0
                 } else {
                     *next + 1
@@ -148,7 +146,7 @@ impl SlidingWindow {
         self.counts
     }
 
-    /// Counts so many successes that ended within the newest slice of a window of time.
+    /// Adds `calls` successes to the current bucket of a time-based window.
     pub(super) fn add_successes(&mut self, calls: u32) {
         let counts = Counts {
             calls,
@@ -160,7 +158,7 @@ impl SlidingWindow {
         }
     }
 
-    /// Until when the newest slice of a window of time is the newest.
+    /// Returns the time at which the current bucket ends, or `None` for a count-based window.
     pub(super) fn current_bucket_end(&self) -> Option<Duration> {
         match &self.storage {
             WindowStorage::Calls { .. } => None,
@@ -168,7 +166,8 @@ impl SlidingWindow {
         }
     }
 
-    /// Whether it is full, and of nothing but successes: one more takes the place of another.
+    /// Returns whether this is a full count-based window without failed or slow calls, which
+    /// another success would not change.
     pub(super) fn is_all_success(&self) -> bool {
         let Counts {
             calls,
@@ -176,38 +175,32 @@ impl SlidingWindow {
             slow,
         } = self.counts;
         let is_full = match &self.storage {
-            WindowStorage::Calls { samples: marks, .. } => calls as usize == marks.len(),
+            WindowStorage::Calls { samples, .. } => calls as usize == samples.len(),
             WindowStorage::Time(_) => false,
         };
         is_full && failed == 0 && slow == 0
     }
 
-    /// What was in the window when it was last looked at.
+    /// Returns the totals as of the last update, without evicting expired calls.
     pub(super) fn last_counts(&self) -> Counts {
         self.counts
     }
 
-    /// What is in the window now.
+    /// Evicts the calls that have expired by `now` and returns the totals.
     pub(super) fn counts(&mut self, now: Duration) -> Counts {
         self.advance(now);
         self.counts
     }
 
-    /// What of it fits into another window. A window of the other kind begins empty.
+    /// Returns a new `window` that contains the calls that fit into it. The result is empty if
+    /// `window` is of a different kind.
     pub(super) fn resized(&mut self, window: Window, now: Duration) -> Self {
         self.advance(now);
         let mut resized = Self::new(window);
         match (&self.storage, &mut resized.storage, window) {
-            (
-                WindowStorage::Calls {
-                    samples: marks,
-                    next,
-                },
-                WindowStorage::Calls { .. },
-                _,
-            ) => {
-                let (newer, older) = marks.split_at(*next);
-                let is_full = self.counts.calls as usize == marks.len();
+            (WindowStorage::Calls { samples, next }, WindowStorage::Calls { .. }, _) => {
+                let (newer, older) = samples.split_at(*next);
+                let is_full = self.counts.calls as usize == samples.len();
                 let older = if is_full { older } else { &[] };
                 for &sample in older.iter().chain(newer) {
                     resized.add(sample, now);
@@ -229,7 +222,6 @@ impl SlidingWindow {
         resized
     }
 
-    /// Forgets everything.
     pub(super) fn clear(&mut self) {
         self.counts = Counts::default();
         match &mut self.storage {
@@ -238,7 +230,6 @@ impl SlidingWindow {
         }
     }
 
-    /// Whether it has to know the time.
     pub(super) fn is_time_based(&self) -> bool {
         matches!(self.storage, WindowStorage::Time(_))
     }
@@ -246,7 +237,7 @@ impl SlidingWindow {
     #[inline]
     fn advance(&mut self, now: Duration) {
         if let WindowStorage::Time(buckets) = &mut self.storage {
-            // A sum that has reached the most says no more how much of it is left.
+            // A saturated total cannot be updated by subtraction, so it is recomputed below.
             let mut is_saturated = false;
             buckets.advance(now, |older| match self.counts.calls {
                 u32::MAX => is_saturated = true,
@@ -303,7 +294,11 @@ mod tests {
         window.add(FAILED, ms(50));
         let later = Duration::from_secs(60 * 60 * 24 * 365 * 30);
         assert_eq!(window.add(FAILED, later).calls, 1);
-        assert_eq!(window.add(FAILED, ms(0)).calls, 2, "it counts as of now");
+        assert_eq!(
+            window.add(FAILED, ms(0)).calls,
+            2,
+            "an earlier timestamp must be clamped to the latest"
+        );
         assert_eq!(window.counts(Duration::MAX).calls, 0);
     }
 
@@ -349,7 +344,10 @@ mod tests {
 
         #[test]
         fn resizing_count_window_keeps_newest_calls(
-            sizes in prop::collection::vec((1_u32..20, prop::collection::vec(any_sample(), 0..30)), 1..6),
+            sizes in prop::collection::vec(
+                (1_u32..20, prop::collection::vec(any_sample(), 0..30)),
+                1..6,
+            ),
         ) {
             let mut window = SlidingWindow::new(Window::calls(sizes[0].0));
             let mut list = VecDeque::new();
@@ -387,7 +385,8 @@ mod tests {
                 let younger = list.iter().filter(|(_, at)| now - at < period);
                 sum(younger.map(|(sample, _)| sample))
             };
-            // Exact to a slice of either window; what the old one had forgotten is gone.
+            // Allow an error of one bucket of either window. Calls that the old window had already
+            // evicted are not restored.
             let min = within((period - period / 10).min(900)).calls;
             let max = within(period + 100).calls.min(before_resize.calls);
             prop_assert!((min..=max).contains(&counts.calls), "{min} {counts:?} {max}");
@@ -399,14 +398,17 @@ mod tests {
         }
 
         #[test]
-        fn time_window_matches_model(samples in prop::collection::vec((any_sample(), 0_u64..400), 0..200)) {
+        fn time_window_matches_model(
+            samples in prop::collection::vec((any_sample(), 0_u64..400), 0..200),
+        ) {
             let mut window = SlidingWindow::new(Window::time(ms(1_000)));
             let (mut list, mut now) = (Vec::new(), 0);
             for (sample, gap) in samples {
                 now += gap;
                 list.push((sample, now / 100));
                 let within = |bucket: u64| now / 100 - bucket < 10;
-                let expected = sum(list.iter().filter(|(_, at)| within(*at)).map(|(sample, _)| sample));
+                let expected =
+                    sum(list.iter().filter(|(_, at)| within(*at)).map(|(sample, _)| sample));
                 prop_assert_eq!(window.add(sample, ms(now)), expected);
             }
         }

@@ -1,4 +1,4 @@
-//! [`Acquire`], the future that waits for a place, and [`Guard`], which holds one.
+//! The [`Acquire`] future and the [`BulkheadPermit`] that it resolves to.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -11,10 +11,10 @@ use super::state::RawPermit;
 use super::waiter::Waiter;
 use crate::Deadline;
 
-/// A future that waits for a place: made by [`Gate::acquire`], which says what it does.
+/// The future returned by [`Bulkhead::acquire`].
 ///
-/// Whoever holds it without polling it may hold up others: a place that was given to it stays its
-/// own until it is polled or dropped.
+/// Holding this future without polling it can block other callers: a permit that has been granted
+/// to it stays reserved until it is polled or dropped.
 #[pin_project]
 #[derive(Debug)]
 #[must_use = "futures do nothing unless polled"]
@@ -22,7 +22,7 @@ pub struct Acquire {
     bulkhead: Bulkhead,
     priority: u8,
     stage: Stage,
-    /// Set only where there is a wait.
+    /// The `max_wait` timer. Created only if the caller is queued.
     #[pin]
     timer: Option<Sleep>,
 }
@@ -65,13 +65,13 @@ impl Future for Acquire {
             }
         }
         let Stage::Waiting(waiter) = this.stage else {
-            panic!("a place was waited for after the end of the wait");
+            panic!("`Acquire` polled after completion");
         };
         let result = match waiter.poll_acquire(cx) {
             Poll::Ready(result) => result,
             Poll::Pending => {
                 let timer = this.timer.as_mut().as_pin_mut();
-                ready!(timer.expect("whoever waits has a timer").poll(cx));
+                ready!(timer.expect("a queued caller has a timer").poll(cx));
                 waiter.expire()
             }
         };
@@ -81,14 +81,14 @@ impl Future for Acquire {
     }
 }
 
-/// A place in a bulkhead, left on drop. It may be moved into a task or another thread.
+/// A permit for one concurrent call, released on drop. It can be moved to another task or thread.
 ///
-/// Hold it for as long as the call runs, and no longer.
+/// Hold the permit for exactly the duration of the call.
 #[derive(Debug)]
-#[must_use = "the place is left as soon as the guard is dropped"]
+#[must_use = "the permit is released as soon as it is dropped"]
 pub struct BulkheadPermit {
     bulkhead: Bulkhead,
-    /// `None` only while it is dropped.
+    /// `None` only during `drop`.
     permit: Option<RawPermit>,
 }
 

@@ -1,31 +1,30 @@
-//! [`Bulkhead`]: how many calls may run at once, how many may wait, and how long.
+//! [`BulkheadConfig`]: the concurrency limit, queue length and maximum wait of a bulkhead.
 
 use std::time::Duration;
 
 use thiserror::Error;
 
-/// The most callers that a queue may be made for.
+/// The largest valid value of [`BulkheadConfig::max_queued`].
 ///
-/// A bound on memory: some fifty bytes for each, for as long as the bulkhead lives. A queue that
-/// long is a symptom already.
+/// This bounds memory: each queue slot takes about 50 bytes and is kept for the lifetime of the
+/// bulkhead. A queue of this length already indicates overload.
 pub const MAX_QUEUE_LEN: usize = 1_000_000;
 
-/// The priority that is served before all others; a higher number counts as this one.
+/// The highest priority, which is served first. Larger values are clamped to it.
 ///
-/// Four classes, 0 to 3: as many as distinguish work that nobody waits for, ordinary work, work
-/// that somebody waits for, and work without which nothing else goes on. Each costs a few bytes.
+/// The four levels, 0 to 3, are enough to distinguish background, normal, interactive and critical
+/// work. Each level costs a few bytes.
 pub const HIGHEST_PRIORITY: u8 = 3;
 
-/// The settings of a bulkhead: a number of places, and a bounded queue for those who find none.
+/// The configuration of a [`Bulkhead`](super::Bulkhead): a concurrency limit and an optional
+/// bounded wait queue.
 ///
-/// Plain data. A [`Gate`](super::Gate) made from it is what callers go through.
+/// By default there is no queue, and a caller is rejected immediately if no permit is free.
+/// Queueing helps only if calls are short compared with the caller's timeout, which depends on the
+/// application.
 ///
-/// Unless set otherwise, nobody waits: a caller who finds no free place is rejected at once. That
-/// is the default because a queue is of use only where calls are short against the patience of who
-/// waits, which nobody but the user knows.
-///
-/// Building one cannot fail. [`check`](Self::check) says whether it makes sense, and no gate is
-/// made of one that doesn't.
+/// The builder methods never fail. [`validate`](Self::validate) checks the configuration, and
+/// [`Bulkhead::new`](super::Bulkhead::new) rejects an invalid one.
 ///
 /// # Examples
 ///
@@ -34,35 +33,36 @@ pub const HIGHEST_PRIORITY: u8 = 3;
 ///
 /// use greenroom_resilience::BulkheadConfig;
 ///
-/// let bulkhead = BulkheadConfig::max_concurrent_calls(64)
+/// let config = BulkheadConfig::max_concurrent_calls(64)
 ///     .max_queued(128)
 ///     .max_wait(Duration::from_millis(50));
-/// bulkhead.validate()?;
+/// config.validate()?;
 /// # Ok::<(), greenroom_resilience::bulkhead::BulkheadConfigError>(())
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BulkheadConfig {
     pub(super) max_concurrent: usize,
     pub(super) max_queued: usize,
-    /// `None` until set, so that `check` can tell a wait that is missing.
+    /// `None` until set, so that `validate` can detect a missing value.
     pub(super) max_wait: Option<Duration>,
     pub(super) order: QueueOrder,
 }
 
-/// Who is served first of those that wait in one class.
+/// The order in which waiters of equal priority are served.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum QueueOrder {
-    /// The one that has waited longest.
+    /// Oldest waiter first.
     Fifo,
-    /// The one that came last.
+    /// Newest waiter first.
     Lifo,
 }
 
 impl BulkheadConfig {
-    /// A bulkhead with `places` places: so many calls run at once, and no more.
+    /// Creates a configuration that allows at most `limit` concurrent calls.
     ///
-    /// Nobody waits for a place unless [`queue`](Self::queue) and [`max_wait`](Self::max_wait) are
-    /// set. There is no default for the number: it is a property of what is called.
+    /// Callers do not wait for a permit unless [`max_queued`](Self::max_queued) and
+    /// [`max_wait`](Self::max_wait) are set. `limit` has no default, because it depends on the
+    /// capacity of the dependency.
     #[must_use]
     pub const fn max_concurrent_calls(limit: usize) -> Self {
         Self {
@@ -73,97 +73,100 @@ impl BulkheadConfig {
         }
     }
 
-    /// Sets how many callers may wait for a place. 0 by default: see [`Bulkhead`].
+    /// Sets the maximum number of callers that may wait for a permit. Default: 0.
     ///
-    /// A queue needs a [`max_wait`](Self::max_wait), and is at most [`MAX_QUEUE_LEN`] long. Memory is
-    /// taken when callers wait, and not before.
+    /// A queue requires [`max_wait`](Self::max_wait), and `limit` must not exceed
+    /// [`MAX_QUEUE_LEN`]. Queue memory is allocated on demand.
     #[must_use]
     pub const fn max_queued(mut self, limit: usize) -> Self {
         self.max_queued = limit;
         self
     }
 
-    /// Sets how long a caller waits for a place before it is rejected.
+    /// Sets how long a queued caller waits for a permit before it is rejected.
     ///
-    /// There is no default, since a good one is a part of the caller's own patience: whoever has
-    /// waited that long must still have time for the call. `Duration::MAX` waits without an end,
-    /// for callers that have one of their own.
+    /// There is no default, because `wait` must leave enough of the caller's timeout for the call
+    /// itself. Use `Duration::MAX` to wait indefinitely if callers enforce their own timeout.
     #[must_use]
     pub const fn max_wait(mut self, wait: Duration) -> Self {
         self.max_wait = Some(wait);
         self
     }
 
-    /// Serves those that wait newest first. Oldest first by default, which is fair, and has the
-    /// shortest longest wait.
+    /// Serves the newest waiter first (LIFO). Default: oldest first (FIFO), which is fair and
+    /// minimizes the longest wait.
     ///
-    /// For overload: when all wait long, oldest first serves each just before it gives up, or just
-    /// after; newest first serves some at once and lets the others time out.
+    /// LIFO helps under overload. With a long queue, FIFO serves each caller just before or after
+    /// it gives up, whereas LIFO serves some callers promptly and lets the others time out.
     #[must_use]
     pub const fn lifo(mut self) -> Self {
         self.order = QueueOrder::Lifo;
         self
     }
 
-    /// How long a caller may have to wait; `None` where it never waits, or says itself when to end.
+    /// Returns `max_wait`, or `None` if it is unset or unbounded.
     pub(crate) fn finite_max_wait(&self) -> Option<Duration> {
         self.max_wait.filter(|wait| *wait < Duration::MAX)
     }
 
-    /// Whether callers wait in it, the oldest first.
+    /// Returns whether the bulkhead has a queue that is served in FIFO order.
     pub(crate) const fn has_fifo_queue(&self) -> bool {
         self.max_queued > 0 && matches!(self.order, QueueOrder::Fifo)
     }
 }
 
-/// Why [`Bulkhead::check`](Bulkhead::check) refused a bulkhead. No gate was made or changed.
+/// The error returned by [`BulkheadConfig::validate`]. No bulkhead was created or changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum BulkheadConfigError {
-    /// There is no place at all, so that every call would be rejected. Give at least one.
-    #[error("bulkhead has no places: every call would be rejected")]
+    /// The concurrency limit is zero, so every call would be rejected.
+    #[error("bulkhead `max_concurrent_calls` must be at least 1")]
     ZeroConcurrency,
-    /// The queue is longer than [`MAX_QUEUE_LEN`]. Make it shorter: what is called could not serve so
-    /// many within anybody's patience.
-    #[error("bulkhead queue of {max_queued} callers is longer than {max}")]
+    /// `max_queued` exceeds [`MAX_QUEUE_LEN`]. Shorten the queue: the dependency could not serve
+    /// that many callers in a useful time.
+    #[error("bulkhead `max_queued` ({max_queued}) exceeds the maximum of {max}")]
     QueueTooLong {
-        /// The queue as given.
+        /// The configured queue length.
         max_queued: usize,
-        /// The longest there may be.
+        /// The maximum queue length.
         max: usize,
     },
-    /// There is a queue, but nobody may wait in it: no wait was set, or a wait of zero. Set
-    /// [`Bulkhead::max_wait`], or leave the queue out.
-    #[error("bulkhead has a queue of {max_queued} callers but no time to wait in it")]
+    /// A queue is configured, but `max_wait` is unset or zero. Set [`BulkheadConfig::max_wait`] or
+    /// remove the queue.
+    #[error("bulkhead `max_queued` ({max_queued}) requires a nonzero `max_wait`")]
     QueueWithoutWait {
-        /// The queue as given.
+        /// The configured queue length.
         max_queued: usize,
     },
-    /// A wait was set, but there is no queue to wait in. Set [`Bulkhead::queue`], or leave the wait
-    /// out.
-    #[error("bulkhead has a wait of {max_wait:?} but no queue to wait in")]
+    /// `max_wait` is set, but there is no queue. Set [`BulkheadConfig::max_queued`] or remove
+    /// `max_wait`.
+    #[error("bulkhead `max_wait` ({max_wait:?}) requires a nonzero `max_queued`")]
     WaitWithoutQueue {
-        /// The wait as given.
+        /// The configured maximum wait.
         max_wait: Duration,
     },
-    /// An order was set, but there is no queue to be in order. Set [`Bulkhead::queue`], or leave
-    /// [`Bulkhead::lifo`] out.
-    #[error("bulkhead serves the newest first but has no queue")]
+    /// LIFO order is set, but there is no queue. Set [`BulkheadConfig::max_queued`] or remove
+    /// [`BulkheadConfig::lifo`].
+    #[error("bulkhead LIFO order requires a nonzero `max_queued`")]
     OrderWithoutQueue,
 }
 
 impl BulkheadConfig {
-    /// Says whether this bulkhead makes sense.
+    /// Checks that this configuration is valid.
     ///
     /// # Errors
     ///
-    /// The first that applies, of [`BulkheadConfigError`]:
+    /// Returns the first [`BulkheadConfigError`] that applies:
     ///
-    /// - [`NoPlaces`](BulkheadConfigError::NoPlaces): no call could ever run.
-    /// - [`QueueTooLong`](BulkheadConfigError::QueueTooLong): longer than [`MAX_QUEUE_LEN`].
-    /// - [`QueueWithoutWait`](BulkheadConfigError::QueueWithoutWait): nobody may wait in the queue.
-    /// - [`WaitWithoutQueue`](BulkheadConfigError::WaitWithoutQueue): nothing to wait in.
-    /// - [`OrderWithoutQueue`](BulkheadConfigError::OrderWithoutQueue): nothing to be in order.
+    /// - [`ZeroConcurrency`](BulkheadConfigError::ZeroConcurrency): the concurrency limit is zero.
+    /// - [`QueueTooLong`](BulkheadConfigError::QueueTooLong): `max_queued` exceeds
+    ///   [`MAX_QUEUE_LEN`].
+    /// - [`QueueWithoutWait`](BulkheadConfigError::QueueWithoutWait): there is a queue, but
+    ///   `max_wait` is unset or zero.
+    /// - [`WaitWithoutQueue`](BulkheadConfigError::WaitWithoutQueue): `max_wait` is set without a
+    ///   queue.
+    /// - [`OrderWithoutQueue`](BulkheadConfigError::OrderWithoutQueue): `lifo` is set without a
+    ///   queue.
     ///
     /// # Examples
     ///
@@ -175,22 +178,22 @@ impl BulkheadConfig {
     /// ```
     pub fn validate(&self) -> Result<(), BulkheadConfigError> {
         let Self {
-            max_concurrent: places,
-            max_queued: queue,
+            max_concurrent,
+            max_queued,
             max_wait,
             order,
         } = *self;
-        validate_max_concurrent(places)?;
-        if queue > MAX_QUEUE_LEN {
+        validate_max_concurrent(max_concurrent)?;
+        if max_queued > MAX_QUEUE_LEN {
             return Err(BulkheadConfigError::QueueTooLong {
-                max_queued: queue,
+                max_queued,
                 max: MAX_QUEUE_LEN,
             });
         }
-        if queue > 0 {
+        if max_queued > 0 {
             return match max_wait {
                 None | Some(Duration::ZERO) => {
-                    Err(BulkheadConfigError::QueueWithoutWait { max_queued: queue })
+                    Err(BulkheadConfigError::QueueWithoutWait { max_queued })
                 }
                 Some(_) => Ok(()),
             };
@@ -205,7 +208,7 @@ impl BulkheadConfig {
     }
 }
 
-/// The part of the check that concerns a number of places alone.
+/// Checks only the concurrency limit, which is all that `Bulkhead::resize` changes.
 pub(super) const fn validate_max_concurrent(
     max_concurrent: usize,
 ) -> Result<(), BulkheadConfigError> {
@@ -299,13 +302,13 @@ mod tests {
             .max_queued(3)
             .validate()
             .unwrap_err();
-        let expected = "bulkhead has a queue of 3 callers but no time to wait in it";
+        let expected = "bulkhead `max_queued` (3) requires a nonzero `max_wait`";
         assert_eq!(error.to_string(), expected);
         let error = BulkheadConfig::max_concurrent_calls(1)
             .max_wait(WAIT)
             .validate()
             .unwrap_err();
-        let expected = "bulkhead has a wait of 50ms but no queue to wait in";
+        let expected = "bulkhead `max_wait` (50ms) requires a nonzero `max_queued`";
         assert_eq!(error.to_string(), expected);
     }
 }

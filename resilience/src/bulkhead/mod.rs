@@ -1,4 +1,4 @@
-//! How many calls run at once: [`Bulkhead`], the [`Gate`] made of it, and what waits there.
+//! Bulkhead: limits the number of concurrent calls, with an optional bounded priority queue.
 //!
 #![doc = include_str!("../../docs/bulkhead.md")]
 

@@ -1,7 +1,7 @@
-//! [`Gate`]: the machine behind a lock, with the wakers of those that wait.
+//! [`Bulkhead`]: a thread-safe wrapper around the state machine that stores the waiters' wakers.
 //!
-//! Wakers are cloned before the lock and woken and dropped after it, so that nothing of the
-//! executor's runs under it.
+//! Wakers are cloned before the lock is taken, and woken or dropped after it is released, so that
+//! no executor code runs under the lock.
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,51 +19,51 @@ use super::waiter::Waiter;
 use crate::clock::Clock;
 use crate::lock::lock_with_backoff;
 
-/// Why a caller got no place. Its call was not begun, so it is safe to repeat elsewhere or later:
-/// the outcome is [`Refused`](crate::Outcome::Refused).
+/// The error returned when a bulkhead rejects a call. The call never started, so its outcome is
+/// [`Refused`](crate::Outcome::Refused) and it is safe to retry later or elsewhere.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 #[doc(alias = "BulkheadFullException")]
 #[doc(alias = "BulkheadRejectedException")]
 pub enum AcquireError {
-    /// All places are taken and the queue has no room. Shed the call, or try later; more places
-    /// help only if what is called can serve more at once.
-    #[error("bulkhead is full: {max_concurrent} places are taken and {queued} callers wait")]
+    /// All permits are in use and the caller could not be queued. Drop the call or retry later.
+    /// Raising the limit helps only if the dependency can handle more concurrency.
+    #[error("bulkhead is full: concurrency limit of {max_concurrent} reached, {queued} queued")]
     Full {
-        /// How many places there are.
+        /// The concurrency limit.
         max_concurrent: usize,
-        /// How many wait for one.
+        /// The number of queued callers.
         queued: usize,
     },
-    /// No place was free for as long as a caller may wait.
-    #[error("bulkhead had no free place within {waited:?}")]
+    /// No permit became available within `max_wait`.
+    #[error("timed out after {waited:?} waiting for a bulkhead permit")]
     TimedOut {
-        /// The time that was waited, as set when the caller came.
+        /// The value of `max_wait` when the caller was queued.
         waited: Duration,
     },
-    /// The caller waited in a queue that was full when one of a higher priority came and took its
-    /// place in it.
-    #[error("bulkhead gave the place in its queue to a caller of higher priority")]
+    /// The caller was removed from the full queue to admit a caller with a higher priority.
+    #[error("displaced from the full bulkhead queue by a higher-priority call")]
     Displaced,
 }
 
-/// How full a bulkhead is at one moment.
+/// A snapshot of a bulkhead's permit usage and queue length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Occupancy {
-    /// The number of places.
+    /// The concurrency limit, which is the total number of permits.
     pub max_concurrent: usize,
-    /// Places taken by calls that run. More than `places` for a while after there were made fewer.
+    /// The number of permits held by running calls. It can temporarily exceed `max_concurrent`
+    /// after the limit is lowered.
     pub in_use: usize,
-    /// Places given to waiters whose tasks have not run since.
+    /// The number of permits granted to waiters that have not been polled since.
     pub granted: usize,
-    /// Callers that wait.
+    /// The number of callers waiting for a permit.
     pub queued: usize,
 }
 
-/// A bulkhead at work: what callers go through. Clones share the places.
+/// A concurrency limiter: a semaphore with a bounded priority queue. Clones share the same permits.
 ///
-/// Made of a [`Bulkhead`]. See the [module](super) for what it does.
+/// Create one from a [`BulkheadConfig`]. See the [module documentation](super) for details.
 #[derive(Clone)]
 #[doc(alias = "SemaphoreBulkhead")]
 #[doc(alias = "ConcurrencyLimiter")]
@@ -78,25 +78,25 @@ struct Shared {
 
 pub(super) struct State {
     pub(super) core: BulkheadCore,
-    /// By slot. Whoever waits has one here, once it has been polled.
+    /// The wakers, indexed by slot. A waiter has one after its first poll.
     wakers: Vec<Option<Waker>>,
 }
 
-/// What a driver of the gate gets at the entrance.
+/// The successful result of [`Bulkhead::acquire_or_enqueue`].
 #[derive(Debug)]
 pub(crate) enum Admission {
-    /// A place, to be given back with [`Gate::leave`].
+    /// A permit was acquired. It must be returned with [`Bulkhead::release`].
     Acquired(RawPermit),
-    /// A place in the queue.
+    /// The caller was queued.
     Queued(Waiter),
 }
 
 impl Bulkhead {
-    /// A gate with all places free.
+    /// Creates a bulkhead with all permits available.
     ///
     /// # Errors
     ///
-    /// Those of [`Bulkhead::check`].
+    /// Returns an error if [`BulkheadConfig::validate`] rejects `config`.
     pub fn new(config: &BulkheadConfig) -> Result<Self, BulkheadConfigError> {
         config.validate()?;
         let state = State {
@@ -112,14 +112,14 @@ impl Bulkhead {
         })
     }
 
-    /// Takes a place if one is free, and never waits.
+    /// Acquires a permit if one is free, without waiting.
     ///
-    /// Whoever waits comes first: while there is a queue, no place is free. One short lock; nothing
-    /// is allocated and no clock is read.
+    /// This never bypasses the queue, because no permit is free while callers are queued. It takes
+    /// the lock briefly and does not allocate or read the clock.
     ///
     /// # Errors
     ///
-    /// [`Rejected::Full`].
+    /// Returns [`AcquireError::Full`] if no permit is free.
     pub fn try_acquire(&self) -> Result<BulkheadPermit, AcquireError> {
         match self.try_acquire_raw() {
             Some(permit) => Ok(BulkheadPermit::new(self.clone(), permit)),
@@ -127,58 +127,62 @@ impl Bulkhead {
         }
     }
 
-    /// Waits for a place, as long as the settings allow.
+    /// Acquires a permit, waiting in the queue for up to `max_wait` if necessary.
     ///
-    /// `priority` is from 0 to [`HIGHEST_PRIORITY`](super::HIGHEST_PRIORITY), which is served
-    /// first; a higher number counts as that. A caller comes when the future is first polled, and
-    /// has its place in the queue from then on. Where a place is free, the first poll takes it: one
-    /// short lock, and no allocation, timer or reading of a clock.
+    /// `priority` ranges from 0 to [`HIGHEST_PRIORITY`](super::HIGHEST_PRIORITY), which is served
+    /// first. Larger values are clamped. The caller joins the queue when the future is first
+    /// polled. If a permit is free, the first poll takes the lock briefly and returns it, without
+    /// allocating, creating a timer or reading the clock.
     ///
     /// # Errors
     ///
-    /// Any of [`Rejected`].
+    /// Returns an [`AcquireError`] if the queue is full, the wait times out or a higher-priority
+    /// caller displaces this one.
     ///
     /// # Panics
     ///
-    /// If it has to wait outside of a tokio runtime with its timers enabled, or is polled after its
-    /// end.
+    /// The future panics if it has to wait outside a tokio runtime with timers enabled, or if it is
+    /// polled after completion.
     ///
     /// # Cancel safety
     ///
-    /// Dropped at any point, the future leaves neither a place nor a place in the queue behind: a
-    /// place that it had been given meanwhile passes on to the next.
+    /// Dropping the future removes the caller from the queue and never leaks a permit. A permit
+    /// that was already granted to it passes to the next waiter.
     pub fn acquire(&self, priority: u8) -> Acquire {
         Acquire::new(self.clone(), priority)
     }
 
-    /// Sets the number of places. New ones go to those that wait. Where there are fewer, calls that
-    /// run go on, and their places are not given again until few enough are left.
+    /// Sets the concurrency limit to `max_concurrent`.
+    ///
+    /// Added permits go to queued callers. If the limit is lowered, running calls continue, and no
+    /// permit is granted until their number drops below the new limit.
     ///
     /// # Errors
     ///
-    /// [`BulkheadConfigError::NoPlaces`]; nothing is changed then.
+    /// Returns [`BulkheadConfigError::ZeroConcurrency`], and changes nothing, if `max_concurrent`
+    /// is zero.
     pub fn resize(&self, max_concurrent: usize) -> Result<(), BulkheadConfigError> {
         validate_max_concurrent(max_concurrent)?;
         self.update_and_wake_all(|core| core.resize(max_concurrent));
         Ok(())
     }
 
-    /// Takes on other settings, and keeps everybody that is in or waits.
+    /// Replaces the configuration, keeping all running calls and queued callers.
     ///
-    /// Places are as after [`resize`](Self::resize). The order holds from the next grant on, for
-    /// those too that wait already. They wait as long as they were told when they came, even if
-    /// there is a shorter queue now, or none.
+    /// The concurrency limit changes as with [`resize`](Self::resize). The new queue order applies
+    /// from the next grant, including to callers that are already queued. Those callers keep their
+    /// original deadlines, even if the queue is shortened or removed.
     ///
     /// # Errors
     ///
-    /// Those of [`Bulkhead::check`]; nothing is changed then.
+    /// Returns an error, and changes nothing, if [`BulkheadConfig::validate`] rejects `config`.
     pub fn reconfigure(&self, config: &BulkheadConfig) -> Result<(), BulkheadConfigError> {
         config.validate()?;
         self.update_and_wake_all(|core| core.reconfigure(config));
         Ok(())
     }
 
-    /// How full it is now.
+    /// Returns a snapshot of the permit usage and queue length.
     #[must_use]
     pub fn occupancy(&self) -> Occupancy {
         let state = self.lock();
@@ -190,21 +194,20 @@ impl Bulkhead {
         }
     }
 
-    /// Takes a place if one is free.
+    /// Acquires a permit if one is free. It must be returned with `release`.
     pub(crate) fn try_acquire_raw(&self) -> Option<RawPermit> {
         self.lock().core.try_acquire()
     }
 
-    /// Takes a place, or a place in the queue.
+    /// Acquires a permit, or queues the caller if none is free.
     ///
-    /// A caller that queues must poll at once: only then is it woken.
+    /// A queued caller must poll its `Waiter` immediately to register a waker.
     pub(crate) fn acquire_or_enqueue(&self, priority: u8) -> Result<Admission, AcquireError> {
         let mut state = self.lock();
         if let Some(permit) = state.core.try_acquire() {
             return Ok(Admission::Acquired(permit));
         }
-        // The clock is read only where its answer counts, so that a rejection costs no more than
-        // the lock.
+        // Check for a full queue before reading the clock, so that a rejection costs only the lock.
         if !state.core.can_enqueue(priority) {
             return Err(full_error(&state.core));
         }
@@ -213,7 +216,7 @@ impl Bulkhead {
             AcquireOutcome::Acquired(permit) => Ok(Admission::Acquired(permit)),
             AcquireOutcome::Queued {
                 ticket,
-                deadline: until,
+                deadline,
                 displaced,
             } => {
                 let waker = displaced.and_then(|slot| state.take_waker(slot));
@@ -221,7 +224,7 @@ impl Bulkhead {
                 if let Some(waker) = waker {
                     waker.wake();
                 }
-                let max_wait = until.saturating_sub(now);
+                let max_wait = deadline.saturating_sub(now);
                 Ok(Admission::Queued(Waiter::new(
                     self.clone(),
                     ticket,
@@ -232,18 +235,19 @@ impl Bulkhead {
         }
     }
 
-    /// Gives a place back, and wakes who has it next.
+    /// Releases `permit` and wakes the waiter that is granted it, if any.
     #[inline(never)]
     pub(crate) fn release(&self, permit: RawPermit) {
         self.update_and_wake_one(|core| core.release(permit));
     }
 
-    /// Forgets a waiter, its waker among it, and wakes who has a place instead.
+    /// Removes a waiter and its waker. If it had been granted a permit, wakes the next waiter.
     pub(super) fn cancel_wait(&self, ticket: Ticket) {
         let mut state = self.lock();
         let slot = ticket.slot();
         let (status, next) = state.core.cancel_wait(ticket);
-        // Whoever was displaced may have left its slot to another, whose waker this would be.
+        // A displaced waiter's slot may have been reused, so its waker may belong to another
+        // waiter.
         let own_waker = match status {
             WaiterStatus::Queued(_) | WaiterStatus::Granted => state.take_waker(slot),
             WaiterStatus::Displaced => None,
@@ -264,7 +268,7 @@ impl Bulkhead {
         lock_with_backoff(&self.shared.state)
     }
 
-    /// Takes a step that may grant a place to one waiter, and wakes it after the lock.
+    /// Runs `update` under the lock, then wakes the waiter that it granted a permit to, if any.
     fn update_and_wake_one(&self, update: impl FnOnce(&mut BulkheadCore) -> Option<Slot>) {
         let mut state = self.lock();
         let granted = update(&mut state.core);
@@ -275,7 +279,7 @@ impl Bulkhead {
         }
     }
 
-    /// Takes a step that may grant places to many waiters, and wakes them after the lock.
+    /// Runs `update` under the lock, then wakes all waiters that it granted a permit to.
     fn update_and_wake_all(&self, update: impl FnOnce(&mut BulkheadCore) -> Vec<Slot>) {
         let mut state = self.lock();
         let granted = update(&mut state.core);
@@ -289,7 +293,8 @@ impl Bulkhead {
 }
 
 impl State {
-    /// Keeps the waker of a waiter. Returns the one before, to be dropped after the lock.
+    /// Stores the waker for `slot`. Returns the previous waker, which must be dropped after
+    /// unlocking.
     pub(super) fn set_waker(&mut self, slot: Slot, waker: Waker) -> Option<Waker> {
         let Slot(index) = slot;
         if index >= self.wakers.len() {
@@ -298,7 +303,7 @@ impl State {
         self.wakers[index].replace(waker)
     }
 
-    /// Forgets the waker of a waiter. `None` if it has not been polled since it came.
+    /// Removes and returns the waker for `slot`. Returns `None` if the waiter has not been polled.
     pub(super) fn take_waker(&mut self, slot: Slot) -> Option<Waker> {
         self.wakers.get_mut(slot.0).and_then(Option::take)
     }

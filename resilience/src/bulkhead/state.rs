@@ -1,58 +1,59 @@
-//! [`Machine`]: what a bulkhead decides, without a clock, a lock or a waker.
+//! [`BulkheadCore`]: the bulkhead state machine. The caller supplies the time, locking and wakeups.
 //!
-//! A place is free, in use, or granted: promised to a waiter that has not come for it yet. Two
-//! rules hold after every step. Places in use and granted never exceed the limit, unless the limit
-//! was lowered meanwhile; and nobody waits while a place is free.
+//! A permit is free, in use or *granted*, which means reserved for a waiter that has not been
+//! polled since. Two invariants hold after every operation: the permits in use plus those granted
+//! do not exceed the limit, unless the limit was lowered; and no caller is queued while a permit is
+//! free.
 
 use std::time::Duration;
 
 use super::config::{BulkheadConfig, QueueOrder};
 use super::wait_queue::{Slot, Ticket, WaitQueue, WaiterStatus};
 
-/// The right to one place. Only a machine makes one, it can't be copied, and the machine that made
-/// it takes it back: no place is left twice.
-#[must_use = "a place that is not left is lost"]
+/// A permit that must be released explicitly to the `BulkheadCore` that issued it. It cannot be
+/// cloned or constructed elsewhere, so it cannot be released twice.
+#[must_use = "a permit that is not released is leaked"]
 #[derive(Debug)]
 #[cfg_attr(test, derive(Clone))]
 pub(crate) struct RawPermit(());
 
-/// The answer to a caller that comes.
+/// The result of [`BulkheadCore::acquire_or_enqueue`].
 #[must_use]
 #[derive(Debug)]
 pub(super) enum AcquireOutcome {
-    /// It has a place.
+    /// The caller acquired a permit.
     Acquired(RawPermit),
-    /// It waits.
+    /// The caller was queued.
     Queued {
         ticket: Ticket,
-        /// When its time is up.
+        /// The time at which the wait times out.
         deadline: Duration,
-        /// The waiter that was rejected in its favour, and must be told.
+        /// The slot of the waiter that this caller displaced, which must be woken.
         displaced: Option<Slot>,
     },
-    /// All places are taken, and the queue has no room for it.
+    /// No permit is free and the queue is full.
     Rejected,
 }
 
-/// The answer to a waiter that asks.
+/// The result of [`BulkheadCore::poll`]. Every variant except `Pending` consumes the ticket.
 #[must_use]
 #[derive(Debug)]
 pub(super) enum PollOutcome {
-    /// It has a place. The ticket is used up.
+    /// The waiter acquired a permit.
     Granted(RawPermit),
-    /// It goes on waiting.
+    /// The waiter is still queued.
     Pending(Ticket),
-    /// Its time was up. The ticket is used up.
+    /// The waiter's deadline has passed.
     TimedOut,
-    /// A caller of a higher priority took its place in the full queue. The ticket is used up.
+    /// A higher-priority caller displaced the waiter from the full queue.
     Displaced,
 }
 
-/// The state of a bulkhead. Times are since an origin that the driver chooses.
+/// The state machine of a bulkhead. Times are measured from an origin that the caller chooses.
 ///
-/// Every step takes constant time but [`resize`](Self::resize), which takes a step for each waiter
-/// that it serves. Nothing is allocated while nobody queues. Memory is bounded by the most that
-/// waited at one time and were granted places at one time.
+/// Every operation takes constant time except [`resize`](Self::resize), which is linear in the
+/// number of permits that it grants. Nothing is allocated unless callers are queued. Memory is
+/// bounded by the peak number of queued and granted waiters.
 #[derive(Debug)]
 #[cfg_attr(test, derive(Clone))]
 pub(super) struct BulkheadCore {
@@ -66,7 +67,7 @@ pub(super) struct BulkheadCore {
 }
 
 impl BulkheadCore {
-    /// A machine with all places free.
+    /// Creates a state machine with all permits free.
     pub(super) fn new(config: &BulkheadConfig) -> Self {
         Self {
             limit: config.max_concurrent,
@@ -83,12 +84,12 @@ impl BulkheadCore {
         self.limit
     }
 
-    /// Places taken by calls that run.
+    /// Returns the number of permits held by running calls.
     pub(super) const fn in_use(&self) -> usize {
         self.in_use
     }
 
-    /// Places promised to waiters that have not come for them yet.
+    /// Returns the number of permits reserved for waiters that have not been polled since.
     pub(super) const fn granted(&self) -> usize {
         self.granted
     }
@@ -97,7 +98,7 @@ impl BulkheadCore {
         self.waiters.queued()
     }
 
-    /// Takes a place if one is free. Needs no time, so that a driver need not read its clock.
+    /// Acquires a permit if one is free. Takes no timestamp, so the caller need not read the clock.
     pub(super) fn try_acquire(&mut self) -> Option<RawPermit> {
         if !self.has_free_permit() {
             return None;
@@ -107,16 +108,16 @@ impl BulkheadCore {
         Some(RawPermit(()))
     }
 
-    /// Whether a caller of this priority could wait. Where it could not, [`enter`](Self::enter)
-    /// has no use for the time.
+    /// Returns whether a caller with `priority` could be queued. If not, the caller can be rejected
+    /// without reading the clock.
     pub(super) fn can_enqueue(&self, priority: u8) -> bool {
         self.waiters.queued() < self.max_queued || self.can_displace(priority)
     }
 
-    /// Takes a place, or a place in the queue, or is rejected.
+    /// Acquires a permit, queues the caller or rejects it.
     ///
-    /// A full queue makes room for a caller of a higher class: the newest waiter of the lowest
-    /// class is rejected, as it has lost the least by waiting. Callers of one class never displace
+    /// If the queue is full, a higher-priority caller displaces the newest waiter of the lowest
+    /// priority, which has spent the least time waiting. Callers of equal priority never displace
     /// each other.
     pub(super) fn acquire_or_enqueue(&mut self, priority: u8, now: Duration) -> AcquireOutcome {
         if let Some(permit) = self.try_acquire() {
@@ -132,7 +133,7 @@ impl BulkheadCore {
         let ticket = self.waiters.push(priority, deadline);
         assert!(
             queued_before < self.max_queued || displaced.is_some(),
-            "a waiter was let into a full queue of {queued_before}"
+            "cannot add a waiter to a full queue of {queued_before} without displacing one"
         );
         self.assert_invariants();
         AcquireOutcome::Queued {
@@ -142,10 +143,10 @@ impl BulkheadCore {
         }
     }
 
-    /// Says whether it is the waiter's turn.
+    /// Checks the status of the waiter that holds `ticket`.
     ///
-    /// A place that was granted is had, however late the waiter comes for it. Otherwise its time is
-    /// up at `until` and not only after it.
+    /// A granted permit is returned even after the deadline. Otherwise the waiter times out when
+    /// `now` reaches its deadline.
     pub(super) fn poll(&mut self, ticket: Ticket, now: Duration) -> PollOutcome {
         match self.waiters.status(&ticket) {
             WaiterStatus::Queued(deadline) if now < deadline => PollOutcome::Pending(ticket),
@@ -164,19 +165,22 @@ impl BulkheadCore {
         }
     }
 
-    /// Frees a place. Returns the waiter that has been granted it, to be woken.
-    #[expect(clippy::needless_pass_by_value, reason = "a place is left once")]
+    /// Releases `permit`. Returns the slot of the waiter that is granted it, which must be woken.
+    #[expect(
+        clippy::needless_pass_by_value,
+        reason = "consuming the permit prevents releasing it twice"
+    )]
     pub(super) fn release(&mut self, permit: RawPermit) -> Option<Slot> {
         let RawPermit(()) = permit;
-        assert!(self.in_use > 0, "a place was left that nobody had");
+        assert!(self.in_use > 0, "released a permit that was not acquired");
         self.in_use -= 1;
         let next = self.grant();
         self.assert_invariants();
         next
     }
 
-    /// Forgets a waiter, and says what had become of it. A place that it had been granted passes on
-    /// to the next, which is returned, to be woken.
+    /// Removes a waiter and returns its status. If it had been granted a permit, also returns the
+    /// slot of the waiter that receives the permit, which must be woken.
     pub(super) fn cancel_wait(&mut self, ticket: Ticket) -> (WaiterStatus, Option<Slot>) {
         let status = self.waiters.remove(ticket);
         let next = match status {
@@ -190,8 +194,8 @@ impl BulkheadCore {
         (status, next)
     }
 
-    /// Sets the number of places. New ones go to waiters, which are returned, to be woken. Where
-    /// there are fewer, nobody is turned out: places are not given again until enough were left.
+    /// Sets the concurrency limit and returns the slots of the waiters that were granted permits,
+    /// which must be woken. Lowering the limit revokes no permits; it defers new grants.
     pub(super) fn resize(&mut self, max_concurrent: usize) -> Vec<Slot> {
         self.limit = max_concurrent;
         let woken = std::iter::from_fn(|| self.grant()).collect();
@@ -199,8 +203,8 @@ impl BulkheadCore {
         woken
     }
 
-    /// Takes on other settings and keeps everybody that is in or waits. Those that wait do so as
-    /// long as they were told at first; a shorter queue turns nobody out.
+    /// Replaces the configuration, keeping all permits and waiters. Waiters keep their original
+    /// deadlines, even if the queue is shortened.
     pub(super) fn reconfigure(&mut self, config: &BulkheadConfig) -> Vec<Slot> {
         self.max_queued = config.max_queued;
         self.max_wait = config.max_wait.unwrap_or_default();
@@ -216,13 +220,14 @@ impl BulkheadCore {
         self.granted += 1;
         assert!(
             self.allocated() <= self.limit,
-            "granted more than {} places",
+            "granted permits must not exceed the limit of {}",
             self.limit
         );
         Some(next)
     }
 
-    /// Nobody is displaced where there is no queue: settings changed, and the queue runs out.
+    /// Returns whether a caller with `priority` can displace a waiter. If reconfiguration has
+    /// removed the queue, the remaining waiters drain without being displaced.
     fn can_displace(&self, priority: u8) -> bool {
         self.max_queued > 0 && self.waiters.can_displace(priority)
     }
@@ -238,7 +243,7 @@ impl BulkheadCore {
     fn assert_invariants(&self) {
         assert!(
             self.waiters.queued() == 0 || !self.has_free_permit(),
-            "{} wait while a place is free",
+            "no permit may be free while {} callers are queued",
             self.waiters.queued()
         );
     }

@@ -1,8 +1,8 @@
-//! [`Waiters`]: who waits for a place or has been granted one, in slots that are used again.
+//! [`WaitQueue`]: a slab of waiters that are queued or have been granted a permit.
 //!
-//! Each class of priority is a list through the slots, oldest to newest, so that whoever gives up
-//! leaves from the middle in one step. Slots are never given back: there are at most as many as
-//! there were waiters at one time.
+//! Each priority level is a doubly linked list through the slots, from oldest to newest, so a
+//! waiter can be removed from the middle in constant time. Slots are reused but never deallocated,
+//! so their number is bounded by the peak number of waiters.
 
 use std::time::Duration;
 
@@ -10,39 +10,40 @@ use super::config::{HIGHEST_PRIORITY, QueueOrder};
 
 const PRIORITY_LEVELS: usize = HIGHEST_PRIORITY as usize + 1;
 
-/// The claim of one waiter. It is not `Copy` and no slot holds two, so nobody is served twice.
-#[must_use = "a ticket is polled or abandoned"]
+/// A handle to one waiter. It cannot be copied and a slot has one owner at a time, so a waiter is
+/// served at most once.
+#[must_use = "a ticket must be polled or canceled"]
 #[derive(Debug)]
 #[cfg_attr(test, derive(Clone))]
 pub(super) struct Ticket {
     slot: Slot,
-    /// Tells the claim from those that had the slot before and after it.
+    /// A unique ID that distinguishes this waiter from other users of the same slot.
     id: u64,
 }
 
 impl Ticket {
-    /// Where the waiter's waker belongs.
+    /// Returns the waiter's slot, which also indexes its waker.
     pub(super) const fn slot(&self) -> Slot {
         self.slot
     }
 }
 
-/// The place of a waiter among the waiters: small numbers, used again and again.
+/// The index of a waiter in the slab. Indices are reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Slot(pub(super) usize);
 
-/// What became of a waiter.
+/// The status of a waiter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum WaiterStatus {
-    /// It waits, until then.
+    /// The waiter is queued until the given deadline.
     Queued(Duration),
-    /// It has a place, and need only take it.
+    /// The waiter has been granted a permit but has not taken it yet.
     Granted,
-    /// A waiter of a higher class has taken its place in the queue.
+    /// A higher-priority caller has displaced the waiter from the queue.
     Displaced,
 }
 
-/// Slots, and the lists of those that are queued.
+/// The slab of waiters, with one linked list per priority level.
 #[derive(Debug)]
 #[cfg_attr(test, derive(Clone))]
 pub(super) struct WaitQueue {
@@ -56,7 +57,7 @@ pub(super) struct WaitQueue {
 #[derive(Debug)]
 #[cfg_attr(test, derive(Clone))]
 struct Entry {
-    /// The ticket that the slot belongs to, or belonged to last.
+    /// The ID of the ticket that owns the slot or owned it last.
     id: u64,
     state: State,
 }
@@ -68,7 +69,7 @@ enum State {
     Granted,
 }
 
-/// A waiter in the list of its class.
+/// A node in the linked list of one priority level.
 #[derive(Debug, Clone, Copy)]
 struct Link {
     level: usize,
@@ -98,12 +99,12 @@ impl WaitQueue {
         }
     }
 
-    /// How many wait for a place. Those that have been granted one don't.
+    /// Returns the number of queued waiters, excluding those that have been granted a permit.
     pub(super) const fn queued(&self) -> usize {
         self.queued
     }
 
-    /// Puts a waiter at the new end of its class.
+    /// Appends a waiter to the list for `priority`.
     pub(super) fn push(&mut self, priority: u8, deadline: Duration) -> Ticket {
         let level = priority_level(priority);
         let older = self.lists[level].newest;
@@ -121,7 +122,7 @@ impl WaitQueue {
         };
         let index = if let Some(index) = self.free_head {
             let State::Free { next } = self.slots[index].state else {
-                unreachable!("slot {index} is listed as free and is in use");
+                unreachable!("slot {index} is on the free list but is in use");
             };
             self.free_head = next;
             self.slots[index] = entry;
@@ -142,8 +143,8 @@ impl WaitQueue {
         }
     }
 
-    /// Grants a place to the next in turn: of the highest class that has waiters, the oldest or the
-    /// newest. It keeps its slot until it takes the place or gives it up.
+    /// Grants a permit to the oldest (FIFO) or newest (LIFO) waiter of the highest non-empty
+    /// priority level. The waiter keeps its slot until it takes the permit or is canceled.
     pub(super) fn grant(&mut self, order: QueueOrder) -> Option<Slot> {
         let mut candidates = self.lists.iter().rev().map(|list| match order {
             QueueOrder::Fifo => list.oldest,
@@ -155,14 +156,14 @@ impl WaitQueue {
         Some(Slot(index))
     }
 
-    /// Whether a waiter of this priority could displace another.
+    /// Returns whether a queued waiter has a lower priority than `priority`.
     pub(super) fn can_displace(&self, priority: u8) -> bool {
         self.displacement_candidate()
             .is_some_and(|(level, _)| level < priority_level(priority))
     }
 
-    /// Removes the newest waiter of the lowest class. Whether the one it makes room for is of a
-    /// higher class, [`can_displace`](Self::can_displace) says.
+    /// Removes the newest waiter of the lowest priority level. Check
+    /// [`can_displace`](Self::can_displace) first.
     pub(super) fn displace(&mut self) -> Option<Slot> {
         let (_, index) = self.displacement_candidate()?;
         self.unlink(index);
@@ -175,7 +176,7 @@ impl WaitQueue {
         lists.find_map(|(level, list)| list.newest.map(|index| (level, index)))
     }
 
-    /// What became of the holder of this ticket.
+    /// Returns the status of the waiter that holds `ticket`.
     pub(super) fn status(&self, ticket: &Ticket) -> WaiterStatus {
         let entry = &self.slots[ticket.slot.0];
         if entry.id != ticket.id {
@@ -184,15 +185,15 @@ impl WaitQueue {
         match entry.state {
             State::Queued(link) => WaiterStatus::Queued(link.deadline),
             State::Granted => WaiterStatus::Granted,
-            // Its slot was released by no ticket, so by displacement, and is not used again yet.
+            // Only displacement frees a slot while its ticket still exists.
             State::Free { .. } => WaiterStatus::Displaced,
         }
     }
 
-    /// Takes the ticket back and gives its slot free. Says what became of its holder.
+    /// Removes the waiter that holds `ticket`, frees its slot and returns its status.
     #[expect(
         clippy::needless_pass_by_value,
-        reason = "a ticket that has been taken back is used up"
+        reason = "consuming the ticket prevents removing a waiter twice"
     )]
     pub(super) fn remove(&mut self, ticket: Ticket) -> WaiterStatus {
         let status = self.status(&ticket);
@@ -209,25 +210,25 @@ impl WaitQueue {
 
     fn unlink(&mut self, index: usize) {
         let Link {
-            level: class,
+            level,
             older,
             newer,
             ..
         } = *self.link_mut(index);
         match older {
             Some(older) => self.link_mut(older).newer = newer,
-            None => self.lists[class].oldest = newer,
+            None => self.lists[level].oldest = newer,
         }
         match newer {
             Some(newer) => self.link_mut(newer).older = older,
-            None => self.lists[class].newest = older,
+            None => self.lists[level].newest = older,
         }
         self.queued -= 1;
-        let list = self.lists[class];
+        let list = self.lists[level];
         assert_eq!(
             list.oldest.is_none(),
             list.newest.is_none(),
-            "class {class} has one end"
+            "the list for priority {level} must have both ends or neither"
         );
     }
 
@@ -241,7 +242,7 @@ impl WaitQueue {
     fn link_mut(&mut self, index: usize) -> &mut Link {
         match &mut self.slots[index].state {
             State::Queued(link) => link,
-            state => unreachable!("slot {index} is in a list and {state:?}"),
+            state => unreachable!("slot {index} is in a priority list but is {state:?}"),
         }
     }
 }
@@ -256,18 +257,18 @@ mod tests {
     use super::*;
 
     impl WaitQueue {
-        /// Slots there are, free ones among them.
+        /// Returns the number of slots, including free ones.
         pub(in super::super) fn slot_count(&self) -> usize {
             self.slots.len()
         }
 
-        /// Slots that belong to a waiter.
+        /// Returns the number of slots that belong to a waiter.
         pub(in super::super) fn slots_in_use(&self) -> usize {
             let free = |entry: &&Entry| matches!(entry.state, State::Free { .. });
             self.slots.len() - self.slots.iter().filter(free).count()
         }
 
-        /// The order in which free slots will be used.
+        /// Returns the free slots in the order in which they will be reused.
         pub(in super::super) fn free_list(&self) -> Vec<usize> {
             let next = |index: &usize| match self.slots[*index].state {
                 State::Free { next } => next,

@@ -1,4 +1,4 @@
-//! [`Waiting`]: a place in the queue that is given up when dropped.
+//! [`Waiter`]: a queued caller that leaves the queue when dropped.
 
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -7,12 +7,12 @@ use super::semaphore::{AcquireError, Bulkhead};
 use super::state::{PollOutcome, RawPermit};
 use super::wait_queue::Ticket;
 
-/// A place in the queue. The driver brings the timer, so that it need not be held where nobody
-/// waits: it calls [`expire`](Self::expire) after [`wait`](Self::wait).
+/// A queued caller. The owner provides the timer, so that calls that never wait do not store one,
+/// and must call [`expire`](Self::expire) after [`max_wait`](Self::max_wait).
 #[derive(Debug)]
 pub(crate) struct Waiter {
     bulkhead: Bulkhead,
-    /// `None` once it is known what became of the waiter.
+    /// `None` after the wait has completed.
     ticket: Option<Ticket>,
     max_wait: Duration,
 }
@@ -26,16 +26,16 @@ impl Waiter {
         }
     }
 
-    /// How long it may wait, from when it came.
+    /// Returns the maximum wait, measured from the time the caller was queued.
     pub(crate) const fn max_wait(&self) -> Duration {
         self.max_wait
     }
 
-    /// Says whether a place has been granted, and has the task woken when it has.
+    /// Polls for a permit. If the caller is still queued, registers the task to be woken.
     ///
     /// # Panics
     ///
-    /// If it was ready before.
+    /// Panics if the wait has already completed.
     pub(crate) fn poll_acquire(
         &mut self,
         cx: &mut Context<'_>,
@@ -43,20 +43,20 @@ impl Waiter {
         self.poll_at(self.bulkhead.now(), cx.waker().clone())
     }
 
-    /// Ends the wait, as the time for it is up. A place that has been granted is had nevertheless.
+    /// Ends the wait because its timer has fired. Still returns a permit that was already granted.
     ///
     /// # Panics
     ///
-    /// If it was ready before.
+    /// Panics if the wait has already completed.
     pub(crate) fn expire(&mut self) -> Result<RawPermit, AcquireError> {
         match self.poll_at(Duration::MAX, Waker::noop().clone()) {
             Poll::Ready(result) => result,
-            Poll::Pending => unreachable!("no waiter waits beyond the end of time"),
+            Poll::Pending => unreachable!("every deadline has passed at `Duration::MAX`"),
         }
     }
 
     fn poll_at(&mut self, now: Duration, waker: Waker) -> Poll<Result<RawPermit, AcquireError>> {
-        let ticket = self.ticket.take().expect("polled after its end");
+        let ticket = self.ticket.take().expect("the wait has not completed yet");
         let slot = ticket.slot();
         let mut state = self.bulkhead.lock();
         let (poll, old_waker) = match state.core.poll(ticket, now) {
@@ -70,7 +70,7 @@ impl Waiter {
                 let error = AcquireError::TimedOut { waited };
                 (Poll::Ready(Err(error)), state.take_waker(slot))
             }
-            // The slot may have another holder by now, whose waker this would be.
+            // The slot may have been reused, so its waker may belong to another waiter.
             PollOutcome::Displaced => (Poll::Ready(Err(AcquireError::Displaced)), None),
         };
         drop(state);
@@ -80,7 +80,7 @@ impl Waiter {
 }
 
 impl Drop for Waiter {
-    // Calls that do not wait pass by it when they are dropped.
+    // Marked cold because the drop glue of calls that never wait skips this function.
     #[cold]
     fn drop(&mut self) {
         let Some(ticket) = self.ticket.take() else {

@@ -1,4 +1,4 @@
-//! [`Cache`]: how long answers are kept, as plain data; and the check for it.
+//! [`CacheConfig`] and its validation.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use thiserror::Error;
 
 use crate::coalesce::{SingleFlightConfig, SingleFlightConfigError};
 
-/// How many answers are kept, and how long: what a [`Cache`](super::Cache) is made of.
+/// The configuration of a [`Cache`](super::Cache): its capacity and time to live (TTL).
 ///
 /// # Examples
 ///
@@ -15,13 +15,13 @@ use crate::coalesce::{SingleFlightConfig, SingleFlightConfigError};
 ///
 /// use greenroom_resilience::CacheConfig;
 ///
-/// let settings = CacheConfig::new(10_000)
+/// let config = CacheConfig::new(10_000)
 ///     .ttl(Duration::from_secs(30))
 ///     .stale_if_error(Duration::from_secs(600));
-/// assert_eq!(settings.validate(), Ok(()));
+/// assert_eq!(config.validate(), Ok(()));
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[must_use = "settings do nothing by themselves"]
+#[must_use = "a configuration does nothing until it is passed to `Cache::new`"]
 pub struct CacheConfig {
     pub(super) capacity: usize,
     pub(super) ttl: Option<Duration>,
@@ -29,25 +29,26 @@ pub struct CacheConfig {
     pub(super) max_join_age: Option<Duration>,
 }
 
-/// Why [`Cache::check`] refused settings. Nothing was made.
+/// An error returned by [`CacheConfig::validate`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum CacheConfigError {
-    /// There is room for no answer. Give it room for as many as are asked for again and again.
-    #[error("cache has room for no answer")]
+    /// The capacity is 0. Set it to the number of keys that are read repeatedly.
+    #[error("cache capacity must be at least 1")]
     ZeroCapacity,
-    /// Nobody has said how long an answer is kept, or that it is kept for no time. Set
-    /// [`Cache::ttl`]: how old an answer may be is known to nobody but who uses it. To share calls
-    /// and keep nothing, take [`SingleFlight`](crate::coalesce::SingleFlight).
-    #[error("cache keeps answers for no time: set a ttl")]
+    /// The TTL is unset or zero. Set [`CacheConfig::ttl`], which has no default because the
+    /// acceptable staleness depends on the application. To coalesce calls without caching, use
+    /// [`SingleFlight`](crate::coalesce::SingleFlight).
+    #[error("cache `ttl` must be set and greater than zero")]
     MissingTtl,
-    /// The calls for what is missing can't be shared so.
-    #[error("cache: {0}")]
+    /// The single-flight configuration for cache misses is invalid.
+    #[error("invalid cache configuration: {0}")]
     SingleFlight(#[from] SingleFlightConfigError),
 }
 
 impl CacheConfig {
-    /// Room for so many answers. Those that were used often and lately are kept.
+    /// Creates a configuration for a cache of up to `capacity` entries. Eviction keeps the entries
+    /// that were used frequently and recently.
     pub const fn new(capacity: usize) -> Self {
         Self {
             capacity,
@@ -57,35 +58,38 @@ impl CacheConfig {
         }
     }
 
-    /// Sets how long an answer is kept, from when it came. Must be set.
+    /// Sets how long a result stays fresh, measured from when its call completed. Required.
     pub const fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = Some(ttl);
         self
     }
 
-    /// Sets for how long after its [`ttl`](Self::ttl) an answer is served where a call for another
-    /// one fails. Not at all unless set: nobody is told that it is old.
+    /// Sets how long after its [`ttl`](Self::ttl) a stale result may be served if the call to
+    /// refresh it fails.
+    ///
+    /// Default: zero, because callers cannot tell that a result is stale.
     pub const fn stale_if_error(mut self, after_ttl: Duration) -> Self {
         self.stale_if_error = after_ttl;
         self
     }
 
-    /// Sets how old a call may be for others to wait for its answer, as
-    /// [`Coalesce::max_join_age`](crate::Coalesce::max_join_age) does. Without a limit unless set.
+    /// Sets the maximum age of a call in flight that other callers may join. See
+    /// [`SingleFlightConfig::max_join_age`]. Default: unlimited.
     pub const fn max_join_age(mut self, age: Duration) -> Self {
         self.max_join_age = Some(age);
         self
     }
 
-    /// Says whether these settings make sense.
+    /// Validates the configuration.
     ///
     /// # Errors
     ///
-    /// The first that applies, of [`CacheConfigError`]:
+    /// Returns the first [`CacheConfigError`] that applies:
     ///
-    /// - [`ZeroCapacity`](CacheConfigError::ZeroCapacity): a capacity of 0.
-    /// - [`MissingTtl`](CacheConfigError::MissingTtl): not set, or zero.
-    /// - [`Coalesce`](CacheConfigError::Coalesce): what [`Coalesce::check`] finds.
+    /// - [`ZeroCapacity`](CacheConfigError::ZeroCapacity) if the capacity is 0.
+    /// - [`MissingTtl`](CacheConfigError::MissingTtl) if the TTL is unset or zero.
+    /// - [`SingleFlight`](CacheConfigError::SingleFlight) if [`SingleFlightConfig::validate`]
+    ///   fails.
     pub fn validate(&self) -> Result<(), CacheConfigError> {
         if self.capacity == 0 {
             return Err(CacheConfigError::ZeroCapacity);
@@ -96,7 +100,7 @@ impl CacheConfig {
         Ok(self.single_flight_config().validate()?)
     }
 
-    /// How calls are shared: those of as many keys at a time as there is room for.
+    /// Returns the single-flight configuration for misses, with the same capacity as the cache.
     pub(super) const fn single_flight_config(&self) -> SingleFlightConfig {
         let config = SingleFlightConfig::new(self.capacity);
         match self.max_join_age {

@@ -1,4 +1,4 @@
-//! Answers that are kept for a while (feature `cache`).
+//! A read-through cache for call results (feature `cache`).
 //!
 #![doc = include_str!("../../docs/cache.md")]
 

@@ -1,4 +1,11 @@
-//! [`Cache`]: a cache that calls for what it does not have.
+//! [`Cache`]: a read-through cache with request coalescing.
+//!
+//! # Design
+//!
+//! Misses are loaded through `SingleFlight` instead of moka's loader, so that both follow the same
+//! takeover rules and use tokio's clock. Each entry is tied to the call that loaded it, and
+//! `invalidate` revokes that call. A result that was requested before an invalidation is therefore
+//! never served after it, whichever finishes first.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -11,9 +18,9 @@ use tokio::time::Instant;
 use super::config::{CacheConfig, CacheConfigError};
 use crate::coalesce::{SingleFlight, ValidityToken};
 
-/// Answers by key, and calls for those that are missing.
+/// A read-through cache that stores call results by key, and makes the call on a miss.
 ///
-/// Made of a [`Cache`]. See the [module](super) for what it does.
+/// It is configured with a [`CacheConfig`]. See the [module documentation](super) for details.
 pub struct Cache<K, T, E> {
     ttl: Duration,
     stale_if_error: Duration,
@@ -25,31 +32,30 @@ pub struct Cache<K, T, E> {
     stale: AtomicU64,
 }
 
-/// Which errors are answers, and how long they are kept.
+/// Negative caching: the errors to cache, and their TTL.
 struct ErrorCaching<E> {
     ttl: Duration,
     is_cacheable: fn(&E) -> bool,
 }
 
-/// An answer, and since when it is kept. Its age is told by tokio's clock: that of the library
-/// below could not be paused.
+/// A cached result. Its age is measured with tokio's clock, because moka's clock cannot be paused.
 #[derive(Clone)]
 struct CacheEntry<T, E> {
     result: Result<T, E>,
     stored_at: Instant,
-    /// Void when the answer was invalidated while the call for it was in progress.
+    /// Invalidated if the key was invalidated while the call was in flight.
     token: ValidityToken,
 }
 
-/// How often there was an answer.
+/// Cumulative statistics of a [`Cache`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Stats {
-    /// Callers that found one.
+    /// Number of lookups that found a fresh entry.
     pub hits: u64,
-    /// Callers that found none, and made a call or waited for that of another.
+    /// Number of lookups that found no fresh entry, and made or joined a call.
     pub misses: u64,
-    /// Calls that failed, and an older answer was given instead.
+    /// Number of failed calls for which a stale result was served.
     pub stale: u64,
 }
 
@@ -59,11 +65,12 @@ where
     T: Clone + Send + Sync + 'static,
     E: Clone + Send + Sync + 'static,
 {
-    /// Without an answer. No error is kept, and all are shared by those that wait.
+    /// Creates an empty cache. By default, errors are not cached, but are shared with all callers
+    /// waiting for the same call.
     ///
     /// # Errors
     ///
-    /// What [`Cache::check`] finds.
+    /// Returns an error if `config` fails [`CacheConfig::validate`].
     pub fn new(config: &CacheConfig) -> Result<Self, CacheConfigError> {
         config.validate()?;
         let capacity = u64::try_from(config.capacity).unwrap_or(u64::MAX);
@@ -79,38 +86,40 @@ where
         })
     }
 
-    /// Sets which errors are answers, such as "not found", and how long they are kept. They are
-    /// given as they are: no older answer is served in their place.
+    /// Enables negative caching: errors for which `is_cacheable` returns `true`, such as "not
+    /// found", are cached for `ttl`.
+    ///
+    /// Such an error is returned as is. A stale result is never served instead.
     #[must_use]
     pub fn cache_errors(mut self, ttl: Duration, is_cacheable: fn(&E) -> bool) -> Self {
         self.error_caching = Some(ErrorCaching { ttl, is_cacheable });
         self
     }
 
-    /// Sets which answers are shared by those that wait for one call, as
-    /// [`SingleFlight::share`](crate::coalesce::SingleFlight::share) does: all unless set.
+    /// Sets which results are shared with the callers waiting for the same call. See
+    /// [`SingleFlight::share_if`]. Default: all results.
     #[must_use]
     pub fn share_if(mut self, predicate: fn(&Result<T, E>) -> bool) -> Self {
         self.single_flight = self.single_flight.share_if(predicate);
         self
     }
 
-    /// The answer that is kept for `key`; where there is none, that of a call, which all share that
-    /// miss it at the same time.
+    /// Returns the cached result for `key`, or calls `make_call` on a miss. Concurrent misses for
+    /// the same key share one call.
     ///
     /// # Errors
     ///
-    /// That of the call, where no older answer may be served instead, or one that is kept.
+    /// Returns a cached error, or the call's error if no stale result may be served instead.
     ///
     /// # Panics
     ///
-    /// If its own call does, or the clone of an answer.
+    /// Panics if this caller's own call panics, or if cloning a result panics.
     ///
     /// # Cancel safety
     ///
-    /// That of [`SingleFlight::call`](crate::coalesce::SingleFlight::call): dropped at any point, the future
-    /// leaves nothing behind, and the next in line makes its own call. An answer is kept as soon as
-    /// the call has ended.
+    /// As for [`SingleFlight::call`]: the future can be dropped at any point without leaking state,
+    /// and the next waiter then makes its own call. A result is cached as soon as its call
+    /// completes.
     ///
     /// # Examples
     ///
@@ -120,8 +129,8 @@ where
     ///
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// let settings = CacheConfig::new(100).ttl(Duration::from_secs(30));
-    /// let stock = Cache::<String, u32, String>::new(&settings)?;
+    /// let config = CacheConfig::new(100).ttl(Duration::from_secs(30));
+    /// let stock = Cache::<String, u32, String>::new(&config)?;
     /// assert_eq!(stock.get_or_call("sku-1", || async { Ok(7) }).await, Ok(7));
     ///
     /// advance(Duration::from_secs(29)).await;
@@ -144,7 +153,7 @@ where
         }
         self.misses.fetch_add(1, Ordering::Relaxed);
         let call = self.single_flight.call_with_token(key, async |token| {
-            // A call may have ended between the look above and this one.
+            // Check again, because another call may have completed since the first lookup.
             match self.get(key) {
                 Some(result) => result,
                 None => self.store_or_stale(key, make_call().await, token),
@@ -153,8 +162,8 @@ where
         call.await
     }
 
-    /// The answer that is kept for `key`, where there is one that is fresh. Counts nothing, and
-    /// calls nobody.
+    /// Returns the cached result for `key` if it is fresh. Makes no call and does not update the
+    /// statistics.
     pub fn get<Q>(&self, key: &Q) -> Option<Result<T, E>>
     where
         K: Borrow<Q>,
@@ -168,32 +177,35 @@ where
         (entry.stored_at.elapsed() < ttl).then_some(entry.result)
     }
 
-    /// Forgets the answer for `key`. For who has just changed what the calls read: who comes from
-    /// now on gets no answer of a call that began before. Those that wait for one still get it.
+    /// Removes the entry for `key`. Call this after writing the underlying data.
+    ///
+    /// Later callers never get the result of a call that started before the invalidation. Callers
+    /// that are already waiting for such a call still get its result.
     pub fn invalidate<Q>(&self, key: &Q)
     where
         K: Borrow<Q>,
         Q: Hash + Eq + ?Sized,
     {
-        // First the call in progress, whose answer is void from here on wherever it is.
+        // Invalidate the flight first, so that its result is ignored even if it is being inserted
+        // concurrently.
         self.single_flight.forget(key);
         self.entries.invalidate(key);
     }
 
-    /// How many answers are kept, those among them whose time is over. An estimate: the library
-    /// below counts some time after it has stored.
+    /// Returns the approximate number of entries, including expired ones. The count lags behind
+    /// recent insertions.
     #[must_use]
     pub fn len(&self) -> u64 {
         self.entries.entry_count()
     }
 
-    /// Whether no answer is kept, as far as is known.
+    /// Returns whether the approximate number of entries is 0.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// How often there was an answer so far.
+    /// Returns the cumulative hit, miss and stale counts.
     #[must_use]
     pub fn stats(&self) -> Stats {
         Stats {
@@ -203,7 +215,7 @@ where
         }
     }
 
-    /// Does what is put off, so that [`len`](Self::len) is exact.
+    /// Runs moka's deferred maintenance, so that [`len`](Self::len) is exact.
     #[cfg(test)]
     pub(super) fn run_pending_tasks(&self) {
         self.entries.run_pending_tasks();
@@ -218,7 +230,8 @@ where
         entry.filter(|entry| !entry.token.is_invalidated())
     }
 
-    /// Keeps what a call gave, or finds an older answer in its place.
+    /// Caches `result` and returns it. For an uncacheable error, returns a stale value instead if
+    /// there is one.
     fn store_or_stale<Q>(
         &self,
         key: &Q,
@@ -236,8 +249,8 @@ where
         if result.as_ref().is_err_and(|error| !is_cacheable(error)) {
             return self.get_stale(key).map_or(result, Ok);
         }
-        // Of a call that nobody could join, nobody would know whether it was invalidated. One that
-        // is void must not take the place of a newer answer.
+        // A call that bypassed single flight has no token, so an invalidation could go unnoticed.
+        // An invalidated result must not overwrite a newer entry.
         if let Some(token) = token
             && !token.is_invalidated()
         {
@@ -251,7 +264,7 @@ where
         result
     }
 
-    /// An answer that is too old, and better than none.
+    /// Returns the value for `key` if it is within the `stale_if_error` period.
     fn get_stale<Q>(&self, key: &Q) -> Option<T>
     where
         K: Borrow<Q>,
@@ -267,7 +280,7 @@ where
     }
 }
 
-/// Shows no keys and no answers: these may be of people.
+/// Omits keys and values, which may contain personal data.
 impl<K, T, E> fmt::Debug for Cache<K, T, E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Cache")

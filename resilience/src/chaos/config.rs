@@ -1,14 +1,15 @@
-//! [`Chaos`]: how many calls fail or are late on purpose, as a value.
+//! [`ChaosConfig`] and its validation.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use thiserror::Error;
 
-/// How many calls fail, or are late, on purpose: plain data. Unless set, none.
+/// The configuration of fault injection: the rates of injected failures and latency. By default,
+/// nothing is injected.
 ///
-/// Building one cannot fail. Whoever takes one from a user calls [`check`](Self::check) and reports
-/// its error; one that was not checked still never panics.
+/// The setters never fail. Call [`validate`](Self::validate) on a user-supplied configuration. An
+/// invalid configuration never causes a panic.
 ///
 /// # Examples
 ///
@@ -26,7 +27,7 @@ use thiserror::Error;
 /// # Ok::<(), greenroom_resilience::chaos::ChaosConfigError>(())
 /// ```
 #[derive(Debug, Clone, PartialEq)]
-#[must_use = "chaos does nothing until a call is made through it"]
+#[must_use = "a configuration does nothing until it is added to a pipeline"]
 #[doc(alias = "Simmy")]
 pub struct ChaosConfig {
     pub(super) refused_rate: f64,
@@ -36,7 +37,7 @@ pub struct ChaosConfig {
 }
 
 impl ChaosConfig {
-    /// Nothing happens yet.
+    /// Creates a configuration that injects nothing.
     pub const fn new() -> Self {
         Self {
             refused_rate: 0.0,
@@ -46,23 +47,26 @@ impl ChaosConfig {
         }
     }
 
-    /// Sets the share of calls, from 0 to 1, that fail as if the service had
-    /// [refused](crate::Outcome::Refused) them.
+    /// Sets the fraction of calls, from 0 to 1, that fail as if the service had
+    /// [refused](crate::Outcome::Refused) them. Default: 0.
     pub const fn refused_rate(mut self, rate: f64) -> Self {
         self.refused_rate = rate;
         self
     }
 
-    /// Sets the share of calls, from 0 to 1, that fail as if the connection had broken: of
-    /// [unknown](crate::Outcome::Unknown) outcome, although nothing was called. No call fails both
-    /// ways, so that the two shares are at most 1 together.
+    /// Sets the fraction of calls, from 0 to 1, that fail with an
+    /// [unknown](crate::Outcome::Unknown) outcome, as if the connection had broken. The service is
+    /// not actually called. Default: 0.
+    ///
+    /// The two kinds of failure are mutually exclusive, so this rate and
+    /// [`refused_rate`](Self::refused_rate) must sum to at most 1.
     pub const fn unknown_rate(mut self, rate: f64) -> Self {
         self.unknown_rate = rate;
         self
     }
 
-    /// Sets the share of calls, from 0 to 1, that are late, and by how much: anything in the range
-    /// alike. What fails may be late too.
+    /// Delays the fraction `rate` of calls, from 0 to 1, by a uniformly random duration in `range`.
+    /// A delayed call can also get an injected failure. Default: no delay.
     pub const fn latency(mut self, rate: f64, range: RangeInclusive<Duration>) -> Self {
         self.latency_rate = rate;
         self.latency = range;
@@ -76,56 +80,59 @@ impl Default for ChaosConfig {
     }
 }
 
-/// Why [`Chaos::check`] refused settings.
+/// An error returned by [`ChaosConfig::validate`].
 ///
-/// Compares by value, so an error about a share that is NaN does not equal itself.
+/// Errors compare by value, so one that contains a NaN rate is not equal to itself.
 #[derive(Debug, Clone, Copy, PartialEq, Error)]
 #[non_exhaustive]
 pub enum ChaosConfigError {
-    /// A share of calls is none. Use one from 0 to 1.
-    #[error("the share {rate} of calls that are {name} is not between 0 and 1")]
+    /// A rate is not between 0 and 1.
+    #[error("chaos {name} rate must be between 0 and 1, got {rate}")]
     InvalidRate {
-        /// What is to become of them.
+        /// The invalid rate: `"refused"`, `"unknown"` or `"latency"`.
         name: &'static str,
-        /// The share as given.
+        /// The configured value.
         rate: f64,
     },
-    /// More calls are to fail than there are: the shares of those refused and of those of unknown
-    /// outcome are over 1 together. Lower one.
-    #[error("the shares of failures, {refused} refused and {unknown} unknown, are over 1 together")]
+    /// The two failure rates sum to more than 1.
+    #[error("chaos `refused_rate` ({refused}) plus `unknown_rate` ({unknown}) must not exceed 1")]
     FaultRatesExceedOne {
-        /// The share of those refused.
+        /// The configured `refused_rate`.
         refused: f64,
-        /// The share of those of unknown outcome.
+        /// The configured `unknown_rate`.
         unknown: f64,
     },
-    /// The shortest delay is longer than the longest. Swap them.
-    #[error("the latency from {min:?} to {max:?} is inverted")]
+    /// The minimum latency is greater than the maximum.
+    #[error("chaos minimum latency ({min:?}) must not exceed the maximum ({max:?})")]
     InvertedLatency {
         /// The start of the range.
         min: Duration,
-        /// Its end.
+        /// The end of the range.
         max: Duration,
     },
-    /// Calls are to be late, by nothing. Give the range a length, or leave it out.
-    #[error("calls are to be late by no time")]
+    /// The latency rate is positive, but the maximum latency is zero.
+    #[error("chaos maximum latency must be greater than zero if the latency rate is positive")]
     ZeroLatency,
 }
 
 impl ChaosConfig {
-    /// Says whether these settings make sense.
+    /// Validates the configuration.
     ///
     /// # Errors
     ///
-    /// The first of [`ChaosConfigError`] that applies.
+    /// Returns the first [`ChaosConfigError`] that applies.
     pub fn validate(&self) -> Result<(), ChaosConfigError> {
         let Self {
             refused_rate: refused,
             unknown_rate: unknown,
-            latency_rate: late,
+            latency_rate,
             ..
         } = *self;
-        for (name, rate) in [("refused", refused), ("unknown", unknown), ("late", late)] {
+        for (name, rate) in [
+            ("refused", refused),
+            ("unknown", unknown),
+            ("latency", latency_rate),
+        ] {
             if !(0.0..=1.0).contains(&rate) {
                 return Err(ChaosConfigError::InvalidRate { name, rate });
             }
@@ -137,7 +144,7 @@ impl ChaosConfig {
         if min > max {
             return Err(ChaosConfigError::InvertedLatency { min, max });
         }
-        if late > 0.0 && max.is_zero() {
+        if latency_rate > 0.0 && max.is_zero() {
             return Err(ChaosConfigError::ZeroLatency);
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! [`InjectedFault`]: what is done to one call, drawn from a generator.
+//! [`InjectedFault`]: the latency and failure sampled for one call.
 
 use std::time::Duration;
 
@@ -8,19 +8,21 @@ use super::config::ChaosConfig;
 use crate::backoff::random_fraction;
 use crate::outcome::Outcome;
 
-/// What is done to one call.
+/// The latency and failure to inject into one call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct InjectedFault {
-    /// By how much it is late.
+    /// The delay before the call, or zero for none.
     pub latency: Duration,
-    /// How it fails after that, in place of being made: [`Refused`](Outcome::Refused) or
-    /// [`Unknown`](Outcome::Unknown).
+    /// The outcome with which the call fails after the delay, instead of being executed:
+    /// [`Refused`](Outcome::Refused) or [`Unknown`](Outcome::Unknown). `None` if the call proceeds.
     pub failure: Option<Outcome>,
 }
 
 impl ChaosConfig {
-    /// Draws what is done to the next call. It takes three numbers of the generator, whatever they
-    /// are, so that one share does not change what is drawn for another.
+    /// Samples the fault for the next call.
+    ///
+    /// Always consumes three numbers from `rng`, so that changing one rate does not affect the
+    /// samples for the others.
     ///
     /// # Examples
     ///

@@ -1,4 +1,4 @@
-//! [`FaultInjector`]: chaos at work, with the generator that its calls share.
+//! [`FaultInjector`]: the runtime state of a chaos policy.
 
 use parking_lot::Mutex;
 use rand_chacha::ChaCha8Rng;
@@ -7,7 +7,7 @@ use rand_core::SeedableRng;
 use super::config::{ChaosConfig, ChaosConfigError};
 use super::fault::InjectedFault;
 
-/// What the calls through one chaos policy share.
+/// A chaos configuration and the random number generator shared by all its calls.
 #[derive(Debug)]
 pub(crate) struct FaultInjector {
     config: ChaosConfig,
@@ -23,7 +23,7 @@ impl FaultInjector {
         })
     }
 
-    /// What is done to the next call.
+    /// Samples the fault for the next call.
     #[inline(never)]
     pub(crate) fn sample(&self) -> InjectedFault {
         self.config.sample(&mut *self.rng.lock())

@@ -1,4 +1,4 @@
-//! Faults on purpose: [`Chaos`], built in with the feature `chaos`.
+//! Fault and latency injection, configured with [`ChaosConfig`] (feature `chaos`).
 //!
 #![doc = include_str!("../../docs/chaos.md")]
 

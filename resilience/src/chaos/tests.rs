@@ -1,4 +1,4 @@
-//! What is drawn, and what the policies around make of it.
+//! Tests of fault sampling, and of how outer policies handle injected faults.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -25,15 +25,16 @@ fn ms(millis: u64) -> Duration {
 }
 
 fn build(builder: PipelineBuilder) -> Pipeline {
-    builder.build().expect("sound policies")
+    builder.build().expect("valid pipeline")
 }
 
-/// With a seed, so that each run draws the same.
+/// Returns a builder with a fixed seed, so that tests are deterministic.
 fn builder() -> PipelineBuilder {
     Pipeline::builder("wild").seed(1)
 }
 
-/// One call; whether it was made, and how long it took.
+/// Makes one call. Returns its result, the number of times the service was called, and the elapsed
+/// time.
 async fn call(pipeline: &Pipeline) -> (Result<u32, CallError<&'static str>>, u32, Duration) {
     let (calls, started_at) = (Cell::new(0), Instant::now());
     let result = pipeline.call(|| {
@@ -47,7 +48,7 @@ async fn call(pipeline: &Pipeline) -> (Result<u32, CallError<&'static str>>, u32
 fn rejected(result: Result<u32, CallError<&'static str>>) -> Rejected {
     match result {
         Err(CallError::Rejected(rejected)) => rejected,
-        other => panic!("not rejected: {other:?}"),
+        other => panic!("expected a rejection, got {other:?}"),
     }
 }
 
@@ -61,7 +62,7 @@ fn invalid_config_is_rejected() {
         let name = "unknown";
         let error = Err(ChaosConfigError::InvalidRate { name, rate });
         assert_eq!(chaos().unknown_rate(rate).validate(), error);
-        let name = "late";
+        let name = "latency";
         let error = Err(ChaosConfigError::InvalidRate { name, rate });
         assert_eq!(chaos().latency(rate, ms(1)..=ms(2)).validate(), error);
     }
@@ -146,7 +147,8 @@ async fn injected_failure_rejects_without_calling_service() {
         assert_eq!((rejected.outcome(), rejected.attempts), (outcome, 1));
         assert_eq!((calls, elapsed), (0, ms(0)));
         let text = format!(
-            "pipeline \"wild\" ended the call: chaos made it fail, {outcome} (attempts: 1)"
+            "call through pipeline \"wild\" failed: injected fault with outcome {outcome} \
+             (attempts: 1)"
         );
         assert_eq!(rejected.to_string(), text);
     }
@@ -218,7 +220,7 @@ async fn injected_latency_delays_call_and_counts_toward_timeout() {
     assert_eq!(
         reason,
         RejectReason::Breaker(BreakerState::Open),
-        "it counts"
+        "the timeout counts as a breaker failure"
     );
 }
 
@@ -243,7 +245,7 @@ fn chaos_must_be_innermost_policy_except_for_hedge() {
         .chaos(ChaosConfig::new())
         .attempt_timeout(limit)
         .build();
-    let error = outside.expect_err("the time-out would not see it");
+    let error = outside.expect_err("chaos must be inside the attempt timeout");
     assert_eq!(error, PipelineError::ChaosNotInnermost { inner });
     let hedged = builder().idempotent().attempt_timeout(limit);
     let hedged = hedged

@@ -1,10 +1,10 @@
-//! [`Coalesce`]: how calls are shared, as plain data; and the check for it.
+//! [`SingleFlightConfig`] and its validation.
 
 use std::time::Duration;
 
 use thiserror::Error;
 
-/// How calls for the same thing share one: what a [`SingleFlight`](super::SingleFlight) is made of.
+/// The configuration of a [`SingleFlight`](super::SingleFlight).
 ///
 /// # Examples
 ///
@@ -13,36 +13,37 @@ use thiserror::Error;
 ///
 /// use greenroom_resilience::SingleFlightConfig;
 ///
-/// let settings = SingleFlightConfig::new(10_000).max_join_age(Duration::from_secs(1));
-/// assert_eq!(settings.validate(), Ok(()));
+/// let config = SingleFlightConfig::new(10_000).max_join_age(Duration::from_secs(1));
+/// assert_eq!(config.validate(), Ok(()));
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[must_use = "settings do nothing by themselves"]
+#[must_use = "a configuration does nothing until it is passed to `SingleFlight::new`"]
 pub struct SingleFlightConfig {
     pub(super) capacity: usize,
     pub(super) max_join_age: Option<Duration>,
 }
 
-/// Why [`Coalesce::check`] refused settings. Nothing was made.
+/// An error returned by [`SingleFlightConfig::validate`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum SingleFlightConfigError {
-    /// There is room for no flight, so that nothing would ever be shared. Give it room for as many
-    /// keys as are called at a time.
-    #[error("there is room for no flight: nothing would be shared")]
+    /// The capacity is 0, so no call would ever be coalesced. Set it to the number of keys that are
+    /// requested concurrently.
+    #[error("single flight capacity must be at least 1")]
     ZeroCapacity,
-    /// A flight takes callers for no time, so that nothing would ever be shared. Set a longer
-    /// [`Coalesce::max_join_age`], or leave it out.
-    #[error("a flight can be joined for 0s: nothing would be shared")]
+    /// [`SingleFlightConfig::max_join_age`] is zero, so no call would ever be coalesced. Increase
+    /// it or leave it unset.
+    #[error("single flight `max_join_age` must be greater than zero")]
     ZeroJoinAge,
 }
 
 impl SingleFlightConfig {
-    /// At most so many calls, each for another key, that others can join at a time: as many keys as
-    /// are called at once. There is no good default: it is the number of callers, or of keys.
+    /// Creates a configuration that coalesces calls for up to `capacity` distinct keys at a time.
     ///
-    /// Where there are as many, a call for another key is made all the same, and not shared. Who
-    /// wants to reject it puts a [bulkhead](crate::bulkhead) around.
+    /// There is no default: use the number of keys that are requested concurrently, which is
+    /// bounded by the number of callers and of keys. At capacity, a call for another key is
+    /// executed without coalescing. To reject such calls instead, put a [bulkhead](crate::bulkhead)
+    /// outside.
     pub const fn new(capacity: usize) -> Self {
         Self {
             capacity,
@@ -50,24 +51,24 @@ impl SingleFlightConfig {
         }
     }
 
-    /// Sets how old a flight may be that takes another caller. Who comes later begins a new one,
-    /// and those in the old one stay there. Without a limit unless set.
+    /// Sets the maximum age of a call in flight that a new caller may join. Default: unlimited.
     ///
-    /// Two things need it. One slow call holds up those that came within this time and nobody else.
-    /// And no caller gets an answer to a question that was put longer than this before its own.
+    /// A later caller starts a new call, while existing waiters stay with the old one. A slow call
+    /// thus delays only the callers that arrived within `age`, and no caller gets the result of a
+    /// call that started more than `age` before its own request.
     pub const fn max_join_age(mut self, age: Duration) -> Self {
         self.max_join_age = Some(age);
         self
     }
 
-    /// Says whether these settings make sense.
+    /// Validates the configuration.
     ///
     /// # Errors
     ///
-    /// The first that applies, of [`SingleFlightConfigError`]:
+    /// Returns the first [`SingleFlightConfigError`] that applies:
     ///
-    /// - [`ZeroCapacity`](SingleFlightConfigError::ZeroCapacity): room for none.
-    /// - [`ZeroJoinAge`](SingleFlightConfigError::ZeroJoinAge): no time to join one.
+    /// - [`ZeroCapacity`](SingleFlightConfigError::ZeroCapacity) if the capacity is 0.
+    /// - [`ZeroJoinAge`](SingleFlightConfigError::ZeroJoinAge) if `max_join_age` is zero.
     pub const fn validate(&self) -> Result<(), SingleFlightConfigError> {
         match self {
             Self { capacity: 0, .. } => Err(SingleFlightConfigError::ZeroCapacity),

@@ -1,4 +1,4 @@
-//! The tickets of flights under loom, which are read without the lock of the table.
+//! Loom tests of validity tokens, which are read without holding the table lock.
 
 use std::collections::HashMap;
 
@@ -9,7 +9,7 @@ use super::SingleFlightConfig;
 use super::state::{FlightTable, Waiter, forget};
 use crate::sync::Mutex;
 
-/// An answer is void for all that come after a change, and for nobody else.
+/// A caller joins the existing flight if and only if `forget` has not invalidated its token.
 #[test]
 fn caller_after_forget_starts_new_flight() {
     loom::model(|| {
@@ -17,12 +17,12 @@ fn caller_after_forget_starts_new_flight() {
         let config = SingleFlightConfig::new(2);
         let other = Arc::clone(&table);
         let forgetting_thread = thread::spawn(move || forget(&other, &7));
-        let first = Waiter::join(&table, &config, &7).expect("there is room");
+        let first = Waiter::join(&table, &config, &7).expect("below capacity");
         let token = first.flight.token.clone();
         let was_invalidated = token.is_invalidated();
         forgetting_thread.join().expect("no panic");
-        assert!(!was_invalidated || token.is_invalidated(), "it stays so");
-        let second = Waiter::join(&table, &config, &7).expect("there is room");
+        assert!(!was_invalidated || token.is_invalidated(), "stays invalid");
+        let second = Waiter::join(&table, &config, &7).expect("below capacity");
         let is_same = std::sync::Arc::ptr_eq(&first.flight, &second.flight);
         assert_eq!(is_same, !token.is_invalidated());
         assert!(!second.flight.token.is_invalidated());

@@ -1,4 +1,5 @@
-//! Single flight: calls for the same thing at the same time share one call and its answer.
+//! Single flight (request coalescing): concurrent calls for the same key share one call and its
+//! result.
 //!
 #![doc = include_str!("../../docs/coalesce.md")]
 

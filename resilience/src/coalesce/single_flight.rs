@@ -1,4 +1,11 @@
-//! [`SingleFlight`]: what callers go through to share a call.
+//! [`SingleFlight`]: the public API for request coalescing.
+//!
+//! # Design
+//!
+//! Each shared call is a tokio `OnceCell`, which lets one caller run at a time and passes the turn
+//! to the next if that caller fails, panics or is dropped. No task or channel is needed, and a
+//! waiter cannot be stranded. At capacity, a call runs on its own instead of being rejected,
+//! because coalescing is an optimization and not admission control.
 
 use std::borrow::Borrow;
 use std::collections::HashMap;
@@ -10,12 +17,13 @@ use super::config::{SingleFlightConfig, SingleFlightConfigError};
 use super::state::{FlightTable, ValidityToken, Waiter, forget};
 use crate::sync::Mutex;
 
-/// Calls in progress by key, for all that want the same answer.
+/// A request coalescer that merges concurrent calls for the same key into one call.
 ///
-/// `V` is what a call gives, a `Result` with its errors included; each caller gets a clone. Where
-/// it is large, or an error can't be cloned, put it in an [`Arc`](std::sync::Arc).
+/// `V` is the call's output, typically a `Result`, and each caller receives a clone. If it is large
+/// or its error is not `Clone`, wrap it in an [`Arc`](std::sync::Arc).
 ///
-/// Made of a [`Coalesce`]. See the [module](super) for what it does.
+/// It is configured with a [`SingleFlightConfig`]. See the [module documentation](super) for
+/// details.
 #[doc(alias = "RequestCollapser")]
 pub struct SingleFlight<K, V> {
     config: SingleFlightConfig,
@@ -26,25 +34,25 @@ pub struct SingleFlight<K, V> {
     bypassed: AtomicU64,
 }
 
-/// What has been shared so far.
+/// Cumulative statistics of a [`SingleFlight`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct Stats {
-    /// Calls that were begun.
+    /// Number of calls that were started.
     pub executed: u64,
-    /// Callers that got the answer of another's call.
+    /// Number of callers that received the result of another caller's call.
     pub coalesced: u64,
-    /// Of the calls, those that nobody could join for want of room. If the number rises, the
-    /// capacity is too small for what is called at a time.
+    /// Number of executed calls that bypassed coalescing because the capacity was reached. If this
+    /// grows, increase the capacity.
     pub bypassed: u64,
 }
 
 impl<K: Hash + Eq, V: Clone> SingleFlight<K, V> {
-    /// Without a call in progress. All answers are shared.
+    /// Creates a `SingleFlight` with no calls in flight. By default, all results are shared.
     ///
     /// # Errors
     ///
-    /// What [`Coalesce::check`] finds.
+    /// Returns an error if `config` fails [`SingleFlightConfig::validate`].
     pub fn new(config: &SingleFlightConfig) -> Result<Self, SingleFlightConfigError> {
         config.validate()?;
         Ok(Self {
@@ -57,35 +65,40 @@ impl<K: Hash + Eq, V: Clone> SingleFlight<K, V> {
         })
     }
 
-    /// Sets which answers are shared: all unless set. The caller whose call gave another one gets
-    /// it, and the next of those that wait makes its own call.
+    /// Shares only the results for which `predicate` returns `true`. Default: all results.
     ///
-    /// With `Result::is_ok` a failure is that of one caller. They fail one after the other then, so
-    /// that a service that is down is not called by all at once; what bounds their wait is a
-    /// time-out around each.
+    /// Any other result goes only to the caller that made the call, and the next waiter then makes
+    /// its own call.
+    ///
+    /// With `Result::is_ok`, an error affects only one caller. If the service is down, the callers
+    /// then fail one after another instead of calling it all at once. Put a timeout around each
+    /// caller to bound its wait.
     #[must_use]
     pub fn share_if(mut self, predicate: fn(&V) -> bool) -> Self {
         self.should_share = predicate;
         self
     }
 
-    /// Makes a call for `key`, or waits for the answer of one that is in progress.
+    /// Calls `make_call`, or waits for the result of a call for `key` that is already in flight.
     ///
-    /// The caller that comes first makes its call, in its own task and under its own deadline. When
-    /// it is dropped before its end, or panics, the next in line makes its own instead; `make` is
-    /// called then, and at most once. Nothing is spawned.
+    /// The first caller is the leader, and makes its call in its own task and under its own
+    /// deadline. If the leader is dropped or panics, the next waiter becomes the leader.
+    /// `make_call` is invoked only when this caller has to make the call itself. No task is
+    /// spawned.
     ///
     /// # Panics
     ///
-    /// If its own call, or the clone of an answer, does. A panic in another's call is not passed
-    /// on.
+    /// Panics if this caller's own call panics, or if cloning the result panics. A panic in another
+    /// caller's call is not propagated.
     ///
     /// # Cancel safety
     ///
-    /// Dropped at any point, the future leaves nothing behind. If it was making its call, that is
-    /// dropped first, and then the next in line is woken; if that one is dropped before it has run,
-    /// the one after it is. A caller comes when the future is first polled. Whoever holds it
-    /// without polling it on holds up those that wait for its call.
+    /// The future can be dropped at any point without leaking state. If it is the leader, its call
+    /// is dropped first, and then the next waiter is woken. If that waiter is dropped before it
+    /// runs, the one after it is woken.
+    ///
+    /// A caller joins a flight when its future is first polled. A leader that is neither polled nor
+    /// dropped blocks its waiters.
     ///
     /// # Examples
     ///
@@ -100,8 +113,8 @@ impl<K: Hash + Eq, V: Clone> SingleFlight<K, V> {
     ///     sleep(Duration::from_millis(10)).await;
     ///     7
     /// };
-    /// let answers = tokio::join!(flights.call("sku-1", load), flights.call("sku-1", load));
-    /// assert_eq!(answers, (7, 7));
+    /// let results = tokio::join!(flights.call("sku-1", load), flights.call("sku-1", load));
+    /// assert_eq!(results, (7, 7));
     /// assert_eq!(flights.stats().executed, 1);
     /// # Ok(())
     /// # }
@@ -116,8 +129,8 @@ impl<K: Hash + Eq, V: Clone> SingleFlight<K, V> {
         self.call_with_token(key, |_| make_call()).await
     }
 
-    /// As [`call`](Self::call). `make` gets the ticket of the flight; there is none where nobody
-    /// could join it.
+    /// Works like [`call`](Self::call), but passes the flight's validity token to `make_call`, or
+    /// `None` if the call bypasses coalescing.
     pub(crate) async fn call_with_token<Q, F, Fut>(&self, key: &Q, make_call: F) -> V
     where
         K: Borrow<Q>,
@@ -156,8 +169,10 @@ impl<K: Hash + Eq, V: Clone> SingleFlight<K, V> {
         }
     }
 
-    /// Lets nobody join the flight of `key` that is in progress: a caller from now on begins
-    /// another. For who has just changed what the call reads. Those in it stay there.
+    /// Prevents new callers from joining the call in flight for `key`, so that the next caller
+    /// starts a new one. Existing waiters are not affected.
+    ///
+    /// Call this after writing the data that the call reads.
     pub fn forget<Q>(&self, key: &Q)
     where
         K: Borrow<Q>,
@@ -166,19 +181,19 @@ impl<K: Hash + Eq, V: Clone> SingleFlight<K, V> {
         forget(&self.table, key);
     }
 
-    /// How many flights are in progress that can be joined, at most the capacity.
+    /// Returns the number of joinable calls in flight, which is at most the capacity.
     #[must_use]
     pub fn len(&self) -> usize {
         self.table.lock().len()
     }
 
-    /// Whether there is no flight that can be joined.
+    /// Returns whether there are no joinable calls in flight.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// What has been shared so far.
+    /// Returns the cumulative statistics.
     #[must_use]
     pub fn stats(&self) -> Stats {
         Stats {
@@ -189,7 +204,7 @@ impl<K: Hash + Eq, V: Clone> SingleFlight<K, V> {
     }
 }
 
-/// Shows the settings, and no keys: these may be addresses or names of people.
+/// Shows the configuration but omits the keys, which may contain personal data.
 impl<K, V> fmt::Debug for SingleFlight<K, V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("SingleFlight")

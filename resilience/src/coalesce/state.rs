@@ -1,4 +1,4 @@
-//! [`Table`], the flights in progress, and [`Seat`], a caller's place in one.
+//! [`FlightTable`], the shared calls in progress, and [`Waiter`], a caller's registration in one.
 
 use std::borrow::Borrow;
 use std::collections::HashMap;
@@ -12,37 +12,37 @@ use tokio::time::Instant;
 use super::config::SingleFlightConfig;
 use crate::sync::{AtomicBool, Mutex, lock_with_backoff};
 
-/// The flights in progress, by key. Nothing iterates over it.
+/// The flights in progress, by key. It is never iterated, so its order does not matter.
 pub(super) type FlightTable<K, V> = Mutex<HashMap<K, Entry<V>>>;
 
-/// A flight that can be joined.
+/// A table entry for a flight.
 #[derive(Debug)]
 pub(super) struct Entry<V> {
     flight: Arc<Flight<V>>,
-    /// How many callers have a seat in it. One at least.
+    /// Number of callers in the flight, including the leader. Always at least 1.
     waiters: usize,
-    /// Known where its age counts.
+    /// Start time, recorded only if `max_join_age` is set.
     started_at: Option<Instant>,
 }
 
-/// One answer, for all that wait for it.
+/// A shared call whose result goes to all its waiters.
 ///
-/// The cell lets one of them make its call at a time, the others wait in their order. When that one
-/// ends without an answer to share, or is dropped, the next makes its own.
+/// The `OnceCell` lets one caller at a time run its call, while the others wait in FIFO order. If
+/// that caller is dropped or its result is not shared, the next one runs its own call.
 #[derive(Debug)]
 pub(super) struct Flight<V> {
     pub(super) cell: OnceCell<V>,
     pub(super) token: ValidityToken,
 }
 
-/// Whether the answer of a call is still wanted by those that come after it.
+/// A flag that shows whether a flight's result is still valid for later callers.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ValidityToken {
     invalidated: Arc<AtomicBool>,
 }
 
 impl ValidityToken {
-    /// Whether another flight of the key took its place, or it was forgotten.
+    /// Returns whether the flight was forgotten, or replaced by a newer one for the same key.
     #[cfg(any(feature = "cache", all(test, greenroom_loom)))]
     pub(crate) fn is_invalidated(&self) -> bool {
         self.invalidated.load(Ordering::Acquire)
@@ -61,12 +61,12 @@ impl<V> Entry<V> {
             }
             _ => true,
         };
-        // Who comes after an answer asks anew.
+        // A caller that arrives after completion starts a new flight.
         within_join_age && !self.flight.cell.initialized()
     }
 }
 
-/// A caller's place in a flight. The last one to leave ends it.
+/// A caller's registration in a flight. Dropping the last one removes the flight from the table.
 #[derive(Debug)]
 pub(super) struct Waiter<'a, K, V, Q>
 where
@@ -83,9 +83,9 @@ where
     K: Borrow<Q> + Hash + Eq,
     Q: Hash + Eq + ToOwned<Owned = K> + ?Sized,
 {
-    /// Joins the flight of a key, or begins one. `None` where there is no room for another.
+    /// Joins the flight for `key`, or starts one. Returns `None` if the table is at capacity.
     ///
-    /// What is removed, and a key that is not needed, are dropped after the lock.
+    /// A replaced entry and an unused owned key are dropped after the lock is released.
     pub(super) fn join(
         table: &'a FlightTable<K, V>,
         config: &SingleFlightConfig,
@@ -125,7 +125,7 @@ where
     }
 }
 
-/// Takes the flight of a key out of the table, and makes its ticket void.
+/// Removes the flight for `key` from the table and invalidates its token.
 pub(super) fn forget<K, V, Q>(table: &FlightTable<K, V>, key: &Q)
 where
     K: Borrow<Q> + Hash + Eq,
@@ -144,7 +144,7 @@ where
 {
     fn drop(&mut self) {
         let mut flights = lock_with_backoff(self.table);
-        // It may have been forgotten, or replaced by a younger one.
+        // The flight may have been forgotten, or replaced by a newer one.
         let Some(entry) = flights.get_mut(self.key) else {
             return;
         };

@@ -1,22 +1,23 @@
-//! [`Deadline`]: a point in tokio's time.
+//! [`Deadline`]: an instant on tokio's clock.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How far away a deadline made from a duration can be: some thirty years.
+/// The longest duration from which a deadline is created: about 30 years.
 ///
-/// There is no largest `Instant` to saturate at, and platforms differ in how far theirs reaches.
-/// tokio's own timers take thirty years as the distance that all of them can represent.
+/// `Instant` has no maximum to saturate at, and its range depends on the platform. tokio's timers
+/// also use 30 years as a duration that every platform can represent.
 pub(crate) const FAR_FUTURE: Duration = Duration::from_secs(30 * 365 * 24 * 60 * 60);
 
-/// The point in time after which nobody waits for an answer any more.
+/// The instant after which the caller no longer needs a response.
 ///
-/// It is on tokio's clock, so a paused clock drives it. Of two deadlines the smaller one is the
-/// earlier. It means nothing in another process: send [`remaining`](Self::remaining) there and make
-/// a new one of it with [`after`](Self::after).
+/// Deadlines use tokio's clock, so they follow paused time in tests. An earlier deadline compares
+/// as less than a later one. A deadline is valid only within one process: send
+/// [`remaining`](Self::remaining) to the peer and create a new deadline there with
+/// [`after`](Self::after).
 ///
-/// See the [module](super) for how a task carries one.
+/// See the [module documentation](super) for how a deadline propagates through a task.
 ///
 /// # Examples
 ///
@@ -42,26 +43,26 @@ pub struct Deadline {
 }
 
 impl Deadline {
-    /// The deadline that is `duration` from now.
+    /// Creates a deadline that expires `duration` from now.
     ///
-    /// A duration of more than some thirty years counts as thirty years: `Duration::MAX` is a
-    /// deadline that will not be seen to pass. A duration of zero has passed at once.
+    /// `duration` is capped at about 30 years, so `Duration::MAX` effectively never expires. A zero
+    /// duration is expired immediately.
     #[must_use]
     pub fn after(duration: Duration) -> Self {
-        // Shortened first, and not only when the sum overflows, so that a longer duration never
-        // makes an earlier deadline.
+        // Always cap the duration, not only on overflow, so that a longer duration never produces
+        // an earlier deadline.
         Self {
             at: Instant::now() + duration.min(FAR_FUTURE),
         }
     }
 
-    /// The deadline at the given instant, which may be in the past.
+    /// Creates a deadline that expires at `instant`, which may be in the past.
     #[must_use]
     pub const fn at(instant: Instant) -> Self {
         Self { at: instant }
     }
 
-    /// The instant, as tokio's timers want it.
+    /// Returns the instant at which the deadline expires, for use with tokio's timers.
     ///
     /// # Examples
     ///
@@ -82,20 +83,20 @@ impl Deadline {
         self.at
     }
 
-    /// The time left, zero if the deadline has passed.
+    /// Returns the time until the deadline, or zero if it has expired.
     #[must_use]
     pub fn remaining(self) -> Duration {
         self.at.saturating_duration_since(Instant::now())
     }
 
-    /// Whether no time is left. So it is at the very instant of the deadline: this is true exactly
-    /// when [`remaining`](Self::remaining) is zero.
+    /// Returns whether the deadline has been reached. This is true exactly when
+    /// [`remaining`](Self::remaining) is zero.
     #[must_use]
     pub fn is_expired(self) -> bool {
         self.at <= Instant::now()
     }
 
-    /// The earlier of two deadlines.
+    /// Returns the earlier of `self` and `other`.
     #[must_use]
     pub fn earlier(self, other: Self) -> Self {
         self.min(other)
@@ -173,7 +174,7 @@ mod tests {
         assert_eq!(tokio::time::timeout_at(never.instant(), ready).await, Ok(7));
         tokio::select! {
             biased;
-            () = tokio::time::sleep_until(never.instant()) => panic!("thirty years went by"),
+            () = tokio::time::sleep_until(never.instant()) => panic!("the timer must not fire"),
             () = tokio::task::yield_now() => {}
         }
     }

@@ -1,4 +1,4 @@
-//! How long somebody waits, as a property of the task.
+//! Deadline propagation: makes the caller's deadline available to all code that a future runs.
 //!
 #![doc = include_str!("../../docs/deadline.md")]
 

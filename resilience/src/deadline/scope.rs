@@ -1,4 +1,4 @@
-//! [`Scoped`]: the deadline that a future, and what it calls, runs under.
+//! [`Scoped`]: sets the current deadline while a future is polled.
 
 use std::cell::Cell;
 use std::future::Future;
@@ -10,8 +10,8 @@ use pin_project::pin_project;
 use super::Deadline;
 
 thread_local! {
-    // A plain value with a constant start and no destructor: reading it is one load, it needs no
-    // allocation, and it can be read even while the thread is being torn down.
+    // Const-initialized and without a destructor, so a read is a single load, never allocates and
+    // works during thread teardown.
     static CURRENT: Cell<Option<ScopeDeadline>> = const { Cell::new(None) };
 }
 
@@ -19,20 +19,20 @@ thread_local! {
 #[derive(Debug, Clone, Copy)]
 struct ScopeDeadline {
     deadline: Deadline,
-    /// Whether somebody around the scope stops the work in it then, and says why.
+    /// Whether an enclosing pipeline cancels the work at this deadline and reports the timeout.
     enforced: bool,
 }
 
-/// What a scope does to the deadline around it.
+/// The change that a scope makes to the enclosing deadline.
 #[derive(Debug, Clone, Copy)]
 enum ScopeAction {
     Tighten(Deadline),
     Clear,
 }
 
-/// Keeps a scope open on this thread, and closes it when dropped: also when the code inside panics.
+/// A guard that restores the thread's previous deadline when dropped, including during a panic.
 #[derive(Debug)]
-#[must_use = "the scope is closed as soon as this is dropped"]
+#[must_use = "the scope ends as soon as the guard is dropped"]
 pub(crate) struct ScopeGuard {
     previous: Option<ScopeDeadline>,
 }
@@ -64,35 +64,36 @@ impl Drop for ScopeGuard {
 }
 
 impl Deadline {
-    /// The deadline of the scope that this code runs in, `None` outside every scope.
+    /// Returns the deadline of the current scope, or `None` if there is none.
     ///
-    /// One read of a thread-local. The deadline may have passed: ask
+    /// This costs one thread-local read. The deadline may already have expired; check
     /// [`is_expired`](Self::is_expired).
     #[must_use]
     pub fn current() -> Option<Self> {
         CURRENT.get().map(|scope| scope.deadline)
     }
 
-    /// The current one, unless a pipeline around stops the work when it passes: who ended a wait
-    /// at the same time would take the word from it.
+    /// Returns the current deadline, unless an enclosing pipeline already enforces it. An inner
+    /// timer for the same instant would fire first and keep that pipeline from reporting the
+    /// timeout.
     pub(crate) fn current_unenforced() -> Option<Self> {
         let scope = CURRENT.get().filter(|scope| !scope.enforced);
         scope.map(|scope| scope.deadline)
     }
 
-    /// Runs a future under this deadline.
+    /// Runs `future` with this deadline.
     ///
-    /// While the future is polled, [`current`](Self::current) is this deadline, or the surrounding
-    /// one if that is earlier: a nested scope can shorten the time left and never extend it. The
-    /// surroundings are those of each poll and not of this call, so a scope that is spawned as a
-    /// task has its own deadline alone.
+    /// While the future is polled, [`current`](Self::current) returns the earlier of this deadline
+    /// and the enclosing one, so a nested scope can never extend the deadline. The enclosing
+    /// deadline is read at each poll, not when `scope` is called. A scope that is spawned as a task
+    /// therefore has only its own deadline.
     ///
-    /// Nothing is cancelled when the deadline passes; see the [module](super).
+    /// The future is not canceled when the deadline expires; see the [module documentation](super).
     ///
     /// # Cancel safety
     ///
-    /// As safe as `future`: the scope awaits nothing of its own. Destructors that run because the
-    /// scope is dropped before its end run outside of it.
+    /// The returned future is cancel safe if `future` is. If it is dropped before completion, the
+    /// destructors run outside the scope.
     ///
     /// # Examples
     ///
@@ -124,13 +125,15 @@ impl Deadline {
         }
     }
 
-    /// Runs a closure under this deadline, as [`scope`](Self::scope) does a future.
+    /// Runs the closure `f` with this deadline. This is the synchronous form of
+    /// [`scope`](Self::scope).
     ///
-    /// If the closure makes a future, that future does not run in the scope: it is polled later.
+    /// A future that `f` returns does not inherit the deadline, because it is polled after the
+    /// scope has ended.
     ///
     /// # Panics
     ///
-    /// If the closure does. The scope is closed nevertheless.
+    /// Propagates a panic from `f`, after restoring the previous deadline.
     ///
     /// # Examples
     ///
@@ -149,22 +152,24 @@ impl Deadline {
         f()
     }
 
-    /// Opens the scope on this thread, to be closed within the same poll, for who stops the work in
-    /// it when the deadline passes.
+    /// Enters a scope on this thread for a caller that cancels the work when the deadline expires.
+    /// The guard must be dropped within the same poll.
     #[inline]
     pub(crate) fn enter_enforced(self) -> ScopeGuard {
         ScopeGuard::tighten(self, true)
     }
 }
 
-/// Runs a future without a deadline, whatever scope surrounds it.
+/// Runs `future` without a deadline, regardless of any enclosing scope.
 ///
-/// For work that others rely on even if the caller has given up: a compensation, a release, a
-/// reply. It is not needed for a spawned task, which inherits no deadline.
+/// Use this for work that must happen even if the caller has given up, such as a compensation, the
+/// release of a resource or a reply. A spawned task does not need it, because it inherits no
+/// deadline.
 ///
 /// # Cancel safety
 ///
-/// As safe as `future`. Whoever drops the caller drops this as well: spawn what must be finished.
+/// The returned future is cancel safe if `future` is. Dropping the caller also drops `future`, so
+/// spawn work that must run to completion.
 ///
 /// # Examples
 ///
@@ -191,18 +196,18 @@ pub fn none<F: Future>(future: F) -> Scoped<F> {
     }
 }
 
-/// A future that runs under a deadline, or under none: made by [`Deadline::scope`] and [`none`].
+/// The future returned by [`Deadline::scope`] and [`none`].
 ///
-/// It holds the future inline, and each poll costs two writes of a thread-local.
+/// It stores the inner future inline. Each poll costs two thread-local writes.
 ///
 /// # Cancel safety
 ///
-/// As safe as the future inside.
+/// This future is cancel safe if the inner future is.
 ///
 /// # Panics
 ///
-/// When the future inside panics or is polled after its end. The thread's deadline is then what it
-/// was before the poll.
+/// Propagates a panic from the inner future, for example if it is polled after completion. The
+/// thread's previous deadline is restored first.
 #[pin_project]
 #[derive(Debug)]
 #[must_use = "futures do nothing unless polled"]

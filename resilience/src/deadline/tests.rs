@@ -1,4 +1,4 @@
-//! Scopes: what is current inside, what is left behind, and what does not inherit.
+//! Tests of deadline scopes: nesting, restoring the outer deadline, and isolation between tasks.
 
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -127,11 +127,11 @@ async fn interleaved_scopes_are_isolated() {
 async fn panic_in_scope_restores_outer_deadline() {
     let (near, far) = (secs(1), secs(2));
     far.sync_scope(|| {
-        let caught = catch_unwind(|| near.sync_scope(|| panic!("on purpose")));
+        let caught = catch_unwind(|| near.sync_scope(|| panic!("intentional panic")));
         assert!(caught.is_err());
         assert_eq!(Deadline::current(), Some(far));
 
-        let mut scoped = pin!(near.scope(async { panic!("on purpose") }));
+        let mut scoped = pin!(near.scope(async { panic!("intentional panic") }));
         let caught = catch_unwind(AssertUnwindSafe(|| poll_once(scoped.as_mut())));
         assert!(caught.is_err());
         assert_eq!(Deadline::current(), Some(far));
@@ -143,7 +143,7 @@ async fn panic_in_scope_restores_outer_deadline() {
 async fn panic_in_none_restores_outer_deadline() {
     let deadline = secs(1);
     deadline.sync_scope(|| {
-        let mut scoped = pin!(none(async { panic!("on purpose") }));
+        let mut scoped = pin!(none(async { panic!("intentional panic") }));
         let caught = catch_unwind(AssertUnwindSafe(|| poll_once(scoped.as_mut())));
         assert!(caught.is_err());
         assert_eq!(Deadline::current(), Some(deadline));
@@ -199,8 +199,8 @@ fn scoped_future_adds_only_size_of_deadline() {
     assert!(size_of::<Scoped<std::future::Ready<()>>>() <= limit);
 }
 
-/// Opens the scopes outside in, suspends in the innermost, and checks each level against the model
-/// on the way in and on the way out. `None` is a scope without a deadline.
+/// Enters `scopes` from outermost to innermost, yields at each level, and checks the current
+/// deadline on entry and exit. A `None` element clears the deadline.
 async fn nest(start: Instant, scopes: &[Option<u64>], expected: Option<u64>) {
     let at = |offset| Deadline::at(start + Duration::from_millis(offset));
     assert_eq!(Deadline::current(), expected.map(at));
@@ -208,7 +208,7 @@ async fn nest(start: Instant, scopes: &[Option<u64>], expected: Option<u64>) {
     if let [scope, deeper @ ..] = scopes {
         match *scope {
             Some(offset) => {
-                // The model: what remains is the smaller of the two.
+                // The earlier of the outer and inner deadlines applies.
                 let expected = expected.map_or(offset, |outer| outer.min(offset));
                 Box::pin(at(offset).scope(nest(start, deeper, Some(expected)))).await;
             }

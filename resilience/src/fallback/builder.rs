@@ -1,4 +1,4 @@
-//! [`WithFallback`]: a pipeline together with what is done where a call fails.
+//! [`WithFallback`]: a call builder with a fallback.
 
 use std::fmt;
 use std::future::{Future, Ready, ready};
@@ -6,9 +6,9 @@ use std::future::{Future, Ready, ready};
 use super::call::FallbackCall;
 use crate::pipeline::{Attempt, Call, CallBuilder, CallError, Classify, Pipeline, WithAttempt};
 
-/// What depends on one call, with a fallback: made by [`CallBuilder::fallback`].
+/// A call builder with a fallback, created by [`CallBuilder::fallback`].
 #[derive(Clone, Copy)]
-#[must_use = "it does nothing until `call`"]
+#[must_use = "a call builder does nothing until `call` is invoked"]
 #[doc(alias = "FallbackStrategyOptions")]
 pub struct WithFallback<'p, K, G> {
     builder: CallBuilder<'p, K>,
@@ -16,16 +16,16 @@ pub struct WithFallback<'p, K, G> {
 }
 
 impl<'p, K> CallBuilder<'p, K> {
-    /// Sets what is done where the call fails or is rejected. It is the last thing said before the
-    /// call.
+    /// Sets a fallback that runs if the call fails or is rejected. This must be the last option set
+    /// before the call.
     ///
-    /// `fallback` is handed the failure and makes a future of another result; an `Err` of it is
-    /// what the caller gets. It is not asked where the classifier does not take the call's error
-    /// for a failure (its outcome is [`Done`](crate::Outcome::Done)), and not where the answer is
-    /// an `Ok`, whatever that means to the policies.
+    /// `fallback` receives the error and returns a future whose result, `Ok` or `Err`, goes to the
+    /// caller. It does not run for an error that the classifier treats as a non-failure (outcome
+    /// [`Done`](crate::Outcome::Done)), nor for any `Ok`, however that is classified.
     ///
-    /// It runs outside of the pipeline, whose permits have been given back and whose time-outs are
-    /// over. See [`fallback`](crate::fallback) for one that is a pipeline itself.
+    /// The fallback runs outside the pipeline: the call's permits have been released, and its
+    /// timeouts no longer apply. See the [`fallback`](crate::fallback) module for an example that
+    /// falls back to another pipeline.
     pub const fn fallback<G>(self, fallback: G) -> WithFallback<'p, K, G> {
         WithFallback {
             builder: self,
@@ -33,8 +33,8 @@ impl<'p, K> CallBuilder<'p, K> {
         }
     }
 
-    /// Sets the answer where the call fails or is rejected: [`fallback`](Self::fallback) with a
-    /// value.
+    /// Sets a `value` to return if the call fails or is rejected. This is shorthand for
+    /// [`fallback`](Self::fallback).
     ///
     /// # Examples
     ///
@@ -53,7 +53,7 @@ impl<'p, K> CallBuilder<'p, K> {
     /// # Ok(())
     /// # }
     /// ```
-    #[expect(clippy::type_complexity, reason = "the closure has no name")]
+    #[expect(clippy::type_complexity, reason = "the closure type cannot be named")]
     pub fn fallback_value<T, E>(
         self,
         value: T,
@@ -63,16 +63,16 @@ impl<'p, K> CallBuilder<'p, K> {
 }
 
 impl<'p, K, G> WithFallback<'p, K, G> {
-    /// Makes a call, as [`Pipeline::call`] does, and falls back where it fails.
+    /// Makes a call like [`Pipeline::call`], and runs the fallback if it fails.
     ///
     /// # Errors
     ///
-    /// [`CallError`]: the call's own error where it is no failure, and that of the fallback.
+    /// Returns the fallback's [`CallError`], or the call's own error if that is not classified as a
+    /// failure.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future drops the attempt or the fallback, gives every permit back and leaves
-    /// nothing behind.
+    /// Dropping the future drops the running attempt or fallback, and releases all permits.
     pub fn call<F, Fut, B, T, E>(
         self,
         make_call: F,
@@ -87,19 +87,19 @@ impl<'p, K, G> WithFallback<'p, K, G> {
         FallbackCall::new(self.builder.call(make_call), self.fallback)
     }
 
-    /// Makes a call with a closure that is told about each [`Attempt`], as [`CallBuilder::call_with`]
-    /// does, and falls back where it fails.
+    /// Makes a call like [`CallBuilder::call_with`], passing each [`Attempt`] to `make_call`, and
+    /// runs the fallback if the call fails.
     ///
     /// # Errors
     ///
-    /// As those of [`call`](Self::call).
+    /// Returns the same errors as [`call`](Self::call).
     ///
     /// # Cancel safety
     ///
-    /// As [`call`](Self::call).
+    /// The same as for [`call`](Self::call).
     #[expect(
         clippy::type_complexity,
-        reason = "each part is the caller's to choose"
+        reason = "each type parameter is chosen by the caller"
     )]
     pub fn call_with<F, Fut, B, T, E>(
         self,

@@ -1,4 +1,4 @@
-//! [`FallbackCall`]: the future of a call, and then, where it failed, that of its fallback.
+//! [`FallbackCall`]: the future that runs a call and, if that fails, its fallback.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -11,18 +11,19 @@ use pin_project::pin_project;
 use crate::outcome::Outcome;
 use crate::pipeline::{Call, CallError, Classify, MakeAttempt, Pipeline};
 
-/// A call, and what is done where it fails: made by [`WithFallback::call`](super::WithFallback).
+/// The future of a call with a fallback, returned by
+/// [`WithFallback::call`](super::WithFallback::call).
 ///
-/// One future without allocation, as large as the larger of the two: the call has ended, and given
-/// its permits back, before the fallback is made.
+/// It does not allocate, and is about the size of the larger of the two futures, because the call
+/// completes and releases its permits before the fallback is created.
 ///
 /// # Panics
 ///
-/// When the call or the fallback does, and when it is polled again after it was ready.
+/// Panics if the call or the fallback panics, or if polled after completion.
 ///
 /// # Cancel safety
 ///
-/// Dropping it drops whichever of the two runs.
+/// Dropping this future drops the call or the fallback, whichever is running.
 #[pin_project]
 #[must_use = "futures do nothing unless polled"]
 pub struct FallbackCall<C, G, Fut> {
@@ -65,16 +66,16 @@ where
                 StageProjection::Calling(mut call) => match ready!(call.as_mut().poll(cx)) {
                     Err(failure) if failure.outcome() != Outcome::Done => {
                         call.pipeline().emit_fallback();
-                        // Before the closure runs, so that it finds the permits of the call free.
+                        // Drop the call first, so that the fallback can reuse its permits.
                         this.stage.set(Stage::Done);
-                        let fallback = this.fallback.take().expect("a call ends once");
+                        let fallback = this.fallback.take().expect("a call completes only once");
                         this.stage.set(Stage::FallingBack(fallback(failure)));
                         continue;
                     }
                     result => result,
                 },
                 StageProjection::FallingBack(fallback) => ready!(fallback.poll(cx)),
-                StageProjection::Done => panic!("polled again after it was ready"),
+                StageProjection::Done => panic!("`FallbackCall` polled after completion"),
             };
             this.stage.set(Stage::Done);
             return Poll::Ready(result);

@@ -1,4 +1,4 @@
-//! Answers in place of a failure: [`WithFallback`], and the [`FallbackCall`] that it makes.
+//! Fallbacks for failed calls: [`WithFallback`] and its future, [`FallbackCall`].
 //!
 #![doc = include_str!("../../docs/fallback.md")]
 

@@ -1,4 +1,4 @@
-//! When a fallback is asked, what it is told, and what it finds.
+//! Tests of when a fallback runs, which error it receives, and how permits are released.
 
 use std::cell::Cell;
 use std::future::pending;
@@ -20,7 +20,7 @@ fn ms(millis: u64) -> Duration {
 }
 
 fn build(builder: PipelineBuilder) -> Pipeline {
-    builder.build().expect("sound policies")
+    builder.build().expect("valid pipeline")
 }
 
 fn builder() -> PipelineBuilder {
@@ -83,7 +83,7 @@ async fn fallback_is_skipped_for_non_failures_and_ok_results() {
     let result = call_builder
         .fallback_value(9)
         .call(|| async { TestResult::Ok(503) });
-    assert_eq!(result.await, Ok(503), "an answer is an answer");
+    assert_eq!(result.await, Ok(503), "`Ok` never triggers the fallback");
 }
 
 #[tokio::test(start_paused = true)]
@@ -104,9 +104,9 @@ async fn another_pipeline_can_be_the_fallback() {
     };
     let started_at = Instant::now();
     assert_eq!(call(true).await, Ok(7));
-    assert_eq!(started_at.elapsed(), ms(250), "each has its own time");
+    assert_eq!(started_at.elapsed(), ms(250), "timeouts are independent");
     let Err(CallError::Rejected(rejected)) = call(false).await else {
-        panic!("both timed out");
+        panic!("expected both pipelines to time out");
     };
     assert_eq!(&*rejected.pipeline, "far");
 }
@@ -122,7 +122,7 @@ async fn permits_are_released_before_fallback_runs() {
     let result = call_builder
         .call(|| async { TestResult::Err("down") })
         .await;
-    assert_eq!(result, Ok(7), "the one place is free again");
+    assert_eq!(result, Ok(7), "the fallback can reuse the only permit");
     assert!(fallback_ran.get());
 }
 
@@ -134,7 +134,7 @@ async fn dropping_fallback_releases_its_permits() {
     let mut call = Box::pin(call_builder.call(|| async { TestResult::Err("down") }));
     assert!(poll!(&mut call).is_pending());
     let full = pipeline.call(|| async { TestResult::Ok(7) }).await;
-    assert!(full.is_err(), "the fallback has the place");
+    assert!(full.is_err(), "the fallback holds the only permit");
     drop(call);
     let free = pipeline.call(|| async { TestResult::Ok(7) }).await;
     assert_eq!(free, Ok(7));
@@ -158,10 +158,10 @@ async fn fallback_emits_event() {
         let result = call_builder.call(|| async { result }).await;
         assert!(result.is_ok());
     }
-    let event = events.try_recv().expect("one of the two failed");
+    let event = events.try_recv().expect("the failed call emits an event");
     assert_eq!(
         event.to_string(),
-        "shop: fallback is asked for a call that failed"
+        "shop: fallback invoked for a failed call"
     );
     assert!(events.try_recv().is_none());
 }

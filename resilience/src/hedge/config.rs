@@ -1,4 +1,4 @@
-//! [`Hedge`]: when another attempt is begun beside those that run, as a value.
+//! [`HedgeConfig`] and its validation.
 
 use std::time::Duration;
 
@@ -6,22 +6,22 @@ use thiserror::Error;
 
 use crate::retry::RetryBudgetConfig;
 
-/// The most attempts at once. Each is worth less than the one before, and costs as much.
+/// Upper bound on concurrent attempts. Each further attempt costs as much and helps less.
 const MAX_ATTEMPTS: u32 = 5;
 
-/// The largest share: of the 512 calls that are remembered, five are slower.
+/// Upper bound on the quantile, which leaves 5 slower calls in a window of 512.
 const MAX_QUANTILE: f64 = 0.99;
 
-/// Attempts at once unless set: the second catches nearly all that the first was unlucky with.
+/// Default number of concurrent attempts. A second attempt avoids nearly all random delays.
 const DEFAULT_MAX_ATTEMPTS: u32 = 2;
 
-/// The shortest delay of a quantile unless set: the grain of tokio's timers.
+/// Default minimum delay for a quantile: the resolution of tokio's timers.
 const DEFAULT_MIN_DELAY: Duration = Duration::from_millis(1);
 
-/// When another attempt is begun beside one that does not answer: plain data.
+/// The configuration of hedged requests: when to start another attempt while earlier ones are still
+/// running.
 ///
-/// Building one cannot fail. Whoever takes one from a user calls [`check`](Self::check) and reports
-/// its error.
+/// The setters never fail. Call [`validate`](Self::validate) on a user-supplied configuration.
 ///
 /// # Examples
 ///
@@ -33,12 +33,12 @@ const DEFAULT_MIN_DELAY: Duration = Duration::from_millis(1);
 /// let fixed = HedgeConfig::delay(Duration::from_millis(50));
 /// fixed.validate()?;
 ///
-/// let learnt = HedgeConfig::quantile(0.95).min_delay(Duration::from_millis(5)).max_attempts(3);
-/// learnt.validate()?;
+/// let adaptive = HedgeConfig::quantile(0.95).min_delay(Duration::from_millis(5)).max_attempts(3);
+/// adaptive.validate()?;
 /// # Ok::<(), greenroom_resilience::hedge::HedgeConfigError>(())
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq)]
-#[must_use = "a hedge does nothing until a call is made through it"]
+#[must_use = "a configuration does nothing until it is added to a pipeline"]
 #[doc(alias = "HedgingStrategyOptions")]
 #[doc(alias = "hedging")]
 pub struct HedgeConfig {
@@ -47,34 +47,34 @@ pub struct HedgeConfig {
     pub(super) budget: HedgeBudget,
 }
 
-/// How long the attempts before may take to answer.
+/// How long to wait for a response before starting the next attempt.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum HedgeDelay {
     Fixed(Duration),
     Quantile { quantile: f64, min: Duration },
 }
 
-/// What bounds the hedges of all calls together.
+/// The limit on hedged attempts across all calls.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum HedgeBudget {
-    /// Nobody has said.
+    /// Not configured explicitly.
     Default,
     Custom(RetryBudgetConfig),
     Unbounded,
 }
 
 impl HedgeConfig {
-    /// Begins another attempt when there is no answer after this time.
+    /// Creates a configuration that starts another attempt if there is no response after `delay`.
     pub const fn delay(delay: Duration) -> Self {
         Self::new(HedgeDelay::Fixed(delay))
     }
 
-    /// Begins another attempt when there is no answer after the time within which this share of the
-    /// calls had theirs: 0.95 for the slowest twentieth.
+    /// Creates a configuration that uses the given `quantile` of recent latencies as the hedge
+    /// delay. For example, 0.95 hedges the slowest 5% of calls. The maximum is 0.99.
     ///
-    /// The time is that of the last 512 calls, exactly; what was overtaken by a hedge counts with
-    /// the time until then. Nothing is hedged before there were 20 calls, or as many as make the
-    /// rest of the share one call: 100 for 0.99, which is the largest.
+    /// The quantile is computed exactly over the last 512 calls. A call that a hedged attempt wins
+    /// is recorded with its total latency. Hedging starts once there are at least 20 samples, and
+    /// enough of them for one to lie above the quantile: 100 for 0.99.
     pub const fn quantile(quantile: f64) -> Self {
         let min = DEFAULT_MIN_DELAY;
         Self::new(HedgeDelay::Quantile { quantile, min })
@@ -88,8 +88,8 @@ impl HedgeConfig {
         }
     }
 
-    /// Sets the shortest time after which a [quantile](Self::quantile) begins another attempt: 1 ms
-    /// unless set, which is as exact as timers are. A fixed time stays what it is.
+    /// Sets the lower bound on a delay computed from a [quantile](Self::quantile). Has no effect on
+    /// a fixed delay. Default: 1 ms, the timer resolution.
     pub const fn min_delay(mut self, delay: Duration) -> Self {
         if let HedgeDelay::Quantile { min, .. } = &mut self.delay {
             *min = delay;
@@ -97,30 +97,33 @@ impl HedgeConfig {
         self
     }
 
-    /// Sets how many attempts may run at once, the first one included: 2 unless set, at most 5.
-    /// Each is begun when there is no answer so long after the one before.
+    /// Sets the maximum number of concurrent attempts, including the first, from 2 to 5. Default:
+    /// 2.
+    ///
+    /// Each attempt starts one hedge delay after the previous one, if there is still no response.
     pub const fn max_attempts(mut self, attempts: u32) -> Self {
         self.max_attempts = attempts;
         self
     }
 
-    /// Sets how many hedges all calls together may cause: 20 %, and at least 3 a second, unless
-    /// set.
+    /// Sets the budget that limits hedged attempts across all calls. Default: 20% of calls, and at
+    /// least 3 per second.
     ///
-    /// In a pipeline with a [retry](crate::retry) the retry's budget is that of both, and none is
-    /// set here.
+    /// In a pipeline with a [retry](crate::retry), hedges share the retry's budget, and this option
+    /// must not be set.
     pub const fn budget(mut self, budget: RetryBudgetConfig) -> Self {
         self.budget = HedgeBudget::Custom(budget);
         self
     }
 
-    /// Hedges without a budget: when all calls are slow, the load is a multiple of the usual.
+    /// Disables the budget. If all calls become slow, the load then multiplies by up to
+    /// `max_attempts`.
     pub const fn no_budget(mut self) -> Self {
         self.budget = HedgeBudget::Unbounded;
         self
     }
 
-    /// The shortest time after which there can be another attempt.
+    /// Returns the shortest possible hedge delay.
     pub(crate) const fn shortest_delay(&self) -> Duration {
         match self.delay {
             HedgeDelay::Fixed(delay) => delay,
@@ -128,12 +131,12 @@ impl HedgeConfig {
         }
     }
 
-    /// Whether something was said about the budget.
+    /// Returns whether `budget` or `no_budget` was called.
     pub(crate) const fn has_explicit_budget(&self) -> bool {
         !matches!(self.budget, HedgeBudget::Default)
     }
 
-    /// Of what it withdraws its hedges; `None` for no bound.
+    /// Returns the configuration of the hedge's own budget, or `None` if it is unlimited.
     pub(super) fn budget_config(&self) -> Option<RetryBudgetConfig> {
         match self.budget {
             HedgeBudget::Default => Some(RetryBudgetConfig::default()),
@@ -143,46 +146,45 @@ impl HedgeConfig {
     }
 }
 
-/// Why [`Hedge::check`] refused settings.
+/// An error returned by [`HedgeConfig::validate`].
 ///
-/// Compares by value, so an error about a share that is NaN does not equal itself.
+/// Errors compare by value, so one that contains NaN is not equal to itself.
 #[derive(Debug, Clone, Copy, PartialEq, Error)]
 #[non_exhaustive]
 pub enum HedgeConfigError {
-    /// Every call would be made twice at once. Give the first attempt time to answer.
-    #[error("a hedge after no time doubles every call")]
+    /// The fixed delay or `min_delay` is zero, so every call could be sent twice immediately.
+    #[error("hedge `delay` or `min_delay` must be greater than zero")]
     ZeroDelay,
-    /// It is no share of calls that can be told from a few hundred of them. Use one over 0, and up
-    /// to 0.99.
-    #[error("quantile {quantile} is not over 0 and at most {MAX_QUANTILE}")]
+    /// The quantile is not greater than 0 and at most 0.99. A higher quantile cannot be estimated
+    /// from a few hundred samples.
+    #[error("hedge `quantile` must be greater than 0 and at most {MAX_QUANTILE}, got {quantile}")]
     InvalidQuantile {
-        /// The share as given.
+        /// The configured quantile.
         quantile: f64,
     },
-    /// There would never be another attempt, or far too many. The first one counts: use 2 to
-    /// 5.
-    #[error("{attempts} attempts at once are not from 2 to {MAX_ATTEMPTS}")]
+    /// The number of attempts, including the first, is not between 2 and 5.
+    #[error("hedge `max_attempts` must be between 2 and {MAX_ATTEMPTS}, got {attempts}")]
     InvalidAttempts {
-        /// The attempts as given.
+        /// The configured number of attempts.
         attempts: u32,
     },
-    /// What is to be the share of calls that may be hedged is no share. Use one from 0 to 1.
-    #[error("hedge budget's share {ratio} is not between 0 and 1")]
+    /// The budget's ratio of hedges to calls is not between 0 and 1.
+    #[error("hedge budget `ratio` must be between 0 and 1, got {ratio}")]
     InvalidBudgetRatio {
-        /// The share as given.
+        /// The configured ratio.
         ratio: f64,
     },
-    /// No hedge would ever be within the budget. Raise its share or what there may be a second.
-    #[error("hedge budget grants nothing: its share and its hedges a second are both zero")]
+    /// The budget would never allow a hedged attempt. Raise its `ratio` or `min_per_second`.
+    #[error("hedge budget allows no attempts: `ratio` and `min_per_second` are both zero")]
     EmptyBudget,
 }
 
 impl HedgeConfig {
-    /// Says whether these settings make sense.
+    /// Validates the configuration.
     ///
     /// # Errors
     ///
-    /// The first of [`HedgeError`] that applies.
+    /// Returns the first [`HedgeConfigError`] that applies.
     pub fn validate(&self) -> Result<(), HedgeConfigError> {
         match self.delay {
             HedgeDelay::Fixed(Duration::ZERO)

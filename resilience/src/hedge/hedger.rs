@@ -1,5 +1,4 @@
-//! [`Hedger`]: one hedge policy at work, with what it knows of its calls, and [`HedgeSchedule`], one
-//! call.
+//! [`Hedger`], the shared state of a hedge policy, and [`HedgeSchedule`], the state of one call.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -13,10 +12,10 @@ use crate::clock::{CachedNow, Clock};
 use crate::retry::RetryBudget;
 use crate::sync::{AtomicU64, Mutex, lock_with_backoff};
 
-/// Stands for a delay that is not known yet.
+/// Sentinel for a delay that is not known yet.
 const UNKNOWN_DELAY: u64 = u64::MAX;
 
-/// What the calls through one hedge policy share.
+/// The state shared by all calls through one hedge policy.
 #[derive(Debug)]
 pub(crate) struct Hedger {
     config: HedgeConfig,
@@ -25,23 +24,23 @@ pub(crate) struct Hedger {
     adaptive_delay: Option<AdaptiveDelay>,
 }
 
-/// What a quantile has learnt of the calls.
+/// A hedge delay computed from a quantile of recent latencies.
 #[derive(Debug)]
 struct AdaptiveDelay {
     quantile: f64,
     min_delay: Duration,
     latencies: Mutex<LatencyWindow>,
-    /// The delay that follows from them, in nanoseconds, so that calls read it without the lock.
+    /// The current delay in nanoseconds, cached so that calls can read it without the lock.
     delay: AtomicU64,
 }
 
-/// The attempts of one call that run, or may still be begun.
+/// The timing of the attempts of one call.
 #[derive(Debug)]
 pub(crate) struct HedgeSchedule {
     started_at: Instant,
-    /// How long after one the next is begun; `None` where there is to be none.
+    /// Time between attempts, or `None` if this call is not hedged.
     delay: Option<Duration>,
-    /// How many were begun, or would have been.
+    /// Number of attempts started so far, including any that were skipped.
     attempts_started: u32,
     max_attempts: u32,
 }
@@ -51,11 +50,8 @@ impl Hedger {
         config.validate()?;
         let adaptive_delay = match config.delay {
             HedgeDelay::Fixed(_) => None,
-            HedgeDelay::Quantile {
-                quantile: share,
-                min,
-            } => Some(AdaptiveDelay {
-                quantile: share,
+            HedgeDelay::Quantile { quantile, min } => Some(AdaptiveDelay {
+                quantile,
                 min_delay: min,
                 latencies: Mutex::new(LatencyWindow::new()),
                 delay: AtomicU64::new(UNKNOWN_DELAY),
@@ -71,8 +67,8 @@ impl Hedger {
         })
     }
 
-    /// The same by other settings, with the latencies that are known and what is taken from the
-    /// budget. Calls under way end where they began.
+    /// Returns a hedger for `config` that inherits the recorded latencies and the budget usage.
+    /// Calls in flight finish on the old hedger.
     pub(crate) fn reconfigured(&self, config: HedgeConfig) -> Result<Self, HedgeConfigError> {
         let mut hedger = Self::new(config)?;
         hedger.clock = self.clock;
@@ -88,7 +84,7 @@ impl Hedger {
         Ok(hedger)
     }
 
-    /// Begins the first attempt of a call.
+    /// Registers the first attempt of a call and returns the call's schedule.
     #[inline(never)]
     pub(crate) fn start_call(&self, idempotent: bool, now: &mut CachedNow) -> HedgeSchedule {
         if let Some(budget) = &self.budget {
@@ -102,7 +98,8 @@ impl Hedger {
         }
     }
 
-    /// Withdraws another attempt from its own budget, if that has room for it.
+    /// Tries to withdraw one attempt from the hedge's own budget. Always succeeds if there is no
+    /// budget.
     pub(crate) fn try_withdraw(&self, now: &mut CachedNow) -> bool {
         let withdraw = |budget: &Mutex<RetryBudget>| {
             lock_with_backoff(budget).try_withdraw(now.since_origin(&self.clock))
@@ -110,7 +107,7 @@ impl Hedger {
         self.budget.as_ref().is_none_or(withdraw)
     }
 
-    /// Learns from a call that has ended so, or was dropped.
+    /// Records the latency of a finished call. `classification` is `None` if the call was dropped.
     #[inline(never)]
     pub(crate) fn finish_call(
         &self,
@@ -121,8 +118,8 @@ impl Hedger {
             return;
         };
         let elapsed = schedule.started_at.elapsed();
-        // Of what has failed or was dropped we know how long an answer takes at least; that says
-        // something where it is longer than the delay.
+        // For a failed or dropped call, the elapsed time is only a lower bound on the latency. It
+        // is informative only if it exceeds the hedge delay.
         let overdue = schedule.delay.is_some_and(|delay| elapsed >= delay);
         if classification == Some(Classification::Success) || overdue {
             let mut latencies = lock_with_backoff(&adaptive_delay.latencies);
@@ -131,7 +128,7 @@ impl Hedger {
         }
     }
 
-    /// Whether it knows how long calls take, or its own budget remembers hedges.
+    /// Returns whether the hedger has learned a delay, or has recent hedges in its own budget.
     pub(crate) fn has_history(&self, now: &mut CachedNow) -> bool {
         let has_hedged = |budget: &Mutex<RetryBudget>| {
             lock_with_backoff(budget).has_retries(now.since_origin(&self.clock))
@@ -140,7 +137,7 @@ impl Hedger {
             || self.budget.as_ref().is_some_and(has_hedged)
     }
 
-    /// After which time another attempt is begun, where that is known.
+    /// Returns the current hedge delay, or `None` if there are too few samples.
     pub(crate) fn delay(&self) -> Option<Duration> {
         match (self.config.delay, &self.adaptive_delay) {
             (HedgeDelay::Fixed(delay), _) => Some(delay),
@@ -156,7 +153,7 @@ impl Hedger {
 }
 
 impl AdaptiveDelay {
-    /// Goes by what is known now, if that is enough.
+    /// Recomputes the delay from `latencies`, if there are enough samples.
     fn update(&self, latencies: &LatencyWindow) {
         if let Some(latency) = latencies.quantile(self.quantile) {
             let delay = u64::try_from(latency.max(self.min_delay).as_nanos());
@@ -167,7 +164,7 @@ impl AdaptiveDelay {
 }
 
 impl HedgeSchedule {
-    /// When another attempt is to be begun, unless there is an answer before.
+    /// Returns when the next attempt is due, or `None` if there will be no more.
     pub(crate) fn next_attempt_at(&self) -> Option<Instant> {
         let delay = self
             .delay
@@ -176,7 +173,7 @@ impl HedgeSchedule {
             .checked_add(delay.saturating_mul(self.attempts_started))
     }
 
-    /// The time of the next has come.
+    /// Moves on to the next attempt, once the current one has been started or skipped.
     pub(crate) fn advance(&mut self) {
         self.attempts_started += 1;
     }

@@ -1,25 +1,25 @@
-//! [`LatencyWindow`]: how long the last calls took, by rank.
+//! [`LatencyWindow`]: exact quantiles over the latencies of recent calls.
 
 use std::time::Duration;
 
-/// How many calls are remembered: enough that 0.99 of them leaves five, few enough that a change
-/// shows within some hundreds of calls.
+/// Number of samples kept: enough to leave 5 above the 0.99 quantile, and few enough to follow a
+/// change within a few hundred calls.
 pub(super) const WINDOW_SIZE: usize = 512;
 
-/// The fewest calls of which a share means anything.
+/// Minimum number of samples for a meaningful quantile.
 pub(super) const MIN_SAMPLES: usize = 20;
 
-/// The latencies of the last calls: once in the order in which they came, once by length.
+/// A sliding window of latencies, stored both in arrival order and sorted.
 ///
-/// Exact, and bounded: a new one takes the place of the oldest, which moves a few kilobytes at
-/// most. A sketch would be smaller and would have to forget by other means. Allocates when it is
-/// made and never again.
+/// It is exact and bounded: a new sample replaces the oldest, which moves at most a few kilobytes.
+/// A quantile sketch would be smaller, but would need another way to expire samples. It allocates
+/// only on construction.
 #[derive(Debug, Clone)]
 pub(super) struct LatencyWindow {
-    /// In nanoseconds, as all here.
+    /// A ring buffer in arrival order. All samples are in nanoseconds.
     recent: Vec<u64>,
     sorted: Vec<u64>,
-    /// Where the oldest is, once all places are taken.
+    /// Index of the oldest sample in `recent`, once the buffer is full.
     oldest: usize,
 }
 
@@ -47,11 +47,11 @@ impl LatencyWindow {
         debug_assert_eq!(self.recent.len(), self.sorted.len());
     }
 
-    /// The time within which this share of the calls ended; `None` while there are too few to say:
-    /// fewer than 20, or than it takes for one call to be slower. The share is over 0 and below 1.
+    /// Returns the latency at `quantile`, which must be strictly between 0 and 1. Returns `None` if
+    /// there are fewer than 20 samples, or too few for one to lie above the quantile.
     pub(super) fn quantile(&self, quantile: f64) -> Option<Duration> {
         let samples = self.sorted.len();
-        // A trifle more, for shares whose difference to one is not exact.
+        // The epsilon compensates for the rounding error of `1.0 - quantile`.
         let slower = samples as f64 * (1.0 - quantile) + 1e-6;
         if samples < MIN_SAMPLES || slower < 1.0 {
             return None;

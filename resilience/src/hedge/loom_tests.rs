@@ -1,4 +1,4 @@
-//! The delay that calls read without a lock, under loom.
+//! Loom tests of the hedge delay, which calls read without a lock.
 
 use loom::sync::Arc;
 use loom::thread;
@@ -13,7 +13,7 @@ use crate::clock::CachedNow;
 fn delay_reflects_all_concurrently_recorded_latencies() {
     loom::model(|| {
         let config = HedgeConfig::quantile(0.9);
-        let hedger = Arc::new(Hedger::new(config).expect("sound settings"));
+        let hedger = Arc::new(Hedger::new(config).expect("valid config"));
         let call = |hedger: &Hedger| {
             let schedule = hedger.start_call(true, &mut CachedNow::default());
             hedger.finish_call(&schedule, Some(Classification::Success));
@@ -27,7 +27,7 @@ fn delay_reflects_all_concurrently_recorded_latencies() {
         call(&hedger);
         second.join().expect("no panic");
         assert!(hedger.delay().is_some());
-        let recomputed = hedger.reconfigured(config).expect("sound settings");
+        let recomputed = hedger.reconfigured(config).expect("valid config");
         assert_eq!(hedger.delay(), recomputed.delay());
     });
 }

@@ -1,4 +1,4 @@
-//! A second attempt beside one that does not answer: [`Hedge`].
+//! Hedged requests: starting another attempt when the first is slow. See [`HedgeConfig`].
 //!
 #![doc = include_str!("../../docs/hedge.md")]
 

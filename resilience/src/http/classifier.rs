@@ -1,4 +1,4 @@
-//! [`StatusClassifier`]: what a response means to policies, by its status.
+//! [`StatusClassifier`]: classifies HTTP responses by status code.
 
 use std::time::Duration;
 
@@ -9,20 +9,20 @@ use super::retry_after;
 use crate::classification::Classification;
 use crate::pipeline::Classify;
 
-/// What an HTTP response means to policies, by its status.
+/// A classifier that maps an HTTP status code to a [`Classification`].
 ///
-/// | result | verdict | reason |
+/// | Result | Classification | Reason |
 /// | --- | --- | --- |
-/// | 429 | refused | a limit turned it away before it was begun |
-/// | 503 with `Retry-After` | refused | who asks to be called again has not done the work |
-/// | other 5xx, 503 without | unknown | proxies say 503 also when a connection broke in the middle |
-/// | all else | success | the service works, even if the caller has made a mistake |
-/// | an error | unknown | it may have been on its way |
+/// | 429 | `Refused` | A rate limit rejected the request before processing. |
+/// | 503 with `Retry-After` | `Refused` | A server that asks for a retry did not process it. |
+/// | Any other 5xx | `Unknown` | Proxies also return 503 if a connection breaks mid-request. |
+/// | Any other status | `Success` | The service is healthy, even if the request was invalid. |
+/// | `Err` | `Unknown` | The request may have been sent. |
 ///
-/// A failure's `Retry-After` is told to the policies; see [`retry_after`].
+/// The `Retry-After` header of a failed response is passed to the policies; see [`retry_after`].
 ///
-/// An error that tells that there was no connection was *refused*; which that is only the client
-/// knows: see [`refused`](Self::refused).
+/// A request that failed to connect was never sent, but only the HTTP client can identify such
+/// errors. Use [`refused_if`](Self::refused_if) to classify them as refused.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct StatusClassifier;
 
@@ -49,8 +49,9 @@ impl<B, E> Classify<Response<B>, E> for StatusClassifier {
 }
 
 impl StatusClassifier {
-    /// The same, and errors of which this is true were *refused*: the request was not sent, so it
-    /// may be repeated whatever it is.
+    /// Returns a classifier that also classifies an error as refused if `is_refused` returns `true`
+    /// for it. The predicate must match only errors for which the request was not sent, because
+    /// refused requests are retried even if they are not idempotent.
     ///
     /// # Examples
     ///
@@ -61,8 +62,8 @@ impl StatusClassifier {
     /// use hyper_util::client::legacy::Error;
     ///
     /// let classify = StatusClassifier.refused_if(Error::is_connect);
-    /// let answer: Result<_, Error> = Ok(http::Response::new("hello"));
-    /// assert_eq!(classify.classify(&answer), Classification::Success);
+    /// let result: Result<_, Error> = Ok(http::Response::new("hello"));
+    /// assert_eq!(classify.classify(&result), Classification::Success);
     /// ```
     pub const fn refused_if<E, F: Fn(&E) -> bool>(
         self,
@@ -72,8 +73,8 @@ impl StatusClassifier {
     }
 }
 
-/// By its status, or by an error that says that a request was not sent; made by
-/// [`StatusClassifier::refused`].
+/// A [`StatusClassifier`] that also recognizes errors for requests that were never sent. Created by
+/// [`StatusClassifier::refused_if`].
 #[derive(Debug, Clone, Copy)]
 pub struct StatusOrErrorClassifier<F> {
     is_refused: F,

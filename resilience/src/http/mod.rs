@@ -1,4 +1,4 @@
-//! What HTTP responses mean to policies, and rejections as HTTP responses (feature `http`).
+//! Classification of HTTP responses, and conversion of rejections to responses (feature `http`).
 //!
 #![doc = include_str!("../../docs/http.md")]
 

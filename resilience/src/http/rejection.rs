@@ -1,4 +1,4 @@
-//! [`answer`]: a rejection as an HTTP response.
+//! [`rejection_response`]: converts a policy rejection to an HTTP response.
 
 use std::time::Duration;
 
@@ -8,19 +8,20 @@ use ::http::{HeaderValue, Response, StatusCode};
 use crate::outcome::Outcome;
 use crate::pipeline::{RejectReason, Rejected};
 
-/// The response for a call that a policy has ended, with an empty body.
+/// Converts `rejected` to an HTTP response with an empty body.
 ///
-/// - 429 where a rate limit was used up, 503 where the call was *refused* otherwise. Both have a
-///   `Retry-After` with the time that the policy knows, in whole seconds rounded up, or 1 where it
-///   knows none, as a bulkhead: it is what tells a caller that the call may be repeated.
-/// - 413 where it costs more than the rate limit ever admits: to come again is in vain.
-/// - 504 where the effect of the call is *unknown*, as after a time-out.
+/// - 429 if the rate limit was exceeded, and 503 if the call was refused for another reason. Both
+///   carry a `Retry-After` header, which signals that the request is safe to retry. Its value is
+///   the policy's delay rounded up to whole seconds, or 1 if the policy provides none, as for a
+///   bulkhead.
+/// - 413 if the call's cost exceeds the capacity of the rate limit, so a retry cannot succeed.
+/// - 504 if the outcome of the call is unknown, for example after a timeout.
 ///
-/// Nothing of the pipeline is told to the outside, not even its name.
+/// The response exposes no details of the pipeline, not even its name.
 #[must_use]
 #[expect(
     clippy::needless_pass_by_value,
-    reason = "it is handed over as `rejected(answer)`"
+    reason = "the signature must match `PipelineLayer::on_rejection`"
 )]
 pub fn rejection_response<B: Default>(rejected: Rejected) -> Response<B> {
     let mut response = Response::new(B::default());
@@ -41,7 +42,7 @@ pub fn rejection_response<B: Default>(rejected: Rejected) -> Response<B> {
     response
 }
 
-/// Rounded up, as who comes earlier comes too early.
+/// Rounds up to whole seconds, so that the client does not retry too early.
 fn ceil_seconds(duration: Duration) -> u64 {
     let round_up = u64::from(duration.subsec_nanos() > 0);
     duration.as_secs().saturating_add(round_up)

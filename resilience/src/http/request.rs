@@ -1,16 +1,17 @@
-//! [`options`]: what a request asks of the policies, by its method and headers.
+//! [`call_options`]: derives [`CallOptions`] from the method and headers of an HTTP request.
 
 use ::http::Request;
 
 use crate::pipeline::CallOptions;
 
-/// The header that carries a key by which a receiver knows a repeat
-/// (draft-ietf-httpapi-idempotency-key-header).
+/// The header that lets a server deduplicate retries (draft-ietf-httpapi-idempotency-key-header).
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
-/// Whether a request may be repeated where its effect is unknown: if its method is idempotent (RFC
-/// 9110, section 9.2.2), or it carries an `Idempotency-Key`. Others are repeated only where they
-/// were refused, whatever the pipeline says.
+/// Returns options that mark `request` as idempotent if its method is idempotent (RFC 9110, section
+/// 9.2.2) or it has an `Idempotency-Key` header.
+///
+/// Any other request is marked as non-idempotent, overriding the pipeline's setting, and is retried
+/// only if it was refused.
 ///
 /// # Examples
 ///
@@ -26,7 +27,7 @@ const IDEMPOTENCY_KEY: &str = "idempotency-key";
 /// # Ok::<(), ::http::Error>(())
 /// ```
 ///
-/// As a tower layer: `pipeline.layer().options(http::options)`.
+/// With a tower layer, use `pipeline.layer().options(http::call_options)`.
 pub fn call_options<B>(request: &Request<B>) -> CallOptions {
     let has_key = request.headers().contains_key(IDEMPOTENCY_KEY);
     match request.method().is_idempotent() || has_key {

@@ -1,24 +1,27 @@
-//! [`retry_after`]: when a response asks to be called again.
+//! [`retry_after`]: parses the `Retry-After` header.
 
 use std::time::Duration;
 
 use ::http::header::{DATE, HeaderMap, HeaderName, RETRY_AFTER};
 use httpdate::parse_http_date;
 
-/// How long a response asks to wait, by its `Retry-After` (RFC 9110, section 10.2.3): a number of
-/// seconds, or a date.
+/// Returns the delay requested by the `Retry-After` header (RFC 9110, section 10.2.3), which holds
+/// either a number of seconds or a date.
 ///
-/// A date counts from the `Date` of the same response, so that no two clocks are compared; a server
-/// that has a clock sends one. One that has passed is no wait. `None` where there is no such
-/// header, where it says neither, or where it is a date and there is no `Date`.
+/// A date is measured from the `Date` header of the same response, so clock skew between client and
+/// server has no effect. A server that has a clock always sends `Date`. A date in the past gives a
+/// zero delay.
 ///
-/// The value is the server's word: policies bound it, each for itself.
+/// Returns `None` if the header is missing or malformed, or if it holds a date and there is no
+/// valid `Date` header.
+///
+/// The delay is not capped here. Each policy applies its own `max_retry_after`.
 #[must_use]
 pub fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let header_str = |name: HeaderName| headers.get(name)?.to_str().ok();
     let value = header_str(RETRY_AFTER)?.trim();
     if value.bytes().all(|byte| byte.is_ascii_digit()) {
-        // A number that no `u64` holds is no time.
+        // A value that overflows `u64` is treated as malformed.
         return value.parse().ok().map(Duration::from_secs);
     }
     let retry_at = parse_http_date(value).ok()?;

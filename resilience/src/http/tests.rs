@@ -1,4 +1,4 @@
-//! Statuses, `Retry-After`, and rejections as responses.
+//! Tests for status classification, `Retry-After` parsing and rejection responses.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ const fn secs(secs: u64) -> Duration {
 }
 
 fn headers(header: &str, date: Option<&str>) -> HeaderMap {
-    let value = |text| HeaderValue::from_str(text).expect("a header");
+    let value = |text| HeaderValue::from_str(text).expect("the header value is valid");
     let date = date.map(|date| (DATE, value(date)));
     date.into_iter()
         .chain([(RETRY_AFTER, value(header))])
@@ -69,7 +69,7 @@ fn response(status: u16, delay: Option<u32>) -> Result<Response<()>, &'static st
     if let Some(delay) = delay {
         response = response.header(RETRY_AFTER, delay);
     }
-    Ok(response.body(()).expect("a response"))
+    Ok(response.body(()).expect("the response is valid"))
 }
 
 #[test]
@@ -126,14 +126,14 @@ fn error_predicate_classifies_unsent_request_as_refused() {
     }
 }
 
-/// What a pipeline says to the second of two calls that take no end, and how that is answered.
+/// Starts two calls that never complete. Returns the second call's rejection and its HTTP response.
 async fn reject_second_call(policies: PipelineBuilder) -> (Rejected, Response<String>) {
-    let pipeline = policies.build().expect("sound policies");
+    let pipeline = policies.build().expect("the policies are valid");
     let call = || Box::pin(pipeline.call(std::future::pending::<Result<(), ()>>));
     let mut first = call();
     assert!(poll!(&mut first).is_pending());
     let Err(CallError::Rejected(rejected)) = call().await else {
-        panic!("it is not let in, or times out");
+        panic!("expected the second call to be rejected or time out");
     };
     (rejected.clone(), rejection_response(rejected))
 }
@@ -148,7 +148,11 @@ async fn rejection_maps_to_status_and_retry_after() {
     let (_, full) =
         reject_second_call(shop().bulkhead(BulkheadConfig::max_concurrent_calls(1))).await;
     assert_eq!(full.status(), StatusCode::SERVICE_UNAVAILABLE);
-    assert_eq!(retry_after_header(&full), Some("1"), "it knows no time");
+    assert_eq!(
+        retry_after_header(&full),
+        Some("1"),
+        "no delay from a bulkhead"
+    );
     let limit = RateLimiterConfig::per(1, Duration::from_millis(2_500)).burst(1);
     let (_, rate_limited) = reject_second_call(shop().rate_limit(limit)).await;
     assert_eq!(rate_limited.status(), StatusCode::TOO_MANY_REQUESTS);
@@ -157,7 +161,7 @@ async fn rejection_maps_to_status_and_retry_after() {
     assert_eq!(rejected.outcome(), Outcome::Unknown);
     assert_eq!(timed_out.status(), StatusCode::GATEWAY_TIMEOUT);
     assert_eq!(retry_after_header(&timed_out), None);
-    assert!(timed_out.body().is_empty(), "the outside is told no more");
+    assert!(timed_out.body().is_empty(), "the body must be empty");
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,4 +1,4 @@
-//! [`Attempt`]: what a call is told about each attempt, and [`MakeAttempt`], which makes one.
+//! [`Attempt`], the context of one attempt, and [`MakeAttempt`], the factory for attempts.
 
 use std::fmt;
 use std::future::Future;
@@ -8,8 +8,8 @@ use std::time::Duration;
 use super::error::CallError;
 use crate::deadline::Deadline;
 
-/// One attempt of a call, as [`CallBuilder::call_with`](super::CallBuilder::call_with) shows it to the closure
-/// that makes it.
+/// The context of one attempt, passed to the closure of
+/// [`CallBuilder::call_with`](super::CallBuilder::call_with).
 #[derive(Debug)]
 pub struct Attempt<'a, E> {
     number: u32,
@@ -17,55 +17,59 @@ pub struct Attempt<'a, E> {
 }
 
 impl<'a, E> Attempt<'a, E> {
-    /// How often the service will have been called with this attempt: 1 at the first.
+    /// Returns the attempt number, starting at 1. Attempts that a policy rejected are not counted.
     #[must_use]
     pub const fn number(&self) -> u32 {
         self.number
     }
 
-    /// Why the attempt before has no answer, or what kept it from being made: the error that the
-    /// caller would have got. `None` at the first attempt, and after an `Ok` that the classifier
-    /// took for a failure.
+    /// Returns the error of the previous attempt, or the rejection that prevented it from starting.
+    ///
+    /// Returns `None` for the first attempt, and after an `Ok` that was classified as a failure.
     #[must_use]
     pub const fn last_error(&self) -> Option<&'a CallError<E>> {
         self.last_error
     }
 
-    /// The time left for this attempt: until the first of the time-outs around it, or the
-    /// [deadline](crate::Deadline) of the task. `None` where there is neither.
+    /// Returns the time until the earliest enclosing timeout or the task's
+    /// [deadline](crate::Deadline), or `None` if there is neither.
     ///
-    /// It reads the clock.
+    /// Reads the clock.
     #[must_use]
     pub fn remaining(&self) -> Option<Duration> {
         Deadline::current().map(Deadline::remaining)
     }
 }
 
-/// Makes the attempts of a call.
+/// A factory for the attempts of one call.
 ///
-/// Any closure that makes a future of a `Result` is one. What it does runs under the time-outs of
-/// the attempt, as its [deadline](crate::Deadline).
+/// Implemented for every closure that returns a future of a `Result`. Both the closure and its
+/// future run with the enclosing timeouts as their [deadline](crate::Deadline).
 pub trait MakeAttempt<T, E> {
-    /// One attempt.
+    /// The future of one attempt.
     type Future: Future<Output = Result<T, E>>;
 
-    /// Makes an attempt. `number` counts from 1; `more` says whether the policies may have it
-    /// followed by another.
+    /// Creates the future of attempt `number`, starting at 1. `may_retry` returns whether a retry
+    /// or a hedged attempt may follow this one.
     fn make_attempt(&mut self, number: u32, may_retry: impl FnOnce() -> bool) -> Self::Future;
 
-    /// An attempt is over, done or stopped by a policy, and is about to be dropped: what it still
-    /// has can be taken back. Says whether it came as far as the service; one that did not
-    /// certainly had no effect.
+    /// Recovers unused resources, such as an unsent request, from an attempt that completed or was
+    /// canceled by a policy. Called just before the attempt is dropped.
+    ///
+    /// Returns whether the attempt reached the service. An attempt that did not is known to have
+    /// had no effect. Default: `true`.
     fn reclaim(&mut self, _attempt: Pin<&mut Self::Future>) -> bool {
         true
     }
 
-    /// Whether there is what another attempt needs; where there is not, none is made.
+    /// Returns whether this factory can create another attempt. If it cannot, the call is neither
+    /// retried nor hedged. Default: `true`.
     fn can_retry(&self) -> bool {
         true
     }
 
-    /// Takes what an attempt ended with that is tried again.
+    /// Receives the error of an attempt that will be retried. `error` is `None` if the attempt
+    /// returned an `Ok` that was classified as a failure.
     fn on_retry(&mut self, error: Option<CallError<E>>) {
         drop(error);
     }
@@ -84,7 +88,7 @@ where
     }
 }
 
-/// A closure that is told about each [`Attempt`].
+/// A [`MakeAttempt`] adapter for a closure that takes an [`Attempt`].
 pub struct WithAttempt<F, E> {
     make_attempt: F,
     last_error: Option<CallError<E>>,

@@ -1,4 +1,4 @@
-//! [`PipelineBuilder`]: which policies, from the outermost to the innermost.
+//! [`PipelineBuilder`]: lists the policies of a pipeline from outermost to innermost.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::retry::RetryConfig;
 use crate::shed::LoadShedderConfig;
 use crate::throttle::ThrottleConfig;
 
-/// A policy as it was asked for.
+/// The configuration of one policy.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum PolicySpec {
     Timeout(Duration),
@@ -37,7 +37,7 @@ pub(super) enum PolicySpec {
 }
 
 impl PolicySpec {
-    /// Whether it has its place inside of the time-out of an attempt.
+    /// Returns whether the policy may be placed inside the attempt timeout.
     pub(super) const fn is_innermost(&self) -> bool {
         match self {
             Self::Hedge(_) => true,
@@ -64,12 +64,12 @@ impl PolicySpec {
         }
     }
 
-    /// Whether it asks how long a call has waited on its way in.
+    /// Returns whether the policy needs to know how long a call waited in outer policies.
     pub(super) const fn needs_queue_delay(&self) -> bool {
         matches!(self, Self::LoadShed(LoadShedderConfig::QueueDelay(_)))
     }
 
-    /// Whether calls wait in it, the oldest first.
+    /// Returns whether the policy makes calls wait in FIFO order.
     pub(super) const fn has_fifo_queue(&self) -> bool {
         match self {
             Self::Bulkhead(bulkhead) => bulkhead.has_fifo_queue(),
@@ -78,7 +78,7 @@ impl PolicySpec {
         }
     }
 
-    /// Whether it makes sense by itself.
+    /// Validates this policy's configuration in isolation.
     fn validate(&self) -> Result<(), PipelineError> {
         match self {
             Self::Timeout(_) | Self::AttemptTimeout(_) => {}
@@ -97,9 +97,9 @@ impl PolicySpec {
     }
 }
 
-/// Collects policies, the outermost first; made by [`Pipeline::builder`].
+/// A builder that adds policies from outermost to innermost. Created by [`Pipeline::builder`].
 #[derive(Debug, Clone, PartialEq)]
-#[must_use = "a builder does nothing until `build`"]
+#[must_use = "a builder does nothing until `build` is called"]
 #[doc(alias = "ResiliencePipelineBuilder")]
 pub struct PipelineBuilder {
     name: Arc<str>,
@@ -108,10 +108,10 @@ pub struct PipelineBuilder {
     idempotency: Idempotency,
 }
 
-/// What a retry may repeat.
+/// The declared idempotency of a pipeline's calls, which determines what may be retried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Idempotency {
-    /// Nobody has said.
+    /// Neither `idempotent` nor `non_idempotent` was called.
     Unspecified,
     NonIdempotent,
     Idempotent,
@@ -127,115 +127,127 @@ impl PipelineBuilder {
         }
     }
 
-    /// Ends the whole call, with all its attempts and pauses, after this time: it is dropped, and
-    /// the caller is told [`RejectReason::Timeout`](super::RejectReason::Timeout).
+    /// Adds a timeout for the whole call, including all attempts and backoff delays. When it
+    /// expires, the running attempt is dropped and the call fails with
+    /// [`RejectReason::Timeout`](super::RejectReason::Timeout).
     #[doc(alias = "TimeLimiter")]
     #[doc(alias = "AddTimeout")]
     pub fn timeout(self, timeout: Duration) -> Self {
         self.with_policy(PolicySpec::Timeout(timeout))
     }
 
-    /// Ends one attempt after this time: it is dropped, and counts as a failure of unknown effect.
+    /// Adds a timeout for each attempt. When it expires, the attempt is dropped and counts as a
+    /// failure with an unknown outcome.
     pub fn attempt_timeout(self, timeout: Duration) -> Self {
         self.with_policy(PolicySpec::AttemptTimeout(timeout))
     }
 
-    /// Repeats what may be repeated; see [`retry`](crate::retry).
+    /// Adds a retry policy; see [`retry`](crate::retry).
     pub fn retry(self, config: RetryConfig) -> Self {
         self.with_policy(PolicySpec::Retry(config))
     }
 
-    /// Says that a call may have its effect twice without harm: it is repeated also where nobody
-    /// knows whether it had one, as after the time-out of an attempt.
+    /// Declares that calls are safe to execute more than once. They are then also retried when the
+    /// outcome is unknown, for example after an attempt timeout.
     pub fn idempotent(mut self) -> Self {
         self.idempotency = Idempotency::Idempotent;
         self
     }
 
-    /// Says that only what was certainly refused is to be repeated. It is so unless set; a pipeline
-    /// whose attempts can time out asks that somebody says one or the other.
+    /// Declares that calls are retried only if they were refused, and so are known to have had no
+    /// effect.
+    ///
+    /// This is the default. However, a pipeline that has a hedge, or both a retry and an attempt
+    /// timeout, must call either this method or [`idempotent`](Self::idempotent).
     pub fn non_idempotent(mut self) -> Self {
         self.idempotency = Idempotency::NonIdempotent;
         self
     }
 
-    /// Stops calling a service that fails; see [`breaker`](crate::breaker).
+    /// Adds a circuit breaker, which rejects calls while the service is failing; see
+    /// [`breaker`](crate::breaker).
     pub fn circuit_breaker(self, config: CircuitBreakerConfig) -> Self {
         self.with_policy(PolicySpec::Breaker(config))
     }
 
-    /// Lets so many calls through in a time; each costs one permit. See
+    /// Adds a rate limiter. Each call costs one permit by default; see
     /// [`rate_limit`](crate::rate_limit).
     pub fn rate_limit(self, config: RateLimiterConfig) -> Self {
         self.with_policy(PolicySpec::RateLimit(config))
     }
 
-    /// Limits how many calls run at once; see [`bulkhead`](crate::bulkhead).
+    /// Adds a bulkhead, which limits concurrent calls; see [`bulkhead`](crate::bulkhead).
     pub fn bulkhead(self, config: BulkheadConfig) -> Self {
         self.with_policy(PolicySpec::Bulkhead(config))
     }
 
-    /// Sheds calls, the least critical first, when there are more than can be served; see
+    /// Adds a load shedder, which rejects the least critical calls first under overload; see
     /// [`shed`](crate::shed).
     pub fn load_shed(self, config: LoadShedderConfig) -> Self {
         self.with_policy(PolicySpec::LoadShed(config))
     }
 
-    /// Does not make calls that the service would refuse anyhow; see
-    /// [`throttle`](crate::throttle).
+    /// Adds client-side adaptive throttling, which locally rejects calls that the service is likely
+    /// to refuse; see [`throttle`](crate::throttle).
     pub fn throttle(self, config: ThrottleConfig) -> Self {
         self.with_policy(PolicySpec::Throttle(config))
     }
 
-    /// Limits how many calls run at once, by how long they take; see
+    /// Adds a concurrency limit that adapts to the observed latency; see
     /// [`adaptive`](crate::adaptive).
     pub fn adaptive_concurrency(self, config: AdaptiveLimiterConfig) -> Self {
         self.with_policy(PolicySpec::Adaptive(config))
     }
 
-    /// Begins another attempt beside one that does not answer; see [`hedge`](crate::hedge). It is
-    /// the innermost policy: the others take all these attempts for one.
+    /// Adds hedging, which starts another attempt concurrently with a slow one; see
+    /// [`hedge`](crate::hedge).
+    ///
+    /// The hedge must be the innermost policy. The other policies see its attempts as a single
+    /// attempt.
     pub fn hedge(self, config: HedgeConfig) -> Self {
         self.with_policy(PolicySpec::Hedge(config))
     }
 
-    /// Makes calls fail, or be late, on purpose; see [`chaos`](crate::chaos). It is the innermost
-    /// policy but for a hedge.
+    /// Adds fault injection, which fails or delays calls on purpose; see [`chaos`](crate::chaos).
+    ///
+    /// Only a hedge may be added after it.
     #[cfg(feature = "chaos")]
     pub fn chaos(self, config: ChaosConfig) -> Self {
         self.with_policy(PolicySpec::Chaos(config))
     }
 
-    /// Sets the seed of all that is drawn at random: jitter, ramps, faults. The same seed draws the
-    /// same, for a test. Unless set, each pipeline draws its own, so that the callers of a service
-    /// that failed don't come back all at once.
+    /// Sets the RNG seed for jitter, half-open ramps and injected faults, to make tests
+    /// reproducible.
+    ///
+    /// Default: a random seed per pipeline, so that the clients of a failed service do not all
+    /// retry at the same time.
     pub fn seed(mut self, seed: u64) -> Self {
         self.seed = Some(seed);
         self
     }
 
-    /// The seed, or one that nobody has foreseen.
     pub(super) fn seed_or_random(&self) -> u64 {
         self.seed
             .unwrap_or_else(|| RandomState::new().hash_one(&self.name))
     }
 
-    /// The seed of another pipeline with the same settings.
+    /// Adds `offset` to the seed, if one is set, so that pipelines built from one builder differ.
     pub(super) fn with_seed_offset(mut self, offset: u64) -> Self {
         self.seed = self.seed.map(|seed| seed.wrapping_add(offset));
         self
     }
 
-    /// Makes the pipeline.
+    /// Builds the pipeline.
     ///
     /// # Errors
     ///
-    /// A [`PipelineError`] where the policies can't work together, or one can't alone.
+    /// Returns a [`PipelineError`] if a policy's configuration is invalid, or if the policies
+    /// cannot be combined in this order.
     pub fn build(self) -> Result<Pipeline, PipelineError> {
         self.build_with_event_bus(&Arc::new(EventBus::new(&self.name)))
     }
 
-    /// Makes the pipeline, which tells what it does there.
+    /// Builds a pipeline that emits its events on `event_bus`.
     pub(super) fn build_with_event_bus(
         &self,
         event_bus: &Arc<EventBus>,
@@ -245,7 +257,8 @@ impl PipelineBuilder {
         Ok(Pipeline::from(shared))
     }
 
-    /// The policies at work, each made by `policy`, which is asked for none unless all can work.
+    /// Validates the builder, then creates each policy with `make_policy`. If validation fails,
+    /// `make_policy` is never called.
     pub(super) fn build_shared(
         &self,
         event_bus: &Arc<EventBus>,
@@ -267,12 +280,11 @@ impl PipelineBuilder {
         })
     }
 
-    /// Says whether these policies can work, each alone and together: what [`build`](Self::build)
-    /// would say.
+    /// Runs the checks of [`build`](Self::build) without building the pipeline.
     ///
     /// # Errors
     ///
-    /// The first of all that [`problems`](Self::problems) finds.
+    /// Returns the first of the [`validation_errors`](Self::validation_errors).
     pub fn validate(&self) -> Result<(), PipelineError> {
         self.validation_errors()
             .into_iter()
@@ -280,8 +292,8 @@ impl PipelineBuilder {
             .map_or(Ok(()), Err)
     }
 
-    /// All that is wrong with these policies, where [`check`](Self::check) names the first. Empty
-    /// if they can work. Of each policy by itself the first that applies.
+    /// Returns all validation errors, or an empty list if the builder is valid. Only the first
+    /// error in each policy's own configuration is included.
     #[must_use]
     pub fn validation_errors(&self) -> Vec<PipelineError> {
         let mut errors = super::validate::validate_composition(&self.specs, self.idempotency);

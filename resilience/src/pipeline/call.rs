@@ -16,19 +16,18 @@ use super::options::CallOptions;
 use super::pipeline::Pipeline;
 use super::reloadable::PolicyGuard;
 
-/// A call on its way through a pipeline: made by [`Pipeline::call`].
+/// The future of a call through a pipeline. Created by [`Pipeline::call`].
 ///
-/// One future without allocation: the attempt and the permits are held inline. Only an attempt that
-/// a [hedge](crate::hedge) begins beside the first has a box. It borrows the pipeline, or has a
-/// clone of it.
+/// The attempt and the permits are stored inline, so the future does not allocate, except to box
+/// [hedged](crate::hedge) attempts after the first. `P` is a `Pipeline` or a reference to one.
 ///
 /// # Panics
 ///
-/// When the call, or the classifier, does, and when it is polled again after it was ready.
+/// Panics if the attempt or the classifier panics, or if the future is polled after completion.
 ///
 /// # Cancel safety
 ///
-/// Dropping it drops the attempt, gives every permit back and leaves nothing behind.
+/// Dropping the future cancels the running attempt and releases all permits.
 #[pin_project(PinnedDrop)]
 #[must_use = "futures do nothing unless polled"]
 pub struct Call<P: Borrow<Pipeline>, K, M, Fut> {
@@ -39,8 +38,8 @@ pub struct Call<P: Borrow<Pipeline>, K, M, Fut> {
 }
 
 impl<P: Borrow<Pipeline>, K, M, Fut> Call<P, K, M, Fut> {
-    /// A call whose attempts `make` makes, where there is more to say of them than a closure can;
-    /// see [`Pipeline::call`].
+    /// Creates a call whose attempts come from `attempt_factory`. Use this with a custom
+    /// [`MakeAttempt`] implementation, and [`Pipeline::call`] with a closure.
     #[inline]
     pub fn new(pipeline: P, options: CallOptions, classifier: K, attempt_factory: M) -> Self {
         Self {
@@ -54,15 +53,17 @@ impl<P: Borrow<Pipeline>, K, M, Fut> Call<P, K, M, Fut> {
         self.pipeline.borrow()
     }
 
-    /// What makes its attempts: with what they have left, once it has ended.
+    /// Returns the attempt factory, for example to recover an unsent request after the call has
+    /// completed.
     #[must_use]
     pub fn attempt_factory(self: Pin<&mut Self>) -> &mut M {
         self.project().execution.attempt_factory()
     }
 
-    /// Goes as far as it comes without a wait, for an attempt that is ready at once; `None` where
-    /// the attempt or a policy would have to wait. It needs no runtime and sets no timer.
-    #[must_use = "without a result the call has not been made"]
+    /// Runs the call without waiting. Returns `None` if a policy or the attempt would have to wait.
+    ///
+    /// Does not need a runtime and starts no timer.
+    #[must_use = "`None` means that the call has not completed"]
     pub fn try_now<T, E>(self: Pin<&mut Self>) -> Option<Result<T, CallError<E>>>
     where
         M: MakeAttempt<T, E, Future = Fut>,
@@ -73,7 +74,7 @@ impl<P: Borrow<Pipeline>, K, M, Fut> Call<P, K, M, Fut> {
         let shared = this.policy_guard.load((*this.pipeline).borrow());
         let cx = &mut Context::from_waker(Waker::noop());
         let mut execution = this.execution;
-        // Who does not wait takes nobody's place in a queue.
+        // Use the lowest priority, so that a call that will not wait cannot displace a queued one.
         let priority = execution.as_mut().replace_priority(0);
         let polled = execution.as_mut().poll(shared, cx, false);
         execution.replace_priority(priority);

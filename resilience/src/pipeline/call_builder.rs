@@ -1,4 +1,4 @@
-//! [`CallBuilder`]: a pipeline together with what depends on one call.
+//! [`CallBuilder`]: sets the options and the classifier of a single call.
 
 use std::future::Future;
 use std::time::Duration;
@@ -10,12 +10,13 @@ use super::options::CallOptions;
 use super::pipeline::Pipeline;
 use crate::shed::Criticality;
 
-/// A pipeline together with what depends on one call, or on its types; see [`Pipeline::with`].
+/// A builder for a single call with its own options or classifier. Created by
+/// [`Pipeline::call_builder`].
 ///
-/// It is said in any order, but for [`classify`](Self::classify), which comes before
+/// The methods can be called in any order, except that [`classify`](Self::classify) must precede
 /// [`retry_after`](Self::retry_after).
 #[derive(Debug, Clone, Copy)]
-#[must_use = "it does nothing until `call`"]
+#[must_use = "a call builder does nothing until `call` or `call_with` is called"]
 pub struct CallBuilder<'p, K> {
     pipeline: &'p Pipeline,
     options: CallOptions,
@@ -23,8 +24,8 @@ pub struct CallBuilder<'p, K> {
 }
 
 impl Pipeline {
-    /// What depends on one call: how its results are classified, whether it may be repeated, what
-    /// it costs.
+    /// Returns a builder for a call with its own settings, such as a classifier, idempotency or
+    /// cost.
     pub const fn call_builder(&self) -> CallBuilder<'_, Unclassified> {
         CallBuilder {
             pipeline: self,
@@ -35,60 +36,60 @@ impl Pipeline {
 }
 
 impl<'p> CallBuilder<'p, Unclassified> {
-    /// Sets what a result means to the policies.
+    /// Sets the classifier that decides which results the policies count as failures.
     pub fn classify<K>(self, classifier: K) -> CallBuilder<'p, K> {
         self.map_classifier(|_| classifier)
     }
 }
 
 impl<'p, K> CallBuilder<'p, K> {
-    /// Sets all options of the call, in place of those said before.
+    /// Sets all options of the call, replacing any that were set earlier.
     pub const fn options(mut self, options: CallOptions) -> Self {
         self.options = options;
         self
     }
 
-    /// Says that this call may have its effect twice without harm; see [`Options::idempotent`].
+    /// Marks this call as safe to execute more than once; see [`CallOptions::idempotent`].
     pub const fn idempotent(mut self) -> Self {
         self.options = self.options.idempotent();
         self
     }
 
-    /// Says that this call must not have its effect twice; see [`Options::non_idempotent`].
+    /// Marks this call as unsafe to execute more than once; see [`CallOptions::non_idempotent`].
     pub const fn non_idempotent(mut self) -> Self {
         self.options = self.options.non_idempotent();
         self
     }
 
-    /// Sets the time-out of the whole call, in place of the pipeline's; see [`Options::timeout`].
+    /// Overrides the pipeline's timeout for this call; see [`CallOptions::timeout`].
     pub const fn timeout(mut self, timeout: Duration) -> Self {
         self.options = self.options.timeout(timeout);
         self
     }
 
-    /// Sets how many permits of the rate limit each attempt costs; see [`Options::cost`].
+    /// Sets the number of rate limit permits that each attempt costs; see [`CallOptions::cost`].
     pub const fn cost(mut self, permits: u32) -> Self {
         self.options = self.options.cost(permits);
         self
     }
 
-    /// Sets the priority in the queue of the bulkhead; see [`Options::priority`].
+    /// Sets the call's priority in the bulkhead queue; see [`CallOptions::priority`].
     pub const fn priority(mut self, priority: u8) -> Self {
         self.options = self.options.priority(priority);
         self
     }
 
-    /// Sets how much it matters that this call is served; see [`Options::criticality`].
+    /// Sets the criticality for load shedding and throttling; see [`CallOptions::criticality`].
     pub const fn criticality(mut self, criticality: Criticality) -> Self {
         self.options = self.options.criticality(criticality);
         self
     }
 
-    /// Finds in a result when the service asks to be called again: the `Retry-After` of HTTP. The
-    /// verdicts stay as they are.
+    /// Sets a closure that extracts the retry delay requested by the service from a result, like
+    /// HTTP's `Retry-After`. The classification of results is unchanged.
     ///
-    /// A retry comes no earlier, and a circuit breaker that opens stays open so long, each up to
-    /// its own bound.
+    /// A retry waits at least this long, and a circuit breaker that opens stays open at least this
+    /// long. Each policy caps the delay at its own `max_retry_after`.
     ///
     /// # Examples
     ///
@@ -99,27 +100,27 @@ impl<'p, K> CallBuilder<'p, K> {
     /// use tokio::time::Instant;
     ///
     /// #[derive(Debug, PartialEq)]
-    /// struct Busy { until: Duration }
+    /// struct Busy { retry_after: Duration }
     ///
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// let pause = Duration::from_millis(10);
+    /// let backoff = Duration::from_millis(10);
     /// let shop = Pipeline::builder("shop")
-    ///     .retry(RetryConfig::constant(pause).jitter(Jitter::None))
+    ///     .retry(RetryConfig::constant(backoff).jitter(Jitter::None))
     ///     .build()?;
-    /// let mut answers = [Err(Busy { until: Duration::from_secs(2) }), Ok(7)].into_iter();
-    /// let began = Instant::now();
-    /// let answer = shop
+    /// let mut responses = [Err(Busy { retry_after: Duration::from_secs(2) }), Ok(7)].into_iter();
+    /// let start = Instant::now();
+    /// let result = shop
     ///     .call_builder()
-    ///     .classify(|answer: &Result<u32, Busy>| match answer {
+    ///     .classify(|result: &Result<u32, Busy>| match result {
     ///         Ok(_) => Classification::Success,
     ///         Err(_) => Classification::Refused,
     ///     })
-    ///     .retry_after(|answer: &Result<u32, Busy>| Some(answer.as_ref().err()?.until))
-    ///     .call(|| std::future::ready(answers.next().expect("there are two")))
+    ///     .retry_after(|result: &Result<u32, Busy>| Some(result.as_ref().err()?.retry_after))
+    ///     .call(|| std::future::ready(responses.next().expect("at most two attempts are made")))
     ///     .await;
-    /// assert_eq!(answer, Ok(7));
-    /// assert_eq!(began.elapsed(), Duration::from_secs(2) + pause);
+    /// assert_eq!(result, Ok(7));
+    /// assert_eq!(start.elapsed(), Duration::from_secs(2) + backoff);
     /// # Ok(())
     /// # }
     /// ```
@@ -130,15 +131,16 @@ impl<'p, K> CallBuilder<'p, K> {
         })
     }
 
-    /// Makes a call, as [`Pipeline::call`] does.
+    /// Executes the call with these settings; see [`Pipeline::call`].
     ///
     /// # Errors
     ///
-    /// [`CallError`](super::CallError): the call's own error, or the rejection of a policy.
+    /// Returns a [`CallError`](super::CallError) with the last attempt's error or a policy's
+    /// rejection.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future drops the attempt, gives every permit back and leaves nothing behind.
+    /// Dropping the future cancels the running attempt and releases all permits.
     pub fn call<F, Fut, T, E>(self, make_attempt: F) -> Call<&'p Pipeline, K, F, Fut>
     where
         F: FnMut() -> Fut,
@@ -148,16 +150,17 @@ impl<'p, K> CallBuilder<'p, K> {
         Call::new(self.pipeline, self.options, self.classifier, make_attempt)
     }
 
-    /// Makes a call with a closure that is told about each [`Attempt`]: its number, the time left
-    /// for it, and why the one before failed.
+    /// Executes the call with a closure that receives an [`Attempt`], which provides the attempt
+    /// number, the remaining time and the previous error.
     ///
     /// # Errors
     ///
-    /// [`CallError`](super::CallError): the call's own error, or the rejection of a policy.
+    /// Returns a [`CallError`](super::CallError) with the last attempt's error or a policy's
+    /// rejection.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future drops the attempt, gives every permit back and leaves nothing behind.
+    /// Dropping the future cancels the running attempt and releases all permits.
     ///
     /// # Examples
     ///
@@ -173,14 +176,14 @@ impl<'p, K> CallBuilder<'p, K> {
     ///     .retry(RetryConfig::constant(Duration::from_millis(10)))
     ///     .idempotent()
     ///     .build()?;
-    /// let answer = read
+    /// let result = read
     ///     .call_builder()
     ///     .call_with(|attempt| {
     ///         let replica = replicas[attempt.number() as usize % replicas.len()];
     ///         async move { if replica == "b" { Err("down") } else { Ok(replica) } }
     ///     })
     ///     .await;
-    /// assert_eq!(answer, Ok("c"));
+    /// assert_eq!(result, Ok("c"));
     /// # Ok(())
     /// # }
     /// ```

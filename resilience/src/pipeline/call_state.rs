@@ -1,4 +1,4 @@
-//! [`CallState`]: how far a call has come through the policies.
+//! [`CallState`]: tracks the progress of one call through the policies.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -19,58 +19,58 @@ use crate::deadline::{Deadline, ScopeGuard};
 use crate::outcome::Outcome;
 use crate::retry::{Decision, FailedAttempt, Retrier};
 
-/// What a call keeps on its way.
+/// The part of a call's state that does not depend on its generic types.
 #[derive(Debug)]
 pub(super) struct CallState {
     permits: Permits,
-    /// How many policies it is inside of.
+    /// The number of policies that the call has entered, counted from the outermost.
     depth: usize,
     options: CallOptions,
-    /// How often the service was called.
+    /// The number of attempts started so far.
     pub(super) attempts: u32,
-    /// Whether an attempt ended without anybody knowing its effect.
+    /// Whether any attempt finished with an unknown outcome.
     any_outcome_unknown: bool,
     pub(super) stage: Stage,
 }
 
-/// What a call does.
+/// The current stage of a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// It is on its way in.
+    /// The call is acquiring permits from the policies.
     Admitting,
-    /// It waits on its way in, so long: for its turn, or until it is tried again.
+    /// The call is waiting, until the given instant at the latest, for a permit or a retry.
     Waiting(Instant),
-    /// The attempt runs.
+    /// An attempt is in flight.
     Running,
     Finished,
 }
 
-/// What is left of an attempt that has ended.
+/// The facts about a finished attempt that the attempt factory reports.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct AttemptSummary {
-    /// Whether it came as far as the service; otherwise it had no effect.
+    /// Whether the attempt reached the service. If not, it had no effect.
     pub(super) reached_service: bool,
-    /// Whether there is what another one needs.
+    /// Whether the attempt factory can create another attempt.
     pub(super) can_retry: bool,
 }
 
-/// What is to be done when an attempt has ended.
+/// The action to take after an attempt finishes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum NextStep {
-    /// To try again, after a pause.
+    /// Retry after a backoff delay.
     Retry,
-    /// To tell the caller.
+    /// Return the result to the caller.
     Finish,
 }
 
-/// What is to be done with attempts that run.
+/// The action to take when the timer fires while attempts are in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TimerAction {
-    /// To stop them.
+    /// Cancel the attempts, because a timeout expired.
     TimeOut,
-    /// To begin another.
+    /// Start a hedged attempt.
     StartHedge,
-    /// To wait on.
+    /// Keep polling the attempts in flight.
     KeepWaiting,
 }
 
@@ -91,20 +91,21 @@ impl CallState {
         std::mem::replace(&mut self.options.priority, priority)
     }
 
-    /// Goes in, policy by policy, as far as the attempt or to where it has to wait.
+    /// Acquires permits from the outermost policy inward, until the attempt can start or a policy
+    /// makes the call wait.
     #[inline(always)]
     pub(super) fn admit(&mut self, shared: &Shared) -> Result<(), PolicyRejection> {
         self.admit_from(shared, 0)
     }
 
-    /// As [`enter`](Self::enter), for a call that has waited.
+    /// Continues [`admit`](Self::admit) from the current depth after a wait.
     #[inline(never)]
     pub(super) fn resume_admission(&mut self, shared: &Shared) -> Result<(), PolicyRejection> {
         self.admit_from(shared, self.depth)
     }
 
-    // A part of each call, with `succeeded`: to save the registers and to restore them takes twice
-    // as long as what a policy does.
+    // Inlined into every call, like `on_success`: saving and restoring registers would take twice
+    // as long as the work of a policy.
     #[inline(always)]
     fn admit_from(&mut self, shared: &Shared, depth: usize) -> Result<(), PolicyRejection> {
         let mut now = CachedNow::default();
@@ -113,7 +114,7 @@ impl CallState {
         {
             return Err(RejectReason::DeadlineExceeded.into());
         }
-        // Also where the pipeline has a time-out, in place of which it comes.
+        // The per-call timeout overrides the pipeline's timeout, if there is one.
         if let Some(timeout) = self.options.timeout
             && depth == 0
         {
@@ -133,7 +134,7 @@ impl CallState {
         }
         if let Some(retry_state) = &mut self.permits.retry {
             if let (0, Some(retrier)) = (self.attempts, &shared.retrier) {
-                // The first attempt is no repeat, also after a policy refused to let it in.
+                // The first attempt is not a retry, even if a policy rejected it earlier.
                 retry_state.refund(retrier);
                 retrier.record_call(&mut now);
             }
@@ -145,20 +146,20 @@ impl CallState {
         Ok(())
     }
 
-    /// Whether a policy that it is inside of may try it again, should it fail.
+    /// Returns whether a policy that the call has entered may start another attempt.
     pub(super) fn may_retry(&self, shared: &Shared) -> bool {
         let mut entered = shared.policies[..self.depth].iter();
         entered.any(|policy| policy.may_retry(&self.permits))
     }
 
-    /// When something happens to an attempt that runs: the first time-out, or another attempt that
-    /// is begun beside it.
+    /// Returns the instant of the earliest timeout or the next hedged attempt, whichever is first.
     pub(super) fn next_timer(&self) -> Option<Instant> {
         let next_hedge = self.permits.next_hedge();
         self.permits.deadline().into_iter().chain(next_hedge).min()
     }
 
-    /// The time of the alarm has come; `more` says whether another attempt can be made.
+    /// Handles the timer that was set for `fired_at`. `can_retry` is whether the attempt factory
+    /// can create another attempt.
     pub(super) fn on_timer(
         &mut self,
         shared: &Shared,
@@ -192,7 +193,7 @@ impl CallState {
         TimerAction::StartHedge
     }
 
-    /// One of several attempts has failed; the others go on.
+    /// Records the failure of one hedged attempt while others are still in flight.
     pub(super) fn on_hedged_attempt_failed(
         &mut self,
         classification: Classification,
@@ -205,8 +206,8 @@ impl CallState {
         }
     }
 
-    /// Makes the time-outs around the attempt the deadline of what it calls, for as long as this is
-    /// held.
+    /// Makes the earliest timeout the current deadline until the returned guard is dropped, so that
+    /// nested calls inherit it.
     #[inline]
     pub(super) fn enter_deadline(&self) -> Option<ScopeGuard> {
         self.permits
@@ -214,8 +215,7 @@ impl CallState {
             .map(|deadline| Deadline::at(deadline).enter_enforced())
     }
 
-    /// The attempt was a success: goes out through all policies, and tells each. Nothing tries it
-    /// again.
+    /// Reports a successful attempt to every policy, innermost first, and finishes the call.
     #[inline(always)]
     pub(super) fn on_success(&mut self, shared: &Shared, retry_after: Option<Duration>) {
         let completion = Completion {
@@ -232,7 +232,7 @@ impl CallState {
         shared.event_bus.record_call(&completion, self.attempts);
     }
 
-    /// The attempt has ended by itself: goes out again, and tells each policy how.
+    /// Reports the result of a completed attempt to the policies, and decides whether to retry.
     #[inline]
     pub(super) fn on_attempt_result(
         &mut self,
@@ -251,7 +251,7 @@ impl CallState {
         self.finish_attempt(shared, &completion, summary.can_retry)
     }
 
-    /// A policy has stopped it: goes out again, and tells the others.
+    /// Reports a rejection or timeout to the entered policies, and decides whether to retry.
     pub(super) fn on_rejection(
         &mut self,
         shared: &Shared,
@@ -269,7 +269,7 @@ impl CallState {
         shared.event_bus.emit(reason.policy(), event);
         let classification = match attempted {
             true => rejection.classification(),
-            // What a pipeline ends by itself says nothing about the service.
+            // A local rejection carries no information about the health of the service.
             false => Classification::Ignored,
         };
         let reached_service = attempted && (summary.reached_service || is_injected_fault);
@@ -284,7 +284,7 @@ impl CallState {
         self.finish_attempt(shared, &completion, summary.can_retry)
     }
 
-    /// Goes out with what the caller is told, unless it is tried again.
+    /// Releases permits or schedules a retry, and records the call in the metrics if it finished.
     #[inline]
     fn finish_attempt(
         &mut self,
@@ -300,7 +300,8 @@ impl CallState {
         next
     }
 
-    /// Tells each policy, up to one that tries again.
+    /// Releases policies from the innermost outward, stopping at the retry policy if it schedules a
+    /// retry.
     fn release_or_retry(
         &mut self,
         shared: &Shared,
@@ -327,7 +328,7 @@ impl CallState {
         NextStep::Finish
     }
 
-    /// After which time it is tried again, if it is.
+    /// Returns the backoff delay before the next attempt, or `None` if the retry policy gives up.
     #[inline(never)]
     fn retry_delay(
         &mut self,
@@ -363,11 +364,11 @@ impl CallState {
         }
     }
 
-    /// Gives back everything that a dropped call still has.
+    /// Releases all permits that a dropped call still holds.
     pub(super) fn cancel(&mut self, shared: &Shared) {
         let attempted = self.was_attempted();
         let completion = Completion {
-            // A call that never began says nothing about the service.
+            // A call that never started carries no information about the health of the service.
             classification: (!attempted).then_some(Classification::Ignored),
             retry_after: None,
             attempted,
@@ -376,13 +377,13 @@ impl CallState {
         self.release_or_retry(shared, &completion, false);
     }
 
-    /// Whether the service was called, or what stands for it.
+    /// Returns whether an attempt is running, or an injected fault is simulating one.
     fn was_attempted(&self) -> bool {
         self.stage == Stage::Running || self.permits.has_injected_fault()
     }
 
-    /// What the caller is told when it is stopped. A part of who asks: it is written where the
-    /// caller's error is.
+    /// Builds the error for the caller. Inlined so that it is constructed in place in the caller's
+    /// result.
     #[inline(always)]
     pub(super) fn build_rejected(&self, shared: &Shared, rejection: &PolicyRejection) -> Rejected {
         Rejected {
@@ -395,7 +396,7 @@ impl CallState {
         }
     }
 
-    /// What is known of all attempts together.
+    /// Returns the outcome of the whole call, given the outcome of its `last` attempt.
     pub(super) fn combined_outcome(&self, last: Outcome) -> Outcome {
         match last {
             Outcome::Refused if self.any_outcome_unknown => Outcome::Unknown,
@@ -405,22 +406,22 @@ impl CallState {
 }
 
 impl CallState {
-    /// Asks whether it is its turn before its wait is over.
+    /// Polls the bulkhead queue, which may grant a permit before the wait expires.
     pub(super) fn poll_queue(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), PolicyRejection>> {
         let acquired = ready!(self.permits.poll_queue(cx));
         self.stage = Stage::Admitting;
         Poll::Ready(acquired)
     }
 
-    /// When a wait ends that would last so long: then, or with a time-out, or with the deadline of
-    /// the task.
+    /// Returns the earliest of `wake_at`, the call's timeouts and the task's deadline.
     pub(super) fn wait_deadline(&self, wake_at: Instant) -> Instant {
         let deadline = Deadline::current_unenforced().map(Deadline::instant);
         let deadlines = self.permits.deadline().into_iter().chain(deadline);
         deadlines.fold(wake_at, Instant::min)
     }
 
-    /// Goes on after a wait, unless a time-out or the deadline was first.
+    /// Resumes admission after a wait, or rejects the call if a timeout or the task's deadline
+    /// expired before `wake_at`.
     pub(super) fn finish_wait(
         &mut self,
         shared: &Shared,
@@ -442,7 +443,7 @@ impl CallState {
         }
     }
 
-    /// What to say for the time-out whose time was up first; of two, for the outer one.
+    /// Returns the rejection for the timeout that expires first. On a tie, the call timeout wins.
     pub(super) fn timeout_rejection(&self, shared: &Shared) -> PolicyRejection {
         let Deadlines { call, attempt } = self.permits.deadlines.unwrap_or_default();
         let is_attempt_timeout =
@@ -458,7 +459,7 @@ impl CallState {
         });
         let reason = match self.options.timeout {
             Some(timeout) if !is_attempt_timeout => RejectReason::Timeout(timeout),
-            _ => configured.expect("without a time-out nothing times out"),
+            _ => configured.expect("a call can time out only if a timeout is configured"),
         };
         reason.into()
     }

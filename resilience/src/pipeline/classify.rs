@@ -1,27 +1,29 @@
-//! [`Classify`]: what an answer means to the policies around the call.
+//! [`Classify`]: decides which results the policies count as failures.
 
 use std::time::Duration;
 
 use crate::classification::Classification;
 
-/// Says what came of a call.
+/// A classifier that maps the result of an attempt to a [`Classification`].
 ///
-/// Any closure from a result to a [`Verdict`] is one.
+/// Implemented for every closure of type `Fn(&Result<T, E>) -> Classification`.
 ///
-/// A panic in it goes through to the caller of the pipeline; the permits of the call are given back
-/// as those of a dropped call.
+/// A panic in a classifier propagates to the caller of the pipeline. The call's permits are
+/// released as if the call had been dropped.
 pub trait Classify<T, E> {
-    /// The verdict on a result.
+    /// Returns the classification of `result`.
     fn classify(&self, result: &Result<T, E>) -> Classification;
 
-    /// When the service asked to be called again: the `Retry-After` of HTTP.
+    /// Returns the retry delay that the service requested in `result`, like HTTP's `Retry-After`.
+    /// Default: `None`.
     fn retry_after(&self, result: &Result<T, E>) -> Option<Duration> {
         let _ = result;
         None
     }
 }
 
-/// As [`Verdict::of`] has it: an `Ok` is a success, an `Err` a failure of unknown effect.
+/// The default classifier: `Ok` is a success and `Err` is a failure with an unknown outcome. See
+/// [`Classification::from_result`].
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Unclassified;
 
@@ -38,8 +40,8 @@ impl<T, E, F: Fn(&Result<T, E>) -> Classification> Classify<T, E> for F {
     }
 }
 
-/// A classifier, and a closure that finds when the service asked to be called again; made by
-/// [`CallBuilder::retry_after`](super::CallBuilder::retry_after).
+/// A classifier combined with a closure that extracts the retry delay requested by the service.
+/// Created by [`CallBuilder::retry_after`](super::CallBuilder::retry_after).
 #[derive(Debug, Clone, Copy)]
 pub struct RetryAfter<K, H> {
     pub(crate) classifier: K,

@@ -1,4 +1,4 @@
-//! [`Rejected`] and [`CallError`]: what a call through a pipeline can end with, besides its answer.
+//! [`Rejected`] and [`CallError`]: the errors of a call through a pipeline.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,62 +13,63 @@ use crate::outcome::Outcome;
 use crate::shed::ShedReason;
 use crate::throttle::Throttled;
 
-/// A call that a policy of the pipeline ended, and not the service.
+/// The error for a call that a policy rejected or timed out, as opposed to an error from the
+/// service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Rejected {
     /// The name of the pipeline.
     pub pipeline: Arc<str>,
-    /// Which policy ended it, and why.
+    /// The policy that rejected the call, and the cause.
     pub reason: RejectReason,
-    /// When the policy will look at calls differently, where it knows.
+    /// The delay after which the policy may admit the call, if known.
     pub retry_after: Option<Duration>,
-    /// How often the service was called; one whose request could not be sent counts too.
+    /// The number of attempts started, including any whose request could not be sent.
     pub attempts: u32,
-    /// What was left of the caller's [deadline](crate::Deadline), where there is one.
+    /// The time remaining until the caller's [deadline](crate::Deadline), if there is one.
     pub remaining: Option<Duration>,
     pub(super) outcome: Outcome,
 }
 
-/// Why a policy ended a call.
+/// The reason that a policy rejected a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-// A tag as wide as the rest: beside one of a byte all that follows is copied from odd addresses,
-// for which a rejection took a fourth longer.
+// With a one-byte tag the payload is copied from unaligned addresses, which made rejections 25%
+// slower.
 #[repr(u64)]
 pub enum RejectReason {
-    /// The circuit breaker was open, or tried with other calls.
+    /// The circuit breaker was open, or half-open with no trial permit available.
     Breaker(BreakerState),
-    /// The bulkhead had no place for it.
+    /// The bulkhead did not grant a permit.
     Bulkhead(bulkhead::AcquireError),
-    /// The rate limit was used up, and its turn would have come too late.
+    /// The rate limit was exceeded, and no permit would have become available in time.
     RateLimit,
-    /// It costs more permits than the rate limit ever admits at once: to come again is in vain.
+    /// The call's cost exceeds the capacity of the rate limit, so a retry cannot succeed.
     InsufficientCapacity {
-        /// What it costs.
+        /// The cost of the call, in permits.
         cost: u32,
-        /// The burst of a token bucket, the permits of a sliding window.
+        /// The capacity: `burst` for a token bucket, `permits` for a sliding window.
         limit: u32,
     },
-    /// There were more calls than can be served, and others mattered more.
+    /// The load shedder rejected the call because of overload.
     LoadShed(ShedReason),
-    /// The service refuses too many of its kind.
+    /// The throttle rejected the call because the service has recently refused too many calls.
     Throttle(Throttled),
-    /// As many ran as the adaptive limit allows.
+    /// The adaptive concurrency limit was reached.
     Adaptive(LimitExceeded),
-    /// It took longer than the time-out of the whole call.
+    /// The timeout of the whole call expired.
     Timeout(Duration),
-    /// The attempt took longer than its time-out.
+    /// The attempt timeout expired.
     AttemptTimeout(Duration),
-    /// It was made to fail on purpose, with this outcome.
+    /// Fault injection failed the attempt with the given outcome.
     #[cfg(feature = "chaos")]
     Chaos(Outcome),
-    /// The caller's deadline had passed before the call began.
+    /// The caller's deadline expired before the attempt could start.
     DeadlineExceeded,
 }
 
 impl RejectReason {
-    /// The policy that ended the call, by name.
+    /// Returns the name of the policy that rejected the call, such as `"circuit_breaker"`.
     #[must_use]
     pub const fn policy(self) -> &'static str {
         match self {
@@ -90,32 +91,32 @@ impl RejectReason {
 impl fmt::Display for RejectReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Breaker(state) => write!(f, "its circuit breaker is {state}"),
+            Self::Breaker(state) => write!(f, "circuit breaker is {state}"),
             Self::Bulkhead(rejected) => write!(f, "{rejected}"),
-            Self::RateLimit => f.write_str("its rate limit is used up"),
-            Self::InsufficientCapacity { cost, limit: most } => {
+            Self::RateLimit => f.write_str("rate limit exceeded"),
+            Self::InsufficientCapacity { cost, limit } => {
                 write!(
                     f,
-                    "it costs {cost}, and its rate limit admits {most} at once at most"
+                    "call costs {cost} permits, but the rate limit capacity is {limit}"
                 )
             }
             Self::LoadShed(reason) => write!(f, "{reason}"),
             Self::Throttle(throttled) => write!(f, "{throttled}"),
             Self::Adaptive(exceeded) => write!(f, "{exceeded}"),
-            Self::Timeout(timeout) => write!(f, "the call took longer than {timeout:?}"),
-            Self::AttemptTimeout(timeout) => write!(f, "an attempt took longer than {timeout:?}"),
+            Self::Timeout(timeout) => write!(f, "call timed out after {timeout:?}"),
+            Self::AttemptTimeout(timeout) => write!(f, "attempt timed out after {timeout:?}"),
             #[cfg(feature = "chaos")]
-            Self::Chaos(outcome) => write!(f, "chaos made it fail, {outcome}"),
+            Self::Chaos(outcome) => write!(f, "injected fault with outcome {outcome}"),
             Self::DeadlineExceeded => {
-                f.write_str("the deadline of its caller had passed before it began")
+                f.write_str("caller's deadline expired before the attempt started")
             }
         }
     }
 }
 
 impl Rejected {
-    /// Whether the service may have done its work all the same: *unknown* where an attempt timed
-    /// out or an earlier one ended unknown, *refused* otherwise.
+    /// Returns whether the service may have executed the call: [`Outcome::Unknown`] if an attempt
+    /// timed out or an earlier attempt had an unknown outcome, and [`Outcome::Refused`] otherwise.
     #[must_use]
     pub const fn outcome(&self) -> Outcome {
         self.outcome
@@ -127,12 +128,12 @@ impl fmt::Display for Rejected {
         let Self {
             pipeline, reason, ..
         } = self;
-        write!(f, "pipeline {pipeline:?} ended the call: {reason}")?;
+        write!(f, "call through pipeline {pipeline:?} failed: {reason}")?;
         if self.attempts > 0 {
             write!(f, " (attempts: {})", self.attempts)?;
         }
         match self.retry_after {
-            Some(delay) => write!(f, "; try again in {delay:?}"),
+            Some(delay) => write!(f, "; retry after {delay:?}"),
             None => Ok(()),
         }
     }
@@ -140,19 +141,19 @@ impl fmt::Display for Rejected {
 
 impl std::error::Error for Rejected {}
 
-/// Why a call through a pipeline has no answer.
+/// The error of a call through a pipeline.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum CallError<E> {
-    /// The call itself failed; this is its own error, and what is known about its effect.
+    /// The last attempt failed. Holds that attempt's error and the outcome of the call.
     #[error("{0}")]
     Inner(E, Outcome),
-    /// A policy ended it.
+    /// A policy rejected the call, or a timeout expired.
     #[error(transparent)]
     Rejected(#[from] Rejected),
 }
 
 impl<E> CallError<E> {
-    /// Whether the call may have had its effect.
+    /// Returns whether the service executed the call, refused it, or may have executed it.
     #[must_use]
     pub const fn outcome(&self) -> Outcome {
         match self {
@@ -161,7 +162,7 @@ impl<E> CallError<E> {
         }
     }
 
-    /// The caller's own error, where that knows what a rejection is.
+    /// Converts this error to the inner error type, using `From<Rejected>` for a rejection.
     pub fn flatten(self) -> E
     where
         E: From<Rejected>,

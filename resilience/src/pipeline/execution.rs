@@ -1,4 +1,16 @@
-//! [`Execution`]: a call on its way in through the policies, and out again.
+//! [`Execution`]: drives a call through admission, its attempts and the release of its permits.
+//!
+//! # Design
+//!
+//! A call that is ready immediately is admitted, polled and released in a single `Execution::poll`,
+//! without a timer. Calls that wait, fail or are retried take a slow path in separate functions.
+//! Policy steps longer than a few instructions are not inlined either, because they would use up
+//! the fast path's registers. The rest of the fast path is inlined into each call site. That costs
+//! about 2 KB of code, but saving and restoring registers for intermediate calls took a fifth of
+//! its time.
+//!
+//! Permits are written to fixed fields and never moved, because writing a few bytes and reading
+//! them back as a wider value stalls the processor for about a dozen cycles.
 
 use std::fmt;
 use std::future::Future;
@@ -19,7 +31,7 @@ use super::pipeline::Shared;
 use super::rejection::PolicyRejection;
 use crate::classification::Classification;
 
-/// A call on its way; told at each step through which policies.
+/// The state machine of one call. The policies are not stored here, but passed to each method.
 #[pin_project(project = ExecutionProjection)]
 pub(super) struct Execution<K, M, Fut> {
     classifier: K,
@@ -31,22 +43,22 @@ pub(super) struct Execution<K, M, Fut> {
     timer: Option<Sleep>,
 }
 
-/// What an attempt has ended with.
+/// The classified result of an attempt.
 struct AttemptResult<T, E> {
     result: Result<T, E>,
     classification: Classification,
-    /// When the service asked to be called again.
+    /// The retry delay that the service requested.
     retry_after: Option<Duration>,
-    /// Whether it came as far as the service; otherwise it had no effect.
+    /// Whether the attempt reached the service. If not, it had no effect.
     reached_service: bool,
 }
 
-/// What a call has ended with that took the long way.
+/// The result of a call that took the slow path.
 struct SlowPathResult<T, E> {
     result: Result<T, CallError<E>>,
-    /// Makes this larger than the result, so that no compiler has it written where the caller wants
-    /// that. What succeeds at once would be written there too, and read again at a high price: a
-    /// fifth of the call.
+    /// Makes this struct larger than `result`, so that the compiler cannot use the caller's return
+    /// slot for it. Otherwise the fast path would also write its result to that memory and reload
+    /// it, which costs a fifth of the call's time.
     _padding: u64,
 }
 
@@ -79,16 +91,16 @@ impl<K, M, Fut> Execution<K, M, Fut> {
         self.project().state.replace_priority(priority)
     }
 
-    /// Whether it has nothing to give back.
+    /// Returns whether the call has finished and released all its permits.
     #[inline]
     pub(super) fn is_finished(&self) -> bool {
         self.state.stage == Stage::Finished
     }
 
-    /// Gives back everything that a dropped call still has.
+    /// Drops the attempts of a canceled call and releases its permits.
     #[cold]
     pub(super) fn cancel(self: Pin<&mut Self>, shared: &Shared) {
-        /// Also when the drop of the work panics.
+        /// A guard that releases the permits even if dropping an attempt panics.
         struct ReleaseOnDrop<'a>(&'a mut CallState, &'a Shared);
 
         impl Drop for ReleaseOnDrop<'_> {
@@ -98,12 +110,12 @@ impl<K, M, Fut> Execution<K, M, Fut> {
         }
 
         let this = self.project();
-        // The work ends before its places are free.
+        // The attempts must be dropped before their permits are released.
         let _release = ReleaseOnDrop(this.state, shared);
         this.attempts.cancel_all(|_| true);
     }
 
-    /// Goes as far as it comes; as far as it comes without a wait, unless it `may_wait`.
+    /// Drives the call. If `may_wait` is `false`, returns `Pending` instead of starting a timer.
     #[inline]
     pub(super) fn poll<T, E>(
         mut self: Pin<&mut Self>,
@@ -118,10 +130,10 @@ impl<K, M, Fut> Execution<K, M, Fut> {
     {
         let mut polled = None;
         if self.state.stage == Stage::Admitting {
-            // Projected anew wherever a function of its own needs it, so that it is written to
-            // memory only there.
+            // Project again at each use, so that the projection is spilled to memory only where a
+            // non-inlined function needs it.
             let admitted = self.as_mut().project().state.admit(shared);
-            // By reference: a rejection is not moved on its way.
+            // Borrow the rejection to avoid moving it.
             if let Err(rejection) = &admitted {
                 if let Some(error) = self.as_mut().project().handle_rejection(shared, rejection) {
                     return Poll::Ready(Err(error));
@@ -153,7 +165,8 @@ where
     Fut: Future<Output = Result<T, E>>,
     K: Classify<T, E>,
 {
-    /// Goes on from wherever it is; `polled` is what the attempt has just said.
+    /// Continues the call from its current stage. `polled` is the result of polling the attempt, if
+    /// the fast path has just done so.
     #[inline(never)]
     fn poll_slow(
         &mut self,
@@ -183,7 +196,7 @@ where
         }
     }
 
-    /// Goes in as far as to where the attempt begins.
+    /// Drives admission, including any waits, until the attempt can start.
     fn poll_admission(
         &mut self,
         shared: &Shared,
@@ -196,12 +209,12 @@ where
                 Stage::Waiting(_) if !may_wait => return Poll::Pending,
                 Stage::Waiting(wake_at) => ready!(self.poll_wait(shared, wake_at, cx))?,
                 Stage::Running => return Poll::Ready(Ok(())),
-                Stage::Finished => panic!("polled again after it was ready"),
+                Stage::Finished => panic!("`Call` polled after completion"),
             }
         }
     }
 
-    /// Makes the attempt, and polls it.
+    /// Creates the next attempt and polls it once.
     #[inline]
     fn start_attempt(
         &mut self,
@@ -223,7 +236,8 @@ where
         self.attempt_factory.make_attempt(state.attempts, may_retry)
     }
 
-    /// Polls on until one of the attempts has an answer or all have failed, or the time is up.
+    /// Polls until an attempt finishes without failing, all attempts have failed, or a timeout
+    /// expires. Returns `None` if a retry was scheduled.
     fn poll_completion(
         &mut self,
         shared: &Shared,
@@ -265,7 +279,7 @@ where
         }
     }
 
-    /// Polls the attempt, and those beside it.
+    /// Polls all attempts in flight, and classifies the first result that is ready.
     fn poll_and_classify(&mut self, cx: &mut Context<'_>) -> Poll<AttemptResult<T, E>> {
         let deadline = self.state.enter_deadline();
         let polled = self.poll_attempts(cx);
@@ -291,7 +305,7 @@ where
         })
     }
 
-    /// Waits on the way in: for a turn, or the end of a wait, or that of a time-out.
+    /// Waits for a bulkhead permit, `wake_at` or a timeout, whichever comes first.
     fn poll_wait(
         &mut self,
         shared: &Shared,
@@ -306,7 +320,8 @@ where
         Poll::Ready(self.state.finish_wait(shared, wake_at))
     }
 
-    /// Takes the answer out through the policies, unless one of them tries again.
+    /// Reports an attempt's result to the policies. Returns the call's result, or `None` if a retry
+    /// was scheduled.
     fn handle_result(
         &mut self,
         shared: &Shared,
@@ -341,7 +356,8 @@ where
         }
     }
 
-    /// Goes out without an answer, unless a policy tries again.
+    /// Reports a rejection to the policies. Returns the call's error, or `None` if a retry was
+    /// scheduled.
     #[inline(never)]
     fn handle_rejection(
         &mut self,
@@ -363,7 +379,7 @@ where
         }
     }
 
-    /// Ends the attempts that still run, and says whether one came as far as the service.
+    /// Cancels the attempts in flight, and returns whether any of them reached the service.
     #[inline]
     fn cancel_attempts(&mut self) -> bool {
         let attempt_factory = &mut *self.attempt_factory;
@@ -375,8 +391,8 @@ where
     }
 }
 
-/// Waits until then. The timer is made when a call is seen to wait: one that is ready at once needs
-/// none.
+/// Waits until `wake_at`. The timer is created on first use, so a call that completes immediately
+/// never creates one.
 fn poll_timer(
     mut timer: Pin<&mut Option<Sleep>>,
     wake_at: Instant,
@@ -387,7 +403,7 @@ fn poll_timer(
         Some(timer) if timer.deadline() != wake_at => timer.reset(wake_at),
         Some(_) => {}
     }
-    let timer = timer.as_pin_mut().expect("it was made just now, or before");
+    let timer = timer.as_pin_mut().expect("the timer was initialized above");
     timer.poll(cx)
 }
 

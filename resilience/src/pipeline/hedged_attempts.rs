@@ -1,4 +1,9 @@
-//! [`HedgedAttempts`]: the attempts of a call that run at once.
+//! [`HedgedAttempts`]: the concurrent attempts of one call.
+//!
+//! # Design
+//!
+//! Hedging is the innermost policy. The other policies treat all concurrent attempts as one, so
+//! permits are never shared or counted twice. Hedged attempts and retries draw on the same budget.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -6,21 +11,22 @@ use std::task::{Context, Poll};
 
 use pin_project::pin_project;
 
-/// The attempts of a call that run at once: one, unless it is hedged.
+/// The in-flight attempts of one call. There is more than one only if the call is hedged.
 ///
-/// The first is held inline. Each other has a box of its own, so that a call that is not hedged
-/// takes no room for them, and they are rare.
+/// The primary attempt is stored inline. Hedged attempts are rare, so they are boxed to keep the
+/// future small.
 #[pin_project]
 pub(super) struct HedgedAttempts<Fut> {
     #[pin]
     primary: Option<Fut>,
-    /// `None` until there was one: to note that is one write, and an empty list is three.
+    /// `None` until the first hedged attempt. Initializing `None` takes one store, and an empty
+    /// `Vec` takes three.
     hedges: Option<Hedges<Fut>>,
 }
 
 struct Hedges<Fut>(Vec<Pin<Box<Fut>>>);
 
-/// Says that it is rare, so that to drop a call which has none takes no more than a look.
+/// Marks the drop as cold, so that dropping a call without hedged attempts costs only one check.
 impl<Fut> Drop for Hedges<Fut> {
     #[cold]
     fn drop(&mut self) {
@@ -36,20 +42,20 @@ impl<Fut> HedgedAttempts<Fut> {
         }
     }
 
-    /// Begins with an attempt.
+    /// Sets the primary attempt.
     pub(super) fn start(self: Pin<&mut Self>, attempt: Fut) {
         self.project().primary.set(Some(attempt));
     }
 
-    /// Begins another one beside those that run.
+    /// Adds an attempt that runs concurrently with those in flight.
     pub(super) fn push_hedge(self: Pin<&mut Self>, attempt: Fut) {
         let hedges = self.project().hedges;
         let Hedges(hedges) = hedges.get_or_insert_with(|| Hedges(Vec::new()));
         hedges.push(Box::pin(attempt));
     }
 
-    /// Drops those that run, after `over` had a look at each, which says whether it came as far as
-    /// the service. Says whether any did.
+    /// Passes each attempt in flight to `reclaim` and drops it. Returns whether `reclaim` reported
+    /// that any of them reached the service.
     pub(super) fn cancel_all(
         self: Pin<&mut Self>,
         mut reclaim: impl FnMut(Pin<&mut Fut>) -> bool,
@@ -79,8 +85,8 @@ impl<Fut> HedgedAttempts<Fut> {
 }
 
 impl<Fut: Future> HedgedAttempts<Fut> {
-    /// What the first of them ends with that is ready, and whether it came as far as the service,
-    /// as `over` says, which has a look at it before it is dropped. It runs no more.
+    /// Polls the attempts and removes the first that is ready. Returns its output, and whether it
+    /// reached the service according to `reclaim`, which is called before it is dropped.
     #[inline]
     pub(super) fn poll(
         self: Pin<&mut Self>,
@@ -103,7 +109,7 @@ impl<Fut: Future> HedgedAttempts<Fut> {
     }
 }
 
-/// Kept out of the way of calls that are not hedged.
+/// Polls the hedged attempts. Not inlined, to keep this code off the fast path.
 #[inline(never)]
 fn poll_hedges<Fut: Future>(
     hedges: &mut Vec<Pin<Box<Fut>>>,

@@ -1,4 +1,12 @@
-//! [`Keyed`]: a pipeline for each key, in bounded memory.
+//! [`KeyedPipeline`]: one pipeline per key, with bounded memory.
+//!
+//! # Design
+//!
+//! Apart from the keyed rate limiter, which needs much less memory per key, this is the only
+//! per-key policy. A breaker, bulkhead or retry budget per key is a pipeline with one policy, so
+//! the capacity and eviction rules are defined once. A pipeline that is in use or rejecting calls
+//! is evicted last, but is not exempt: keys from untrusted input could otherwise fill the map with
+//! open breakers.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -17,30 +25,34 @@ use crate::clock::CachedNow;
 use crate::lock::lock_with_backoff;
 use crate::lru::{LruMap, MAX_KEYS};
 
-/// A pipeline for each key, all from one builder, in bounded memory: a breaker for each host, a
-/// bulkhead for each tenant, a rate limit for each client.
+/// A bounded map with one pipeline per key, all built from one builder. Use it for a circuit
+/// breaker per host, a bulkhead per tenant or a rate limit per client.
 ///
-/// A pipeline is made when its key is first asked for, and kept with all its state. Where there is
-/// no room for another key, one of the eight least recently used goes, in this order:
+/// A key's pipeline is created on first use and keeps its state until it is evicted. When the map
+/// is full, one of the eight least recently used pipelines is evicted, in this order of preference:
 ///
-/// 1. one that remembers nothing: nobody holds it, its breaker is closed and has seen no failure
-///    within its window, nor has its throttle, its rate limit is unused again, its budget has no
-///    repeats, its adaptive limit is the one it began with. A new one would act alike, so this is
-///    not counted;
-/// 2. the one used least recently that nobody holds and whose breaker is closed. Its failures, used
-///    permits and repeats are forgotten;
-/// 3. the one used least recently. Calls that run in it go on, and end in it; but the next call of
-///    its key comes to a new pipeline, which knows of neither them nor an open breaker.
+/// 1. An idle pipeline: no clone of it exists, its breaker is closed, neither its breaker nor its
+///    throttle has a failure in its window, its rate limit is fully replenished, its retry budget
+///    is unused, and its adaptive limit has its initial value. A new pipeline would behave
+///    identically.
+/// 2. The least recently used pipeline that has no clones and a closed breaker. Its failure counts,
+///    used permits and retry counts are lost.
+/// 3. The least recently used pipeline. Its calls in flight complete normally, but the next call
+///    for its key gets a new pipeline, which neither counts those calls nor inherits an open
+///    breaker.
 ///
-/// The last two are [counted](Self::evicted): if the count rises, there are more keys in use than
-/// room for them. Whoever keeps a clone of a pipeline for long makes it one that is held.
+/// [`evicted`](Self::evicted) counts the last two cases. A rising count means that more keys are
+/// active than the capacity allows. Holding a clone of a pipeline excludes it from the first two
+/// cases.
 ///
-/// All of them have the name of the builder, in errors and metrics too: a key may be the name of a
-/// person. So report the counters of one of them, which are those of all, and no gauges: each would
-/// overwrite the others.
-/// No two keys draw the same delays: if the builder has a seed, theirs are counted from it on.
+/// All pipelines have the builder's name, including in errors and metrics, because keys may contain
+/// personal data. They share their counters, so report the counters of only one pipeline. Do not
+/// rely on gauges, because each pipeline overwrites those of the others.
 ///
-/// Clones share nothing: put it in an [`Arc`](std::sync::Arc).
+/// Each key gets different jitter. If the builder has a seed, the pipelines use consecutive seeds
+/// starting from it.
+///
+/// To share a `KeyedPipeline`, wrap it in an [`Arc`](std::sync::Arc).
 ///
 /// # Examples
 ///
@@ -50,10 +62,10 @@ use crate::lru::{LruMap, MAX_KEYS};
 ///
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let each = Pipeline::builder("shards")
+/// let builder = Pipeline::builder("shards")
 ///     .circuit_breaker(CircuitBreakerConfig::consecutive_failures(1))
 ///     .bulkhead(BulkheadConfig::max_concurrent_calls(16));
-/// let shards = KeyedPipeline::<String>::new(each, 1_000)?;
+/// let shards = KeyedPipeline::<String>::new(builder, 1_000)?;
 ///
 /// let failed = shards.get("north").call(|| async { Err::<u32, _>("down") }).await;
 /// assert!(matches!(failed, Err(CallError::Inner("down", _))));
@@ -66,7 +78,7 @@ use crate::lru::{LruMap, MAX_KEYS};
 /// ```
 pub struct KeyedPipeline<K> {
     builder: PipelineBuilder,
-    /// Of all keys together.
+    /// The event bus shared by the pipelines of all keys.
     event_bus: Arc<EventBus>,
     capacity: usize,
     table: Mutex<Table<K>>,
@@ -79,15 +91,16 @@ struct Table<K> {
 }
 
 impl<K: Hash + Eq> KeyedPipeline<K> {
-    /// Pipelines as of `builder`, for at most so many keys at a time. Room is taken as keys come;
-    /// what each takes is decided by its policies: from some hundred bytes for a bulkhead to a few
-    /// kilobytes for a retry with its budget.
+    /// Creates a map that builds pipelines from `builder` and holds at most `capacity` keys.
+    ///
+    /// Memory is allocated as keys are added. The size per key depends on the policies, from a few
+    /// hundred bytes for a bulkhead to a few kilobytes for a retry with a budget.
     ///
     /// # Errors
     ///
-    /// Those of [`PipelineBuilder::build`], and
-    /// [`InvalidCapacity`](PipelineError::InvalidCapacity): room for no key, or for more than
-    /// `u32::MAX` less one.
+    /// Returns the errors of [`PipelineBuilder::build`], or
+    /// [`InvalidCapacity`](PipelineError::InvalidCapacity) if `capacity` is zero or greater than
+    /// `u32::MAX - 1`.
     pub fn new(builder: PipelineBuilder, capacity: usize) -> Result<Self, PipelineError> {
         if !(1..=MAX_KEYS).contains(&capacity) {
             return Err(PipelineError::InvalidCapacity { capacity });
@@ -106,9 +119,10 @@ impl<K: Hash + Eq> KeyedPipeline<K> {
         })
     }
 
-    /// The pipeline of a key. One that is not remembered is new.
+    /// Returns the pipeline for `key`, creating it if the key is not present.
     ///
-    /// Never waits. Where the key is remembered this is one short lock and a look-up.
+    /// Never waits for capacity. For a key that is present, the cost is one short lock and a
+    /// lookup.
     pub fn get<Q>(&self, key: &Q) -> Pipeline
     where
         K: Borrow<Q>,
@@ -124,37 +138,38 @@ impl<K: Hash + Eq> KeyedPipeline<K> {
         };
         let (key, pipeline) = (key.to_owned(), self.build_pipeline(seed_offset));
         let mut table = lock_with_backoff(&self.table);
-        // Another caller may have been quicker.
+        // Another thread may have inserted the key while the lock was released.
         if let Some(pipeline) = table.find(key.borrow()) {
             return pipeline;
         }
         let evicted = table.evict_if_full(self.capacity);
         table.entries.insert(key, pipeline.clone());
-        // A key is the user's: none is dropped under the lock.
+        // Dropping a key runs user code, so release the lock first.
         drop(table);
         drop(evicted);
         pipeline
     }
 
-    /// Hears from now on what the pipelines of all keys do; see [`events`](super::events). An event
-    /// does not name its key.
+    /// Subscribes to future events of the pipelines of all keys; see [`events`](super::events).
+    /// Events do not include the key.
     pub fn subscribe(&self) -> Events {
         self.event_bus.subscribe()
     }
 
-    /// How many keys are remembered, at most the capacity.
+    /// Returns the number of keys present, which never exceeds the capacity.
     #[must_use]
     pub fn len(&self) -> usize {
         self.table.lock().entries.len()
     }
 
-    /// Whether no key is remembered.
+    /// Returns `true` if no key is present.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// How many pipelines were given up, for want of room, that remembered something.
+    /// Returns the number of evictions that lost state. Evictions of idle pipelines are not
+    /// counted.
     #[must_use]
     pub fn evicted(&self) -> u64 {
         self.table.lock().evicted
@@ -163,7 +178,7 @@ impl<K: Hash + Eq> KeyedPipeline<K> {
     fn build_pipeline(&self, seed_offset: u64) -> Pipeline {
         let builder = self.builder.clone().with_seed_offset(seed_offset);
         let built = builder.build_with_event_bus(&self.event_bus);
-        built.expect("one was built with these settings")
+        built.expect("the builder was validated in `new`")
     }
 }
 
@@ -178,7 +193,7 @@ impl<K: Hash + Eq> Table<K> {
         Some(self.entries.value(slot).clone())
     }
 
-    /// Gives up one key if there is no room for another.
+    /// Evicts and returns one entry if the table is at `capacity`.
     fn evict_if_full(&mut self, capacity: usize) -> Option<(K, Pipeline)> {
         if self.entries.len() < capacity {
             return None;
@@ -189,9 +204,9 @@ impl<K: Hash + Eq> Table<K> {
     }
 }
 
-/// What is lost with a pipeline. Takes the locks of its policies, one after the other.
+/// Returns how much state evicting `pipeline` would lose. Locks its policies one at a time.
 fn eviction_cost(pipeline: &Pipeline) -> EvictionCost {
-    // It is cloned under the lock of the table alone, or from a clone.
+    // No new clone can appear after this check: cloning needs the table lock or an existing clone.
     if pipeline.is_shared() {
         return EvictionCost::ActiveState;
     }
@@ -202,7 +217,7 @@ fn eviction_cost(pipeline: &Pipeline) -> EvictionCost {
     costs.max().unwrap_or_default()
 }
 
-/// Shows how full it is, and no keys: these may be addresses or names of people.
+/// Omits the keys, because they may contain addresses or personal data.
 impl<K> fmt::Debug for KeyedPipeline<K> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("KeyedPipeline")

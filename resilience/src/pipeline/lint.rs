@@ -1,4 +1,4 @@
-//! [`Lint`]: what is doubtful about the policies of a pipeline, and the search for it.
+//! [`Lint`]: warnings about pipeline configurations that are valid but probably unintended.
 
 use std::fmt;
 use std::time::Duration;
@@ -6,76 +6,76 @@ use std::time::Duration;
 use super::builder::PolicySpec;
 use crate::retry::RetryConfig;
 
-/// Something doubtful about a pipeline: it works, but hardly as it was meant.
+/// A warning about a pipeline configuration that is valid but probably unintended.
 ///
-/// From [`Pipeline::lints`](super::Pipeline::lints). What can't work at all is a
+/// Returned by [`Pipeline::lints`](super::Pipeline::lints). An invalid configuration produces a
 /// [`PipelineError`](super::PipelineError) instead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Lint {
-    /// All attempts together, with the pauses between them, can take longer than the whole call
-    /// may: the last ones would be cut short, or not be made.
+    /// The attempts and backoff delays together can exceed the call timeout, so the last attempts
+    /// may be cut short or never start.
     AttemptsExceedTimeout {
-        /// How many attempts the retry makes.
+        /// The maximum number of attempts.
         max_attempts: u32,
-        /// The time-out of each.
+        /// The timeout of each attempt.
         attempt_timeout: Duration,
-        /// All pauses between them, each as long as it can be.
+        /// The maximum sum of the backoff delays.
         total_backoff: Duration,
-        /// The time-out of the call.
+        /// The timeout of the whole call.
         timeout: Duration,
     },
-    /// A pause of the retry can be as long as the whole call may be.
+    /// A single backoff delay can use up the whole call timeout.
     BackoffExceedsTimeout {
-        /// The longest pause.
+        /// The maximum backoff delay.
         max_backoff: Duration,
-        /// The time-out of the call.
+        /// The timeout of the whole call.
         timeout: Duration,
     },
-    /// One attempt may use the whole time of the call: what hangs is never tried again. Give the
-    /// attempts an `attempt_timeout`, unless what is called has a time-out of its own.
+    /// An attempt that hangs uses up the whole call timeout and is never retried. Add an
+    /// `attempt_timeout`, unless the wrapped operation has its own timeout.
     MissingAttemptTimeout {
-        /// How many attempts the retry makes.
+        /// The maximum number of attempts.
         max_attempts: u32,
-        /// The time-out of the call.
+        /// The timeout of the whole call.
         timeout: Duration,
     },
-    /// A call may have to wait for its turn as long as it may take as a whole.
+    /// Waiting for a permit can use up the whole call timeout.
     WaitExceedsTimeout {
-        /// Which policy makes it wait.
+        /// The name of the policy that makes calls wait.
         policy: &'static str,
-        /// How long.
+        /// The maximum wait for a permit.
         max_wait: Duration,
-        /// The time-out of the call.
+        /// The timeout of the whole call.
         timeout: Duration,
     },
-    /// A call keeps its place in the bulkhead during the pauses between its attempts, when it does
-    /// nothing. Name the bulkhead after the retry.
+    /// A call holds its bulkhead permit while it is idle between attempts. Add the bulkhead after
+    /// the retry.
     PermitHeldDuringBackoff {
-        /// All pauses between the attempts, each as long as it can be.
+        /// The maximum sum of the backoff delays.
         total_backoff: Duration,
     },
-    /// Repeats are not counted against the rate limit. Name it after the retry.
+    /// Retries do not count against the rate limit. Add the rate limit after the retry.
     RetriesBypassRateLimit {
-        /// How many attempts the retry makes for one permit.
+        /// The maximum number of attempts made with one permit.
         max_attempts: u32,
     },
-    /// No call can be slow in the eyes of the circuit breaker: it times out before.
+    /// Calls time out before they reach the circuit breaker's slow-call threshold.
     SlowThresholdAboveTimeout {
-        /// From which time on a call would be slow.
+        /// The duration above which a call counts as slow.
         threshold: Duration,
-        /// Which time-out ends it.
+        /// The timeout policy that expires first: `timeout` or `attempt_timeout`.
         policy: &'static str,
-        /// And when.
+        /// The duration of that timeout.
         timeout: Duration,
     },
-    /// A hedge never begins another attempt: the call times out before.
+    /// Calls time out before the hedge delay elapses, so no hedged attempt ever starts.
     HedgeDelayExceedsTimeout {
-        /// The shortest time after which it would.
+        /// The minimum hedge delay.
         delay: Duration,
-        /// Which time-out ends the call.
+        /// The timeout policy that expires first: `timeout` or `attempt_timeout`.
         policy: &'static str,
-        /// And when.
+        /// The duration of that timeout.
         timeout: Duration,
     },
 }
@@ -84,57 +84,55 @@ impl fmt::Display for Lint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::AttemptsExceedTimeout {
-                max_attempts: attempts,
-                attempt_timeout: attempt,
-                total_backoff: pauses,
-                timeout: overall,
+                max_attempts,
+                attempt_timeout,
+                total_backoff,
+                timeout,
             } => write!(
                 f,
-                "retry: {attempts} attempts of attempt_timeout {attempt:?} and {pauses:?} of \
-                 pauses are over timeout {overall:?}"
+                "retry: {max_attempts} attempts of {attempt_timeout:?} plus {total_backoff:?} of \
+                 backoff exceed the timeout of {timeout:?}"
             ),
             Self::BackoffExceedsTimeout {
-                max_backoff: pause,
-                timeout: overall,
+                max_backoff,
+                timeout,
             } => write!(
                 f,
-                "retry: a pause of {pause:?} leaves nothing of timeout {overall:?}"
+                "retry: a backoff of {max_backoff:?} uses up the timeout of {timeout:?}"
             ),
             Self::MissingAttemptTimeout {
-                max_attempts: attempts,
-                timeout: overall,
+                max_attempts,
+                timeout,
             } => write!(
                 f,
-                "retry: without attempt_timeout, the first of {attempts} attempts that hangs takes \
-                 all of timeout {overall:?}"
+                "retry: the first of {max_attempts} attempts can use up the timeout of \
+                 {timeout:?}; set attempt_timeout"
             ),
             Self::WaitExceedsTimeout {
                 policy,
-                max_wait: wait,
-                timeout: overall,
+                max_wait,
+                timeout,
             } => write!(
                 f,
-                "{policy}: a wait of {wait:?} leaves nothing of timeout {overall:?}"
+                "{policy}: a max_wait of {max_wait:?} uses up the timeout of {timeout:?}"
             ),
-            Self::PermitHeldDuringBackoff {
-                total_backoff: pauses,
-            } => write!(
+            Self::PermitHeldDuringBackoff { total_backoff } => write!(
                 f,
-                "bulkhead comes before retry: a place is held in up to {pauses:?} of pauses"
+                "bulkhead: a permit is held during up to {total_backoff:?} of backoff; add it \
+                 after retry"
             ),
-            Self::RetriesBypassRateLimit {
-                max_attempts: attempts,
-            } => write!(
+            Self::RetriesBypassRateLimit { max_attempts } => write!(
                 f,
-                "rate_limit comes before retry: one permit is good for {attempts} attempts"
+                "rate_limit: one permit covers up to {max_attempts} attempts; add it after retry"
             ),
             Self::SlowThresholdAboveTimeout {
-                threshold: slow,
+                threshold,
                 policy,
                 timeout,
             } => write!(
                 f,
-                "circuit_breaker: no call is slow after {slow:?}, {policy} ends it after {timeout:?}"
+                "circuit_breaker: slow-call threshold of {threshold:?} is not below the {policy} \
+                 of {timeout:?}"
             ),
             Self::HedgeDelayExceedsTimeout {
                 delay,
@@ -142,13 +140,13 @@ impl fmt::Display for Lint {
                 timeout,
             } => write!(
                 f,
-                "hedge: nothing is begun after {delay:?}, {policy} ends the call after {timeout:?}"
+                "hedge: delay of {delay:?} is not below the {policy} of {timeout:?}"
             ),
         }
     }
 }
 
-/// What a search has to know of all policies.
+/// The pipeline-wide settings that each policy is checked against.
 #[derive(Debug, Clone, Copy)]
 struct LintContext<'s> {
     timeout: Option<Duration>,
@@ -156,7 +154,7 @@ struct LintContext<'s> {
     retry: Option<&'s RetryConfig>,
 }
 
-/// Looks for what is doubtful, in the order of the policies.
+/// Returns the warnings for `specs`, in policy order.
 pub(super) fn lints(specs: &[PolicySpec]) -> Vec<Lint> {
     let mut context = LintContext {
         timeout: None,
@@ -267,7 +265,8 @@ impl LintContext<'_> {
         })
     }
 
-    /// What has ended an attempt that took so long.
+    /// Returns the name and duration of the timeout that cancels an attempt of length `elapsed`, if
+    /// any.
     fn exceeded_timeout(self, elapsed: Duration) -> Option<(&'static str, Duration)> {
         let attempt_timeout = self.attempt_timeout.map(|limit| ("attempt_timeout", limit));
         let timeout = self.timeout.map(|limit| ("timeout", limit));

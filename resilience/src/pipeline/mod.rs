@@ -1,4 +1,4 @@
-//! Pipelines: several policies around any call, as one value.
+//! Pipelines, which compose several resilience policies around any async call.
 
 #![doc = include_str!("../../docs/pipeline.md")]
 
@@ -16,7 +16,7 @@ mod keyed;
 mod lint;
 mod options;
 mod permits;
-#[expect(clippy::module_inception, reason = "the main type of the folder")]
+#[expect(clippy::module_inception, reason = "named after its main type")]
 mod pipeline;
 mod policy;
 mod rejection;

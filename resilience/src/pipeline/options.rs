@@ -1,15 +1,16 @@
-//! [`Options`]: what one call asks of the policies, whatever its types are.
+//! [`CallOptions`]: per-call settings that do not depend on the call's types.
 
 use std::time::Duration;
 
 use super::pipeline::Shared;
 use crate::shed::Criticality;
 
-/// What one call asks of the policies of a [`Pipeline`](super::Pipeline): plain data.
+/// The per-call settings of a [`Pipeline`](super::Pipeline): idempotency, timeout, cost, priority
+/// and criticality.
 ///
-/// Said at the call with the methods of [`CallBuilder`](super::CallBuilder) of the same names, or made once and
-/// handed to [`CallBuilder::options`](super::CallBuilder::options). What no policy of the pipeline looks at has
-/// no effect.
+/// Set them individually with the [`CallBuilder`](super::CallBuilder) methods of the same names, or
+/// create them once and pass them to [`CallBuilder::options`](super::CallBuilder::options). An
+/// option has no effect if no policy in the pipeline uses it.
 ///
 /// # Examples
 ///
@@ -34,7 +35,7 @@ use crate::shed::Criticality;
 #[must_use = "options do nothing until a call is made with them"]
 #[doc(alias = "ResilienceContext")]
 pub struct CallOptions {
-    /// `None` as the pipeline has it.
+    /// `None` uses the pipeline's setting.
     pub(super) idempotent: Option<bool>,
     pub(super) timeout: Option<Duration>,
     pub(super) cost: u32,
@@ -43,8 +44,8 @@ pub struct CallOptions {
 }
 
 impl CallOptions {
-    /// What a call has about which nothing is said: the pipeline's marks and time-outs, a cost of
-    /// 1, the lowest priority; and it is [critical](Criticality).
+    /// Creates the default options: the pipeline's idempotency and timeouts, a cost of 1, the
+    /// lowest priority and [`Criticality::Critical`].
     pub const fn new() -> Self {
         Self {
             idempotent: None,
@@ -55,53 +56,55 @@ impl CallOptions {
         }
     }
 
-    /// Says that this call may have its effect twice without harm, whatever the pipeline says: it
-    /// is repeated also where nobody knows whether it had one.
+    /// Marks the call as safe to execute more than once, overriding the pipeline's setting. The
+    /// call is then also retried when its outcome is unknown.
     pub const fn idempotent(mut self) -> Self {
         self.idempotent = Some(true);
         self
     }
 
-    /// Says that this call must not have its effect twice, whatever the pipeline says: it is
-    /// repeated only where it was certainly refused.
+    /// Marks the call as unsafe to execute more than once, overriding the pipeline's setting. The
+    /// call is then retried only if it was refused.
     pub const fn non_idempotent(mut self) -> Self {
         self.idempotent = Some(false);
         self
     }
 
-    /// Sets the time-out of the whole call, with all its attempts and pauses, in place of the
-    /// pipeline's. A pipeline that has none gets one, for this call.
+    /// Sets the timeout of the whole call, including all attempts and backoff delays. It overrides
+    /// the pipeline's timeout, and also applies if the pipeline has none.
     ///
-    /// It may be longer than the pipeline's. The time-out of an attempt stays as it is. Zero leaves
-    /// time only for what is ready at once.
+    /// `timeout` may be longer than the pipeline's timeout. The attempt timeout is unchanged. With
+    /// a zero timeout, only a call that is ready immediately succeeds.
     pub const fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = Some(timeout);
         self
     }
 
-    /// Sets how many permits of the [rate limit](crate::rate_limit) each attempt costs: 1 unless
-    /// set. What costs more than the limit ever admits at once is rejected; 0 passes it by.
+    /// Sets the number of [rate limit](crate::rate_limit) permits that each attempt costs. Default:
+    /// 1.
+    ///
+    /// A cost above the limiter's capacity is always rejected. A cost of 0 bypasses the limiter.
     pub const fn cost(mut self, permits: u32) -> Self {
         self.cost = permits;
         self
     }
 
-    /// Sets the priority in the queue of the [bulkhead](crate::bulkhead): 0, the lowest, unless
-    /// set, up to [`HIGHEST_PRIORITY`](crate::bulkhead::HIGHEST_PRIORITY); a higher number counts
-    /// as that.
+    /// Sets the call's priority in the [bulkhead](crate::bulkhead) queue. Default: 0, the lowest.
+    ///
+    /// Values above [`HIGHEST_PRIORITY`](crate::bulkhead::HIGHEST_PRIORITY) are clamped to it.
     pub const fn priority(mut self, priority: u8) -> Self {
         self.priority = priority;
         self
     }
 
-    /// Sets how much it matters that this call is served: to [load shedding](crate::shed), and to
-    /// the [throttle](crate::throttle).
+    /// Sets the call's criticality, which [load shedding](crate::shed) and the
+    /// [throttle](crate::throttle) use. Default: [`Criticality::Critical`].
     pub const fn criticality(mut self, criticality: Criticality) -> Self {
         self.criticality = criticality;
         self
     }
 
-    /// Whether the call may have its effect twice, which the pipeline says where nobody else does.
+    /// Returns the call's idempotency, falling back to the pipeline's setting.
     pub(super) fn is_idempotent(&self, shared: &Shared) -> bool {
         self.idempotent.unwrap_or(shared.idempotent)
     }

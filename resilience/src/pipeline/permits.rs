@@ -1,4 +1,4 @@
-//! [`Permits`]: what a call keeps of the policies that it is inside of.
+//! [`Permits`]: the permits and per-policy state that one call holds.
 
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -20,63 +20,63 @@ use crate::rate_limit::{self, RateLimited, RateLimiter};
 use crate::retry::{Decision, FailedAttempt, Retrier};
 use crate::throttle;
 
-/// What a call keeps of the policies that it is inside of, each of which has put it here on the way
-/// in and takes it out on the way out.
+/// The permits and per-policy state of one call. Each policy fills its field when it admits the
+/// call, and reads it back on release.
 ///
-/// A pipeline has at most one policy of a kind, so each kind has its place. Nothing is moved but
-/// what a policy itself looks at. Each place is a write for each call, so kinds that are rare share
-/// one.
+/// A pipeline has at most one policy of each kind, so each kind has a fixed field and a policy
+/// touches only its own. Initializing a field costs one store per call, so rarely used policies
+/// share `cold`.
 #[derive(Debug, Default)]
 pub(super) struct Permits {
     pub(super) deadlines: Option<Deadlines>,
     pub(super) retry: Option<RetryState>,
-    /// To be recorded, or cancelled.
+    /// Must be recorded or canceled on release.
     pub(super) breaker: Option<CallPermit>,
-    /// To be given back by a call that does not start.
+    /// Refunded if the call never reaches the service.
     pub(super) rate_limit: Option<rate_limit::Reservation>,
-    /// To be left.
+    /// Must be returned to the bulkhead on release.
     pub(super) bulkhead: Option<bulkhead::RawPermit>,
     pub(super) cold: Option<ColdPermits>,
 }
 
-/// When its time is up.
+/// The instants at which a call's timeouts expire.
 #[derive(Debug, Default, Clone, Copy)]
 pub(super) struct Deadlines {
-    /// That of the whole call.
+    /// The expiry of the call timeout.
     pub(super) call: Option<Instant>,
-    /// That of the attempt.
+    /// The expiry of the attempt timeout.
     pub(super) attempt: Option<Instant>,
 }
 
-/// What few calls keep.
+/// The state that only few calls need.
 #[derive(Debug, Default)]
 pub(super) struct ColdPermits {
-    /// When it came, or began to try again, where a policy asks how long it waited since.
+    /// The start of admission for the current attempt. Set only if a policy needs the queue delay.
     pub(super) queued_at: Option<Instant>,
-    /// A place in the queue of the bulkhead, which is given up when dropped.
+    /// The call's entry in the bulkhead queue. Dropping it leaves the queue.
     bulkhead_waiter: Option<Waiter>,
-    /// To be recorded, or cancelled.
+    /// Must be recorded or canceled on release.
     pub(super) throttle: Option<throttle::Permit>,
-    /// To be recorded, or cancelled.
+    /// Must be recorded or canceled on release.
     pub(super) adaptive: Option<adaptive::Permit>,
     pub(super) hedge: Option<HedgeSchedule>,
-    /// What is done to it.
+    /// The fault injected into the current attempt.
     #[cfg(feature = "chaos")]
     pub(super) chaos: Option<InjectedFault>,
 }
 
-/// How often a call was tried, and since when.
+/// The retry progress of one call.
 #[derive(Debug)]
 pub(super) struct RetryState {
     pub(super) attempt_number: u32,
     started_at: Instant,
     previous_delay: Option<Duration>,
-    /// When the repeat that it waits for was withdrawn from the budget.
+    /// The time at which the pending retry was withdrawn from the budget, needed for a refund.
     withdrawn_at: Option<Duration>,
 }
 
 impl Permits {
-    /// The places of what few calls keep.
+    /// Returns the rarely used state, initializing it on first use.
     #[inline(never)]
     pub(super) fn cold_mut(&mut self) -> &mut ColdPermits {
         self.cold.get_or_insert_default()
@@ -87,14 +87,15 @@ impl Permits {
         self.deadlines.get_or_insert_default()
     }
 
-    /// The end of its first time-out.
+    /// Returns the expiry of the earliest timeout.
     #[inline]
     pub(super) fn deadline(&self) -> Option<Instant> {
         let Deadlines { call, attempt } = self.deadlines?;
         call.into_iter().chain(attempt).min()
     }
 
-    /// Asks a breaker that does not admit every call.
+    /// Acquires a breaker permit after the fast path has failed, for example if the breaker is not
+    /// closed.
     #[inline(never)]
     pub(super) fn acquire_breaker_slow(
         &mut self,
@@ -105,8 +106,8 @@ impl Permits {
         Ok(())
     }
 
-    /// Until when the call waits for its turn with a rate limit, which it gives back where its time
-    /// is up before: others can use it.
+    /// Returns the instant at which the rate limit reservation becomes valid. If a timeout or the
+    /// deadline would expire first, refunds the reservation for other calls and rejects this call.
     #[inline(never)]
     pub(super) fn reservation_ready_at(
         &mut self,
@@ -130,7 +131,8 @@ impl Permits {
         Err(RateLimited::Exhausted { retry_after: delay }.into())
     }
 
-    /// Takes a place in the bulkhead, or in its queue; says until when it waits there.
+    /// Acquires a bulkhead permit or joins the queue. If queued, returns the instant at which the
+    /// wait expires.
     #[inline(never)]
     pub(super) fn acquire_bulkhead_slow(
         &mut self,
@@ -151,7 +153,7 @@ impl Permits {
         }
     }
 
-    /// Asks whether it is the call's turn before the wait is over: in the queue of a bulkhead.
+    /// Polls for a bulkhead permit. Returns `Pending` if the call is not in the bulkhead queue.
     pub(super) fn poll_queue(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), PolicyRejection>> {
         let Some(waiter) = self
             .cold
@@ -166,7 +168,8 @@ impl Permits {
         Poll::Ready(Ok(()))
     }
 
-    /// The wait is over.
+    /// Ends an expired wait. A call in the bulkhead queue is rejected unless it has just been
+    /// granted a permit.
     pub(super) fn finish_wait(&mut self) -> Result<(), PolicyRejection> {
         if let Some(mut waiter) = self.take_bulkhead_waiter() {
             self.bulkhead = Some(waiter.expire()?);
@@ -174,24 +177,23 @@ impl Permits {
         Ok(())
     }
 
-    /// Takes its place in the queue of the bulkhead, where it has one.
     pub(super) fn take_bulkhead_waiter(&mut self) -> Option<Waiter> {
         self.cold.as_mut()?.bulkhead_waiter.take()
     }
 
-    /// The service was called: what the call took for that is not given back.
+    /// Makes the rate limit reservation non-refundable, because an attempt reached the service.
     pub(super) const fn consume_reservation(&mut self) {
         self.rate_limit = None;
     }
 
-    /// It is tried again: it begins again to wait.
+    /// Restarts the queue delay measurement for a retry.
     pub(super) fn reset_queue_delay(&mut self) {
         if let Some(cold) = &mut self.cold {
             cold.queued_at = None;
         }
     }
 
-    /// The attempt begins, unless chaos makes it fail.
+    /// Returns a rejection if fault injection chose to fail this attempt.
     #[inline]
     pub(super) fn check_injected_fault(&mut self) -> Result<(), PolicyRejection> {
         #[cfg(feature = "chaos")]
@@ -201,13 +203,13 @@ impl Permits {
         Ok(())
     }
 
-    /// When another attempt is begun beside those that run.
+    /// Returns the instant at which the next hedged attempt is due.
     pub(super) fn next_hedge(&self) -> Option<Instant> {
         self.cold.as_ref()?.hedge.as_ref()?.next_attempt_at()
     }
 
-    /// Whether what becomes of a call that waits or is stopped here is to look like a doing of the
-    /// service.
+    /// Returns whether the call has entered the chaos policy. From then on, delays and failures are
+    /// attributed to the service.
     pub(super) fn has_injected_fault(&self) -> bool {
         #[cfg(feature = "chaos")]
         if self.injected_fault().is_some() {
@@ -232,19 +234,19 @@ impl RetryState {
         }
     }
 
-    /// The attempt is made for which a repeat was withdrawn.
+    /// Makes the budget withdrawal non-refundable, because the retry is starting.
     pub(super) const fn commit_withdrawal(&mut self) {
         self.withdrawn_at = None;
     }
 
-    /// Decides whether a call that failed so is tried again, and notes it.
+    /// Decides whether to retry after `failed_attempt`, and records the retry if so.
     pub(super) fn decide_retry(
         &mut self,
         retrier: &Retrier,
         failed_attempt: FailedAttempt,
         now: &mut CachedNow,
     ) -> Decision {
-        // A repeat that a policy of this pipeline refused was not used.
+        // If a policy rejected the previous retry, its withdrawal was not used.
         self.refund(retrier);
         let failed_attempt = FailedAttempt {
             number: self.attempt_number,
@@ -253,15 +255,15 @@ impl RetryState {
             ..failed_attempt
         };
         let (decision, withdrawn_at) = retrier.decide(failed_attempt, now);
-        if let Decision::Retry { delay: after } = decision {
+        if let Decision::Retry { delay } = decision {
             self.attempt_number += 1;
-            self.previous_delay = Some(after);
+            self.previous_delay = Some(delay);
             self.withdrawn_at = Some(withdrawn_at);
         }
         decision
     }
 
-    /// Gives back what was withdrawn for a repeat that did not begin.
+    /// Refunds the budget withdrawal of a retry that never started.
     pub(super) fn refund(&mut self, retrier: &Retrier) {
         if let Some(withdrawn_at) = self.withdrawn_at.take() {
             retrier.refund(withdrawn_at);

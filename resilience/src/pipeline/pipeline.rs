@@ -1,4 +1,4 @@
-//! [`Pipeline`]: policies around any call.
+//! [`Pipeline`]: a composition of resilience policies.
 
 use std::fmt;
 use std::future::Future;
@@ -15,10 +15,10 @@ use super::reloadable::{PolicyGuard, Reloadable};
 use crate::clock::CachedNow;
 use crate::retry::Retrier;
 
-/// Policies around a call, the outermost first: one value for any number of callers and for calls
-/// of any type. Its clones share all state.
+/// An ordered list of resilience policies that wraps async calls.
 ///
-/// See the [module](super) for the order of policies and what is checked.
+/// One pipeline serves any number of concurrent callers and calls of any type. Clones share all
+/// state. See the [module documentation](super) for policy order and validation.
 #[derive(Clone)]
 #[doc(alias = "ResiliencePipeline")]
 #[doc(alias = "PolicyWrap")]
@@ -27,31 +27,31 @@ pub struct Pipeline {
     pub(super) source: PolicySource,
 }
 
-/// Where a call finds its policies.
+/// The storage of a pipeline's policies.
 #[derive(Clone)]
 pub(super) enum PolicySource {
-    /// They stay what they are.
+    /// Policies that never change.
     Fixed(Arc<Shared>),
-    /// A registry may exchange them.
+    /// Policies that a registry can replace.
     Reloadable(Arc<Reloadable>),
 }
 
 #[derive(Debug)]
 pub(super) struct Shared {
-    /// It knows the name of the pipeline.
+    /// The event bus, which also holds the pipeline's name.
     pub(super) event_bus: Arc<EventBus>,
     pub(super) policies: Box<[Policy]>,
     pub(super) idempotent: bool,
     pub(super) lints: Box<[Lint]>,
-    /// Whether a policy asks how long a call has waited on its way in.
+    /// Whether a policy needs to know how long a call waited during admission.
     pub(super) needs_queue_delay: bool,
-    /// The retry, where there is one: its budget is a share of the calls that begin.
+    /// The retry policy, if any. Each call that starts is recorded in its budget.
     pub(super) retrier: Option<Arc<Retrier>>,
 }
 
 impl Shared {
-    /// Withdraws another attempt beside those of a call from the budget, if that has room for it:
-    /// from the retry's where there is one.
+    /// Tries to withdraw one hedged attempt from the retry policy's budget, or from the hedge's own
+    /// budget if there is no retry policy.
     pub(super) fn try_withdraw_hedge(&self) -> bool {
         let mut now = CachedNow::default();
         let retry = self.retrier.as_ref();
@@ -72,19 +72,19 @@ impl From<Shared> for Pipeline {
 }
 
 impl Pipeline {
-    /// Begins a pipeline, which names itself in errors and events.
+    /// Returns a builder for a pipeline. `name` identifies the pipeline in errors and events.
     pub fn builder(name: &str) -> PipelineBuilder {
         PipelineBuilder::new(name)
     }
 
-    /// Its name.
+    /// Returns the name of the pipeline.
     #[must_use]
     pub fn name(&self) -> &str {
         self.event_bus().pipeline_name()
     }
 
-    /// What is doubtful about its policies; nothing where all is well. Worth a look when the
-    /// program starts, or in a test.
+    /// Returns warnings about settings that are valid but probably unintended. Check them at
+    /// startup or in a test.
     ///
     /// # Examples
     ///
@@ -101,7 +101,7 @@ impl Pipeline {
     ///     .build()?;
     /// assert_eq!(
     ///     shop.lints()[0].to_string(),
-    ///     "retry: 3 attempts of attempt_timeout 500ms and 100ms of pauses are over timeout 1s",
+    ///     "retry: 3 attempts of 500ms plus 100ms of backoff exceed the timeout of 1s",
     /// );
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
@@ -110,7 +110,7 @@ impl Pipeline {
         PolicyGuard::default().load(self).lints.to_vec()
     }
 
-    /// Hears from now on what its policies do; see [`events`](super::events).
+    /// Subscribes to future events of this pipeline; see [`events`](super::events).
     ///
     /// # Examples
     ///
@@ -120,7 +120,8 @@ impl Pipeline {
     ///
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// let shop = Pipeline::builder("shop").circuit_breaker(CircuitBreakerConfig::consecutive_failures(1)).build()?;
+    /// let breaker = CircuitBreakerConfig::consecutive_failures(1);
+    /// let shop = Pipeline::builder("shop").circuit_breaker(breaker).build()?;
     /// let mut events = shop.subscribe();
     /// let failed = shop.call(|| async { Err::<(), _>("down") }).await;
     /// assert!(failed.is_err());
@@ -132,18 +133,20 @@ impl Pipeline {
         self.event_bus().subscribe()
     }
 
-    /// Makes a call through the policies. `make` makes the future of one attempt.
+    /// Executes a call through the policies. `make_attempt` is called once per attempt to create
+    /// its future.
     ///
-    /// An `Err` is a failure of unknown effect; where answers need a closer look, see
-    /// [`with`](Self::with).
+    /// Every `Err` counts as a failure with an unknown outcome. To classify results differently,
+    /// use [`call_builder`](Self::call_builder).
     ///
     /// # Errors
     ///
-    /// [`CallError`](super::CallError): the call's own error, or the rejection of a policy.
+    /// Returns a [`CallError`](super::CallError) with the last attempt's error or a policy's
+    /// rejection.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future drops the attempt, gives every permit back and leaves nothing behind.
+    /// Dropping the future cancels the running attempt and releases all permits.
     pub fn call<F, Fut, T, E>(&self, make_attempt: F) -> Call<&Self, Unclassified, F, Fut>
     where
         F: FnMut() -> Fut,
@@ -152,7 +155,7 @@ impl Pipeline {
         Call::new(self, CallOptions::new(), Unclassified, make_attempt)
     }
 
-    /// Tells that the fallback of a call is asked.
+    /// Emits [`EventKind::FallbackInvoked`].
     pub(crate) fn emit_fallback(&self) {
         self.event_bus()
             .emit("fallback", || EventKind::FallbackInvoked);
@@ -165,7 +168,7 @@ impl Pipeline {
         }
     }
 
-    /// Whether there are other clones of it.
+    /// Returns whether other clones of this pipeline exist.
     pub(super) fn is_shared(&self) -> bool {
         match &self.source {
             PolicySource::Fixed(shared) => Arc::strong_count(shared) > 1,

@@ -1,4 +1,4 @@
-//! [`Policy`]: one policy of a pipeline at work.
+//! [`Policy`]: the runtime state of one policy in a pipeline.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +26,7 @@ use crate::retry::Retrier;
 use crate::shed::LoadShedder;
 use crate::throttle::Throttle;
 
-/// Clones are the same policy, with the same state.
+/// A policy instance. Clones share its state.
 #[derive(Debug, Clone)]
 pub(super) enum Policy {
     Timeout(Duration),
@@ -43,21 +43,22 @@ pub(super) enum Policy {
     Chaos(Arc<FaultInjector>),
 }
 
-/// How a call ended, on its way out.
+/// The result of an attempt or call, as reported to each policy on release.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Completion {
-    /// `None` where it was dropped before its end.
+    /// `None` if the call was dropped while an attempt was running.
     pub(super) classification: Option<Classification>,
-    /// When the service, or the policy that ended it, would have it come again.
+    /// The retry delay requested by the service, or by the policy that rejected the call.
     pub(super) retry_after: Option<Duration>,
-    /// Whether the attempt was made. Where it was not, a policy of this pipeline ended the call.
+    /// Whether the attempt started. If not, a policy rejected the call or it was dropped.
     pub(super) attempted: bool,
-    /// Whether the attempt came as far as the service.
+    /// Whether the attempt reached the service.
     pub(super) reached_service: bool,
 }
 
 impl Completion {
-    /// What is known of the effect of a call that failed, and that a retry may therefore repeat.
+    /// Returns the outcome of a failed or rejected attempt, or `None` if there is no failure to
+    /// retry.
     #[inline]
     pub(super) fn failure_outcome(&self) -> Option<Outcome> {
         match self.classification {
@@ -68,15 +69,15 @@ impl Completion {
     }
 }
 
-/// What is lost where a policy is replaced by a new one, the least first.
+/// The amount of state lost by replacing a policy with a new instance, in ascending order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(super) enum EvictionCost {
-    /// A new one would act alike.
+    /// A new instance would behave identically.
     #[default]
     Free,
-    /// What was counted.
+    /// Recorded statistics are lost.
     Statistics,
-    /// What holds calls off, or in.
+    /// A breaker is not closed, or calls may be in flight.
     ActiveState,
 }
 
@@ -118,8 +119,8 @@ impl Policy {
         })
     }
 
-    /// The same policy by other settings, with the state that it has: calls under way give back to
-    /// it what they have. A policy of another kind begins anew.
+    /// Returns this policy with the configuration in `spec`. The state is preserved, so calls in
+    /// flight release their permits to it. If `spec` is of another kind, returns a new policy.
     pub(super) fn reconfigured(
         &self,
         spec: &PolicySpec,
@@ -162,7 +163,8 @@ impl Policy {
         })
     }
 
-    /// Lets a call in. Says until when it has to wait before it goes on.
+    /// Admits a call. Returns `Some(instant)` if the call must first wait, until that instant at
+    /// the latest.
     #[inline(always)]
     pub(super) fn acquire(
         &self,
@@ -172,7 +174,7 @@ impl Policy {
         now: &mut CachedNow,
     ) -> Result<Option<Instant>, PolicyRejection> {
         match self {
-            // The call may have brought its own.
+            // A per-call timeout takes precedence.
             Self::Timeout(timeout) => {
                 permits
                     .deadlines_mut()
@@ -206,8 +208,8 @@ impl Policy {
         Ok(None)
     }
 
-    /// Lets a call in where the policy is of a rare kind, which would take the registers of the
-    /// others.
+    /// Admits a call to a rarely used policy. Not inlined, to reduce register pressure in
+    /// `acquire`.
     #[inline(never)]
     fn acquire_cold(
         &self,
@@ -253,12 +255,12 @@ impl Policy {
         Ok(None)
     }
 
-    /// Tells it how a call ended that it had let in, and gives back what the call has of it.
-    // Of a success little of it is left, where that is known.
+    /// Records the result of an admitted call and releases the call's permit.
+    // Inlined so that most branches are optimized away when the call is known to have succeeded.
     #[inline(always)]
     pub(super) fn release(&self, permits: &mut Permits, completion: &Completion) {
         match self {
-            // The call is over with it.
+            // The timeout is outermost, so the call is finished and nothing needs resetting.
             Self::Timeout(_) => {}
             Self::AttemptTimeout(_) => permits.deadlines_mut().attempt = None,
             Self::Retry(retrier) => {
@@ -267,8 +269,8 @@ impl Policy {
                 }
             }
             Self::Breaker(breaker) => {
-                // Not taken out, which takes longer than a success that changes nothing: a call
-                // that comes in again is given another one.
+                // The permit is borrowed because taking it costs more than recording a success that
+                // changes nothing. A retry overwrites it with a new permit.
                 if let Some(call_permit) = &permits.breaker {
                     breaker.complete(
                         call_permit,
@@ -322,7 +324,7 @@ impl Policy {
         }
     }
 
-    /// What it knows that a new one would not, apart from calls that are inside of it.
+    /// Returns how much state evicting this policy would lose, ignoring calls in flight.
     pub(super) fn eviction_cost(&self, now: &mut CachedNow) -> EvictionCost {
         let has_statistics = match self {
             Self::Timeout(_) | Self::AttemptTimeout(_) | Self::Bulkhead(_) | Self::LoadShed(_) => {
@@ -347,7 +349,7 @@ impl Policy {
         }
     }
 
-    /// Whether a call may be tried again at all, should this attempt fail.
+    /// Returns whether this policy may start another attempt after the current one.
     pub(super) fn may_retry(&self, permits: &Permits) -> bool {
         match self {
             Self::Retry(retrier) => {

@@ -1,4 +1,4 @@
-//! [`Refusal`]: why a policy did not let a call in, or ended it.
+//! [`PolicyRejection`]: the common form of the policies' rejection errors.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::rate_limit::RateLimited;
 use crate::shed::ShedReason;
 use crate::throttle::Throttled;
 
-/// Why a policy did not let a call in, or ended it.
+/// A rejection or timeout from one policy, before it is converted to a `Rejected` error.
 #[derive(Debug)]
 pub(super) struct PolicyRejection {
     pub(super) reason: RejectReason,
@@ -21,7 +21,7 @@ pub(super) struct PolicyRejection {
 }
 
 impl PolicyRejection {
-    /// How the policies around count it, where it stands for the service or ended its work.
+    /// Returns how outer policies count this rejection if it interrupted or simulated an attempt.
     pub(super) fn classification(&self) -> Classification {
         match self.reason {
             #[cfg(feature = "chaos")]
@@ -36,7 +36,7 @@ impl PolicyRejection {
     }
 }
 
-/// For policies that don't know when they will look at calls differently.
+/// Converts the reason of a policy that cannot predict when it will admit calls again.
 impl From<RejectReason> for PolicyRejection {
     fn from(reason: RejectReason) -> Self {
         Self {
@@ -86,8 +86,8 @@ impl From<RateLimited> for PolicyRejection {
                 reason: RejectReason::RateLimit,
                 retry_after: Some(retry_after),
             },
-            RateLimited::InsufficientCapacity { cost, limit: most } => {
-                RejectReason::InsufficientCapacity { cost, limit: most }.into()
+            RateLimited::InsufficientCapacity { cost, limit } => {
+                RejectReason::InsufficientCapacity { cost, limit }.into()
             }
         }
     }

@@ -1,4 +1,10 @@
-//! [`Live`]: a pipeline whose policies can be exchanged while calls go through it.
+//! [`Reloadable`]: policies that can be replaced while calls are in flight.
+//!
+//! # Design
+//!
+//! A call keeps the policy list that it started with, so that its permits return to the policies
+//! that issued them. Holding the list costs about 20 ns per call, or 50 ns with many calls in
+//! flight. Pipelines outside a registry do not pay this cost.
 
 use std::sync::Arc;
 
@@ -11,25 +17,25 @@ use super::pipeline::{Pipeline, PolicySource, Shared};
 use super::policy::Policy;
 use super::validate::PipelineError;
 
-/// What the clones of such a pipeline share.
+/// The state shared by the clones of a reloadable pipeline.
 ///
-/// The policies are exchanged as a whole, so that a call sees those of before or those of after. A
-/// policy that is in both is one and the same, whatever it has counted and lent out.
+/// The policy list is swapped atomically, so a call sees either the old or the new list. A policy
+/// that is in both lists shares its statistics and outstanding permits between them.
 pub(super) struct Reloadable {
-    /// Who listens goes on listening when the policies are others.
+    /// Stored outside `current` so that subscriptions survive reconfiguration.
     event_bus: Arc<EventBus>,
     current: ArcSwap<Shared>,
-    /// What the current policies were made of; who holds it may exchange them.
+    /// The configuration of the current policies. The lock serializes reconfiguration.
     specs: Mutex<Vec<PolicySpec>>,
 }
 
-/// What a call keeps of a pipeline, so that it ends under the policies under which it began:
-/// nothing, where those are the pipeline's for ever.
+/// A reference to the policy list that a call started with, so that the call finishes with the same
+/// list. Empty for a pipeline that is not reloadable.
 #[derive(Default)]
 pub(super) struct PolicyGuard(Option<Guard<Arc<Shared>>>);
 
 impl PolicyGuard {
-    /// The policies of this pipeline as they were when it was first asked.
+    /// Returns the policies that `pipeline` had when this method was first called on this guard.
     #[inline]
     pub(super) fn load<'h>(&'h mut self, pipeline: &'h Pipeline) -> &'h Shared {
         match &pipeline.source {
@@ -48,7 +54,7 @@ impl Reloadable {
 }
 
 impl Pipeline {
-    /// A pipeline that can be [reconfigured](Self::reconfigure).
+    /// Builds a pipeline that can be [reconfigured](Self::reconfigure).
     pub(crate) fn new_reloadable(builder: PipelineBuilder) -> Result<Self, PipelineError> {
         let event_bus = Arc::new(EventBus::new(builder.name()));
         let seed = builder.seed_or_random();
@@ -63,21 +69,21 @@ impl Pipeline {
         Ok(Self { source })
     }
 
-    /// Takes on other policies. Those of a kind that it had before keep their state, and those that
-    /// are as they were are not touched. The name stays.
+    /// Replaces the policies with those of `builder`. A policy of a kind that the pipeline already
+    /// has keeps its state, and an unchanged policy is reused as is. The name does not change.
     ///
-    /// Calls under way end under the policies under which they began.
+    /// Calls in flight finish with the policies that they started with.
     ///
     /// # Errors
     ///
-    /// What [`build`](PipelineBuilder::build) finds; nothing is changed then.
+    /// Returns the errors of [`build`](PipelineBuilder::build). The pipeline is then unchanged.
     ///
     /// # Panics
     ///
-    /// If it was not made to be reconfigured.
+    /// Panics if the pipeline was not created by [`new_reloadable`](Self::new_reloadable).
     pub(crate) fn reconfigure(&self, builder: &PipelineBuilder) -> Result<(), PipelineError> {
         let PolicySource::Reloadable(reloadable) = &self.source else {
-            panic!("only the registry reconfigures, and what it holds is made for that");
+            panic!("only pipelines created by `new_reloadable` can be reconfigured");
         };
         let mut specs = reloadable.specs.lock();
         let previous = reloadable.current.load_full();

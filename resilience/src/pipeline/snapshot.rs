@@ -1,4 +1,4 @@
-//! [`Snapshot`]: what the policies of a pipeline are at one moment.
+//! [`Snapshot`]: the current state of a pipeline's policies.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,45 +12,49 @@ use crate::bulkhead::{Bulkhead, Occupancy};
 use crate::clock::CachedNow;
 use crate::shed::Criticality;
 
-/// What the policies of a pipeline are at one moment, for a live view or for gauges: made by
-/// [`Pipeline::snapshot`]. A policy that the pipeline has not is `None`.
+/// A point-in-time view of a pipeline's policies, for dashboards and gauges. Created by
+/// [`Pipeline::snapshot`].
+///
+/// A field is `None` if the pipeline does not have the corresponding policy.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct Snapshot {
     /// The name of the pipeline.
     pub pipeline: Arc<str>,
-    /// What the circuit breaker does with calls, and what it has counted.
+    /// The state and sliding window statistics of the circuit breaker.
     pub breaker: Option<BreakerStatus>,
-    /// How full the bulkhead is.
+    /// The permit usage and queue length of the bulkhead.
     pub bulkhead: Option<Occupancy>,
-    /// How many permits the rate limit has now. Zero while calls wait for their turns.
+    /// The number of available rate limit permits. Zero while calls are waiting for permits.
     pub rate_limit_permits_available: Option<u32>,
-    /// How many repeats the budget of the retry has room for now.
+    /// The number of retries that the retry budget currently allows.
     pub retry_budget_available: Option<u64>,
-    /// The limit that the adaptive one has found, and how many calls run.
+    /// The current adaptive concurrency limit and the number of calls in flight.
     pub adaptive: Option<Concurrency>,
-    /// How loaded the load shedder takes the service for: see
+    /// The utilization measured by the load shedder; see
     /// [`LoadShedder::utilization`](crate::shed::LoadShedder::utilization).
     pub utilization: Option<f64>,
-    /// The share of calls that the throttle does not make, from 0 to 1: that of the class that
-    /// fares worst.
+    /// The throttle's rejection probability, from 0 to 1, for the most throttled criticality.
     pub throttle_rejection_ratio: Option<f64>,
-    /// After which time the hedge begins another attempt. A quantile is not known from the start.
+    /// The delay before a hedged attempt starts. For a quantile-based delay, `None` until enough
+    /// latencies have been recorded.
     pub hedge_delay: Option<Duration>,
 }
 
-/// How many calls may run at once, and how many do.
+/// A concurrency limit and its current usage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Concurrency {
-    /// How many may.
+    /// The maximum number of concurrent calls.
     pub limit: usize,
-    /// How many do. More than may for a while after the limit has fallen.
+    /// The number of calls in flight. It can temporarily exceed `limit` after the limit decreases.
     pub in_flight: usize,
 }
 
 impl Pipeline {
-    /// What its policies are now. Takes their locks one after the other, each for a moment; so each
-    /// is right by itself, and the next call may change them all.
+    /// Returns the current state of the policies.
+    ///
+    /// The policies are locked briefly, one at a time. Each field is therefore consistent in
+    /// itself, but the snapshot as a whole is not atomic.
     ///
     /// # Examples
     ///
@@ -62,9 +66,9 @@ impl Pipeline {
     ///     .circuit_breaker(CircuitBreakerConfig::failure_rate(0.5))
     ///     .bulkhead(BulkheadConfig::max_concurrent_calls(8))
     ///     .build()?;
-    /// let now = shop.snapshot();
-    /// assert_eq!(now.breaker.map(|breaker| breaker.state), Some(BreakerState::Closed));
-    /// assert_eq!(now.bulkhead.map(|bulkhead| bulkhead.in_use), Some(0));
+    /// let snapshot = shop.snapshot();
+    /// assert_eq!(snapshot.breaker.map(|breaker| breaker.state), Some(BreakerState::Closed));
+    /// assert_eq!(snapshot.bulkhead.map(|bulkhead| bulkhead.in_use), Some(0));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     #[must_use]
@@ -89,8 +93,10 @@ impl Pipeline {
         snapshot
     }
 
-    /// Its circuit breaker, to [open or close](CircuitBreaker::set_control) it by hand. It is the
-    /// pipeline's as long as that has one, also after a registry has changed its settings.
+    /// Returns the circuit breaker, if any, for example to [control it
+    /// manually](CircuitBreaker::set_control).
+    ///
+    /// The handle stays valid across registry updates for as long as the pipeline has a breaker.
     #[must_use]
     pub fn breaker(&self) -> Option<Arc<CircuitBreaker>> {
         self.find_policy(|policy| match policy {
@@ -99,8 +105,8 @@ impl Pipeline {
         })
     }
 
-    /// Its bulkhead, to [change](Gate::resize) the number of places; other settings of a registry
-    /// change it again.
+    /// Returns the bulkhead, if any, for example to [resize](Bulkhead::resize) it. A registry
+    /// update that changes the bulkhead's settings overrides the new size.
     #[must_use]
     pub fn bulkhead(&self) -> Option<Bulkhead> {
         self.find_policy(|policy| match policy {
@@ -109,7 +115,8 @@ impl Pipeline {
         })
     }
 
-    /// Its adaptive limit, to [tell it](AdaptiveLimiter::observe) how full a queue further on is.
+    /// Returns the adaptive limiter, if any, for example to
+    /// [report](AdaptiveLimiter::observe_queue_utilization) the utilization of a downstream queue.
     #[must_use]
     pub fn adaptive_limiter(&self) -> Option<Arc<AdaptiveLimiter>> {
         self.find_policy(|policy| match policy {

@@ -1,4 +1,4 @@
-//! [`PipelineError`]: which policies can't work together, and the check for it.
+//! [`PipelineError`], and validation of the combination and order of policies.
 
 use std::time::Duration;
 
@@ -14,123 +14,136 @@ use crate::retry::RetryConfigError;
 use crate::shed::LoadShedderConfigError;
 use crate::throttle::ThrottleConfigError;
 
-/// Why a pipeline was not built.
+/// The error for an invalid pipeline configuration.
 #[derive(Debug, Clone, PartialEq, Error)]
 #[non_exhaustive]
 pub enum PipelineError {
-    /// Two policies of one kind: their effects multiply. Leave one out.
-    #[error("there is more than one {policy}")]
+    /// Two policies are of the same kind, so their effects would multiply. Remove one.
+    #[error("pipeline has more than one {policy} policy; remove one")]
     DuplicatePolicy {
-        /// Which kind.
+        /// The name of the duplicated policy.
         policy: &'static str,
     },
-    /// No call ends in no time. Leave the time-out out, or give it a length.
-    #[error("the {policy} is zero")]
+    /// A timeout is zero. Remove it or set a positive duration.
+    #[error("{policy} duration must be greater than zero")]
     ZeroTimeout {
-        /// Which time-out.
+        /// The name of the policy: `timeout` or `attempt_timeout`.
         policy: &'static str,
     },
-    /// An attempt may take as long as the whole call: the time-out of the call would always come
-    /// first. Shorten it, or leave it out.
-    #[error("attempt_timeout {attempt_timeout:?} is not shorter than timeout {timeout:?}")]
+    /// The attempt timeout is not shorter than the call timeout, so it would never expire first.
+    /// Shorten or remove it.
+    #[error("attempt_timeout ({attempt_timeout:?}) must be shorter than timeout ({timeout:?})")]
     AttemptTimeoutTooLong {
-        /// The time-out of an attempt.
+        /// The timeout of each attempt.
         attempt_timeout: Duration,
-        /// The time-out of the whole call.
+        /// The timeout of the whole call.
         timeout: Duration,
     },
-    /// The time-out of the whole call does not surround the other policies, so that it is not one
-    /// of the whole call. Name it first.
-    #[error("timeout comes after {outer}: the time-out of the whole call comes first")]
+    /// The call timeout is not the outermost policy, so it would not cover the whole call. Add it
+    /// first.
+    #[error("timeout must be the outermost policy, but was added after {outer}")]
     TimeoutNotOutermost {
-        /// The policy outside of it.
+        /// The name of the policy added before the timeout.
         outer: &'static str,
     },
-    /// The time-out of an attempt surrounds another policy. Name it last.
-    #[error("attempt_timeout comes before {inner}: the time-out of an attempt comes last")]
+    /// The attempt timeout wraps a policy other than chaos or hedge. Add it after that policy.
+    #[error("attempt_timeout must wrap only the attempt; add it after {inner}")]
     AttemptTimeoutNotInnermost {
-        /// The policy inside of it.
+        /// The name of the policy added after the attempt timeout.
         inner: &'static str,
     },
-    /// A policy that has to see each attempt surrounds the retries, so that it takes all attempts
-    /// and the pauses between them for one call. A circuit breaker would also let repeats go on to
-    /// a service that is down. Name it after the retry.
-    #[error("{policy} comes before retry: it would not see the attempts")]
+    /// A policy that must observe each attempt wraps the retry, so it would count all attempts and
+    /// backoff delays as one call. A circuit breaker in this position would also let retries reach
+    /// a failing service. Add the policy after the retry.
+    #[error("{policy} must observe each attempt; add it after retry")]
     PolicyOutsideRetry {
-        /// Which policy.
+        /// The name of the policy.
         policy: &'static str,
     },
-    /// Calls are to be shed by how long they waited, but nothing outside of this policy lets them
-    /// wait, the oldest first. Name it after a bulkhead with such a queue or a rate limit with a
-    /// wait, or shed by something else.
-    #[error("load_shed by queue time comes after nothing in which calls wait, oldest first")]
+    /// The load shedder uses queue delay, but no outer policy queues calls in FIFO order. Add it
+    /// after a bulkhead with a FIFO queue or a rate limit with a `max_wait`, or shed on another
+    /// signal.
+    #[error(
+        "load_shed by queue delay requires an outer bulkhead with a FIFO queue or an outer \
+         rate_limit with max_wait"
+    )]
     ShedWithoutQueue,
-    /// Nobody knows whether an attempt that timed out had its effect, and nobody has said whether
-    /// it may have it twice. Say [`idempotent`](super::PipelineBuilder::idempotent), or
+    /// The pipeline has a retry and an attempt timeout, but does not declare whether calls are
+    /// idempotent. An attempt that times out has an unknown outcome, so retrying it may execute the
+    /// call twice. Call [`idempotent`](super::PipelineBuilder::idempotent) or
     /// [`non_idempotent`](super::PipelineBuilder::non_idempotent).
-    #[error("retry around attempt_timeout {0:?}: say idempotent() or non_idempotent()")]
+    #[error(
+        "retrying after the attempt_timeout of {0:?} may execute a call twice; call idempotent() \
+         or non_idempotent()"
+    )]
     IdempotencyUnspecified(Duration),
-    /// There is room for the pipeline of no key, or of more than `u32::MAX` less one. Give it room
-    /// for as many keys as are in use at a time.
-    #[error("there is room for {capacity} keys")]
+    /// The capacity of a keyed pipeline is zero or greater than `u32::MAX - 1`. Set it to the
+    /// number of keys that are active at the same time.
+    #[error("keyed pipeline capacity must be between 1 and u32::MAX - 1, got {capacity}")]
     InvalidCapacity {
-        /// The capacity as given.
+        /// The rejected capacity.
         capacity: usize,
     },
-    /// The hedge surrounds another policy, which would not know to which of its attempts it
-    /// belongs. Name it last.
-    #[error("hedge comes before {inner}: the hedge comes last")]
+    /// The hedge wraps another policy, which could not distinguish the concurrent attempts. Add the
+    /// hedge last.
+    #[error("hedge must be the innermost policy, but was added before {inner}")]
     HedgeNotInnermost {
-        /// The policy inside of it.
+        /// The name of the policy added after the hedge.
         inner: &'static str,
     },
-    /// A hedge makes a call twice, and nobody has said whether it may have its effect twice. Say
-    /// [`idempotent`](super::PipelineBuilder::idempotent); or
-    /// [`non_idempotent`](super::PipelineBuilder::non_idempotent), and mark the single calls that are.
-    #[error("hedge: say idempotent(), or non_idempotent() and mark single calls")]
+    /// The pipeline has a hedge, which can execute a call twice, but does not declare whether calls
+    /// are idempotent. Call [`idempotent`](super::PipelineBuilder::idempotent), or call
+    /// [`non_idempotent`](super::PipelineBuilder::non_idempotent) and mark individual calls as
+    /// idempotent.
+    #[error(
+        "hedge may execute a call twice; call idempotent(), or call non_idempotent() and mark \
+         individual calls as idempotent"
+    )]
     HedgeRequiresIdempotent,
-    /// Hedges and repeats share one budget, and it is that of the retry. Set it there alone.
-    #[error("hedge has a budget of its own beside retry: they share that of the retry")]
+    /// The hedge has its own budget although the pipeline has a retry. Hedged attempts share the
+    /// retry's budget, so set the budget only there.
+    #[error("hedge shares the retry budget and cannot have its own; set the budget on retry")]
     HedgeBudgetWithRetry,
-    /// The hedge can't work.
+    /// The hedge configuration is invalid.
     #[error("hedge: {0}")]
     Hedge(#[from] HedgeConfigError),
-    /// Chaos surrounds another policy, which would not see what it does. Name it last, or last but
-    /// for a hedge.
+    /// The chaos policy wraps a policy other than hedge, which would not observe the injected
+    /// faults. Add chaos after that policy.
     #[cfg(feature = "chaos")]
-    #[error("chaos comes before {inner}: chaos comes last, but for a hedge")]
+    #[error("chaos may be followed only by hedge, but was added before {inner}")]
     ChaosNotInnermost {
-        /// The policy inside of it.
+        /// The name of the policy added after chaos.
         inner: &'static str,
     },
-    /// The chaos can't work.
+    /// The chaos configuration is invalid.
     #[cfg(feature = "chaos")]
     #[error("chaos: {0}")]
     Chaos(#[from] crate::chaos::ChaosConfigError),
-    /// The retry can't work.
+    /// The retry configuration is invalid.
     #[error("retry: {0}")]
     Retry(#[from] RetryConfigError),
-    /// The bulkhead can't work.
+    /// The bulkhead configuration is invalid.
     #[error("bulkhead: {0}")]
     Bulkhead(#[from] BulkheadConfigError),
-    /// The rate limit can't work.
+    /// The rate limiter configuration is invalid.
     #[error("rate_limit: {0}")]
     RateLimit(#[from] RateLimiterConfigError),
-    /// The load shedding can't work.
+    /// The load shedder configuration is invalid.
     #[error("load_shed: {0}")]
     LoadShed(#[from] LoadShedderConfigError),
-    /// The throttle can't work.
+    /// The throttle configuration is invalid.
     #[error("throttle: {0}")]
     Throttle(#[from] ThrottleConfigError),
-    /// The adaptive limit can't work.
+    /// The adaptive concurrency limiter configuration is invalid.
     #[error("adaptive_concurrency: {0}")]
     Adaptive(#[from] AdaptiveLimiterConfigError),
-    /// The circuit breaker can't work.
+    /// The circuit breaker configuration is invalid.
     #[error("circuit_breaker: {0}")]
     Breaker(#[from] CircuitBreakerConfigError),
 }
 
-/// All about policies that can't work together; each one by itself is checked where it is made.
+/// Returns all errors in the combination and order of `specs`. Each policy's own configuration is
+/// validated separately.
 pub(super) fn validate_composition(
     specs: &[PolicySpec],
     idempotency: Idempotency,
@@ -155,7 +168,7 @@ pub(super) fn validate_composition(
     errors
 }
 
-/// What is wrong with one among the others.
+/// Returns the first error in the position of `specs[index]` relative to the other policies.
 fn validate_position(
     specs: &[PolicySpec],
     index: usize,

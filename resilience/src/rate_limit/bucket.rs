@@ -1,4 +1,5 @@
-//! [`Bucket`]: a token bucket as GCRA; [`Queue`]: one that forgives cancelled waits.
+//! [`TokenBucket`], implemented with GCRA, and [`RefundableBucket`], which adds out-of-order
+//! refunds.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -6,11 +7,11 @@ use std::time::Duration;
 use super::rate::{Meter, Rate, Usage};
 use super::reservation::{RateLimited, Reservation};
 
-/// A token bucket, by the virtual scheduling of GCRA (ITU-T I.371, annex A).
+/// A token bucket that uses the virtual scheduling algorithm of GCRA (ITU-T I.371, annex A).
 ///
-/// The one number is the instant at which the bucket is full again, in ticks of its [`Rate`]: the
-/// *theoretical arrival time*. In the past it means a full bucket, and more than `depth` ahead one
-/// whose permits are reserved already, for calls that wait.
+/// The only state is the *theoretical arrival time*: the time at which the bucket is full again, in
+/// ticks of its [`Rate`]. If it is in the past, the bucket is full. If it is more than
+/// `capacity_ticks` ahead, future permits are already reserved for waiting calls.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct TokenBucket {
     full_at: u128,
@@ -50,8 +51,9 @@ impl Meter for TokenBucket {
         })
     }
 
-    /// All of it if no call was admitted after this one, else nothing: the turns after it are given
-    /// away, and a permit that came back behind them could be taken together with theirs.
+    /// Refunds `reservation` only if it is the latest one. Otherwise later reservations already
+    /// have their start times, and reusing the refunded permits at those times could exceed the
+    /// limit.
     fn refund(&mut self, rate: &Rate, reservation: &Reservation) {
         if self.full_at == reservation.position {
             self.full_at = reserved_range(rate, reservation).start;
@@ -70,7 +72,7 @@ impl Meter for TokenBucket {
     }
 }
 
-/// The ticks by which a permit has put off the instant at which its bucket is full.
+/// Returns the range of ticks by which `reservation` advanced its bucket's `full_at`.
 fn reserved_range(rate: &Rate, reservation: &Reservation) -> Range<u128> {
     reservation.position
         - rate
@@ -78,20 +80,20 @@ fn reserved_range(rate: &Rate, reservation: &Reservation) -> Range<u128> {
             .min(reservation.position)..reservation.position
 }
 
-/// A bucket whose waiting calls may be cancelled in any order.
+/// A token bucket that supports refunds in any order.
 ///
-/// Calls that wait together often give up together, the first of them first. The bucket alone would
-/// then keep all turns but the last as used. This one remembers one stretch of turns that were
-/// given back behind others, and returns it as a whole once the calls after it are gone too.
+/// Calls that wait together are often canceled together, oldest first. A plain `TokenBucket` would
+/// refund only the last of them. This type tracks one contiguous range of refunded reservations,
+/// and applies it once all later reservations have been refunded too.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct RefundableBucket {
     bucket: TokenBucket,
-    /// Given back, and still counted in `bucket`. Empty if there is none.
+    /// The ticks that were refunded but are still counted in `bucket`. Empty if there are none.
     pending_refund: Range<u128>,
 }
 
 impl RefundableBucket {
-    /// How much of it is used, whatever the rate.
+    /// Returns the bucket's usage at `now`, in a form that is independent of the rate.
     pub(super) fn usage(&self, rate: &Rate, now: Duration) -> Usage {
         let now = rate.to_ticks(now);
         let deficit = self.bucket.full_at.max(now) - now;
@@ -102,9 +104,9 @@ impl RefundableBucket {
         }
     }
 
-    /// One of which so much is used.
+    /// Creates a bucket that has the given `usage` at `now`.
     pub(super) fn from_usage(usage: Usage, rate: &Rate, now: Duration) -> Self {
-        // No product overflows: see `Rate`. An `f64` is exact to a part in 10^15 of the burst.
+        // The products cannot overflow; see `Rate`. The `f64` error is about 10^-15 of the burst.
         let deficit = (usage.fraction * rate.capacity_ticks as f64).ceil() as u128;
         let full_at =
             rate.to_ticks(now) + deficit.min(rate.capacity_ticks) + rate.to_ticks(usage.backlog);
@@ -132,13 +134,13 @@ impl Meter for RefundableBucket {
         if reserved.end == *full_at {
             *full_at = reserved.start;
         } else if reserved.end > *full_at {
-            return; // not from here
+            return; // The reservation is not from this bucket.
         } else if reserved.end == pending_refund.start {
             pending_refund.start = reserved.start;
         } else if reserved.start == pending_refund.end {
             pending_refund.end = reserved.end;
         } else if reserved.end > pending_refund.end {
-            *pending_refund = reserved; // of two gaps the later one may yet reach the end
+            *pending_refund = reserved; // Keep the later range, which may yet reach `full_at`.
         }
         if pending_refund.end == *full_at {
             *full_at = pending_refund.start;

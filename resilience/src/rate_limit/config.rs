@@ -1,24 +1,25 @@
-//! [`RateLimit`]: how many calls may start in how much time, as a value.
+//! [`RateLimiterConfig`]: the rate, burst, algorithm and maximum wait of a rate limiter.
 
 use std::time::Duration;
 
 use thiserror::Error;
 
-/// How many calls a sliding window may have to remember: 3.2 MB, for a limit of 100,000 in its
-/// period. Whoever needs more does not need it exact to the call.
+/// The maximum number of log entries in a sliding window (3.2 MB). Larger limits do not need exact
+/// counting.
 const MAX_LOG_ENTRIES: u64 = 100_000;
 
-/// How many calls the sliding windows of all keys together may have to remember: 320 MB, when
-/// every key there is room for uses its limit up.
+/// The maximum number of log entries across all keys of a keyed limiter. This is 320 MB if the
+/// limiter is at capacity and every key uses its full limit.
 const MAX_KEYED_LOG_ENTRIES: u64 = 10_000_000;
 
-/// How many calls may start in how much time: plain data, without state.
+/// The configuration of a rate limit: how many calls may start per period.
 ///
-/// A [`RateLimiter`](super::RateLimiter) is made from it, or a [`Keyed`](super::Keyed) for a limit
-/// of each client's own. See the [module](super) for the two kinds of limit and when to take which.
+/// Use it to create a [`RateLimiter`](super::RateLimiter), or a
+/// [`KeyedRateLimiter`](super::KeyedRateLimiter) for a separate limit per client. The [module
+/// documentation](super) compares the two algorithms.
 ///
-/// Building one cannot fail. Whoever takes one from a user calls [`check`](Self::check) and reports
-/// its error; what makes a limiter from it does so too.
+/// The builder methods never fail. Call [`validate`](Self::validate) on a configuration built from
+/// user input. The limiters' constructors also validate it.
 ///
 /// # Examples
 ///
@@ -30,42 +31,44 @@ const MAX_KEYED_LOG_ENTRIES: u64 = 10_000_000;
 /// let api = RateLimiterConfig::per_second(100).burst(20).max_wait(Duration::from_millis(50));
 /// api.validate()?;
 ///
-/// let contract = RateLimiterConfig::per(1_000, Duration::from_secs(3_600)).sliding_window();
-/// contract.validate()?;
+/// let quota = RateLimiterConfig::per(1_000, Duration::from_secs(3_600)).sliding_window();
+/// quota.validate()?;
 /// # Ok::<(), greenroom_resilience::rate_limit::RateLimiterConfigError>(())
 /// ```
 #[derive(Debug, Clone, PartialEq)]
 pub struct RateLimiterConfig {
     pub(super) permits: u32,
     pub(super) period: Duration,
-    /// `None` until set, so that `check` can tell a burst that nothing uses.
+    /// `None` until set, so that `validate` can detect an unused burst.
     pub(super) burst: Option<u32>,
     pub(super) algorithm: Algorithm,
     pub(super) max_wait: Duration,
 }
 
-/// What is counted, and over which time.
+/// The rate limiting algorithm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Algorithm {
-    /// A bucket that refills evenly, as GCRA.
+    /// A continuously refilled token bucket, implemented with GCRA.
     TokenBucket,
-    /// A log of what was admitted in the period that ends now.
+    /// A log of the calls admitted in the last period.
     SlidingWindow,
 }
 
 impl RateLimiterConfig {
-    /// At most `permits` in a second on average, with a burst of as many.
+    /// Creates a token bucket configuration with an average rate of `permits` per second and a
+    /// burst of `permits`.
     ///
-    /// The same as [`per(permits, 1 s)`](Self::per).
+    /// This is equivalent to [`per`](Self::per) with a period of one second.
     #[must_use]
     pub const fn per_second(permits: u32) -> Self {
         Self::per(permits, Duration::from_secs(1))
     }
 
-    /// At most `permits` in each `period`: a token bucket, with a burst of as many.
+    /// Creates a token bucket configuration with an average rate of `permits` per `period` and a
+    /// burst of `permits`.
     ///
-    /// The rate is the fraction `permits / period` exactly, at any length of the run: 3 in a second
-    /// are 3, not 1 in 333,333,333 ns.
+    /// The rate is exactly `permits / period` and does not drift: 3 per second is not rounded to
+    /// one per 333,333,333 ns.
     #[must_use]
     pub const fn per(permits: u32, period: Duration) -> Self {
         Self {
@@ -77,49 +80,53 @@ impl RateLimiterConfig {
         }
     }
 
-    /// Sets how many permits may be taken at once after a time of rest: what the bucket holds. At
-    /// least 1; as many as there are in a period by default, since who says "100 in a second" means
-    /// that 100 calls which come together in that second are admitted.
+    /// Sets the capacity of the token bucket: the number of permits that can be acquired at once
+    /// after an idle period. `burst` must be at least 1. Default: the permits of one period, so
+    /// that a limit of 100 per second admits 100 simultaneous calls.
     ///
-    /// In any time `t` at most `burst + t × permits / period` are taken. With a burst of 1 calls
-    /// are spaced evenly. A call that costs more than the burst is never admitted.
+    /// At most `burst + t × permits / period` permits are acquired in any interval of length `t`. A
+    /// burst of 1 spaces calls evenly. A call that costs more than the burst is never admitted.
     ///
-    /// A [sliding window](Self::sliding_window) has no use for it; [`check`](Self::check) says so.
+    /// [`validate`](Self::validate) rejects a burst combined with a [sliding
+    /// window](Self::sliding_window).
     #[must_use]
     pub const fn burst(mut self, burst: u32) -> Self {
         self.burst = Some(burst);
         self
     }
 
-    /// Counts exactly: at most `permits` in *any* stretch as long as the period, also in one that
-    /// begins in the middle of a burst. A token bucket lets through almost twice as many there.
+    /// Selects the sliding window algorithm, which admits at most `permits` in *any* interval of
+    /// length `period`. The default token bucket can admit almost twice as many in such an
+    /// interval.
     ///
-    /// It remembers each call of the last period, 32 bytes for each. A token bucket, which is the
-    /// default, remembers one number.
+    /// A sliding window stores 32 bytes for each call in the last period, whereas a token bucket
+    /// stores one integer.
     #[must_use]
     pub const fn sliding_window(mut self) -> Self {
         self.algorithm = Algorithm::SlidingWindow;
         self
     }
 
-    /// Sets how long a call may wait for its turn. Zero by default: a call that cannot start now is
-    /// rejected at once and told when to come back. A wait that nobody asked for looks like a slow
-    /// service, holds the caller's memory meanwhile, and hides that the limit is too low.
+    /// Sets how long a call may wait for its permits.
     ///
-    /// Calls wait in the order in which they came, and no longer than this: whose turn would come
-    /// later is rejected at once, not after a wait in vain.
+    /// Default: zero, so a call that cannot start now is rejected immediately with a retry-after
+    /// time. An unexpected wait looks like a slow service, holds the caller's memory and hides that
+    /// the limit is too low.
+    ///
+    /// Calls wait in FIFO order. A call that would have to wait longer than `max_wait` is rejected
+    /// immediately, without waiting first.
     #[must_use]
     pub const fn max_wait(mut self, max_wait: Duration) -> Self {
         self.max_wait = max_wait;
         self
     }
 
-    /// How long a call may have to wait for its turn.
+    /// Returns the configured `max_wait`.
     pub(crate) const fn wait_limit(&self) -> Duration {
         self.max_wait
     }
 
-    /// How many permits can be taken at one instant, at most.
+    /// Returns the maximum number of permits that can be acquired at once.
     pub(super) const fn capacity(&self) -> u32 {
         match (self.algorithm, self.burst) {
             (Algorithm::TokenBucket, Some(burst)) => burst,
@@ -128,67 +135,72 @@ impl RateLimiterConfig {
     }
 }
 
-/// Why [`RateLimit::check`], or what makes a limiter, refused a rate limit.
+/// The error returned by [`RateLimiterConfig::validate`] and by the limiters' constructors.
 ///
-/// There is no error for numbers that are too large: rate, period, burst and wait may each be the
-/// largest of its type, and all of them at once.
+/// Large values do not overflow: for a token bucket, the permits, period, burst and maximum wait
+/// may all have the maximum value of their types.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum RateLimiterConfigError {
-    /// The rate is zero, so no call would ever be admitted. Use a rate of at least 1, over a longer
-    /// period if it is to be a low one.
-    #[error("rate limit admits nothing: 0 permits per {period:?}")]
+    /// The number of permits is zero, so no call would be admitted. For a low rate, use one permit
+    /// with a longer period.
+    #[error("rate limit must allow at least 1 permit per {period:?}")]
     ZeroRate {
-        /// The period as given.
+        /// The configured period.
         period: Duration,
     },
-    /// The period is zero, in which any rate is without bound. Use a positive one, or no limiter.
-    #[error("rate limit has no bound: {permits} permits per 0s")]
+    /// The period is zero, so the rate would be unlimited. Use a positive period or remove the
+    /// limiter.
+    #[error("rate limit of {permits} permits requires a `period` greater than zero")]
     ZeroPeriod {
-        /// The rate as given.
+        /// The configured number of permits per period.
         permits: u32,
     },
-    /// The burst is zero, so not even one call would fit. Use 1 for calls that are spaced evenly.
-    #[error("rate limit admits nothing: burst is 0")]
+    /// The burst is zero, so no call would be admitted. Use a burst of 1 to space calls evenly.
+    #[error("rate limit `burst` must be at least 1")]
     ZeroBurst,
-    /// A burst was set for a sliding window, which has none: all its permits may be taken at once.
-    /// Leave the burst out, or take the token bucket.
-    #[error("burst {burst} has no effect with a sliding window")]
+    /// A burst is set for a sliding window, which always allows all its permits at once. Remove the
+    /// burst or use a token bucket.
+    #[error("rate limit `burst` ({burst}) has no effect with a sliding window: remove it")]
     UnusedBurst {
-        /// The burst as given.
+        /// The configured burst.
         burst: u32,
     },
-    /// The sliding window would have to remember too many calls: its permits, once more for each
-    /// period that a call may wait, and that for each key. Use a token bucket, which remembers one
-    /// number, or a shorter period or wait, or fewer keys.
-    #[error("sliding window would remember {calls} calls, more than {limit}")]
+    /// The sliding window log would be too large. It needs `permits` entries for the last period
+    /// and for each period of `max_wait`, multiplied by the number of keys. Use a token bucket, or
+    /// reduce the period, the maximum wait or the key capacity.
+    #[error(
+        "sliding window would store {calls} calls, exceeding the limit of {limit}: use a token \
+         bucket"
+    )]
     WindowTooLarge {
-        /// What it would remember, at most `u64::MAX`.
+        /// The number of calls that the log would have to store, saturating at `u64::MAX`.
         calls: u64,
-        /// What it may.
+        /// The maximum number of calls that the log may store.
         limit: u64,
     },
-    /// A keyed limiter has room for no key, or for more than `u32::MAX` less one. Give it room for
-    /// as many clients as are active at a time.
-    #[error("keyed rate limit has a capacity of {capacity} keys")]
+    /// The key capacity of a keyed limiter is zero or greater than `u32::MAX - 1`. Set it to the
+    /// number of clients that are active at the same time.
+    #[error("keyed rate limiter capacity must be 1 to `u32::MAX - 1` keys, but is {capacity}")]
     InvalidCapacity {
-        /// The capacity as given.
+        /// The configured key capacity.
         capacity: usize,
     },
 }
 
 impl RateLimiterConfig {
-    /// Says whether this limit makes sense. For whoever takes one from a user.
+    /// Checks that this configuration is valid. Call it on a configuration built from user input.
     ///
     /// # Errors
     ///
-    /// The first that applies, of [`RateLimiterConfigError`]:
+    /// Returns the first [`RateLimiterConfigError`] that applies:
     ///
-    /// - [`ZeroRate`](RateLimiterConfigError::ZeroRate): no permits in a period.
-    /// - [`ZeroPeriod`](RateLimiterConfigError::ZeroPeriod): a period without length.
-    /// - [`UnusedBurst`](RateLimiterConfigError::UnusedBurst): a burst of a sliding window.
-    /// - [`ZeroBurst`](RateLimiterConfigError::ZeroBurst): a bucket that holds nothing.
-    /// - [`WindowTooLarge`](RateLimiterConfigError::WindowTooLarge): a sliding window of over 100,000 calls.
+    /// - [`ZeroRate`](RateLimiterConfigError::ZeroRate): the number of permits is zero.
+    /// - [`ZeroPeriod`](RateLimiterConfigError::ZeroPeriod): the period is zero.
+    /// - [`UnusedBurst`](RateLimiterConfigError::UnusedBurst): a burst is set for a sliding window.
+    /// - [`ZeroBurst`](RateLimiterConfigError::ZeroBurst): the burst is zero.
+    /// - [`WindowTooLarge`](RateLimiterConfigError::WindowTooLarge): a sliding window would store
+    ///   more than 100,000 calls.
     ///
     /// # Examples
     ///
@@ -206,7 +218,7 @@ impl RateLimiterConfig {
             permits,
             period,
             burst,
-            algorithm: kind,
+            algorithm,
             ..
         } = self;
         if permits == 0 {
@@ -215,7 +227,7 @@ impl RateLimiterConfig {
         if period.is_zero() {
             return Err(RateLimiterConfigError::ZeroPeriod { permits });
         }
-        match (kind, burst) {
+        match (algorithm, burst) {
             (Algorithm::SlidingWindow, Some(burst)) => {
                 Err(RateLimiterConfigError::UnusedBurst { burst })
             }
@@ -227,7 +239,8 @@ impl RateLimiterConfig {
         }
     }
 
-    /// As [`check`](Self::check), for a limiter with room for `capacity` keys.
+    /// Runs [`validate`](Self::validate) and the additional checks for a limiter with `capacity`
+    /// keys.
     pub(super) fn validate_keyed(&self, capacity: usize) -> Result<(), RateLimiterConfigError> {
         self.validate()?;
         let error = RateLimiterConfigError::InvalidCapacity { capacity };
@@ -242,8 +255,8 @@ impl RateLimiterConfig {
         Ok(())
     }
 
-    /// How many calls a sliding window has to remember: each stretch of one period holds `permits`
-    /// at most, and it looks one period back and `max_wait` ahead.
+    /// Returns the maximum size of a sliding window log. Each period holds at most `permits`
+    /// entries, and the log covers one past period and `max_wait` of future reservations.
     fn max_log_entries(&self) -> u64 {
         let periods_ahead = self.max_wait.as_nanos().div_ceil(self.period.as_nanos());
         let calls = (periods_ahead + 1).saturating_mul(u128::from(self.permits));
@@ -363,7 +376,7 @@ mod tests {
         let error = RateLimiterConfig::per_second(0).validate().unwrap_err();
         assert_eq!(
             error.to_string(),
-            "rate limit admits nothing: 0 permits per 1s"
+            "rate limit must allow at least 1 permit per 1s"
         );
     }
 }

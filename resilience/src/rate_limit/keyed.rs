@@ -1,4 +1,4 @@
-//! [`Keyed`]: a limit for each key, in bounded memory.
+//! [`KeyedRateLimiter`]: a separate rate limit per key, in bounded memory.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -12,21 +12,20 @@ use super::reservation::{RateLimited, Reservation};
 use super::window::SlidingWindow;
 use crate::lru::LruMap;
 
-/// Keys a limiter has room for unless said otherwise: more clients than one process serves within
-/// the time in which a bucket refills, in some 5 MB for keys that are integers.
+/// The default key capacity. It exceeds the number of clients that one process serves while a
+/// bucket refills, and takes about 5 MB with integer keys.
 const DEFAULT_CAPACITY: usize = 100_000;
 
-/// A limit for each key, alike for all, in bounded memory.
+/// A rate limiter that applies the same limit to each key separately, in bounded memory.
 ///
-/// A key that is not remembered has an unused limit. When there is no room for another key, one
-/// whose limit is unused again (its bucket has refilled) is forgotten, which changes nothing. It is
-/// looked for among the eight least recently used. If there is none, the least recently used key is
-/// *evicted*: its next call finds an unused limit, and its permits can't be given back. That is
-/// [counted](Self::evicted); if the count rises, the capacity is too small for the clients there
-/// are. A million keys that come once each never take more memory than the capacity.
+/// An untracked key has its full limit available. At capacity, a new key replaces an idle one (a
+/// key whose permits are fully replenished) among the eight least recently used, which does not
+/// affect any decision. If none of those is idle, the least recently used key is *evicted*: its
+/// limit is reset and its reservations can no longer be refunded. If [`evicted`](Self::evicted)
+/// keeps rising, the capacity is too small. The number of tracked keys never exceeds the capacity.
 ///
-/// Time is handed in as it is to a [`RateLimiter`](super::RateLimiter), and what `now` may be is
-/// the same.
+/// Every `now` argument is the time since the same origin on a monotonic clock. A value earlier
+/// than a previous one is clamped to the latest value seen.
 ///
 /// # Examples
 ///
@@ -36,7 +35,8 @@ const DEFAULT_CAPACITY: usize = 100_000;
 /// use greenroom_resilience::RateLimiterConfig;
 /// use greenroom_resilience::rate_limit::{KeyedRateLimiter, RateLimited};
 ///
-/// let mut clients = KeyedRateLimiter::<String>::new(&RateLimiterConfig::per_second(10).burst(1))?;
+/// let config = RateLimiterConfig::per_second(10).burst(1);
+/// let mut clients = KeyedRateLimiter::<String>::new(&config)?;
 ///
 /// let now = Duration::from_secs(5);
 /// assert!(clients.try_acquire("ann", 1, now).is_ok());
@@ -54,13 +54,14 @@ pub struct KeyedRateLimiter<K> {
     keys: KeyMap<K>,
 }
 
-/// One kind for all keys, so that a bucket takes no more room than its number.
+/// The per-key state. The algorithm is selected once for the whole map, so that a token bucket
+/// entry stores only its one integer.
 enum KeyMap<K> {
     Bucket(LruMap<K, TokenBucket>),
     Window(LruMap<K, SlidingWindow>),
 }
 
-/// Runs the same code for either kind of keys.
+/// Evaluates `$code` with `$each` bound to the map of either `KeyMap` variant.
 macro_rules! with_key_map {
     ($keys:expr, $each:ident => $code:expr) => {
         match $keys {
@@ -71,27 +72,27 @@ macro_rules! with_key_map {
 }
 
 impl<K: Hash + Eq> KeyedRateLimiter<K> {
-    /// A limiter with room for 100,000 keys: some 5 MB for keys that are integers, and more
-    /// clients than most processes have active at a time. Room is taken as keys come.
+    /// Creates a limiter with a capacity of 100,000 keys, which is more active clients than most
+    /// processes have. Memory is allocated on demand, up to about 5 MB with integer keys.
     ///
     /// # Errors
     ///
-    /// Those of [`with_capacity`](Self::with_capacity).
+    /// Returns the same errors as [`with_capacity`](Self::with_capacity).
     pub fn new(config: &RateLimiterConfig) -> Result<Self, RateLimiterConfigError> {
         Self::with_capacity(config, DEFAULT_CAPACITY)
     }
 
-    /// A limiter with room for so many keys: as many as are active within the time in which a
-    /// bucket refills, or within the period of a sliding window.
+    /// Creates a limiter that tracks at most `capacity` keys. Choose the number of keys that are
+    /// active within the refill time of a token bucket or the period of a sliding window.
     ///
     /// # Errors
     ///
-    /// What [`RateLimit::check`] finds, and:
+    /// Returns the errors of [`RateLimiterConfig::validate`], and:
     ///
-    /// - [`InvalidCapacity`](RateLimiterConfigError::InvalidCapacity): room for no key, or for more than
-    ///   `u32::MAX` less one.
-    /// - [`WindowTooLarge`](RateLimiterConfigError::WindowTooLarge): sliding windows that would remember
-    ///   more than 10,000,000 calls together.
+    /// - [`InvalidCapacity`](RateLimiterConfigError::InvalidCapacity): `capacity` is zero or
+    ///   greater than `u32::MAX - 1`.
+    /// - [`WindowTooLarge`](RateLimiterConfigError::WindowTooLarge): the sliding windows would
+    ///   store more than 10,000,000 calls in total.
     pub fn with_capacity(
         config: &RateLimiterConfig,
         capacity: usize,
@@ -109,17 +110,18 @@ impl<K: Hash + Eq> KeyedRateLimiter<K> {
         })
     }
 
-    /// Takes a place under the limit of `key`, as
-    /// [`RateLimiter::try_acquire`](super::RateLimiter::try_acquire) does.
+    /// Reserves `cost` permits from the limit of `key` at time `now`. See
+    /// [`RateLimiter::try_acquire`](super::RateLimiter::try_acquire).
     ///
-    /// Only a call that takes something makes a key remembered.
+    /// A new key is tracked only if the call reserves at least one permit.
     ///
     /// # Errors
     ///
-    /// The call takes nothing, and must not start:
+    /// On error, no permits are reserved and the call must not start:
     ///
-    /// - [`Exhausted`](RateLimited::Exhausted): its turn would come too late.
-    /// - [`InsufficientCapacity`](RateLimited::InsufficientCapacity): its turn would never come.
+    /// - [`Exhausted`](RateLimited::Exhausted): the call would have to wait longer than `max_wait`.
+    /// - [`InsufficientCapacity`](RateLimited::InsufficientCapacity): `cost` exceeds the permits
+    ///   that can ever be acquired at once.
     pub fn try_acquire<Q>(
         &mut self,
         key: &Q,
@@ -149,15 +151,18 @@ impl<K: Hash + Eq> KeyedRateLimiter<K> {
         })
     }
 
-    /// Gives back the place of a call under `key` that was cancelled before it started.
+    /// Refunds the `reservation` of a call for `key` that was canceled before it started.
     ///
-    /// A sliding window gets everything back, always. A token bucket gets it back if no other call
-    /// of the key was admitted after this one, and else nothing: it is one number for each key, and
-    /// remembers no gaps as that of [one limit](super::RateLimiter::refund) does. A key that was
-    /// evicted meanwhile has nothing to get back.
+    /// A sliding window always refunds in full. A token bucket refunds only the latest reservation
+    /// of the key: it stores one integer per key and, unlike
+    /// [`RateLimiter::refund`](super::RateLimiter::refund), does not track out-of-order refunds. A
+    /// refund for an evicted key is ignored.
     ///
-    /// The permit must come from this limiter and this key.
-    #[expect(clippy::needless_pass_by_value, reason = "a permit is given back once")]
+    /// The reservation must come from this limiter and this key.
+    #[expect(
+        clippy::needless_pass_by_value,
+        reason = "consuming the reservation prevents refunding it twice"
+    )]
     pub fn refund<Q>(&mut self, key: &Q, reservation: Reservation, now: Duration)
     where
         K: Borrow<Q>,
@@ -174,16 +179,18 @@ impl<K: Hash + Eq> KeyedRateLimiter<K> {
         });
     }
 
-    /// Forgets all keys whose limit is unused again, and says how many those were. Decides nothing
-    /// differently; for whoever wants [`len`](Self::len) to say how many are active.
+    /// Removes all keys whose permits are fully replenished at `now`, and returns how many were
+    /// removed. This does not affect any decision; it makes [`len`](Self::len) count only active
+    /// keys.
     ///
-    /// Looks at every key, so not for each call.
+    /// This scans every key, so do not call it for each request.
     pub fn evict_idle(&mut self, now: Duration) -> usize {
         self.last_now = self.last_now.max(now);
         let (rate, now) = (&self.rate, self.last_now);
         with_key_map!(&mut self.keys, keys => {
             let before = keys.len();
-            // From the last slot on, so that a slot that takes another's index was looked at.
+            // Iterate in reverse, so that an entry that `remove` moves into the freed slot has
+            // already been visited.
             for slot in (0..before as u32).rev() {
                 if keys.value(slot).is_idle(rate, now) {
                     keys.remove(slot);
@@ -193,7 +200,7 @@ impl<K: Hash + Eq> KeyedRateLimiter<K> {
         })
     }
 
-    /// How many permits the key could take at `now` without a wait.
+    /// Returns the number of permits that `key` could acquire at `now` without waiting.
     #[must_use]
     pub fn available<Q>(&self, key: &Q, now: Duration) -> u32
     where
@@ -206,26 +213,27 @@ impl<K: Hash + Eq> KeyedRateLimiter<K> {
         }))
     }
 
-    /// How many keys are remembered, at most the capacity.
+    /// Returns the number of tracked keys, which never exceeds the capacity.
     #[must_use]
     pub fn len(&self) -> usize {
         with_key_map!(&self.keys, keys => keys.len())
     }
 
-    /// Whether no key is remembered.
+    /// Returns `true` if no keys are tracked.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// How many keys were forgotten while their limit was in use, for want of room.
+    /// Returns the total number of non-idle keys that were evicted because the limiter was at
+    /// capacity.
     #[must_use]
     pub const fn evicted(&self) -> u64 {
         self.evicted
     }
 }
 
-/// The first call of a key that is not remembered.
+/// Creates the state for an untracked key and reserves `cost` permits from it.
 fn reserve_for_new_key<M: Meter>(
     rate: &Rate,
     cost: u32,
@@ -236,7 +244,7 @@ fn reserve_for_new_key<M: Meter>(
     Ok((reservation, meter))
 }
 
-/// Removes one key, and says whether its limit was in use.
+/// Removes one key, preferring an idle one. Returns `true` if the removed key was not idle.
 fn evict_one<K: Hash + Eq, M: Meter>(keys: &mut LruMap<K, M>, rate: &Rate, now: Duration) -> bool {
     let is_in_use = |meter: &M| !meter.is_idle(rate, now);
     let Some((slot, was_in_use)) = keys.eviction_candidate(is_in_use) else {
@@ -246,7 +254,7 @@ fn evict_one<K: Hash + Eq, M: Meter>(keys: &mut LruMap<K, M>, rate: &Rate, now: 
     was_in_use
 }
 
-/// Shows how full it is, and no keys: these may be addresses or names of people.
+/// Omits the keys, because they may be addresses or personal names.
 impl<K> fmt::Debug for KeyedRateLimiter<K> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("KeyedRateLimiter")

@@ -1,4 +1,11 @@
-//! [`RateLimiter`]: the machine behind a lock, on tokio's clock.
+//! [`RateLimiter`]: a thread-safe wrapper that drives the state machine with tokio's clock.
+//!
+//! # Design
+//!
+//! The limiter reads tokio's clock so that a paused clock controls it, although that read costs
+//! more than the rest of the check. Reading the CPU's timestamp counter with quanta, as governor
+//! does, was measured on a Xeon. It saved 2 ns of 34 ns per check, but added 14 ns to a pipeline
+//! with a timeout, which needs tokio's clock as well.
 
 use std::time::Duration;
 
@@ -11,7 +18,7 @@ use super::state::RateLimiterCore;
 use crate::clock::{CachedNow, Clock};
 use crate::lock::lock_with_backoff;
 
-/// A rate limiter that any number of callers share, for what is no call through a pipeline.
+/// A rate limiter that can be shared between tasks and threads, and used without a pipeline.
 ///
 /// # Examples
 ///
@@ -23,12 +30,12 @@ use crate::lock::lock_with_backoff;
 ///
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let limit = RateLimiterConfig::per_second(10).burst(1).max_wait(Duration::from_millis(100));
-/// let mails = RateLimiter::new(&limit)?;
-/// mails.acquire(1).await?;
-/// mails.acquire(1).await?; // After 100 ms.
-/// assert!(mails.try_acquire(1)?.delay() > Duration::ZERO); // Its turn, which it has to wait for.
-/// assert!(mails.try_acquire(1).is_err());
+/// let config = RateLimiterConfig::per_second(10).burst(1).max_wait(Duration::from_millis(100));
+/// let limiter = RateLimiter::new(&config)?;
+/// limiter.acquire(1).await?;
+/// limiter.acquire(1).await?; // Waits 100 ms.
+/// assert!(limiter.try_acquire(1)?.delay() > Duration::ZERO); // Reserves a future permit.
+/// assert!(limiter.try_acquire(1).is_err());
 /// # Ok(())
 /// # }
 /// ```
@@ -42,11 +49,11 @@ pub struct RateLimiter {
 }
 
 impl RateLimiter {
-    /// A limiter that nobody has used yet.
+    /// Creates a limiter with all permits available.
     ///
     /// # Errors
     ///
-    /// What [`RateLimit::check`] finds.
+    /// Returns an error if [`RateLimiterConfig::validate`] rejects `config`.
     pub fn new(config: &RateLimiterConfig) -> Result<Self, RateLimiterConfigError> {
         Ok(Self {
             clock: Clock::new(),
@@ -54,19 +61,19 @@ impl RateLimiter {
         })
     }
 
-    /// Admits by another limit from now on, and keeps what is used.
+    /// Replaces the configuration and preserves the current usage.
     ///
-    /// Of a token bucket the same share stays used: one that was half empty is half empty. Calls
-    /// that were told their turns keep them, and the next comes after the last of them. A sliding
-    /// window goes on counting the calls it remembers. From one kind of limit to the other it is
-    /// the share that is kept.
+    /// A token bucket keeps the fraction of its capacity that is used: a half-empty bucket stays
+    /// half empty. A sliding window keeps its log. Switching between the algorithms also keeps the
+    /// used fraction. Existing reservations keep their start times, and new ones are scheduled
+    /// after them.
     ///
-    /// What was taken from a bucket before cannot be given back after, unless only the wait was
-    /// changed: time brings it back.
+    /// Earlier reservations from a token bucket can no longer be refunded, unless only `max_wait`
+    /// changed. Their permits are replenished over time.
     ///
     /// # Errors
     ///
-    /// What [`RateLimit::check`] finds; nothing is changed then.
+    /// Returns an error, and changes nothing, if [`RateLimiterConfig::validate`] rejects `config`.
     ///
     /// # Examples
     ///
@@ -78,7 +85,7 @@ impl RateLimiter {
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// let limiter = RateLimiter::new(&RateLimiterConfig::per_second(10))?;
     /// for _ in 0..5 {
-    ///     let _spent = limiter.try_acquire(1)?;
+    ///     let _reservation = limiter.try_acquire(1)?;
     /// }
     /// limiter.reconfigure(&RateLimiterConfig::per_second(100))?;
     /// assert_eq!(limiter.available(), 50);
@@ -90,22 +97,23 @@ impl RateLimiter {
         self.core.lock().reconfigure(config, now)
     }
 
-    /// Takes a place for a call that costs so many permits, if its turn comes soon enough.
+    /// Reserves `cost` permits if they will be available within `max_wait`. Returns immediately.
     ///
-    /// With a permit the call may start after its [`delay`](Reservation::delay), which is zero
-    /// or at most the limit's wait. The place is taken from now on: turns come in the order of
-    /// these calls, whatever they cost.
+    /// The call may start after the reservation's [`delay`](Reservation::delay), which is between
+    /// zero and `max_wait`. Reservations are scheduled in FIFO order, regardless of their cost.
     ///
-    /// A caller that does not wait for its turn must [`refund`](Self::refund) the reservation.
+    /// A caller that abandons the call during the delay must [`refund`](Self::refund) the
+    /// reservation.
     ///
-    /// A cost of 0 takes nothing and is always admitted at once.
+    /// A `cost` of 0 reserves nothing and always succeeds without a delay.
     ///
     /// # Errors
     ///
-    /// The call takes nothing, and must not start:
+    /// On error, no permits are reserved and the call must not start:
     ///
-    /// - [`Exhausted`](RateLimited::Exhausted): its turn would come too late.
-    /// - [`InsufficientCapacity`](RateLimited::InsufficientCapacity): its turn would never come.
+    /// - [`Exhausted`](RateLimited::Exhausted): the call would have to wait longer than `max_wait`.
+    /// - [`InsufficientCapacity`](RateLimited::InsufficientCapacity): `cost` exceeds the permits
+    ///   that can ever be acquired at once.
     ///
     /// # Examples
     ///
@@ -141,16 +149,16 @@ impl RateLimiter {
         lock_with_backoff(&self.core).try_acquire(cost, now)
     }
 
-    /// Takes a place and waits for its turn, as long as the limit's
-    /// [`max_wait`](RateLimit::max_wait) at most.
+    /// Reserves `cost` permits and waits until they are available, for at most
+    /// [`max_wait`](RateLimiterConfig::max_wait).
     ///
     /// # Errors
     ///
-    /// At once: the turn would come too late, or never.
+    /// Returns the errors of [`try_acquire`](Self::try_acquire) immediately, without waiting.
     ///
     /// # Cancel safety
     ///
-    /// Dropped before its turn it gives the place back.
+    /// Dropping the future while it waits refunds the reservation.
     pub async fn acquire(&self, cost: u32) -> Result<(), RateLimited> {
         let reservation = self.try_acquire(cost)?;
         let delay = reservation.delay();
@@ -165,22 +173,26 @@ impl RateLimiter {
         Ok(())
     }
 
-    /// Gives back the place of a call that was cancelled before it started; see
-    /// [`RateLimiter::refund`].
+    /// Refunds the `reservation` of a call that was canceled before it started.
+    ///
+    /// A sliding window always refunds in full. A token bucket recovers the permits only after all
+    /// later reservations have been refunded too, because those keep their start times.
+    ///
+    /// The reservation must come from this limiter. Do not refund a call that has started.
     #[inline(never)]
     pub fn refund(&self, reservation: Reservation) {
         let now = self.clock.now();
         lock_with_backoff(&self.core).refund(reservation, now);
     }
 
-    /// How many permits could be taken without a wait.
+    /// Returns the number of permits that can be acquired now without waiting.
     #[must_use]
     pub fn available(&self) -> u32 {
         self.available_at(&mut CachedNow::default())
     }
 
-    /// Puts a permit into its place, and says how long the call has to wait. A permit that is
-    /// handed out and moved there costs as much as the decision.
+    /// Reserves `cost` permits, stores the reservation in `slot` and returns its delay. Writing it
+    /// in place avoids a move that costs as much as the decision itself.
     #[inline(never)]
     pub(crate) fn reserve_into(
         &self,
@@ -198,21 +210,21 @@ impl RateLimiter {
         lock_with_backoff(&self.core).available(now)
     }
 
-    /// Whether it is as if nobody had used it.
+    /// Returns whether all permits are replenished, so that the limiter is equivalent to a new one.
     pub(crate) fn is_idle(&self, now: &mut CachedNow) -> bool {
         let now = now.since_origin(&self.clock);
         lock_with_backoff(&self.core).is_idle(now)
     }
 }
 
-/// A place whose turn has not come, which is given back when this is dropped.
+/// A guard that refunds a pending reservation when dropped.
 struct RefundGuard<'a> {
     limiter: &'a RateLimiter,
     reservation: Option<Reservation>,
 }
 
 impl RefundGuard<'_> {
-    /// The turn has come.
+    /// Consumes the guard without refunding, after the delay has elapsed.
     fn disarm(mut self) {
         self.reservation = None;
     }

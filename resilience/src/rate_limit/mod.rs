@@ -1,4 +1,5 @@
-//! How many calls may start in how much time: [`RateLimit`], and the limiters made from it.
+//! Rate limiting: limits how many calls may start per period, with a token bucket or a sliding
+//! window.
 //!
 #![doc = include_str!("../../docs/rate_limit.md")]
 

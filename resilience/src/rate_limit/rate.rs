@@ -1,4 +1,4 @@
-//! [`Rate`]: the numbers of a limit as machines need them, and [`Meter`], what these share.
+//! [`Rate`], the precomputed parameters of a limit, and [`Meter`], the trait of both algorithms.
 
 use std::time::Duration;
 
@@ -7,32 +7,34 @@ use super::reservation::{RateLimited, Reservation};
 
 const NANOS_PER_SEC: u128 = 1_000_000_000;
 
-/// The numbers of a checked limit, worked out once.
+/// The precomputed parameters of a validated rate limit.
 ///
-/// A bucket counts time in *ticks*: a nanosecond is `permits` ticks, so that one permit comes back
-/// every `period.as_nanos()` ticks. Both are whole numbers, nothing is ever rounded, and no rate
-/// drifts. Nothing overflows either: a `Duration` is less than 2^94 ns and `permits` and `burst`
-/// less than 2^32, so every product below is less than 2^126, and at most four of them are added.
+/// A token bucket measures time in *ticks*. One nanosecond is `permits` ticks, so one permit is
+/// replenished every `period.as_nanos()` ticks. Both values are integers, so nothing is rounded and
+/// the rate does not drift.
+///
+/// The arithmetic cannot overflow. A `Duration` is less than 2^94 ns, and `permits` and `burst` are
+/// less than 2^32, so every product is less than 2^126, and at most four products are added.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Rate {
-    /// Ticks of a nanosecond.
+    /// The permits per period, which is also the number of ticks per nanosecond.
     permits: u128,
-    /// Nanoseconds of a window, and ticks in which a permit comes back.
+    /// The period in nanoseconds, which is also the number of ticks needed to replenish one permit.
     pub(super) period: u128,
-    /// What can be taken at one instant.
+    /// The maximum number of permits that can be acquired at once.
     pub(super) capacity: u32,
-    /// Ticks in which an empty bucket fills.
+    /// The number of ticks needed to refill an empty bucket.
     pub(super) capacity_ticks: u128,
-    /// Ticks that a call may wait.
+    /// The maximum wait, in ticks.
     pub(super) max_wait_ticks: u128,
-    /// Nanoseconds that a call may wait.
+    /// The maximum wait, in nanoseconds.
     pub(super) max_wait_nanos: u128,
 }
 
 impl Rate {
-    /// `limit` has been checked.
+    /// Computes the parameters of `config`, which must be valid.
     pub(super) fn new(config: &RateLimiterConfig) -> Self {
-        debug_assert!(config.validate().is_ok(), "{config:?} was not checked");
+        debug_assert!(config.validate().is_ok(), "{config:?} must be valid");
         let (permits, period) = (u128::from(config.permits), config.period.as_nanos());
         let capacity = config.capacity();
         let max_wait_nanos = config.max_wait.as_nanos();
@@ -46,33 +48,35 @@ impl Rate {
         }
     }
 
-    /// Whether a bucket of the one is a bucket of the other: they differ in the wait at most.
+    /// Returns whether both rates can use the same bucket state, that is, they differ at most in
+    /// `max_wait`.
     pub(super) fn has_same_bucket(&self, other: &Self) -> bool {
         (self.permits, self.period, self.capacity_ticks)
             == (other.permits, other.period, other.capacity_ticks)
     }
 
     #[inline]
-    pub(super) fn to_ticks(&self, time: Duration) -> u128 {
+    pub(super) fn to_ticks(self, time: Duration) -> u128 {
         time.as_nanos() * self.permits
     }
 
-    /// Ticks in which so many permits come back.
+    /// Returns the number of ticks needed to replenish `cost` permits.
     #[inline]
     pub(super) fn cost_to_ticks(&self, cost: u32) -> u128 {
         u128::from(cost) * self.period
     }
 
-    /// The time until so many ticks have passed, rounded up: whoever waits for it is not early.
+    /// Converts `ticks` to a duration, rounding up so that a waiting call never starts early.
     pub(super) fn ticks_to_duration(&self, ticks: u128) -> Duration {
-        // Nearly always both fit, and a division of 64 bits takes a fifth of the time.
+        // Both values almost always fit in 64 bits, and a 64-bit division is five times faster.
         match (u64::try_from(ticks), u64::try_from(self.permits)) {
             (Ok(ticks), Ok(permits)) => Duration::from_nanos(ticks.div_ceil(permits)),
             _ => saturating_duration(ticks.div_ceil(self.permits)),
         }
     }
 
-    /// What a call of such a cost is told without a look at the state, if that is enough.
+    /// Returns the result for a `cost` of zero or above the capacity, which does not depend on the
+    /// limiter's state.
     #[inline]
     fn precheck(&self, cost: u32) -> Option<Result<Reservation, RateLimited>> {
         if cost == 0 {
@@ -86,16 +90,16 @@ impl Rate {
     }
 }
 
-/// How much of a limit is used, whatever its rate and kind.
+/// The usage of a limit, independent of its rate and algorithm.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Usage {
-    /// Of what can be taken at one instant, from 0 to 1.
+    /// The fraction of the capacity that is used, from 0 to 1.
     pub(super) fraction: f64,
-    /// How long until the last turn that was given to a call that waits.
+    /// The time until the latest reservation starts.
     pub(super) backlog: Duration,
 }
 
-/// As a `Duration`, the longest where it does not fit.
+/// Converts `nanos` to a `Duration`, saturating at `Duration::MAX`.
 pub(super) fn saturating_duration(nanos: u128) -> Duration {
     let Ok(secs) = u64::try_from(nanos / NANOS_PER_SEC) else {
         return Duration::MAX;
@@ -104,10 +108,11 @@ pub(super) fn saturating_duration(nanos: u128) -> Duration {
     Duration::new(secs, nanos)
 }
 
-/// What is remembered of the calls of one limiter, or of one key. `Default` is a limit that nobody
-/// has used. Each `now` is at least the one before.
+/// The state of a rate limiting algorithm for one limiter or one key. The `Default` value has all
+/// permits available. Successive `now` arguments must not decrease.
 pub(super) trait Meter: Default {
-    /// Takes a place, unless the wait for it is too long. `cost` is at least 1 and fits.
+    /// Reserves `cost` permits, unless the delay would exceed the maximum wait. `cost` must be
+    /// between 1 and the capacity.
     fn reserve(
         &mut self,
         rate: &Rate,
@@ -115,13 +120,13 @@ pub(super) trait Meter: Default {
         now: Duration,
     ) -> Result<Reservation, RateLimited>;
 
-    /// Gives back what a call took that did not start.
+    /// Refunds the reservation of a call that did not start.
     fn refund(&mut self, rate: &Rate, reservation: &Reservation);
 
-    /// Whether there is nothing to remember: a new one would decide alike from now on.
+    /// Returns whether the state is equivalent to the default from `now` on.
     fn is_idle(&self, rate: &Rate, now: Duration) -> bool;
 
-    /// How much could be taken now without a wait.
+    /// Returns the number of permits that can be acquired at `now` without waiting.
     fn available(&self, rate: &Rate, now: Duration) -> u32;
 
     #[inline]

@@ -1,26 +1,29 @@
-//! [`Permit`]: a place that a call has taken, and [`RateLimited`]: why it got none.
+//! The results of acquiring permits: [`Reservation`] and [`RateLimited`].
 
 use std::time::Duration;
 
 use thiserror::Error;
 
-/// The leave to start a call, now or at its turn.
+/// A reservation of permits that allows a call to start now or after a delay.
 ///
-/// It is spent when the call starts. Nothing happens when it is dropped; a call that was cancelled
-/// before it started gives it back with [`refund`](super::RateLimiter::refund).
+/// The permits are consumed when the call starts. Dropping a reservation does not return them. If
+/// the call is canceled before it starts, pass the reservation to
+/// [`refund`](super::RateLimiter::refund).
 #[derive(Debug, PartialEq, Eq)]
-#[must_use = "a permit that is not used is given back with `refund`"]
+#[must_use = "wait for the reservation's `delay` before the call, or pass it to `refund`"]
 pub struct Reservation {
     pub(super) cost: u32,
     pub(super) delay: Duration,
-    /// Where the limiter finds again what was taken.
+    /// The key for refunds: the new `full_at` of a token bucket, or the start time in a sliding
+    /// window log.
     pub(super) position: u128,
-    /// By which conversion of the limiter's state `mark` is.
+    /// The limiter's generation when the reservation was made. `position` is valid only in that
+    /// generation.
     pub(super) generation: u32,
 }
 
 impl Reservation {
-    /// A permit that took nothing.
+    /// The reservation for a call with a cost of zero.
     pub(super) const ZERO_COST: Self = Self {
         cost: 0,
         delay: Duration::ZERO,
@@ -28,47 +31,52 @@ impl Reservation {
         generation: 0,
     };
 
-    /// How long to wait before the call starts: zero if it may start at once.
+    /// Returns how long to wait before starting the call, or zero if it may start immediately.
     ///
-    /// The turn is reserved: waiting is all there is to do, and later calls do not come before it.
-    /// Counted from the `now` of the call that gave the permit, or from the latest the limiter had
-    /// seen before, if that was later.
+    /// The permits are already reserved, so later calls cannot take them. The delay is measured
+    /// from the time of the reservation, or from the latest time that the limiter had seen if that
+    /// is later.
     #[must_use]
     pub const fn delay(&self) -> Duration {
         self.delay
     }
 
-    /// What the call costs, as asked for.
+    /// Returns the number of reserved permits.
     #[must_use]
     pub const fn cost(&self) -> u32 {
         self.cost
     }
 }
 
-/// Why a rate limiter did not admit a call. The call has not started and took nothing.
+/// The error returned when a rate limiter rejects a call. The call did not start and consumed no
+/// permits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[doc(alias = "RequestNotPermitted")]
 #[doc(alias = "RateLimiterRejectedException")]
 pub enum RateLimited {
-    /// The limit is used up, and the call's turn would come later than it may wait for.
-    #[error("rate limit is used up, a place is free after {retry_after:?}")]
+    /// The limit is exhausted, and the call would have to wait longer than `max_wait`.
+    #[error("rate limit exceeded: retry after {retry_after:?}")]
     Exhausted {
-        /// How long until the call would be admitted at once, if no other is admitted before it.
+        /// The time until the call could start without waiting, if no other call is admitted first.
         retry_after: Duration,
     },
-    /// The call costs more than can ever be taken at once. Repeating it is in vain: split it, or
-    /// raise the burst.
-    #[error("call costs {cost}, more than the rate limit ever admits at once: {limit}")]
+    /// The call costs more permits than can ever be acquired at once, so a retry cannot succeed.
+    /// Split the call or raise the burst.
+    #[error(
+        "call cost of {cost} permits exceeds the rate limiter's capacity of {limit}: split the \
+         call or raise the capacity"
+    )]
     InsufficientCapacity {
-        /// What the call costs.
+        /// The requested number of permits.
         cost: u32,
-        /// The burst of a token bucket, the permits of a sliding window.
+        /// The capacity: the burst of a token bucket, or the permits per period of a sliding
+        /// window.
         limit: u32,
     },
 }
 
 impl RateLimited {
-    /// How long until the call would be admitted; `None` if it never will.
+    /// Returns the time until the call could be admitted, or `None` if it never can be.
     #[must_use]
     pub const fn retry_after(&self) -> Option<Duration> {
         match self {

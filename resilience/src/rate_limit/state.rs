@@ -1,4 +1,4 @@
-//! [`RateLimiter`]: the state of one limit, as a machine that is told the time.
+//! [`RateLimiterCore`]: the rate limiter state machine. The caller supplies the time and locking.
 
 use std::time::Duration;
 
@@ -8,21 +8,22 @@ use super::rate::{Meter, Rate};
 use super::reservation::{RateLimited, Reservation};
 use super::window::SlidingWindow;
 
-/// The state of one limit: admits calls, or says when to come back.
+/// The state machine of one rate limit.
 ///
-/// A machine without a clock, a lock or a task of its own. `now` is the time since the origin of
-/// the caller's clock, the same for every call. One that is earlier than another seen before counts
-/// as that other: threads that read the clock before they take the lock may come in either order.
-/// No value of `now` panics, overflows or admits more than the limit.
+/// Every `now` argument is the time since the same origin. A value earlier than a previous one is
+/// clamped to the latest value seen, because threads read the clock before they take the lock and
+/// can arrive out of order. No value of `now` causes a panic, an overflow or a violation of the
+/// limit.
 ///
-/// A token bucket is decided in a few nanoseconds, without allocation. A sliding window allocates
-/// only while its log grows to the longest it has been.
+/// A token bucket decides in a few nanoseconds without allocating. A sliding window allocates only
+/// when its log grows beyond its previous peak size.
 #[derive(Debug, Clone)]
 pub(super) struct RateLimiterCore {
     rate: Rate,
     last_now: Duration,
     state: State,
-    /// How often what it remembers was converted: what was taken before is not found after.
+    /// The number of times `reconfigure` has converted the state. Reservations from an earlier
+    /// generation cannot be refunded.
     generation: u32,
 }
 
@@ -33,11 +34,11 @@ enum State {
 }
 
 impl RateLimiterCore {
-    /// A limiter that nobody has used yet: the bucket is full, the window empty.
+    /// Creates a limiter with a full token bucket or an empty sliding window.
     ///
     /// # Errors
     ///
-    /// What [`RateLimit::check`] finds.
+    /// Returns an error if [`RateLimiterConfig::validate`] rejects `config`.
     pub(super) fn new(config: &RateLimiterConfig) -> Result<Self, RateLimiterConfigError> {
         config.validate()?;
         Ok(Self {
@@ -81,7 +82,7 @@ impl RateLimiterCore {
     }
 
     /// Implements [`super::RateLimiter::try_acquire`].
-    // So that the permit is written where it is kept: to copy it costs more than to decide.
+    // Inlined so that the reservation is written in place. Copying it costs more than the decision.
     #[inline(always)]
     pub(super) fn try_acquire(
         &mut self,
@@ -100,17 +101,20 @@ impl RateLimiterCore {
         })
     }
 
-    /// Gives back the place of a call that was cancelled before it started.
+    /// Refunds the `reservation` of a call that was canceled before it started.
     ///
-    /// Later calls are then decided as if it had never been admitted. Those that were admitted
-    /// meanwhile keep their turns, which bounds what a token bucket gets back: a place behind which
-    /// others have their turns is kept until those are given back too, and lost if they are used.
-    /// It remembers one stretch of such places. A sliding window gets everything back, always.
+    /// Later calls are handled as if the call had never been admitted, but existing reservations
+    /// keep their start times. A token bucket therefore recovers the permits only after all later
+    /// reservations have been refunded too, and loses them if those are used. It tracks one
+    /// contiguous range of such pending refunds. A sliding window always refunds in full.
     ///
-    /// Never gives back more than the permit took, nor what time has already brought back. The
-    /// permit must come from this limiter. Do not give back what has started: the other side has
-    /// seen that call, however it ended.
-    #[expect(clippy::needless_pass_by_value, reason = "a permit is given back once")]
+    /// A refund never returns more than was reserved, or permits that have already been
+    /// replenished. The reservation must come from this limiter. Do not refund a call that has
+    /// started, because the server has seen it regardless of its result.
+    #[expect(
+        clippy::needless_pass_by_value,
+        reason = "consuming the reservation prevents refunding it twice"
+    )]
     pub(super) fn refund(&mut self, reservation: Reservation, now: Duration) {
         self.last_now = self.last_now.max(now);
         if reservation.cost == 0 || reservation.generation != self.generation {
@@ -122,7 +126,7 @@ impl RateLimiterCore {
         }
     }
 
-    /// Whether a new limiter would decide alike from now on.
+    /// Returns whether the limiter is equivalent to a new one from `now` on.
     pub(super) fn is_idle(&self, now: Duration) -> bool {
         let now = self.last_now.max(now);
         match &self.state {
@@ -131,7 +135,8 @@ impl RateLimiterCore {
         }
     }
 
-    /// How many permits could be taken at `now` without a wait: for a gauge. Zero while calls wait.
+    /// Returns the number of permits that can be acquired at `now` without waiting, for use in a
+    /// gauge. Returns zero while calls are waiting.
     #[must_use]
     pub(super) fn available(&self, now: Duration) -> u32 {
         let now = self.last_now.max(now);

@@ -1,4 +1,4 @@
-//! [`Window`]: an exact sliding window, as a log of what was admitted.
+//! [`SlidingWindow`]: an exact sliding window, implemented as a log of admitted calls.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -6,28 +6,29 @@ use std::time::Duration;
 use super::rate::{Meter, Rate, Usage, saturating_duration};
 use super::reservation::{RateLimited, Reservation};
 
-/// Calls that start at the same instant.
+/// The calls that start at one instant, with their combined cost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Entry {
-    /// Nanoseconds since the clock's origin; ahead of now for calls that wait.
+    /// The start time in nanoseconds since the clock's origin. It is in the future for waiting
+    /// calls.
     start_at: u128,
     cost: u32,
 }
 
-/// All that was admitted in the last period, and what waits for its turn, oldest first.
+/// A log of the calls admitted in the last period and of future reservations, oldest first.
 ///
-/// A window is half open: what was admitted exactly one period ago does not count any more. No
-/// window, wherever it begins, holds more than `most`; so the log has at most that many entries for
-/// each period that it covers, and [`RateLimit::check`](super::RateLimit::check) bounds the sum.
+/// A call admitted exactly one period ago no longer counts. No interval of one period contains more
+/// than `capacity` permits, so the log has at most that many entries for each period that it
+/// covers. [`RateLimiterConfig::validate`](super::RateLimiterConfig::validate) bounds the total.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct SlidingWindow {
     log: VecDeque<Entry>,
-    /// The sum of the log.
+    /// The total cost of all entries in `log`.
     used: u64,
 }
 
 impl SlidingWindow {
-    /// How much of it is used, whatever the rate.
+    /// Returns the window's usage at `now`, in a form that is independent of the rate.
     pub(super) fn usage(&self, rate: &Rate, now: Duration) -> Usage {
         let remaining = self.available(rate, now);
         let last = self.log.back().map_or(0, |last| last.start_at);
@@ -37,7 +38,8 @@ impl SlidingWindow {
         }
     }
 
-    /// One of which so much is used, as of the last turn that was given.
+    /// Creates a window with the given `usage`, logged as one entry at the time of the latest
+    /// reservation.
     pub(super) fn from_usage(usage: Usage, rate: &Rate, now: Duration) -> Self {
         let cost = (usage.fraction * f64::from(rate.capacity)).ceil() as u32;
         let start_at = now.as_nanos() + usage.backlog.as_nanos();
@@ -58,10 +60,11 @@ impl SlidingWindow {
         }
     }
 
-    /// The first instant at which so much more fits, not before the turn of any other call.
+    /// Returns the earliest time at which `cost` more permits fit, not before any existing
+    /// reservation.
     ///
-    /// One step for each call of the log that has to leave the window first: one, unless calls are
-    /// waiting or cost more than those before.
+    /// Takes one iteration for each entry that must expire first. That is a single entry, unless
+    /// calls are waiting or this call costs more than earlier ones.
     fn earliest_start(&self, rate: &Rate, cost: u32, now: u128) -> u128 {
         let mut start_at = self.log.back().map_or(now, |last| last.start_at.max(now));
         let mut excess = (self.used + u64::from(cost)).saturating_sub(u64::from(rate.capacity));
@@ -109,7 +112,7 @@ impl Meter for SlidingWindow {
             .log
             .binary_search_by_key(&reservation.position, |entry| entry.start_at)
         else {
-            return; // it has left the window
+            return; // The entry has already expired.
         };
         let entry = &mut self.log[index];
         let cost = reservation.cost.min(entry.cost);
@@ -130,7 +133,7 @@ impl Meter for SlidingWindow {
     fn available(&self, rate: &Rate, now: Duration) -> u32 {
         let now = now.as_nanos();
         if self.log.back().is_some_and(|last| last.start_at > now) {
-            return 0; // calls wait, and go first
+            return 0; // Waiting calls have precedence.
         }
         let in_window = self
             .log

@@ -1,4 +1,4 @@
-//! [`RegistryError`]: why a pipeline was not taken into a registry.
+//! [`RegistryError`]: the error for a failed insert or update.
 
 use std::sync::Arc;
 
@@ -6,27 +6,27 @@ use thiserror::Error;
 
 use crate::pipeline::PipelineError;
 
-/// Why a registry took a pipeline neither in nor over. Nothing was changed.
+/// The error for a failed insert or update of a pipeline. The registry is unchanged.
 #[derive(Debug, Clone, PartialEq, Error)]
 #[non_exhaustive]
 pub enum RegistryError {
-    /// There is a pipeline of this name. Choose another name, or [update](super::Registry::update)
-    /// the one that is there.
-    #[error("there is a pipeline {0:?} already")]
+    /// A pipeline with this name already exists. Choose another name, or
+    /// [update](super::Registry::update) the existing pipeline.
+    #[error("pipeline {0:?} already exists in the registry")]
     AlreadyExists(Arc<str>),
-    /// There is no pipeline of this name to be updated. [Insert](super::Registry::insert) it.
-    #[error("there is no pipeline {0:?}")]
+    /// No pipeline with this name exists. [Insert](super::Registry::insert) it first.
+    #[error("cannot update pipeline {0:?}: not found in the registry")]
     NotFound(Arc<str>),
-    /// The pipeline is what a configuration file says, and the next change of the file would undo
-    /// the update. Change the file.
-    #[error("pipeline {name:?} is configured by {file}")]
+    /// A configuration file defines the pipeline, so the next reload would overwrite the update.
+    /// Edit the file instead.
+    #[error("cannot update pipeline {name:?}: it is defined in {file}; edit that file instead")]
     ManagedByFile {
         /// The name of the pipeline.
         name: Arc<str>,
-        /// The file.
+        /// The name of the configuration file.
         file: Arc<str>,
     },
-    /// The policies can't work.
-    #[error("pipeline {0:?}: {1}")]
-    Pipeline(Arc<str>, PipelineError),
+    /// The configuration of the named pipeline is invalid.
+    #[error("invalid configuration for pipeline {0:?}: {1}")]
+    Pipeline(Arc<str>, #[source] PipelineError),
 }

@@ -1,11 +1,11 @@
-//! Pipelines by name: [`Registry`], and the configuration files that it follows.
+//! A [`Registry`] of named pipelines, with configuration files and hot reloading.
 //!
 #![doc = include_str!("../../docs/registry.md")]
 
 #[cfg(feature = "config")]
 pub mod config;
 mod error;
-#[expect(clippy::module_inception, reason = "the main type of the folder")]
+#[expect(clippy::module_inception, reason = "named after its main type")]
 mod registry;
 
 pub use error::RegistryError;

@@ -1,4 +1,4 @@
-//! [`Registry`]: pipelines by name, which keep their state when their settings change.
+//! [`Registry`]: named pipelines that keep their state when they are reconfigured.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,11 +9,12 @@ use parking_lot::Mutex;
 use super::error::RegistryError;
 use crate::pipeline::{Pipeline, PipelineBuilder};
 
-/// Pipelines by name. Its clones are the same registry.
+/// A collection of named pipelines that can be reconfigured at runtime. Clones share the same
+/// collection.
 ///
-/// A pipeline is put in by code with [`insert`](Self::insert), or by a configuration file (feature
-/// `config`). Either way its settings can change while calls go through it: whoever has it, or a
-/// clone of it, follows, and what its policies have counted and lent out stays.
+/// Add pipelines in code with [`insert`](Self::insert), or from a configuration file (feature
+/// `config`). In both cases the settings can change while calls are in flight. Every handle to a
+/// pipeline uses the new settings, and the policies keep their statistics and outstanding permits.
 ///
 /// # Examples
 ///
@@ -27,7 +28,7 @@ use crate::pipeline::{Pipeline, PipelineBuilder};
 ///
 /// registry.update(builder.circuit_breaker(CircuitBreakerConfig::failure_rate(0.5)))?;
 /// assert!(registry.get("inventory").is_some());
-/// # drop(inventory); // it has a breaker now
+/// # drop(inventory); // This handle now has a circuit breaker.
 /// # Ok::<(), greenroom_resilience::registry::RegistryError>(())
 /// ```
 #[derive(Clone, Default)]
@@ -42,19 +43,19 @@ pub struct Registry {
 pub(super) struct Shared {
     #[cfg(feature = "config")]
     pub(super) seed: Option<u64>,
-    /// Changes of settings are made under it, one after the other.
+    /// The pipelines by name. The lock also serializes configuration changes.
     pub(super) entries: Mutex<BTreeMap<Arc<str>, Entry>>,
 }
 
 pub(super) struct Entry {
     pub(super) pipeline: Pipeline,
-    /// Of one that a file configures.
+    /// Set if a configuration file defines the pipeline.
     #[cfg(feature = "config")]
     pub(super) file_config: Option<super::config::FileConfig>,
 }
 
 impl Entry {
-    /// The file that configures it.
+    /// Returns the name of the file that defines the pipeline, if any.
     fn file(&self) -> Option<Arc<str>> {
         #[cfg(feature = "config")]
         let file = self
@@ -68,18 +69,18 @@ impl Entry {
 }
 
 impl Registry {
-    /// An empty registry.
+    /// Creates an empty registry.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Makes a pipeline and takes it in, by its name.
+    /// Builds a pipeline, registers it under the builder's name and returns a handle to it.
     ///
     /// # Errors
     ///
-    /// [`Taken`](RegistryError::Taken), and [`Pipeline`](RegistryError::Pipeline) where its
-    /// policies can't work.
+    /// Returns [`AlreadyExists`](RegistryError::AlreadyExists) if the name is in use, or
+    /// [`Pipeline`](RegistryError::Pipeline) if the configuration is invalid.
     pub fn insert(&self, builder: PipelineBuilder) -> Result<Pipeline, RegistryError> {
         let name = Arc::clone(builder.name());
         let mut entries = self.shared.entries.lock();
@@ -97,16 +98,18 @@ impl Registry {
         Ok(pipeline)
     }
 
-    /// Has the pipeline of that name take on other policies, or other settings of them.
+    /// Replaces the policies of the pipeline that has the builder's name.
     ///
-    /// A policy that was there before keeps its state. One that was not begins, one that is gone is
-    /// forgotten, and calls under way end under the policies under which they began.
+    /// Policies that the pipeline already has keep their state. Added policies start with empty
+    /// state, and the state of removed policies is discarded. Calls in flight finish with the
+    /// policies that they started with.
     ///
     /// # Errors
     ///
-    /// [`Unknown`](RegistryError::Unknown), [`ManagedByFile`](RegistryError::ManagedByFile), and
-    /// [`Pipeline`](RegistryError::Pipeline) where its policies can't work.
-    #[expect(clippy::needless_pass_by_value, reason = "as `insert` has it")]
+    /// Returns [`NotFound`](RegistryError::NotFound) if there is no such pipeline,
+    /// [`ManagedByFile`](RegistryError::ManagedByFile) if a configuration file defines it, or
+    /// [`Pipeline`](RegistryError::Pipeline) if the configuration is invalid.
+    #[expect(clippy::needless_pass_by_value, reason = "consistent with `insert`")]
     pub fn update(&self, builder: PipelineBuilder) -> Result<(), RegistryError> {
         let name = Arc::clone(builder.name());
         let entries = self.shared.entries.lock();
@@ -120,24 +123,24 @@ impl Registry {
         result.map_err(|error| RegistryError::Pipeline(name, error))
     }
 
-    /// The pipeline of this name. Whoever calls often keeps it.
+    /// Returns a handle to the pipeline called `name`. The lookup takes a lock, so store the handle
+    /// if it is used often.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<Pipeline> {
         let entries = self.shared.entries.lock();
         entries.get(name).map(|entry| entry.pipeline.clone())
     }
 
-    /// Forgets the pipeline of this name and returns it. Whoever has it can go on calling through
-    /// it.
+    /// Removes the pipeline called `name` and returns it. Existing handles keep working.
     ///
-    /// One that a file configures comes back, as a new one, when the file is loaded again.
-    #[expect(clippy::must_use_candidate, reason = "mostly it is to be gone")]
+    /// If a configuration file defines the pipeline, the next load recreates it with empty state.
+    #[expect(clippy::must_use_candidate, reason = "the result is rarely needed")]
     pub fn remove(&self, name: &str) -> Option<Pipeline> {
         let removed = self.shared.entries.lock().remove(name);
         removed.map(|entry| entry.pipeline)
     }
 
-    /// The names of all pipelines, sorted.
+    /// Returns the names of all pipelines in sorted order.
     #[must_use]
     pub fn names(&self) -> Vec<Arc<str>> {
         self.shared.entries.lock().keys().cloned().collect()

@@ -1,42 +1,45 @@
-//! [`Budget`]: how many repeats there may be beside the calls themselves.
+//! [`RetryBudget`] and its configuration: limits retries relative to the number of calls.
 
 use std::fmt;
 use std::time::Duration;
 
-/// How many buckets make a second. The window slides by one of them at a time, so it is at most a
-/// tenth of a second shorter than it says.
+/// The number of buckets per second. The window advances one bucket at a time, so it is up to 100
+/// ms shorter than its nominal length.
 const BUCKETS_PER_SECOND: u64 = 10;
 
-/// The buckets of the window of 10 s: long enough that a fifth of one call a second is a repeat,
-/// short enough that a good minute does not pay for the bad one after it.
+/// The number of buckets in the 10 s window. The window is long enough for one call per second to
+/// earn retries at a ratio of 20%, and short enough that a healthy minute cannot fund retries
+/// throughout an outage in the next.
 const BUCKETS: usize = 100;
 
-/// How much of a share is the whole.
+/// A ratio of 1, in parts per million.
 const MILLION: u64 = 1_000_000;
 
-/// The default share: with it a service that fails every call gets 1.2 times its usual load, and
-/// not the multiple that the attempts of one call would make of it.
+/// The default retry ratio. A service that fails every call receives 1.2 times its normal load,
+/// instead of `max_attempts` times.
 const DEFAULT_RATIO: f64 = 0.2;
 
-/// The default floor, in repeats a second: without one, a client with fewer than five calls in the
-/// window could not repeat even one of them.
+/// The default minimum of retries per second. Without it, a client with fewer than five calls in
+/// the window could not retry at all.
 const DEFAULT_MIN_PER_SECOND: u32 = 3;
 
-/// How many repeats there may be: a share of the first attempts, and at least so many a second.
+/// The configuration of a retry budget: a ratio of retries to calls, and a minimum number of
+/// retries per second.
 ///
-/// A repeat is within the budget if either part has room for it:
+/// A retry is allowed if, including that retry, either condition holds:
 ///
-/// - all repeats of the last 10 s, with it, are no more than the share of the calls of these 10 s;
-/// - all repeats of the last second, with it, are no more than the floor.
+/// - The retries in the last 10 s do not exceed `ratio` times the calls in the last 10 s.
+/// - The retries in the last second do not exceed `min_per_second`.
 ///
-/// So a busy client keeps to the share and a quiet one to the floor. The two are not added up:
-/// whichever granted a repeat, it counts against both. The windows slide by tenths of a second.
+/// The ratio therefore limits busy clients, and the minimum limits low-traffic clients. The two
+/// allowances are not additive: every retry counts against both. Both windows advance in steps of
+/// 100 ms.
 ///
-/// Attempts bound what one call may cost; only a budget bounds what all calls cost together while a
-/// service is down.
+/// `max_attempts` bounds the load from one call, but only a budget bounds the load from all calls
+/// together during an outage.
 ///
-/// The default is a share of 20 % and a floor of 3 a second, which are Envoy's defaults and those
-/// of failsafe-go. A value without state: [`Ledger`](super::Ledger) does the counting.
+/// Default: a ratio of 20% and a minimum of 3 per second, as in Envoy and failsafe-go. This type is
+/// stateless; [`RetryBudget`] does the counting.
 ///
 /// # Examples
 ///
@@ -57,11 +60,12 @@ pub struct RetryBudgetConfig {
 }
 
 impl RetryBudgetConfig {
-    /// A budget of `share` repeats for each first attempt, from 0 to 1, and of at least 3 a second.
+    /// Creates a configuration that allows `ratio` retries per call, from 0 to 1, with the default
+    /// minimum of 3 retries per second.
     ///
-    /// The share counts in millionths. Building one cannot fail;
-    /// [`Retry::check`](super::Retry::check) says what is wrong. An unchecked share below 0 or NaN
-    /// counts as 0, one above 1 as 1.
+    /// `ratio` is rounded to parts per million. This constructor never fails;
+    /// [`RetryConfig::validate`](super::RetryConfig::validate) reports an invalid ratio. Without
+    /// validation, the ratio is clamped to `[0, 1]` and NaN is treated as 0.
     #[must_use]
     pub const fn ratio(ratio: f64) -> Self {
         Self {
@@ -70,35 +74,35 @@ impl RetryBudgetConfig {
         }
     }
 
-    /// Sets how many repeats a second there may be whatever the share says. 3 by default, so that a
-    /// quiet client can repeat at all.
+    /// Sets the number of retries per second that are allowed regardless of the ratio. Default: 3,
+    /// so that low-traffic clients can retry.
     ///
-    /// With zero, a client can repeat nothing until it has made 1 / share calls within 10 s.
+    /// With zero, a client cannot retry until it has made `1 / ratio` calls within 10 s.
     #[must_use]
     pub const fn min_per_second(mut self, retries: u32) -> Self {
         self.min_per_second = retries;
         self
     }
 
-    /// The share, where it is none.
+    /// Returns the ratio if it is NaN or outside `[0, 1]`.
     pub(crate) fn invalid_ratio(self) -> Option<f64> {
         let valid = (0.0..=1.0).contains(&self.ratio);
         (!valid).then_some(self.ratio)
     }
 
-    /// Whether it never grants anything.
+    /// Returns whether the budget would never allow a retry.
     pub(crate) fn is_empty(self) -> bool {
         self.ratio_ppm() == 0 && self.min_per_second == 0
     }
 
-    /// The share in millionths, so that the counting needs no fractions.
+    /// Returns the ratio in parts per million, so that the budget can use integer arithmetic.
     fn ratio_ppm(self) -> u64 {
-        // The conversion makes 0 of NaN.
+        // The cast converts NaN to 0.
         (self.ratio.clamp(0.0, 1.0) * 1e6).round() as u64
     }
 }
 
-/// A share of 20 %, at least 3 a second.
+/// Returns a ratio of 20% with a minimum of 3 retries per second.
 impl Default for RetryBudgetConfig {
     fn default() -> Self {
         Self::DEFAULT
@@ -106,52 +110,53 @@ impl Default for RetryBudgetConfig {
 }
 
 impl RetryBudgetConfig {
-    /// The default, for constant contexts.
+    /// The default configuration, usable in `const` contexts.
     pub(super) const DEFAULT: Self = Self::ratio(DEFAULT_RATIO);
 }
 
-/// Counts calls and repeats over a sliding window of 10 s, and grants repeats by a [`Budget`].
+/// A retry budget that counts calls and retries over a 10 s sliding window and allows retries
+/// according to a [`RetryBudgetConfig`].
 ///
-/// A pure machine: it takes the time as an argument and wakes nobody. One ledger serves all that
-/// repeats calls to the same place, retry and hedge alike: each of them
-/// [records](Self::record_call) a call once, however often it is attempted, and
-/// [withdraws](Self::try_withdraw) before each repeat.
+/// Share one budget among all retries and hedged attempts to the same service. Call
+/// [`deposit`](Self::deposit) once per call, regardless of its number of attempts, and
+/// [`try_withdraw`](Self::try_withdraw) before each additional attempt.
 ///
-/// Times are durations since the clock's origin. A time lower than one seen before counts as that
-/// one, so a clock that goes back neither frees nor loses anything. However far the clock jumps,
-/// nothing takes more than a hundred small steps, and nothing is allocated.
+/// The budget has no clock or timer. Every `now` argument is the time since the same origin. A
+/// value earlier than a previous one is clamped to the latest value seen, so a clock that goes
+/// backward does not change the balance. However far the clock jumps, advancing the window clears
+/// at most 100 buckets. No method allocates.
 ///
 /// # Examples
 ///
 /// ```
 /// use std::time::Duration;
 ///
-/// use greenroom_resilience::retry::{RetryBudgetConfig, RetryBudget};
+/// use greenroom_resilience::retry::{RetryBudget, RetryBudgetConfig};
 ///
-/// let mut ledger = RetryBudget::new(RetryBudgetConfig::ratio(0.5).min_per_second(0));
+/// let mut budget = RetryBudget::new(RetryBudgetConfig::ratio(0.5).min_per_second(0));
 /// let now = Duration::from_secs(7);
 /// for _ in 0..4 {
-///     ledger.deposit(now);
+///     budget.deposit(now);
 /// }
-/// assert!(ledger.try_withdraw(now));
-/// assert!(ledger.try_withdraw(now));
-/// assert!(!ledger.try_withdraw(now), "two repeats are half of four calls");
+/// assert!(budget.try_withdraw(now));
+/// assert!(budget.try_withdraw(now));
+/// assert!(!budget.try_withdraw(now), "four calls allow only two retries");
 /// ```
 #[derive(Clone)]
 pub struct RetryBudget {
     ratio_ppm: u64,
     min_per_second: u64,
-    /// The number of the newest bucket, counted from the clock's origin. Never falls.
+    /// The index of the newest bucket, counted from the clock's origin. It never decreases.
     current_index: u64,
-    /// Bucket `n` is at `n % BUCKETS`; those that are too old are zero.
+    /// A ring buffer with bucket `n` at `n % BUCKETS`. Expired buckets are zeroed.
     buckets: [Bucket; BUCKETS],
-    /// The sum of all buckets.
+    /// The total calls in all buckets.
     calls: u64,
-    /// The sum of all buckets.
+    /// The total retries in all buckets.
     retries: u64,
 }
 
-/// What began within a tenth of a second. Counts stop at their maximum.
+/// The calls and retries in one 100 ms interval. The counts saturate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Bucket {
     calls: u32,
@@ -166,7 +171,7 @@ impl Bucket {
 }
 
 impl RetryBudget {
-    /// A ledger without entries.
+    /// Creates a budget with no recorded calls or retries.
     #[must_use]
     pub fn new(config: RetryBudgetConfig) -> Self {
         Self {
@@ -179,13 +184,13 @@ impl RetryBudget {
         }
     }
 
-    /// Grants by another budget from now on. What was recorded and withdrawn counts against it.
+    /// Replaces the configuration. Recorded calls and retries are kept.
     pub fn reconfigure(&mut self, config: RetryBudgetConfig) {
         self.ratio_ppm = config.ratio_ppm();
         self.min_per_second = u64::from(config.min_per_second);
     }
 
-    /// Records that a call was made: its first attempt, and none of its repeats.
+    /// Records a call made at `now`. Call this for the first attempt only, not for retries.
     pub fn deposit(&mut self, now: Duration) {
         self.advance(now);
         let bucket = &mut self.buckets[slot(self.current_index)];
@@ -196,10 +201,11 @@ impl RetryBudget {
         self.assert_sums();
     }
 
-    /// Withdraws one repeat, if the budget has room for it. Otherwise nothing changes.
+    /// Withdraws one retry at `now`. Returns `false`, and withdraws nothing, if the budget is
+    /// exhausted.
     ///
-    /// Whoever withdraws and then does not repeat (the call is dropped while it waits) should
-    /// [give back](Self::give_back).
+    /// If the retry is not made, for example because the call is dropped during the backoff delay,
+    /// call [`refund`](Self::refund).
     #[must_use]
     pub fn try_withdraw(&mut self, now: Duration) -> bool {
         self.advance(now);
@@ -218,17 +224,16 @@ impl RetryBudget {
         true
     }
 
-    /// Gives back what [`try_withdraw`](Self::try_withdraw) granted at the time `withdrawn`, and
-    /// what was then not used.
+    /// Refunds an unused retry that [`try_withdraw`](Self::try_withdraw) granted at `withdrawn_at`.
     ///
-    /// What has left the window counts no more, and nothing is given back for it. Of repeats
-    /// withdrawn within the same tenth of a second any one is as good as the other.
+    /// The refund is ignored if the withdrawal has already left the window. Withdrawals in the same
+    /// 100 ms bucket are interchangeable.
     pub fn refund(&mut self, withdrawn_at: Duration) {
         let first = bucket_index(withdrawn_at).min(self.current_index);
         if self.current_index - first >= BUCKETS as u64 {
             return;
         }
-        // A time that lay before one seen already was booked later than it says.
+        // A withdrawal with a stale timestamp was recorded in a later bucket, so search forward.
         for index in first..=self.current_index {
             let bucket = &mut self.buckets[slot(index)];
             if bucket.retries > 0 {
@@ -240,7 +245,8 @@ impl RetryBudget {
         self.assert_sums();
     }
 
-    /// How many repeats the budget has room for at `now`, if no call comes meanwhile: for a gauge.
+    /// Returns the number of retries that could be withdrawn at `now` without further deposits, for
+    /// use in a gauge.
     #[must_use]
     pub fn available(&mut self, now: Duration) -> u64 {
         self.advance(now);
@@ -248,20 +254,20 @@ impl RetryBudget {
         let by_minimum = self
             .min_per_second
             .saturating_sub(self.retries_in_last_second());
-        // Whichever grants a repeat, it counts against both.
+        // Every retry counts against both allowances, so they are not additive.
         by_ratio.max(by_minimum)
     }
 
-    /// Whether there were repeats within the window.
+    /// Returns whether the window contains any retries at `now`.
     pub(crate) fn has_retries(&mut self, now: Duration) -> bool {
         self.advance(now);
         self.retries > 0
     }
 
-    /// Empties the buckets that leave the window until `now`.
+    /// Advances the window to `now` and clears the expired buckets.
     fn advance(&mut self, now: Duration) {
         let current_index = bucket_index(now).max(self.current_index);
-        // Past a whole window, every bucket is emptied once and none twice.
+        // After a jump longer than the window, clear each bucket exactly once.
         let first = current_index
             .saturating_sub(BUCKETS as u64 - 1)
             .max(self.current_index + 1);
@@ -281,7 +287,7 @@ impl RetryBudget {
             .sum()
     }
 
-    /// The sums are those of the buckets. Only where debug assertions are on: it looks at each.
+    /// Asserts that the totals match the buckets. Debug builds only, because it scans every bucket.
     fn assert_sums(&self) {
         let sum = |count: fn(&Bucket) -> u32| -> u64 {
             self.buckets
@@ -294,7 +300,7 @@ impl RetryBudget {
     }
 }
 
-/// Shows what the window holds as of the last time seen, without the single buckets.
+/// Shows the totals as of the latest time seen, without the individual buckets.
 impl fmt::Debug for RetryBudget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("RetryBudget")
@@ -304,10 +310,10 @@ impl fmt::Debug for RetryBudget {
     }
 }
 
-/// The number of the bucket of a time. The last number takes all that is after it, which begins in
-/// some fifty thousand million years.
+/// Returns the index of the bucket that contains `now`. The index saturates after about 50 billion
+/// years.
 fn bucket_index(now: Duration) -> u64 {
-    // Below one second, so the division gives less than BUCKETS_PER_SECOND.
+    // `subsec_nanos` is below one second, so the result is less than `BUCKETS_PER_SECOND`.
     let subsec_index = u64::from(now.subsec_nanos()) * BUCKETS_PER_SECOND / 1_000_000_000;
     now.as_secs()
         .saturating_mul(BUCKETS_PER_SECOND)
@@ -316,7 +322,7 @@ fn bucket_index(now: Duration) -> u64 {
 }
 
 fn slot(index: u64) -> usize {
-    // Less than BUCKETS, so it fits.
+    // The remainder is less than `BUCKETS`, so the cast is lossless.
     (index % BUCKETS as u64) as usize
 }
 
@@ -383,7 +389,7 @@ mod tests {
         budget
     }
 
-    /// How many repeats are granted at once, at most `limit`.
+    /// Withdraws up to `limit` retries at `now` and returns how many were granted.
     fn drain(budget: &mut RetryBudget, now: Duration, limit: usize) -> usize {
         (0..limit).take_while(|_| budget.try_withdraw(now)).count()
     }
@@ -448,13 +454,17 @@ mod tests {
         assert!(budget.try_withdraw(ms(9_999)));
         assert!(
             !budget.clone().try_withdraw(ms(10_000)),
-            "the calls are gone"
+            "the deposits must expire after 10 s"
         );
         for _ in 0..2 {
             budget.deposit(ms(19_800));
         }
         assert_eq!(drain(&mut budget.clone(), ms(19_899), 99), 1);
-        assert_eq!(drain(&mut budget, ms(19_900), 99), 2, "the repeat is gone");
+        assert_eq!(
+            drain(&mut budget, ms(19_900), 99),
+            2,
+            "the earlier retry must expire after 10 s"
+        );
     }
 
     #[test]
@@ -515,7 +525,7 @@ mod tests {
         assert!(budget.try_withdraw(secs(1)));
         assert!(
             !budget.try_withdraw(secs(100)),
-            "booked at 100 s and not at 1 s"
+            "the withdrawal must be recorded at 100 s, not at 1 s"
         );
         for _ in 0..5 {
             budget.deposit(Duration::ZERO);
@@ -549,7 +559,7 @@ mod tests {
         (budget.calls, budget.retries) = (2 * u64::from(full), u64::from(full));
         budget.deposit(ms(100));
         assert!(!budget.try_withdraw(ms(100)));
-        assert!(budget.try_withdraw(ms(200)), "the next bucket has room");
+        assert!(budget.try_withdraw(ms(200)), "the next bucket is not full");
         budget.deposit(secs(20));
         assert_eq!((budget.calls, budget.retries), (1, 0));
     }
@@ -576,7 +586,7 @@ mod tests {
         );
     }
 
-    /// The definition: a list of instants, in nanoseconds, that is searched through each time.
+    /// A reference model that stores every timestamp in nanoseconds and counts by linear search.
     #[derive(Clone)]
     struct Model {
         config: RetryBudgetConfig,
@@ -602,7 +612,7 @@ mod tests {
             self.last_now
         }
 
-        /// How many lie within so many tenths of a second, of which the latest is the last.
+        /// Counts the `instants` in the last `tenths` buckets of 100 ms, including the current one.
         fn count_within(&self, instants: &[u128], tenths: u128) -> u128 {
             let recent = |at: &&u128| **at / TENTH + tenths > self.last_now / TENTH;
             instants.iter().filter(recent).count() as u128
@@ -624,13 +634,13 @@ mod tests {
     enum Step {
         Deposit,
         Withdraw,
-        /// Gives back one of the withdrawals, by its place in the list.
+        /// Refunds the withdrawal at this index, modulo their number.
         Refund(usize),
         Forward(u64),
         Back(u64),
     }
 
-    /// The machine and its definition, taking the same steps.
+    /// A budget and the reference model, which receive the same steps.
     #[derive(Clone)]
     struct Harness {
         budget: RetryBudget,
@@ -672,7 +682,7 @@ mod tests {
             assert_eq!(u128::from(budget.retries), in_window(&model.retries));
         }
 
-        /// Follows all runs of so many steps from here, and counts them.
+        /// Explores all sequences of `depth` steps from this state and returns their number.
         fn explore(&self, depth: usize) -> usize {
             const STEPS: [Step; 6] = [
                 Step::Deposit,
@@ -748,13 +758,16 @@ mod tests {
                 for _ in 0..withdrawals {
                     if budget.try_withdraw(now) {
                         retries.push(now);
-                        // On the exact times: the window is shorter than 10 s, so calls are those
-                        // of 10 s at most; of repeats a tenth of a second may be forgotten.
+                        // The bucketed window covers between 9.9 s and 10 s. With exact timestamps,
+                        // use the longer interval for calls and the shorter for retries.
                         let count_since = |list: &[Duration], window| {
                             list.iter().filter(|at| now - **at < window).count() as u32
                         };
-                        let within_ratio = count_since(&retries, ms(9_900)) * 5 <= count_since(&calls, secs(10));
-                        prop_assert!(within_ratio || count_since(&retries, ms(900)) <= min_per_second);
+                        let within_ratio =
+                            count_since(&retries, ms(9_900)) * 5 <= count_since(&calls, secs(10));
+                        prop_assert!(
+                            within_ratio || count_since(&retries, ms(900)) <= min_per_second
+                        );
                     }
                 }
             }

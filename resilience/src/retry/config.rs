@@ -1,4 +1,4 @@
-//! [`Retry`]: how often and when a call is repeated, as a value.
+//! [`RetryConfig`]: the backoff, limits and budget of a retry policy.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -9,34 +9,35 @@ use super::budget::{RetryBudget, RetryBudgetConfig};
 use crate::backoff::BackoffError;
 use crate::backoff::{Backoff, Jitter};
 
-/// The most attempts that [`Retry::check`] lets pass. A call that fails for the hundredth time does
-/// not suffer from a passing fault; what must go on for ever is a loop over a
-/// [`Backoff`](crate::Backoff) that somebody watches, and not a call that somebody waits for.
+/// The largest `max_attempts` that [`RetryConfig::validate`] accepts. A fault that persists for 100
+/// attempts is not transient. To retry indefinitely, use a monitored loop with a
+/// [`Backoff`](crate::Backoff) instead of a call that blocks its caller.
 const MAX_ATTEMPTS: u32 = 100;
 
-/// The attempts of a call unless set, the first one included. A passing fault is over by the third;
-/// more of them mostly delay the error and load what is down.
+/// The default number of attempts, including the first. A transient fault is usually over by the
+/// third; more attempts mostly delay the error and add load to a failed service.
 const DEFAULT_MAX_ATTEMPTS: u32 = 3;
 
-/// The longest `Retry-After` that is waited for unless set. Behind a longer pause there rarely
-/// stands anybody who still waits, and a wrong or hostile value must not park callers for days.
+/// The default cap on `Retry-After`. Callers rarely wait longer, and a wrong or malicious value
+/// must not stall them for days.
 const DEFAULT_MAX_RETRY_AFTER: Duration = Duration::from_secs(30);
 
-/// How often and when a call that failed is repeated: a [`Backoff`], bounds and a [`Budget`].
+/// The configuration of a retry policy: a [`Backoff`], limits on attempts and time, and a [retry
+/// budget](RetryBudgetConfig).
 ///
-/// A value without state. [`decide`](Self::decide) says what to do after a failed attempt; the
-/// counting of the budget is in the [`Ledger`] that [`ledger`](Self::ledger) makes.
+/// This type is stateless. [`decide`](Self::decide) determines whether to retry a failed attempt,
+/// and [`new_budget`](Self::new_budget) creates the [`RetryBudget`] that counts calls and retries.
 ///
-/// Building one cannot fail. Whoever takes one from a user calls [`check`](Self::check) and reports
-/// its error; one that was not checked still never panics.
+/// The builder methods never fail. Call [`validate`](Self::validate) on a configuration built from
+/// user input. Even an invalid configuration never causes a panic.
 ///
-/// | default | why |
-/// | --- | --- |
-/// | [full jitter](Jitter::Full) | callers that failed together come back apart |
-/// | 3 [attempts](Self::attempts), the first one included | a passing fault is over by the third |
-/// | no bound on the [elapsed time](Self::max_elapsed) | attempts and the deadline bound it already |
-/// | a [budget](Self::budget) of 20 %, at least 3 a second | all calls together must not drown what is down |
-/// | a [`Retry-After`](Self::retry_after_max) of up to 30 s | nobody waits longer, and a wrong value must not park callers |
+/// | Setting | Default | Reason |
+/// | --- | --- | --- |
+/// | [`jitter`](Self::jitter) | [`Jitter::Full`] | Spreads out simultaneous retries |
+/// | [`max_attempts`](Self::max_attempts) | 3, including the first | Covers transient faults |
+/// | [`max_elapsed`](Self::max_elapsed) | No limit | Attempts and the deadline bound the call |
+/// | [`budget`](Self::budget) | 20% of calls, at least 3 per second | Prevents retry storms |
+/// | [`max_retry_after`](Self::max_retry_after) | 30 s | A wrong value must not stall callers |
 ///
 /// # Examples
 ///
@@ -67,24 +68,25 @@ pub struct RetryConfig {
 }
 
 impl RetryConfig {
-    /// Waits [exponentially longer](Backoff::exponential) before each repeat, from the start of the
-    /// range up to its end, doubling.
+    /// Creates a policy with [exponential backoff](Backoff::exponential). The delay ceiling starts
+    /// at the minimum of `range` and doubles up to its maximum.
     pub const fn exponential(range: RangeInclusive<Duration>) -> Self {
         Self::backoff(Backoff::exponential(range))
     }
 
-    /// Waits up to the [same delay](Backoff::constant) before each repeat. Zero means no pause.
+    /// Creates a policy with a [constant backoff](Backoff::constant) of up to `delay` before each
+    /// retry. Zero retries immediately.
     pub const fn constant(delay: Duration) -> Self {
         Self::backoff(Backoff::constant(delay))
     }
 
-    /// Waits longer before each repeat by the [Fibonacci numbers](Backoff::fibonacci), from the
-    /// start of the range up to its end.
+    /// Creates a policy with [Fibonacci backoff](Backoff::fibonacci). The delay ceiling grows from
+    /// the minimum of `range` to its maximum.
     pub const fn fibonacci(range: RangeInclusive<Duration>) -> Self {
         Self::backoff(Backoff::fibonacci(range))
     }
 
-    /// Waits by any [`Backoff`], for instance one with a factor of its own.
+    /// Creates a policy with the given `backoff`, for example one with a custom factor.
     pub const fn backoff(backoff: Backoff) -> Self {
         Self {
             backoff,
@@ -95,61 +97,61 @@ impl RetryConfig {
         }
     }
 
-    /// Sets how the delays are spread. [`Jitter::Full`] by default, or what the
-    /// [`Backoff`] given to [`backoff`](Self::backoff) has.
+    /// Sets how backoff delays are randomized. Default: [`Jitter::Full`], or the jitter of the
+    /// [`Backoff`] passed to [`backoff`](Self::backoff).
     pub fn jitter(mut self, jitter: Jitter) -> Self {
         self.backoff = self.backoff.jitter(jitter);
         self
     }
 
-    /// Sets how many attempts there may be in all, the first one included: 1 never repeats. 3 by
-    /// default, and at most 100.
+    /// Sets the maximum number of attempts, including the first, from 1 to 100. A value of 1
+    /// disables retries. Default: 3.
     pub const fn max_attempts(mut self, attempts: u32) -> Self {
         self.max_attempts = attempts;
         self
     }
 
-    /// Sets the time, counted from the start of the first attempt, within which a repeat begins.
-    /// It counts attempts and pauses alike. Unset by default: the number of attempts and the
-    /// deadline of the call are bounds already.
+    /// Sets the time after which no retry starts, measured from the start of the first attempt. It
+    /// includes both attempts and backoff delays. Default: no limit, because `max_attempts` and the
+    /// deadline already bound the call.
     ///
-    /// It ends no attempt that runs; a time-out does.
+    /// This does not cancel a running attempt; use a timeout for that.
     pub const fn max_elapsed(mut self, max: Duration) -> Self {
         self.max_elapsed = Some(max);
         self
     }
 
-    /// Sets how many repeats all calls together may cause: 20 %, and at least 3 a second, by
-    /// default. It is what keeps repeats from finishing off a service that is down.
+    /// Sets the retry budget, which limits the retries of all calls together so that they cannot
+    /// overwhelm a failing service. Default: 20% of calls, and at least 3 retries per second.
     pub const fn budget(mut self, budget: RetryBudgetConfig) -> Self {
         self.budget = Some(budget);
         self
     }
 
-    /// Repeats without a budget: each call may use all its attempts, and a service that fails every
-    /// call gets a multiple of its usual load. For callers that are bounded otherwise, such as a
-    /// single batch job.
+    /// Disables the retry budget. Every call may then use all its attempts, which multiplies the
+    /// load on a failing service. Use this only if the load is otherwise bounded, as in a single
+    /// batch job.
     pub const fn no_budget(mut self) -> Self {
         self.budget = None;
         self
     }
 
-    /// Sets the longest `Retry-After` that a server may impose; a longer one counts as this.
-    /// 30 s by default.
+    /// Sets the cap on a server's `Retry-After`. Longer values are reduced to `max`, and a `max` of
+    /// zero ignores `Retry-After`. Default: 30 s.
     ///
-    /// Zero ignores what servers say. A rejection by the own pipeline, which knows its time and is
-    /// not obeyed by coming earlier, is not repeated if it asks for longer than this.
+    /// A rejection by the call's own pipeline is not retried at all if its retry-after time exceeds
+    /// `max`, because an earlier retry would be rejected again.
     pub const fn max_retry_after(mut self, max: Duration) -> Self {
         self.max_retry_after = max;
         self
     }
 
-    /// How many attempts one call may have.
+    /// Returns the configured `max_attempts`.
     pub(crate) const fn attempt_limit(&self) -> u32 {
         self.max_attempts
     }
 
-    /// The longest that the pauses of one call can be, one after the other.
+    /// Returns the longest possible backoff delay before each retry of a call, in order.
     pub(crate) fn max_delays(&self) -> impl Iterator<Item = Duration> {
         let mut previous = None;
         (1..self.max_attempts).map(move |number| {
@@ -159,68 +161,68 @@ impl RetryConfig {
         })
     }
 
-    /// A new [`Ledger`] for this policy's budget, `None` without a budget.
+    /// Creates a [`RetryBudget`] for this policy, or returns `None` if the budget is disabled.
     ///
-    /// One is shared by all calls to the same place. A ledger made for each call limits nothing.
+    /// Share it among all calls to the same service. A budget created per call limits nothing.
     #[must_use]
     pub fn new_budget(&self) -> Option<RetryBudget> {
         self.budget.map(RetryBudget::new)
     }
 }
 
-/// Why [`Retry::check`](Retry::check) refused a policy.
+/// The error returned by [`RetryConfig::validate`].
 ///
-/// Compares by value, so an error about a share that is NaN does not equal itself.
+/// Errors are compared by value, so one that contains a NaN ratio is not equal to itself.
 #[derive(Debug, Clone, Copy, PartialEq, Error)]
 #[non_exhaustive]
 pub enum RetryConfigError {
-    /// The backoff makes no sense; the inner error says what to do.
-    #[error("retry has no usable delays: {0}")]
+    /// The backoff is invalid. The source error gives the reason.
+    #[error("invalid retry backoff: {0}")]
     Backoff(#[from] BackoffError),
-    /// No attempt is allowed, not even the first. Attempts count the first one: say 1 to repeat
-    /// nothing.
-    #[error("retry allows zero attempts; the first one counts, so at least 1 is needed")]
+    /// `max_attempts` is zero. It includes the first attempt, so use 1 to disable retries.
+    #[error("retry `max_attempts` includes the first attempt and must be at least 1")]
     ZeroAttempts,
-    /// More attempts than one call may ever have. Lower them, or repeat outside of a call.
-    #[error("retry allows {attempts} attempts, more than the {max} that a call may have")]
+    /// `max_attempts` exceeds the maximum. Lower it, or retry in a loop outside the call.
+    #[error("retry `max_attempts` ({attempts}) exceeds the maximum of {max}")]
     TooManyAttempts {
-        /// The attempts as given.
+        /// The configured number of attempts.
         attempts: u32,
-        /// The most there may be.
+        /// The maximum number of attempts.
         max: u32,
     },
-    /// The time within which a repeat must begin is zero, so none ever would. Say 1 attempt if that
-    /// is meant.
-    #[error("retry has a maximal elapsed time of zero, within which nothing can be repeated")]
+    /// `max_elapsed` is zero, so no retry could start. To disable retries, set `max_attempts` to 1.
+    #[error("retry `max_elapsed` must be greater than zero")]
     ZeroMaxElapsed,
-    /// The budget's share is not one. Give a number from 0 to 1: 0.2 is one repeat for five calls.
-    /// For more than one repeat a call, leave the budget out with
-    /// [`no_budget`](Retry::no_budget).
-    #[error("retry budget's share {ratio} is not between 0 and 1")]
+    /// The budget's ratio is NaN or outside `[0, 1]`. A ratio of 0.2 allows one retry per five
+    /// calls. To allow more than one retry per call on average, use
+    /// [`no_budget`](RetryConfig::no_budget).
+    #[error("retry budget `ratio` must be between 0 and 1, but is {ratio}")]
     InvalidBudgetRatio {
-        /// The share as given.
+        /// The configured ratio.
         ratio: f64,
     },
-    /// The budget grants nothing: neither a share of the calls nor any repeat a second. The share
-    /// counts in millionths. Raise one of the two, or say 1 attempt if nothing is to be repeated.
-    #[error("retry budget grants nothing: its share and its repeats a second are both zero")]
+    /// The budget allows no retries: `min_per_second` is zero and the ratio rounds to zero parts
+    /// per million. Raise either value, or set `max_attempts` to 1 to disable retries.
+    #[error("retry budget allows no retries: `ratio` and `min_per_second` are both zero")]
     EmptyBudget,
 }
 
 impl RetryConfig {
-    /// Says whether this policy makes sense. For whoever takes one from a user.
+    /// Checks that this configuration is valid. Call it on a configuration built from user input.
     ///
     /// # Errors
     ///
-    /// The first that applies, of [`RetryConfigError`]:
+    /// Returns the first [`RetryConfigError`] that applies:
     ///
-    /// - [`Backoff`](RetryConfigError::Backoff): the backoff's own [check](crate::Backoff::check) fails,
-    ///   for instance since its range is inverted.
-    /// - [`ZeroAttempts`](RetryConfigError::ZeroAttempts): not even the first attempt is allowed.
-    /// - [`TooManyAttempts`](RetryConfigError::TooManyAttempts): more than 100.
-    /// - [`ZeroMaxElapsed`](RetryConfigError::ZeroMaxElapsed): no repeat could ever begin.
-    /// - [`InvalidShare`](RetryConfigError::InvalidShare): below 0, above 1 or NaN.
-    /// - [`EmptyBudget`](RetryConfigError::EmptyBudget): no share and no floor.
+    /// - [`Backoff`](RetryConfigError::Backoff): [`Backoff::validate`] fails, for example because
+    ///   the range is inverted.
+    /// - [`ZeroAttempts`](RetryConfigError::ZeroAttempts): `max_attempts` is zero.
+    /// - [`TooManyAttempts`](RetryConfigError::TooManyAttempts): `max_attempts` exceeds 100.
+    /// - [`ZeroMaxElapsed`](RetryConfigError::ZeroMaxElapsed): `max_elapsed` is zero.
+    /// - [`InvalidBudgetRatio`](RetryConfigError::InvalidBudgetRatio): the budget's ratio is below
+    ///   0, above 1 or NaN.
+    /// - [`EmptyBudget`](RetryConfigError::EmptyBudget): the budget's ratio and minimum are both
+    ///   zero.
     ///
     /// # Examples
     ///
@@ -374,7 +376,7 @@ mod tests {
             let result = retry().budget(RetryBudgetConfig::ratio(ratio)).validate();
             assert!(
                 matches!(result, Err(RetryConfigError::InvalidBudgetRatio { .. })),
-                "share {ratio}"
+                "ratio {ratio}"
             );
         }
     }
@@ -384,18 +386,18 @@ mod tests {
         for ratio in [0.0, 1e-9] {
             let budget = RetryBudgetConfig::ratio(ratio).min_per_second(0);
             let result = retry().budget(budget).validate();
-            assert_eq!(result, Err(RetryConfigError::EmptyBudget), "share {ratio}");
+            assert_eq!(result, Err(RetryConfigError::EmptyBudget), "ratio {ratio}");
         }
     }
 
     #[test]
     fn error_messages_include_values() {
         let error = retry().max_attempts(101).validate().unwrap_err();
-        let expected = "retry allows 101 attempts, more than the 100 that a call may have";
+        let expected = "retry `max_attempts` (101) exceeds the maximum of 100";
         assert_eq!(error.to_string(), expected);
         let range = Duration::from_millis(2)..=Duration::from_millis(1);
         let error = RetryConfig::exponential(range).validate().unwrap_err();
-        let expected = "retry has no usable delays: \
+        let expected = "invalid retry backoff: \
                         backoff range is inverted: minimum 2ms is longer than maximum 1ms";
         assert_eq!(error.to_string(), expected);
     }

@@ -1,4 +1,4 @@
-//! [`Decision`]: what to do after an attempt that failed, as a pure function.
+//! [`RetryConfig::decide`]: determines whether and when to retry a failed attempt.
 
 use std::fmt;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use super::budget::RetryBudget;
 use super::config::RetryConfig;
 use crate::outcome::Outcome;
 
-/// An attempt that failed, and what is known of its call: all that [`Retry::decide`] looks at.
+/// A description of a failed attempt and its call, which is the input to [`RetryConfig::decide`].
 ///
 /// # Examples
 ///
@@ -28,31 +28,30 @@ use crate::outcome::Outcome;
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FailedAttempt {
-    /// The number of the attempt. The first one is 1, and 0 counts as 1.
+    /// The attempt number, starting at 1. The backoff treats 0 as 1.
     pub number: u32,
-    /// What is known of its effect.
+    /// The outcome of the attempt, which indicates whether it may have taken effect.
     pub outcome: Outcome,
-    /// Whether the call is marked as one that may be carried out twice without harm.
+    /// Whether the call is idempotent, that is, safe to execute more than once.
     pub idempotent: bool,
-    /// Whether the error was a rejection by the caller's own pipeline (an open breaker, a full
-    /// bulkhead), so that nothing was sent.
+    /// Whether the caller's own pipeline rejected the attempt before it was sent, for example
+    /// because of an open circuit breaker or a full bulkhead.
     pub rejected_by_pipeline: bool,
-    /// How long to wait before coming back, if the server said so in a `Retry-After`, or the own
-    /// pipeline in its rejection.
+    /// The delay requested by the server's `Retry-After` or by the pipeline's rejection, if any.
     pub retry_after: Option<Duration>,
     /// The time since the start of the first attempt.
     pub elapsed: Duration,
-    /// The time left until the call's deadline, `None` without one.
+    /// The time until the call's deadline, or `None` if it has no deadline.
     pub remaining: Option<Duration>,
-    /// The delay that was decided on before this attempt, `None` at the first.
+    /// The delay that preceded this attempt, or `None` for the first attempt.
     pub previous_delay: Option<Duration>,
-    /// The time since the clock's origin, for the budget.
+    /// The current time, measured from the origin that the retry budget uses.
     pub now: Duration,
 }
 
 impl FailedAttempt {
-    /// The attempt of the given number, with nothing said about the call: not idempotent, no
-    /// `Retry-After`, no deadline, no time gone by.
+    /// Creates a description of attempt `number` with the given `outcome`. The call is not
+    /// idempotent and has no `Retry-After`, no deadline and no elapsed time.
     #[must_use]
     pub const fn new(number: u32, outcome: Outcome) -> Self {
         Self {
@@ -81,72 +80,71 @@ impl FailedAttempt {
     }
 }
 
-/// What to do after an attempt that failed.
+/// The decision whether to retry a failed attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[must_use = "a repeat that was decided on has been withdrawn from the budget"]
+#[must_use = "a `Retry` decision has already been charged to the retry budget"]
 pub enum Decision {
-    /// Attempt again.
+    /// Retry the call after a delay.
     Retry {
-        /// How long to wait first, counted from the decision.
+        /// The delay before the retry, measured from the decision.
         delay: Duration,
     },
-    /// Hand the error to the caller.
+    /// Return the error to the caller without retrying.
     GiveUp(GiveUpReason),
 }
 
-/// Why a call is not attempted again. Of several reasons the first of this list is given.
+/// The reason why a call is not retried. If several apply, the first in this list is reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum GiveUpReason {
-    /// The call was carried out, or may have been and is not marked as idempotent: a repeat could
-    /// give it a second effect.
+    /// The call was executed, or it may have been and is not idempotent, so a retry could duplicate
+    /// its effect.
     NotRetryable,
-    /// The call's own pipeline rejected it, and would again: the rejection names no time to come
-    /// back, or one that is past the deadline or longer than
-    /// [`retry_after_max`](Retry::retry_after_max).
+    /// The call's own pipeline rejected the attempt and would reject a retry. The rejection has no
+    /// retry-after time, that time is past the deadline or exceeds
+    /// [`max_retry_after`](RetryConfig::max_retry_after), or the call has no deadline.
     RejectedByPipeline,
-    /// There were as many attempts as there [may be](Retry::attempts).
+    /// The call has used all of its [`max_attempts`](RetryConfig::max_attempts).
     AttemptsExhausted,
-    /// The next attempt would begin after the [time](Retry::max_elapsed) for it.
+    /// The retry would start at or after [`max_elapsed`](RetryConfig::max_elapsed).
     MaxElapsedExceeded,
-    /// The time left until the deadline is not longer than the delay: the next attempt would have
-    /// no time at all.
+    /// The deadline would expire before or when the delay ends, leaving no time for the retry.
     DeadlineTooNear,
-    /// Calls to this place were repeated as often as the [budget](Retry::budget) allows.
+    /// The [retry budget](RetryConfig::budget) is exhausted.
     BudgetExhausted,
 }
 
-/// Writes the reason in lower case: `attempts used up`.
+/// Formats the reason in lower case, for example `attempts exhausted`.
 impl fmt::Display for GiveUpReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // `pad` and not `write_str`, so that width and alignment work in tables.
+        // Use `pad` instead of `write_str` to support width and alignment.
         f.pad(match self {
-            Self::NotRetryable => "not safe to repeat",
-            Self::RejectedByPipeline => "rejected by the own pipeline",
-            Self::AttemptsExhausted => "attempts used up",
-            Self::MaxElapsedExceeded => "too long since the first attempt",
-            Self::DeadlineTooNear => "deadline too near",
-            Self::BudgetExhausted => "budget empty",
+            Self::NotRetryable => "not safe to retry",
+            Self::RejectedByPipeline => "rejected by the pipeline",
+            Self::AttemptsExhausted => "attempts exhausted",
+            Self::MaxElapsedExceeded => "maximum elapsed time exceeded",
+            Self::DeadlineTooNear => "deadline expires before the next attempt",
+            Self::BudgetExhausted => "budget exhausted",
         })
     }
 }
 
 impl RetryConfig {
-    /// Says whether to attempt a call again, and when.
+    /// Decides whether to retry the `failed` attempt, and after what delay.
     ///
-    /// The delay is what the backoff draws from `rng`. A `retry_after` is the floor of it: the draw
-    /// is added to it, and not compared with it, so that callers who were all told the same time do
-    /// not all come back at that time. A server's is shortened to
-    /// [`retry_after_max`](Self::retry_after_max) first.
+    /// The delay is the backoff delay, sampled with `rng`, plus the attempt's `retry_after`. Adding
+    /// the two, instead of taking the larger, keeps clients that received the same `Retry-After`
+    /// from retrying at once. A server's `Retry-After` is first capped at
+    /// [`max_retry_after`](Self::max_retry_after).
     ///
-    /// The `ledger` is asked last, when nothing else speaks against a repeat, so that nothing is
-    /// withdrawn in vain. `None` leaves the budget out. It is the caller who
-    /// [records](Ledger::record_call) the calls, and who [gives back](Ledger::give_back) what was
-    /// withdrawn at [`now`](FailedAttempt::now) for a call that is dropped during its delay.
+    /// `budget` is checked last, so it is charged only if the decision is to retry. Pass `None` to
+    /// skip the check. The caller must [`deposit`](RetryBudget::deposit) each call. If a call is
+    /// dropped during its delay, the caller must also [`refund`](RetryBudget::refund) the
+    /// withdrawal made at [`now`](FailedAttempt::now).
     ///
-    /// Draws at most once from `rng`, and nothing for what gives up without looking at a delay. The
-    /// generator is the caller's. No other call may have a copy of it: calls that draw the same
-    /// numbers fail together and return together.
+    /// Consumes at most one value from `rng`, and none if the decision does not depend on the
+    /// delay. Do not give clones of one generator to different calls: they would get the same
+    /// delays and retry at the same time.
     ///
     /// # Examples
     ///
@@ -158,17 +156,17 @@ impl RetryConfig {
     /// use rand_chacha::ChaCha8Rng;
     /// use rand_core::SeedableRng;
     ///
-    /// let pause = Duration::from_millis(20);
-    /// let retry = RetryConfig::constant(pause).jitter(Jitter::None);
-    /// let mut ledger = retry.new_budget();
+    /// let delay = Duration::from_millis(20);
+    /// let retry = RetryConfig::constant(delay).jitter(Jitter::None);
+    /// let mut budget = retry.new_budget();
     /// let mut rng = ChaCha8Rng::seed_from_u64(7);
     ///
     /// let refused = FailedAttempt::new(1, Outcome::Refused);
-    /// let decision = retry.decide(&refused, ledger.as_mut(), &mut rng);
-    /// assert_eq!(decision, Decision::Retry { delay: pause });
+    /// let decision = retry.decide(&refused, budget.as_mut(), &mut rng);
+    /// assert_eq!(decision, Decision::Retry { delay });
     ///
     /// let unknown = FailedAttempt::new(1, Outcome::Unknown);
-    /// let decision = retry.decide(&unknown, ledger.as_mut(), &mut rng);
+    /// let decision = retry.decide(&unknown, budget.as_mut(), &mut rng);
     /// assert_eq!(decision, Decision::GiveUp(GiveUpReason::NotRetryable));
     /// ```
     pub fn decide(
@@ -204,20 +202,20 @@ impl RetryConfig {
         Decision::Retry { delay }
     }
 
-    /// The shortest delay there may be, `None` for a rejection of the own pipeline that is not to
-    /// be repeated.
+    /// Returns the minimum delay imposed by `retry_after`, or `None` for a pipeline rejection that
+    /// must not be retried.
     fn min_delay(&self, failed: &FailedAttempt) -> Option<Duration> {
         if !failed.rejected_by_pipeline {
             let requested = failed.retry_after.unwrap_or_default();
             return Some(requested.min(self.max_retry_after));
         }
-        // Not shortened: the own pipeline would reject whoever comes earlier.
+        // Do not cap the delay, because the pipeline would reject an earlier retry.
         failed
             .retry_after
             .filter(|requested| {
                 *requested <= self.max_retry_after && failed.fits_deadline(*requested)
             })
-            // Who has set no limit to the wait has not asked for one.
+            // A caller without a deadline has not opted in to waiting for the pipeline.
             .filter(|_| failed.remaining.is_some())
     }
 }
@@ -233,7 +231,7 @@ mod tests {
 
     const DELAY: Duration = Duration::from_millis(100);
 
-    /// All reasons, the first of which is given.
+    /// All reasons, in order of precedence.
     const REASONS: [GiveUpReason; 6] = [
         GiveUpReason::NotRetryable,
         GiveUpReason::RejectedByPipeline,
@@ -390,7 +388,7 @@ mod tests {
             assert_eq!(
                 decide(&retry, failed),
                 retry_in(ms(delay)),
-                "asked for {requested} ms"
+                "`Retry-After` of {requested} ms"
             );
         }
     }
@@ -432,7 +430,7 @@ mod tests {
             assert_eq!(
                 decide(&retry, failed),
                 expected,
-                "{requested:?} of {remaining:?} ms"
+                "retry after {requested:?} ms with {remaining:?} ms remaining"
             );
         }
     }
@@ -532,8 +530,8 @@ mod tests {
             assert!(!reason.to_string().contains(char::is_uppercase), "{reason}");
         }
         assert_eq!(
-            format!("[{:<13}]", GiveUpReason::BudgetExhausted),
-            "[budget empty ]"
+            format!("[{:<17}]", GiveUpReason::BudgetExhausted),
+            "[budget exhausted ]"
         );
     }
 }

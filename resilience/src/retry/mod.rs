@@ -1,4 +1,4 @@
-//! Repeating a call that failed: [`Retry`], its [`Budget`] and the [`Decision`] after an attempt.
+//! Retry: makes further attempts after a failure, with backoff and a shared retry budget.
 //!
 #![doc = include_str!("../../docs/retry.md")]
 

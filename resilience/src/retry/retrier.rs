@@ -1,4 +1,4 @@
-//! [`Retrier`]: the decisions of one retry policy, with the budget that its calls share.
+//! [`Retrier`]: a thread-safe retry policy with a budget that all its calls share.
 
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ use super::decision::{Decision, FailedAttempt};
 use crate::clock::{CachedNow, Clock};
 use crate::lock::lock_with_backoff;
 
-/// What the calls through one retry policy share.
+/// The configuration, budget and random number generator shared by the calls through one retry
+/// policy.
 #[derive(Debug)]
 pub(crate) struct Retrier {
     clock: Clock,
@@ -27,7 +28,7 @@ struct Shared {
 }
 
 impl Retrier {
-    /// `seed` decides the jitter of its delays.
+    /// Creates a retrier. `seed` seeds the jitter of the backoff delays.
     pub(crate) fn new(config: RetryConfig, seed: u64) -> Self {
         let shared = Shared {
             budget: config.new_budget(),
@@ -40,8 +41,8 @@ impl Retrier {
         }
     }
 
-    /// Decides by other settings from now on. What calls and repeats of the last seconds have taken
-    /// from the budget stays taken.
+    /// Replaces the configuration. If the budget remains enabled, it keeps its recorded calls and
+    /// retries.
     pub(crate) fn reconfigure(&self, config: &RetryConfig) -> Result<(), RetryConfigError> {
         config.validate()?;
         let mut shared = self.shared.lock();
@@ -56,7 +57,7 @@ impl Retrier {
         Ok(())
     }
 
-    /// Counts a call, for the share of them that may be repeated.
+    /// Deposits a new call into the retry budget.
     #[inline(never)]
     pub(crate) fn record_call(&self, now: &mut CachedNow) {
         if let Some(budget) = &mut lock_with_backoff(&self.shared).budget {
@@ -64,13 +65,13 @@ impl Retrier {
         }
     }
 
-    /// Whether an attempt of this number may be followed by another.
+    /// Returns whether `max_attempts` allows another attempt after attempt `number`.
     pub(crate) fn has_attempts_left(&self, number: u32) -> bool {
         number < lock_with_backoff(&self.shared).config.max_attempts
     }
 
-    /// Decides about an attempt that failed; a repeat was withdrawn from the budget at
-    /// `failed.now`.
+    /// Decides whether to retry `failed`. Also returns the time of the decision, which `refund`
+    /// needs to undo the withdrawal.
     pub(crate) fn decide(
         &self,
         mut failed: FailedAttempt,
@@ -79,36 +80,36 @@ impl Retrier {
         failed.now = now.since_origin(&self.clock);
         let mut shared = lock_with_backoff(&self.shared);
         let Shared {
-            config: settings,
-            budget: ledger,
+            config,
+            budget,
             rng,
         } = &mut *shared;
-        let decision = settings.decide(&failed, ledger.as_mut(), rng);
+        let decision = config.decide(&failed, budget.as_mut(), rng);
         (decision, failed.now)
     }
 
-    /// How many repeats its budget has room for, where it has one.
+    /// Returns the number of retries available in the budget, or `None` if there is no budget.
     pub(crate) fn budget_available(&self, now: &mut CachedNow) -> Option<u64> {
         let mut shared = lock_with_backoff(&self.shared);
         let budget = shared.budget.as_mut()?;
         Some(budget.available(now.since_origin(&self.clock)))
     }
 
-    /// Whether its budget remembers repeats.
+    /// Returns whether the budget's window contains any retries.
     pub(crate) fn has_retries(&self, now: &mut CachedNow) -> bool {
         let mut shared = lock_with_backoff(&self.shared);
         let budget = shared.budget.as_mut();
         budget.is_some_and(|budget| budget.has_retries(now.since_origin(&self.clock)))
     }
 
-    /// Withdraws an attempt from the budget that is begun beside others, if there is room for it.
+    /// Withdraws one hedged attempt from the budget. Returns `false` if the budget is exhausted.
     pub(crate) fn try_withdraw(&self, now: &mut CachedNow) -> bool {
         let mut shared = lock_with_backoff(&self.shared);
         let budget = shared.budget.as_mut();
         budget.is_none_or(|budget| budget.try_withdraw(now.since_origin(&self.clock)))
     }
 
-    /// Gives back what a call withdrew that was dropped before its repeat began.
+    /// Refunds the withdrawal of a call that was dropped before its retry started.
     #[inline(never)]
     pub(crate) fn refund(&self, withdrawn_at: Duration) {
         if let Some(budget) = &mut lock_with_backoff(&self.shared).budget {

@@ -1,4 +1,4 @@
-//! Properties of any [`Retry`], and of calls that are repeated by one until they end.
+//! Property tests for [`RetryConfig`], covering single decisions and whole retry loops.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ fn any_duration() -> impl Strategy<Value = Duration> {
 }
 
 prop_compose! {
-    /// Any policy that can be written down, sensible or not.
+    /// Generates an arbitrary retry configuration, which may be invalid.
     fn any_retry()(
         (a, b) in (any_duration(), any_duration()),
         schedule in 0..3,
@@ -81,12 +81,12 @@ prop_compose! {
     }
 }
 
-/// What the ledger holds, as far as it can be seen.
+/// Returns the budget's `Debug` output, which exposes its totals for comparison.
 fn debug_string(budget: Option<&RetryBudget>) -> String {
     format!("{budget:?}")
 }
 
-/// The delays of one call all of whose attempts are refused and take no time.
+/// Returns the backoff delays of a call whose attempts are all refused instantly.
 fn delays(retry: &RetryConfig, rng: &mut ChaCha8Rng) -> Vec<Duration> {
     let mut delays = Vec::new();
     for number in 1.. {
@@ -95,7 +95,7 @@ fn delays(retry: &RetryConfig, rng: &mut ChaCha8Rng) -> Vec<Duration> {
             ..FailedAttempt::new(number, Outcome::Refused)
         };
         match retry.decide(&failed, None, rng) {
-            Decision::Retry { delay: after } => delays.push(after),
+            Decision::Retry { delay } => delays.push(delay),
             Decision::GiveUp(_) => break,
         }
     }
@@ -110,20 +110,23 @@ fn different_seeds_give_different_delays() {
         let delays_for_seed = |seed| delays(&retry, &mut ChaCha8Rng::seed_from_u64(seed));
         let runs: Vec<_> = (0..50).map(delays_for_seed).collect();
         for (index, run) in runs.iter().enumerate() {
-            assert!(!runs[..index].contains(run), "{jitter:?}: {run:?} twice");
+            assert!(
+                !runs[..index].contains(run),
+                "{jitter:?}: {run:?} must be unique"
+            );
         }
     }
 }
 
-/// A policy that is cloned for each call and brings its generator along, as tower's maker of
-/// backoffs does, gives every call the same delays.
+/// A policy that is cloned together with its generator, as tower's backoff maker is, would give
+/// every call the same delays.
 #[test]
 fn cloned_configs_sharing_rng_give_different_delays() {
     let retry = RetryConfig::exponential(Duration::from_millis(50)..=Duration::from_secs(1));
     let mut rng = ChaCha8Rng::seed_from_u64(7);
     let runs: Vec<_> = (0..50).map(|_| delays(&retry.clone(), &mut rng)).collect();
     for (index, run) in runs.iter().enumerate() {
-        assert!(!runs[..index].contains(run), "{run:?} twice");
+        assert!(!runs[..index].contains(run), "{run:?} must be unique");
     }
 }
 
@@ -151,7 +154,7 @@ fn budget_limits_extra_load_to_20_percent_during_outage() {
     }
     assert!(
         calls * 119 < attempts * 100 && attempts * 100 < calls * 121,
-        "{attempts}"
+        "expected about 1.2 attempts per call, got {attempts} for {calls} calls"
     );
 }
 
@@ -207,7 +210,7 @@ proptest! {
     ) {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let (mut now, mut attempts, mut previous_delay) = (Duration::ZERO, 0_u32, None);
-        // Bounds the attempts of a policy that has none to speak of.
+        // Bound the loop, because `max_attempts` may be `u32::MAX`.
         while attempts < 1_000 {
             prop_assert!(attempts == 0 || now < deadline, "attempt at {:?}", now);
             prop_assert!(attempts == 0 || retry.max_elapsed.is_none_or(|max| now < max));

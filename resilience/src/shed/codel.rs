@@ -1,26 +1,32 @@
-//! [`Codel`]: the machine that sheds by the time calls wait in a queue.
+//! [`Codel`]: the CoDel (controlled delay) state machine, which sheds load by queue delay.
+//!
+//! # Design
+//!
+//! The only input from the queue is how long each call waited, so the same state machine serves
+//! bulkheads and mailboxes. Overload ends at half the target delay rather than at the target,
+//! because the delay settles around the target while calls are being shed.
 
 use std::time::Duration;
 
 use super::criticality::Criticality;
 use super::error::LoadShedderConfigError;
 
-/// How long a call may have waited in a queue that is overloaded: plain data, the settings of a
-/// [`Codel`](super::Codel).
+/// The configuration of a [`Codel`]: a target queue delay and an interval.
 ///
-/// A queue is overloaded when calls have waited longer than the target all through an interval:
-/// then it does not drain, and what it holds only adds to the latency of every call. Then, calls
-/// that waited longer than so many times the target are shed:
+/// A queue is overloaded when its delay has stayed above the target for a whole interval. Such a
+/// standing queue does not drain, and only adds latency to every call. While it is overloaded,
+/// calls are shed if their delay exceeds a multiple of the target:
 ///
-/// | criticality | shed above |
+/// | criticality | maximum delay |
 /// | --- | --- |
 /// | sheddable | the target |
 /// | sheddable-plus | 1.5 times the target |
 /// | critical | twice the target |
 /// | critical-plus | four times the target |
 ///
-/// Twice is what folly's `Codel` sheds above. The wait settles at the lowest of these at which
-/// enough is shed: while there are enough sheddable calls to shed, no other is.
+/// folly's `Codel` also sheds above twice the target. The queue delay settles at the lowest
+/// threshold that sheds enough load, so no other calls are shed while shedding the sheddable ones
+/// is sufficient.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CodelConfig {
     pub(super) target: Duration,
@@ -28,10 +34,10 @@ pub struct CodelConfig {
 }
 
 impl CodelConfig {
-    /// A target, with an interval of 100 ms.
+    /// Creates a configuration with the given `target` delay and an interval of 100 ms.
     ///
-    /// Take what a call may wait without anybody minding, and not less than one call takes to be
-    /// served divided by how many are served at once: a queue that is hardly one then looks
+    /// Choose a delay that callers can tolerate. It should be at least the service time of one call
+    /// divided by the number of calls served concurrently, or even a very short queue looks
     /// overloaded.
     #[must_use]
     pub const fn target(target: Duration) -> Self {
@@ -41,21 +47,22 @@ impl CodelConfig {
         }
     }
 
-    /// Sets for how long every call must have waited longer than the target. Bursts that are over
-    /// sooner are queued and served. 100 ms unless set, as Nichols and Jacobson have it, and
-    /// Facebook for its servers; about as long as callers can wait.
+    /// Sets how long the queue delay must stay above the target before shedding starts. Shorter
+    /// bursts are queued and served. Choose about the time that callers can wait.
+    ///
+    /// Default: 100 ms, as used by Nichols and Jacobson and on Facebook's servers.
     #[must_use]
     pub const fn interval(mut self, interval: Duration) -> Self {
         self.interval = interval;
         self
     }
 
-    /// Says whether these settings make sense.
+    /// Validates the configuration.
     ///
     /// # Errors
     ///
-    /// [`LoadShedderConfigError::ZeroTarget`], and [`LoadShedderConfigError::IntervalTooShort`] where the interval is not
-    /// longer than the target.
+    /// Returns [`LoadShedderConfigError::ZeroTarget`] if the target is zero, and
+    /// [`LoadShedderConfigError::IntervalTooShort`] if the interval is not longer than the target.
     pub fn validate(&self) -> Result<(), LoadShedderConfigError> {
         let &Self { target, interval } = self;
         if target.is_zero() {
@@ -67,7 +74,8 @@ impl CodelConfig {
         Ok(())
     }
 
-    /// The longest wait with which a call is served while the queue is overloaded.
+    /// Returns the longest queue delay with which a call of this `criticality` is still served
+    /// during overload.
     #[must_use]
     pub fn max_delay(&self, criticality: Criticality) -> Duration {
         const HALF_TARGET_MULTIPLES: [u32; 4] = [2, 3, 4, 8];
@@ -77,29 +85,30 @@ impl CodelConfig {
     }
 }
 
-/// A target of 5 ms, as Nichols and Jacobson have it, and Facebook for its servers.
+/// A target of 5 ms, as used by Nichols and Jacobson and on Facebook's servers.
 impl Default for CodelConfig {
     fn default() -> Self {
         Self::target(Duration::from_millis(5))
     }
 }
 
-/// Controlled delay: tells a queue that has to be shortened from one that only takes up a burst, by
-/// the time for which calls waited in it.
+/// A CoDel (controlled delay) overload detector, which uses queue delay to distinguish a standing
+/// queue from one that is absorbing a burst.
 ///
-/// After Nichols and Jacobson, "Controlling Queue Delay" (ACM Queue, 2012), in the variant for
-/// servers of requests of Maurer, "Fail at Scale" (ACM Queue, 2015), and of folly's `Codel`: while
-/// a queue is overloaded every call that waited too long is shed, and not one after another as
-/// packets are, since nobody slows down for a request that is lost.
+/// Based on Nichols and Jacobson, "Controlling Queue Delay" (ACM Queue, 2012), in the variant for
+/// servers from Maurer, "Fail at Scale" (ACM Queue, 2015) and folly's `Codel`. During overload it
+/// sheds every call that waited too long, rather than one at a time as for packets, because callers
+/// do not slow down in response to one rejection.
 ///
-/// A pure machine for any queue: whoever takes a call out of it tells how long that waited. `now`
-/// is the time since some origin; one that is earlier than another before it counts as that one.
+/// This is a pure state machine that works with any queue: the consumer reports the delay of each
+/// call that it dequeues. `now` is the time since an arbitrary origin. If it goes backward, the
+/// latest value seen is used.
 ///
-/// Under overload the oldest first is the worst order, as each call is served just before it is too
-/// late, or just after. A queue that can should then serve the newest first ("adaptive LIFO", in
-/// Maurer's article): it asks [`is_overloaded`](Self::is_overloaded), [observes](Self::observe) the
-/// wait of its *oldest* call, and asks with the own wait of each whether it is
-/// [served](Self::serves).
+/// FIFO is the worst order under overload, because each call is served just before or just after
+/// its caller gives up. If possible, a queue should then serve the newest call first (Maurer's
+/// "adaptive LIFO"). To do so, check [`is_overloaded`](Self::is_overloaded), pass the delay of the
+/// *oldest* call to [`observe`](Self::observe), and pass each dequeued call's own delay to
+/// [`should_serve`](Self::should_serve).
 ///
 /// # Examples
 ///
@@ -111,27 +120,25 @@ impl Default for CodelConfig {
 ///
 /// let ms = Duration::from_millis;
 /// let mut codel = Codel::new(CodelConfig::target(ms(5)).interval(ms(100)));
-/// // Calls are taken out every 10 ms, and have waited 20 ms each.
+/// // A call is dequeued every 10 ms, and each has waited 20 ms.
 /// let served = (0..=11).map(|call| codel.admit(ms(20), Criticality::Critical, ms(call * 10)));
 /// let served: Vec<bool> = served.collect();
-/// assert_eq!(served.iter().filter(|served| !**served).count(), 2, "after 100 ms");
+/// assert_eq!(served.iter().filter(|served| !**served).count(), 2, "shedding starts at 100 ms");
 /// ```
 #[derive(Debug, Clone)]
 pub struct Codel {
     config: CodelConfig,
-    /// When the last call was taken out.
     last_dequeue_at: Option<Duration>,
-    /// Since when every call had waited longer than the target.
+    /// Start of the current period in which every delay exceeded the target.
     above_target_since: Option<Duration>,
     overloaded: bool,
 }
 
 impl Codel {
-    /// The machine for a queue that is empty. The settings must have been
-    /// [checked](QueueTime::check).
+    /// Creates the state for an empty queue. `config` must be [valid](CodelConfig::validate).
     #[must_use]
     pub fn new(config: CodelConfig) -> Self {
-        debug_assert_eq!(config.validate(), Ok(()), "settings are checked first");
+        debug_assert_eq!(config.validate(), Ok(()), "config must be valid");
         Self {
             config,
             last_dequeue_at: None,
@@ -140,7 +147,8 @@ impl Codel {
         }
     }
 
-    /// The machine by other settings, for the same queue: an overload ends by the new target.
+    /// Returns a copy of the state with `config` applied. An ongoing overload ends according to the
+    /// new target.
     pub(super) fn reconfigured(&self, config: CodelConfig) -> Self {
         Self {
             config,
@@ -148,15 +156,15 @@ impl Codel {
         }
     }
 
-    /// A call was taken out of the queue, oldest first, after so long a wait. Says whether to serve
-    /// it.
-    #[must_use = "a call that is not admitted is to be shed"]
+    /// Records that a call was dequeued in FIFO order after a delay of `waited`, and returns
+    /// whether to serve it.
+    #[must_use = "a call that is not admitted must be shed"]
     pub fn admit(&mut self, waited: Duration, criticality: Criticality, now: Duration) -> bool {
         self.observe(waited, now);
         self.should_serve(waited, criticality)
     }
 
-    /// Takes note of how long the oldest call of the queue waited, when one is taken out.
+    /// Records `waited`, the delay of the oldest call in the queue. Call this on every dequeue.
     pub fn observe(&mut self, waited: Duration, now: Duration) {
         let last_dequeue_at = self.last_dequeue_at.replace(
             self.last_dequeue_at
@@ -164,14 +172,15 @@ impl Codel {
         );
         let now = self.last_dequeue_at.unwrap_or(now);
         let CodelConfig { target, interval } = self.config;
-        // A call that came after the last one was taken out had none before it: the queue was
-        // empty, however long the server was busy.
+        // If this call arrived after the previous dequeue, the queue was empty in between, however
+        // long the server was busy.
         let was_empty = last_dequeue_at
             .is_none_or(|last_dequeue_at| now.saturating_sub(waited) > last_dequeue_at);
         if was_empty || waited <= target {
             self.above_target_since = None;
         }
-        // Half the target, since with what is shed the wait comes down to just the target.
+        // Use half the target as hysteresis, because shedding itself brings the delay down to the
+        // target.
         if was_empty || waited <= target / 2 {
             self.overloaded = false;
         }
@@ -181,13 +190,13 @@ impl Codel {
         }
     }
 
-    /// Whether a call that waited so long is to be served, as of what was last observed.
+    /// Returns whether to serve a call with a delay of `waited`, based on the last observation.
     #[must_use]
     pub fn should_serve(&self, waited: Duration, criticality: Criticality) -> bool {
         !self.overloaded || waited <= self.config.max_delay(criticality)
     }
 
-    /// Whether calls are being shed, as of what was last observed.
+    /// Returns whether the queue was overloaded at the last observation.
     #[must_use]
     pub fn is_overloaded(&self) -> bool {
         self.overloaded

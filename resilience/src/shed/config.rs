@@ -1,4 +1,4 @@
-//! [`LoadShed`]: by what calls are shed; and [`Signal`], a utilization that somebody else knows.
+//! [`LoadShedderConfig`], and [`UtilizationSignal`], a utilization supplied by the application.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,7 +8,8 @@ use super::codel::CodelConfig;
 use super::error::LoadShedderConfigError;
 use super::watermarks::Watermarks;
 
-/// By what calls are shed: plain data, from which a [`LoadShedder`](super::LoadShedder) is made.
+/// The configuration of a [`LoadShedder`](super::LoadShedder): the overload signal and its
+/// thresholds.
 ///
 /// # Examples
 ///
@@ -25,40 +26,43 @@ use super::watermarks::Watermarks;
 /// ```
 #[derive(Debug, Clone, PartialEq)]
 pub enum LoadShedderConfig {
-    /// By how long calls waited: in a pipeline, on the way to this policy, in the queue of a
-    /// bulkhead or for their turn at a rate limit outside of it.
+    /// Shed by queue delay. In a pipeline, this is the time that a call waited in an outer bulkhead
+    /// or rate limiter.
     QueueDelay(CodelConfig),
-    /// By how many calls are inside, of so many that there can be.
+    /// Shed by the number of calls in flight, relative to the given limit.
     InFlight(usize, Watermarks),
-    /// By a signal of the caller's.
+    /// Shed by a utilization that the application supplies.
     Signal(UtilizationSignal, Watermarks),
 }
 
 impl LoadShedderConfig {
-    /// Sheds by how long calls waited, with an interval of 100 ms; see [`QueueTime::target`].
+    /// Creates a configuration that sheds by queue delay, with the given `target` and an interval
+    /// of 100 ms. See [`CodelConfig::target`].
     #[must_use]
     pub const fn queue_delay(target: Duration) -> Self {
         Self::QueueDelay(CodelConfig::target(target))
     }
 
-    /// Sheds by how many calls are inside, of `limit`, with the [default](Marks) marks.
+    /// Creates a configuration that sheds by the number of calls in flight relative to `limit`,
+    /// with the default [`Watermarks`].
     ///
-    /// More never are: of the last ones only critical calls find a place.
+    /// The limit is never exceeded, and the last permits are reserved for critical calls.
     #[must_use]
     pub fn in_flight(limit: usize) -> Self {
         Self::InFlight(limit, Watermarks::default())
     }
 
-    /// Sheds by a signal from 0, idle, to 1, full, with the [default](Marks) marks; see [`Signal`].
+    /// Creates a configuration that sheds by `signal`, a utilization from 0 (idle) to 1 (full),
+    /// with the default [`Watermarks`]. See [`UtilizationSignal`].
     pub fn signal(signal: impl Fn() -> f64 + Send + Sync + 'static) -> Self {
         Self::Signal(UtilizationSignal::new(signal), Watermarks::default())
     }
 
-    /// Says whether these settings make sense.
+    /// Validates the configuration.
     ///
     /// # Errors
     ///
-    /// The first that applies, of [`LoadShedderConfigError`].
+    /// Returns the first [`LoadShedderConfigError`] that applies.
     pub fn validate(&self) -> Result<(), LoadShedderConfigError> {
         match self {
             Self::QueueDelay(config) => config.validate(),
@@ -68,15 +72,16 @@ impl LoadShedderConfig {
     }
 }
 
-/// A utilization that somebody else knows, as a closure: that of a processor, of memory, of a pool
-/// of connections, the fill of a mailbox.
+/// A closure that reports the utilization of a resource, such as a CPU, memory, a connection pool
+/// or a mailbox.
 ///
-/// It is asked at each call, so it has to be quick: an atomic that something else keeps up to date.
+/// The closure runs on every call, so it must be fast. Ideally it reads an atomic that another task
+/// updates.
 #[derive(Clone)]
 pub struct UtilizationSignal(Arc<dyn Fn() -> f64 + Send + Sync>);
 
 impl UtilizationSignal {
-    /// From 0, idle, to 1, full. What is no number sheds nothing.
+    /// Wraps `signal`, which returns a value from 0 (idle) to 1 (full). NaN sheds no calls.
     pub fn new(signal: impl Fn() -> f64 + Send + Sync + 'static) -> Self {
         Self(Arc::new(signal))
     }
@@ -86,7 +91,7 @@ impl UtilizationSignal {
     }
 }
 
-/// The same closure, not one that gives the same.
+/// Compares the closures by identity.
 impl PartialEq for UtilizationSignal {
     fn eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)

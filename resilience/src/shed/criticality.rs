@@ -1,12 +1,12 @@
-//! [`Criticality`]: how much it matters that a call is served.
+//! [`Criticality`]: the importance of a call under overload.
 
 use std::fmt;
 
-/// How much it matters that a call is served, when not all can be: the four classes of Google's
-/// *Site Reliability Engineering*, chapter 21, "Handling Overload". The order is from the least to
-/// the most critical.
+/// The importance of a call, which determines the order in which calls are shed under overload.
 ///
-/// Few classes are enough: each caller has to find its own among them, and agree with all others.
+/// These are the four levels of Google's *Site Reliability Engineering*, chapter 21, "Handling
+/// Overload", ordered from least to most critical. There are deliberately few, because all callers
+/// have to agree on what they mean.
 ///
 /// # Examples
 ///
@@ -18,20 +18,22 @@ use std::fmt;
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub enum Criticality {
-    /// May often fail in part, and at times altogether: what is done again anyhow.
+    /// Frequent partial and occasional total unavailability is acceptable, as for work that is
+    /// repeated anyway.
     Sheddable,
-    /// May fail in part: batch work that is tried again in minutes or hours.
+    /// Partial unavailability is acceptable, as for batch work that is retried after minutes or
+    /// hours.
     SheddablePlus,
-    /// Somebody notices when it fails. What is not said to be otherwise.
+    /// A failure has a visible impact. This is the default.
     #[default]
     Critical,
-    /// Users are hurt when it fails. A service must have the capacity for all that is expected of
-    /// this class and of the one below.
+    /// A failure seriously affects users. A service must have capacity for all expected `Critical`
+    /// and `CriticalPlus` traffic.
     CriticalPlus,
 }
 
 impl Criticality {
-    /// All classes, the least critical first.
+    /// All levels, from least to most critical.
     pub const ALL: [Self; 4] = [
         Self::Sheddable,
         Self::SheddablePlus,
@@ -39,13 +41,13 @@ impl Criticality {
         Self::CriticalPlus,
     ];
 
-    /// Its place in tables by class.
+    /// Returns this level's index in per-criticality arrays.
     pub(crate) const fn index(self) -> usize {
         self as usize
     }
 }
 
-/// Writes the lower-case name, as `sheddable-plus`.
+/// Writes the lower-case name, such as `sheddable-plus`.
 impl fmt::Display for Criticality {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {

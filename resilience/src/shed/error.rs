@@ -1,4 +1,4 @@
-//! [`LoadShedderConfigError`]: what can be wrong with the settings of load shedding.
+//! [`LoadShedderConfigError`]: validation errors of the load shedding configuration.
 
 use std::time::Duration;
 
@@ -6,42 +6,49 @@ use thiserror::Error;
 
 use super::criticality::Criticality;
 
-/// Why [`LoadShed::check`](super::LoadShed::check) refused settings.
+/// An error returned by [`LoadShedderConfig::validate`](super::LoadShedderConfig::validate).
 #[derive(Debug, Clone, Copy, PartialEq, Error)]
 #[non_exhaustive]
 pub enum LoadShedderConfigError {
-    /// Every wait is longer than none. Use a target that a call may wait.
-    #[error("the target of the queue time is zero: every call would count as late")]
+    /// The target delay is zero, so every queued call would exceed it.
+    #[error("load shedding target delay must be greater than zero")]
     ZeroTarget,
-    /// A single late call would be an overload, and every burst. Use an interval of some targets.
-    #[error("the interval {interval:?} of the queue time is not longer than its target {target:?}")]
+    /// The interval is not longer than the target, so any burst or single delayed call would count
+    /// as overload. Use an interval of several times the target.
+    #[error("load shedding interval ({interval:?}) must exceed the target delay ({target:?})")]
     IntervalTooShort {
-        /// The target as given.
+        /// The configured target delay.
         target: Duration,
-        /// The interval as given.
+        /// The configured interval.
         interval: Duration,
     },
-    /// No call could ever be inside. Use a limit of at least 1.
-    #[error("a limit of 0 calls in flight sheds every call")]
+    /// The in-flight limit is 0, so every call would be shed.
+    #[error("load shedding in-flight limit must be at least 1")]
     ZeroLimit,
-    /// The marks of a class are no range from 0 up, or shed everything always. Use a low mark of at
-    /// least 0 and a high one over 0 that is not below it.
-    #[error("the marks {low} to {high} of {criticality} calls are not a range above 0")]
+    /// The watermarks of a criticality are invalid. The low watermark must be at least 0. The high
+    /// watermark must be finite, greater than 0, and not below the low one.
+    #[error(
+        "load shedding watermarks for {criticality} calls must be finite, with 0 <= low <= high \
+         and high > 0, got {low} to {high}"
+    )]
     InvalidWatermarks {
-        /// Which class.
+        /// The criticality whose watermarks are invalid.
         criticality: Criticality,
-        /// The low mark as given.
+        /// The configured low watermark.
         low: f64,
-        /// The high mark as given.
+        /// The configured high watermark.
         high: f64,
     },
-    /// A class is shed sooner than one that is less critical. Raise its marks, or lower the
-    /// other's.
-    #[error("{criticality} calls would be shed sooner than {less_critical} ones")]
+    /// A criticality would be shed before a less critical one. Raise its watermarks, or lower those
+    /// of the other.
+    #[error(
+        "load shedding watermarks for {criticality} calls must not be below those for \
+         {less_critical} calls"
+    )]
     InvertedWatermarks {
-        /// The class that is shed too soon.
+        /// The criticality that would be shed too early.
         criticality: Criticality,
-        /// The class below it.
+        /// The next lower criticality.
         less_critical: Criticality,
     },
 }

@@ -1,4 +1,4 @@
-//! The number of calls inside under loom, which is counted without a lock.
+//! Loom tests of the lock-free in-flight counter.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use super::{Criticality, LoadShedder, LoadShedderConfig};
 fn concurrent_acquire_respects_limit_and_release_frees_permit() {
     loom::model(|| {
         let config = LoadShedderConfig::in_flight(1);
-        let shedder = Arc::new(LoadShedder::new(&config, 7).expect("sound settings"));
+        let shedder = Arc::new(LoadShedder::new(&config, 7).expect("valid config"));
         let try_acquire = |shedder: &LoadShedder| {
             let acquired = shedder.try_acquire(Criticality::CriticalPlus, Duration::ZERO);
             acquired.is_ok()
@@ -25,12 +25,12 @@ fn concurrent_acquire_respects_limit_and_release_frees_permit() {
             acquired
         });
         let acquired = try_acquire(&shedder);
-        assert!(!acquired || !try_acquire(&shedder), "there is one place");
+        assert!(!acquired || !try_acquire(&shedder), "the limit is 1");
         let either = second.join().expect("no panic") || acquired;
-        assert!(either, "the first to come found room");
+        assert!(either, "the first caller is admitted");
         if acquired {
             shedder.release();
         }
-        assert!(try_acquire(&shedder), "all have left");
+        assert!(try_acquire(&shedder), "all permits were released");
     });
 }

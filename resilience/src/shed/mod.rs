@@ -1,4 +1,4 @@
-//! Load shedding: which calls are refused at once when there are more than can be served.
+//! Load shedding: rejecting the least critical calls early when demand exceeds capacity.
 //!
 #![doc = include_str!("../../docs/shed.md")]
 

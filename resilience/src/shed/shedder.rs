@@ -1,4 +1,4 @@
-//! [`LoadShedder`]: the machines behind a lock, on tokio's clock.
+//! [`LoadShedder`]: the thread-safe wrapper that runs the shedding strategies on tokio's clock.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,29 +16,31 @@ use super::watermarks::Watermarks;
 use crate::clock::{CachedNow, Clock};
 use crate::sync::{AtomicUsize, Mutex, lock_with_backoff};
 
-/// Why a call was shed. It was not begun: its outcome is [`Refused`](crate::Outcome::Refused).
+/// The reason why a call was shed. The call was not started, so its outcome is
+/// [`Refused`](crate::Outcome::Refused).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ShedReason {
-    /// It waited too long in a queue that is overloaded.
+    /// The call waited too long in an overloaded queue.
     #[error("the {criticality} call waited {waited:?} in an overloaded queue")]
     QueueDelay {
-        /// Its class.
+        /// The call's criticality.
         criticality: Criticality,
-        /// How long it waited.
+        /// The call's queue delay.
         waited: Duration,
     },
-    /// Too much of what there is was in use for a call of its class.
+    /// The utilization was too high for the call's criticality.
     #[error("the {criticality} call was shed at a utilization of {percent} %")]
     Utilization {
-        /// Its class.
+        /// The call's criticality.
         criticality: Criticality,
         /// The utilization, in percent, rounded down.
         percent: u32,
     },
 }
 
-/// Sheds the calls of any number of callers. Nothing is allocated after it is made.
+/// A load shedder that can be shared by any number of callers. It does not allocate after
+/// construction.
 ///
 /// # Examples
 ///
@@ -52,11 +54,11 @@ pub enum ShedReason {
 /// # async fn main() -> Result<(), greenroom_resilience::shed::LoadShedderConfigError> {
 /// let shedder = LoadShedder::new(&LoadShedderConfig::in_flight(10), 7)?;
 /// for _ in 0..8 {
-///     shedder.try_acquire(Criticality::Critical, Duration::ZERO).expect("there is room");
+///     shedder.try_acquire(Criticality::Critical, Duration::ZERO).expect("below the watermark");
 /// }
 /// let shed = shedder.try_acquire(Criticality::Sheddable, Duration::ZERO);
-/// assert!(shed.is_err(), "at 80 %");
-/// shedder.try_acquire(Criticality::CriticalPlus, Duration::ZERO).expect("kept for it");
+/// assert!(shed.is_err(), "sheddable calls are shed at 80% utilization");
+/// shedder.try_acquire(Criticality::CriticalPlus, Duration::ZERO).expect("capacity is reserved");
 /// shedder.release();
 /// # Ok(())
 /// # }
@@ -82,11 +84,12 @@ struct WatermarkSampler {
 }
 
 impl LoadShedder {
-    /// A shedder that has seen no call. `seed` decides what is drawn between marks.
+    /// Creates a load shedder. `seed` determines which calls are shed while the utilization is
+    /// between the watermarks.
     ///
     /// # Errors
     ///
-    /// What [`LoadShed::check`] finds.
+    /// Returns an error if `config` fails [`LoadShedderConfig::validate`].
     pub fn new(config: &LoadShedderConfig, seed: u64) -> Result<Self, LoadShedderConfigError> {
         config.validate()?;
         let sampler = |watermarks: &Watermarks| WatermarkSampler {
@@ -108,8 +111,8 @@ impl LoadShedder {
         }))
     }
 
-    /// The same by other settings: what is overloaded stays so, and calls under way count. One that
-    /// goes by something else begins anew.
+    /// Returns a shedder for `config` that inherits the overload state or the in-flight count. If
+    /// the strategy changes, it starts from a fresh state.
     pub(crate) fn reconfigured(
         &self,
         config: &LoadShedderConfig,
@@ -126,27 +129,26 @@ impl LoadShedder {
                 *other.get_mut() = lock_with_backoff(codel).reconfigured(*config);
             }
             (
-                Strategy::InFlight {
-                    in_flight: inside, ..
-                },
+                Strategy::InFlight { in_flight, .. },
                 Strategy::InFlight {
                     in_flight: other, ..
                 },
                 _,
             ) => {
-                *other = Arc::clone(inside);
+                *other = Arc::clone(in_flight);
             }
             _ => {}
         }
         Ok(other)
     }
 
-    /// Asks whether a call is to be served that waited so long in a queue. Whoever was let in
-    /// [leaves](Self::leave).
+    /// Decides whether to admit a call with the given `criticality` and a queue delay of `waited`.
+    ///
+    /// Call [`release`](Self::release) when an admitted call completes or is dropped.
     ///
     /// # Errors
     ///
-    /// [`Shed`], where it is not.
+    /// Returns a [`ShedReason`] if the call is shed.
     #[inline]
     pub fn try_acquire(
         &self,
@@ -176,15 +178,16 @@ impl LoadShedder {
             }
             Strategy::InFlight {
                 limit,
-                in_flight: inside,
-                sampler: draw,
+                in_flight,
+                sampler,
             } => {
-                let current = inside.load(Ordering::Relaxed);
+                let current = in_flight.load(Ordering::Relaxed);
                 let utilization = current as f64 / *limit as f64;
-                draw.admit(criticality, utilization)?;
-                // Whatever the marks say, and however many come at once, no more than the limit.
-                let increment = |in_flight| (in_flight < *limit).then_some(in_flight + 1);
-                let acquired = inside.fetch_update(Ordering::Relaxed, Ordering::Relaxed, increment);
+                sampler.admit(criticality, utilization)?;
+                // Enforce the hard limit, regardless of the watermarks and of concurrent callers.
+                let increment = |count| (count < *limit).then_some(count + 1);
+                let acquired =
+                    in_flight.fetch_update(Ordering::Relaxed, Ordering::Relaxed, increment);
                 acquired
                     .map(drop)
                     .map_err(|_| utilization_reason(criticality, 1.0))
@@ -193,8 +196,8 @@ impl LoadShedder {
         }
     }
 
-    /// How much of what there is is in use, from 0 to 1, as it decides by it. By queue time it is 1
-    /// while the queue is overloaded, and 0 otherwise.
+    /// Returns the utilization, from 0 to 1, on which shedding decisions are based. When shedding
+    /// by queue delay, this is 1 while the queue is overloaded, and 0 otherwise.
     #[must_use]
     pub fn utilization(&self) -> f64 {
         match &self.0 {
@@ -202,23 +205,18 @@ impl LoadShedder {
                 f64::from(u8::from(lock_with_backoff(codel).is_overloaded()))
             }
             Strategy::InFlight {
-                limit,
-                in_flight: inside,
-                ..
-            } => inside.load(Ordering::Relaxed) as f64 / *limit as f64,
+                limit, in_flight, ..
+            } => in_flight.load(Ordering::Relaxed) as f64 / *limit as f64,
             Strategy::Signal(signal, _) => signal.read(),
         }
     }
 
-    /// A call that was let in has ended, or was dropped.
+    /// Records that an admitted call has completed or was dropped.
     #[inline]
     pub fn release(&self) {
-        if let Strategy::InFlight {
-            in_flight: inside, ..
-        } = &self.0
-        {
-            let before = inside.fetch_sub(1, Ordering::Relaxed);
-            debug_assert!(before > 0, "more left than came");
+        if let Strategy::InFlight { in_flight, .. } = &self.0 {
+            let before = in_flight.fetch_sub(1, Ordering::Relaxed);
+            debug_assert!(before > 0, "each release must match an admitted call");
         }
     }
 }
@@ -226,7 +224,7 @@ impl LoadShedder {
 impl WatermarkSampler {
     #[inline]
     fn admit(&self, criticality: Criticality, utilization: f64) -> Result<(), ShedReason> {
-        // Far from the marks, where most calls are, no lock is taken.
+        // Lock the generator only between the watermarks, so that most calls take no lock.
         let probability = self.watermarks.shed_probability(criticality, utilization);
         let admitted = probability == 0.0
             || probability < 1.0

@@ -1,4 +1,4 @@
-//! [`Marks`]: which share of calls is shed at which utilization.
+//! [`Watermarks`]: the mapping from utilization to shedding probability.
 
 use std::ops::RangeInclusive;
 
@@ -8,21 +8,21 @@ use super::criticality::Criticality;
 use super::error::LoadShedderConfigError;
 use crate::backoff::random_fraction;
 
-/// Which share of the calls of each class is shed at which utilization: none up to the class's low
-/// mark, all from its high mark on, and in between a share that rises evenly.
+/// The low and high utilization thresholds for shedding calls of each criticality.
 ///
-/// A utilization is a part of what there is: 0 is idle, 1 is full. Between the marks calls are
-/// drawn at random, so that shedding begins softly, and a load that settles between them stays
-/// there instead of swinging.
+/// Utilization ranges from 0 (idle) to 1 (full). No calls are shed up to the low watermark, all
+/// calls are shed from the high watermark, and the probability rises linearly in between. Shedding
+/// therefore starts gradually, and a load between the watermarks stays stable instead of
+/// oscillating. The defaults are:
 ///
-/// | criticality | low | high | |
+/// | criticality | low | high | reason |
 /// | --- | --- | --- | --- |
-/// | sheddable | 0.5 | 0.7 | leaves room for the others before they need it |
+/// | sheddable | 0.5 | 0.7 | frees capacity before other calls need it |
 /// | sheddable-plus | 0.6 | 0.8 | |
-/// | critical | 0.8 | 0.95 | keeps some for what must not fail |
+/// | critical | 0.8 | 0.95 | reserves capacity for critical-plus calls |
 /// | critical-plus | 0.95 | 1 | |
 ///
-/// Plain data, and the machine as well: it has no state.
+/// The algorithm is stateless, so this type both configures and implements it.
 ///
 /// # Examples
 ///
@@ -30,15 +30,15 @@ use crate::backoff::random_fraction;
 /// use greenroom_resilience::Criticality;
 /// use greenroom_resilience::shed::Watermarks;
 ///
-/// let marks = Watermarks::default().with_range(Criticality::Sheddable, 0.2..=0.4);
-/// marks.validate()?;
-/// assert_eq!(marks.shed_probability(Criticality::Sheddable, 0.4), 1.0);
-/// assert_eq!(marks.shed_probability(Criticality::Critical, 0.4), 0.0);
+/// let watermarks = Watermarks::default().with_range(Criticality::Sheddable, 0.2..=0.4);
+/// watermarks.validate()?;
+/// assert_eq!(watermarks.shed_probability(Criticality::Sheddable, 0.4), 1.0);
+/// assert_eq!(watermarks.shed_probability(Criticality::Critical, 0.4), 0.0);
 /// # Ok::<(), greenroom_resilience::shed::LoadShedderConfigError>(())
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Watermarks {
-    /// Low and high, by class.
+    /// The `(low, high)` watermarks, indexed by criticality.
     ranges: [(f64, f64); 4],
 }
 
@@ -51,8 +51,8 @@ impl Default for Watermarks {
 }
 
 impl Watermarks {
-    /// Sets the marks of a class. Over 1 they are never reached by a signal that ends at 1: the
-    /// class is never shed.
+    /// Sets the low and high watermarks for `criticality`. With watermarks above 1, a signal that
+    /// is capped at 1 never sheds that criticality.
     #[must_use]
     pub const fn with_range(
         mut self,
@@ -63,12 +63,14 @@ impl Watermarks {
         self
     }
 
-    /// Says whether these marks make sense.
+    /// Validates the watermarks.
     ///
     /// # Errors
     ///
-    /// - [`LoadShedderConfigError::InvalidWatermarks`]: no number, below 0, the high one at 0 or below the low one.
-    /// - [`LoadShedderConfigError::InvertedWatermarks`]: a class is shed sooner than one that is less critical.
+    /// - [`LoadShedderConfigError::InvalidWatermarks`] if a watermark is negative or not finite, or
+    ///   if a high watermark is 0 or below its low watermark.
+    /// - [`LoadShedderConfigError::InvertedWatermarks`] if a criticality would be shed before a
+    ///   less critical one.
     pub fn validate(&self) -> Result<(), LoadShedderConfigError> {
         for (index, criticality) in Criticality::ALL.into_iter().enumerate() {
             let (low, high) = self.ranges[index];
@@ -95,8 +97,8 @@ impl Watermarks {
         Ok(())
     }
 
-    /// The share of the calls of a class that is shed, from 0 to 1. A utilization that is no number
-    /// says nothing: nothing is shed.
+    /// Returns the probability, from 0 to 1, that a call of this `criticality` is shed at
+    /// `utilization`. Returns 0 if `utilization` is NaN.
     #[must_use]
     pub fn shed_probability(&self, criticality: Criticality, utilization: f64) -> f64 {
         let (low, high) = self.ranges[criticality.index()];
@@ -109,8 +111,9 @@ impl Watermarks {
         }
     }
 
-    /// Draws whether a call is to be served. Nothing is drawn outside of the marks.
-    #[must_use = "a call that is not admitted is to be shed"]
+    /// Randomly decides whether to admit a call. Uses `rng` only if `utilization` is between the
+    /// watermarks.
+    #[must_use = "a call that is not admitted must be shed"]
     pub fn admit(
         &self,
         criticality: Criticality,

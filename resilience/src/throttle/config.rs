@@ -1,10 +1,10 @@
-//! [`Throttle`]: how many more calls a client makes than the service accepts.
+//! [`ThrottleConfig`] and its validation.
 
 use std::time::Duration;
 
 use thiserror::Error;
 
-/// The settings of a client-side throttle: plain data.
+/// The configuration of client-side adaptive throttling.
 ///
 /// # Examples
 ///
@@ -24,7 +24,7 @@ pub struct ThrottleConfig {
     pub(super) per_criticality: bool,
 }
 
-/// Twice as many as accepted, over two minutes, each class by itself.
+/// A factor of 2 and a window of two minutes, with each criticality counted separately.
 impl Default for ThrottleConfig {
     fn default() -> Self {
         Self {
@@ -37,46 +37,51 @@ impl Default for ThrottleConfig {
 }
 
 impl ThrottleConfig {
-    /// Sets how many calls are made for each that is accepted: the `K` of the book, 2 unless set.
+    /// Sets the number of calls sent for each call that the service accepts: `K` in Google's SRE
+    /// book. Default: 2.
     ///
-    /// Lower values spare the service more, and notice later that it is well again: at 1.1 it
-    /// refuses one call for every ten that it accepts, at 2 one for each.
+    /// A lower `factor` protects the service more, but detects its recovery later. At 1.1, an
+    /// overloaded service rejects one call for every 10 that it accepts. At 2, it rejects one for
+    /// each.
     #[must_use]
     pub const fn factor(mut self, factor: f64) -> Self {
         self.factor = factor;
         self
     }
 
-    /// Sets how far back calls count, exact to a tenth: two minutes unless set, as in the book. It
-    /// takes about as long until a service that failed has all its calls again.
+    /// Sets the length of the sliding window, which is divided into 10 buckets. Default: 2 minutes,
+    /// as in the SRE book.
+    ///
+    /// After an outage, it takes about one window until all calls are sent again.
     #[must_use]
     pub const fn window(mut self, window: Duration) -> Self {
         self.window = window;
         self
     }
 
-    /// Sets how many calls must be in the window before any is throttled: 10 unless set. With
-    /// fewer, one unlucky call would be a large share.
+    /// Sets the minimum number of calls in the window before throttling starts, so that a single
+    /// failure cannot dominate. Default: 10.
     #[must_use]
     pub const fn min_calls(mut self, calls: u32) -> Self {
         self.min_calls = calls;
         self
     }
 
-    /// Counts calls of all classes together. Each [class](crate::Criticality) is counted by itself
-    /// unless set, as in the book: a service that refuses the less critical calls first has those
-    /// throttled, and the others not.
+    /// Counts calls of all criticalities together.
+    ///
+    /// By default, each [criticality](crate::Criticality) is counted separately, as in the SRE
+    /// book. If the service sheds only less critical calls, only those are then throttled.
     #[must_use]
     pub const fn ignore_criticality(mut self) -> Self {
         self.per_criticality = false;
         self
     }
 
-    /// Says whether these settings make sense.
+    /// Validates the configuration.
     ///
     /// # Errors
     ///
-    /// The first that applies, of [`ThrottleConfigError`].
+    /// Returns the first [`ThrottleConfigError`] that applies.
     pub fn validate(&self) -> Result<(), ThrottleConfigError> {
         let factor = self.factor;
         if !(factor >= 1.0 && factor.is_finite()) {
@@ -89,18 +94,18 @@ impl ThrottleConfig {
     }
 }
 
-/// Why [`Throttle::check`] refused settings.
+/// An error returned by [`ThrottleConfig::validate`].
 #[derive(Debug, Clone, Copy, PartialEq, Error)]
 #[non_exhaustive]
 pub enum ThrottleConfigError {
-    /// Below 1 it would throttle a service that accepts every call, and end at none. Use at least
-    /// 1; 2 is a good one.
-    #[error("a throttle factor of {factor} is not a number from 1 up")]
+    /// The factor is below 1 or not finite. Below 1, even a service that accepts every call would
+    /// be throttled down to zero. The recommended value is 2.
+    #[error("throttle `factor` must be finite and at least 1, got {factor}")]
     InvalidFactor {
-        /// The factor as given.
+        /// The configured factor.
         factor: f64,
     },
-    /// No call is ever in the window. Give it a length.
-    #[error("the window of a throttle is empty")]
+    /// The window is zero, so no call would ever be counted.
+    #[error("throttle `window` must be greater than zero")]
     EmptyWindow,
 }

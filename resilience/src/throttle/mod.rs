@@ -1,4 +1,4 @@
-//! Client-side throttling: calls that the service would refuse anyhow are not sent to it.
+//! Client-side adaptive throttling: locally rejecting calls that the service would probably reject.
 //!
 #![doc = include_str!("../../docs/throttle.md")]
 

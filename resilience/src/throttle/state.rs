@@ -1,4 +1,12 @@
-//! The machine of a client-side throttle, without clock, chance, lock or future.
+//! The state machine of the client-side throttle, free of clocks, locks, futures and its own
+//! randomness.
+//!
+//! # Design
+//!
+//! The formula in Google's *Site Reliability Engineering* counts a request when it starts, which
+//! throttles a burst that precedes the first response. Counting it only on completion would never
+//! throttle a service that hangs. A request therefore counts when it completes or when its tenth of
+//! the window ends, whichever comes first.
 
 use std::time::Duration;
 
@@ -11,59 +19,59 @@ use crate::classification::Classification;
 use crate::shed::Criticality;
 use crate::window::BucketedWindow;
 
-/// Leave to make one call, stamped with the slice of the window in which it began: it counts as
-/// long as that does, and no longer.
+/// A permit for one call through a throttle. The call is counted for as long as the bucket in which
+/// it started remains in the sliding window.
 #[derive(Debug, PartialEq, Eq)]
-#[must_use = "a permit that is neither recorded nor cancelled counts as a call that failed"]
+#[must_use = "a permit that is not passed to `record` or `cancel` counts as a failed call"]
 pub struct Permit {
     window_index: u8,
     bucket_index: u64,
 }
 
-/// The client did not make the call: the service refuses too many. Its outcome is
-/// [`Refused`](crate::Outcome::Refused).
+/// The error returned when the client rejects a call locally because the service is rejecting too
+/// many. Its outcome is [`Refused`](crate::Outcome::Refused).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[error("calls are throttled: {percent} % of the {criticality} ones are not made")]
+#[error("client-side throttling is rejecting {percent}% of {criticality} calls")]
 #[non_exhaustive]
 pub struct Throttled {
-    /// Its class.
+    /// The call's criticality.
     pub criticality: Criticality,
-    /// Which share of these calls is not made now, in percent, rounded down.
+    /// The current rejection probability for this criticality, in percent, rounded down.
     pub percent: u32,
 }
 
-/// A client-side throttle. `now` is the time since some origin; one that is earlier than another
-/// before it counts as that one.
+/// The state of a client-side throttle. `now` is the time since an arbitrary origin. If it goes
+/// backward, the latest value seen is used.
 #[derive(Debug, Clone)]
 pub(super) struct ThrottleCore {
     config: ThrottleConfig,
-    /// One a class, or the first for all.
+    /// One window per criticality. Only the first is used if criticality is ignored.
     windows: [RequestWindow; 4],
 }
 
-/// What became of the calls of one class.
+/// The sliding window of request counts for one criticality.
 #[derive(Debug, Clone)]
 struct RequestWindow {
     total: Counts,
     buckets: BucketedWindow<Counts>,
-    /// Of the newest slice, the calls that are still under way. They count as requests when they
-    /// end, or with the end of the slice: not at once, as nobody knows yet that they fail, and not
-    /// only when they end, as a service that hangs ends none.
+    /// Number of calls from the current bucket that are still in flight. They count as requests
+    /// once they complete or the bucket ends. Counting them immediately would treat them as
+    /// failures, and counting them only on completion would miss a service that hangs.
     in_flight: u64,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
 struct Counts {
-    /// All that were asked for, also those that were not made.
+    /// All requests, including those rejected by the throttle.
     requests: u64,
     accepts: u64,
 }
 
 impl ThrottleCore {
-    /// A throttle that has seen no call. The settings must have been [checked](Throttle::check).
+    /// Creates an empty state. `config` must be [valid](ThrottleConfig::validate).
     #[must_use]
     pub(super) fn new(config: ThrottleConfig) -> Self {
-        debug_assert_eq!(config.validate(), Ok(()), "settings are checked first");
+        debug_assert_eq!(config.validate(), Ok(()), "config must be valid");
         let new_window = || RequestWindow {
             total: Counts::default(),
             buckets: BucketedWindow::new(config.window),
@@ -77,25 +85,25 @@ impl ThrottleCore {
 
     /// Implements [`super::Throttle::reconfigure`].
     pub(super) fn reconfigure(&mut self, config: ThrottleConfig) -> bool {
-        debug_assert_eq!(config.validate(), Ok(()), "settings are checked first");
+        debug_assert_eq!(config.validate(), Ok(()), "config must be valid");
         let ThrottleConfig {
             window,
-            per_criticality: by_class,
+            per_criticality,
             ..
         } = self.config;
-        let is_compatible = (config.window, config.per_criticality) == (window, by_class);
+        let is_compatible = (config.window, config.per_criticality) == (window, per_criticality);
         if is_compatible {
             self.config = config;
         }
         is_compatible
     }
 
-    /// Asks for leave to make a call.
+    /// Tries to acquire a permit for one call.
     ///
     /// # Errors
     ///
-    /// [`Throttled`], with the probability `(requests − K × accepts) / (requests + 1)`. The call
-    /// counts as a request all the same.
+    /// Returns [`Throttled`] with probability `(requests − K × accepts) / (requests + 1)`. The call
+    /// still counts as a request.
     pub(super) fn try_acquire(
         &mut self,
         criticality: Criticality,
@@ -109,7 +117,7 @@ impl ThrottleCore {
         let probability = window.rejection_probability(&config);
         window.buckets.current_mut().requests += 1;
         window.total.requests += 1;
-        // Nothing is drawn where nothing is throttled.
+        // Do not consume a random number unless throttling is active.
         if probability > 0.0 && random_fraction(rng) < probability {
             let percent = (probability * 100.0) as u32;
             return Err(Throttled {
@@ -124,8 +132,8 @@ impl ThrottleCore {
         })
     }
 
-    /// Counts how a call ended: accepted, unless it failed. What says nothing about the service
-    /// does not count at all.
+    /// Records a completed call as accepted unless it failed. An `Ignored` call is removed from the
+    /// counts.
     pub(super) fn record(&mut self, permit: Permit, classification: Classification, now: Duration) {
         if classification == Classification::Ignored {
             return self.cancel(permit, now);
@@ -134,16 +142,16 @@ impl ThrottleCore {
         self.complete(&permit, now, |counts| counts.accepts += u64::from(accepted));
     }
 
-    /// Forgets a call that was dropped before its end.
+    /// Removes a call that was dropped before it completed from the counts.
     #[expect(
         clippy::needless_pass_by_value,
-        reason = "a permit is used up, so that no call counts twice"
+        reason = "consuming the permit prevents counting a call twice"
     )]
     pub(super) fn cancel(&mut self, permit: Permit, now: Duration) {
         self.complete(&permit, now, |counts| counts.requests -= 1);
     }
 
-    /// The share of the calls of a class that is not made now, from 0 to 1.
+    /// Returns the current rejection probability for `criticality`, from 0 to 1.
     #[must_use]
     pub(super) fn rejection_probability(&mut self, criticality: Criticality, now: Duration) -> f64 {
         let index = self.window_index(criticality);
@@ -152,7 +160,7 @@ impl ThrottleCore {
         window.rejection_probability(&self.config)
     }
 
-    /// Whether a call of its window was not accepted, or is under way.
+    /// Returns whether any call in the window was not accepted or is still in flight.
     pub(super) fn has_failures(&mut self, now: Duration) -> bool {
         self.windows.iter_mut().any(|window| {
             window.advance(now);
@@ -167,8 +175,8 @@ impl ThrottleCore {
         }
     }
 
-    /// Changes the counts of a call that ended, in its slice and so in the sum, unless it has left
-    /// the window.
+    /// Applies `update` to the bucket of a finished call and to the total, unless that bucket has
+    /// left the window.
     fn complete(&mut self, permit: &Permit, now: Duration, update: impl Fn(&mut Counts)) {
         let window = &mut self.windows[usize::from(permit.window_index)];
         window.advance(now);

@@ -1,4 +1,4 @@
-//! The machine against a naive model, and before services that accept some calls.
+//! Tests of the throttle against simulated services and a naive reference model.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -17,7 +17,7 @@ fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// A client with a machine, and a clock that moves when told.
+/// A throttle core with a manual clock.
 struct Client {
     core: ThrottleCore,
     rng: ChaCha8Rng,
@@ -38,7 +38,8 @@ impl Client {
         self.core.try_acquire(criticality, self.now, &mut self.rng)
     }
 
-    /// Calls in a row that end so at once. How many were made.
+    /// Attempts `times` calls that complete immediately with `classification`. Returns how many
+    /// were sent.
     fn call(
         &mut self,
         criticality: Criticality,
@@ -76,18 +77,18 @@ fn failing_service_is_throttled_until_window_expires() {
     assert_eq!(
         client.call(Critical, Classification::Unknown, 100),
         100,
-        "half may fail"
+        "up to half of the calls may fail without throttling"
     );
     let sent = client.call(Critical, Classification::Unknown, 10_000);
     assert!((600..1_000).contains(&sent), "{sent}");
     let throttled = (0..100).find_map(|_| client.try_acquire(Critical).err());
-    let percent = throttled.expect("most are throttled").percent;
+    let percent = throttled.expect("most calls are throttled").percent;
     assert!((95..=98).contains(&percent), "{percent}");
     client.now += ms(120_000);
     assert_eq!(client.call(Critical, Classification::Success, 1_000), 1_000);
 }
 
-/// A service that accepts 20 calls a second of some 100, for ten minutes.
+/// Simulates 10 minutes of a service that accepts 20 of 100 requested calls per second.
 #[test]
 fn sent_calls_converge_to_factor_times_accepted() {
     for factor in [1.1, 2.0, 3.0] {
@@ -132,7 +133,7 @@ fn no_throttling_below_min_calls() {
     assert_eq!(client.call(Critical, Classification::Refused, 10), 10);
     assert!(
         client.rejection_probability(Critical) > 0.9,
-        "ten are enough"
+        "throttling starts at 10 calls"
     );
 }
 
@@ -162,7 +163,7 @@ fn hanging_service_is_throttled_before_calls_complete() {
     client.now += ms(1);
     assert!(
         client.rejection_probability(Critical) > 0.9,
-        "a tenth of the window later"
+        "calls in flight count once their bucket ends"
     );
     for permit in hanging {
         client
@@ -172,7 +173,7 @@ fn hanging_service_is_throttled_before_calls_complete() {
     assert_eq!(
         client.rejection_probability(Critical),
         0.0,
-        "slow, and accepted"
+        "slow successes count as accepted"
     );
 }
 
@@ -181,13 +182,13 @@ fn cancelled_and_ignored_calls_are_not_counted() {
     let mut client = Client::new(ThrottleConfig::default());
     client.call(Critical, Classification::Ignored, 1_000);
     for _ in 0..1_000 {
-        let permit = client.try_acquire(Critical).expect("nothing failed");
+        let permit = client.try_acquire(Critical).expect("no call has failed");
         client.core.cancel(permit, client.now);
     }
     assert_eq!(
         client.call(Critical, Classification::Refused, 10),
         10,
-        "the first that count"
+        "only these calls count toward `min_calls`"
     );
     assert!(client.rejection_probability(Critical) > 0.9);
 }
@@ -231,7 +232,7 @@ fn invalid_config_is_rejected() {
 
 #[tokio::test(start_paused = true)]
 async fn shared_throttle_recovers_after_window() {
-    let throttle = Throttle::new(ThrottleConfig::default(), 1).expect("sound settings");
+    let throttle = Throttle::new(ThrottleConfig::default(), 1).expect("valid config");
     for _ in 0..1_000 {
         if let Ok(permit) = throttle.try_acquire(Critical) {
             throttle.record(permit, Classification::Refused);
@@ -245,12 +246,13 @@ async fn shared_throttle_recovers_after_window() {
 #[derive(Debug, Clone, Copy)]
 enum Step {
     Acquire,
-    /// The oldest or the newest call under way ends; without a verdict it is dropped.
+    /// Completes the oldest (`true`) or newest call in flight, or cancels it if there is no
+    /// classification.
     Complete(bool, Option<Classification>),
     Wait(u64),
 }
 
-/// A call as the model keeps it: when it began, whether it is under way, and was accepted.
+/// A call in the reference model.
 #[derive(Debug, Clone, Copy)]
 struct Call {
     bucket: u64,
@@ -258,7 +260,7 @@ struct Call {
     accepted: bool,
 }
 
-/// The formula, over a list of all calls. Windows of a second, in slices of a tenth.
+/// Computes the rejection probability from all `calls`, for a window of 1 s with buckets of 100 ms.
 fn expected(calls: &[Option<Call>], now: u64) -> f64 {
     let bucket = now / 100;
     let in_window = calls
@@ -287,7 +289,8 @@ fn any_step() -> impl Strategy<Value = Step> {
     ];
     prop_oneof![
         4 => Just(Step::Acquire),
-        3 => (any::<bool>(), classification).prop_map(|(oldest, classification)| Step::Complete(oldest, classification)),
+        3 => (any::<bool>(), classification)
+            .prop_map(|(oldest, classification)| Step::Complete(oldest, classification)),
         2 => (0..400_u64).prop_map(Step::Wait),
     ]
 }
@@ -317,7 +320,9 @@ proptest! {
                     };
                     let Some((permit, index)) = completed else { continue };
                     match classification {
-                        Some(classification) => client.core.record(permit, classification, client.now),
+                        Some(classification) => {
+                            client.core.record(permit, classification, client.now);
+                        }
                         None => client.core.cancel(permit, client.now),
                     }
                     calls[index] = calls[index].map(|call| Call {

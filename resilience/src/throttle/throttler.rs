@@ -1,4 +1,4 @@
-//! [`Throttle`]: the machine behind a lock, on tokio's clock.
+//! [`Throttle`]: the thread-safe wrapper that runs the state machine on tokio's clock.
 
 use parking_lot::Mutex;
 use rand_chacha::ChaCha8Rng;
@@ -11,7 +11,8 @@ use crate::clock::{CachedNow, Clock};
 use crate::lock::lock_with_backoff;
 use crate::shed::Criticality;
 
-/// A client-side throttle that any number of callers share. Nothing is allocated after it is made.
+/// A client-side throttle that can be shared by any number of callers. It does not allocate after
+/// construction.
 ///
 /// # Examples
 ///
@@ -21,15 +22,15 @@ use crate::shed::Criticality;
 ///
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
 /// # async fn main() -> Result<(), greenroom_resilience::throttle::ThrottleConfigError> {
-/// let throttler = Throttle::new(ThrottleConfig::default(), 7)?;
-/// let mut made = 0;
+/// let throttle = Throttle::new(ThrottleConfig::default(), 7)?;
+/// let mut sent = 0;
 /// for _ in 0..1_000 {
-///     if let Ok(permit) = throttler.try_acquire(Criticality::Critical) {
-///         throttler.record(permit, Classification::Refused);
-///         made += 1;
+///     if let Ok(permit) = throttle.try_acquire(Criticality::Critical) {
+///         throttle.record(permit, Classification::Refused);
+///         sent += 1;
 ///     }
 /// }
-/// assert!(made < 50, "the service accepts none");
+/// assert!(sent < 50, "few calls are sent to a service that accepts none");
 /// # Ok(())
 /// # }
 /// ```
@@ -40,11 +41,11 @@ pub struct Throttle {
 }
 
 impl Throttle {
-    /// A throttle that has seen no call. `seed` decides which calls are not made.
+    /// Creates a throttle with an empty window. `seed` determines which calls are rejected.
     ///
     /// # Errors
     ///
-    /// What [`Throttle::check`] finds.
+    /// Returns an error if `config` fails [`ThrottleConfig::validate`].
     pub fn new(config: ThrottleConfig, seed: u64) -> Result<Self, ThrottleConfigError> {
         config.validate()?;
         let inner = (ThrottleCore::new(config), ChaCha8Rng::seed_from_u64(seed));
@@ -54,22 +55,27 @@ impl Throttle {
         })
     }
 
-    /// Throttles by other settings from now on, and says whether it can: what it has counted over
-    /// one window, or by class, does not tell what it would have over another.
+    /// Applies a new configuration if possible, and returns whether it was applied.
+    ///
+    /// Returns `false` if `config` changes the window length or the per-criticality counting,
+    /// because the existing counts cannot be converted.
     ///
     /// # Errors
     ///
-    /// What [`Throttle::check`] finds; nothing is changed then.
+    /// Returns an error, and changes nothing, if `config` fails [`ThrottleConfig::validate`].
     pub fn reconfigure(&self, config: ThrottleConfig) -> Result<bool, ThrottleConfigError> {
         config.validate()?;
         Ok(lock_with_backoff(&self.inner).0.reconfigure(config))
     }
 
-    /// Asks for leave to make a call. Whoever drops the call [cancels](Self::cancel) the permit.
+    /// Tries to acquire a permit for one call with the given `criticality`.
+    ///
+    /// Pass the permit to [`record`](Self::record) when the call completes, or to
+    /// [`cancel`](Self::cancel) if the call is dropped.
     ///
     /// # Errors
     ///
-    /// [`Throttled`], where the call is better not made.
+    /// Returns [`Throttled`] if the call is rejected locally.
     #[inline]
     pub fn try_acquire(&self, criticality: Criticality) -> Result<Permit, Throttled> {
         self.try_acquire_at(criticality, &mut CachedNow::default())
@@ -86,7 +92,7 @@ impl Throttle {
         core.try_acquire(criticality, now, rng)
     }
 
-    /// Counts how a call ended.
+    /// Records the `classification` of a completed call.
     #[inline(never)]
     pub fn record(&self, permit: Permit, classification: Classification) {
         let now = self.clock.now();
@@ -95,20 +101,20 @@ impl Throttle {
             .record(permit, classification, now);
     }
 
-    /// Forgets a call that was dropped before its end.
+    /// Removes a call that was dropped before it completed from the counts.
     #[inline(never)]
     pub fn cancel(&self, permit: Permit) {
         let now = self.clock.now();
         lock_with_backoff(&self.inner).0.cancel(permit, now);
     }
 
-    /// Whether a call of its window was not accepted, or is under way.
+    /// Returns whether any call in the window was not accepted or is still in flight.
     pub(crate) fn has_failures(&self, now: &mut CachedNow) -> bool {
         let now = now.since_origin(&self.clock);
         lock_with_backoff(&self.inner).0.has_failures(now)
     }
 
-    /// The share of the calls of a class that is not made now, from 0 to 1.
+    /// Returns the current rejection probability for `criticality`, from 0 to 1.
     #[must_use]
     pub fn rejection_probability(&self, criticality: Criticality) -> f64 {
         let now = self.clock.now();

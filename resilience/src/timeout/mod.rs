@@ -1,4 +1,4 @@
-//! The time-outs of a pipeline, of the whole call and of one attempt. No code: they are policies of
-//! a [`Pipeline`](crate::Pipeline).
+//! Timeouts for a whole call and for each attempt. This module contains only documentation;
+//! configure timeouts on a [`Pipeline`](crate::Pipeline).
 //!
 #![doc = include_str!("../../docs/timeout.md")]

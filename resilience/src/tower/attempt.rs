@@ -1,5 +1,12 @@
-//! [`AttemptFuture`]: one attempt, which waits for the inner service and calls it, and [`Supply`], which
-//! makes them.
+//! [`AttemptFuture`], one attempt to call the inner service, and [`AttemptFactory`], which creates
+//! attempts.
+//!
+//! # Design
+//!
+//! The pipeline service's `poll_ready` reserves nothing; the inner service is cloned, polled for
+//! readiness and called within each attempt. A reservation made earlier would leak if the caller
+//! never called, and the wait for it would not be covered by any timeout. An attempt that never
+//! reached the inner service counts as refused and returns its request.
 
 use std::fmt;
 use std::future::Future;
@@ -12,22 +19,24 @@ use tower_service::Service;
 use super::request_policy::RequestPolicy;
 use crate::pipeline::MakeAttempt;
 
-/// An attempt at a request: waits until its clone of the inner service is ready, then calls it.
+/// The future of one attempt. It waits until its clone of the inner service is ready, then calls
+/// it.
 ///
 /// # Cancel safety
 ///
-/// Dropping it drops the clone of the service, with whatever that had reserved, or the call.
+/// Dropping the future drops the service clone, which releases any capacity that it reserved, or
+/// the response future if the service was already called.
 #[pin_project(project = AttemptFutureProjection)]
 #[must_use = "futures do nothing unless polled"]
 pub(super) enum AttemptFuture<S: Service<Req>, Req> {
     /// The inner service is not ready yet.
     NotReady {
-        /// A clone of it that nobody else has.
+        /// A clone of the inner service that only this attempt uses.
         service: S,
-        /// Gone when it is called.
+        /// The request. `None` once it has been sent or reclaimed.
         request: Option<Req>,
     },
-    /// It was called.
+    /// The inner service has been called.
     Running(#[pin] S::Future),
 }
 
@@ -39,7 +48,7 @@ impl<S: Service<Req>, Req> Future for AttemptFuture<S, Req> {
             match self.as_mut().project() {
                 AttemptFutureProjection::NotReady { service, request } => {
                     ready!(service.poll_ready(cx))?;
-                    let request = request.take().expect("a service is called once");
+                    let request = request.take().expect("the request is sent only once");
                     let running = service.call(request);
                     self.set(Self::Running(running));
                 }
@@ -49,7 +58,8 @@ impl<S: Service<Req>, Req> Future for AttemptFuture<S, Req> {
     }
 }
 
-/// A clone of the inner service and a request, for as long as there is to be another attempt.
+/// A factory that holds the service clone and the request for the next attempt, if there can be
+/// one.
 pub(super) struct AttemptFactory<S, Req, Q> {
     next: Option<(S, Req)>,
     request_policy: Q,
@@ -73,7 +83,7 @@ where
 
     fn make_attempt(&mut self, _: u32, may_retry: impl FnOnce() -> bool) -> AttemptFuture<S, Req> {
         let next = self.next.take();
-        let (service, request) = next.expect("there is another attempt only where there is more");
+        let (service, request) = next.expect("a request is stored whenever `can_retry` is true");
         if may_retry() {
             let cloned = self.request_policy.clone_request(&request);
             self.next = cloned.map(|cloned| (service.clone(), cloned));
@@ -84,8 +94,8 @@ where
         }
     }
 
-    /// A request that was not sent can be, by the next attempt. That waits anew, with a fresh clone
-    /// of the service: what this one has reserved is given back before the pause.
+    /// Saves an unsent request for the next attempt. That attempt gets a fresh clone of the
+    /// service, so capacity reserved by this clone is released before the backoff.
     fn reclaim(&mut self, attempt: Pin<&mut AttemptFuture<S, Req>>) -> bool {
         let AttemptFutureProjection::NotReady { service, request } = attempt.project() else {
             return true;
@@ -105,7 +115,7 @@ where
 impl<S: Service<Req>, Req> fmt::Debug for AttemptFuture<S, Req> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::NotReady { .. } => "Waiting",
+            Self::NotReady { .. } => "NotReady",
             Self::Running(_) => "Running",
         })
     }
@@ -114,7 +124,7 @@ impl<S: Service<Req>, Req> fmt::Debug for AttemptFuture<S, Req> {
 impl<S, Req, Q> fmt::Debug for AttemptFactory<S, Req, Q> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("AttemptFactory")
-            .field("has_more", &self.next.is_some())
+            .field("can_retry", &self.next.is_some())
             .finish_non_exhaustive()
     }
 }

@@ -1,4 +1,4 @@
-//! [`DeadlineLayer`]: requests that are handled under a deadline.
+//! [`DeadlineLayer`]: sets a deadline for each request.
 
 use std::task::{Context, Poll};
 
@@ -7,8 +7,8 @@ use tower_service::Service;
 
 use crate::deadline::{Deadline, Scoped};
 
-/// Gives each request its [`Deadline`], which all that is done for it inherits; made by
-/// [`Deadline::layer`].
+/// A layer that handles each request in the scope of a [`Deadline`], which nested calls inherit.
+/// Created by [`Deadline::layer`].
 #[derive(Debug, Clone, Copy)]
 #[must_use = "a layer does nothing until it is applied to a service"]
 pub struct DeadlineLayer<F> {
@@ -16,11 +16,12 @@ pub struct DeadlineLayer<F> {
 }
 
 impl Deadline {
-    /// A [layer](crate::tower) that handles each request under the deadline that a closure says:
-    /// what the caller sent with it, and no more than the server is willing to take.
+    /// Returns a [layer](crate::tower) that handles each request with the deadline that
+    /// `deadline_fn` returns for it. Typically this is the deadline sent by the client, capped by
+    /// the server.
     ///
-    /// It ends nothing itself. A pipeline inside begins no call that nobody waits for any more,
-    /// and asks of actors wait no longer.
+    /// The layer only propagates the deadline and cancels nothing itself. Inner pipelines start no
+    /// attempt after the deadline, and actor `ask` calls stop waiting when it expires.
     ///
     /// # Examples
     ///
@@ -31,9 +32,9 @@ impl Deadline {
     /// use http::Request;
     ///
     /// let layer = Deadline::layer(|request: &Request<()>| {
-    ///     let patience = request.headers().get("x-patience-ms");
-    ///     let patience = patience.and_then(|ms| ms.to_str().ok()?.parse().ok());
-    ///     Deadline::after(Duration::from_millis(patience.unwrap_or(5_000).min(5_000)))
+    ///     let header = request.headers().get("x-timeout-ms");
+    ///     let timeout_ms = header.and_then(|ms| ms.to_str().ok()?.parse().ok());
+    ///     Deadline::after(Duration::from_millis(timeout_ms.unwrap_or(5_000).min(5_000)))
     /// });
     /// # let _ = layer;
     /// ```
@@ -53,7 +54,7 @@ impl<S, F: Clone> Layer<S> for DeadlineLayer<F> {
     }
 }
 
-/// A service whose requests are handled under a deadline each; made by [`DeadlineLayer`].
+/// A service that handles each request in the scope of a deadline. Created by [`DeadlineLayer`].
 #[derive(Debug, Clone)]
 pub struct DeadlineService<S, F> {
     inner: S,

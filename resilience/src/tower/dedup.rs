@@ -1,4 +1,4 @@
-//! [`DedupLayer`]: one answer for all requests that ask the same.
+//! [`DedupLayer`]: shares one response among requests with the same key.
 
 use std::fmt;
 use std::future::{Future, poll_fn};
@@ -14,20 +14,21 @@ use tower_service::Service;
 use crate::cache::Cache;
 use crate::coalesce::SingleFlight;
 
-/// Where answers are found by key, or made: [`SingleFlight`], and the cache of the feature `cache`.
+/// A source of shared responses by key. Implemented by [`SingleFlight`] and by `Cache` (feature
+/// `cache`).
 pub trait ResponseSource<K, T, E>: Send + Sync + 'static {
-    /// The answer for `key`, from `call` where there is none.
+    /// Returns the shared response for `key`, running `call` if there is none.
     fn get_or_call<F, Fut>(&self, key: &K, call: F) -> impl Future<Output = Result<T, E>> + Send
     where
         F: FnOnce() -> Fut + Send,
         Fut: Future<Output = Result<T, E>> + Send;
 }
 
-/// Sends one of several requests that ask the same, and gives its response to all; made by
-/// [`SingleFlight::layer`] or the cache's method of that name.
+/// A layer that sends only one of several requests with the same key, and returns its response to
+/// all of them. Created by [`SingleFlight::layer`] or `Cache::layer`.
 ///
-/// Responses and errors are cloned, so a body must not be a stream. Each request costs a boxed
-/// future, which is little beside a call.
+/// Responses and errors are cloned, so streaming bodies are not supported. Each request allocates
+/// one boxed future, which is negligible compared with the call itself.
 #[must_use = "a layer does nothing until it is applied to a service"]
 pub struct DedupLayer<A, F> {
     source: Arc<A>,
@@ -40,9 +41,11 @@ where
     T: Clone + Send + Sync + 'static,
     E: Clone + Send + Sync + 'static,
 {
-    /// A [layer](crate::tower) of these flights: requests of equal key that come while one is in
-    /// progress share its response. `None` says that a request is sent by itself, as one that
-    /// changes something.
+    /// Returns a [layer](crate::tower) that coalesces requests: a request shares the response of an
+    /// in-flight request with the same key.
+    ///
+    /// `key_fn` returns the key of a request, or `None` to send the request separately, for example
+    /// if it has side effects.
     pub fn layer<Req, F: Fn(&Req) -> Option<K>>(
         self: &Arc<Self>,
         key_fn: F,
@@ -74,9 +77,11 @@ where
     T: Clone + Send + Sync + 'static,
     E: Clone + Send + Sync + 'static,
 {
-    /// A [layer](crate::tower) of this cache: requests are answered from it by key, and sent where
-    /// it has no answer. `None` says that a request is sent by itself, as one that changes
-    /// something.
+    /// Returns a [layer](crate::tower) that serves requests from this cache, and calls the inner
+    /// service on a miss.
+    ///
+    /// `key_fn` returns the key of a request, or `None` to bypass the cache, for example if the
+    /// request has side effects.
     pub fn layer<Req, F: Fn(&Req) -> Option<K>>(
         self: &Arc<Self>,
         key_fn: F,
@@ -126,8 +131,10 @@ impl<A: fmt::Debug, F> fmt::Debug for DedupLayer<A, F> {
     }
 }
 
-/// A service whose responses are shared; made by [`DedupLayer`]. Always ready: the inner service
-/// is cloned for each request that is sent, and waited for by its future.
+/// A service that shares responses among requests with the same key. Created by [`DedupLayer`].
+///
+/// The service is always ready. Each request gets a clone of the inner service, and the response
+/// future waits for that clone to become ready.
 #[derive(Debug)]
 pub struct DedupService<S, A, F> {
     inner: S,

@@ -1,4 +1,4 @@
-//! [`ResponseFuture`]: a call of a service through a pipeline.
+//! [`ResponseFuture`]: the future of a request sent through a pipeline.
 
 use std::fmt;
 use std::future::Future;
@@ -13,17 +13,17 @@ use super::reject::RejectionHandler;
 use super::request_policy::RequestPolicy;
 use crate::pipeline::{Call, Classify, Pipeline};
 
-/// The future of a [`PipelineService`](super::PipelineService): one, without allocation.
+/// The response future of a [`PipelineService`](super::PipelineService). It does not allocate.
 ///
-/// Nothing is done for it, and no policy asked, before it is polled.
+/// No policy is consulted and no request is sent until the future is polled.
 ///
 /// # Panics
 ///
-/// As [`Call`] does, and when the inner service does.
+/// Panics in the same cases as [`Call`], and if the inner service panics.
 ///
 /// # Cancel safety
 ///
-/// Dropping it drops the attempt, gives every permit back and leaves nothing behind.
+/// Dropping the future cancels the running attempt and releases all permits.
 #[pin_project]
 #[must_use = "futures do nothing unless polled"]
 pub struct ResponseFuture<S: Service<Req>, Req, K, Q, R> {

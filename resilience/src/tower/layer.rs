@@ -7,13 +7,13 @@ use super::request_policy::{CloneWith, Cloned, Once, OptionsFor};
 use super::service::PipelineService;
 use crate::pipeline::{CallOptions, Pipeline, Rejected, RetryAfter, Unclassified};
 
-/// Puts a [`Pipeline`] around services; made by [`Pipeline::layer`].
+/// A tower layer that wraps services in a [`Pipeline`]. Created by [`Pipeline::layer`].
 ///
-/// Every service it is applied to shares the state of the pipeline, however often it is applied and
-/// however often they are cloned: one limit is one limit for all connections of a server.
+/// All services created from the layer, and all their clones, share the pipeline's state. A limit
+/// therefore applies across all connections of a server.
 ///
-/// What depends on the types is said with its methods, as with those of
-/// [`Pipeline::with`] at a call: [`classify`](Self::classify) comes before
+/// The methods configure behavior that depends on the request and response types, like those of
+/// [`Pipeline::call_builder`]. Call [`classify`](Self::classify) before
 /// [`retry_after`](Self::retry_after), and [`once`](Self::once) or
 /// [`clone_request`](Self::clone_request) before [`options`](Self::options).
 #[derive(Debug, Clone)]
@@ -26,10 +26,10 @@ pub struct PipelineLayer<K = Unclassified, Q = Cloned, R = AsErrors> {
 }
 
 impl Pipeline {
-    /// This pipeline as a [tower layer](crate::tower).
+    /// Returns a [tower layer](crate::tower) that applies this pipeline.
     ///
-    /// Requests are cloned for repeats, so they have to be [`Clone`]; of others say
-    /// [`once`](PipelineLayer::once) or [`clone_request`](PipelineLayer::clone_request).
+    /// Requests are cloned for retries, so they must implement [`Clone`]. For other request types,
+    /// use [`once`](PipelineLayer::once) or [`clone_request`](PipelineLayer::clone_request).
     pub fn layer(&self) -> PipelineLayer {
         PipelineLayer {
             pipeline: self.clone(),
@@ -52,11 +52,11 @@ impl<S, K: Clone, Q: Clone, R: Clone> Layer<S> for PipelineLayer<K, Q, R> {
 }
 
 impl<Q, R> PipelineLayer<Unclassified, Q, R> {
-    /// Sets what a response or an error means to the policies. Without, a response is a success
-    /// and an error a failure of unknown effect.
+    /// Sets the classifier that decides which results the policies count as failures. By default, a
+    /// response is a success and an error is a failure with an unknown outcome.
     ///
-    /// A request that was not sent, as the inner service was not ready in time or failed to become
-    /// so, was *refused*, where the classifier says no more than that its effect is unknown.
+    /// If the request was never sent, because the inner service was not ready in time or
+    /// `poll_ready` failed, a classification of `Unknown` is changed to `Refused`.
     pub fn classify<K>(self, classifier: K) -> PipelineLayer<K, Q, R> {
         self.map_parts(
             |_| classifier,
@@ -67,9 +67,10 @@ impl<Q, R> PipelineLayer<Unclassified, Q, R> {
 }
 
 impl<K, R> PipelineLayer<K, Cloned, R> {
-    /// Sends each request once, whatever the pipeline would repeat: requests need not be [`Clone`].
-    /// For pipelines without a retry, as of a server. Where there is one, it has effect only on
-    /// requests that were not sent, as the inner service was not ready.
+    /// Sends each request at most once, so requests do not need to implement [`Clone`].
+    ///
+    /// Intended for pipelines without a retry, such as on a server. If the pipeline has a retry, it
+    /// applies only to requests that were never sent because the inner service was not ready.
     pub fn once(self) -> PipelineLayer<K, Once, R> {
         self.map_parts(
             |classifier| classifier,
@@ -78,11 +79,11 @@ impl<K, R> PipelineLayer<K, Cloned, R> {
         )
     }
 
-    /// Sets how a request is copied for a repeat. `None` says that it is not to be repeated, as a
-    /// POST or a body that is a stream.
+    /// Sets the function that clones a request for a retry. `clone_fn` returns `None` for a request
+    /// that must not be retried, such as a POST or one with a streaming body.
     ///
-    /// It is called before each attempt that may be followed by another, as far as the pipeline
-    /// knows, and never before the last one.
+    /// The function is called before each attempt that another attempt may follow, and never before
+    /// the last attempt.
     pub fn clone_request<Req, F>(self, clone_fn: F) -> PipelineLayer<K, CloneWith<F>, R>
     where
         F: Fn(&Req) -> Option<Req>,
@@ -96,10 +97,10 @@ impl<K, R> PipelineLayer<K, Cloned, R> {
 }
 
 impl<K, Q> PipelineLayer<K, Q, AsErrors> {
-    /// Answers calls that a policy has ended with a response, so that the error of the service
-    /// stays that of the inner one: for servers, whose services never fail.
+    /// Converts policy rejections to responses with `to_response`, so that the service keeps the
+    /// inner service's error type. Use this in servers whose services must be infallible.
     ///
-    /// The inner service's own errors pass through, without what is known of their effect.
+    /// Errors from the inner service pass through unchanged, without their outcome.
     pub fn on_rejection<T, F>(self, to_response: F) -> PipelineLayer<K, Q, AsResponse<F>>
     where
         F: Fn(Rejected) -> T,
@@ -113,7 +114,8 @@ impl<K, Q> PipelineLayer<K, Q, AsErrors> {
 }
 
 impl<K, Q, R> PipelineLayer<K, Q, R> {
-    /// Finds in a result when the service asks to be called again; the verdicts stay as they are.
+    /// Sets a closure that extracts the retry delay requested by the service from a result. The
+    /// classification of results is unchanged.
     pub fn retry_after<H>(self, extract: H) -> PipelineLayer<RetryAfter<K, H>, Q, R> {
         self.map_parts(
             |classifier| RetryAfter {
@@ -125,8 +127,8 @@ impl<K, Q, R> PipelineLayer<K, Q, R> {
         )
     }
 
-    /// Sets what each request asks of the policies: whether it may be repeated where its effect is
-    /// unknown, its cost, its priority.
+    /// Sets a closure that returns the [`CallOptions`] of each request, such as its idempotency,
+    /// cost and priority.
     pub fn options<Req, F>(self, options: F) -> PipelineLayer<K, OptionsFor<Q, F>, R>
     where
         F: Fn(&Req) -> CallOptions,

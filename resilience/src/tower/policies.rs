@@ -1,4 +1,4 @@
-//! A layer for each policy alone: that of a pipeline of one.
+//! Layers for individual policies, each backed by a pipeline with a single policy.
 
 use super::layer::PipelineLayer;
 use super::request_policy::Once;
@@ -15,12 +15,13 @@ use crate::shed::LoadShedderConfig;
 use crate::throttle::ThrottleConfig;
 
 impl RetryConfig {
-    /// A [layer](crate::tower) of this policy alone, in a pipeline of this name. It repeats what
-    /// was certainly refused; see [`PipelineLayer::options`] for what is idempotent.
+    /// Returns a [layer](crate::tower) for a pipeline called `name` that contains only this policy.
+    /// It retries only refused requests, unless [`PipelineLayer::options`] marks a request as
+    /// idempotent.
     ///
     /// # Errors
     ///
-    /// [`PipelineError::Retry`] where it can't work.
+    /// Returns [`PipelineError::Retry`] if the configuration is invalid.
     pub fn layer(self, name: &str) -> Result<PipelineLayer, PipelineError> {
         let pipeline = Pipeline::builder(name).retry(self).build()?;
         Ok(pipeline.layer())
@@ -28,12 +29,12 @@ impl RetryConfig {
 }
 
 impl HedgeConfig {
-    /// A [layer](crate::tower) of this policy alone, in a pipeline of this name. It hedges the
-    /// requests that [are marked as idempotent](PipelineLayer::options), and no others.
+    /// Returns a [layer](crate::tower) for a pipeline called `name` that contains only this policy.
+    /// It hedges only requests that [`PipelineLayer::options`] marks as idempotent.
     ///
     /// # Errors
     ///
-    /// [`PipelineError::Hedge`] where it can't work.
+    /// Returns [`PipelineError::Hedge`] if the configuration is invalid.
     pub fn layer(self, name: &str) -> Result<PipelineLayer, PipelineError> {
         let pipeline = Pipeline::builder(name)
             .non_idempotent()
@@ -43,23 +44,24 @@ impl HedgeConfig {
     }
 }
 
-/// Gives policies a layer that sends each request once, as none of them repeats any.
+/// Implements `layer` for policies that never resend a request, and so do not need to clone it.
 macro_rules! impl_single_policy_layers {
     ($($(#[$when:meta])? $policy:ty, $method:ident, $error:ident;)*) => {$(
         $(#[$when])?
         impl $policy {
-            /// A [layer](crate::tower) of this policy alone, in a pipeline of this name. Requests
-            /// need not be [`Clone`].
+            /// Returns a [layer](crate::tower) for a pipeline called `name` that contains only this
+            /// policy. Requests do not need to implement [`Clone`].
             ///
             /// # Errors
             ///
-            #[doc = concat!("[`PipelineError::", stringify!($error), "`] where it can't work.")]
+            #[doc = concat!("Returns [`PipelineError::", stringify!($error), "`]")]
+            /// if the configuration is invalid.
             pub fn layer(
                 self,
                 name: &str,
             ) -> Result<PipelineLayer<Unclassified, Once>, PipelineError> {
-                let alone = Pipeline::builder(name).$method(self).build()?;
-                Ok(alone.layer().once())
+                let pipeline = Pipeline::builder(name).$method(self).build()?;
+                Ok(pipeline.layer().once())
             }
         }
     )*};

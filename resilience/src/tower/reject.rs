@@ -1,21 +1,22 @@
-//! [`Reject`]: what a service says for a call that a policy has ended.
+//! [`RejectionHandler`]: converts policy rejections to errors or responses.
 
 use crate::pipeline::{CallError, Rejected};
 
-/// How a call that a policy has ended comes out of the service: as an error, or as a response.
+/// A strategy for returning a policy rejection from a service, either as an error or as a response.
 pub trait RejectionHandler<T, E> {
-    /// The error of the service.
+    /// The error type of the wrapping service.
     type Error;
 
-    /// What comes out of the service.
+    /// Converts the pipeline's result to the service's result.
     ///
     /// # Errors
     ///
-    /// What is not turned into a response.
+    /// Returns any error that is not converted to a response.
     fn map_result(&self, result: Result<T, CallError<E>>) -> Result<T, Self::Error>;
 }
 
-/// As an error: that of the service is a [`CallError`] of the inner one's.
+/// The default [`RejectionHandler`], which returns rejections as errors. The service's error type
+/// is a [`CallError`] that wraps the inner service's error.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct AsErrors;
 
@@ -27,8 +28,9 @@ impl<T, E> RejectionHandler<T, E> for AsErrors {
     }
 }
 
-/// As a response that a closure makes: the error of the service stays what it was inside; see
-/// [`PipelineLayer::rejected`](super::PipelineLayer::rejected).
+/// A [`RejectionHandler`] that converts rejections to responses with a closure, and keeps the inner
+/// service's error type. Created by
+/// [`PipelineLayer::on_rejection`](super::PipelineLayer::on_rejection).
 #[derive(Debug, Clone, Copy)]
 pub struct AsResponse<F>(pub(super) F);
 

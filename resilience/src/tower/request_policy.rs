@@ -1,29 +1,35 @@
-//! [`RequestPolicy`]: how a layer gets a request for each attempt, and what a request asks of the
-//! policies.
+//! [`RequestPolicy`]: clones requests for retries and provides their call options.
+//!
+//! # Design
+//!
+//! Requests must be `Clone` unless the layer is configured with `once` or `clone_request`. If
+//! sending once were the default, a retry policy in the pipeline would silently do nothing. The
+//! layers of single policies that never retry start out as `once`.
 
 use crate::pipeline::CallOptions;
 
-/// What a layer has to know of requests. Chosen with the methods of
+/// A strategy for cloning requests and deriving their [`CallOptions`]. Selected with the methods of
 /// [`PipelineLayer`](super::PipelineLayer).
 #[diagnostic::on_unimplemented(
-    message = "the layer can't make another request of type `{Req}` for a repeat",
-    note = "say `.once()` of the layer where requests are not to be repeated, or \
-            `.clone_request(..)` how they are copied"
+    message = "the layer cannot clone requests of type `{Req}` for retries",
+    note = "call `.once()` on the layer to send each request only once, or \
+            `.clone_request(..)` to specify how requests are cloned"
 )]
 pub trait RequestPolicy<Req> {
-    /// Another request like this, for a repeat; `None` where it is not to be repeated.
+    /// Returns a copy of `request` for a retry, or `None` if the request must not be retried.
     ///
-    /// Called before each attempt that may be followed by another, and not before the last one.
+    /// Called before each attempt that another attempt may follow, and never before the last one.
     fn clone_request(&self, request: &Req) -> Option<Req>;
 
-    /// What the call of this request asks of the policies.
+    /// Returns the call options for `request`. Default: [`CallOptions::new`].
     fn options(&self, request: &Req) -> CallOptions {
         let _ = request;
         CallOptions::new()
     }
 }
 
-/// Requests are cloned for repeats; the last attempt has the request itself.
+/// The default [`RequestPolicy`], which copies requests with [`Clone`]. The last attempt needs no
+/// copy.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Cloned;
 
@@ -33,7 +39,8 @@ impl<Req: Clone> RequestPolicy<Req> for Cloned {
     }
 }
 
-/// A request is sent once; see [`PipelineLayer::once`](super::PipelineLayer::once).
+/// A [`RequestPolicy`] that sends each request at most once. Created by
+/// [`PipelineLayer::once`](super::PipelineLayer::once).
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Once;
 
@@ -43,7 +50,7 @@ impl<Req> RequestPolicy<Req> for Once {
     }
 }
 
-/// A closure copies requests; see
+/// A [`RequestPolicy`] that clones requests with a closure. Created by
 /// [`PipelineLayer::clone_request`](super::PipelineLayer::clone_request).
 #[derive(Debug, Clone, Copy)]
 pub struct CloneWith<F>(pub(super) F);
@@ -54,7 +61,7 @@ impl<Req, F: Fn(&Req) -> Option<Req>> RequestPolicy<Req> for CloneWith<F> {
     }
 }
 
-/// A closure says what each request asks of the policies; see
+/// A [`RequestPolicy`] that derives call options from each request with a closure. Created by
 /// [`PipelineLayer::options`](super::PipelineLayer::options).
 #[derive(Debug, Clone, Copy)]
 pub struct OptionsFor<Q, F> {

@@ -1,4 +1,4 @@
-//! [`PipelineService`]: a service with a pipeline around it.
+//! [`PipelineService`]: a tower service wrapped in a pipeline.
 
 use std::task::{Context, Poll};
 
@@ -11,13 +11,13 @@ use super::reject::RejectionHandler;
 use super::request_policy::RequestPolicy;
 use crate::pipeline::{Call, Classify};
 
-/// A service with a [`Pipeline`](crate::Pipeline) around it; made by [`PipelineLayer`].
+/// A service wrapped in a [`Pipeline`](crate::Pipeline). Created by [`PipelineLayer`].
 ///
-/// Its clones, and all services of layers of the same pipeline, share the state of the policies.
+/// All services created from the same pipeline, and their clones, share the state of the policies.
 ///
-/// It is always ready, and reserves nothing: what is to be waited for is waited for by the future
-/// of a call, inside its time-outs, and given back where that is dropped. The inner service is
-/// cloned for each attempt, and the clone is called when it is ready.
+/// `poll_ready` always returns ready and reserves nothing. All waiting happens in the response
+/// future, where the timeouts apply and dropping the future releases the permits. Each attempt
+/// clones the inner service and calls the clone once it is ready.
 #[derive(Debug, Clone)]
 pub struct PipelineService<S, K, Q, R> {
     pub(super) inner: S,
@@ -42,15 +42,15 @@ where
     fn call(&mut self, request: Req) -> Self::Future {
         let PipelineLayer {
             pipeline,
-            classifier: classify,
-            request_policy: requests,
-            rejection_handler: reject,
+            classifier,
+            request_policy,
+            rejection_handler,
         } = self.layer.clone();
-        let options = requests.options(&request);
-        let attempt_factory = AttemptFactory::new(self.inner.clone(), request, requests);
+        let options = request_policy.options(&request);
+        let attempt_factory = AttemptFactory::new(self.inner.clone(), request, request_policy);
         ResponseFuture {
-            call: Call::new(pipeline, options, classify, attempt_factory),
-            rejection_handler: reject,
+            call: Call::new(pipeline, options, classifier, attempt_factory),
+            rejection_handler,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Pipelines inside of an axum server, which clones its services for each connection.
+//! Tests for pipelines in an axum server, which clones its services for each connection.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -11,7 +11,7 @@ use tokio::sync::{Semaphore, mpsc};
 
 use super::*;
 
-/// A handler that says from where it was called, and ends when it is let go on.
+/// A handler that reports the peer address and then waits until the test releases it.
 #[derive(Clone)]
 struct Handler {
     entered: mpsc::Sender<SocketAddr>,
@@ -19,17 +19,17 @@ struct Handler {
     release: Arc<Semaphore>,
 }
 
-/// What the test sees of it.
+/// The test's side of a [`Handler`], used to observe and release it.
 struct HandlerProbe {
     entered: mpsc::Receiver<SocketAddr>,
     dropped: mpsc::Receiver<()>,
     release: Arc<Semaphore>,
 }
 
-/// More than any test sends.
+/// The channel capacity, which exceeds the number of requests in any test.
 const MAX_REQUESTS: usize = 1_000;
 
-/// Says that its scope has ended, however it did.
+/// A guard that sends a notification when the handler completes or is canceled.
 struct NotifyOnDrop(mpsc::Sender<()>);
 
 impl Drop for NotifyOnDrop {
@@ -58,15 +58,15 @@ impl Handler {
 
     async fn run(self, peer: SocketAddr) {
         let _guard = NotifyOnDrop(self.dropped);
-        self.entered.try_send(peer).expect("the test goes on");
+        self.entered.try_send(peer).expect("the probe is alive");
         self.release
             .acquire()
             .await
-            .expect("it is not closed")
+            .expect("the semaphore is never closed")
             .forget();
     }
 
-    /// A server of one route, with the policies around it.
+    /// Starts a server with this handler as its only route, wrapped in `pipeline`.
     async fn serve_with(self, pipeline: &Pipeline) -> SocketAddr {
         let layer = pipeline.layer().once().on_rejection(rejection_response);
         let run = |ConnectInfo(peer): ConnectInfo<SocketAddr>| self.run(peer);
@@ -75,9 +75,9 @@ impl Handler {
 }
 
 fn bulkhead_pipeline(max_concurrent: usize) -> Pipeline {
-    let pipeline =
-        Pipeline::builder("places").bulkhead(BulkheadConfig::max_concurrent_calls(max_concurrent));
-    pipeline.build().expect("sound policies")
+    let pipeline = Pipeline::builder("bulkhead")
+        .bulkhead(BulkheadConfig::max_concurrent_calls(max_concurrent));
+    pipeline.build().expect("the policies are valid")
 }
 
 #[tokio::test]
@@ -88,7 +88,10 @@ async fn bulkhead_is_shared_across_connections() {
         let in_flight = [tokio::spawn(get(server)), tokio::spawn(get(server))];
         let first = probe.entered.recv().await;
         let second = probe.entered.recv().await;
-        assert_ne!(first, second, "they have a connection each");
+        assert_ne!(
+            first, second,
+            "the requests should use separate connections"
+        );
         for _ in 0..5 {
             assert_eq!(
                 get(server).await,
@@ -98,7 +101,7 @@ async fn bulkhead_is_shared_across_connections() {
         probe.release.add_permits(2);
         for request_task in in_flight {
             assert_eq!(
-                request_task.await.expect("no panic"),
+                request_task.await.expect("the task does not panic"),
                 (StatusCode::OK, None)
             );
         }
@@ -119,7 +122,10 @@ async fn client_disconnect_releases_bulkhead_permit() {
     let completing = tokio::spawn(get(server));
     probe.entered.recv().await;
     probe.release.add_permits(1);
-    assert_eq!(completing.await.expect("no panic").0, StatusCode::OK);
+    assert_eq!(
+        completing.await.expect("the task does not panic").0,
+        StatusCode::OK
+    );
 }
 
 #[tokio::test]
@@ -127,7 +133,7 @@ async fn rate_limit_is_shared_across_connections() {
     let limit = RateLimiterConfig::per(5, HOUR).burst(5);
     let layer = limit
         .layer("rate")
-        .expect("sound policies")
+        .expect("the policies are valid")
         .on_rejection(rejection_response);
     let server = serve(Router::new().route("/", on_get(async || ())).layer(layer)).await;
     let mut ok = 0;
@@ -162,7 +168,7 @@ async fn breaker_opens_on_error_statuses_and_closes_on_recovery() {
         .open_duration(HOUR)
         .layer("breaker");
     let layer = breaker
-        .expect("sound policies")
+        .expect("the policies are valid")
         .classify(StatusClassifier)
         .on_rejection(rejection_response);
     let server = serve(Router::new().route("/", on_get(handler)).layer(layer)).await;
@@ -182,7 +188,7 @@ async fn breaker_opens_on_error_statuses_and_closes_on_recovery() {
     assert_eq!(
         calls.load(Ordering::Relaxed),
         3,
-        "it is not called while it is open"
+        "the handler should not run while the breaker is open"
     );
     advance_one_hour().await;
     for _ in 0..20 {

@@ -1,4 +1,4 @@
-//! Pipelines around hyper's client, which calls servers that fail.
+//! Tests for pipelines around a hyper client that calls failing servers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -14,7 +14,7 @@ use tower::{ServiceBuilder, ServiceExt};
 
 use super::*;
 
-/// Sends a request; one that may have two effects by its method is marked so.
+/// Sends a request through `pipeline`, marking it as idempotent if its method is.
 async fn send(
     pipeline: &Pipeline,
     method: Method,
@@ -36,7 +36,7 @@ async fn send(
     result.map(|response| response.status())
 }
 
-/// Up to three attempts, without a pause.
+/// Returns a retry with up to three attempts and no backoff.
 fn retry() -> RetryConfig {
     RetryConfig::constant(Duration::ZERO)
         .jitter(Jitter::None)
@@ -45,10 +45,10 @@ fn retry() -> RetryConfig {
 
 fn retrying() -> Pipeline {
     let pipeline = Pipeline::builder("shop").retry(retry());
-    pipeline.build().expect("sound policies")
+    pipeline.build().expect("the policies are valid")
 }
 
-/// A server that answers so until it has so often, and then with 200.
+/// Starts a server that responds with `status` to the first `failures` requests, then with 200.
 async fn failing_server(
     failures: u32,
     status: StatusCode,
@@ -62,9 +62,10 @@ async fn failing_server(
         if failed {
             *response.status_mut() = status;
             if let Some(retry_after) = retry_after {
-                response
-                    .headers_mut()
-                    .insert(RETRY_AFTER, retry_after.parse().expect("a header"));
+                response.headers_mut().insert(
+                    RETRY_AFTER,
+                    retry_after.parse().expect("the header value is valid"),
+                );
             }
         }
         response
@@ -104,7 +105,7 @@ async fn connection_closed_mid_request_has_unknown_outcome() {
     tokio::spawn(async move {
         while let Ok((mut connection, _)) = listener.accept().await {
             counted.fetch_add(1, Ordering::Relaxed);
-            // Reads of the request, and closes without an answer.
+            // Read part of the request, then close the connection without responding.
             let mut buffer = [0; 16];
             connection.read_exact(&mut buffer).await.ok();
         }
@@ -112,7 +113,7 @@ async fn connection_closed_mid_request_has_unknown_outcome() {
     for (method, expected_calls) in [(Method::POST, 1), (Method::GET, 3)] {
         connections.store(0, Ordering::Relaxed);
         let error = send(&retrying(), method, server).await;
-        let error = error.expect_err("there is no answer");
+        let error = error.expect_err("the server never responds");
         assert_eq!(error.outcome(), Outcome::Unknown);
         assert_eq!(connections.load(Ordering::Relaxed), expected_calls);
     }
@@ -120,23 +121,23 @@ async fn connection_closed_mid_request_has_unknown_outcome() {
 
 #[tokio::test]
 async fn connection_refused_counts_as_refused_and_opens_breaker() {
-    // Bound, so that nobody else gets the port, and not listened to.
-    let socket = TcpSocket::new_v4().expect("a socket");
+    // Bind without listening: connections are refused, and no other process can take the port.
+    let socket = TcpSocket::new_v4().expect("a socket can be created");
     let any_port = SocketAddr::from(([127, 0, 0, 1], 0));
-    socket.bind(any_port).expect("a port");
-    let closed_address = socket.local_addr().expect("it has one");
+    socket.bind(any_port).expect("a loopback port is free");
+    let closed_address = socket.local_addr().expect("the socket is bound");
     let pipeline = Pipeline::builder("shop")
         .retry(retry())
         .circuit_breaker(CircuitBreakerConfig::consecutive_failures(4).open_duration(HOUR));
-    let pipeline = pipeline.build().expect("sound policies");
+    let pipeline = pipeline.build().expect("the policies are valid");
     let mut errors = Vec::new();
     for _ in 0..2 {
         let result = send(&pipeline, Method::POST, closed_address).await;
-        errors.push(result.expect_err("nobody answers"));
+        errors.push(result.expect_err("the port is closed"));
     }
     assert!(matches!(errors[0], CallError::Inner(_, Outcome::Refused)));
     let CallError::Rejected(rejected) = &errors[1] else {
-        panic!("the breaker opened at its first attempt: {errors:?}");
+        panic!("expected the breaker to reject the second call's retry: {errors:?}");
     };
     assert!(matches!(rejected.reason, RejectReason::Breaker(_)));
     assert_eq!(

@@ -1,7 +1,7 @@
-//! Pipelines around real servers and clients, over TCP on this machine.
+//! Tests for pipelines with real HTTP servers and clients over loopback TCP.
 //!
-//! Sockets know no paused clock, so tests wait for what happens, and never for a time. Where an
-//! hour has to pass, it does so while no request is on its way.
+//! Real sockets do not work with a paused clock, so the tests wait for events and never sleep. The
+//! clock is advanced only while no request is in flight.
 
 mod axum_server;
 mod hyper_client;
@@ -23,7 +23,7 @@ type Body = Full<Bytes>;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// Serves until the runtime of the test ends.
+/// Serves `router` until the test's runtime shuts down, and returns the server's address.
 async fn serve(router: Router) -> SocketAddr {
     let (listener, address) = listen().await;
     let service = router.into_make_service_with_connect_info::<SocketAddr>();
@@ -32,12 +32,14 @@ async fn serve(router: Router) -> SocketAddr {
 }
 
 async fn listen() -> (TcpListener, SocketAddr) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let address = listener.local_addr().expect("it has one");
+    let listener = TcpListener::bind("127.0.0.1:0")
+        .await
+        .expect("a loopback port is free");
+    let address = listener.local_addr().expect("the listener is bound");
     (listener, address)
 }
 
-/// A client that keeps no connection: each request has a new one.
+/// Returns a client without connection pooling, so that each request opens a new connection.
 fn client() -> Client<HttpConnector, Body> {
     Client::builder(TokioExecutor::new())
         .pool_max_idle_per_host(0)
@@ -48,13 +50,13 @@ fn request(method: Method, address: SocketAddr) -> Request<Body> {
     let request = Request::builder()
         .method(method)
         .uri(format!("http://{address}/"));
-    request.body(Body::default()).expect("a request")
+    request.body(Body::default()).expect("the request is valid")
 }
 
-/// The status of the answer to a GET, and after how many seconds it asks to be called again.
+/// Sends a GET request, and returns the response's status and its `Retry-After` in seconds.
 async fn get(address: SocketAddr) -> (StatusCode, Option<u64>) {
     let response = client().request(request(Method::GET, address)).await;
-    status_and_retry_after(&response.expect("an answer"))
+    status_and_retry_after(&response.expect("the server responds"))
 }
 
 fn status_and_retry_after<B>(response: &Response<B>) -> (StatusCode, Option<u64>) {
@@ -62,14 +64,13 @@ fn status_and_retry_after<B>(response: &Response<B>) -> (StatusCode, Option<u64>
     let retry_after = retry_after.map(|retry_after| {
         retry_after
             .to_str()
-            .expect("a number")
+            .expect("Retry-After is numeric")
             .parse()
-            .expect("a number")
+            .expect("Retry-After is numeric")
     });
     (response.status(), retry_after)
 }
 
-/// Lets an hour pass.
 async fn advance_one_hour() {
     tokio::time::pause();
     tokio::time::advance(HOUR).await;

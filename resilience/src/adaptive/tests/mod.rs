@@ -1,4 +1,4 @@
-//! The machine rule by rule, in every short run, and before a simulated service.
+//! Unit, property and simulation tests of the adaptive limiter.
 
 mod simulation;
 mod state;

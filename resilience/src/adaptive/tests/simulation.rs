@@ -1,4 +1,4 @@
-//! Limits before a service that serves so many calls at once, and lets all others wait.
+//! Simulations of each algorithm against a service with a fixed worker pool and a queue.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -9,28 +9,29 @@ use rand_core::SeedableRng;
 use super::*;
 use crate::backoff::random_fraction;
 
-/// A service with workers that take calls from one queue; and callers who make as many as they may.
+/// A service whose workers share one queue, and callers that send as many calls as the limit
+/// allows.
 struct Simulation {
     core: AdaptiveLimiterCore,
-    /// When each worker is free again.
+    /// The time at which each worker becomes free.
     workers: BinaryHeap<Reverse<Duration>>,
-    /// How long a call takes on average that finds a worker.
+    /// Mean time to process a call, excluding queueing.
     service_time: Duration,
-    /// Calls under way, by their end.
+    /// Calls in flight, ordered by completion time.
     in_flight: BTreeMap<(Duration, u64), (Permit, Duration)>,
     next_id: u64,
-    /// How many calls there would be without a limit.
+    /// The concurrency that the callers would reach without a limit.
     demand: usize,
     now: Duration,
     rng: ChaCha8Rng,
 }
 
-/// What was seen in a stretch of time.
+/// The statistics of one call to `Simulation::run`.
 #[derive(Debug)]
 struct RunStats {
-    /// The average of the limit, over the calls.
+    /// Mean limit, sampled at each completion.
     limit: f64,
-    /// How long calls took on average, in seconds.
+    /// Mean latency in seconds.
     latency: f64,
     throughput: f64,
 }
@@ -54,7 +55,7 @@ impl Simulation {
             && let Ok(permit) = self.core.try_acquire(self.now)
         {
             let Reverse(free_at) = self.workers.pop().expect("there are workers");
-            // Between half of and one and a half times the average.
+            // Uniform between 0.5 and 1.5 times the mean.
             let service_time = self
                 .service_time
                 .mul_f64(0.5 + random_fraction(&mut self.rng));
@@ -90,7 +91,7 @@ impl Simulation {
         }
     }
 
-    /// Leaves the service so many workers.
+    /// Reduces the pool to `workers` workers.
     fn shrink(&mut self, workers: usize) {
         let free_at = std::mem::take(&mut self.workers);
         self.workers = free_at
@@ -101,7 +102,7 @@ impl Simulation {
     }
 }
 
-/// Each algorithm, from far below and from far above 40 calls at once.
+/// Returns each algorithm with initial limits far below and far above the capacity of 40.
 fn low_and_high_initial_configs(latency_threshold: Duration) -> Vec<AdaptiveLimiterConfig> {
     let algorithms = [
         AdaptiveLimiterConfig::aimd().latency_threshold(latency_threshold),
@@ -165,6 +166,6 @@ fn low_demand_does_not_raise_limit() {
         sim.demand = 10;
         let stats = sim.run(ms(30_000));
         assert!(stats.limit <= 30.0, "{config:?}: {stats:?}");
-        assert!(stats.throughput > 235.0, "they are all served: {stats:?}");
+        assert!(stats.throughput > 235.0, "demand must be met: {stats:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! What moves the limit, and what doesn't.
+//! Tests of the conditions under which the limit changes.
 
 use std::collections::VecDeque;
 
@@ -7,7 +7,7 @@ use tokio::time::advance;
 
 use super::*;
 
-/// A machine with the calls that are under way, the oldest first.
+/// A limiter core with the permits of its calls in flight, oldest first.
 struct Harness {
     core: AdaptiveLimiterCore,
     in_flight: VecDeque<Permit>,
@@ -24,7 +24,7 @@ impl Harness {
         }
     }
 
-    /// As many calls as the limit allows.
+    /// Starts calls until the limit is reached.
     fn saturate(&mut self) {
         while let Ok(permit) = self.core.try_acquire(self.now) {
             self.in_flight.push_back(permit);
@@ -33,7 +33,7 @@ impl Harness {
     }
 
     fn complete_oldest(&mut self, classification: Classification) {
-        let permit = self.in_flight.pop_front().expect("a call is under way");
+        let permit = self.in_flight.pop_front().expect("a call is in flight");
         self.core.record(permit, classification, self.now);
     }
 
@@ -43,8 +43,8 @@ impl Harness {
         }
     }
 
-    /// As many calls as the limit allows, which take so long, and end one after the other through
-    /// the whole of a window.
+    /// Runs one saturated window and returns the new limit. Half of the calls complete after
+    /// `latency_ms`, and the rest one window later.
     fn run_window(&mut self, latency_ms: u64, classification: Classification) -> usize {
         self.saturate();
         self.now += ms(latency_ms);
@@ -77,7 +77,7 @@ fn rejects_calls_beyond_limit() {
     assert_eq!(harness.core.in_flight(), 7);
     let rejected = harness.core.try_acquire(ms(0));
     assert_eq!(rejected, Err(LimitExceeded { limit: 7 }));
-    let permit = harness.in_flight.pop_front().expect("seven run");
+    let permit = harness.in_flight.pop_front().expect("a call is in flight");
     harness.core.cancel(permit);
     assert!(harness.core.try_acquire(ms(0)).is_ok());
 }
@@ -127,7 +127,7 @@ fn concurrent_failures_lower_limit_once() {
         assert_eq!(
             harness.run_window(10, Classification::Refused),
             81,
-            "others fail too"
+            "failures of newer calls lower the limit again"
         );
     }
 }
@@ -151,13 +151,13 @@ fn limit_does_not_grow_when_underutilized() {
         for _ in 0..calls {
             harness
                 .in_flight
-                .push_back(harness.core.try_acquire(harness.now).expect("below"));
+                .push_back(harness.core.try_acquire(harness.now).expect("below limit"));
         }
         harness.complete_oldest(Classification::Success);
         harness.now += ms(100);
         harness.complete_all(Classification::Success);
         let expected = if calls < 20 { 40 } else { 41 };
-        assert_eq!(harness.core.limit(), expected, "{calls} at once");
+        assert_eq!(harness.core.limit(), expected, "{calls} calls in flight");
     }
 }
 
@@ -168,7 +168,7 @@ fn vegas_and_gradient2_periodically_probe_base_latency() {
         AdaptiveLimiterConfig::gradient2(),
     ] {
         let mut harness = Harness::new(config);
-        // Calls that all take 10 ms, for more than 50 windows and less than 100.
+        // Run calls with a constant latency of 10 ms for between 50 and 100 windows.
         let limits = (0..800).map(|_| {
             harness.saturate();
             harness.now += ms(10);
@@ -181,7 +181,7 @@ fn vegas_and_gradient2_periodically_probe_base_latency() {
         assert_eq!(probes, 1, "{config:?}: {limits:?}");
         assert!(
             limits.last() >= limits[..500].iter().max(),
-            "it comes back: {limits:?}"
+            "the limit recovers after the probe: {limits:?}"
         );
     }
 }
@@ -205,7 +205,7 @@ fn full_downstream_queue_lowers_limit_once_per_window() {
     for window in 2..100 {
         observe(f64::INFINITY, window * 100);
     }
-    assert_eq!(observe(0.0, 10_000), 4, "not below the least");
+    assert_eq!(observe(0.0, 10_000), 4, "the limit stops at the minimum");
 }
 
 #[test]
@@ -219,7 +219,7 @@ fn stalled_or_backward_clock_does_not_change_limit() {
             harness.complete_all(Classification::Unknown);
             harness.saturate();
         }
-        assert_eq!(harness.core.limit(), 20, "no window ends");
+        assert_eq!(harness.core.limit(), 20, "no window has elapsed");
         harness.now = Duration::MAX;
         harness.complete_all(Classification::Success);
     }
@@ -247,7 +247,7 @@ fn zero_latency_calls_grow_limit_by_bounded_steps() {
 
 #[test]
 fn invalid_config_is_rejected() {
-    let error = |config: AdaptiveLimiterConfig| config.validate().expect_err("it can't work");
+    let error = |config: AdaptiveLimiterConfig| config.validate().expect_err("config is invalid");
     assert_eq!(
         error(aimd().limit_range(0..=9)),
         AdaptiveLimiterConfigError::ZeroMin
@@ -280,7 +280,7 @@ fn invalid_config_is_rejected() {
 
 #[tokio::test(start_paused = true)]
 async fn latency_is_measured_from_acquire_to_record() {
-    let limiter = AdaptiveLimiter::new(aimd().latency_threshold(ms(150))).expect("sound settings");
+    let limiter = AdaptiveLimiter::new(aimd().latency_threshold(ms(150))).expect("valid config");
     let permits: Vec<_> = (0..20).map_while(|_| limiter.try_acquire().ok()).collect();
     assert_eq!(limiter.in_flight(), 20);
     for (call, permit) in permits.into_iter().enumerate() {
@@ -324,9 +324,10 @@ proptest! {
         initial in 4..40_usize,
         steps in prop::collection::vec(any_step(), 0..400),
     ) {
-        let config = all_algorithms()[index].limit_range(4..=40).initial_limit(initial).window(ms(5));
+        let config =
+            all_algorithms()[index].limit_range(4..=40).initial_limit(initial).window(ms(5));
         let mut core = AdaptiveLimiterCore::new(config);
-        // Of each call, how often the limit was seen to fall before it began.
+        // Each permit is stored with the number of decreases observed before its call started.
         let (mut calls, mut decreases) = (Vec::new(), 0);
         let mut now = ms(0);
         for step in steps {
@@ -342,7 +343,8 @@ proptest! {
                 Step::Record(index, classification) if !calls.is_empty() => {
                     let (permit, decreases_at_start) = calls.swap_remove(index % calls.len());
                     core.record(permit, classification, now);
-                    may_change = decreases_at_start == decreases && classification != Classification::Ignored;
+                    may_change = decreases_at_start == decreases
+                        && classification != Classification::Ignored;
                 }
                 Step::Cancel(index) if !calls.is_empty() => {
                     core.cancel(calls.swap_remove(index % calls.len()).0);

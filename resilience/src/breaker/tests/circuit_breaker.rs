@@ -1,4 +1,4 @@
-//! The breaker as callers share it.
+//! Tests of the thread-safe `CircuitBreaker`.
 
 use std::sync::Arc;
 
@@ -10,12 +10,12 @@ use super::*;
 use crate::breaker::{BreakerState, CircuitBreaker, ManualControl, Window};
 
 fn breaker(config: CircuitBreakerConfig) -> CircuitBreaker {
-    CircuitBreaker::new(config, 1).expect("sound settings")
+    CircuitBreaker::new(config, 1).expect("the config is valid")
 }
 
 fn record_calls(breaker: &CircuitBreaker, classification: Classification, times: usize) {
     for _ in 0..times {
-        let permit = breaker.try_acquire().expect("it admits");
+        let permit = breaker.try_acquire().expect("the breaker permits the call");
         breaker.record(permit, classification, None);
     }
 }
@@ -25,7 +25,7 @@ async fn opens_half_opens_and_closes_over_time() {
     let breaker = breaker(two_failure_config());
     record_calls(&breaker, Classification::Unknown, 2);
     advance(ms(400)).await;
-    let rejection = breaker.try_acquire().expect_err("it is open");
+    let rejection = breaker.try_acquire().expect_err("the breaker is open");
     assert_eq!(rejection.retry_after, Some(ms(600)));
     advance(ms(600)).await;
     record_calls(&breaker, Classification::Success, 2);
@@ -37,7 +37,9 @@ async fn forced_open_rejection_has_no_retry_after() {
     let breaker = breaker(two_failure_config());
     record_calls(&breaker, Classification::Unknown, 2);
     breaker.set_control(ManualControl::ForceOpen);
-    let rejection = breaker.try_acquire().expect_err("it is forced open");
+    let rejection = breaker
+        .try_acquire()
+        .expect_err("the breaker is forced open");
     assert_eq!(rejection.state, BreakerState::ForcedOpen);
     assert_eq!(rejection.retry_after, None);
 }
@@ -49,7 +51,7 @@ async fn slow_calls_are_measured() {
         .min_calls(2);
     let breaker = breaker(config);
     for elapsed in [101, 102] {
-        let permit = breaker.try_acquire().expect("it is closed");
+        let permit = breaker.try_acquire().expect("the breaker is closed");
         advance(ms(elapsed)).await;
         breaker.record(permit, Classification::Success, None);
     }
@@ -92,10 +94,10 @@ async fn slow_successes_trip_time_window() {
         assert_eq!(
             breaker.state(),
             BreakerState::Closed,
-            "{slow} of {}",
+            "the breaker must be closed before slow call {slow} (call {} overall)",
             3 + slow
         );
-        let permit = breaker.try_acquire().expect("it is closed");
+        let permit = breaker.try_acquire().expect("the breaker is closed");
         advance(ms(101)).await;
         breaker.record(permit, Classification::Success, None);
     }
@@ -113,7 +115,11 @@ async fn successes_evict_failures_from_full_count_window() {
         record_calls(&breaker, Classification::Unknown, 1);
         record_calls(&breaker, Classification::Success, successes);
     }
-    assert_eq!(breaker.state(), BreakerState::Closed, "never two in four");
+    assert_eq!(
+        breaker.state(),
+        BreakerState::Closed,
+        "the window never held two failures"
+    );
     record_calls(&breaker, Classification::Unknown, 2);
     assert_eq!(breaker.state(), BreakerState::Open);
 }
@@ -124,7 +130,11 @@ async fn calls_admitted_before_manual_control_are_ignored() {
     let before = [breaker.try_acquire(), breaker.try_acquire()];
     breaker.set_control(ManualControl::Automatic);
     for permit in before {
-        breaker.record(permit.expect("it is closed"), Classification::Unknown, None);
+        breaker.record(
+            permit.expect("the breaker is closed"),
+            Classification::Unknown,
+            None,
+        );
     }
     assert_eq!(breaker.state(), BreakerState::Closed);
     breaker.set_control(ManualControl::ForceOpen);
@@ -145,7 +155,7 @@ async fn burst_is_rejected_without_consuming_half_open_permits() {
             let breaker = Arc::clone(&breaker);
             callers.spawn(async move {
                 let admitted = breaker.try_acquire();
-                // All hold what they got at the same time.
+                // Yield so that all callers hold their permits concurrently.
                 tokio::task::yield_now().await;
                 admitted
             });
@@ -190,7 +200,7 @@ async fn concurrent_calls_are_all_counted_and_respect_half_open_limit() {
         async move {
             let mut sum = 0;
             for task in tasks {
-                sum += task.await.expect("no panic");
+                sum += task.await.expect("the worker does not panic");
             }
             sum
         }
@@ -218,7 +228,7 @@ fn listener_is_notified_again_after_panic() {
     let listener = Arc::clone(&transitions);
     let breaker = breaker(two_failure_config()).on_transition(move |transition| {
         listener.lock().push(transition.to);
-        assert_ne!(transition.to, BreakerState::ForcedOpen, "a listener panics");
+        assert_ne!(transition.to, BreakerState::ForcedOpen, "intentional panic");
     });
     breaker.set_control(ManualControl::ForceOpen);
     breaker.set_control(ManualControl::Disable);
@@ -246,11 +256,14 @@ async fn breaker_tripped_by_success_stays_open_for_full_duration() {
     assert_eq!(
         breaker.state(),
         BreakerState::Open,
-        "the fourth call makes two failures count"
+        "the fourth call reaches `min_calls` and must open the breaker"
     );
-    let open_remaining = breaker.status().open_remaining.expect("it is open");
+    let open_remaining = breaker
+        .status()
+        .open_remaining
+        .expect("the breaker is open");
     assert!(
         open_remaining >= ms(2_500),
-        "{open_remaining:?} of 5 s, half of them random"
+        "expected at least half of the 5 s open duration to remain, got {open_remaining:?}"
     );
 }

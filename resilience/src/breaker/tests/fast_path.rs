@@ -1,4 +1,5 @@
-//! The shell, which counts most successes beside its lock, decides as a machine that sees all.
+//! Checks that `CircuitBreaker`, with its lock-free fast path, makes the same decisions as a
+//! `BreakerCore` that records every call.
 
 use rand_core::Rng;
 use tokio::time::{Instant, advance};
@@ -7,7 +8,7 @@ use super::*;
 use crate::breaker::permit::Permit;
 use crate::breaker::{BreakerState, CallPermit, CircuitBreaker, ManualControl, Window};
 
-/// What is drawn for one run.
+/// The source of random configurations and steps for one run.
 struct TestRng(ChaCha8Rng);
 
 impl TestRng {
@@ -42,7 +43,7 @@ impl TestRng {
     }
 }
 
-/// A breaker as callers share it, and the machine alone.
+/// A `CircuitBreaker` and a reference `BreakerCore` that receive the same calls.
 struct Harness {
     breaker: CircuitBreaker,
     core: BreakerCore,
@@ -54,7 +55,7 @@ struct Harness {
 impl Harness {
     fn new(config: CircuitBreakerConfig, seed: u64) -> Self {
         Self {
-            breaker: CircuitBreaker::new(config.clone(), seed).expect("sound settings"),
+            breaker: CircuitBreaker::new(config.clone(), seed).expect("the config is valid"),
             core: BreakerCore::new(config),
             rng: ChaCha8Rng::seed_from_u64(seed),
             origin: Instant::now(),
@@ -84,7 +85,7 @@ impl Harness {
     }
 }
 
-/// One run; how often the breaker opened in it.
+/// Runs one random sequence of steps and returns how often the breaker opened.
 async fn run(seed: u64) -> u32 {
     let mut rng = TestRng(ChaCha8Rng::seed_from_u64(!seed));
     let config = rng.random_config();
@@ -129,6 +130,6 @@ async fn breaker_with_fast_path_matches_core() {
     }
     assert!(
         open_count > 1_000,
-        "a breaker that never opens shows nothing: {open_count}"
+        "the runs must exercise the open state, but the breaker opened only {open_count} times"
     );
 }

@@ -1,4 +1,5 @@
-//! The machine against a naive model, and rule by rule; the shell on a paused clock.
+//! Circuit breaker tests: model-based and unit tests of the state machine, and tests of
+//! `CircuitBreaker` on a paused clock.
 
 mod circuit_breaker;
 mod fast_path;
@@ -21,7 +22,7 @@ fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// A machine, its generator and a clock that moves when told.
+/// A state machine with a seeded random number generator and a manual clock.
 #[derive(Clone)]
 struct Harness {
     core: BreakerCore,
@@ -51,10 +52,10 @@ impl Harness {
         self.core.record(permit, result, self.now, &mut self.rng);
     }
 
-    /// One call after another, each with the next verdict.
+    /// Records one call for each of `classifications`, sequentially.
     fn record_calls(&mut self, classifications: impl IntoIterator<Item = Classification>) {
         for classification in classifications {
-            let permit = self.acquire().expect("it admits");
+            let permit = self.acquire().expect("the breaker permits the call");
             self.record(permit, classification);
         }
     }
@@ -68,7 +69,8 @@ impl Harness {
     }
 }
 
-/// Opens after two failures in a row for a second, and tries with two calls.
+/// Returns a configuration that opens for 1 s after two consecutive failures and permits two trial
+/// calls.
 fn two_failure_config() -> CircuitBreakerConfig {
     CircuitBreakerConfig::consecutive_failures(2)
         .open_duration(ms(1_000))

@@ -1,4 +1,5 @@
-//! Every short run, and many long ones, against a model that keeps lists.
+//! Compares the state machine with a reference model, exhaustively for short sequences and randomly
+//! for long ones.
 
 use std::collections::VecDeque;
 
@@ -7,7 +8,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::breaker::{BreakerState, Window};
 
-/// What the settings of the runs are: a rate over a window of calls.
+/// The parameters of a breaker with a failure rate threshold and a count-based window.
 #[derive(Debug, Clone, Copy)]
 struct ModelParams {
     rate: f64,
@@ -27,7 +28,7 @@ impl ModelParams {
     }
 }
 
-/// A breaker by the book: which state, since when, and all that was ever recorded in it.
+/// A reference breaker that stores every result recorded in its current state.
 #[derive(Debug, Clone)]
 struct Model {
     params: ModelParams,
@@ -104,7 +105,7 @@ impl Model {
             count > 0 && count as f64 >= self.params.rate * total as f64
         };
         match &mut self.phase {
-            Phase::Open { .. } => unreachable!("nothing was admitted in it"),
+            Phase::Open { .. } => unreachable!("an open breaker issues no permits"),
             Phase::Closed { .. } if classification == Classification::Ignored => {}
             Phase::HalfOpen { admitted, .. } if classification == Classification::Ignored => {
                 *admitted -= 1
@@ -141,7 +142,7 @@ impl Model {
 #[derive(Debug, Clone, Copy)]
 enum Step {
     Acquire,
-    /// The oldest or the newest call under way ends.
+    /// Completes the oldest or the newest in-flight call.
     Complete {
         oldest: bool,
         classification: Classification,
@@ -149,7 +150,7 @@ enum Step {
     Wait(u64),
 }
 
-/// Machine and model side by side, and the calls under way.
+/// The state machine, the reference model and their in-flight calls.
 #[derive(Clone)]
 struct ModelRun {
     harness: Harness,
@@ -183,15 +184,15 @@ impl ModelRun {
             }
             Step::Complete {
                 oldest,
-                classification: verdict,
+                classification,
             } => {
                 let call = match oldest {
                     true => self.in_flight.pop_front(),
                     false => self.in_flight.pop_back(),
                 };
                 if let Some((permit, generation)) = call {
-                    self.harness.record(Permit::new(permit), verdict);
-                    self.model.record(generation, verdict, now);
+                    self.harness.record(Permit::new(permit), classification);
+                    self.model.record(generation, classification, now);
                 }
             }
             Step::Wait(millis) => self.harness.now += ms(millis),
@@ -222,7 +223,7 @@ fn all_seven_step_sequences_match_model() {
         complete(true, Classification::Ignored),
         Step::Wait(10),
     ];
-    // Opened first, since the way there would use up the steps.
+    // Also explore from an open breaker, because opening it would use up most of the depth.
     let mut run = ModelRun::new(PARAMS);
     for step in [
         Step::Acquire,

@@ -1,4 +1,4 @@
-//! A half-open breaker that admits more and more.
+//! Tests of the half-open ramp, which admits a growing fraction of calls.
 
 use super::*;
 use crate::breaker::BreakerState;
@@ -14,8 +14,8 @@ fn ramp_admits_increasing_fractions_then_closes() {
         let mut permits: Vec<_> = (0..10_000).filter_map(|_| harness.acquire().ok()).collect();
         admitted_per_step.push(permits.len());
         harness.now += ms(100);
-        // The last one ends the step.
-        let last = permits.pop().expect("at least one is admitted");
+        // Only the last call completes after the step duration, which advances the ramp.
+        let last = permits.pop().expect("each step admits at least one call");
         harness.now -= ms(1);
         permits
             .into_iter()
@@ -31,7 +31,7 @@ fn ramp_admits_increasing_fractions_then_closes() {
         let deviation = (admitted as f64 - expected).abs();
         assert!(
             deviation < 5.0 * f64::sqrt(expected),
-            "{admitted} of about {expected}"
+            "expected about {expected} admitted calls, got {admitted}"
         );
     }
     assert_eq!(harness.core.state(), BreakerState::Closed);
@@ -49,7 +49,7 @@ fn ramp_advances_under_low_traffic() {
         }
         harness.now += ms(100);
         steps += 1;
-        assert!(steps < 30, "six steps of 100 ms, a call in each");
+        assert!(steps < 30, "the ramp must finish with one call per step");
     }
     assert_eq!(harness.core.state(), BreakerState::Closed);
 }
@@ -59,7 +59,7 @@ fn ramp_advances_when_first_call_hangs() {
     let mut harness = Harness::new(two_failure_config().half_open(HalfOpen::Ramp(ms(100))));
     harness.fail(2);
     harness.now += ms(1_000);
-    let _stalled = harness.acquire().expect("the first call");
+    let _stalled = harness.acquire().expect("the first trial call is admitted");
     for _ in 0..60 {
         harness.now += ms(1_000);
         if let Ok(permit) = harness.acquire() {

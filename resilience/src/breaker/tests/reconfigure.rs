@@ -1,4 +1,4 @@
-//! Other settings while it works: what it keeps.
+//! Tests of the state that a breaker preserves when it is reconfigured.
 
 use tokio::time::advance;
 
@@ -17,10 +17,10 @@ fn reconfigure_keeps_remaining_open_duration() {
     harness.fail(2);
     harness.now = ms(400);
     harness.reconfigure(CircuitBreakerConfig::failure_rate(0.5).open_duration(ms(9)));
-    let rejection = harness.acquire().expect_err("it is open");
+    let rejection = harness.acquire().expect_err("the breaker is open");
     assert_eq!(rejection.retry_after, Some(ms(600)));
     harness.now = ms(1_000);
-    let _trial = harness.acquire().expect("it tries");
+    let _trial = harness.acquire().expect("the breaker is half-open");
     assert_eq!(harness.core.state(), BreakerState::HalfOpen);
 }
 
@@ -29,7 +29,7 @@ fn reconfigure_keeps_size_of_running_trial() {
     let mut harness = Harness::new(two_failure_config());
     harness.fail(2);
     harness.now = ms(1_000);
-    let first = harness.acquire().expect("it tries");
+    let first = harness.acquire().expect("the breaker is half-open");
     harness.reconfigure(two_failure_config().half_open(HalfOpen::Calls(50)));
     harness.record(first, Classification::Success);
     harness.succeed(1);
@@ -44,7 +44,7 @@ fn new_threshold_applies_when_next_call_completes() {
         Classification::Success,
         Classification::Unknown,
     ]);
-    let permit = harness.acquire().expect("it is closed");
+    let permit = harness.acquire().expect("the breaker is closed");
     harness.reconfigure(CircuitBreakerConfig::failure_rate(0.5).min_calls(4));
     assert_eq!(harness.core.state(), BreakerState::Closed);
     harness.record(permit, Classification::Success);
@@ -72,7 +72,7 @@ fn reconfigure_keeps_open_backoff_progress() {
     harness.now = ms(100);
     harness.reconfigure(with_backoff(1));
     harness.fail(1);
-    let rejection = harness.acquire().expect_err("it opened again");
+    let rejection = harness.acquire().expect_err("the breaker has reopened");
     assert_eq!(rejection.retry_after, Some(ms(200)));
 }
 
@@ -92,16 +92,16 @@ async fn enabling_slow_calls_times_only_new_calls() {
     let count_based = CircuitBreakerConfig::failure_rate(1.0)
         .window(Window::calls(10))
         .min_calls(1);
-    let breaker = CircuitBreaker::new(count_based.clone(), 1).expect("sound settings");
-    let before = breaker.try_acquire().expect("it is closed");
+    let breaker = CircuitBreaker::new(count_based.clone(), 1).expect("the config is valid");
+    let before = breaker.try_acquire().expect("the breaker is closed");
     let slow = count_based.slow_calls(ms(100), 1.0);
-    breaker.reconfigure(slow).expect("sound settings");
+    breaker.reconfigure(slow).expect("the config is valid");
     advance(ms(500)).await;
     breaker.record(before, Classification::Success, None);
     assert_eq!(
         breaker.state(),
         BreakerState::Closed,
-        "nobody looked when it began"
+        "a call without a start time must not count as slow"
     );
     breaker
         .reconfigure(
@@ -109,8 +109,8 @@ async fn enabling_slow_calls_times_only_new_calls() {
                 .slow_calls(ms(100), 0.5)
                 .min_calls(1),
         )
-        .expect("sound");
-    let after = breaker.try_acquire().expect("it is closed");
+        .expect("the config is valid");
+    let after = breaker.try_acquire().expect("the breaker is closed");
     advance(ms(500)).await;
     breaker.record(after, Classification::Success, None);
     assert_eq!(breaker.state(), BreakerState::Open);
@@ -118,10 +118,10 @@ async fn enabling_slow_calls_times_only_new_calls() {
 
 #[test]
 fn invalid_config_leaves_breaker_unchanged() {
-    let breaker = CircuitBreaker::new(two_failure_config(), 1).expect("sound settings");
+    let breaker = CircuitBreaker::new(two_failure_config(), 1).expect("the config is valid");
     let before = format!("{breaker:?}");
     breaker
         .reconfigure(CircuitBreakerConfig::failure_rate(0.0))
-        .expect_err("no rate");
+        .expect_err("a failure rate of zero is invalid");
     assert_eq!(format!("{breaker:?}"), before);
 }

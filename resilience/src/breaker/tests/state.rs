@@ -1,4 +1,4 @@
-//! One rule each.
+//! Unit tests of the circuit breaker state machine.
 
 use super::*;
 use crate::backoff::{Backoff, BackoffError, Jitter};
@@ -39,9 +39,9 @@ fn call_admitted_while_closed_does_not_affect_half_open() {
         let slow = [harness.acquire(), harness.acquire()];
         harness.fail(2);
         harness.now += ms(1_000);
-        let trial = harness.acquire().expect("it tries");
+        let trial = harness.acquire().expect("the breaker is half-open");
         for permit in slow {
-            harness.record(permit.expect("it was closed"), classification);
+            harness.record(permit.expect("the breaker was closed"), classification);
         }
         assert_eq!(harness.core.state(), BreakerState::HalfOpen);
         harness.record(trial, Classification::Success);
@@ -74,7 +74,7 @@ fn half_open_timeout_reopens_breaker() {
         Err(BreakerState::HalfOpen)
     );
     harness.now += ms(1);
-    let rejection = harness.acquire().expect_err("it opened again");
+    let rejection = harness.acquire().expect_err("the breaker has reopened");
     assert_eq!(rejection.state, BreakerState::Open);
     assert_eq!(rejection.retry_after, Some(ms(1_000)));
 }
@@ -86,9 +86,9 @@ fn half_open_does_not_time_out_under_low_traffic() {
     harness.now += ms(1_000);
     harness.succeed(1);
     harness.now += ms(61_000);
-    let last = harness.acquire().expect("the last place of the trial");
+    let last = harness.acquire().expect("one trial permit remains");
     harness.now += ms(1);
-    let rejection = harness.acquire().expect_err("the trial is full");
+    let rejection = harness.acquire().expect_err("no trial permit remains");
     assert_eq!(rejection.state, BreakerState::HalfOpen);
     harness.record(last, Classification::Success);
     assert_eq!(harness.core.state(), BreakerState::Closed);
@@ -116,7 +116,7 @@ fn slow_successful_calls_trip_breaker() {
     let mut harness = Harness::new(config);
     for elapsed in [100, 101, 0, 5_000] {
         assert_eq!(harness.core.state(), BreakerState::Closed);
-        let permit = harness.acquire().expect("it is closed");
+        let permit = harness.acquire().expect("the breaker is closed");
         let result = CallResult {
             classification: Classification::Success,
             elapsed: ms(elapsed),
@@ -149,7 +149,7 @@ fn cancelled_call_counts_according_to_on_cancel() {
     let states = [OnCancel::Ignore, OnCancel::Success, OnCancel::Failure].map(|on_cancel| {
         let mut harness = Harness::new(two_failure_config().on_cancel(on_cancel));
         for _ in 0..2 {
-            let permit = harness.acquire().expect("it is closed");
+            let permit = harness.acquire().expect("the breaker is closed");
             harness
                 .core
                 .cancel(permit, ms(0), harness.now, &mut harness.rng);
@@ -167,7 +167,7 @@ fn cancelled_half_open_call_releases_permit() {
     harness.fail(2);
     harness.now += ms(1_000);
     for _ in 0..10 {
-        let permit = harness.acquire().expect("there is a place");
+        let permit = harness.acquire().expect("a trial permit is available");
         harness
             .core
             .cancel(permit, ms(0), harness.now, &mut harness.rng);
@@ -183,9 +183,12 @@ fn open_duration_backs_off_and_resets_after_close() {
     let mut harness = Harness::new(config);
     harness.fail(2);
     let wait_until_half_open = |harness: &mut Harness| {
-        let retry_after = harness.acquire().expect_err("it is open").retry_after;
-        harness.now += retry_after.expect("it is known");
-        retry_after.expect("it is known").as_millis()
+        let retry_after = harness
+            .acquire()
+            .expect_err("the breaker is open")
+            .retry_after;
+        harness.now += retry_after.expect("`retry_after` is set");
+        retry_after.expect("`retry_after` is set").as_millis()
     };
     let mut durations = vec![wait_until_half_open(&mut harness)];
     for _ in 0..3 {
@@ -203,7 +206,7 @@ fn retry_after_extends_open_duration_up_to_max() {
     let open_duration = |requested: Duration| {
         let mut harness = Harness::new(two_failure_config().max_retry_after(ms(5_000)));
         for _ in 0..2 {
-            let permit = harness.acquire().expect("it is closed");
+            let permit = harness.acquire().expect("the breaker is closed");
             let result = CallResult {
                 classification: Classification::Refused,
                 elapsed: ms(0),
@@ -213,7 +216,10 @@ fn retry_after_extends_open_duration_up_to_max() {
                 .core
                 .record(permit, result, harness.now, &mut harness.rng);
         }
-        harness.acquire().expect_err("it is open").retry_after
+        harness
+            .acquire()
+            .expect_err("the breaker is open")
+            .retry_after
     };
     assert_eq!(open_duration(ms(10)), Some(ms(1_000)));
     assert_eq!(open_duration(ms(3_000)), Some(ms(3_000)));
@@ -225,7 +231,7 @@ fn manual_control_overrides_call_results() {
     let mut harness = Harness::new(two_failure_config());
     harness.core.set_control(ManualControl::ForceOpen);
     harness.now += ms(1_000_000);
-    let rejection = harness.acquire().expect_err("it is forced open");
+    let rejection = harness.acquire().expect_err("the breaker is forced open");
     assert_eq!(rejection.state, BreakerState::ForcedOpen);
     assert_eq!(rejection.retry_after, None);
     harness.core.set_control(ManualControl::Disable);
@@ -245,7 +251,7 @@ fn manual_control_overrides_call_results() {
     assert_eq!(
         harness.core.counts(harness.now),
         Counts::default(),
-        "it begins anew"
+        "`set_control` must reset the window"
     );
     assert_eq!(harness.core.state(), BreakerState::Closed);
 }
@@ -287,17 +293,23 @@ fn tolerates_backward_and_jumping_clock() {
     harness.fail(2);
     harness.now = ms(0);
     assert_eq!(
-        harness.acquire().expect_err("open").retry_after,
+        harness
+            .acquire()
+            .expect_err("the breaker is open")
+            .retry_after,
         Some(ms(1_000))
     );
     harness.now = Duration::MAX;
     harness.fail(2);
-    assert!(harness.acquire().is_ok(), "its end is the end of time");
+    assert!(
+        harness.acquire().is_ok(),
+        "the end of the open state must saturate at `Duration::MAX`"
+    );
 }
 
 #[test]
 fn invalid_config_is_rejected() {
-    let error = |config: CircuitBreakerConfig| config.validate().expect_err("it can't work");
+    let error = |config: CircuitBreakerConfig| config.validate().expect_err("config is invalid");
     for rate in [0.0, -0.1, 1.1, f64::INFINITY] {
         let name = "failure rate";
         assert_eq!(

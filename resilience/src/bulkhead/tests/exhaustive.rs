@@ -1,4 +1,4 @@
-//! Every order of events at a small bulkhead: two places, two queue places, four callers.
+//! Explores every interleaving for a small bulkhead: two permits, two queue slots, four callers.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,14 +8,16 @@ use super::model::{ModelHarness, Step};
 
 const CALLERS: usize = 4;
 
-/// A wait of two ticks, so that waiters differ in what they have left.
+/// Returns a configuration with a `max_wait` of two ticks, so that waiters can have different
+/// remaining times.
 fn small_config() -> BulkheadConfig {
     BulkheadConfig::max_concurrent_calls(2)
         .max_queued(2)
         .max_wait(Duration::from_millis(2))
 }
 
-/// Visits all states that these steps lead to, each once, and from each sends everybody away.
+/// Visits every state reachable through `steps` once, checks that it drains cleanly, and returns
+/// the number of states.
 fn explore(config: &BulkheadConfig, steps: &[Step]) -> usize {
     let start = ModelHarness::new(config, CALLERS);
     let mut seen = BTreeSet::from([start.state_key()]);
@@ -32,7 +34,7 @@ fn explore(config: &BulkheadConfig, steps: &[Step]) -> usize {
     seen.len()
 }
 
-/// The callers' priorities, and the events: with or without changes of the number of places.
+/// Returns all possible steps for callers with `priorities`, plus a resize to each of `limits`.
 fn steps(priorities: [u8; CALLERS], limits: &[usize]) -> Vec<Step> {
     let mut steps = vec![Step::Tick(1)];
     for (caller, priority) in priorities.into_iter().enumerate() {

@@ -1,4 +1,4 @@
-//! The machine beside a naive model, and the gate on a paused clock.
+//! Bulkhead tests: the state machine against a reference model, and `Bulkhead` on a paused clock.
 
 mod exhaustive;
 mod model;

@@ -1,4 +1,4 @@
-//! [`ModelHarness`]: callers at a machine, and a naive model that says what each must be told.
+//! [`ModelHarness`]: checks every result of the state machine against a reference model.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use super::super::config::{BulkheadConfig, QueueOrder};
 use super::super::state::{AcquireOutcome, BulkheadCore, PollOutcome, RawPermit};
 use super::super::wait_queue::{Slot, Ticket};
 
-/// What a caller may do. Each does nothing where it makes no sense.
+/// One step of a test run. A step that does not apply in the current state is a no-op.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Step {
     Acquire(usize, u8),
@@ -17,7 +17,7 @@ pub(super) enum Step {
     Tick(u64),
 }
 
-/// What a caller holds of the machine.
+/// The ticket or permit that a caller holds.
 #[derive(Debug, Clone)]
 enum Claim {
     None,
@@ -25,7 +25,7 @@ enum Claim {
     Permit(RawPermit),
 }
 
-/// Where a caller stands by the model.
+/// The state of a caller in the reference model.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum CallerState {
     Idle,
@@ -35,7 +35,7 @@ enum CallerState {
     Running,
 }
 
-/// The machine, those that use it, and the model: plain lists, searched from end to end.
+/// The state machine, its callers, and a reference model that uses linear searches.
 #[derive(Debug, Clone)]
 pub(super) struct ModelHarness {
     pub(super) core: BulkheadCore,
@@ -43,7 +43,7 @@ pub(super) struct ModelHarness {
     config: BulkheadConfig,
     now: u64,
     states: Vec<CallerState>,
-    /// Caller, priority and end of the wait of those that are queued, in the order of arrival.
+    /// The caller, priority and deadline of each waiter, in arrival order.
     queue: Vec<(usize, u8, u64)>,
 }
 
@@ -63,7 +63,8 @@ impl ModelHarness {
         }
     }
 
-    /// Takes a step in both and compares. Says whether the step made sense.
+    /// Applies `step` to the state machine and the model and compares them. Returns whether the
+    /// step had an effect.
     pub(super) fn step(&mut self, step: Step) -> bool {
         let applied = match step {
             Step::Acquire(caller, priority) => self.acquire(caller, priority),
@@ -96,7 +97,7 @@ impl ModelHarness {
         let outcome = self.core.acquire_or_enqueue(priority, millis(self.now));
         if self.allocated() < self.config.max_concurrent {
             let AcquireOutcome::Acquired(permit) = outcome else {
-                panic!("a place is free, and caller {caller} got {outcome:?}");
+                panic!("caller {caller} should acquire the free permit, got {outcome:?}");
             };
             self.claims[caller] = Claim::Permit(permit);
             self.states[caller] = CallerState::Running;
@@ -107,17 +108,17 @@ impl ModelHarness {
         if full && lowest.is_none_or(|lowest| lowest >= priority) {
             assert!(
                 !can_enqueue,
-                "the machine says there is room and there is none"
+                "`can_enqueue` must be false when the queue is full"
             );
             assert!(
                 matches!(outcome, AcquireOutcome::Rejected),
-                "let in: {outcome:?}"
+                "expected a rejection, got {outcome:?}"
             );
             return true;
         }
         assert!(
             can_enqueue,
-            "the machine says there is no room and there is"
+            "`can_enqueue` must be true when the caller can be queued"
         );
         let victim = full.then(|| {
             let index = self
@@ -128,19 +129,19 @@ impl ModelHarness {
         });
         let AcquireOutcome::Queued {
             ticket,
-            deadline: until,
+            deadline,
             displaced,
         } = outcome
         else {
-            panic!("there is room, and caller {caller} got {outcome:?}");
+            panic!("caller {caller} should be queued, got {outcome:?}");
         };
-        // Before the newcomer is known: it may have been given the very slot.
+        // Check before storing the new ticket, because it may reuse the displaced waiter's slot.
         assert_eq!(displaced.map(|slot| self.holder(slot)), victim);
         if let Some(victim) = victim {
             self.states[victim] = CallerState::Displaced;
         }
         let deadline_ms = self.now + self.config.max_wait.unwrap().as_millis() as u64;
-        assert_eq!(until, millis(deadline_ms));
+        assert_eq!(deadline, millis(deadline_ms));
         self.queue.push((caller, priority, deadline_ms));
         self.claims[caller] = Claim::Ticket(ticket);
         self.states[caller] = CallerState::Queued;
@@ -152,7 +153,7 @@ impl ModelHarness {
             return false;
         }
         let Claim::Permit(permit) = self.take_claim(caller) else {
-            panic!("caller {caller} is inside without a permit");
+            panic!("running caller {caller} should hold a permit");
         };
         let woken = self.core.release(permit);
         self.states[caller] = CallerState::Idle;
@@ -183,12 +184,12 @@ impl ModelHarness {
                 let deadline_ms = self.queue[index.unwrap()].2;
                 match outcome {
                     PollOutcome::Pending(ticket) => {
-                        assert!(self.now < deadline_ms, "it waits after its end");
+                        assert!(self.now < deadline_ms, "waiter must time out at deadline");
                         self.claims[caller] = Claim::Ticket(ticket);
                         return false;
                     }
                     PollOutcome::TimedOut => {
-                        assert!(self.now >= deadline_ms, "its time was not up");
+                        assert!(self.now >= deadline_ms, "waiter must not time out early");
                         self.queue.remove(index.unwrap());
                         self.states[caller] = CallerState::Idle;
                     }
@@ -221,7 +222,8 @@ impl ModelHarness {
         std::mem::replace(&mut self.claims[caller], Claim::None)
     }
 
-    /// The model's grant: the first or last to come of the highest class.
+    /// Grants a permit in the model to the oldest (FIFO) or newest (LIFO) waiter of the highest
+    /// priority.
     fn grant(&mut self) -> Option<usize> {
         if self.allocated() >= self.config.max_concurrent {
             return None;
@@ -236,15 +238,15 @@ impl ModelHarness {
         Some(caller)
     }
 
-    /// Whose slot it is, by tickets that were not displaced.
+    /// Returns the caller whose ticket refers to `slot`, ignoring displaced callers.
     fn holder(&self, slot: Slot) -> usize {
         let holds = |caller: &usize| {
             matches!(&self.claims[*caller], Claim::Ticket(ticket) if ticket.slot() == slot)
                 && self.states[*caller] != CallerState::Displaced
         };
         let mut holders = (0..self.claims.len()).filter(holds);
-        let holder = holders.next().expect("a slot that is woken has a holder");
-        assert_eq!(holders.next(), None, "{slot:?} has two holders");
+        let holder = holders.next().expect("a woken slot belongs to a caller");
+        assert_eq!(holders.next(), None, "{slot:?} must have only one holder");
         holder
     }
 
@@ -264,13 +266,13 @@ impl ModelHarness {
         assert_eq!(core.limit(), self.config.max_concurrent);
         assert!(
             self.queue.is_empty() || self.allocated() >= self.config.max_concurrent,
-            "somebody waits while a place is free"
+            "no permit may be free while callers are queued"
         );
         let owned = self.queue.len() + self.count(CallerState::Granted);
-        assert_eq!(core.waiters.slots_in_use(), owned, "a slot was lost");
+        assert_eq!(core.waiters.slots_in_use(), owned, "slots must not leak");
     }
 
-    /// Everybody goes away; the machine must be as new.
+    /// Cancels every waiter, releases every permit and checks that the state machine is empty.
     pub(super) fn drain(&mut self) {
         for caller in 0..self.claims.len() {
             self.step(Step::Cancel(caller));
@@ -278,10 +280,11 @@ impl ModelHarness {
         }
         let core = &self.core;
         let remaining = (core.in_use(), core.granted(), core.queued());
-        assert_eq!(remaining, (0, 0, 0), "something was left behind");
+        assert_eq!(remaining, (0, 0, 0), "no permits or waiters may remain");
     }
 
-    /// All that decides what can happen from here on, without numbers that only grow.
+    /// Returns a key that identifies the state for deduplication. It omits values that only
+    /// increase, such as the absolute time.
     pub(super) fn state_key(&self) -> String {
         let queue: Vec<_> = self
             .queue
@@ -298,13 +301,10 @@ impl ModelHarness {
                 Claim::None | Claim::Permit(_) => None,
             })
             .collect();
-        let BulkheadConfig {
-            max_concurrent: places,
-            ..
-        } = self.config;
+        let BulkheadConfig { max_concurrent, .. } = self.config;
         let free_list = self.core.waiters.free_list();
         format!(
-            "{places} {:?} {queue:?} {slots:?} {free_list:?}",
+            "{max_concurrent} {:?} {queue:?} {slots:?} {free_list:?}",
             self.states
         )
     }

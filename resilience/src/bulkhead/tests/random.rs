@@ -1,4 +1,4 @@
-//! Random steps of many callers, beside the model.
+//! Compares the state machine with the reference model on random steps of many callers.
 
 use std::time::Duration;
 
@@ -38,7 +38,7 @@ proptest! {
         for step in steps {
             harness.step(step);
         }
-        // As many as may have been granted places at one time, and wait at one time.
+        // Slots are bounded by the queue length plus the most permits that can be granted at once.
         prop_assert!(harness.core.waiters.slot_count() <= max_queued + 8);
         harness.drain();
     }

@@ -1,4 +1,4 @@
-//! The gate on a paused clock: waits, wake-ups, cancelled callers and bursts.
+//! Tests of `Bulkhead` on a paused clock: waiting, wakeups, cancellation and bursts.
 
 use std::future::Future;
 use std::pin::{Pin, pin};
@@ -31,13 +31,13 @@ fn poll<F: Future>(future: Pin<&mut F>) -> Poll<F::Output> {
     future.poll(&mut Context::from_waker(Waker::noop()))
 }
 
-/// Places in use and granted, and callers in the queue.
+/// Returns the numbers of permits in use, granted permits and queued callers.
 fn counts(bulkhead: &Bulkhead) -> (usize, usize, usize) {
     let occupancy = bulkhead.occupancy();
     (occupancy.in_use, occupancy.granted, occupancy.queued)
 }
 
-/// A waker that counts, and whose reference count shows who holds it.
+/// A waker that counts its wakeups. Its reference count shows whether the bulkhead still holds it.
 #[derive(Default)]
 struct CountingWaker(AtomicUsize);
 
@@ -47,7 +47,7 @@ impl Wake for CountingWaker {
     }
 }
 
-/// A caller that has been polled once and waits, with its own waker.
+/// Queues a caller by polling it once, and returns its future and waker.
 fn enqueue(bulkhead: &Bulkhead, priority: u8) -> (Pin<Box<Acquire>>, Arc<CountingWaker>) {
     let counter = Arc::new(CountingWaker::default());
     let mut acquire = Box::pin(bulkhead.acquire(priority));
@@ -61,7 +61,7 @@ fn enqueue(bulkhead: &Bulkhead, priority: u8) -> (Pin<Box<Acquire>>, Arc<Countin
 fn uncontended_acquire_needs_no_runtime() {
     let bulkhead = Bulkhead::new(&BulkheadConfig::max_concurrent_calls(1)).unwrap();
     let Poll::Ready(Ok(permit)) = poll(pin!(bulkhead.acquire(0))) else {
-        panic!("a place is free");
+        panic!("the free permit should be acquired immediately");
     };
     let full = AcquireError::Full {
         max_concurrent: 1,
@@ -69,7 +69,7 @@ fn uncontended_acquire_needs_no_runtime() {
     };
     assert_eq!(bulkhead.try_acquire().unwrap_err(), full);
     let Poll::Ready(Err(error)) = poll(pin!(bulkhead.acquire(0))) else {
-        panic!("there is no queue");
+        panic!("a bulkhead without a queue should reject immediately");
     };
     assert_eq!(error, full);
     drop(permit);
@@ -173,8 +173,8 @@ async fn release_wakes_most_recent_waker() {
     assert_eq!(second.0.load(Ordering::Relaxed), 1);
     drop(acquire);
     assert_eq!(counts(&bulkhead), (0, 0, 0));
-    assert_eq!(Arc::strong_count(&first), 1, "the waker before is dropped");
-    assert_eq!(Arc::strong_count(&second), 1, "a waker is dropped");
+    assert_eq!(Arc::strong_count(&first), 1, "old waker must be dropped");
+    assert_eq!(Arc::strong_count(&second), 1, "new waker must be dropped");
 }
 
 #[tokio::test(start_paused = true)]
@@ -185,12 +185,16 @@ async fn displaced_waiter_is_woken_with_error() {
     let (mut high, high_waker) = enqueue(&bulkhead, 3);
     assert_eq!(low_waker.0.load(Ordering::Relaxed), 1);
     let Poll::Ready(Err(error)) = poll(low.as_mut()) else {
-        panic!("displaced and not told");
+        panic!("the displaced waiter should fail");
     };
     assert_eq!(error, AcquireError::Displaced);
     drop(low);
     drop(permit);
-    assert_eq!(high_waker.0.load(Ordering::Relaxed), 1, "its waker is gone");
+    assert_eq!(
+        high_waker.0.load(Ordering::Relaxed),
+        1,
+        "the waiter that reused the slot must be woken"
+    );
     assert!(matches!(poll(high.as_mut()), Poll::Ready(Ok(_))));
 }
 
@@ -224,7 +228,7 @@ async fn dropping_waiter_removes_it_from_queue() {
     assert_eq!(counts(&bulkhead), (1, 0, 1));
     drop(acquire);
     assert_eq!(counts(&bulkhead), (1, 0, 0));
-    assert_eq!(Arc::strong_count(&waker), 1, "its waker is dropped");
+    assert_eq!(Arc::strong_count(&waker), 1, "the waker must be dropped");
     drop(permit);
     assert_eq!(waker.0.load(Ordering::Relaxed), 0);
     assert_eq!(counts(&bulkhead), (0, 0, 0));
@@ -241,7 +245,7 @@ async fn dropping_granted_waiter_passes_permit_on() {
     drop(first);
     assert_eq!(second_waker.0.load(Ordering::Relaxed), 1);
     let Poll::Ready(Ok(permit)) = poll(second.as_mut()) else {
-        panic!("the place was lost");
+        panic!("the permit should pass to the second waiter");
     };
     drop(permit);
     assert_eq!(counts(&bulkhead), (0, 0, 0));
@@ -252,13 +256,13 @@ async fn grant_before_first_poll_is_not_lost() {
     let bulkhead = bulkhead(1, 1);
     let permit = bulkhead.try_acquire_raw().unwrap();
     let Ok(Admission::Queued(mut waiter)) = bulkhead.acquire_or_enqueue(0) else {
-        panic!("the place is taken");
+        panic!("the caller should be queued");
     };
-    // Granted before there is a waker: the first poll must see it.
+    // The permit is granted before a waker is registered, so the first poll must return it.
     bulkhead.release(permit);
     let Poll::Ready(Ok(permit)) = waiter.poll_acquire(&mut Context::from_waker(Waker::noop()))
     else {
-        panic!("the grant was lost");
+        panic!("the first poll should return the granted permit");
     };
     drop(waiter);
     assert_eq!(counts(&bulkhead), (1, 0, 0));
@@ -306,7 +310,7 @@ async fn panicking_call_releases_permit() {
         let bulkhead = bulkhead.clone();
         async move {
             let _permit = bulkhead.acquire(0).await.unwrap();
-            panic!("on purpose");
+            panic!("intentional panic");
         }
     });
     assert!(task.await.unwrap_err().is_panic());
@@ -324,7 +328,7 @@ async fn burst_respects_concurrency_and_queue_limits() {
         tasks.spawn(async move {
             let permit = bulkhead.acquire((caller % 4) as u8).await?;
             let others = in_flight.fetch_add(1, Ordering::Relaxed);
-            assert!(others < 10, "{others} others are inside");
+            assert!(others < 10, "expected under 10 other calls, got {others}");
             sleep(ms(10)).await;
             in_flight.fetch_sub(1, Ordering::Relaxed);
             drop(permit);
@@ -340,11 +344,12 @@ async fn burst_respects_concurrency_and_queue_limits() {
             Err(AcquireError::TimedOut { .. }) => timed_out += 1,
         }
     }
-    // Ten at once, and ten every 10 ms while the others wait for 50 ms, the last of them just then.
-    assert!((50..=60).contains(&served), "{served} were served");
-    assert_eq!(served + timed_out, 110, "not as many as there is room for");
+    // Ten calls start immediately and ten more every 10 ms. The last batch coincides with the 50 ms
+    // `max_wait`, so it may or may not be served.
+    assert!((50..=60).contains(&served), "{served} calls were served");
+    assert_eq!(served + timed_out, 110, "expected 10 running + 100 queued");
     assert_eq!(served + full + displaced + timed_out, CALLERS);
-    assert!(displaced > 0, "no class came before another");
+    assert!(displaced > 0, "some waiters should be displaced");
     assert_eq!(counts(&bulkhead), (0, 0, 0));
 }
 
@@ -359,7 +364,7 @@ async fn cancelled_burst_leaks_no_permits() {
             sleep(ms(caller % 30)).await;
         });
     }
-    // Some are outside still, some wait, some have places, some are through.
+    // Advance until callers are in every stage: not started, queued, running and completed.
     for step in 0..20 {
         if step % 2 == 0 {
             yield_now().await;
@@ -367,7 +372,7 @@ async fn cancelled_burst_leaks_no_permits() {
             advance(ms(3)).await;
         }
     }
-    assert!(counts(&bulkhead).2 > 0, "nobody waits");
+    assert!(counts(&bulkhead).2 > 0, "some callers should be queued");
     tasks.shutdown().await;
     assert_eq!(counts(&bulkhead), (0, 0, 0));
     let _permits = [(); 3].map(|()| bulkhead.try_acquire().unwrap());
@@ -389,7 +394,7 @@ fn contending_threads_lose_no_permits_or_wakeups() {
             drop(permit);
         }
     };
-    // A lost wake-up shows as a thread that never ends.
+    // A lost wakeup would make a thread hang.
     std::thread::scope(|scope| {
         for _ in 0..3 {
             scope.spawn(|| {

@@ -1,4 +1,4 @@
-//! Single rules of the machine, each by name.
+//! Unit tests of the bulkhead state machine.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ fn config(max_concurrent: usize, max_queued: usize) -> BulkheadConfig {
         .max_wait(ms(10))
 }
 
-/// A machine of one place that is taken, and its permit.
+/// Creates a state machine and acquires its only permit.
 fn saturated(config: &BulkheadConfig) -> (BulkheadCore, RawPermit) {
     let mut core = BulkheadCore::new(config);
     let permit = core.try_acquire().unwrap();
@@ -64,7 +64,7 @@ fn priority_is_clamped_to_highest() {
     let beyond = enqueue(&mut core, 4, 2);
     assert_eq!(core.release(permit), Some(highest.slot()));
     let PollOutcome::Granted(permit) = core.poll(highest, ms(3)) else {
-        panic!("not granted");
+        panic!("the waiter should be granted the permit");
     };
     assert_eq!(core.release(permit), Some(beyond.slot()));
 }
@@ -91,7 +91,7 @@ fn full_queue_displaces_newest_waiter_of_lowest_priority() {
         let newest = enqueue(&mut core, 0, 1);
         let middle = enqueue(&mut core, 1, 2);
         let AcquireOutcome::Queued { displaced, .. } = core.acquire_or_enqueue(2, ms(3)) else {
-            panic!("not queued");
+            panic!("the higher-priority caller should be queued");
         };
         assert_eq!(displaced, Some(newest.slot()));
         assert!(matches!(core.poll(newest, ms(4)), PollOutcome::Displaced));
@@ -139,7 +139,7 @@ fn timeouts_preserve_order_of_other_waiters() {
     ));
     assert_eq!(core.release(permit), Some(first.slot()));
     let PollOutcome::Granted(permit) = core.poll(first, ms(10)) else {
-        panic!("not granted");
+        panic!("the waiter should be granted the permit");
     };
     assert_eq!(core.release(permit), Some(last.slot()));
 }
@@ -225,7 +225,7 @@ fn slots_are_reused() {
 }
 
 #[test]
-#[should_panic(expected = "a place was left that nobody had")]
+#[should_panic(expected = "released a permit that was not acquired")]
 fn releasing_foreign_permit_panics() {
     let (_, permit) = saturated(&config(1, 1));
     BulkheadCore::new(&config(1, 1)).release(permit);

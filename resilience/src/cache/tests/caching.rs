@@ -1,4 +1,4 @@
-//! What is kept, how long, and how much of it.
+//! Tests of expiry, coalescing, negative caching, invalidation and capacity.
 
 use std::sync::{Arc, Weak};
 
@@ -16,7 +16,7 @@ async fn entry_expires_after_ttl() {
     assert_eq!(
         fetch(&cache, Ok(2)).await,
         Ok(1),
-        "a hit makes it no younger"
+        "a hit does not extend the TTL"
     );
     advance(ms(1)).await;
     assert_eq!(cache.get("a"), None);
@@ -77,7 +77,7 @@ async fn only_cacheable_errors_are_cached() {
     advance(ms(1)).await;
     assert_eq!(fetch(&cache, Ok(1)).await, Ok(1));
     advance(ms(99)).await;
-    assert_eq!(fetch(&cache, Ok(2)).await, Ok(1), "it has the longer time");
+    assert_eq!(fetch(&cache, Ok(2)).await, Ok(1), "values use the full TTL");
 }
 
 #[tokio::test(start_paused = true)]
@@ -110,16 +110,17 @@ async fn result_of_call_started_before_invalidation_is_not_cached() {
     assert!(poll!(&mut first).is_pending() && poll!(&mut second).is_pending());
     cache.invalidate("a");
     let third = timeout(ms(1), fetch(&cache, Ok(3)));
-    assert_eq!(third.await, Ok(Ok(3)), "it does not wait for those");
+    assert_eq!(third.await, Ok(Ok(3)), "a later caller starts a new call");
     assert_eq!(
         tokio::join!(first, second),
         (Ok(2), Ok(2)),
-        "they had asked before"
+        "existing waiters get the old call's result"
     );
-    assert_eq!(cache.get("a"), Some(Ok(3)), "and nobody else gets that");
+    assert_eq!(cache.get("a"), Some(Ok(3)), "the old result is not cached");
 }
 
-/// Invalidates "a" when it is first copied, into its cache, as another thread may.
+/// A value that invalidates key "a" when it is first cloned into the cache, to simulate a race with
+/// another thread.
 struct InvalidateOnClone(Arc<Mutex<Option<Weak<InvalidatingCache>>>>);
 
 type InvalidatingCache = Cache<String, InvalidateOnClone, ()>;
@@ -136,7 +137,7 @@ impl Clone for InvalidateOnClone {
 
 #[tokio::test(start_paused = true)]
 async fn entry_invalidated_during_insert_is_not_served() {
-    let cache = Arc::new(InvalidatingCache::new(&short_ttl()).expect("sound settings"));
+    let cache = Arc::new(InvalidatingCache::new(&short_ttl()).expect("valid config"));
     let cache_ref = Arc::new(Mutex::new(Some(Arc::downgrade(&cache))));
     let result = cache.get_or_call("a", || async { Ok(InvalidateOnClone(cache_ref)) });
     assert!(result.await.is_ok());
@@ -174,18 +175,18 @@ async fn older_call_does_not_overwrite_newer_entry() {
     advance(ms(20)).await;
     assert_eq!(fetch(&cache, Ok(2)).await, Ok(2));
     assert_eq!(first.await, Ok(1));
-    assert_eq!(cache.get("a"), Some(Ok(2)), "not the older one");
+    assert_eq!(cache.get("a"), Some(Ok(2)), "the newer entry is kept");
 }
 
 #[tokio::test(start_paused = true)]
 async fn entry_count_is_bounded_by_capacity() {
-    let cache = Cache::<u32, u32, ()>::new(&short_ttl()).expect("sound settings");
+    let cache = Cache::<u32, u32, ()>::new(&short_ttl()).expect("valid config");
     for key in 0..100_000 {
         let result = cache.get_or_call(&key, || async move { Ok(key) });
         assert_eq!(result.await, Ok(key));
     }
     cache.run_pending_tasks();
-    assert!(cache.len() <= 100, "{} answers", cache.len());
+    assert!(cache.len() <= 100, "{} entries", cache.len());
     assert_eq!(cache.stats().misses, 100_000);
 }
 

@@ -1,4 +1,4 @@
-//! Answers that are kept, on a paused clock.
+//! Tests of the cache, on a paused clock.
 
 mod caching;
 mod stale;
@@ -17,10 +17,10 @@ fn ms(millis: u64) -> Duration {
 }
 
 fn cache(config: CacheConfig) -> Cache<String, u32, &'static str> {
-    Cache::new(&config).expect("sound settings")
+    Cache::new(&config).expect("valid config")
 }
 
-/// Keeps answers for 100 ms.
+/// Returns a configuration with a TTL of 100 ms.
 fn short_ttl() -> CacheConfig {
     CacheConfig::new(100).ttl(ms(100))
 }

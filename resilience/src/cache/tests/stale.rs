@@ -1,4 +1,4 @@
-//! Older answers in place of a failure.
+//! Tests of `stale_if_error`.
 
 use super::*;
 use crate::breaker::CircuitBreakerConfig;
@@ -14,7 +14,7 @@ async fn stale_entry_is_served_when_call_fails() {
     assert_eq!(
         fetch(&cache, Err("down")).await,
         Ok(1),
-        "it is no younger by that"
+        "serving a stale entry does not refresh it"
     );
     advance(ms(1)).await;
     assert_eq!(fetch(&cache, Err("down")).await, Err("down"));
@@ -52,10 +52,10 @@ async fn invalidated_entry_is_not_served_as_stale() {
 #[tokio::test(start_paused = true)]
 async fn stale_entry_is_served_while_breaker_is_open() {
     let config = short_ttl().stale_if_error(ms(900));
-    let cache = Cache::<String, u32, CallError<&str>>::new(&config).expect("sound settings");
+    let cache = Cache::<String, u32, CallError<&str>>::new(&config).expect("valid config");
     let pipeline =
         Pipeline::builder("shop").circuit_breaker(CircuitBreakerConfig::consecutive_failures(1));
-    let pipeline = pipeline.build().expect("sound policies");
+    let pipeline = pipeline.build().expect("valid pipeline");
     let call_count = Cell::new(0);
     let fetch = async |result: TestResult| {
         let call = || async {
@@ -72,6 +72,6 @@ async fn stale_entry_is_served_while_breaker_is_open() {
     assert_eq!(
         call_count.get(),
         2,
-        "after the first failure the service is left alone"
+        "the open breaker blocks calls after the first failure"
     );
 }

@@ -1,4 +1,4 @@
-//! Callers that go away, at each await.
+//! Tests that drop leaders and waiters at each await point.
 
 use futures::poll;
 
@@ -9,9 +9,9 @@ async fn next_waiter_calls_when_leader_is_dropped() {
     let (single_flight, service) = (single_flight(), Service::default());
     let [first, mut second, mut third] = enqueue_callers(&single_flight, &service, [1, 2, 3]).await;
     drop(first);
-    assert_eq!(service.running.get(), 0, "the work ends with its caller");
+    assert_eq!(service.running.get(), 0, "the leader's call is cancelled");
     assert!(poll!(&mut third).is_pending());
-    assert_eq!(service.running.get(), 0, "it is the turn of the second");
+    assert_eq!(service.running.get(), 0, "the second caller must lead next");
     assert!(poll!(&mut second).is_pending());
     assert_eq!(service.running.get(), 1);
     service.respond();

@@ -1,4 +1,5 @@
-//! Three callers of one key, in every order of coming, going, and answers of the service.
+//! An exhaustive test of three callers of one key, over all interleavings of polls, drops and
+//! responses.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +11,7 @@ use super::*;
 
 const CALLERS: usize = 3;
 
-/// Steps before all that are left are run to their end.
+/// Number of enumerated steps, after which the remaining callers run to completion.
 const STEPS: usize = 6;
 
 #[derive(Debug, Clone, Copy)]
@@ -34,7 +35,8 @@ impl Wake for FlagWaker {
     }
 }
 
-/// A caller, whether it was woken since its last poll, and whether it has come.
+/// A caller's future, `None` once completed or dropped, and whether it was woken since its last
+/// poll.
 struct TestCaller<'a> {
     call: Option<LocalBoxFuture<'a, Result<u32, u32>>>,
     woken: Arc<FlagWaker>,
@@ -57,16 +59,16 @@ impl TestCaller<'_> {
     }
 }
 
-/// Takes the steps, then polls none but those that were woken, until all have their answers.
+/// Executes the steps in `order`, then polls only woken callers until all have completed.
 fn run(order: &[Step]) {
     let single_flight =
-        SingleFlight::<u8, Result<u32, u32>>::new(&SingleFlightConfig::new(1)).expect("sound");
+        SingleFlight::<u8, Result<u32, u32>>::new(&SingleFlightConfig::new(1)).expect("valid");
     let single_flight = single_flight.share_if(Result::is_ok);
     let service = Service::default();
     let mut callers: Vec<TestCaller<'_>> = (0..CALLERS as u32)
         .map(|number| {
             let service = &service;
-            // The first one's call fails, so that its answer is not shared.
+            // Caller 0's call fails, so its result is not shared.
             let make_call = move || async move {
                 let number = service.call(number).await;
                 if number == 0 { Err(0) } else { Ok(number) }
@@ -101,11 +103,11 @@ fn run(order: &[Step]) {
         }
     }
     let any_pending = callers.iter().any(|caller| caller.call.is_some());
-    assert!(!any_pending, "somebody was not woken: {order:?}");
+    assert!(!any_pending, "lost wakeup: {order:?}");
     assert!(single_flight.is_empty(), "{order:?}");
     assert_eq!(service.running.get(), 0);
     for (caller, result) in results {
-        // A failure is that of the caller that made the call.
+        // Only the caller that made the failed call receives the error.
         assert!(result != Err(0) || caller == 0, "{order:?}");
     }
 }

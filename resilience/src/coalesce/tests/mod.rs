@@ -1,4 +1,4 @@
-//! Calls that share one, on a paused clock, in every order, and from many threads.
+//! Tests of single flight: on a paused clock, over all interleavings, and with multiple threads.
 
 mod cancellation;
 mod exhaustive;
@@ -20,10 +20,10 @@ fn ms(millis: u64) -> Duration {
 }
 
 fn single_flight<V: Clone>() -> SingleFlight<String, V> {
-    SingleFlight::new(&SingleFlightConfig::new(10)).expect("sound settings")
+    SingleFlight::new(&SingleFlightConfig::new(10)).expect("valid config")
 }
 
-/// What is called: it answers when it is told to.
+/// A mock service that completes one call for each `respond`.
 #[derive(Default)]
 struct Service {
     running: Cell<u32>,
@@ -32,7 +32,7 @@ struct Service {
 }
 
 impl Service {
-    /// A call that gives its own number. Two of them at a time are a failure of the test.
+    /// Returns `number` once a response is available. Panics if two calls run concurrently.
     async fn call(&self, number: u32) -> u32 {
         struct Running<'a>(&'a Cell<u32>);
         impl Drop for Running<'_> {
@@ -65,7 +65,7 @@ impl Service {
 
 type Caller<'a> = Pin<Box<dyn Future<Output = u32> + 'a>>;
 
-/// Callers for one key, each of which has come and waits; the first has made its call.
+/// Returns pending callers for one key, each polled once. The first is the leader.
 async fn enqueue_callers<'a, const N: usize>(
     single_flight: &'a SingleFlight<String, u32>,
     service: &'a Service,

@@ -1,4 +1,4 @@
-//! Which calls share one, and which don't.
+//! Tests of the conditions under which calls are coalesced.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ async fn concurrent_calls_for_same_key_share_one_result() {
         single_flight.call("a", move || slow_call(Ok(number), call_count))
     });
     let results = join_all(callers).await;
-    assert_eq!(results, [Ok(0); 100], "that of the first");
+    assert_eq!(results, [Ok(0); 100], "all get the leader's result");
     assert_eq!((call_count.get(), started_at.elapsed()), (1, ms(10)));
     let stats = single_flight.stats();
     assert_eq!(
@@ -74,7 +74,7 @@ async fn new_caller_does_not_join_completed_flight() {
     assert_eq!(
         single_flight.len(),
         1,
-        "the second one has ended no flight but its own"
+        "a waiter of the old flight must not remove the new flight"
     );
     service.respond();
     assert_eq!(poll!(&mut third), Poll::Ready(3));
@@ -117,7 +117,7 @@ async fn unshared_result_goes_to_leader_and_next_waiter_calls() {
 #[tokio::test(start_paused = true)]
 async fn call_bypasses_coalescing_at_capacity() {
     let config = SingleFlightConfig::new(1);
-    let single_flight = SingleFlight::<String, TestResult>::new(&config).expect("sound settings");
+    let single_flight = SingleFlight::<String, TestResult>::new(&config).expect("valid config");
     let call_count = Cell::new(0);
     let results = tokio::join!(
         single_flight.call("a", || slow_call(Ok(1), &call_count)),
@@ -134,13 +134,13 @@ async fn call_bypasses_coalescing_at_capacity() {
             .await,
         Ok(5)
     );
-    assert_eq!(single_flight.stats().bypassed, 2, "there is room again");
+    assert_eq!(single_flight.stats().bypassed, 2, "capacity is free again");
 }
 
 #[tokio::test(start_paused = true)]
 async fn completed_flights_are_removed() {
     let single_flight =
-        SingleFlight::<u32, u32>::new(&SingleFlightConfig::new(100)).expect("sound settings");
+        SingleFlight::<u32, u32>::new(&SingleFlightConfig::new(100)).expect("valid config");
     for key in 0..100_000 {
         let call = single_flight.call(&key, || async move { key });
         assert_eq!(call.await, key);
@@ -154,7 +154,7 @@ async fn completed_flights_are_removed() {
 #[tokio::test(start_paused = true)]
 async fn flight_older_than_max_join_age_is_not_joined() {
     let config = SingleFlightConfig::new(10).max_join_age(ms(100));
-    let single_flight = SingleFlight::<String, TestResult>::new(&config).expect("sound settings");
+    let single_flight = SingleFlight::<String, TestResult>::new(&config).expect("valid config");
     let call_count = Cell::new(0);
     let mut hanging = Box::pin(single_flight.call("a", pending::<TestResult>));
     assert!(poll!(&mut hanging).is_pending());
@@ -166,7 +166,7 @@ async fn flight_older_than_max_join_age_is_not_joined() {
     let call = || single_flight.call("a", || slow_call(Ok(2), &call_count));
     let late = timeout(ms(50), async { tokio::join!(call(), call()) });
     assert_eq!(late.await, Ok((Ok(2), Ok(2))));
-    assert_eq!(call_count.get(), 1, "the late ones share one");
+    assert_eq!(call_count.get(), 1, "the late callers share a new call");
     assert!(poll!(&mut early).is_pending());
     drop(hanging);
     assert_eq!(early.await, Ok(1));
@@ -180,7 +180,7 @@ async fn forgotten_flight_keeps_waiters_but_accepts_no_more() {
     let mut second = Box::pin(single_flight.call("a", || slow_call(Ok(2), &call_count)));
     assert!(poll!(&mut first).is_pending() && poll!(&mut second).is_pending());
     single_flight.forget("a");
-    single_flight.forget("unheard of");
+    single_flight.forget("missing");
     let third = single_flight.call("a", || slow_call(Ok(3), &call_count));
     assert_eq!(tokio::join!(first, second, third), (Ok(1), Ok(1), Ok(3)));
     assert!(single_flight.is_empty());
@@ -192,24 +192,24 @@ async fn coalesced_call_passes_through_pipeline_once() {
         .circuit_breaker(CircuitBreakerConfig::consecutive_failures(2))
         .attempt_timeout(ms(5))
         .build()
-        .expect("sound policies");
+        .expect("valid pipeline");
     let (single_flight, call_count) = (single_flight(), Cell::new(0));
     let call = || single_flight.call("a", || pipeline.call(|| slow_call(Ok(1), &call_count)));
     let results = tokio::join!(call(), call(), call());
     for result in [results.0, results.1, results.2] {
         let Err(CallError::Rejected(rejected)) = result else {
-            panic!("it timed out");
+            panic!("expected an attempt timeout");
         };
         assert_eq!(rejected.reason, RejectReason::AttemptTimeout(ms(5)));
     }
-    // The breaker has counted one failure of its two.
+    // The breaker recorded only one failure, so it is still closed.
     assert_eq!(pipeline.call(|| async { TestResult::Ok(2) }).await, Ok(2));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn multithreaded_callers_all_complete_and_leave_no_flights() {
     let single_flight =
-        SingleFlight::<u32, u32>::new(&SingleFlightConfig::new(100)).expect("sound settings");
+        SingleFlight::<u32, u32>::new(&SingleFlightConfig::new(100)).expect("valid config");
     let single_flight = Arc::new(single_flight);
     let tasks = (0..8).map(|_| {
         let single_flight = Arc::clone(&single_flight);
@@ -221,7 +221,7 @@ async fn multithreaded_callers_all_complete_and_leave_no_flights() {
                     key
                 });
                 if round % 5 == 0 {
-                    // Polled once and dropped: in the lead, in line, or at its end.
+                    // Poll once and drop, as a leader, as a waiter, or after completion.
                     let mut call = Box::pin(call);
                     let _ = poll!(&mut call);
                 } else {

@@ -1,4 +1,4 @@
-//! Calls with more than one attempt at once.
+//! Tests of calls with concurrent hedged attempts.
 
 use std::cell::{Cell, RefCell};
 use std::future::{Pending, pending};
@@ -25,14 +25,14 @@ use crate::retry::{RetryBudgetConfig, RetryConfig};
 type TestResult = Result<u32, &'static str>;
 
 fn build(builder: PipelineBuilder) -> Pipeline {
-    builder.build().expect("sound policies")
+    builder.build().expect("valid pipeline")
 }
 
 fn builder() -> PipelineBuilder {
     Pipeline::builder("twice").idempotent()
 }
 
-/// A second attempt after 20 ms, a third after 40 ms.
+/// Returns a hedge that starts a second attempt after 20 ms and a third after 40 ms.
 fn hedge() -> HedgeConfig {
     HedgeConfig::delay(ms(20)).max_attempts(3).no_budget()
 }
@@ -46,8 +46,8 @@ fn classify(result: &TestResult) -> Classification {
     }
 }
 
-/// One call whose attempts take so long and end so, one after the other, and then hang; what came
-/// back, how many were begun, and how long it took.
+/// Makes one call whose successive attempts have the latencies (in ms) and results in `attempts`.
+/// Further attempts hang. Returns the result, the number of attempts started, and the elapsed time.
 async fn call(
     pipeline: &Pipeline,
     attempts: &[(u64, TestResult)],
@@ -186,11 +186,11 @@ async fn outer_policies_see_hedged_attempts_as_one() {
     let both = [(25, Err("lost")), (7, Err("lost"))];
     let (result, started, _) = call(&pipeline, &both).await;
     assert!(result.is_err());
-    assert_eq!(started, 2, "the one place is good for both");
-    // One failure in the eyes of the breaker; the time-out counts from the first attempt.
+    assert_eq!(started, 2, "one bulkhead permit covers both attempts");
+    // The breaker has recorded one failure. The attempt timeout runs from the first attempt.
     let (result, started, elapsed) = call(&pipeline, &[]).await;
     let Err(CallError::Rejected(rejected)) = result else {
-        panic!("it hangs");
+        panic!("expected a timeout, because all attempts hang");
     };
     assert_eq!(rejected.reason, RejectReason::AttemptTimeout(ms(50)));
     assert_eq!(
@@ -200,7 +200,7 @@ async fn outer_policies_see_hedged_attempts_as_one() {
     assert_eq!((started, elapsed), (3, ms(50)));
     let (result, started, _) = call(&pipeline, &[]).await;
     assert!(result.is_err());
-    assert_eq!(started, 0, "two failures in a row");
+    assert_eq!(started, 0, "the breaker is open after two failures");
 }
 
 #[tokio::test(start_paused = true)]
@@ -241,24 +241,24 @@ async fn quantile_delay_is_learned_from_successes_and_slow_calls() {
     let pipeline = build(builder().hedge(hedge));
     for elapsed in 1..=20 {
         let result = call(&pipeline, &[(elapsed, Ok(1))]).await;
-        assert_eq!(result, (Ok(1), 1, ms(elapsed)), "nothing is known yet");
+        assert_eq!(result, (Ok(1), 1, ms(elapsed)), "too few samples to hedge");
     }
-    // 18 of 20 took up to 18 ms. What fails before says nothing.
+    // 18 of 20 calls took at most 18 ms. Failures faster than that are not sampled.
     for _ in 0..20 {
         assert_eq!(call(&pipeline, &[(1, Err("busy"))]).await.1, 1);
     }
     assert_eq!(call(&pipeline, &[(18, Ok(1))]).await.1, 1);
     let slow = [(90, Ok(1)), (2, Ok(2))];
-    // 19 of 21 took up to 18 ms now, and 20 of 22 will have taken up to 19.
+    // Now 19 of 21 calls took at most 18 ms. After the next call, 20 of 22 took at most 19 ms.
     assert_eq!(call(&pipeline, &slow).await, (Ok(2), 2, ms(20)));
     assert_eq!(call(&pipeline, &slow).await, (Ok(2), 2, ms(21)));
     for _ in 0..600 {
-        call(&pipeline, &[(1, Ok(1))]).await.0.expect("it answers");
+        call(&pipeline, &[(1, Ok(1))]).await.0.expect("succeeds");
     }
-    assert_eq!(call(&pipeline, &slow).await, (Ok(2), 2, ms(7)), "at least");
+    assert_eq!(call(&pipeline, &slow).await, (Ok(2), 2, ms(7)), "min_delay");
 }
 
-/// So many attempts, and no more.
+/// An attempt factory that can create only a limited number of attempts.
 struct LimitedAttempts {
     remaining: u32,
     more_flags: Vec<bool>,
@@ -294,18 +294,19 @@ async fn hedging_stops_when_no_more_attempts_can_be_created() {
         };
         let call = Call::new(&pipeline, CallOptions::new(), Unclassified, &mut attempts);
         let Err(CallError::Rejected(rejected)) = call.await else {
-            panic!("it hangs");
+            panic!("expected a timeout, because all attempts hang");
         };
         assert_eq!(
             (&attempts.more_flags[..], attempts.remaining),
             (expected, remaining),
-            "all are back"
+            "all attempts are reclaimed"
         );
-        assert_eq!(rejected.outcome(), Outcome::Refused, "none was begun");
+        assert_eq!(rejected.outcome(), Outcome::Refused, "no attempt was sent");
     }
 }
 
-/// Attempts that fail as they are made, the second first, and never come as far as the service.
+/// An attempt factory whose attempts fail without reaching the service, the second before the
+/// first.
 struct UnsentAttempts;
 
 impl MakeAttempt<u32, &'static str> for UnsentAttempts {
@@ -332,19 +333,20 @@ async fn unsent_attempts_have_refused_outcome() {
 }
 
 proptest! {
-    /// Beside a list of all events in the order of their times.
+    /// Compares the pipeline with the reference model in `simulate`.
     #[test]
     fn call_ends_with_first_non_failure_or_last_failure(
         attempts in prop::collection::vec((1_u64..100, 0_usize..3), 3),
         delay in 1_u64..50,
     ) {
         let results = [Ok(7), Err("busy"), Err("not found")];
-        let attempts: Vec<_> = attempts.iter().map(|(elapsed, end)| (*elapsed, results[*end])).collect();
+        let attempts: Vec<_> =
+            attempts.iter().map(|(elapsed, end)| (*elapsed, results[*end])).collect();
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .start_paused(true)
             .build()
-            .expect("a runtime of its own");
+            .expect("the test runtime can be built");
         let hedge = HedgeConfig::delay(ms(delay)).max_attempts(3).no_budget();
         let pipeline = build(builder().hedge(hedge));
         let (result, started, elapsed) = runtime.block_on(call(&pipeline, &attempts));
@@ -357,7 +359,8 @@ proptest! {
     }
 }
 
-/// Millisecond by millisecond.
+/// Simulates a hedged call in steps of 1 ms. Returns its result, the number of attempts started,
+/// and its latency.
 fn simulate(attempts: &[(u64, TestResult)], delay: u64) -> (TestResult, usize, u64) {
     let mut running = vec![(0, attempts[0])];
     let mut started = 1;
@@ -376,5 +379,5 @@ fn simulate(attempts: &[(u64, TestResult)], delay: u64) -> (TestResult, usize, u
             started += 1;
         }
     }
-    unreachable!("each attempt ends")
+    unreachable!("every attempt eventually completes")
 }

@@ -1,4 +1,4 @@
-//! Settings that make no sense, and defaults.
+//! Tests of hedge configuration validation and defaults.
 
 use super::*;
 use crate::hedge::{HedgeConfig, HedgeConfigError};

@@ -1,4 +1,4 @@
-//! The latencies of the last calls, beside a list that is sorted each time.
+//! Tests of `LatencyWindow`, including a comparison with a sorted list.
 
 use proptest::prelude::*;
 
@@ -53,7 +53,8 @@ proptest! {
         last.sort_unstable();
         let slower_count = last.len() * slower / 100;
         let has_enough_samples = last.len() >= 20 && slower_count >= 1;
-        let expected = has_enough_samples.then(|| ms(last[last.len().saturating_sub(slower_count + 1)]));
+        let expected =
+            has_enough_samples.then(|| ms(last[last.len().saturating_sub(slower_count + 1)]));
         prop_assert_eq!(window_of(calls).quantile(quantile), expected);
     }
 }

@@ -1,4 +1,4 @@
-//! Settings, the latencies of the last calls, and races.
+//! Tests of hedging: configuration, latency quantiles and concurrent attempts.
 
 mod attempts;
 mod config;

@@ -1,4 +1,10 @@
-//! [`Hub`]: where the policies of one pipeline tell what they do.
+//! [`EventBus`]: delivers the events of one pipeline to subscribers, counters and the log.
+//!
+//! # Design
+//!
+//! A call reads one atomic to check for listeners before it builds an event. All rejections and
+//! timeouts are emitted in one place, `CallState::on_rejection`. A circuit breaker emits its own
+//! transitions, because calls are not their only cause.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -14,15 +20,16 @@ use super::subscription::Events;
 use crate::pipeline::policy::Completion;
 use crate::retry::GiveUpReason;
 
-/// How far a subscriber can fall behind: a second of a service that is down and called a thousand
-/// times in it. The room for them is taken when somebody subscribes.
+/// The number of events that a subscriber can lag behind: about one second of rejections at 1,000
+/// calls per second. The buffer is allocated on the first subscription.
 const EVENT_BUFFER_CAPACITY: usize = 1_024;
 
-/// Outlives the policies, where these are exchanged.
+/// The event sink of a pipeline. It outlives the policies when they are reconfigured.
 #[derive(Debug)]
 pub(in crate::pipeline) struct EventBus {
     pipeline_name: Arc<str>,
-    /// All that a call looks at while nobody listens.
+    /// The number of subscribers, plus one once metrics are in use. While it is zero, `emit` reads
+    /// nothing else.
     listeners: AtomicUsize,
     sender: OnceLock<broadcast::Sender<Event>>,
     log: EventLogger,
@@ -42,12 +49,11 @@ impl EventBus {
         }
     }
 
-    /// The name of the pipeline.
     pub(in crate::pipeline) const fn pipeline_name(&self) -> &Arc<str> {
         &self.pipeline_name
     }
 
-    /// Tells what a policy did. Wakes subscribers, so it must not be called under a lock.
+    /// Emits an event. Wakes subscribers, so it must not be called while holding a lock.
     #[inline]
     pub(in crate::pipeline) fn emit(&self, policy: &'static str, kind: impl FnOnce() -> EventKind) {
         if self.listeners.load(Ordering::Relaxed) > 0 {
@@ -55,14 +61,14 @@ impl EventBus {
         }
     }
 
-    /// Tells what an operator wants to see, the log too.
+    /// Emits an event and also logs it, for events that matter to operators.
     #[cold]
     pub(in crate::pipeline) fn emit_and_log(&self, policy: &'static str, kind: EventKind) {
         self.log.write(&self.pipeline_name, policy, kind);
         self.emit(policy, || kind);
     }
 
-    /// Tells that a failed call is not tried again.
+    /// Emits [`EventKind::GaveUp`], and logs it if the retry budget is exhausted.
     pub(in crate::pipeline) fn emit_gave_up(&self, reason: GiveUpReason) {
         let (policy, kind) = ("retry", EventKind::GaveUp { reason });
         match reason {
@@ -71,7 +77,7 @@ impl EventBus {
         }
     }
 
-    /// Counts how a call ended.
+    /// Counts a finished call by result, if metrics are in use.
     #[cfg(feature = "metrics")]
     #[inline]
     pub(in crate::pipeline) fn record_call(&self, completion: &Completion, attempts: u32) {
@@ -95,7 +101,7 @@ impl EventBus {
                 policy,
                 kind,
             };
-            // An error says that nobody has subscribed.
+            // Sending fails only if there are no subscribers.
             let _ = sender.send(event);
         }
     }
@@ -109,7 +115,7 @@ impl EventBus {
         Events::new(receiver, Arc::downgrade(self))
     }
 
-    /// How often what happened, since this was asked first.
+    /// Returns the counters. Counting starts on the first call of this method.
     #[cfg(feature = "metrics")]
     pub(super) fn counters(&self) -> &Counters {
         self.counters.get_or_init(|| {

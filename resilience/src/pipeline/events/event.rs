@@ -1,4 +1,4 @@
-//! [`Event`]: something that a policy of a pipeline did.
+//! [`Event`]: a state change or decision of a policy.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,20 +8,21 @@ use crate::breaker::{BreakerState, StateTransition};
 use crate::pipeline::error::RejectReason;
 use crate::retry::GiveUpReason;
 
-/// Something that a policy of a pipeline did.
+/// A state change or decision of one policy in a pipeline.
 ///
 /// # Examples
 ///
-/// Events are written as a line each:
+/// An event displays as a single line:
 ///
 /// ```
 /// use greenroom_resilience::Pipeline;
 /// use greenroom_resilience::breaker::{CircuitBreakerConfig, ManualControl};
 ///
-/// let shop = Pipeline::builder("shop").circuit_breaker(CircuitBreakerConfig::failure_rate(0.5)).build()?;
+/// let breaker = CircuitBreakerConfig::failure_rate(0.5);
+/// let shop = Pipeline::builder("shop").circuit_breaker(breaker).build()?;
 /// let mut events = shop.subscribe();
-/// shop.breaker().expect("it has one").set_control(ManualControl::ForceOpen);
-/// let event = events.try_recv().expect("the breaker told of it");
+/// shop.breaker().expect("the pipeline has a breaker").set_control(ManualControl::ForceOpen);
+/// let event = events.try_recv().expect("a state transition emits an event");
 /// assert_eq!(event.to_string(), "shop: circuit_breaker is forced open");
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
@@ -30,68 +31,67 @@ use crate::retry::GiveUpReason;
 pub struct Event {
     /// The name of the pipeline.
     pub pipeline: Arc<str>,
-    /// The policy, by its name in the builder; `deadline` for that of the caller.
+    /// The name of the policy's builder method, or `deadline` for the caller's deadline.
     pub policy: &'static str,
-    /// What it did.
+    /// The type and details of the event.
     pub kind: EventKind,
 }
 
-/// What a policy did.
+/// The type and details of an [`Event`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum EventKind {
-    /// The circuit breaker opened: calls are rejected for so long.
+    /// The circuit breaker opened and now rejects calls.
     BreakerOpened {
-        /// How long it stays open.
+        /// The time for which the breaker stays open.
         open_duration: Duration,
     },
-    /// The circuit breaker tries whether the service works again.
+    /// The circuit breaker became half-open and admits trial calls to probe for recovery.
     BreakerHalfOpened,
-    /// The circuit breaker closed: it lets every call through again.
+    /// The circuit breaker closed and admits all calls again.
     BreakerClosed,
-    /// Somebody told the circuit breaker what to be.
+    /// The circuit breaker's state was overridden manually.
     BreakerForced {
-        /// What it is since.
+        /// The new state.
         state: BreakerState,
     },
-    /// A call, or an attempt of it, was not let in.
+    /// A policy rejected a call or an attempt.
     Rejected {
-        /// Why.
+        /// The reason for the rejection.
         reason: RejectReason,
-        /// When the policy will look at calls differently, where it knows.
+        /// The delay after which the policy may admit the call, if known.
         retry_after: Option<Duration>,
     },
-    /// A call, or an attempt of it, was ended because it took too long.
+    /// A call or an attempt timed out.
     TimedOut {
-        /// How long it might have taken.
+        /// The timeout that expired.
         timeout: Duration,
     },
-    /// An attempt failed, and is made again.
+    /// An attempt failed and a retry was scheduled.
     Retried {
-        /// How many attempts there were.
+        /// The number of attempts started so far.
         attempts: u32,
-        /// The pause before the next.
+        /// The backoff delay before the next attempt.
         delay: Duration,
     },
-    /// An attempt failed, and is not made again.
+    /// An attempt failed and will not be retried.
     GaveUp {
-        /// Why.
+        /// The reason for not retrying.
         reason: GiveUpReason,
     },
-    /// Another attempt was begun beside those that do not answer.
+    /// A hedged attempt was started concurrently with the attempts in flight.
     Hedged {
-        /// How many attempts there were, with it.
+        /// The number of attempts started so far, including this one.
         attempts: u32,
     },
-    /// Another attempt would have been begun beside those that do not answer, and the budget had no
-    /// room for it.
+    /// A hedged attempt was due, but was not started because the budget was exhausted.
     HedgeDenied,
-    /// A call failed, and its [fallback](crate::fallback) was asked.
+    /// A call failed and its [fallback](crate::fallback) was invoked.
     FallbackInvoked,
 }
 
 impl EventKind {
-    /// What ended a call or an attempt, where that was not the service.
+    /// Returns `TimedOut` for a timeout, and `Rejected` for any other reason.
     pub(in crate::pipeline) const fn from_rejection(
         reason: RejectReason,
         retry_after: Option<Duration>,
@@ -107,7 +107,7 @@ impl EventKind {
         }
     }
 
-    /// A word for it, as metrics and the log have it.
+    /// Returns the short name of the event, as used in the `event` label of metrics.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         match self {
@@ -142,26 +142,21 @@ impl From<StateTransition> for EventKind {
 impl fmt::Display for EventKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::BreakerOpened {
-                open_duration: open_for,
-            } => write!(f, "opened for {open_for:?}"),
-            Self::BreakerHalfOpened => f.write_str("tries whether the service works"),
+            Self::BreakerOpened { open_duration } => write!(f, "opened for {open_duration:?}"),
+            Self::BreakerHalfOpened => f.write_str("is half-open"),
             Self::BreakerClosed => f.write_str("closed"),
             Self::BreakerForced { state } => write!(f, "is {state}"),
             Self::Rejected { reason, .. } => write!(f, "rejected a call: {reason}"),
-            Self::TimedOut { timeout: limit } => write!(f, "ended a call after {limit:?}"),
-            Self::Retried {
-                attempts,
-                delay: after,
-            } => {
-                write!(f, "tries again in {after:?} (attempts: {attempts})")
+            Self::TimedOut { timeout } => write!(f, "expired after {timeout:?}"),
+            Self::Retried { attempts, delay } => {
+                write!(f, "scheduled in {delay:?} (attempts: {attempts})")
             }
-            Self::GaveUp { reason: why } => write!(f, "gave up: {why}"),
+            Self::GaveUp { reason } => write!(f, "gave up: {reason}"),
             Self::Hedged { attempts } => {
-                write!(f, "began an attempt beside others (attempts: {attempts})")
+                write!(f, "started an extra attempt (attempts: {attempts})")
             }
-            Self::HedgeDenied => f.write_str("began no attempt beside others: budget empty"),
-            Self::FallbackInvoked => f.write_str("is asked for a call that failed"),
+            Self::HedgeDenied => f.write_str("skipped an extra attempt: budget exhausted"),
+            Self::FallbackInvoked => f.write_str("invoked for a failed call"),
         }
     }
 }

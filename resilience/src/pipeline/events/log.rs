@@ -1,4 +1,4 @@
-//! [`Log`]: what an operator wants to see, as lines of `tracing`.
+//! [`EventLogger`]: logs breaker transitions and budget exhaustion with `tracing`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -7,20 +7,21 @@ use tracing::level_filters::LevelFilter;
 use super::event::EventKind;
 use crate::rate_limit::{RateLimiter, RateLimiterConfig};
 
-/// Lines a second about breakers: of ten keys that open at once each can be read.
+/// The rate limit for breaker transitions. Ten keyed breakers that open at once are all logged.
 const BREAKER_LINES_PER_SECOND: u32 = 10;
 
-/// Lines a second about budgets: each call that fails has one to write while a service is down.
+/// The rate limit for budget exhaustion, which every failed call can trigger during an outage.
 const BUDGET_LINES_PER_SECOND: u32 = 1;
 
-/// The log of one pipeline, in which a burst does not become a second incident.
+/// The logger of one pipeline. It is rate-limited so that a burst of events cannot flood the log.
 #[derive(Debug)]
 pub(super) struct EventLogger {
     breaker: LogRateLimiter,
     budget: LogRateLimiter,
 }
 
-/// Lines of one subject, and how many were left out since the last.
+/// A rate limiter for one category of log lines, with a count of lines suppressed since the last
+/// one written.
 #[derive(Debug)]
 struct LogRateLimiter {
     limiter: RateLimiter,
@@ -35,7 +36,7 @@ impl EventLogger {
         }
     }
 
-    /// Writes a line, unless nobody reads it or there were too many like it.
+    /// Logs an event, unless logging is disabled or the rate limit of its category is exceeded.
     pub(super) fn write(&self, pipeline: &str, policy: &'static str, kind: EventKind) {
         if LevelFilter::current() == LevelFilter::OFF {
             return;
@@ -61,12 +62,13 @@ impl LogRateLimiter {
     fn new(per_second: u32) -> Self {
         let limiter = RateLimiter::new(&RateLimiterConfig::per_second(per_second));
         Self {
-            limiter: limiter.expect("more than no line"),
+            limiter: limiter.expect("log rate limits are nonzero"),
             suppressed: AtomicU64::new(0),
         }
     }
 
-    /// Whether a line may be written, and how many were left out before it.
+    /// Returns the number of lines suppressed since the last one written, or `None` if this line
+    /// must be suppressed too.
     fn try_acquire(&self) -> Option<u64> {
         if self.limiter.try_acquire(1).is_err() {
             self.suppressed.fetch_add(1, Ordering::Relaxed);

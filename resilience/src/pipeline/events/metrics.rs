@@ -1,4 +1,9 @@
 //! Metrics through the `metrics` facade (feature `metrics`).
+//!
+//! # Design
+//!
+//! Gauges are read from a `Snapshot` when metrics are reported. A gauge that is updated on each
+//! change becomes wrong as soon as one code path omits the update.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,28 +17,28 @@ use crate::pipeline::policy::Completion;
 use crate::pipeline::{Pipeline, Snapshot};
 use crate::registry::Registry;
 
-/// What a call can end as, in the order of [`Counts::calls`].
+/// The values of the `result` label, in the order of [`Counters::calls`].
 const RESULT_LABELS: [&str; 3] = ["succeeded", "failed", "rejected"];
 
-/// What happened since somebody wants to know.
+/// The counts of calls and events since the first report.
 #[derive(Debug, Default)]
 pub(super) struct Counters {
     calls: [AtomicU64; 3],
-    /// How often each policy did what. Both are names that stand in the source, so there are some
-    /// dozens of pairs.
+    /// Event counts by policy and event name. Both are static strings, so the map has a few dozen
+    /// entries at most.
     events: Mutex<BTreeMap<(&'static str, &'static str), u64>>,
-    /// Which gauges were reported last.
+    /// The gauges set by the previous report.
     last_gauges: Mutex<Vec<GaugeKey>>,
 }
 
-/// A gauge by its name, and by the state of a breaker where there is one for each.
+/// The name of a gauge, and its `state` label if it has one.
 type GaugeKey = (&'static str, Option<BreakerState>);
 
 impl Counters {
     pub(super) fn record_call(&self, completion: &Completion, attempts: u32) {
         let index = match completion.classification {
             _ if attempts == 0 => 2,
-            // A policy did not let it be repeated.
+            // An earlier attempt failed, and a policy rejected the retry.
             _ if !completion.attempted => 1,
             Some(classification) if classification.is_failure() => 1,
             _ => 0,
@@ -47,12 +52,12 @@ impl Counters {
 }
 
 impl Pipeline {
-    /// Reports what this pipeline is and did to the recorder that the program has installed: call
-    /// it whenever metrics are collected, or every few seconds. See the [module](super) for
-    /// names and labels.
+    /// Reports this pipeline's counters and gauges to the installed `metrics` recorder. Call it on
+    /// each scrape, or every few seconds. See the [`events`](super) module for metric names and
+    /// labels.
     ///
-    /// Gauges say what is so at this moment. Events are counted from the first report on, and none
-    /// is left out.
+    /// Gauges reflect the state at the time of the report. Counters start at the first report and
+    /// include every event after it.
     ///
     /// # Examples
     ///
@@ -63,11 +68,12 @@ impl Pipeline {
     ///
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// let shop = Pipeline::builder("shop").bulkhead(BulkheadConfig::max_concurrent_calls(8)).build()?;
+    /// let bulkhead = BulkheadConfig::max_concurrent_calls(8);
+    /// let shop = Pipeline::builder("shop").bulkhead(bulkhead).build()?;
     /// tokio::spawn(async move {
-    ///     let mut every = tokio::time::interval(Duration::from_secs(5));
+    ///     let mut interval = tokio::time::interval(Duration::from_secs(5));
     ///     loop {
-    ///         every.tick().await;
+    ///         interval.tick().await;
     ///         shop.report_metrics();
     ///     }
     /// });
@@ -84,7 +90,7 @@ impl Pipeline {
             )
             .absolute(count.load(Ordering::Relaxed));
         }
-        // Copied first: a recorder is code of the user's, and runs under no lock.
+        // Copy the counts first: the recorder is user code and must not run under the lock.
         let events = counters.events.lock().clone();
         for ((policy, event), count) in events {
             counter!(
@@ -97,7 +103,7 @@ impl Pipeline {
         let gauges = snapshot.gauges();
         let names = gauges.iter().map(|(gauge, _)| *gauge).collect();
         let previous = std::mem::replace(&mut *counters.last_gauges.lock(), names);
-        // A policy that was taken out would seem to be as it was for ever.
+        // Zero the gauges of removed policies, which would otherwise keep their last value forever.
         let is_stale = |gauge: &GaugeKey| gauges.iter().all(|(other, _)| other != gauge);
         let stale = previous
             .into_iter()
@@ -115,7 +121,7 @@ impl Pipeline {
 }
 
 impl Registry {
-    /// Reports what all its pipelines are and did; see [`Pipeline::report_metrics`].
+    /// Reports the metrics of every pipeline in the registry; see [`Pipeline::report_metrics`].
     pub fn report_metrics(&self) {
         for name in self.names() {
             if let Some(pipeline) = self.get(&name) {
@@ -126,7 +132,7 @@ impl Registry {
 }
 
 impl Snapshot {
-    /// What is so now, of the policies that there are.
+    /// Returns the gauge values of the policies that the pipeline has.
     fn gauges(&self) -> Vec<(GaugeKey, f64)> {
         let breaker = self.breaker.as_ref().map(|breaker| {
             [
@@ -180,7 +186,7 @@ impl Snapshot {
                 self.hedge_delay.map(|delay| delay.as_secs_f64()),
             ),
         ];
-        // All states each time, so that it never looks to be in two.
+        // Report every state each time, so that the previous state is reset to 0.
         let states = self.breaker.iter().flat_map(|breaker| {
             let state_value = |state| f64::from(u8::from(state == breaker.state));
             BreakerState::ALL

@@ -1,4 +1,4 @@
-//! What a pipeline does: events, metrics, and lines in the log.
+//! Observability for pipelines: events, metrics and logging.
 
 #![doc = include_str!("../../../docs/events.md")]
 

@@ -1,4 +1,4 @@
-//! [`Events`]: what a pipeline does, as one subscriber hears it.
+//! [`Events`]: a subscription to the events of a pipeline.
 
 use std::sync::Weak;
 
@@ -8,12 +8,13 @@ use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 use super::bus::EventBus;
 use super::event::Event;
 
-/// The events of a pipeline since [`subscribe`](crate::Pipeline::subscribe), in their order.
+/// A subscription that receives a pipeline's events in order. Created by
+/// [`subscribe`](crate::Pipeline::subscribe).
 ///
-/// It holds the last 1,024. Whoever reads more slowly than they come loses the oldest, which are
-/// [counted](Self::missed); no call waits for a subscriber.
+/// Up to 1,024 events are buffered. Calls never wait for a subscriber: a subscriber that falls
+/// further behind loses the oldest events, and [`missed`](Self::missed) counts them.
 #[derive(Debug)]
-#[must_use = "dropped, it hears nothing"]
+#[must_use = "dropping the subscription unsubscribes"]
 #[doc(alias = "EventPublisher")]
 pub struct Events {
     receiver: Receiver<Event>,
@@ -30,11 +31,12 @@ impl Events {
         }
     }
 
-    /// Waits for the next event; `None` once the pipeline is gone.
+    /// Waits for the next event. Returns `None` once the pipeline has been dropped and all buffered
+    /// events have been received.
     ///
     /// # Cancel safety
     ///
-    /// Nothing is lost when the future is dropped.
+    /// This method is cancel safe. Dropping the future loses no event.
     pub async fn recv(&mut self) -> Option<Event> {
         loop {
             match self.receiver.recv().await {
@@ -45,7 +47,7 @@ impl Events {
         }
     }
 
-    /// Takes the next event if there is one.
+    /// Returns the next event without waiting, or `None` if no event is buffered.
     pub fn try_recv(&mut self) -> Option<Event> {
         loop {
             match self.receiver.try_recv() {
@@ -56,8 +58,8 @@ impl Events {
         }
     }
 
-    /// How many events were lost up to the last one that was read, because this subscriber was too
-    /// slow.
+    /// Returns the number of events lost because this subscriber lagged, as of the last received
+    /// event.
     #[must_use]
     pub const fn missed(&self) -> u64 {
         self.missed

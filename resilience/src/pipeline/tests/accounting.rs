@@ -1,4 +1,4 @@
-//! What a call takes from the policies, and what of it comes back.
+//! Tests for the consumption and refund of permits and retry budget.
 
 use super::*;
 use crate::backoff::Jitter;
@@ -10,7 +10,10 @@ use crate::retry::RetryConfig;
 const HOUR: Duration = Duration::from_secs(3_600);
 
 fn build(builder: PipelineBuilder) -> Pipeline {
-    builder.idempotent().build().expect("sound policies")
+    builder
+        .idempotent()
+        .build()
+        .expect("the policies are valid")
 }
 
 fn constant_retry() -> RetryConfig {
@@ -33,7 +36,7 @@ async fn rate_limit_permit_is_consumed_once_service_was_called() {
             calls.set(calls.get() + 1);
             async { ServiceResult::Err("down") }
         });
-        // It gives up in the pause before the repeat.
+        // The caller cancels during the backoff before the retry.
         drop(tokio::time::timeout(ms(50), call).await);
     }
     assert_eq!(calls.get(), 2);
@@ -48,7 +51,7 @@ async fn retry_budget_counts_only_admitted_calls() {
             .retry(retry)
             .circuit_breaker(breaker),
     );
-    let breaker = pipeline.breaker().expect("it has one");
+    let breaker = pipeline.breaker().expect("the policy is configured");
     breaker.set_control(ManualControl::ForceOpen);
     for _ in 0..5_000 {
         expect_rejected(pipeline.call(|| async { ServiceResult::Ok(0) }).await);
@@ -65,7 +68,7 @@ async fn retry_budget_counts_only_admitted_calls() {
     let retries = calls.get() - 500;
     assert!(
         retries <= 130,
-        "{retries} repeats of 500 calls, with a budget of 20 %"
+        "{retries} retries for 500 calls exceed the 20% budget"
     );
 }
 
@@ -75,8 +78,8 @@ async fn queue_wait_ends_at_task_deadline() {
         .max_queued(5)
         .max_wait(HOUR);
     let full = build(Pipeline::builder("full").bulkhead(queueing));
-    let bulkhead = full.bulkhead().expect("it has one");
-    let _permit = bulkhead.try_acquire().expect("the only one");
+    let bulkhead = full.bulkhead().expect("the policy is configured");
+    let _permit = bulkhead.try_acquire().expect("the single permit is free");
     let exhausted = build(
         Pipeline::builder("used up").rate_limit(RateLimiterConfig::per(1, HOUR / 2).max_wait(HOUR)),
     );
@@ -89,12 +92,12 @@ async fn queue_wait_ends_at_task_deadline() {
     let rejection = expect_rejected(Deadline::after(ms(100)).scope(call).await);
     assert_eq!(rejection.reason, RejectReason::DeadlineExceeded);
     assert_eq!(start.elapsed(), ms(100));
-    // Of a deadline and a time-out it is the earlier one that ends the wait.
+    // The earlier of the deadline and the timeout ends the wait.
     let call_builder = full.call_builder().timeout(ms(50));
     let call = call_builder.call(|| async { ServiceResult::Ok(7) });
     let rejection = expect_rejected(Deadline::after(ms(100)).scope(call).await);
     assert_eq!(rejection.reason, RejectReason::Timeout(ms(50)));
-    // When a turn comes is known, so nobody waits for one that comes too late.
+    // The rate limiter knows the wait in advance, so it rejects at once if the deadline is earlier.
     let start = Instant::now();
     let call = exhausted.call(|| async { ServiceResult::Ok(7) });
     let rejection = expect_rejected(Deadline::after(ms(100)).scope(call).await);
@@ -110,7 +113,10 @@ async fn nested_pipeline_wait_ends_at_outer_timeout() {
         .max_queued(5)
         .max_wait(HOUR);
     let inner = build(Pipeline::builder("inner").bulkhead(queueing));
-    let _permit = inner.bulkhead().expect("it has one").try_acquire();
+    let _permit = inner
+        .bulkhead()
+        .expect("the policy is configured")
+        .try_acquire();
     let outer = build(Pipeline::builder("outer").timeout(ms(100)));
     let rejection = outer
         .call(|| inner.call(|| async { ServiceResult::Ok(7) }))
@@ -119,7 +125,7 @@ async fn nested_pipeline_wait_ends_at_outer_timeout() {
         expect_rejected(rejection).reason,
         RejectReason::Timeout(ms(100))
     );
-    // Whoever is more patient than a scope inside of it learns of that one.
+    // If the inner deadline is earlier than the outer timeout, the inner pipeline rejects the call.
     let call = || Deadline::after(ms(50)).scope(inner.call(|| async { ServiceResult::Ok(7) }));
     match outer.call(call).await {
         Err(CallError::Inner(inner, _)) => assert_eq!(
@@ -159,11 +165,13 @@ async fn call_dropped_at_any_await_releases_unused_permits() {
                     .max_wait(HOUR),
             ),
     );
-    let bulkhead = pipeline.bulkhead().expect("it has one");
+    let bulkhead = pipeline.bulkhead().expect("the policy is configured");
     let calls = Cell::new(0);
-    // Waits for a place, three attempts of 100 ms each, and the pauses between them.
+    // Covers the wait for a permit, three attempts of 100 ms each, and the backoff between them.
     for polls in 0..16 {
-        let permit = bulkhead.try_acquire().expect("nobody is inside any more");
+        let permit = bulkhead
+            .try_acquire()
+            .expect("the previous call released its permit");
         let mut call = Box::pin(pipeline.call(|| async {
             calls.set(calls.get() + 1);
             sleep(ms(100)).await;
@@ -183,7 +191,7 @@ async fn call_dropped_at_any_await_releases_unused_permits() {
         let available = pipeline.snapshot().rate_limit_permits_available;
         assert_eq!(available, Some(100 - calls.get()), "after {polls} polls");
     }
-    assert!(calls.get() > 16, "some were repeated");
+    assert!(calls.get() > 16, "some calls should have been retried");
 }
 
 #[tokio::test(start_paused = true)]
@@ -194,7 +202,7 @@ async fn open_breaker_rejects_immediately_without_deadline() {
             .circuit_breaker(sensitive_breaker())
     };
     let open = build(builder());
-    open.breaker().expect("it has one");
+    open.breaker().expect("the policy is configured");
     for _ in 0..2 {
         assert!(
             open.call(|| async { ServiceResult::Err("down") })
@@ -206,7 +214,7 @@ async fn open_breaker_rejects_immediately_without_deadline() {
     let rejection = expect_rejected(open.call(|| async { ServiceResult::Ok(7) }).await);
     assert_eq!(rejection.reason, RejectReason::Breaker(BreakerState::Open));
     assert_eq!(start.elapsed(), ms(0));
-    // Who has time for it waits until the breaker tries again.
+    // With a long enough deadline, the retry waits until the breaker is half-open.
     let call = open.call(|| async { ServiceResult::Ok(7) });
     assert_eq!(Deadline::after(ms(5_000)).scope(call).await, Ok(7));
 }
@@ -235,7 +243,7 @@ async fn bulkhead_permit_is_released_when_attempt_drop_panics() {
 
     impl Drop for PanicOnDrop {
         fn drop(&mut self) {
-            panic!("as it is dropped");
+            panic!("deliberate panic in drop");
         }
     }
 

@@ -1,4 +1,4 @@
-//! What a call is told about its attempts, and says about its answers.
+//! Tests for the `Attempt` context, `retry_after` and the outcome of multiple attempts.
 
 use super::*;
 use crate::backoff::Jitter;
@@ -11,7 +11,7 @@ fn retry() -> RetryConfig {
 }
 
 fn build(builder: PipelineBuilder) -> Pipeline {
-    builder.build().expect("sound policies")
+    builder.build().expect("the policies are valid")
 }
 
 fn builder() -> PipelineBuilder {
@@ -43,7 +43,7 @@ async fn attempt_exposes_number_remaining_time_and_last_error() {
             }
         });
     assert_eq!(result.await, Ok(3));
-    let timed_out = "pipeline \"told\" ended the call: an attempt took longer than 40ms \
+    let timed_out = "call through pipeline \"told\" failed: attempt timed out after 40ms \
                      (attempts: 2)";
     let expected = [
         (1, Some(ms(40)), ""),
@@ -96,7 +96,7 @@ async fn attempt_number_skips_rejected_attempts() {
         }
     });
     assert_eq!(result.await, Ok(7));
-    // Between the two the open breaker refused one.
+    // The open breaker rejected one retry between the two attempts.
     assert_eq!(observed, [(1, false), (2, true)]);
 }
 
@@ -138,7 +138,7 @@ async fn retry_after_delays_retry_and_extends_breaker_open_time() {
     let call = call.retry_after(|result: &ServiceResult| result.is_err().then_some(ms(3_000)));
     let result = call.call(|| async { ServiceResult::Err("busy") }).await;
     assert_eq!(result, Err(CallError::Inner("busy", Outcome::Refused)));
-    assert_eq!(start.elapsed(), ms(3_010), "so long, and a delay");
+    assert_eq!(start.elapsed(), ms(3_010), "retry_after plus the backoff");
     let next = pipeline.call_builder().timeout(ms(100));
     let next = next.call(|| async { ServiceResult::Ok(7) }).await;
     assert_eq!(expect_rejected(next).retry_after, Some(ms(3_000)));

@@ -1,12 +1,12 @@
-//! Calls of which only so many run at once.
+//! Tests for the bulkhead in a pipeline.
 
 use futures::poll;
 
 use super::*;
 use crate::breaker::OnCancel;
-use crate::bulkhead::{AcquireError as Full, BulkheadConfig, BulkheadConfigError};
+use crate::bulkhead::{AcquireError, BulkheadConfig, BulkheadConfigError};
 
-/// One place, and one in the queue for 100 ms.
+/// Returns a bulkhead with one permit, a queue of one and a maximum wait of 100 ms.
 fn single_permit_bulkhead() -> BulkheadConfig {
     BulkheadConfig::max_concurrent_calls(1)
         .max_queued(1)
@@ -14,14 +14,14 @@ fn single_permit_bulkhead() -> BulkheadConfig {
 }
 
 fn build(builder: PipelineBuilder) -> Pipeline {
-    builder.build().expect("sound policies")
+    builder.build().expect("the policies are valid")
 }
 
 fn builder() -> PipelineBuilder {
     Pipeline::builder("narrow")
 }
 
-/// A call that takes this long, and how long it took in all.
+/// Makes a call whose attempt takes `work`. Returns the result and the total elapsed time.
 async fn call(
     pipeline: &Pipeline,
     work: Duration,
@@ -44,7 +44,7 @@ async fn call_queues_for_permit_and_is_rejected_when_queue_is_full() {
     );
     assert_eq!(first, (Ok(7), ms(60)));
     assert_eq!(second, (Ok(7), ms(70)));
-    let full = Full::Full {
+    let full = AcquireError::Full {
         max_concurrent: 1,
         queued: 1,
     };
@@ -59,7 +59,7 @@ async fn queued_call_is_rejected_after_max_wait() {
     let pipeline = build(builder().bulkhead(single_permit_bulkhead()));
     let (_, (second, elapsed)) = tokio::join!(call(&pipeline, ms(500)), call(&pipeline, ms(1)));
     let waited = ms(100);
-    let reason = RejectReason::Bulkhead(Full::TimedOut { waited });
+    let reason = RejectReason::Bulkhead(AcquireError::TimedOut { waited });
     assert_eq!((expect_rejected(second).reason, elapsed), (reason, waited));
 }
 
@@ -99,7 +99,7 @@ async fn call_timeout_applies_while_queued() {
     assert_eq!(
         call(&pipeline, ms(1)).await,
         (Ok(7), ms(1)),
-        "nobody is left in it"
+        "the bulkhead should be empty"
     );
 }
 
@@ -121,7 +121,10 @@ async fn call_dropped_while_queued_is_not_a_breaker_failure() {
         let mut running = Box::pin(pipeline.call(pending::<ServiceResult>));
         assert!(poll!(&mut running).is_pending(), "the breaker is closed");
     }
-    assert!(!is_admitted(&pipeline).await, "two that ran were dropped");
+    assert!(
+        !is_admitted(&pipeline).await,
+        "two canceled attempts should open the breaker"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -139,7 +142,7 @@ async fn ten_thousand_dropped_calls_leak_no_permits() {
     let overflow = call(&pipeline, ms(1)).await.0;
     assert!(matches!(
         expect_rejected(overflow).reason,
-        RejectReason::Bulkhead(Full::Full { .. })
+        RejectReason::Bulkhead(AcquireError::Full { .. })
     ));
     drop(calls);
     let (result, elapsed) = call(&pipeline, ms(1)).await;
@@ -151,7 +154,7 @@ fn invalid_bulkhead_config_fails_validation() {
     let invalid = builder()
         .bulkhead(BulkheadConfig::max_concurrent_calls(1).max_queued(5))
         .build();
-    let error = invalid.expect_err("it can't work");
+    let error = invalid.expect_err("the configuration is invalid");
     let expected = matches!(
         error,
         PipelineError::Bulkhead(BulkheadConfigError::QueueWithoutWait { .. })

@@ -1,4 +1,4 @@
-//! What a call comes back with, and what the policies make of it.
+//! Tests for call results, classification, timeouts and deadlines.
 
 use super::*;
 
@@ -6,7 +6,7 @@ use super::*;
 async fn values_and_errors_pass_through() {
     let pipeline = Pipeline::builder("plain")
         .build()
-        .expect("nothing to check");
+        .expect("an empty pipeline is valid");
     assert_eq!(
         pipeline.call(|| async { ServiceResult::Ok(7) }).await,
         Ok(7)
@@ -34,7 +34,7 @@ async fn clones_share_breaker_and_open_breaker_skips_the_call() {
         (rejected.attempts, rejected.outcome()),
         (0, Outcome::Refused)
     );
-    let text = "pipeline \"shop\" ended the call: its circuit breaker is open; try again in 700ms";
+    let text = "call through pipeline \"shop\" failed: circuit breaker is open; retry after 700ms";
     assert_eq!(rejected.to_string(), text);
 }
 
@@ -60,7 +60,10 @@ async fn classifier_decides_what_breaker_counts_as_failure() {
             Ok(503)
         );
     }
-    assert!(!is_admitted(&pipeline).await, "two answers of 503 in a row");
+    assert!(
+        !is_admitted(&pipeline).await,
+        "two 503s should open the breaker"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -75,9 +78,9 @@ async fn earliest_timeout_rejects_call_and_drops_attempt() {
         .timeout(ms(100))
         .attempt_timeout(ms(40))
         .build()
-        .expect("sound policies");
+        .expect("the policies are valid");
     let call_only = Pipeline::builder("whole").timeout(ms(100)).build();
-    let call_only = call_only.expect("sound policies");
+    let call_only = call_only.expect("the policies are valid");
     let cases = [
         (&both, RejectReason::AttemptTimeout(ms(40)), 40),
         (&call_only, RejectReason::Timeout(ms(100)), 100),
@@ -105,7 +108,7 @@ async fn earliest_timeout_rejects_call_and_drops_attempt() {
 #[tokio::test(start_paused = true)]
 async fn result_ready_at_timeout_instant_is_returned() {
     let pipeline = Pipeline::builder("edge").timeout(ms(100)).build();
-    let pipeline = pipeline.expect("sound policies");
+    let pipeline = pipeline.expect("the policies are valid");
     let response = pipeline.call(|| async {
         sleep(ms(100)).await;
         ServiceResult::Ok(7)
@@ -119,7 +122,7 @@ async fn attempt_timeouts_open_the_breaker() {
         .circuit_breaker(sensitive_breaker())
         .attempt_timeout(ms(10))
         .build()
-        .expect("sound policies");
+        .expect("the policies are valid");
     for _ in 0..2 {
         assert!(pipeline.call(pending::<ServiceResult>).await.is_err());
     }
@@ -129,7 +132,7 @@ async fn attempt_timeouts_open_the_breaker() {
 #[tokio::test(start_paused = true)]
 async fn timeout_is_propagated_as_attempt_deadline() {
     let pipeline = Pipeline::builder("nested").timeout(ms(100)).build();
-    let pipeline = pipeline.expect("sound policies");
+    let pipeline = pipeline.expect("the policies are valid");
     let remaining = || async {
         let first = Deadline::current().map(Deadline::remaining);
         sleep(ms(10)).await;
@@ -147,7 +150,7 @@ async fn timeout_is_propagated_as_attempt_deadline() {
 async fn expired_deadline_rejects_without_calling() {
     let pipeline = with_breaker();
     let expired = Deadline::after(ms(0));
-    let response = expired.scope(pipeline.call(|| async { panic!("it is called") }));
+    let response = expired.scope(pipeline.call(|| async { panic!("the attempt must not start") }));
     let rejected = expect_rejected::<()>(response.await);
     assert_eq!(rejected.reason, RejectReason::DeadlineExceeded);
     assert_eq!(rejected.remaining, Some(ms(0)));

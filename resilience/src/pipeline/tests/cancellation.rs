@@ -1,4 +1,4 @@
-//! Calls that end before their time: dropped, or in a panic.
+//! Tests for calls that are dropped or panic.
 
 use std::panic::AssertUnwindSafe;
 
@@ -7,7 +7,7 @@ use futures::poll;
 
 use super::*;
 
-/// A pipeline whose breaker is about to try with one call.
+/// Returns a pipeline whose breaker will admit exactly one trial call.
 async fn half_open_pipeline() -> Pipeline {
     let pipeline = with_breaker();
     fail(&pipeline, 2).await;
@@ -21,7 +21,10 @@ async fn dropped_call_releases_its_permit() {
     for _ in 0..10 {
         let mut call = Box::pin(pipeline.call(pending::<ServiceResult>));
         assert!(poll!(&mut call).is_pending());
-        assert!(!is_admitted(&pipeline).await, "the one place is taken");
+        assert!(
+            !is_admitted(&pipeline).await,
+            "the only trial permit is in use"
+        );
         drop(call);
     }
     assert!(is_admitted(&pipeline).await);
@@ -37,17 +40,17 @@ async fn unpolled_call_acquires_no_permit() {
 #[tokio::test(start_paused = true)]
 async fn panic_propagates_and_releases_permit() {
     let pipeline = half_open_pipeline().await;
-    let call = pipeline.call(|| async { panic!("the call's own") });
+    let call = pipeline.call(|| async { panic!("panic in the attempt") });
     let call: Result<Result<u32, CallError<()>>, _> = AssertUnwindSafe(call).catch_unwind().await;
     assert!(call.is_err());
     assert!(is_admitted(&pipeline).await);
     let call =
-        pipeline.call(|| -> std::future::Ready<ServiceResult> { panic!("it is not even made") });
+        pipeline.call(|| -> std::future::Ready<ServiceResult> { panic!("panic in the closure") });
     assert!(AssertUnwindSafe(call).catch_unwind().await.is_err());
     assert!(is_admitted(&pipeline).await);
     let call = pipeline
         .call_builder()
-        .classify(|_: &ServiceResult| panic!("the classifier's"));
+        .classify(|_: &ServiceResult| panic!("panic in the classifier"));
     let call = call.call(|| async { ServiceResult::Ok(1) });
     assert!(AssertUnwindSafe(call).catch_unwind().await.is_err());
     assert!(is_admitted(&pipeline).await);

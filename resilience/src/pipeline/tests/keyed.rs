@@ -1,4 +1,4 @@
-//! A pipeline for each key, and what goes where there is no room.
+//! Tests for per-key state and eviction in `KeyedPipeline`.
 
 use std::sync::Arc;
 
@@ -10,15 +10,15 @@ use crate::rate_limit::RateLimiterConfig;
 use crate::retry::RetryConfig;
 
 fn keyed(builder: PipelineBuilder, capacity: usize) -> KeyedPipeline<u32> {
-    KeyedPipeline::new(builder, capacity).expect("sound policies")
+    KeyedPipeline::new(builder, capacity).expect("the policies are valid")
 }
 
 fn builder() -> PipelineBuilder {
     Pipeline::builder("each")
 }
 
-/// Which of these keys have a pipeline that knows an open breaker. Looks do not make room, as long
-/// as there is some.
+/// Returns the keys whose breaker is open. The lookups cause no eviction unless a key is absent and
+/// the map is full.
 async fn keys_with_open_breaker(keyed: &KeyedPipeline<u32>, keys: &[u32]) -> Vec<u32> {
     let mut open = Vec::new();
     for &key in keys {
@@ -42,7 +42,10 @@ async fn each_key_has_its_own_breaker_and_bulkhead() {
     let held = keyed.get(&2);
     let mut in_flight = Box::pin(held.call(pending::<ServiceResult>));
     assert!(poll!(&mut in_flight).is_pending());
-    assert!(!is_admitted(&keyed.get(&2)).await, "its one place is taken");
+    assert!(
+        !is_admitted(&keyed.get(&2)).await,
+        "the only permit is in use"
+    );
     assert!(is_admitted(&keyed.get(&3)).await);
     assert_eq!((keyed.len(), keyed.evicted()), (3, 0));
 }
@@ -78,7 +81,7 @@ async fn idle_pipeline_is_evicted_first_and_not_counted() {
     assert_eq!(
         keys_with_open_breaker(&keyed, &[2]).await,
         [2],
-        "its first failure counts"
+        "the first failure should still be recorded"
     );
 }
 
@@ -90,7 +93,7 @@ async fn closed_breaker_is_evicted_before_open_or_held_one() {
     for key in [3, 4] {
         fail(&keyed.get(&key), 1).await;
     }
-    fail(&keyed.get(&5), 1).await; // in place of 3, the older one
+    fail(&keyed.get(&5), 1).await; // Evicts key 3, which is older than key 4.
     assert_eq!(keyed.evicted(), 1);
     fail(&held, 2).await;
     fail(&keyed.get(&4), 1).await;
@@ -104,7 +107,7 @@ async fn least_recently_used_is_evicted_when_all_are_active() {
         fail(&keyed.get(&key), 2).await;
     }
     drop(keyed.get(&1));
-    drop(keyed.get(&3)); // in place of 2
+    drop(keyed.get(&3)); // Evicts key 2.
     assert_eq!((keyed.len(), keyed.evicted()), (2, 1));
     assert_eq!(keys_with_open_breaker(&keyed, &[1, 3]).await, [1]);
 }
@@ -125,9 +128,9 @@ async fn in_flight_call_completes_in_evicted_pipeline() {
     assert_eq!(keyed.evicted(), 1);
     assert!(
         is_admitted(&keyed.get(&1)).await,
-        "a new one knows of no call"
+        "a new pipeline should have no calls in flight"
     );
-    assert_eq!(keyed.evicted(), 2, "the second one was held too");
+    assert_eq!(keyed.evicted(), 2, "key 2 also had a live clone");
     assert_eq!(in_flight.await, Ok(7));
 }
 
@@ -135,7 +138,7 @@ async fn in_flight_call_completes_in_evicted_pipeline() {
 async fn failures_outside_window_do_not_make_eviction_count() {
     for (breaker, evicted) in [
         (CircuitBreakerConfig::failure_rate(0.5).min_calls(10), 0),
-        // What counts failures in a row counts them however long ago they were.
+        // The count of consecutive failures never expires.
         (sensitive_breaker(), 1),
     ] {
         let keyed = keyed(builder().circuit_breaker(breaker), 1);
@@ -149,7 +152,11 @@ async fn failures_outside_window_do_not_make_eviction_count() {
         assert_eq!(keyed.evicted(), evicted);
         drop(succeeds);
         drop(keyed.get(&3));
-        assert_eq!(keyed.evicted(), evicted, "a success is not remembered");
+        assert_eq!(
+            keyed.evicted(),
+            evicted,
+            "a success leaves no state to lose"
+        );
     }
 }
 
@@ -206,7 +213,7 @@ async fn concurrent_gets_of_one_key_share_a_pipeline() {
         });
         let mut pipelines = Vec::new();
         for task in tasks.collect::<Vec<_>>() {
-            pipelines.push(task.await.expect("no panic"));
+            pipelines.push(task.await.expect("the task does not panic"));
         }
         let mut in_flight = Box::pin(pipelines[0].call(pending::<ServiceResult>));
         assert!(poll!(&mut in_flight).is_pending());

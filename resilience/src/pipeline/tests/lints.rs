@@ -1,4 +1,4 @@
-//! What is doubtful about pipelines that work.
+//! Tests for pipeline lints.
 
 use super::*;
 use crate::backoff::Jitter;
@@ -8,7 +8,10 @@ use crate::rate_limit::RateLimiterConfig;
 use crate::retry::RetryConfig;
 
 fn lints(builder: PipelineBuilder) -> Vec<String> {
-    let pipeline = builder.idempotent().build().expect("it works");
+    let pipeline = builder
+        .idempotent()
+        .build()
+        .expect("the policies are valid");
     pipeline.lints().iter().map(ToString::to_string).collect()
 }
 
@@ -16,7 +19,7 @@ fn builder() -> PipelineBuilder {
     Pipeline::builder("doubtful")
 }
 
-/// Pauses of 100 and 200 ms between three attempts.
+/// Returns a retry with three attempts and backoff delays of up to 100 ms and 200 ms.
 fn retry() -> RetryConfig {
     RetryConfig::exponential(ms(100)..=ms(1_000))
 }
@@ -45,8 +48,7 @@ fn lints_attempts_exceeding_timeout() {
         lints(call.attempt_timeout(ms(400)))
     };
     assert_eq!(lints_with_timeout(1_500), [""; 0]);
-    let expected = "retry: 3 attempts of attempt_timeout 400ms and 300ms of pauses are over timeout \
-                1.499s";
+    let expected = "retry: 3 attempts of 400ms plus 300ms of backoff exceed the timeout of 1.499s";
     assert_eq!(lints_with_timeout(1_499), [expected]);
 }
 
@@ -56,20 +58,20 @@ fn lints_backoff_exceeding_timeout() {
         let call = builder().timeout(ms(timeout_ms)).retry(retry);
         lints(call.attempt_timeout(ms(1)))
     };
-    let expected = "retry: a pause of 200ms leaves nothing of timeout 200ms";
+    let expected = "retry: a backoff of 200ms uses up the timeout of 200ms";
     assert_eq!(lints_with_timeout(200, retry()), [expected]);
     assert_eq!(lints_with_timeout(304, retry()), [""; 0]);
     assert_eq!(lints_with_timeout(200, retry().max_attempts(2)), [""; 0]);
     let decorrelated = || retry().jitter(Jitter::Decorrelated);
-    let expected = "retry: a pause of 900ms leaves nothing of timeout 304ms";
+    let expected = "retry: a backoff of 900ms uses up the timeout of 304ms";
     assert_eq!(lints_with_timeout(304, decorrelated()), [expected]);
     assert_eq!(lints_with_timeout(200, retry().max_attempts(1)), [""; 0]);
 }
 
 #[test]
 fn lints_missing_attempt_timeout() {
-    let expected = "retry: without attempt_timeout, the first of 3 attempts that hangs takes all of \
-                timeout 2s";
+    let expected =
+        "retry: the first of 3 attempts can use up the timeout of 2s; set attempt_timeout";
     let call = || builder().timeout(ms(2_000));
     assert_eq!(lints(call().retry(retry())), [expected]);
     assert_eq!(lints(builder().retry(retry())), [""; 0]);
@@ -88,15 +90,15 @@ fn lints_max_wait_exceeding_timeout() {
     assert_eq!(
         lints(call().rate_limit(limit).bulkhead(bulkhead(ms(100)))),
         [
-            "rate_limit: a wait of 150ms leaves nothing of timeout 100ms",
-            "bulkhead: a wait of 100ms leaves nothing of timeout 100ms",
+            "rate_limit: a max_wait of 150ms uses up the timeout of 100ms",
+            "bulkhead: a max_wait of 100ms uses up the timeout of 100ms",
         ]
     );
     let unbounded_wait = call().bulkhead(bulkhead(Duration::MAX));
     assert_eq!(
         lints(unbounded_wait),
         [""; 0],
-        "the caller has an end of its own"
+        "an unbounded wait deliberately relies on the call timeout"
     );
     assert_eq!(lints(builder().bulkhead(bulkhead(ms(100)))), [""; 0]);
 }
@@ -109,8 +111,8 @@ fn lints_bulkhead_and_rate_limit_outside_retry() {
     assert_eq!(
         lints(outside.retry(retry())),
         [
-            "bulkhead comes before retry: a place is held in up to 300ms of pauses",
-            "rate_limit comes before retry: one permit is good for 3 attempts",
+            "bulkhead: a permit is held during up to 300ms of backoff; add it after retry",
+            "rate_limit: one permit covers up to 3 attempts; add it after retry",
         ]
     );
     let inside = builder().retry(retry());
@@ -129,21 +131,22 @@ fn lints_bulkhead_and_rate_limit_outside_retry() {
 fn lints_slow_call_threshold_above_timeout() {
     let breaker = || CircuitBreakerConfig::failure_rate(0.5).slow_calls(ms(400), 0.5);
     let call = builder().timeout(ms(400)).circuit_breaker(breaker());
-    let expected = "circuit_breaker: no call is slow after 400ms, timeout ends it after 400ms";
+    let expected =
+        "circuit_breaker: slow-call threshold of 400ms is not below the timeout of 400ms";
     assert_eq!(lints(call), [expected]);
     let call = builder().timeout(ms(500)).circuit_breaker(breaker());
     let expected =
-        "circuit_breaker: no call is slow after 400ms, attempt_timeout ends it after 300ms";
+        "circuit_breaker: slow-call threshold of 400ms is not below the attempt_timeout of 300ms";
     assert_eq!(lints(call.attempt_timeout(ms(300))), [expected]);
 }
 
 #[test]
 fn lints_hedge_delay_exceeding_timeout() {
     let hedge = || HedgeConfig::delay(ms(300));
-    let expected = "hedge: nothing is begun after 300ms, timeout ends the call after 300ms";
+    let expected = "hedge: delay of 300ms is not below the timeout of 300ms";
     assert_eq!(lints(builder().timeout(ms(300)).hedge(hedge())), [expected]);
     let call = builder().timeout(ms(900)).attempt_timeout(ms(200));
-    let expected = "hedge: nothing is begun after 300ms, attempt_timeout ends the call after 200ms";
+    let expected = "hedge: delay of 300ms is not below the attempt_timeout of 200ms";
     assert_eq!(lints(call.hedge(hedge())), [expected]);
     assert_eq!(lints(builder().timeout(ms(301)).hedge(hedge())), [""; 0]);
     let late = HedgeConfig::quantile(0.9).min_delay(ms(300));

@@ -1,4 +1,4 @@
-//! Attempts that each need something of which there may be no more.
+//! Tests for custom `MakeAttempt` implementations with a limited number of attempts.
 
 use std::future::Pending;
 use std::pin::Pin;
@@ -7,12 +7,12 @@ use super::*;
 use crate::backoff::Jitter;
 use crate::retry::RetryConfig;
 
-/// Attempts that never end, each with one of these.
+/// A factory for up to `remaining` attempts that never complete.
 struct LimitedAttempts<'t> {
     remaining: u32,
-    /// Whether an attempt uses up what it has, as it comes as far as the service.
+    /// Whether attempts reach the service. Those that do not are added back to `remaining`.
     reaches_service: bool,
-    /// How often one was told that it may be followed by another.
+    /// The number of attempts for which `may_retry` returned `true`.
     may_retry_count: &'t Cell<u32>,
 }
 
@@ -36,14 +36,14 @@ impl MakeAttempt<u32, &'static str> for LimitedAttempts<'_> {
     }
 }
 
-/// Makes a call of five attempts that each time out; says how it ended, and how many attempts were
-/// told that they may be followed by another.
+/// Makes a call of up to five attempts that all time out. Returns the rejection and the number of
+/// attempts for which `may_retry` returned `true`.
 async fn call(builder: PipelineBuilder, remaining: u32, reaches_service: bool) -> (Rejected, u32) {
     let retry = RetryConfig::constant(ms(10))
         .jitter(Jitter::None)
         .no_budget();
     let pipeline = builder.retry(retry.max_attempts(5)).attempt_timeout(ms(50));
-    let pipeline = pipeline.build().expect("sound policies");
+    let pipeline = pipeline.build().expect("the policies are valid");
     let may_retry_count = &Cell::new(0);
     let factory = LimitedAttempts {
         remaining,
@@ -75,8 +75,11 @@ async fn may_retry_is_false_for_last_attempt() {
 async fn attempt_that_never_reached_service_is_refused() {
     let non_idempotent = Pipeline::builder("supplies").non_idempotent();
     let (rejected, _) = call(non_idempotent.clone(), 1, false).await;
-    assert_eq!(rejected.attempts, 5, "what came back is used again");
+    assert_eq!(rejected.attempts, 5, "reclaimed attempts should be reused");
     assert_eq!(rejected.outcome(), Outcome::Refused);
     let (rejected, _) = call(non_idempotent, 9, true).await;
-    assert_eq!(rejected.attempts, 1, "it may have had its effect");
+    assert_eq!(
+        rejected.attempts, 1,
+        "an unknown outcome must not be retried"
+    );
 }

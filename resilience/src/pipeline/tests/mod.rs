@@ -1,4 +1,4 @@
-//! Calls through pipelines, on a paused clock.
+//! Pipeline tests, run on a paused clock.
 
 mod accounting;
 mod attempts;
@@ -33,7 +33,7 @@ fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// Opens after two failures in a row for a second, and tries with one call.
+/// Returns a breaker that opens for 1 s after two consecutive failures and allows one trial call.
 fn sensitive_breaker() -> CircuitBreakerConfig {
     CircuitBreakerConfig::consecutive_failures(2)
         .open_duration(ms(1_000))
@@ -44,17 +44,17 @@ fn with_breaker() -> Pipeline {
     Pipeline::builder("shop")
         .circuit_breaker(sensitive_breaker())
         .build()
-        .expect("sound policies")
+        .expect("the policies are valid")
 }
 
 fn expect_rejected<E: std::fmt::Debug>(result: Result<u32, CallError<E>>) -> Rejected {
     match result {
         Err(CallError::Rejected(rejected)) => rejected,
-        other => panic!("not rejected: {other:?}"),
+        other => panic!("expected a rejection, got {other:?}"),
     }
 }
 
-/// Whether the breaker of the pipeline lets a call through.
+/// Returns whether the pipeline admits a call. The probe is classified as `Ignored`.
 async fn is_admitted(pipeline: &Pipeline) -> bool {
     let called = Cell::new(false);
     let call = pipeline

@@ -1,22 +1,22 @@
-//! What single calls ask for.
+//! Tests for per-call options.
 
 use futures::poll;
 
 use super::*;
 use crate::backoff::Jitter;
-use crate::bulkhead::{AcquireError as Full, BulkheadConfig};
+use crate::bulkhead::{AcquireError, BulkheadConfig};
 use crate::rate_limit::RateLimiterConfig;
 use crate::retry::RetryConfig;
 
 fn build(builder: PipelineBuilder) -> Pipeline {
-    builder.build().expect("sound policies")
+    builder.build().expect("the policies are valid")
 }
 
 fn builder() -> PipelineBuilder {
     Pipeline::builder("asked")
 }
 
-/// Fails with an error of unknown effect, again and again; says how often it was called.
+/// Makes a call whose attempts all fail with an unknown outcome, and returns the attempt count.
 async fn count_attempts(call_builder: CallBuilder<'_, Unclassified>) -> u32 {
     let calls = Cell::new(0);
     let failed = call_builder.call(|| {
@@ -59,7 +59,7 @@ async fn per_call_timeout_overrides_pipeline() {
         (&bounded, Some(0), Some(0)),
         (&unbounded, None, None),
         (&unbounded, Some(40), Some(40)),
-        // Two attempts; the delay after the second would be over.
+        // Two attempts: the backoff after the second would exceed the timeout.
         (&retrying, Some(75), Some(70)),
         (&retrying, Some(20), Some(20)),
     ];
@@ -79,16 +79,19 @@ async fn per_call_timeout_overrides_pipeline() {
             continue;
         };
         assert_eq!(start.elapsed(), ms(expected), "{timeout_ms:?}");
-        let reason = match expect_rejected(result).reason {
-            RejectReason::AttemptTimeout(_) => RejectReason::AttemptTimeout(ms(30)),
-            _ => RejectReason::Timeout(ms(expected)),
-        };
+        let reason = expect_rejected(result).reason;
         let is_call_timeout = timeout_ms.is_none_or(|timeout_ms| timeout_ms == expected);
         assert_eq!(
             reason.policy() == "timeout",
             is_call_timeout,
             "{timeout_ms:?}"
         );
+        let expected_reason = if is_call_timeout {
+            RejectReason::Timeout(ms(expected))
+        } else {
+            RejectReason::AttemptTimeout(ms(30))
+        };
+        assert_eq!(reason, expected_reason, "{timeout_ms:?}");
     }
 }
 
@@ -118,7 +121,7 @@ async fn call_cost_is_charged_to_rate_limit() {
     assert_eq!(
         expect_rejected(call(11).await).retry_after,
         None,
-        "it never can"
+        "a cost above the capacity has no retry_after"
     );
     assert_eq!(call(0).await, Ok(7));
 }
@@ -142,7 +145,10 @@ async fn higher_priority_call_displaces_queued_call() {
     }
     let [running, displaced, first] = pending_calls;
     let displaced = expect_rejected(displaced.await);
-    assert_eq!(displaced.reason, RejectReason::Bulkhead(Full::Displaced));
+    assert_eq!(
+        displaced.reason,
+        RejectReason::Bulkhead(AcquireError::Displaced)
+    );
     assert_eq!((running.await, first.await), (Ok(7), Ok(7)));
 }
 

@@ -1,4 +1,4 @@
-//! Calls that are shed, throttled, or over a limit that finds itself.
+//! Tests for load shedding, throttling and adaptive concurrency in a pipeline.
 
 use futures::future::join_all;
 use futures::poll;
@@ -13,10 +13,10 @@ use crate::shed::{Criticality, LoadShedderConfig, LoadShedderConfigError, ShedRe
 use crate::throttle::{ThrottleConfig, ThrottleConfigError};
 
 fn build(builder: PipelineBuilder) -> Pipeline {
-    builder.build().expect("sound policies")
+    builder.build().expect("the policies are valid")
 }
 
-/// With a seed, so that each run draws the same.
+/// Returns a seeded builder, so that runs are reproducible.
 fn builder() -> PipelineBuilder {
     Pipeline::builder("overloaded").seed(1)
 }
@@ -29,14 +29,15 @@ async fn call(pipeline: &Pipeline, work: Duration) -> Result<u32, CallError<&'st
     result.await
 }
 
-/// Two places for calls that may come in any number.
+/// Returns a bulkhead with two permits and a practically unbounded queue.
 fn queueing_bulkhead() -> BulkheadConfig {
     BulkheadConfig::max_concurrent_calls(2)
         .max_queued(10_000)
         .max_wait(ms(60_000))
 }
 
-/// Calls of 10 ms, one every 2 ms, for so many: how long each took, or why it was shed.
+/// Starts `calls` calls of 10 ms each, one every 2 ms. Returns each call's latency or reject
+/// reason.
 async fn run_overload(pipeline: &Pipeline, calls: u64) -> Vec<Result<Duration, RejectReason>> {
     let start = Instant::now();
     let calls = (0..calls).map(async |index| {
@@ -57,14 +58,17 @@ async fn codel_bounds_queue_delay_under_sustained_overload() {
     let shed = LoadShedderConfig::queue_delay(ms(20));
     let pipeline = build(builder().bulkhead(queueing_bulkhead()).load_shed(shed));
     let results = run_overload(&pipeline, 2_000).await;
-    assert!(results[..25].iter().all(Result::is_ok), "a burst is served");
+    assert!(
+        results[..25].iter().all(Result::is_ok),
+        "the initial burst should be served"
+    );
     let served: Vec<_> = results[500..]
         .iter()
         .filter_map(|result| result.ok())
         .collect();
-    // Two of five are served; those waited twice the target, and took 10 ms.
+    // Two of five calls are served. Each waits up to twice the target and then takes 10 ms.
     assert!((550..650).contains(&served.len()), "{}", served.len());
-    let longest = served.iter().max().expect("some are served");
+    let longest = served.iter().max().expect("some calls are served");
     assert!(*longest <= ms(51), "{longest:?}");
     let reasons = results.iter().filter_map(|result| result.err());
     for reason in reasons {
@@ -116,7 +120,7 @@ async fn in_flight_calls_are_counted_until_completed_or_dropped() {
         }
         let rejected = expect_rejected(call(&pipeline, ms(1)).await);
         assert_eq!(rejected.outcome(), Outcome::Refused);
-        let text = "pipeline \"overloaded\" ended the call: \
+        let text = "call through pipeline \"overloaded\" failed: \
                     the critical call was shed at a utilization of 100 %";
         assert_eq!(rejected.to_string(), text);
     }
@@ -149,7 +153,7 @@ async fn least_critical_calls_are_shed_first() {
             in_flight.push(call);
         }
         for (criticality, expected) in Criticality::ALL.into_iter().zip(served) {
-            // Between its marks a class is drawn at random.
+            // Between its watermarks, a criticality is shed at random.
             let is_probabilistic = in_flight.len() == 7
                 && criticality == Criticality::SheddablePlus
                 || in_flight.len() == 9 && criticality == Criticality::Critical;
@@ -241,7 +245,7 @@ async fn adaptive_limit_falls_on_timeouts_and_releases_permits() {
             .count()
     };
     assert_eq!(rejected_in_burst(ms(10)).await, 10);
-    // The first one to time out ends the window of those that went well, and the limit is 21.
+    // The first timeout closes the window of successful calls, which raises the limit to 21.
     for (round, expected) in [10, 9, 12].into_iter().enumerate() {
         assert_eq!(
             rejected_in_burst(ms(1_000)).await,
@@ -256,12 +260,17 @@ async fn adaptive_limit_falls_on_timeouts_and_releases_permits() {
         assert!(poll!(call).is_pending());
     }
     drop(hanging);
-    assert_eq!(rejected_in_burst(ms(10)).await, 12, "all places are free");
+    assert_eq!(
+        rejected_in_burst(ms(10)).await,
+        12,
+        "dropped calls should release their permits"
+    );
 }
 
 #[test]
 fn invalid_overload_policies_fail_validation() {
-    let error = |builder: PipelineBuilder| builder.build().expect_err("it can't work");
+    let error =
+        |builder: PipelineBuilder| builder.build().expect_err("the configuration is invalid");
     let retry = || RetryConfig::constant(ms(10));
     let policy = "throttle";
     let misordered = builder().throttle(ThrottleConfig::default()).retry(retry());

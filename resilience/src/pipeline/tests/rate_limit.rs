@@ -1,4 +1,4 @@
-//! Calls that wait for their turn.
+//! Tests for the rate limiter in a pipeline.
 
 use futures::future::join_all;
 use futures::poll;
@@ -6,13 +6,13 @@ use futures::poll;
 use super::*;
 use crate::rate_limit::{RateLimiterConfig, RateLimiterConfigError};
 
-/// Ten calls a second, one at a time.
+/// Returns a limit of ten calls per second with a burst of one.
 fn ten_per_second() -> RateLimiterConfig {
     RateLimiterConfig::per_second(10).burst(1)
 }
 
 fn build(builder: PipelineBuilder) -> Pipeline {
-    builder.build().expect("sound policies")
+    builder.build().expect("the policies are valid")
 }
 
 fn builder() -> PipelineBuilder {
@@ -67,7 +67,11 @@ async fn reservation_beyond_timeout_is_rejected_immediately() {
     let pipeline = build(builder().timeout(ms(2_500)).rate_limit(limit));
     let results = join_all((0..11).map(|_| call(&pipeline))).await;
     let served = results.iter().filter(|(result, _)| result.is_ok());
-    assert_eq!(served.count(), 3, "at once, after one second and after two");
+    assert_eq!(
+        served.count(),
+        3,
+        "calls should be served at 0 s, 1 s and 2 s"
+    );
     for (result, elapsed) in results.into_iter().skip(3) {
         let rejected = expect_rejected(result);
         assert_eq!(rejected.reason.policy(), "rate_limit");
@@ -96,7 +100,7 @@ fn invalid_rate_limit_config_fails_validation() {
     let invalid = builder()
         .rate_limit(RateLimiterConfig::per_second(0))
         .build();
-    let error = invalid.expect_err("it can't work");
+    let error = invalid.expect_err("the configuration is invalid");
     let is_zero_rate = matches!(
         error,
         PipelineError::RateLimit(RateLimiterConfigError::ZeroRate { .. })

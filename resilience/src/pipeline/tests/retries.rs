@@ -1,4 +1,4 @@
-//! Calls that are tried more than once.
+//! Tests for retries in a pipeline.
 
 use futures::poll;
 
@@ -21,15 +21,15 @@ fn classify(result: &ServiceResult) -> Classification {
 }
 
 fn build(builder: PipelineBuilder) -> Pipeline {
-    builder.build().expect("sound policies")
+    builder.build().expect("the policies are valid")
 }
 
 fn builder() -> PipelineBuilder {
     Pipeline::builder("again")
 }
 
-/// Makes one call that answers with one after the other; says what came back, how often the service
-/// was called and how long it took.
+/// Makes one call whose attempts return `responses` in order, repeating the last. Returns the
+/// result, the number of attempts and the elapsed time.
 async fn call_scripted(
     pipeline: &Pipeline,
     responses: &[ServiceResult],
@@ -50,7 +50,11 @@ async fn refused_attempt_is_retried_after_backoff() {
     let result = call_scripted(&pipeline, &[Err("busy"), Ok(503), Ok(7)]).await;
     assert_eq!(result, (Ok(7), 3, ms(20)));
     let result = call_scripted(&pipeline, &[Ok(503)]).await;
-    assert_eq!(result, (Ok(503), 3, ms(20)), "the last answer, as it is");
+    assert_eq!(
+        result,
+        (Ok(503), 3, ms(20)),
+        "the last response is returned unchanged"
+    );
     let error = CallError::Inner("busy", Outcome::Refused);
     let result = call_scripted(&pipeline, &[Err("busy")]).await;
     assert_eq!(result, (Err(error), 3, ms(20)));
@@ -74,7 +78,7 @@ async fn unknown_outcome_is_retried_only_if_idempotent() {
     assert_eq!(
         error.outcome(),
         Outcome::Unknown,
-        "but the first one was not"
+        "the first attempt had an unknown outcome"
     );
 }
 
@@ -93,7 +97,7 @@ async fn attempt_timeout_and_call_timeout_apply_independently() {
         pending::<ServiceResult>()
     });
     let rejected = expect_rejected(result.await);
-    // 25, and 35 for each repeat: the third repeat would begin at 105.
+    // The first attempt takes 25 ms and each retry 35 ms. A third retry would start at 105 ms.
     assert_eq!(start.elapsed(), ms(95));
     assert_eq!(rejected.reason, RejectReason::AttemptTimeout(ms(25)));
     assert_eq!((rejected.attempts, calls.get()), (3, 3));
@@ -104,7 +108,7 @@ async fn attempt_timeout_and_call_timeout_apply_independently() {
             ServiceResult::Err("slow")
         }
     });
-    let error = slow.await.expect_err("it fails three times");
+    let error = slow.await.expect_err("all three attempts fail");
     assert_eq!(error, CallError::Inner("slow", Outcome::Unknown));
 }
 
@@ -144,7 +148,7 @@ async fn open_breaker_is_waited_out_only_within_timeout() {
     assert_eq!(
         elapsed,
         ms(10) + ms(1_010),
-        "the open time, and a delay on top"
+        "the retry should wait for the open duration plus the backoff"
     );
     let short_timeout = guarded(ms(500));
     let (result, calls, elapsed) = call_scripted(&short_timeout, &[Err("busy")]).await;
@@ -152,7 +156,7 @@ async fn open_breaker_is_waited_out_only_within_timeout() {
         expect_rejected(result).reason,
         RejectReason::Breaker(BreakerState::Open)
     );
-    // After the second failure it pauses, and finds the breaker open.
+    // After the second failure, the call backs off and then finds the breaker open.
     assert_eq!((calls, elapsed), (2, ms(20)));
 }
 
@@ -162,10 +166,13 @@ async fn budget_limits_retries_and_dropped_call_refunds_it() {
     let pipeline = build(builder().retry(retry().max_attempts(2).budget(budget)));
     for _ in 0..5 {
         let mut call = Box::pin(call_scripted(&pipeline, &[Err("busy"), Ok(7)]));
-        assert!(poll!(&mut call).is_pending(), "it waits for its repeat");
+        assert!(
+            poll!(&mut call).is_pending(),
+            "the call should be in backoff"
+        );
     }
     let (_, calls, _) = call_scripted(&pipeline, &[Err("busy")]).await;
-    assert_eq!(calls, 2, "the one repeat of this second is left");
+    assert_eq!(calls, 2, "this second's retry should have been refunded");
     let (_, calls, _) = call_scripted(&pipeline, &[Err("busy")]).await;
     assert_eq!(calls, 1);
 }
@@ -183,10 +190,14 @@ async fn retry_rejected_by_breaker_is_refunded_to_budget() {
     };
     let long_timeout = guarded(builder().timeout(ms(1_000)));
     let result = call_scripted(&long_timeout, &[Err("busy"), Ok(7)]).await;
-    assert_eq!(result, (Ok(7), 2, ms(110)), "refused once, and tried again");
+    assert_eq!(
+        result,
+        (Ok(7), 2, ms(110)),
+        "the rejected retry should be rescheduled"
+    );
     let pipeline = guarded(builder().timeout(ms(50)));
     for _ in 0..3 {
-        // The failure opens it, and the repeat of this second finds it so.
+        // The failure opens the breaker, which rejects the only retry in this second's budget.
         let (result, calls, elapsed) = call_scripted(&pipeline, &[Err("busy")]).await;
         let reason = expect_rejected(result).reason;
         assert_eq!(reason, RejectReason::Breaker(BreakerState::Open));
@@ -210,6 +221,6 @@ async fn jitter_is_deterministic_only_with_same_seed() {
     }
     assert!(
         others.iter().any(|&other| other != first),
-        "each draws its own"
+        "unseeded pipelines should have different jitter"
     );
 }

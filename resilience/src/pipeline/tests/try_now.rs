@@ -1,4 +1,4 @@
-//! Calls that may not wait: what is ready at once is done, and nothing else.
+//! Tests for `Call::try_now`, which completes a call only if it does not have to wait.
 
 use std::pin::pin;
 
@@ -31,17 +31,25 @@ fn try_now_needs_no_runtime() {
                 .max_wait(ms(5_000)),
         )
         .build()
-        .expect("sound policies");
+        .expect("the policies are valid");
     assert_eq!(try_call(&limited, Ok(7)), Some(Ok(7)));
-    assert_eq!(try_call(&limited, Ok(7)), None, "its turn comes later");
-    let retrying = retrying().build().expect("sound policies");
+    assert_eq!(
+        try_call(&limited, Ok(7)),
+        None,
+        "no permit is available yet"
+    );
+    let retrying = retrying().build().expect("the policies are valid");
     let mut refused = pin!(
         retrying
             .call_builder()
             .classify(|_: &ServiceResult| Classification::Refused)
             .call(|| async { ServiceResult::Err("busy") })
     );
-    assert_eq!(refused.as_mut().try_now(), None, "a repeat comes later");
+    assert_eq!(
+        refused.as_mut().try_now(),
+        None,
+        "the retry needs a backoff"
+    );
     let mut pending = pin!(limited.call(pending::<ServiceResult>));
     assert_eq!(pending.as_mut().try_now(), None);
 }
@@ -52,7 +60,7 @@ async fn try_now_does_not_displace_queued_calls() {
         .max_queued(1)
         .max_wait(ms(1_000));
     let pipeline = Pipeline::builder("now").bulkhead(bulkhead).build();
-    let pipeline = pipeline.expect("sound policies");
+    let pipeline = pipeline.expect("the policies are valid");
     let mut in_flight = Box::pin(pipeline.call(pending::<ServiceResult>));
     assert!(poll!(&mut in_flight).is_pending());
     let mut waiting = Box::pin(pipeline.call(|| async { ServiceResult::Ok(7) }));
@@ -73,12 +81,15 @@ fn try_now_that_would_wait_leaks_nothing() {
         .max_queued(1)
         .max_wait(ms(50));
     let pipeline = Pipeline::builder("now").bulkhead(bulkhead).build();
-    let pipeline = pipeline.expect("sound policies");
+    let pipeline = pipeline.expect("the policies are valid");
     let mut in_flight = Box::pin(pipeline.call(pending::<ServiceResult>));
-    assert!(in_flight.as_mut().try_now().is_none(), "it holds the place");
+    assert!(
+        in_flight.as_mut().try_now().is_none(),
+        "the call holds the permit"
+    );
     for _ in 0..3 {
         let mut second = Box::pin(pipeline.call(|| async { ServiceResult::Ok(7) }));
-        assert!(second.as_mut().try_now().is_none(), "it queues");
+        assert!(second.as_mut().try_now().is_none(), "the call is queued");
     }
     drop(in_flight);
     let mut third = Box::pin(pipeline.call(|| async { ServiceResult::Ok(7) }));

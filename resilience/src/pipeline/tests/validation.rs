@@ -1,4 +1,4 @@
-//! Pipelines that are refused.
+//! Tests for pipeline validation.
 
 use super::*;
 use crate::breaker::CircuitBreakerConfigError;
@@ -6,7 +6,7 @@ use crate::hedge::{HedgeConfig, HedgeConfigError};
 use crate::retry::{RetryBudgetConfig, RetryConfig, RetryConfigError};
 
 fn build_error(builder: PipelineBuilder) -> PipelineError {
-    builder.build().expect_err("it can't work")
+    builder.build().expect_err("the configuration is invalid")
 }
 
 fn retry() -> RetryConfig {
@@ -138,7 +138,7 @@ fn invalid_policy_config_fails_validation() {
 #[tokio::test(start_paused = true)]
 async fn maximum_timeout_does_not_overflow() {
     let pipeline = builder().timeout(Duration::MAX).build();
-    let pipeline = pipeline.expect("it is long, and nothing else");
+    let pipeline = pipeline.expect("the maximum timeout is valid");
     let result = pipeline.call(|| async {
         sleep(ms(1)).await;
         ServiceResult::Ok(7)

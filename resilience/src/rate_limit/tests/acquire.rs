@@ -1,4 +1,4 @@
-//! A limiter that callers share: turns that are waited for, and given back when nobody does.
+//! Tests of `RateLimiter::acquire`: waiting for permits and refunding on cancellation.
 
 use tokio::time::{Instant, timeout};
 
@@ -7,7 +7,7 @@ use crate::rate_limit::{RateLimited, RateLimiter, RateLimiterConfig};
 
 fn ten_per_second() -> RateLimiter {
     let config = RateLimiterConfig::per_second(10).burst(1).max_wait(ms(250));
-    RateLimiter::new(&config).expect("a limit that makes sense")
+    RateLimiter::new(&config).expect("the config is valid")
 }
 
 #[tokio::test(start_paused = true)]
@@ -22,10 +22,10 @@ async fn acquire_waits_for_reservation_delay() {
 #[tokio::test(start_paused = true)]
 async fn cancelled_acquire_refunds_reservation() {
     let limiter = ten_per_second();
-    limiter.acquire(1).await.expect("the first");
+    limiter.acquire(1).await.expect("a permit is available");
     let timed_out = timeout(ms(50), limiter.acquire(1)).await;
-    assert!(timed_out.is_err(), "its turn came after 100 ms");
-    let reservation = limiter.try_acquire(1).expect("the place is free again");
+    assert!(timed_out.is_err(), "the call should wait for 100 ms");
+    let reservation = limiter.try_acquire(1).expect("the permit was refunded");
     assert_eq!(reservation.delay(), ms(50));
 }
 
@@ -33,7 +33,7 @@ async fn cancelled_acquire_refunds_reservation() {
 async fn acquire_fails_immediately_beyond_max_wait() {
     let (limiter, started_at) = (ten_per_second(), Instant::now());
     for _ in 0..3 {
-        let _reserved = limiter.try_acquire(1).expect("a turn within 250 ms");
+        let _reserved = limiter.try_acquire(1).expect("delay is within `max_wait`");
     }
     let retry_after = ms(300);
     let rejected = Err(RateLimited::Exhausted { retry_after });

@@ -1,17 +1,17 @@
-//! Clocks that stand still, go back or jump, and costs at the ends.
+//! Tests with stalled, backward and jumping clocks, and with extreme costs.
 
 use std::time::Duration;
 
 use super::{THIRTY_YEARS, limiter, ms};
 use crate::rate_limit::{RateLimited, RateLimiterConfig};
 
-/// A limit of 10 at once of either kind, which come back within a second.
+/// Returns a token bucket and a sliding window configuration, each with 10 permits per second.
 fn both_algorithms() -> [RateLimiterConfig; 2] {
     let config = RateLimiterConfig::per_second(10);
     [config.clone(), config.sliding_window()]
 }
 
-/// How many calls of cost 1 start at `now`.
+/// Attempts 100 calls of cost 1 at `now` and returns how many are admitted.
 fn count_admitted(limiter: &mut crate::rate_limit::state::RateLimiterCore, now: Duration) -> usize {
     (0..100)
         .filter(|_| limiter.try_acquire(1, now).is_ok())
@@ -54,7 +54,7 @@ fn large_clock_jump_refills_only_to_capacity() {
         assert_eq!(count_admitted(&mut limiter, ms(0)), 10, "{config:?}");
         assert_eq!(count_admitted(&mut limiter, THIRTY_YEARS), 10, "{config:?}");
         assert_eq!(count_admitted(&mut limiter, THIRTY_YEARS), 0, "{config:?}");
-        // Back again: it stands still until it has caught up.
+        // After the clock jumps back, nothing is replenished until it passes its previous maximum.
         assert_eq!(count_admitted(&mut limiter, ms(10_000)), 0, "{config:?}");
         assert_eq!(
             count_admitted(&mut limiter, THIRTY_YEARS + ms(1_000)),
@@ -121,10 +121,7 @@ fn rejection_includes_retry_after() {
     assert!(bucket.try_acquire(10, ms(0)).is_ok());
     let error = bucket.try_acquire(3, ms(50)).unwrap_err();
     assert_eq!(error.retry_after(), Some(ms(250)));
-    assert_eq!(
-        error.to_string(),
-        "rate limit is used up, a place is free after 250ms"
-    );
+    assert_eq!(error.to_string(), "rate limit exceeded: retry after 250ms");
 
     let mut window = limiter(&RateLimiterConfig::per_second(10).sliding_window());
     assert!(window.try_acquire(10, ms(0)).is_ok());

@@ -1,4 +1,4 @@
-//! Every run of a few calls, cancellations and steps of time, at sizes where that is possible.
+//! Explores every short sequence of calls, cancellations and clock advances for small limits.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use super::{limiter, ns};
 use crate::rate_limit::state::RateLimiterCore;
 use crate::rate_limit::{RateLimiterConfig, Reservation};
 
-/// Steps in a run: each of the 9 choices at each of them, for each limit.
+/// The number of steps in each sequence. Each step has up to 9 choices.
 const DEPTH: usize = 6;
 
-/// A state that was reached. Permits are not `Clone` for users, so the held ones are made again.
+/// A node of the search. `Reservation` is not `Clone`, so `duplicate` copies its fields.
 struct SearchState {
     limiter: RateLimiterCore,
     model: Model,
@@ -35,12 +35,13 @@ impl SearchState {
 
     fn call(mut self, cost: u32, was_cancelled: bool, config: &RateLimiterConfig) -> Self {
         let result = self.limiter.try_acquire(cost, self.now);
-        // A bucket may keep what was given back from the middle; otherwise both agree entirely.
+        // A token bucket may lose out-of-order refunds, so it matches the model exactly only until
+        // the first cancellation.
         if !was_cancelled {
             let start_at = self
                 .model
                 .earliest_start(cost, self.now, 100)
-                .expect("near");
+                .expect("the start time is within the horizon");
             let wait = self.model.delay_until(start_at, self.now);
             match &result {
                 Ok(reservation) => assert_eq!(reservation.delay(), wait),
@@ -64,7 +65,7 @@ impl SearchState {
     }
 }
 
-/// Follows all runs from here, and counts them.
+/// Explores all sequences of `depth` steps from `state` and returns their number.
 fn explore(
     state: &SearchState,
     was_cancelled: bool,
@@ -118,5 +119,5 @@ fn all_short_sequences_respect_limit() {
             }
         }
     }
-    assert!(runs > 50_000, "{runs} runs only");
+    assert!(runs > 50_000, "expected over 50,000 runs, got {runs}");
 }

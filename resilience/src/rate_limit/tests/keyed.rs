@@ -1,4 +1,4 @@
-//! Limits by key, and what happens when there is no room.
+//! Tests of `KeyedRateLimiter`, including eviction at capacity.
 
 use std::collections::HashMap;
 
@@ -9,7 +9,7 @@ use crate::rate_limit::state::RateLimiterCore;
 use crate::rate_limit::{KeyedRateLimiter, RateLimiterConfig, RateLimiterConfigError};
 
 fn keyed(config: &RateLimiterConfig, capacity: usize) -> KeyedRateLimiter<u32> {
-    KeyedRateLimiter::with_capacity(config, capacity).expect("a limit that makes sense")
+    KeyedRateLimiter::with_capacity(config, capacity).expect("the config is valid")
 }
 
 #[test]
@@ -34,7 +34,7 @@ fn key_count_is_bounded_by_capacity() {
             assert!(keyed.len() <= 1_000);
         }
         assert_eq!((keyed.len(), keyed.evicted()), (1_000, 999_000));
-        // The most recent ones are remembered.
+        // The most recently used keys are still tracked.
         assert!(keyed.try_acquire(&999_999, 1, ms(0)).is_err());
         assert!(keyed.try_acquire(&999_000, 1, ms(0)).is_err());
     }
@@ -68,7 +68,7 @@ fn least_recently_used_key_is_evicted_and_counted() {
     for key in [1, 2, 3] {
         assert!(keyed.try_acquire(&key, 10, ms(0)).is_ok());
     }
-    assert!(keyed.try_acquire(&1, 1, ms(0)).is_err()); // a rejected call is a use too
+    assert!(keyed.try_acquire(&1, 1, ms(0)).is_err()); // A rejection also updates the LRU order.
     assert!(keyed.try_acquire(&4, 10, ms(0)).is_ok());
     assert_eq!(keyed.evicted(), 1);
     let available = [1, 2, 3, 4].map(|key| keyed.available(&key, ms(0)));
@@ -94,7 +94,7 @@ fn evict_idle_removes_only_idle_keys() {
             let now = ms(u64::from(key % 2) * 5_000);
             assert!(keyed.try_acquire(&key, 10, now).is_ok());
         }
-        // Half of them came at 0, as far as they knew; the limiter had seen 5,000 ms by then.
+        // Only key 0 was recorded at 0 ms. All later timestamps were clamped to 5,000 ms.
         assert_eq!(keyed.evict_idle(ms(1_000)), 1);
         assert_eq!(keyed.evict_idle(ms(5_999)), 0);
         assert_eq!(keyed.evict_idle(ms(6_000)), 99);
@@ -126,7 +126,7 @@ fn refund_is_lost_if_later_reservation_exists() {
     keyed.refund(&1, reservations.remove(1), ms(0));
     let next = keyed.try_acquire(&1, 1, ms(0)).unwrap();
     assert_eq!(next.delay(), ms(400));
-    // The last ones do come back.
+    // Refunding the latest reservations in reverse order succeeds.
     keyed.refund(&1, next, ms(0));
     keyed.refund(&1, reservations.remove(2), ms(0));
     assert_eq!(keyed.try_acquire(&1, 1, ms(0)).unwrap().delay(), ms(300));
@@ -175,7 +175,8 @@ proptest! {
             if evict_idle {
                 keyed.evict_idle(now);
             }
-            let standalone = standalone.entry(key).or_insert_with(|| RateLimiterCore::new(&config).unwrap());
+            let standalone =
+                standalone.entry(key).or_insert_with(|| RateLimiterCore::new(&config).unwrap());
             prop_assert_eq!(keyed.available(&key, now), standalone.available(now));
             prop_assert_eq!(keyed.try_acquire(&key, cost, now), standalone.try_acquire(cost, now));
         }
@@ -186,7 +187,7 @@ proptest! {
     fn eviction_at_capacity_follows_lru_order(
         keys in prop::collection::vec(0_u32..12, 1..200),
     ) {
-        // Nothing comes back within the run, so nothing is forgotten but by eviction.
+        // The clock does not advance, so no key becomes idle and every removal is an eviction.
         let mut keyed = keyed(&RateLimiterConfig::per_second(1), 4);
         let (mut recent, mut evicted) = (Vec::new(), 0);
         for key in keys {

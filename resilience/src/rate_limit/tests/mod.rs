@@ -1,4 +1,4 @@
-//! Limits as a whole: against naive models, at small sizes exhaustively, and at the edges.
+//! Rate limiter tests: property tests against a reference model, exhaustive search and edge cases.
 
 mod acquire;
 mod edge_cases;
@@ -14,7 +14,7 @@ use std::time::Duration;
 use super::RateLimiterConfig;
 use super::state::RateLimiterCore;
 
-/// How far a broken clock jumps.
+/// The size of a simulated clock jump.
 const THIRTY_YEARS: Duration = Duration::from_secs(30 * 365 * 24 * 3_600);
 
 fn ms(millis: u64) -> Duration {
@@ -26,5 +26,5 @@ fn ns(nanos: u64) -> Duration {
 }
 
 fn limiter(config: &RateLimiterConfig) -> RateLimiterCore {
-    RateLimiterCore::new(config).expect("a limit that makes sense")
+    RateLimiterCore::new(config).expect("the config is valid")
 }

@@ -1,14 +1,14 @@
-//! The two kinds of limit by their definitions: a list of what was admitted, and a search.
+//! A reference model of both algorithms that checks a list of admitted calls by brute force.
 
 use std::time::Duration;
 
 use crate::rate_limit::config::Algorithm;
 use crate::rate_limit::{RateLimiterConfig, Reservation};
 
-/// What was admitted, with the instant of its turn, in the order of the calls.
+/// The start time and cost of each admitted call, in admission order.
 ///
-/// Instants are counted in parts of a nanosecond, as many as there are permits: a bucket's turns
-/// lie between nanoseconds, and whoever waits is told the next whole one.
+/// Times are in ticks of `1 / permits` nanoseconds, because a token bucket's start times can fall
+/// between nanoseconds. Delays are rounded up to the next nanosecond.
 #[derive(Debug, Clone)]
 pub(super) struct Model {
     config: RateLimiterConfig,
@@ -27,13 +27,13 @@ impl Model {
         u128::from(self.config.permits)
     }
 
-    /// How long from `now` until the instant, as a caller is told.
+    /// Returns the delay from `now` until `start_at`, rounded up as the limiter reports it.
     pub(super) fn delay_until(&self, start_at: u128, now: Duration) -> Duration {
         let ticks = start_at - now.as_nanos() * self.ticks_per_nano();
         Duration::from_nanos_u128(ticks.div_ceil(self.ticks_per_nano()))
     }
 
-    /// The instant for which a permit was given.
+    /// Returns the start time of `reservation`, in ticks.
     pub(super) fn start_of(&self, reservation: &Reservation, now: Duration) -> u128 {
         let capacity_ticks = u128::from(self.config.capacity()) * self.config.period.as_nanos();
         match self.config.algorithm {
@@ -45,14 +45,14 @@ impl Model {
         }
     }
 
-    /// Whether the limit's law holds for all that was admitted.
+    /// Returns whether all admitted calls are in order and respect the limit.
     pub(super) fn is_within_limit(&self) -> bool {
         let list = &self.admitted;
         list.is_sorted_by_key(|(at, _)| *at)
             && (0..list.len()).all(|last| self.is_within_limit_at(list, last))
     }
 
-    /// Whether the law holds for every stretch that ends with the given call.
+    /// Returns whether the limit holds for every interval that ends with the call at index `last`.
     fn is_within_limit_at(&self, list: &[(u128, u32)], last: usize) -> bool {
         let (permits, period) = (self.ticks_per_nano(), self.config.period.as_nanos());
         let capacity = u128::from(self.config.capacity());
@@ -63,14 +63,14 @@ impl Model {
             match self.config.algorithm {
                 // sum ≤ burst + time × permits / period
                 Algorithm::TokenBucket => sum * period <= capacity * period + (end - at),
-                // What is older than the window does not count.
+                // Calls outside the window do not count.
                 Algorithm::SlidingWindow => end - at >= period * permits || sum <= capacity,
             }
         })
     }
 
-    /// The first instant, from now or the last turn on, at which the law admits the call. `None`
-    /// if it is more than so many nanoseconds ahead.
+    /// Returns the earliest time at which a call of `cost` respects the limit, not before `now` or
+    /// the latest admitted call. Returns `None` if that is more than `horizon` nanoseconds ahead.
     pub(super) fn earliest_start(&self, cost: u32, now: Duration, horizon: u128) -> Option<u128> {
         let now = now.as_nanos() * self.ticks_per_nano();
         let from = self.admitted.last().map_or(now, |last| last.0.max(now));
@@ -87,9 +87,9 @@ impl Model {
         self.admitted.push((at, cost));
     }
 
-    /// Takes back one call of the list.
+    /// Removes the call with the given `cost` and start time `at`.
     pub(super) fn remove(&mut self, cost: u32, at: u128) {
         let found = self.admitted.iter().rposition(|call| *call == (at, cost));
-        self.admitted.remove(found.expect("it was admitted"));
+        self.admitted.remove(found.expect("the call was admitted"));
     }
 }

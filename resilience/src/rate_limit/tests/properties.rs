@@ -1,4 +1,4 @@
-//! What holds for any limit and any run of calls.
+//! Property tests over arbitrary configurations and call sequences.
 
 use std::time::Duration;
 
@@ -8,11 +8,12 @@ use super::limiter;
 use super::model::Model;
 use crate::rate_limit::{RateLimited, RateLimiterConfig, Reservation};
 
-/// Far enough that a call which fits has its turn within, at the sizes drawn here.
+/// The model's search horizon in nanoseconds. Every admissible call in these tests starts within
+/// it.
 const HORIZON: u128 = 2_000;
 
 prop_compose! {
-    /// Limits whose numbers are small, so that calls meet at one nanosecond.
+    /// Generates configurations with small values, so that calls often coincide in one nanosecond.
     fn small_config()(
         permits in 1_u32..6,
         period in 1_u64..12,
@@ -44,7 +45,7 @@ fn any_count() -> impl Strategy<Value = u32> {
 }
 
 prop_compose! {
-    /// Any limit that can be written down and makes sense.
+    /// Generates an arbitrary configuration, or `None` if it is invalid.
     fn any_config()(
         (permits, burst) in (any_count(), prop::option::of(any_count())),
         (period, max_wait) in (any_duration(), any_duration()),
@@ -60,7 +61,7 @@ prop_compose! {
     }
 }
 
-/// What the naive model says of a call: its turn, and how long it waits.
+/// Returns the start time and delay, or the error, that the model predicts for a call.
 fn expected(
     model: &Model,
     config: &RateLimiterConfig,
@@ -76,7 +77,7 @@ fn expected(
     }
     let start_at = model
         .earliest_start(cost, now, HORIZON)
-        .expect("the horizon is far");
+        .expect("the start time is within the horizon");
     let wait = model.delay_until(start_at, now);
     if wait > config.max_wait {
         return Err(RateLimited::Exhausted { retry_after: wait });
@@ -96,7 +97,8 @@ proptest! {
             now += Duration::from_nanos(step);
             let expected = expected(&model, &config, cost, now);
             let result = limiter.try_acquire(cost, now);
-            let result = result.map(|reservation| (model.start_of(&reservation, now), reservation.delay()));
+            let result = result
+                .map(|reservation| (model.start_of(&reservation, now), reservation.delay()));
             prop_assert_eq!(result, expected);
             if let Ok((start_at, _)) = expected {
                 model.admit(cost, start_at);
@@ -161,7 +163,7 @@ proptest! {
 
     #[test]
     fn arbitrary_inputs_never_panic_or_exceed_capacity(
-        config in any_config().prop_filter_map("makes sense", |config| config),
+        config in any_config().prop_filter_map("config must be valid", |config| config),
         steps in prop::collection::vec((any_count(), any_duration(), any::<bool>()), 1..30),
     ) {
         let mut limiter = limiter(&config);
@@ -180,7 +182,9 @@ proptest! {
                     }
                     held.push(reservation);
                 }
-                Err(RateLimited::InsufficientCapacity { .. }) => prop_assert!(cost > config.capacity()),
+                Err(RateLimited::InsufficientCapacity { .. }) => {
+                    prop_assert!(cost > config.capacity());
+                }
                 Err(RateLimited::Exhausted { retry_after }) => {
                     prop_assert!(retry_after > config.max_wait || retry_after == Duration::MAX);
                 }
@@ -189,7 +193,8 @@ proptest! {
             prop_assert!(limiter.available(now) <= config.capacity());
             if is_refund && let Some(reservation) = held.pop() {
                 if reservation.delay().is_zero() {
-                    admitted_immediately = admitted_immediately.saturating_sub(u64::from(reservation.cost()));
+                    admitted_immediately =
+                        admitted_immediately.saturating_sub(u64::from(reservation.cost()));
                 }
                 limiter.refund(reservation, now);
             }

@@ -1,10 +1,10 @@
-//! Another limit while it works: what stays used, and which turns stay given.
+//! Tests that reconfiguration preserves usage and existing reservations.
 
 use super::*;
 
 fn consume(limiter: &mut RateLimiterCore, times: u32, now: Duration) {
     for _ in 0..times {
-        let _spent = limiter.try_acquire(1, now).expect("there is room");
+        let _spent = limiter.try_acquire(1, now).expect("a permit is available");
     }
 }
 
@@ -23,10 +23,12 @@ fn reconfigure_preserves_used_fraction_of_bucket() {
     for (used, remaining) in [(0, 40), (1, 36), (5, 20), (10, 0)] {
         let mut limiter = limiter(&ten);
         consume(&mut limiter, used, now);
-        limiter.reconfigure(&forty, now).expect("a sound limit");
+        limiter
+            .reconfigure(&forty, now)
+            .expect("the config is valid");
         assert_eq!(limiter.available(now), remaining, "{used} of 10");
-        limiter.reconfigure(&ten, now).expect("a sound limit");
-        assert_eq!(limiter.available(now), 10 - used, "and back");
+        limiter.reconfigure(&ten, now).expect("the config is valid");
+        assert_eq!(limiter.available(now), 10 - used, "after reverting");
     }
 }
 
@@ -35,8 +37,12 @@ fn empty_bucket_refills_at_new_rate() {
     let [ten, forty] = ten_and_forty_per_second();
     let mut limiter = limiter(&ten);
     consume(&mut limiter, 10, secs(7));
-    limiter.reconfigure(&forty, secs(7)).expect("a sound limit");
-    let error = limiter.try_acquire(1, secs(7)).expect_err("it is empty");
+    limiter
+        .reconfigure(&forty, secs(7))
+        .expect("the config is valid");
+    let error = limiter
+        .try_acquire(1, secs(7))
+        .expect_err("the bucket is empty");
     assert_eq!(error.retry_after(), Some(ms(25)));
     assert_eq!(limiter.available(secs(8)), 40);
 }
@@ -55,11 +61,17 @@ fn existing_reservations_stay_ahead_of_new_ones() {
         {
             let mut limiter = limiter(&with_max_wait(old.clone()));
             consume(&mut limiter, 99, now);
-            let last = limiter.try_acquire(1, now).expect("it may wait").delay();
+            let last = limiter
+                .try_acquire(1, now)
+                .expect("the delay is within `max_wait`")
+                .delay();
             limiter
                 .reconfigure(&with_max_wait(new.clone()), now)
-                .expect("a sound limit");
-            let next = limiter.try_acquire(1, now).expect("it may wait").delay();
+                .expect("the config is valid");
+            let next = limiter
+                .try_acquire(1, now)
+                .expect("the delay is within `max_wait`")
+                .delay();
             assert!(
                 next >= last && next <= last + secs(2),
                 "{old:?} {new:?}: {last:?}, {next:?}"
@@ -74,12 +86,14 @@ fn sliding_window_keeps_its_log() {
     let mut limiter = limiter(&forty);
     consume(&mut limiter, 15, ms(7_000));
     consume(&mut limiter, 5, ms(7_500));
-    limiter.reconfigure(&ten, ms(7_600)).expect("a sound limit");
+    limiter
+        .reconfigure(&ten, ms(7_600))
+        .expect("the config is valid");
     assert_eq!(limiter.available(ms(7_600)), 0);
     assert_eq!(limiter.available(ms(8_000)), 5);
     limiter
         .reconfigure(&forty, ms(8_000))
-        .expect("a sound limit");
+        .expect("the config is valid");
     assert_eq!(limiter.available(ms(8_000)), 35);
 }
 
@@ -91,20 +105,22 @@ fn changing_algorithm_preserves_used_fraction() {
     consume(&mut limiter, 4, now);
     limiter
         .reconfigure(&forty.sliding_window(), now)
-        .expect("a sound limit");
+        .expect("the config is valid");
     assert_eq!(limiter.available(now), 24);
-    limiter.reconfigure(&ten, now).expect("a sound limit");
+    limiter.reconfigure(&ten, now).expect("the config is valid");
     assert_eq!(limiter.available(now), 6);
 }
 
 #[test]
 fn refund_from_before_conversion_is_ignored() {
     let mut limiter = limiter(&RateLimiterConfig::per_second(1).burst(10));
-    let before = limiter.try_acquire(1, secs(7)).expect("there is room");
+    let before = limiter
+        .try_acquire(1, secs(7))
+        .expect("a permit is available");
     let window = RateLimiterConfig::per_second(10).sliding_window();
     limiter
         .reconfigure(&window, secs(7))
-        .expect("a sound limit");
+        .expect("the config is valid");
     consume(&mut limiter, 1, secs(8));
     limiter.refund(before, secs(8));
     assert_eq!(limiter.available(secs(8)), 9);
@@ -120,10 +136,10 @@ fn refund_works_when_only_max_wait_changed() {
     {
         let mut limiter = limiter(&config);
         let before = limiter.available(now);
-        let reservation = limiter.try_acquire(1, now).expect("there is room");
+        let reservation = limiter.try_acquire(1, now).expect("a permit is available");
         limiter
             .reconfigure(&config.max_wait(ms(5)), now)
-            .expect("a sound limit");
+            .expect("the config is valid");
         limiter.refund(reservation, now);
         assert_eq!(limiter.available(now), before);
     }
@@ -136,7 +152,7 @@ fn invalid_config_leaves_limiter_unchanged() {
     let invalid = RateLimiterConfig::per_second(0);
     limiter
         .reconfigure(&invalid, secs(7))
-        .expect_err("it admits nothing");
+        .expect_err("a rate of zero is invalid");
     assert_eq!(limiter.available(secs(7)), 6);
 }
 
@@ -150,7 +166,7 @@ fn reconfigure_with_extreme_values_does_not_overflow() {
         let _permit = limiter.try_acquire(1, Duration::MAX);
         limiter
             .reconfigure(&config, Duration::MAX)
-            .expect("a sound limit");
+            .expect("the config is valid");
         assert!(limiter.available(Duration::MAX) <= config.capacity());
     }
 }

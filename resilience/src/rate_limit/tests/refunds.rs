@@ -1,4 +1,4 @@
-//! What a cancelled call gives back.
+//! Tests of refunds for canceled calls.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use super::{limiter, ms};
 use crate::rate_limit::state::RateLimiterCore;
 use crate::rate_limit::{RateLimiterConfig, Reservation};
 
-/// One in 100 ms, which wait for up to a minute.
+/// Returns a configuration with one permit every 100 ms and a maximum wait of one minute.
 fn evenly_spaced() -> RateLimiterConfig {
     RateLimiterConfig::per_second(10)
         .burst(1)
@@ -21,7 +21,7 @@ fn reserve_many(limiter: &mut RateLimiterCore, calls: usize) -> Vec<Reservation>
         .map(|_| {
             limiter
                 .try_acquire(1, ms(0))
-                .expect("there is time to wait")
+                .expect("the delay is within `max_wait`")
         })
         .collect()
 }
@@ -73,7 +73,7 @@ fn middle_refund_applies_after_later_refunds() {
     let mut reservations = reserve_many(&mut limiter, 6);
     limiter.refund(reservations.remove(2), ms(0));
     limiter.refund(reservations.pop().unwrap(), ms(0));
-    // Turns 0, 1, 3 and 4 are promised.
+    // Reservations 0, 1, 3 and 4 are still outstanding.
     let next = limiter.try_acquire(1, ms(0)).unwrap();
     assert_eq!(next.delay(), ms(500));
     for reservation in [
@@ -118,11 +118,11 @@ fn refund_after_refill_does_not_double_count() {
     }
 }
 
-/// What a run does next.
+/// One step of a test run.
 #[derive(Debug, Clone, Copy)]
 enum Step {
     Call(u32),
-    /// Cancels one of the calls that are held, counted around.
+    /// Cancels the outstanding reservation at this index, modulo their number.
     Cancel(usize),
     Advance(u64),
 }
@@ -135,7 +135,7 @@ fn any_step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Runs the steps, and says what stays admitted, and how much is taken in the end.
+/// Runs `steps` and returns a model of the calls that were admitted and not canceled.
 fn run(config: &RateLimiterConfig, steps: &[Step]) -> Model {
     let (mut limiter, mut model) = (limiter(config), Model::new(config));
     let (mut now, mut held) = (Duration::ZERO, Vec::new());
@@ -149,7 +149,7 @@ fn run(config: &RateLimiterConfig, steps: &[Step]) -> Model {
                     model.admit(cost, start_at);
                     held.push((start_at, reservation));
                 } else {
-                    // A rejection takes nothing.
+                    // A rejection must not consume permits.
                     assert_eq!(limiter.available(now), before.available(now));
                 }
             }
@@ -195,9 +195,14 @@ proptest! {
                 Step::Advance(nanos) => now += Duration::from_nanos(nanos),
                 Step::Call(cost) if cost > permits => {}
                 Step::Call(cost) => {
-                    let start_at = model.earliest_start(cost, now, 500).expect("within the horizon");
+                    let start_at = model
+                        .earliest_start(cost, now, 500)
+                        .expect("the start time is within the horizon");
                     let result = limiter.try_acquire(cost, now);
-                    prop_assert_eq!(result.is_ok(), model.delay_until(start_at, now) <= config.max_wait);
+                    prop_assert_eq!(
+                        result.is_ok(),
+                        model.delay_until(start_at, now) <= config.max_wait
+                    );
                     if let Ok(reservation) = result {
                         prop_assert_eq!(model.start_of(&reservation, now), start_at);
                         model.admit(cost, start_at);

@@ -1,38 +1,39 @@
-//! [`Changes`]: what a registry made different when it loaded a file.
+//! [`ConfigChanges`]: the changes that loading a file made to a registry.
 
 use std::fmt;
 use std::sync::Arc;
 
 use super::settings::SettingsMap;
 
-/// One thing that is different.
+/// One change made by loading a configuration file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ConfigChange {
-    /// There is a new pipeline.
+    /// A pipeline was added.
     Added {
-        /// Its name.
+        /// The name of the pipeline.
         pipeline: Arc<str>,
     },
-    /// The file has it no more. Whoever has it can go on calling through it.
+    /// A pipeline was removed from the file. Existing handles to it keep working.
     Removed {
-        /// Its name.
+        /// The name of the pipeline.
         pipeline: Arc<str>,
     },
-    /// A setting of a pipeline is another.
+    /// A setting of a pipeline changed.
     Modified {
         /// The name of the pipeline.
         pipeline: Arc<str>,
-        /// The setting, such as `retry.max_attempts`.
+        /// The path of the setting, such as `retry.max_attempts`.
         path: &'static str,
-        /// What was written, in the instance or what it extends; `None` if nothing was.
+        /// The previous value as written in the instance or its defaults, or `None` if it was
+        /// unset.
         old: Option<String>,
-        /// What is written now.
+        /// The new value as written, or `None` if it is now unset.
         new: Option<String>,
     },
 }
 
-/// As `+ billing`, `- billing` or `inventory: retry.max_attempts: 3 -> 5`.
+/// Formats as `+ billing`, `- billing` or `inventory: retry.max_attempts: 3 -> 5`.
 impl fmt::Display for ConfigChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -57,26 +58,27 @@ impl fmt::Display for ConfigChange {
     }
 }
 
-/// All that loading a file made different, by name of the pipeline. Prints a line for each.
+/// All changes made by loading a configuration file: first the removals, then the other changes,
+/// each sorted by pipeline name. Displays as one line per change.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ConfigChanges {
     pub(super) list: Vec<ConfigChange>,
 }
 
 impl ConfigChanges {
-    /// The changes.
+    /// Returns the changes as a slice.
     #[must_use]
     pub fn as_slice(&self) -> &[ConfigChange] {
         &self.list
     }
 
-    /// Whether everything is as it was.
+    /// Returns `true` if nothing changed.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
 
-    /// Notes each setting of a pipeline that is another.
+    /// Records a change for each setting of `pipeline` that differs between `old` and `new`.
     pub(super) fn record_diff(
         &mut self,
         pipeline: &Arc<str>,

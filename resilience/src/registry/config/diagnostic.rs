@@ -1,4 +1,4 @@
-//! [`Diagnostic`]: what is wrong in a file, and where; [`Mistakes`], all of them.
+//! [`Diagnostic`] and [`Diagnostics`]: errors in a configuration file, with their locations.
 
 use std::fmt;
 use std::ops::Range;
@@ -15,30 +15,30 @@ use crate::retry::RetryConfigError;
 use crate::shed::LoadShedderConfigError;
 use crate::throttle::ThrottleConfigError;
 
-/// The most mistakes that are kept of one file; the others are counted. Whoever has mended a
-/// hundred loads the file again.
+/// The maximum number of diagnostics reported for one file. Further errors are only counted; fix
+/// the reported ones and reload to see them.
 pub const MAX_DIAGNOSTICS: usize = 100;
 
-/// How much of a value is shown.
+/// The maximum number of characters of a value to quote in a diagnostic.
 const MAX_SNIPPET_CHARS: usize = 60;
 
-/// Something in a configuration file that is not as it should be.
+/// An error at a specific location in a configuration file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Diagnostic {
-    /// The line, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// The column in characters, from 1.
+    /// The column in characters, starting at 1.
     pub column: usize,
-    /// The path of the setting, such as `instances.inventory.retry.max_attempts`; empty where the file
-    /// can't be parsed.
+    /// The path of the setting, such as `instances.inventory.retry.max_attempts`. Empty for a
+    /// syntax error.
     pub path: String,
-    /// What is wrong, or what was expected.
+    /// A description of the error or of the expected value.
     pub message: String,
-    /// What is written there, where that is a single value.
+    /// The source text of the invalid value, if the error concerns a single value.
     pub found: Option<String>,
 }
 
-/// `12:9: instances.inventory.retry.max_attempts: expected a whole number, found "three"`.
+/// Formats as `12:9: instances.inventory.retry: expected a table or false, found 7`.
 impl fmt::Display for Diagnostic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}: ", self.line, self.column)?;
@@ -53,18 +53,18 @@ impl fmt::Display for Diagnostic {
     }
 }
 
-/// All that is wrong in one file, in its order: at most [`MAX_DIAGNOSTICS`], and how many more.
+/// The errors in one configuration file, in source order. At most [`MAX_DIAGNOSTICS`] are listed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Diagnostics {
-    /// The file, as it was named.
+    /// The file name, as passed by the caller.
     pub file: Arc<str>,
-    /// What is wrong in it.
+    /// The errors.
     pub list: Vec<Diagnostic>,
-    /// How many more there are.
+    /// The number of further errors that are not listed.
     pub omitted: usize,
 }
 
-/// A line for each, beginning with the name of the file as compilers have it.
+/// Formats one line per error, in the `file:line:column: message` style of compilers.
 impl fmt::Display for Diagnostics {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (index, diagnostic) in self.list.iter().enumerate() {
@@ -80,7 +80,7 @@ impl fmt::Display for Diagnostics {
 
 impl std::error::Error for Diagnostics {}
 
-/// Collects mistakes by their place in a text.
+/// A collector of errors by byte offset in the source text.
 #[derive(Debug)]
 pub(super) struct DiagnosticCollector<'t> {
     text: &'t str,
@@ -93,7 +93,7 @@ impl<'t> DiagnosticCollector<'t> {
         Self { text, diagnostics }
     }
 
-    /// Notes what is wrong with the value there.
+    /// Reports an error in the value at `span`, and quotes the value.
     pub(super) fn report_value(
         &mut self,
         span: Range<usize>,
@@ -104,12 +104,12 @@ impl<'t> DiagnosticCollector<'t> {
         self.push(span.start, path, message.into(), found);
     }
 
-    /// Notes what is wrong there, where the value alone says nothing.
+    /// Reports an error at `offset` without quoting a value.
     pub(super) fn report_at(&mut self, offset: usize, path: &str, message: impl Into<String>) {
         self.push(offset, path, message.into(), None);
     }
 
-    /// What is written there, on one line and not too much of it.
+    /// Returns the first line of the source text at `span`, truncated to [`MAX_SNIPPET_CHARS`].
     pub(super) fn snippet(&self, span: &Range<usize>) -> String {
         let source = self.text.get(span.clone()).unwrap_or_default();
         let line = source.lines().next().unwrap_or_default();
@@ -126,8 +126,8 @@ impl<'t> DiagnosticCollector<'t> {
         self.diagnostics.is_empty()
     }
 
-    /// In the order of the file, and each once: what a set says is found again in every instance
-    /// that extends it.
+    /// Sorts the errors by location and resolves lines and columns. Removes duplicates, because an
+    /// error in a set of defaults is reported by every instance that extends the set.
     pub(super) fn finish(self, file: Arc<str>) -> Diagnostics {
         let Self {
             text,
@@ -172,8 +172,8 @@ impl<'t> DiagnosticCollector<'t> {
     }
 }
 
-/// The path of the setting, from the pipeline down. Where several take part, of the one that is
-/// mostly changed.
+/// Returns the path, relative to the pipeline, of the setting that caused `error`. If several
+/// settings are involved, returns the one most likely to need changing.
 pub(super) fn error_path(error: &PipelineError) -> &'static str {
     match error {
         PipelineError::ZeroTimeout { policy } | PipelineError::DuplicatePolicy { policy } => policy,
@@ -201,7 +201,7 @@ pub(super) fn error_path(error: &PipelineError) -> &'static str {
     }
 }
 
-/// What is wrong; which policy it is of, its place says.
+/// Returns the message for `error` without the policy prefix, which the path already shows.
 pub(super) fn error_message(error: &PipelineError) -> String {
     match error {
         PipelineError::Retry(error) => error.to_string(),
@@ -213,9 +213,9 @@ pub(super) fn error_message(error: &PipelineError) -> String {
         PipelineError::Adaptive(error) => error.to_string(),
         PipelineError::Hedge(error) => error.to_string(),
         PipelineError::IdempotencyUnspecified(timeout) => format!(
-            "to be said: after the attempt_timeout of {timeout:?} nobody knows whether an attempt \
-             had its effect; true if a call may have it twice, false to repeat only what was \
-             refused"
+            "required because an attempt that exceeds the attempt_timeout of {timeout:?} has an \
+             unknown outcome; set to true if calls are safe to execute twice, or to false to \
+             retry only refused attempts"
         ),
         other => other.to_string(),
     }
@@ -242,7 +242,7 @@ fn retry_error_path(error: &RetryConfigError) -> &'static str {
 
 fn breaker_error_path(error: &CircuitBreakerConfigError) -> &'static str {
     match error {
-        CircuitBreakerConfigError::InvalidRate { name: what, .. } if *what == "slow-call rate" => {
+        CircuitBreakerConfigError::InvalidRate { name, .. } if *name == "slow-call rate" => {
             "circuit_breaker.slow_calls.rate_threshold"
         }
         CircuitBreakerConfigError::InvalidRate { .. }

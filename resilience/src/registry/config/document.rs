@@ -1,4 +1,4 @@
-//! A whole file: sets of defaults, and the instances that extend them.
+//! Parsing of a whole configuration file: the sets of defaults and the instances that extend them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,23 +10,24 @@ use super::tree::{Entry, Node, NodeKind};
 use super::{json, pipelines, toml};
 use crate::pipeline::PipelineBuilder;
 
-/// The set that every instance extends.
+/// The name of the set of defaults that every instance inherits.
 const DEFAULT_SET: &str = "default";
 
-/// A pipeline as a file asks for it.
+/// A pipeline defined in a configuration file.
 #[derive(Debug)]
 pub(super) struct Instance {
-    /// With all that it inherits.
+    /// The effective settings, including inherited ones.
     pub(super) settings: SettingsMap,
     pub(super) builder: PipelineBuilder,
-    /// Where it stands.
+    /// The byte offset of the instance's name in the file.
     pub(super) offset: usize,
 }
 
-/// By name.
+/// The instances of a file, by name.
 pub(super) type Instances = BTreeMap<String, Instance>;
 
-/// Reads a file and notes all that is wrong in it.
+/// Parses `text` in the format given by the extension of `file`, and reports errors to
+/// `diagnostics`.
 pub(super) fn parse(
     file: &Arc<str>,
     text: &str,
@@ -69,16 +70,16 @@ fn read_root(
                 sets = read_sets(entries, diagnostics);
             }
             "instances" => instances = Some(section().unwrap_or(&[])),
-            // For editors.
+            // Used only by editors.
             "$schema" => {}
             key => {
-                let message = "unknown; there are defaults, instances";
+                let message = "unknown key; expected one of: defaults, instances";
                 diagnostics.report_at(entry.key_span.start, key, message);
             }
         }
     }
     let Some(entries) = instances else {
-        let message = "has to be said: the pipelines, by name";
+        let message = "missing required table of pipelines";
         diagnostics.report_at(root.span.start, "instances", message);
         return Instances::new();
     };
@@ -94,7 +95,7 @@ fn read_sets(entries: &[Entry], diagnostics: &mut DiagnosticCollector<'_>) -> De
         if let Some(entries) = expect_table(&entry.node, &section, diagnostics) {
             let settings = SettingsMap::read(&section, entries, diagnostics);
             if sets.insert(entry.key.clone(), settings).is_some() {
-                diagnostics.report_at(entry.key_span.start, &section, "said twice");
+                diagnostics.report_at(entry.key_span.start, &section, "duplicate key");
             }
         }
     }
@@ -115,7 +116,7 @@ fn read_instances(
             continue;
         };
         if name.is_empty() {
-            diagnostics.report_at(offset, "instances", "a pipeline without a name");
+            diagnostics.report_at(offset, "instances", "pipeline name must not be empty");
         }
         let mut base = sets.get(DEFAULT_SET).cloned().unwrap_or_default();
         let (extends, own): (Vec<_>, Vec<_>) = entries
@@ -135,13 +136,13 @@ fn read_instances(
             offset,
         };
         if instances.insert(name.to_owned(), instance).is_some() {
-            diagnostics.report_at(offset, &section, "said twice");
+            diagnostics.report_at(offset, &section, "duplicate key");
         }
     }
     instances
 }
 
-/// The set that an instance names.
+/// Returns the set of defaults that an `extends` entry names, or reports an error if there is none.
 fn resolve_extends<'s>(
     entry: &Entry,
     section: &str,
@@ -155,7 +156,7 @@ fn resolve_extends<'s>(
     if set.is_none() {
         let names: Vec<_> = sets.keys().map(|name| format!("{name:?}")).collect();
         let message = match names.as_slice() {
-            [] => "expected the name of a set in defaults, of which there is none".to_owned(),
+            [] => "expected the name of a set in defaults, but none is defined".to_owned(),
             names => format!(
                 "expected the name of a set in defaults: {}",
                 names.join(" or ")

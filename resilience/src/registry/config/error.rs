@@ -1,4 +1,4 @@
-//! [`ConfigError`]: why a configuration file changed nothing.
+//! [`ConfigError`]: the error for a configuration file that could not be loaded.
 
 use std::io;
 use std::sync::Arc;
@@ -8,54 +8,54 @@ use thiserror::Error;
 use super::diagnostic::Diagnostics;
 use super::file::MAX_FILE_SIZE;
 
-/// Why a configuration file changed nothing: all pipelines are as they were.
+/// The error for a configuration file that could not be loaded. The registry is unchanged.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum ConfigError {
-    /// The file could not be read: it is not there, not to be read by this process, or was taken
-    /// away meanwhile.
-    #[error("{file}: {error}")]
+    /// The file could not be read, for example because it is missing or permission was denied.
+    #[error("{file}: failed to read configuration file: {error}")]
     Read {
-        /// The file.
+        /// The file name.
         file: Arc<str>,
-        /// What the system said.
+        /// The underlying I/O error.
+        #[source]
         error: io::Error,
     },
-    /// It is a directory, a pipe or a device. Name a file.
-    #[error("{file}: not a file")]
+    /// The path refers to a directory, pipe or device instead of a regular file.
+    #[error("{file}: configuration path is not a regular file")]
     NotAFile {
         /// The path.
         file: Arc<str>,
     },
-    /// The file is larger than [`MAX_FILE_SIZE`]. It is hardly a configuration; if it is, make several
-    /// files of it.
-    #[error("{file}: over the most a configuration can have, {MAX_FILE_SIZE} bytes")]
+    /// The file is larger than [`MAX_FILE_SIZE`]. Check the path, or split the configuration into
+    /// several files.
+    #[error("{file}: configuration file exceeds the limit of {MAX_FILE_SIZE} bytes")]
     TooLarge {
-        /// The file.
+        /// The file name.
         file: Arc<str>,
     },
-    /// There is nothing in the file, as in one that is just being written. To have no pipelines,
-    /// write an empty table of `instances`.
-    #[error("{file}: empty")]
+    /// The file is empty, possibly because it is still being written. To configure no pipelines,
+    /// write an empty `instances` table.
+    #[error("{file}: configuration file is empty")]
     Empty {
-        /// The file.
+        /// The file name.
         file: Arc<str>,
     },
-    /// The file is not text.
-    #[error("{file}: not UTF-8 after {valid_up_to} bytes")]
+    /// The file is not valid UTF-8.
+    #[error("{file}: invalid UTF-8 at byte offset {valid_up_to}")]
     InvalidUtf8 {
-        /// The file.
+        /// The file name.
         file: Arc<str>,
-        /// How many bytes of it are.
+        /// The length of the valid UTF-8 prefix, in bytes.
         valid_up_to: usize,
     },
-    /// The name says neither TOML nor JSON. Let it end in `.toml` or `.json`.
-    #[error("{file}: neither .toml nor .json")]
+    /// The file name does not end in `.toml` or `.json`.
+    #[error("{file}: unknown configuration format; use a .toml or .json extension")]
     UnknownFormat {
-        /// The file.
+        /// The file name.
         file: Arc<str>,
     },
-    /// What is in it is not right.
+    /// The file has syntax errors or invalid settings.
     #[error(transparent)]
     Invalid(#[from] Diagnostics),
 }

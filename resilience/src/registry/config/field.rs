@@ -1,30 +1,30 @@
-//! [`Field`]: a setting that a file can have.
+//! [`FieldSpec`]: the definition of one configuration key.
 
 use super::fields;
 
-/// A setting of a pipeline.
+/// The definition of one configuration key of a pipeline.
 #[derive(Debug)]
 pub(super) struct FieldSpec {
-    /// From the pipeline down: `retry.max_attempts`.
+    /// The path relative to the pipeline, such as `retry.max_attempts`.
     pub(super) path: &'static str,
-    /// What can stand there.
+    /// The accepted value types.
     pub(super) types: &'static [ValueType],
-    /// What holds where nothing stands there, as it would be written; none where it is then off, or
-    /// has to be said.
+    /// The default value in TOML syntax. `None` if the key is required, is off by default, or has
+    /// its default in `description`.
     pub(super) default: Option<&'static str>,
-    /// What it is for, and the reason of the default.
+    /// The purpose of the key and the reason for its default, without a final period.
     pub(super) description: &'static str,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum ValueType {
-    /// `false`: off, whatever is inherited.
+    /// `false`, which disables the setting even if it is inherited.
     Off,
     Bool,
-    /// Whole, from 0 to `u32::MAX`.
+    /// An integer from 0 to `u32::MAX`.
     Count,
     Number,
-    /// As "250ms".
+    /// A string such as `"250ms"`.
     Duration,
     Enum(&'static [&'static str]),
     Table,
@@ -35,9 +35,9 @@ impl ValueType {
         match self {
             Self::Off => "false".to_owned(),
             Self::Bool => "true or false".to_owned(),
-            Self::Count => "a whole number".to_owned(),
+            Self::Count => "a non-negative integer".to_owned(),
             Self::Number => "a number".to_owned(),
-            Self::Duration => "a time such as \"250ms\"".to_owned(),
+            Self::Duration => "a duration such as \"250ms\"".to_owned(),
             Self::Enum(variants) => variants
                 .iter()
                 .map(|variant| format!("{variant:?}"))
@@ -53,7 +53,8 @@ impl FieldSpec {
         fields::all().find(|field| field.path == path)
     }
 
-    /// Those right below a path; of the empty one, those of a pipeline.
+    /// Returns the direct children of `path` with their keys. An empty path gives the top-level
+    /// keys of a pipeline.
     pub(super) fn children(path: &str) -> impl Iterator<Item = (&'static str, &'static Self)> {
         fields::all().filter_map(move |field| {
             let (parent, key) = field.path.rsplit_once('.').unwrap_or(("", field.path));

@@ -1,4 +1,4 @@
-//! Reads a file, within bounds.
+//! Reading of configuration files, with a size limit.
 
 use std::fs::{self, File};
 use std::io::Read;
@@ -7,29 +7,30 @@ use std::sync::Arc;
 
 use super::error::ConfigError;
 
-/// The largest file that is read, in bytes: a MiB, some thousands of pipelines.
+/// The maximum size of a configuration file in bytes: 1 MiB, enough for thousands of pipelines.
 pub const MAX_FILE_SIZE: u64 = 1 << 20;
 
-/// What a file is called where something is said of it: as it was given.
+/// Returns the name of the file for use in messages: the path as the caller passed it.
 pub(super) fn display_name(path: &Path) -> Arc<str> {
     path.display().to_string().into()
 }
 
-/// Whether two names are those of one file, as `app.toml` and `./app.toml` are. Links are left as
-/// they are, since what they lead to is exchanged.
+/// Returns whether two paths are equal once made absolute, such as `app.toml` and `./app.toml`.
+/// Symlinks are not resolved, because their target may be swapped to update the file.
 pub(super) fn is_same_path(a: &str, b: &str) -> bool {
     let absolute_path = |name| absolute(name).ok();
     a == b || absolute_path(a).is_some_and(|a| Some(a) == absolute_path(b))
 }
 
-/// The text of a file that has one. Once it is open, it stays the same file, whatever is renamed.
+/// Reads a non-empty UTF-8 file. The file is opened once, so a concurrent rename cannot mix two
+/// versions.
 pub(super) fn read(path: &Path) -> Result<String, ConfigError> {
     let file = display_name(path);
     let read_error = |error| ConfigError::Read {
         file: Arc::clone(&file),
         error,
     };
-    // Asked first: to open a pipe would wait for its writer.
+    // Check the type first, because opening a FIFO blocks until it has a writer.
     if !fs::metadata(path).map_err(read_error)?.is_file() {
         return Err(ConfigError::NotAFile { file });
     }

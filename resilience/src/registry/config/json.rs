@@ -1,4 +1,4 @@
-//! JSON as a tree with places: strictly JSON, without comments or what else editors let pass.
+//! Parsing of strict JSON, without comments or other extensions, into a tree with source spans.
 
 use jsonc_parser::ast::{Object, Value};
 use jsonc_parser::common::Ranged;
@@ -19,7 +19,7 @@ const STRICT: ParseOptions = ParseOptions {
     allow_extended_string_escapes: false,
 };
 
-/// The first error, if there is one.
+/// Parses `text`, stopping at the first syntax error.
 pub(super) fn parse(text: &str) -> Result<Node, Vec<SyntaxError>> {
     let parsed = parse_to_ast(text, &CollectOptions::default(), &STRICT);
     let parsed = parsed.map_err(|error| {
@@ -28,7 +28,7 @@ pub(super) fn parse(text: &str) -> Result<Node, Vec<SyntaxError>> {
         vec![SyntaxError { offset, message }]
     })?;
     parsed.value.as_ref().map(to_node).ok_or_else(|| {
-        let message = "there is no value".to_owned();
+        let message = "expected a JSON value".to_owned();
         vec![SyntaxError { offset: 0, message }]
     })
 }

@@ -1,4 +1,4 @@
-//! How a registry takes on what a file says: all of it, or nothing.
+//! Loading of a configuration file into a registry. A file is applied in full or not at all.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,15 +14,15 @@ use crate::pipeline::Pipeline;
 use crate::registry::Registry;
 use crate::registry::registry::{Entry, Shared};
 
-/// What a file said of a pipeline when it was last loaded.
+/// The file that defines a pipeline, and the settings last loaded from it.
 pub(in crate::registry) struct FileConfig {
     pub(in crate::registry) file: Arc<str>,
     settings: SettingsMap,
 }
 
 impl Registry {
-    /// An empty registry. Every pipeline of its files has this
-    /// [seed](crate::pipeline::PipelineBuilder::seed).
+    /// Creates an empty registry that uses `seed` as the [RNG
+    /// seed](crate::pipeline::PipelineBuilder::seed) of every pipeline loaded from a file.
     #[must_use]
     pub fn with_seed(seed: u64) -> Self {
         let shared = Shared {
@@ -34,30 +34,31 @@ impl Registry {
         }
     }
 
-    /// Makes the pipelines of a file what it says, and tells what that changed: at first that all
-    /// are added.
+    /// Loads the configuration file at `path` and returns the changes. On the first load, every
+    /// pipeline is reported as added.
     ///
-    /// Pipelines that were there follow, and so does everybody who has one; see
-    /// [`update`](Self::update) for what they keep. Those that the file had and has no more are
-    /// removed. Pipelines of code and of other files are left alone.
+    /// Existing pipelines are updated in place, so all their handles use the new settings; see
+    /// [`update`](Self::update) for the state that they keep. Pipelines that the file no longer
+    /// defines are removed. Pipelines defined in code or in other files are not affected.
     ///
-    /// Reads the file at once, and so blocks for a moment; [`watch`](Self::watch) doesn't.
+    /// This method does blocking file I/O. [`watch`](Self::watch) reads the file without blocking.
     ///
     /// # Errors
     ///
-    /// A [`ConfigError`] with all that is wrong; nothing is changed then.
+    /// Returns a [`ConfigError`] if the file cannot be read or is invalid. The registry is then
+    /// unchanged.
     pub fn load(&self, path: impl AsRef<Path>) -> Result<ConfigChanges, ConfigError> {
         let path = path.as_ref();
         let text = file::read(path)?;
         self.load_str(&file::display_name(path), &text)
     }
 
-    /// As [`load`](Self::load), for a file whose text comes from elsewhere. The end of its name
-    /// says what it is, `.toml` or `.json`.
+    /// Loads a configuration from `text`, like [`load`](Self::load). `name` identifies the source
+    /// and must end in `.toml` or `.json`, which selects the format.
     ///
     /// # Errors
     ///
-    /// A [`ConfigError`] with all that is wrong; nothing is changed then.
+    /// Returns a [`ConfigError`] if the configuration is invalid. The registry is then unchanged.
     ///
     /// # Examples
     ///
@@ -65,11 +66,11 @@ impl Registry {
     /// use greenroom_resilience::registry::Registry;
     ///
     /// let registry = Registry::new();
-    /// let refused = registry.load_str("app.toml", "[instances.billing]\ntimeout = \"2 parsecs\"");
+    /// let result = registry.load_str("app.toml", "[instances.billing]\ntimeout = \"2 parsecs\"");
     /// assert_eq!(
-    ///     refused.unwrap_err().to_string(),
-    ///     "app.toml:2:11: instances.billing.timeout: expected a time such as \"250ms\" or false, \
-    ///      found \"2 parsecs\"",
+    ///     result.unwrap_err().to_string(),
+    ///     "app.toml:2:11: instances.billing.timeout: expected a duration such as \"250ms\" or \
+    ///      false, found \"2 parsecs\"",
     /// );
     /// ```
     pub fn load_str(&self, name: &str, text: &str) -> Result<ConfigChanges, ConfigError> {
@@ -85,12 +86,12 @@ impl Registry {
         self.apply(&file, instances, diagnostics)
     }
 
-    /// Follows a file: see [`Watch`].
+    /// Returns a [`ConfigWatcher`] that reloads the file at `path` when its contents change.
     pub fn watch(&self, path: impl Into<PathBuf>) -> ConfigWatcher {
         ConfigWatcher::new(self.clone(), path.into())
     }
 
-    /// All changes by files come through here.
+    /// Applies `instances` to the registry, unless there are diagnostics or name conflicts.
     fn apply(
         &self,
         file: &Arc<str>,
@@ -98,13 +99,16 @@ impl Registry {
         mut diagnostics: DiagnosticCollector<'_>,
     ) -> Result<ConfigChanges, ConfigError> {
         let mut entries = self.shared.entries.lock();
-        let is_from_this_file = |entry: &Entry| matches!(&entry.file_config, Some(owner) if file::is_same_path(&owner.file, file));
+        let is_from_this_file = |entry: &Entry| {
+            let owner = entry.file_config.as_ref();
+            owner.is_some_and(|owner| file::is_same_path(&owner.file, file))
+        };
         for (name, instance) in &instances {
             if entries
                 .get(name.as_str())
                 .is_some_and(|entry| !is_from_this_file(entry))
             {
-                let message = "there is a pipeline of this name, of code or of another file";
+                let message = "pipeline is already defined in code or in another file";
                 diagnostics.report_at(instance.offset, &join_path("instances", name), message);
             }
         }
@@ -123,8 +127,8 @@ impl Registry {
                 file: Arc::clone(file),
                 settings: instance.settings,
             };
-            // Its problems would have been noted.
-            let already_validated = "its policies were checked";
+            // A validation error would have produced a diagnostic, and an early return above.
+            let already_validated = "the policies were validated during parsing";
             match entries.get_mut(&name) {
                 None => {
                     let pipeline =

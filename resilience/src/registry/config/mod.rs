@@ -1,6 +1,15 @@
-//! Configuration files: what is in them, how they are read, and how a registry follows them.
+//! Loading, validation and hot reloading of configuration files.
 //!
-//! See the [module above](super) for what a file can say.
+//! See the [`registry`](super) module for the file format.
+//!
+//! # Design
+//!
+//! Serde stops at the first error and discards source locations. TOML and JSON are therefore parsed
+//! into one tree with byte ranges, which is checked against a table of keys (`FieldSpec`) to
+//! collect every error. The JSON schema and the table in the docs are generated from that table or
+//! tested against it, so a key is added in one place. schemars would need structs that nothing else
+//! uses. Values are validated only by the policies themselves, and the `diagnostic` module maps
+//! their errors to keys.
 
 mod changes;
 mod diagnostic;

@@ -1,4 +1,4 @@
-//! Makes policies of settings, in the one order that a pipeline from a file has.
+//! Conversion of parsed settings to a [`PipelineBuilder`], with the policies in a fixed order.
 
 use std::time::Duration;
 
@@ -15,7 +15,8 @@ use crate::retry::{RetryBudgetConfig, RetryConfig};
 use crate::shed::{CodelConfig, LoadShedderConfig};
 use crate::throttle::ThrottleConfig;
 
-/// The pipeline that the settings of `instances.NAME` ask for. Notes what can't work.
+/// Returns the builder for the settings of `instances.<name>`, and reports validation errors to
+/// `diagnostics`.
 pub(super) fn builder(
     name: &str,
     offset: usize,
@@ -97,7 +98,8 @@ fn require_breaker_keys(settings: &SettingsMap, diagnostics: &mut DiagnosticColl
     has_required_keys && has_one_mode
 }
 
-/// Whether settings are there that have no default, so far as what they belong to is there.
+/// Returns whether each of `paths` is set if its parent table is enabled, and reports those that
+/// are missing.
 fn require_all(
     settings: &SettingsMap,
     paths: &[&str],
@@ -108,7 +110,7 @@ fn require_all(
         let (parent, key) = path.rsplit_once('.').unwrap_or(("", path));
         if settings.is_enabled(parent) && settings.value(path).is_none() {
             let setting = &settings.by_path[parent];
-            let message = format!("{key:?} has to be said");
+            let message = format!("missing required key {key:?}");
             diagnostics.report_at(setting.span.start, &setting.full_path, message);
             all_present = false;
         }
@@ -116,7 +118,7 @@ fn require_all(
     all_present
 }
 
-/// Whether one of two settings is there, and not the other.
+/// Returns whether exactly one of `keys` is set in the table `parent`, and reports an error if not.
 fn require_exactly_one(
     settings: &SettingsMap,
     keys: &[&str; 2],
@@ -127,15 +129,16 @@ fn require_exactly_one(
     let [first, second] = keys;
     let message = match keys.iter().filter(is_enabled).count() {
         1 => return true,
-        0 => format!("{first:?} or {second:?} has to be said"),
-        _ => format!("either {first:?} or {second:?}: it goes by one of them"),
+        0 => format!("missing required key: set either {first:?} or {second:?}"),
+        _ => format!("{first:?} and {second:?} are mutually exclusive; set only one"),
     };
     let setting = &settings.by_path[parent];
     diagnostics.report_at(setting.span.start, &setting.full_path, message);
     false
 }
 
-/// Notes what can't work where it is written, in a set of defaults if it is inherited.
+/// Reports `error` at the setting that caused it, which is in a set of defaults if it was
+/// inherited.
 fn report_error(
     name: &str,
     offset: usize,
@@ -183,7 +186,7 @@ fn retry(settings: &SettingsMap) -> RetryConfig {
     }
 }
 
-/// What is said of a budget.
+/// The parsed value of a `budget` key.
 enum BudgetSetting {
     Unspecified,
     Unlimited,
@@ -204,7 +207,7 @@ fn budget(settings: &SettingsMap, path: &str) -> BudgetSetting {
     BudgetSetting::Limited(budget)
 }
 
-/// A backoff of a table, or what such a table would be if it were there.
+/// Reads the backoff table at `path`. `min`, `max` and `jitter` are the defaults for missing keys.
 fn read_backoff(
     settings: &SettingsMap,
     path: &str,

@@ -1,20 +1,19 @@
-//! The JSON schema of configuration files, for editors: made of [`fields`](super::fields).
+//! The JSON schema of configuration files, generated from [`fields`](super::fields).
 
 use serde_json::{Map, Value, json};
 
 use super::field::{FieldSpec, ValueType};
 
-/// The JSON schema of a configuration file, as text: what `schema/pipelines.schema.json` of this
-/// crate holds.
+/// Returns the JSON schema of a configuration file. The crate also ships it as
+/// `schema/pipelines.schema.json`.
 ///
-/// An editor that knows it completes settings and shows mistakes as they are written. It knows the
-/// names and the types; what makes sense together is known to
-/// [`load`](super::super::Registry::load) alone.
+/// Editors can use the schema for completion and inline errors. It covers only key names and value
+/// types. Constraints between settings are checked by [`load`](super::super::Registry::load).
 #[must_use]
 pub fn schema() -> String {
     let set = object(&properties(""));
     let mut instance = properties("");
-    let extends = "the set of defaults that it extends beside `default`";
+    let extends = "The set of defaults to inherit in addition to `default`";
     instance.insert(
         "extends".to_owned(),
         json!({ "description": extends, "type": "string" }),
@@ -27,7 +26,7 @@ pub fn schema() -> String {
     }
     let schema = json!({
         "$schema": "http://json-schema.org/draft-07/schema#",
-        "title": "Pipelines of greenroom-resilience",
+        "title": "greenroom-resilience pipeline configuration",
         "type": "object",
         "properties": {
             "$schema": { "type": "string" },
@@ -41,7 +40,8 @@ pub fn schema() -> String {
     format!("{schema:#}\n")
 }
 
-/// What is right below a path; policies by reference, as sets and instances share them.
+/// Returns the schemas of the direct children of `path`. Top-level keys are `$ref`s, because sets
+/// of defaults and instances share them.
 fn properties(path: &str) -> Map<String, Value> {
     let property = |(key, field): (&'static str, &'static FieldSpec)| {
         let property_schema = match path {
@@ -73,7 +73,7 @@ fn field_schema(field: &'static FieldSpec) -> Value {
         }
     };
     let description = match field.default {
-        Some(default) => format!("{}. Unless set: {default}", field.description),
+        Some(default) => format!("{}. Default: {default}", field.description),
         None => field.description.to_owned(),
     };
     definition["description"] = json!(description);

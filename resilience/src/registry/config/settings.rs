@@ -1,4 +1,4 @@
-//! [`Settings`]: what a file says of one pipeline, setting by setting, each with its place.
+//! [`SettingsMap`]: the type-checked settings of one pipeline, with their source locations.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -8,7 +8,7 @@ use super::diagnostic::DiagnosticCollector;
 use super::field::{FieldSpec, ValueType};
 use super::tree::{Entry, Node, NodeKind};
 
-/// A value that stands where it may.
+/// The value of a setting after type checking.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Value {
     Off,
@@ -18,28 +18,29 @@ pub(super) enum Value {
     Duration(Duration),
     Enum(&'static str),
     Table,
-    /// What stands there can't be read, which has been noted.
+    /// A value of the wrong type, for which an error has already been reported.
     Invalid,
 }
 
 #[derive(Debug, Clone)]
 pub(super) struct Setting {
     pub(super) value: Value,
-    /// As it is written.
+    /// The value as written in the file.
     pub(super) source_text: String,
     pub(super) span: Range<usize>,
-    /// With the section: `defaults.default.retry.max_attempts`.
+    /// The path including the section, such as `defaults.default.retry.max_attempts`.
     pub(super) full_path: String,
 }
 
-/// By path from the pipeline down.
+/// The settings of one instance or set of defaults, keyed by their path relative to the pipeline.
 #[derive(Debug, Clone, Default)]
 pub(super) struct SettingsMap {
     pub(super) by_path: BTreeMap<&'static str, Setting>,
 }
 
 impl SettingsMap {
-    /// Reads a section, such as `instances.inventory`, and notes what can't be read.
+    /// Reads a section such as `instances.inventory`, and reports unknown keys, duplicates and type
+    /// errors.
     pub(super) fn read(
         section: &str,
         entries: &[Entry],
@@ -62,7 +63,7 @@ impl SettingsMap {
             let full_path = join_path(section, &path);
             let Some(field) = FieldSpec::lookup(&path) else {
                 let known: Vec<_> = FieldSpec::children(parent).map(|(key, _)| key).collect();
-                let message = format!("unknown; there are {}", known.join(", "));
+                let message = format!("unknown key; expected one of: {}", known.join(", "));
                 diagnostics.report_at(entry.key_span.start, &full_path, message);
                 continue;
             };
@@ -78,7 +79,7 @@ impl SettingsMap {
                 full_path: full_path.clone(),
             };
             if self.by_path.insert(field.path, setting).is_some() {
-                diagnostics.report_at(entry.key_span.start, &full_path, "said twice");
+                diagnostics.report_at(entry.key_span.start, &full_path, "duplicate key");
             }
             if let (NodeKind::Table(entries), true) = (&entry.node.kind, field.allows_table()) {
                 self.read_table(section, field.path, entries, diagnostics);
@@ -86,8 +87,8 @@ impl SettingsMap {
         }
     }
 
-    /// These, with what `others` say over them: setting by setting, and `false` or a single value
-    /// where there was a table ends all of it.
+    /// Returns these settings with `overrides` applied key by key. A scalar or `false` that
+    /// overrides a table removes all keys of that table.
     pub(super) fn merged_with(&self, overrides: &Self) -> Self {
         let mut by_path = self.by_path.clone();
         for (path, setting) in &overrides.by_path {
@@ -99,12 +100,12 @@ impl SettingsMap {
         Self { by_path }
     }
 
-    /// What stands there, if it can be read.
+    /// Returns the value at `path`, if it is set.
     pub(super) fn value(&self, path: &str) -> Option<&Value> {
         self.by_path.get(path).map(|setting| &setting.value)
     }
 
-    /// Whether there is such a policy, and all that is said of it can be read.
+    /// Returns whether `path` is set, is not `false`, and has no invalid value at or below it.
     pub(super) fn is_enabled(&self, path: &str) -> bool {
         let is_set = self.value(path).is_some_and(|value| *value != Value::Off);
         let is_in_subtree = |other: &str| other == path || is_descendant(path, other);
@@ -142,7 +143,7 @@ impl SettingsMap {
         }
     }
 
-    /// What stands at the path, or at the nearest above it.
+    /// Returns the setting at `path`, or its nearest ancestor that is set.
     pub(super) fn get_or_ancestor(&self, path: &str) -> Option<&Setting> {
         let setting = self.by_path.get(path);
         setting.or_else(|| self.get_or_ancestor(path.rsplit_once('.')?.0))
@@ -182,7 +183,7 @@ fn read_value(
         NodeKind::Table(_) => diagnostics.report_at(
             node.span.start,
             full_path,
-            format!("{message}, not a table"),
+            format!("{message}, found a table"),
         ),
         _ => diagnostics.report_value(node.span.clone(), full_path, message),
     }

@@ -1,11 +1,11 @@
-//! TOML as a tree with places.
+//! Parsing of TOML into a tree with source spans.
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::tree::{Entry, Node, NodeKind, SyntaxError};
 
-/// All errors at once, if there are any.
+/// Parses `text`, reporting all syntax errors at once.
 pub(super) fn parse(text: &str) -> Result<Node, Vec<SyntaxError>> {
     let (table, errors) = DeTable::parse_recoverable(text);
     if errors.is_empty() {

@@ -1,8 +1,8 @@
-//! [`Node`]: what a file says, in the form that TOML and JSON share, with the place of each value.
+//! [`Node`]: a syntax tree with source spans, common to TOML and JSON.
 
 use std::ops::Range;
 
-/// A value and where it stands, in bytes from the beginning of the file.
+/// A value and its byte range in the file.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Node {
     pub(super) kind: NodeKind,
@@ -15,9 +15,9 @@ pub(super) enum NodeKind {
     Integer(i128),
     Number(f64),
     String(String),
-    /// Entries as they were written; a key may be there twice.
+    /// The entries as written, which may include duplicate keys.
     Table(Vec<Entry>),
-    /// Something that no setting can be.
+    /// A value of a type that no setting accepts, such as an array.
     Unsupported,
 }
 
@@ -28,7 +28,7 @@ pub(super) struct Entry {
     pub(super) node: Node,
 }
 
-/// Where and why a file can't be read at all.
+/// A syntax error and its byte offset in the file.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct SyntaxError {
     pub(super) offset: usize,

@@ -1,4 +1,9 @@
-//! [`Watch`]: follows a file by reading it again and again.
+//! [`ConfigWatcher`]: reloads a configuration file by polling it.
+//!
+//! # Design
+//!
+//! The watcher polls because file change notifications differ between platforms and are lost on
+//! network file systems, and reading a few KiB is cheap.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,31 +16,31 @@ use super::error::ConfigError;
 use super::file;
 use crate::registry::Registry;
 
-/// How often the file is read unless set: soon enough for a human who has saved it, and next to no
-/// work for a file of some KiB.
+/// The default poll interval: responsive enough for manual edits, and negligible work for a file of
+/// a few KiB.
 const DEFAULT_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Follows a file: reads it once in a while, and loads it when it is another.
+/// A watcher that polls a configuration file and reloads it when its contents change.
 ///
-/// It compares what is in the file and not its time, which some tools set back and some file
-/// systems round to seconds. What it reads is loaded when it has read the same twice in a row:
-/// whoever writes a file in several steps is not caught in the middle, unless a step takes longer
-/// than the time [between two readings](Self::every).
+/// The watcher compares contents rather than modification times, which some tools reset and some
+/// file systems round to seconds. It loads the file only after two consecutive reads return the
+/// same contents. A partially written file is therefore not loaded, unless the writer stalls for
+/// longer than the [poll interval](Self::poll_interval).
 ///
-/// It does nothing unless somebody waits for [`changed`](Self::changed), mostly a task of its own:
+/// The watcher runs only while [`changed`](Self::changed) is awaited, usually in a dedicated task:
 ///
 /// ```no_run
 /// # async fn run() {
 /// use greenroom_resilience::registry::Registry;
 ///
 /// let registry = Registry::new();
-/// registry.load("pipelines.toml").expect("it was right when it was installed");
-/// let mut watch = registry.watch("pipelines.toml");
+/// registry.load("pipelines.toml").expect("the initial configuration is valid");
+/// let mut watcher = registry.watch("pipelines.toml");
 /// tokio::spawn(async move {
 ///     loop {
-///         match watch.changed().await {
+///         match watcher.changed().await {
 ///             Ok(changes) => println!("{changes}"),
-///             Err(error) => eprintln!("not taken over:\n{error}"),
+///             Err(error) => eprintln!("failed to reload the configuration:\n{error}"),
 ///         }
 ///     }
 /// });
@@ -47,13 +52,13 @@ pub struct ConfigWatcher {
     path: PathBuf,
     poll_interval: Duration,
     next_poll: Option<Instant>,
-    /// What was read last.
+    /// The result of the most recent read.
     last_read: Option<ReadResult>,
-    /// What was loaded, or refused, last.
+    /// The most recent read that was loaded or reported as an error.
     last_processed: Option<ReadResult>,
 }
 
-/// The text, or what was said of it.
+/// The contents of the file, or the message of the read error.
 type ReadResult = Result<String, String>;
 
 impl ConfigWatcher {
@@ -68,30 +73,32 @@ impl ConfigWatcher {
         }
     }
 
-    /// Sets how often the file is read: every second unless set, and a millisecond at least.
+    /// Sets the interval between reads of the file. Values below 1 ms are raised to 1 ms. Default:
+    /// 1 s.
     #[must_use]
     pub fn poll_interval(mut self, interval: Duration) -> Self {
         self.poll_interval = interval.max(Duration::from_millis(1));
         self
     }
 
-    /// Waits until a file that is another than before was loaded and changed something, or was
-    /// refused. Each is told once: a file that stays wrong, or away, is not told of again.
+    /// Waits until a new version of the file changes the registry or fails to load, and returns the
+    /// result. Each version is reported once, so a file that stays invalid or missing is not
+    /// reported again.
     ///
-    /// The file is read on tokio's pool for blocking work, so that a slow disk holds up nobody.
+    /// The file is read on tokio's blocking thread pool, so a slow disk does not stall other tasks.
     ///
     /// # Errors
     ///
-    /// A [`ConfigError`] with all that is wrong in the file; nothing is changed then, and the file
-    /// is loaded as soon as it is another.
+    /// Returns a [`ConfigError`] if the file cannot be read or is invalid. The registry is then
+    /// unchanged, and the file is loaded again when its contents change.
     ///
     /// # Panics
     ///
-    /// Outside of a tokio runtime with its timers enabled.
+    /// Panics if polled outside a tokio runtime that has timers enabled.
     ///
     /// # Cancel safety
     ///
-    /// Nothing is lost when it is dropped and called again.
+    /// This method is cancel safe. Dropping the future and calling it again loses no change.
     pub async fn changed(&mut self) -> Result<ConfigChanges, ConfigError> {
         loop {
             let next_poll = *self.next_poll.get_or_insert_with(Instant::now);
@@ -99,7 +106,8 @@ impl ConfigWatcher {
             let path = self.path.clone();
             let read = spawn_blocking(move || file::read(&path)).await;
             self.next_poll = Some(Instant::now() + self.poll_interval);
-            // It was ended with the runtime, under which nothing else goes on either.
+            // The blocking task is canceled only when the runtime shuts down, which also stops this
+            // task.
             let Ok(read) = read else { continue };
             if let Some(result) = self.handle_read(read) {
                 return result;

@@ -1,4 +1,4 @@
-//! Calls under way while the policies change.
+//! Tests for calls that are in flight during an update.
 
 use futures::FutureExt;
 use tokio::sync::oneshot;
@@ -9,7 +9,7 @@ use crate::breaker::{BreakerState, CircuitBreakerConfig, OnCancel};
 use crate::bulkhead::{AcquireError, BulkheadConfig};
 use crate::rate_limit::RateLimiterConfig;
 
-/// A call that ends when the sender says how, and has begun.
+/// Spawns a call that completes with the result sent on the returned channel.
 fn spawn_call(
     pipeline: &Pipeline,
 ) -> (
@@ -21,7 +21,7 @@ fn spawn_call(
     let pipeline = pipeline.clone();
     let task = tokio::spawn(async move {
         let make_attempt = || {
-            let result_rx = result_rx.take().expect("one attempt");
+            let result_rx = result_rx.take().expect("only one attempt is made");
             async { result_rx.await.unwrap_or(Err("forgotten")) }
         };
         pipeline.call(make_attempt).await
@@ -55,15 +55,15 @@ async fn permit_returns_to_the_bulkhead_that_issued_it() {
     let first = start_call(&pipeline).await;
     let second = start_call(&pipeline).await;
     update(&registry, builder().timeout(ms(900)).bulkhead(limited(1)));
-    first.0.send(Ok(1)).expect("it waits");
-    assert_eq!(first.1.await.expect("no panic"), Ok(1));
+    first.0.send(Ok(1)).expect("the call is in flight");
+    assert_eq!(first.1.await.expect("the task does not panic"), Ok(1));
     assert_eq!(
         reject_reason(call(&pipeline).await),
         bulkhead_full(1),
-        "the second is still in"
+        "the second call should still hold a permit"
     );
-    second.0.send(Ok(2)).expect("it waits");
-    assert_eq!(second.1.await.expect("no panic"), Ok(2));
+    second.0.send(Ok(2)).expect("the call is in flight");
+    assert_eq!(second.1.await.expect("the task does not panic"), Ok(2));
     assert_eq!(call(&pipeline).await, Ok(7));
 }
 
@@ -76,15 +76,15 @@ async fn permit_of_removed_bulkhead_does_not_affect_its_replacement() {
     update(&registry, builder());
     update(&registry, limited());
     let new = start_call(&pipeline).await;
-    old.0.send(Ok(1)).expect("it waits");
-    assert_eq!(old.1.await.expect("no panic"), Ok(1));
+    old.0.send(Ok(1)).expect("the call is in flight");
+    assert_eq!(old.1.await.expect("the task does not panic"), Ok(1));
     assert_eq!(
         reject_reason(call(&pipeline).await),
         bulkhead_full(1),
-        "the new one is in"
+        "the new call should hold the only permit"
     );
-    new.0.send(Ok(2)).expect("it waits");
-    assert_eq!(new.1.await.expect("no panic"), Ok(2));
+    new.0.send(Ok(2)).expect("the call is in flight");
+    assert_eq!(new.1.await.expect("the task does not panic"), Ok(2));
 }
 
 #[tokio::test(start_paused = true)]
@@ -112,10 +112,10 @@ async fn in_flight_call_keeps_its_original_timeout() {
     update(&registry, builder().timeout(ms(20)));
     let (_other_result_tx, other) = start_call(&pipeline).await;
     advance(ms(20)).await;
-    let other = other.await.expect("no panic");
+    let other = other.await.expect("the task does not panic");
     assert_eq!(reject_reason(other), Some(RejectReason::Timeout(ms(20))));
     assert!(!task.is_finished());
-    let result = task.await.expect("no panic");
+    let result = task.await.expect("the task does not panic");
     assert_eq!(reject_reason(result), Some(RejectReason::Timeout(ms(500))));
 }
 
@@ -128,8 +128,15 @@ async fn call_is_recorded_only_by_breaker_that_admitted_it() {
     let pipeline = insert(&registry, with_breaker(builder()));
     let in_flight = start_call(&pipeline).await;
     update(&registry, with_breaker(builder().timeout(ms(900))));
-    in_flight.0.send(Err("down")).expect("it waits");
-    in_flight.1.await.expect("no panic").expect_err("it failed");
+    in_flight
+        .0
+        .send(Err("down"))
+        .expect("the call is in flight");
+    in_flight
+        .1
+        .await
+        .expect("the task does not panic")
+        .expect_err("the call fails");
     assert_eq!(
         reject_reason(call(&pipeline).await),
         Some(RejectReason::Breaker(BreakerState::Open))
@@ -138,12 +145,19 @@ async fn call_is_recorded_only_by_breaker_that_admitted_it() {
     update(&registry, builder());
     let unguarded = start_call(&pipeline).await;
     update(&registry, with_breaker(builder()));
-    unguarded.0.send(Err("down")).expect("it waits");
-    unguarded.1.await.expect("no panic").expect_err("it failed");
+    unguarded
+        .0
+        .send(Err("down"))
+        .expect("the call is in flight");
+    unguarded
+        .1
+        .await
+        .expect("the task does not panic")
+        .expect_err("the call fails");
     assert_eq!(
         call(&pipeline).await,
         Ok(7),
-        "no breaker had admitted that one"
+        "a call that started without a breaker should not be recorded"
     );
 }
 
@@ -172,7 +186,11 @@ async fn call_dropped_after_update_releases_its_permits() {
         &registry,
         builder().bulkhead(BulkheadConfig::max_concurrent_calls(1)),
     );
-    assert_eq!(call(&pipeline).await, Ok(7), "its place is free");
+    assert_eq!(
+        call(&pipeline).await,
+        Ok(7),
+        "the permit should be released"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -185,7 +203,7 @@ async fn removed_pipeline_keeps_working_for_existing_handles() {
     let (result_tx, task) = start_call(&pipeline).await;
     drop(registry.remove("inventory"));
     assert_eq!(reject_reason(call(&pipeline).await), bulkhead_full(1));
-    result_tx.send(Ok(1)).expect("it waits");
-    assert_eq!(task.await.expect("no panic"), Ok(1));
+    result_tx.send(Ok(1)).expect("the call is in flight");
+    assert_eq!(task.await.expect("the task does not panic"), Ok(1));
     assert_eq!(call(&pipeline).await, Ok(7));
 }

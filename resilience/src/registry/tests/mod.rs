@@ -1,4 +1,4 @@
-//! Pipelines by name, whose policies change while calls go through them.
+//! Tests for the registry and for reconfiguration at runtime.
 
 mod in_flight;
 mod names;
@@ -14,17 +14,17 @@ fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// With a seed, so that each run draws the same.
+/// Returns a seeded builder, so that runs are reproducible.
 fn builder() -> PipelineBuilder {
     Pipeline::builder("inventory").seed(1)
 }
 
 fn insert(registry: &Registry, builder: PipelineBuilder) -> Pipeline {
-    registry.insert(builder).expect("sound policies")
+    registry.insert(builder).expect("the policies are valid")
 }
 
 fn update(registry: &Registry, builder: PipelineBuilder) {
-    registry.update(builder).expect("sound policies");
+    registry.update(builder).expect("the policies are valid");
 }
 
 type PipelineResult = Result<u32, CallError<&'static str>>;
@@ -37,7 +37,6 @@ async fn fail(pipeline: &Pipeline) -> PipelineResult {
     pipeline.call(|| async { Err("down") }).await
 }
 
-/// Why a call was rejected.
 fn reject_reason(result: PipelineResult) -> Option<RejectReason> {
     match result {
         Err(CallError::Rejected(rejected)) => Some(rejected.reason),

@@ -1,4 +1,4 @@
-//! What the policies against overload, and hedges, keep when their settings change.
+//! Tests for the state that overload policies and hedging keep across updates.
 
 use tokio::time::{advance, sleep};
 
@@ -9,7 +9,7 @@ use crate::retry::RetryBudgetConfig;
 use crate::shed::LoadShedderConfig;
 use crate::throttle::ThrottleConfig;
 
-/// How many of so many calls that the service would refuse are made.
+/// Makes `calls` failing calls, and returns how many of them reached the service.
 async fn count_admitted(pipeline: &Pipeline, calls: u32) -> u32 {
     let mut admitted = 0;
     for _ in 0..calls {
@@ -17,7 +17,10 @@ async fn count_admitted(pipeline: &Pipeline, calls: u32) -> u32 {
             admitted += 1;
             async { Err::<u32, _>("down") }
         };
-        pipeline.call(failing).await.expect_err("it is down");
+        pipeline
+            .call(failing)
+            .await
+            .expect_err("the service is down");
     }
     admitted
 }
@@ -32,13 +35,17 @@ async fn throttle_keeps_statistics_unless_window_changes() {
     assert_eq!(
         count_admitted(&pipeline, 5).await,
         0,
-        "it knows that it is down"
+        "the throttle should keep its statistics"
     );
     update(&registry, builder().throttle(throttle.window(ms(9_000))));
-    assert_eq!(count_admitted(&pipeline, 10).await, 10, "it knows nothing");
+    assert_eq!(
+        count_admitted(&pipeline, 10).await,
+        10,
+        "a new window should reset the statistics"
+    );
 }
 
-/// Begins calls that hang, and says how many were let in.
+/// Starts `calls` calls that never complete, and returns how many were admitted.
 async fn start_hanging_calls(pipeline: &Pipeline, calls: u32) -> usize {
     let spawn_call = |_| {
         let pipeline = pipeline.clone();
@@ -85,7 +92,7 @@ async fn adaptive_limit_is_kept_and_clamped_to_new_range() {
     assert_eq!(
         start_hanging_calls(&pipeline, 50).await,
         4,
-        "it had fallen to the least"
+        "the limit should stay at its minimum"
     );
     update(
         &registry,
@@ -94,7 +101,7 @@ async fn adaptive_limit_is_kept_and_clamped_to_new_range() {
     assert_eq!(
         start_hanging_calls(&pipeline, 50).await,
         2,
-        "and four are inside"
+        "four of the six permits should already be in use"
     );
 }
 
@@ -112,7 +119,7 @@ async fn hedge_keeps_latencies_and_budget_across_updates() {
             sleep(ms(10)).await;
             Ok::<_, ()>(())
         };
-        pipeline.call(slow).await.expect("it is well");
+        pipeline.call(slow).await.expect("the service is healthy");
     }
     update(&registry, by_quantile(3));
     let mut attempts = 0;
@@ -121,7 +128,10 @@ async fn hedge_keeps_latencies_and_budget_across_updates() {
         std::future::pending::<Result<(), ()>>()
     });
     let result = tokio::time::timeout(ms(15), hanging).await;
-    assert!(result.is_err() && attempts == 2, "after 10 ms, at once");
+    assert!(
+        result.is_err() && attempts == 2,
+        "the hedge should keep its learned 10 ms delay"
+    );
     update(&registry, by_quantile(2));
     let mut attempts = 0;
     let hanging = pipeline.call(|| {
@@ -131,6 +141,6 @@ async fn hedge_keeps_latencies_and_budget_across_updates() {
     let result = tokio::time::timeout(ms(15), hanging).await;
     assert!(
         result.is_err() && attempts == 1,
-        "the hedge of this second is taken"
+        "this second's hedge budget should stay used"
     );
 }

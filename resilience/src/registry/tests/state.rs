@@ -1,4 +1,4 @@
-//! What a policy keeps when its settings change, and what it follows.
+//! Tests for the state that policies keep across updates, and for when new settings apply.
 
 use tokio::time::advance;
 
@@ -11,7 +11,9 @@ use crate::retry::{RetryBudgetConfig, RetryConfig};
 async fn update_applies_to_every_handle() {
     let registry = Registry::new();
     let first = insert(&registry, builder());
-    let second = registry.get("inventory").expect("it is in");
+    let second = registry
+        .get("inventory")
+        .expect("the pipeline is registered");
     update(&registry, builder().timeout(ms(80)));
     for pipeline in [first.clone(), first, second] {
         let result = pipeline
@@ -27,7 +29,7 @@ async fn open_breaker_stays_open_across_updates() {
     let breaker = CircuitBreakerConfig::consecutive_failures(2).open_duration(ms(1_000));
     let pipeline = insert(&registry, builder().circuit_breaker(breaker.clone()));
     for _ in 0..2 {
-        fail(&pipeline).await.expect_err("it is down");
+        fail(&pipeline).await.expect_err("the service is down");
     }
     let other = CircuitBreakerConfig::failure_rate(0.7)
         .window(Window::calls(100))
@@ -55,7 +57,7 @@ async fn used_rate_limit_permits_survive_update() {
         builder().rate_limit(RateLimiterConfig::per_second(4)),
     );
     for _ in 0..4 {
-        call(&pipeline).await.expect("there is room");
+        call(&pipeline).await.expect("a permit is available");
     }
     update(
         &registry,
@@ -86,7 +88,10 @@ async fn used_retry_budget_survives_update() {
             attempts += 1;
             async { Err::<u32, _>("down") }
         };
-        pipeline.call(make_attempt).await.expect_err("it is down");
+        pipeline
+            .call(make_attempt)
+            .await
+            .expect_err("the service is down");
         attempts
     };
     assert_eq!(count_attempts(&pipeline).await, 3);
@@ -94,7 +99,7 @@ async fn used_retry_budget_survives_update() {
     assert_eq!(
         count_attempts(&pipeline).await,
         2,
-        "one of three repeats was left"
+        "one of three retries should remain in the budget"
     );
     advance(ms(2_000)).await;
     assert_eq!(count_attempts(&pipeline).await, 4);
@@ -105,7 +110,7 @@ async fn removed_and_re_added_policy_starts_fresh() {
     let registry = Registry::new();
     let with_breaker = || builder().circuit_breaker(CircuitBreakerConfig::consecutive_failures(1));
     let pipeline = insert(&registry, with_breaker());
-    fail(&pipeline).await.expect_err("it is down");
+    fail(&pipeline).await.expect_err("the service is down");
     assert!(reject_reason(call(&pipeline).await).is_some());
     update(&registry, builder());
     assert_eq!(call(&pipeline).await, Ok(7));

@@ -1,11 +1,11 @@
-//! Codel in every short run, and what the shell and the checks say.
+//! Tests of CoDel against a reference model, and of `LoadShedder` and configuration validation.
 
 use proptest::prelude::*;
 use tokio::time::advance;
 
 use super::*;
 
-/// Codel by its definition, over all calls that were taken out: how long each waited, and when.
+/// Evaluates the definition of CoDel over all `dequeued` calls, given as `(delay, dequeue time)`.
 fn model_is_overloaded(dequeued: &[(u64, u64)], config: (u64, u64)) -> bool {
     let (target, interval) = config;
     let mut overloaded = false;
@@ -17,7 +17,8 @@ fn model_is_overloaded(dequeued: &[(u64, u64)], config: (u64, u64)) -> bool {
         if queue_was_empty(last) || waited * 2 <= target {
             overloaded = false;
         }
-        // The calls up to this one that all waited too long, in one queue that never was empty.
+        // Find the run of calls ending at this one that all exceeded the target, with no empty
+        // queue in between.
         let mut first = last + 1;
         while first > 0 && dequeued[first - 1].0 > target {
             first -= 1;
@@ -33,7 +34,7 @@ fn model_is_overloaded(dequeued: &[(u64, u64)], config: (u64, u64)) -> bool {
 }
 
 fn assert_matches_model(codel: &mut Codel, dequeued: &[(u64, u64)], config: (u64, u64)) {
-    let &(waited, at) = dequeued.last().expect("one was taken out");
+    let &(waited, at) = dequeued.last().expect("a call was dequeued");
     let admitted = codel.admit(ms(waited), Critical, ms(at));
     let overloaded = model_is_overloaded(dequeued, config);
     assert_eq!(codel.is_overloaded(), overloaded, "{dequeued:?}");
@@ -102,7 +103,7 @@ fn lifo_queue_detects_overload_from_oldest_call() {
     assert!(codel.is_overloaded());
     assert!(
         codel.should_serve(ms(1), Sheddable),
-        "the newest is in time"
+        "the newest call is within the target"
     );
     assert!(!codel.should_serve(ms(6), Sheddable));
     let max_delays =
@@ -112,7 +113,7 @@ fn lifo_queue_detects_overload_from_oldest_call() {
 
 #[test]
 fn invalid_config_is_rejected() {
-    let error = |config: LoadShedderConfig| config.validate().expect_err("it can't work");
+    let error = |config: LoadShedderConfig| config.validate().expect_err("config is invalid");
     assert_eq!(
         error(LoadShedderConfig::queue_delay(ms(0))),
         LoadShedderConfigError::ZeroTarget
@@ -138,14 +139,14 @@ fn invalid_config_is_rejected() {
 #[tokio::test(start_paused = true)]
 async fn calls_are_shed_after_delay_exceeds_target_for_interval() {
     let shedder =
-        LoadShedder::new(&LoadShedderConfig::queue_delay(ms(10)), 1).expect("sound settings");
+        LoadShedder::new(&LoadShedderConfig::queue_delay(ms(10)), 1).expect("valid config");
     for _ in 0..10 {
         assert_eq!(shedder.try_acquire(Critical, ms(50)), Ok(()));
         advance(ms(10)).await;
     }
     let shed = shedder
         .try_acquire(Critical, ms(50))
-        .expect_err("for 100 ms");
+        .expect_err("the delay exceeded the target for 100 ms");
     let (criticality, waited) = (Critical, ms(50));
     assert_eq!(
         shed,

@@ -1,4 +1,4 @@
-//! The machines before simulated queues, and rule by rule; the shell on a paused clock.
+//! Unit, model-based and simulation tests of load shedding.
 
 mod codel;
 mod simulation;

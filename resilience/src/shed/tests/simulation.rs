@@ -1,22 +1,21 @@
-//! A server with one queue, under bursts and overload.
+//! Simulations of a single-queue server under bursts and overload.
 
 use std::collections::VecDeque;
 
 use super::*;
 use crate::backoff::random_fraction;
 
-/// One worker that takes 1 ms for a call, and calls that come at random.
+/// A server with one worker, a service time of 1 ms, and Poisson arrivals.
 struct Server {
     codel: Codel,
     queue: VecDeque<(Duration, Criticality)>,
-    /// When the worker is free.
+    /// The time at which the worker becomes free.
     free_at: Duration,
-    /// When the next call comes.
     next_arrival: Duration,
     rng: ChaCha8Rng,
 }
 
-/// What became of the calls of each class, and how long those that were served had waited.
+/// Arrived and served calls per criticality, and the queue delays of the served calls.
 #[derive(Debug, Default)]
 struct RunStats {
     arrived: [u32; 4],
@@ -51,8 +50,8 @@ impl Server {
         }
     }
 
-    /// Runs so long under a load of so many times what it can serve, of which so much is of each
-    /// class.
+    /// Runs for `duration` at `load` times the server's capacity. `mix` is the fraction of calls of
+    /// each criticality.
     fn run(&mut self, duration: Duration, load: f64, mix: [f64; 4]) -> RunStats {
         let mut stats = RunStats::default();
         self.next_arrival = self.next_arrival.max(self.free_at);
@@ -72,7 +71,7 @@ impl Server {
                 self.next_arrival += ms(1).mul_f64(gap);
                 continue;
             }
-            let (arrived_at, criticality) = self.queue.pop_front().expect("it is not empty");
+            let (arrived_at, criticality) = self.queue.pop_front().expect("a call is queued");
             let now = self.free_at.max(arrived_at);
             if self.codel.admit(now - arrived_at, criticality, now) {
                 stats.served[criticality.index()] += 1;
@@ -112,7 +111,7 @@ fn overload_keeps_queue_delay_near_target() {
         let served = stats.waits.len();
         assert!(
             served > 19_000,
-            "the worker never rests: {served} at {load}"
+            "the worker must stay busy: served {served} at load {load}"
         );
         let late = stats
             .waits
@@ -142,7 +141,7 @@ fn load_below_capacity_is_rarely_shed() {
 fn burst_shorter_than_interval_is_not_shed() {
     let mut server = Server::new();
     for _ in 0..100 {
-        // Ten times the load, which takes the worker 90 ms to work off.
+        // A burst at 10 times capacity, which takes the worker 90 ms to drain.
         let stats = server.run(ms(8), 10.0, ALL_SHEDDABLE);
         assert_eq!(stats.shed(), 0);
         server.next_arrival += ms(50);
@@ -154,7 +153,8 @@ fn less_critical_calls_are_shed_first() {
     let mix = [0.4, 0.2, 0.3, 0.1];
     let mut server = Server::new();
     server.run(ms(1_000), 2.0, mix);
-    // Half of it can be served: 0.8 critical ones, and half of the sheddable-plus ones.
+    // Half of the load can be served. Critical and critical-plus calls use 80% of the capacity,
+    // which leaves enough for half of the sheddable-plus calls.
     let stats = server.run(ms(20_000), 2.0, mix);
     assert!(
         stats.served_ratio(CriticalPlus) > 0.99,

@@ -1,4 +1,4 @@
-//! Shedding by utilization.
+//! Tests of load shedding by utilization.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -86,7 +86,7 @@ fn invalid_or_inverted_watermarks_are_rejected() {
 
 #[test]
 fn last_permits_are_reserved_for_critical_calls() {
-    let shedder = LoadShedder::new(&LoadShedderConfig::in_flight(100), 1).expect("sound settings");
+    let shedder = LoadShedder::new(&LoadShedderConfig::in_flight(100), 1).expect("valid config");
     let mut in_flight = 0;
     let in_flight_after = Criticality::ALL.map(|criticality| {
         let admitted = (0..1_000).filter(|_| shedder.try_acquire(criticality, ms(0)).is_ok());
@@ -101,7 +101,7 @@ fn last_permits_are_reserved_for_critical_calls() {
     assert_eq!(
         shedder.try_acquire(Sheddable, ms(0)),
         Ok(()),
-        "all have left"
+        "all permits were released"
     );
 }
 
@@ -113,7 +113,7 @@ fn in_flight_never_exceeds_limit() {
         |watermarks, (criticality, never_shed)| watermarks.with_range(criticality, never_shed),
     );
     let shedder =
-        LoadShedder::new(&LoadShedderConfig::InFlight(5, watermarks), 1).expect("sound settings");
+        LoadShedder::new(&LoadShedderConfig::InFlight(5, watermarks), 1).expect("valid config");
     let admitted = (0..10).filter(|_| shedder.try_acquire(Critical, ms(0)).is_ok());
     assert_eq!(admitted.count(), 5);
 }
@@ -125,7 +125,7 @@ fn signal_is_read_on_every_call() {
     let signal = LoadShedderConfig::signal(move || f64::from(read.load(Ordering::Relaxed)) / 100.0);
     assert_eq!(signal, signal.clone());
     assert_ne!(signal, LoadShedderConfig::signal(|| 0.0));
-    let shedder = LoadShedder::new(&signal, 1).expect("sound settings");
+    let shedder = LoadShedder::new(&signal, 1).expect("valid config");
     let served = |at: u32| {
         percent.store(at, Ordering::Relaxed);
         Criticality::ALL.map(|criticality| shedder.try_acquire(criticality, ms(0)).is_ok())
@@ -140,7 +140,8 @@ fn signal_is_read_on_every_call() {
 proptest! {
     #[test]
     fn lower_criticality_has_higher_shed_probability(utilization in 0.0..1.2_f64) {
-        let probabilities = Criticality::ALL.map(|criticality| Watermarks::default().shed_probability(criticality, utilization));
+        let probabilities = Criticality::ALL
+            .map(|criticality| Watermarks::default().shed_probability(criticality, utilization));
         prop_assert!(probabilities.is_sorted_by(|a, b| a >= b), "{:?}", probabilities);
         prop_assert!(probabilities.iter().all(|probability| (0.0..=1.0).contains(probability)));
     }

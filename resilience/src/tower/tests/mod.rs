@@ -1,4 +1,4 @@
-//! Layers around services that are not servers, on a paused clock.
+//! Tests for the tower layers with in-process services, run on a paused clock.
 
 mod readiness;
 mod requests;
@@ -32,10 +32,10 @@ fn ms(millis: u64) -> Duration {
 }
 
 fn build(builder: PipelineBuilder) -> Pipeline {
-    builder.build().expect("sound policies")
+    builder.build().expect("the policies are valid")
 }
 
-/// Up to three attempts, ten milliseconds apart.
+/// Returns a builder that makes up to three attempts, 10 ms apart.
 fn retrying() -> PipelineBuilder {
     let retry = RetryConfig::constant(ms(10))
         .jitter(Jitter::None)
@@ -55,6 +55,6 @@ fn expect_rejected<T: std::fmt::Debug, E: std::fmt::Debug>(
 ) -> Rejected {
     match result {
         Err(CallError::Rejected(rejected)) => rejected,
-        other => panic!("not rejected: {other:?}"),
+        other => panic!("expected a rejection, got {other:?}"),
     }
 }

@@ -1,9 +1,9 @@
-//! Readiness: nothing is reserved that is not used, and nothing called that is not ready.
+//! Tests for `poll_ready`: no unused capacity stays reserved, and only ready services are called.
 
 use super::*;
 
-/// Says no sooner that it is ready than `ready_at`, or that it will never be; what is called
-/// without being asked first panics, and a clone has to be asked anew.
+/// A service with controllable readiness that panics if it is called without a successful
+/// `poll_ready`. Each clone must be polled separately.
 #[derive(Debug)]
 struct StrictService {
     readiness: Rc<Cell<Readiness>>,
@@ -15,7 +15,7 @@ struct StrictService {
 enum Readiness {
     Ready,
     Never,
-    /// Fails, and is ready the next time.
+    /// `poll_ready` fails once and then succeeds.
     FailsOnce,
 }
 
@@ -77,8 +77,12 @@ async fn each_attempt_polls_its_own_clone_for_readiness() {
         .layer()
         .classify(classify_errors_as_refused);
     let mut service = ServiceBuilder::new().layer(layer).service(inner);
-    // Also without being asked itself: it is always ready.
-    assert_eq!(service.call(7).await, Ok(7), "at the third attempt");
+    // The outer service is always ready, so it can be called without `poll_ready`.
+    assert_eq!(
+        service.call(7).await,
+        Ok(7),
+        "the third attempt should succeed"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -97,7 +101,7 @@ async fn never_ready_service_times_out_as_refused() {
         Outcome::Refused,
         "the request was not sent"
     );
-    // The request came back each time, so it is repeated, though there is no copy of it.
+    // The unsent request is reclaimed after each attempt, so it is retried without being cloned.
     assert_eq!(rejected.attempts, 3);
     assert_eq!(
         (start.elapsed(), calls.get()),
@@ -114,7 +118,7 @@ async fn readiness_error_is_treated_as_refused() {
     assert_eq!(
         service.clone().oneshot(7).await,
         Ok(7),
-        "at the second attempt"
+        "the second attempt should succeed"
     );
     inner.readiness.set(Readiness::FailsOnce);
     let plain_layer = build(Pipeline::builder("shop")).layer();
@@ -126,7 +130,8 @@ async fn readiness_error_is_treated_as_refused() {
     );
 }
 
-/// One place inside, which is reserved by `poll_ready`, as tower's limit has it.
+/// Wraps a service with tower's `ConcurrencyLimit` of one, which reserves its permit in
+/// `poll_ready`.
 fn limited_service<K, Q, R>(
     layer: PipelineLayer<K, Q, R>,
 ) -> PipelineService<
@@ -157,7 +162,7 @@ async fn poll_ready_without_call_reserves_nothing() {
     let mut idle = Vec::new();
     for _ in 0..10 {
         let mut clone = service.clone();
-        clone.ready().await.expect("it is always ready");
+        clone.ready().await.expect("the service is always ready");
         idle.push(clone);
     }
     assert_eq!(service.clone().oneshot(ms(5)).await, Ok(7));
@@ -165,7 +170,7 @@ async fn poll_ready_without_call_reserves_nothing() {
     assert_eq!(
         service.oneshot(ms(5)).await,
         Ok(7),
-        "nor does a future that nobody polls"
+        "an unpolled future should reserve nothing"
     );
     drop(unpolled);
 }
@@ -198,26 +203,25 @@ async fn unready_attempt_holds_no_reservation_during_backoff() {
     let mut busy = Box::pin(other.clone().oneshot(ms(30)));
     assert!(
         poll!(&mut busy).is_pending(),
-        "it has the one place, for 30 ms"
+        "the call should hold the only permit for 30 ms"
     );
     let mut waiting = Box::pin(service.oneshot(ms(5)));
     assert!(poll!(&mut waiting).is_pending());
     advance(ms(20)).await;
     assert!(
         poll!(&mut waiting).is_pending(),
-        "its first attempt is over, it pauses"
+        "the call should be in backoff after its first attempt"
     );
     advance(ms(10)).await;
     assert_eq!(busy.await, Ok(7));
-    // The place is free now, and not kept for the one that pauses.
+    // The permit is now free, and is not reserved for the call that is backing off.
     let mut next = Box::pin(other.oneshot(ms(5)));
     assert!(poll!(&mut next).is_pending());
     advance(ms(5)).await;
     assert_eq!(poll!(&mut next), Poll::Ready(Ok(7)));
-    assert_eq!(waiting.await, Ok(7), "at its second attempt");
+    assert_eq!(waiting.await, Ok(7), "the second attempt should succeed");
 }
 
-/// The service inside of it.
 fn inner_service<S: Clone, K, Q, R>(service: &PipelineService<S, K, Q, R>) -> S {
     service.inner.clone()
 }

@@ -1,8 +1,8 @@
-//! How often a request is copied, sent, and what it asks of the policies.
+//! Tests for request cloning and per-request call options.
 
 use super::*;
 
-/// A request that counts its copies; cloned, or by hand.
+/// A request that counts how often it is cloned.
 #[derive(Debug)]
 struct Request {
     clones: Rc<Cell<u32>>,
@@ -16,7 +16,8 @@ impl Clone for Request {
     }
 }
 
-/// Fails so many times, then answers with the number of the attempt.
+/// Sends one request to a service that fails `failures` times and then returns the attempt number.
+/// Returns the response, the number of attempts and the number of clones.
 async fn send_request<K, Q>(layer: PipelineLayer<K, Q>, failures: u32) -> (Option<u32>, u32, u32)
 where
     PipelineLayer<K, Q>: Clone,
@@ -51,7 +52,7 @@ async fn request_is_cloned_for_every_attempt_except_the_last() {
     assert_eq!(
         send_request(layer, 9).await,
         (None, 3, 2),
-        "the third is the last"
+        "the last attempt should not clone the request"
     );
 }
 
@@ -67,7 +68,7 @@ async fn pipeline_without_retries_never_clones_requests() {
     let once = RetryConfig::constant(ms(10))
         .max_attempts(1)
         .layer("once")
-        .expect("a sound retry");
+        .expect("the configuration is valid");
     assert_eq!(
         send_request(once.classify(classify_errors_as_refused), 9).await,
         (None, 1, 0)
@@ -88,11 +89,11 @@ async fn uncloneable_request_is_sent_once_without_backoff() {
     assert_eq!(
         start.elapsed(),
         ms(20),
-        "and without a pause where it is not repeated"
+        "only the two retries should add backoff"
     );
 }
 
-/// Not `Clone`, and neither is anything like it.
+/// A request type that does not implement `Clone`.
 struct NotClone;
 
 #[tokio::test(start_paused = true)]
@@ -108,8 +109,8 @@ async fn non_clone_requests_work_with_non_default_request_policies() {
     let service = ServiceBuilder::new().layer(cloning).service(inner);
     assert_eq!(service.oneshot(NotClone).await, Ok(7));
     let bulkhead_layer = BulkheadConfig::max_concurrent_calls(1)
-        .layer("places")
-        .expect("sound policies");
+        .layer("bulkhead")
+        .expect("the policies are valid");
     let service = ServiceBuilder::new().layer(bulkhead_layer).service(inner);
     assert_eq!(service.oneshot(NotClone).await, Ok(7));
 }

@@ -1,8 +1,8 @@
-//! What responses mean to the policies, and what becomes of rejections.
+//! Tests for the classification of responses and the conversion of rejections.
 
 use super::*;
 
-/// What a server inside answers: a status and a body.
+/// The status code and body returned by the inner service.
 type Response = (u16, String);
 
 fn classify_status(result: &Result<Response, Infallible>) -> Classification {
@@ -25,7 +25,7 @@ async fn response_can_be_classified_as_failure() {
     let breaker = CircuitBreakerConfig::consecutive_failures(2).open_duration(ms(1_000));
     let layer = breaker
         .layer("breaker")
-        .expect("sound policies")
+        .expect("the policies are valid")
         .classify(classify_status);
     let failing = ServiceBuilder::new().layer(layer).service(server(500));
     for _ in 0..2 {
@@ -33,7 +33,7 @@ async fn response_can_be_classified_as_failure() {
         assert_eq!(
             result,
             Ok((500, "inside".to_owned())),
-            "it comes through as it is"
+            "the response should pass through unchanged"
         );
     }
     let rejected = expect_rejected(failing.oneshot(()).await);
@@ -56,8 +56,8 @@ async fn retry_after_from_response_delays_retry() {
 #[tokio::test(start_paused = true)]
 async fn rejections_become_responses_and_inner_errors_pass_through() {
     let layer = BulkheadConfig::max_concurrent_calls(1)
-        .layer("places")
-        .expect("sound policies")
+        .layer("bulkhead")
+        .expect("the policies are valid")
         .on_rejection(|rejected: Rejected| (429, rejected.reason.policy().to_owned()));
     let stuck = service_fn(|()| pending::<Result<Response, Infallible>>());
     let service = ServiceBuilder::new().layer(layer.clone()).service(stuck);
@@ -66,7 +66,7 @@ async fn rejections_become_responses_and_inner_errors_pass_through() {
     let result: Result<Response, Infallible> = service.oneshot(()).await;
     assert_eq!(result, Ok((429, "bulkhead".to_owned())));
     drop(in_flight);
-    let failing = service_fn(|()| ready(Result::<Response, _>::Err("its own")));
+    let failing = service_fn(|()| ready(Result::<Response, _>::Err("inner error")));
     let service = ServiceBuilder::new().layer(layer).service(failing);
-    assert_eq!(service.oneshot(()).await, Err("its own"));
+    assert_eq!(service.oneshot(()).await, Err("inner error"));
 }

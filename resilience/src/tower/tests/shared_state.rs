@@ -1,10 +1,10 @@
-//! One state for all services of a pipeline, and one pipeline for all that is called.
+//! Tests for the sharing of policy state among services, clones and closures.
 
 use super::*;
 use crate::shed::Watermarks;
 use crate::{AdaptiveLimiterConfig, HedgeConfig, LoadShedderConfig, ThrottleConfig};
 
-/// Fails with 7, if asked to.
+/// Returns a service that fails if the request is `true`, and otherwise responds with 7.
 fn service() -> impl Service<bool, Response = u32, Error = &'static str> + Clone {
     service_fn(async |should_fail: bool| if should_fail { Err("down") } else { Ok(7) })
 }
@@ -12,7 +12,7 @@ fn service() -> impl Service<bool, Response = u32, Error = &'static str> + Clone
 #[tokio::test(start_paused = true)]
 async fn services_from_one_layer_share_a_breaker() {
     let breaker = CircuitBreakerConfig::consecutive_failures(4).open_duration(ms(1_000));
-    let layer = breaker.layer("breaker").expect("sound policies");
+    let layer = breaker.layer("breaker").expect("the policies are valid");
     let services: Vec<_> = (0..8)
         .map(|_| {
             ServiceBuilder::new()
@@ -35,8 +35,8 @@ async fn services_from_one_layer_share_a_breaker() {
 #[tokio::test(start_paused = true)]
 async fn clones_share_bulkhead_and_rate_limit() {
     let bulkhead = BulkheadConfig::max_concurrent_calls(2)
-        .layer("places")
-        .expect("sound policies");
+        .layer("bulkhead")
+        .expect("the policies are valid");
     let stuck = service_fn(|()| pending::<ServiceResult>());
     let guarded = ServiceBuilder::new().layer(bulkhead).service(stuck);
     let mut held: Vec<_> = (0..3)
@@ -44,7 +44,7 @@ async fn clones_share_bulkhead_and_rate_limit() {
         .collect();
     assert!(poll!(&mut held[0]).is_pending() && poll!(&mut held[1]).is_pending());
     assert_eq!(
-        expect_rejected(held.pop().expect("there are three").await)
+        expect_rejected(held.pop().expect("three calls were created").await)
             .reason
             .policy(),
         "bulkhead"
@@ -53,13 +53,13 @@ async fn clones_share_bulkhead_and_rate_limit() {
     let rate = RateLimiterConfig::per_second(5)
         .burst(5)
         .layer("rate")
-        .expect("sound policies");
+        .expect("the policies are valid");
     let limited = ServiceBuilder::new().layer(rate).service(service());
     let mut admitted = 0;
     for _ in 0..1_500 {
         admitted += u32::from(limited.clone().oneshot(false).await.is_ok());
     }
-    assert_eq!(admitted, 5, "however many clones there are");
+    assert_eq!(admitted, 5, "all clones should share one limit");
 }
 
 #[tokio::test(start_paused = true)]
@@ -88,12 +88,12 @@ async fn closures_and_services_share_pipeline_state() {
 #[test]
 fn layer_of_invalid_policy_fails_validation() {
     let error = BulkheadConfig::max_concurrent_calls(0)
-        .layer("places")
+        .layer("bulkhead")
         .map(drop)
         .unwrap_err();
     assert_eq!(
         error.to_string(),
-        "bulkhead: bulkhead has no places: every call would be rejected"
+        "bulkhead: bulkhead `max_concurrent_calls` must be at least 1"
     );
     assert!(
         RetryConfig::constant(ms(1))
@@ -117,8 +117,8 @@ async fn overload_policies_work_as_layers() {
         .limit_range(1..=1)
         .initial_limit(1);
     let layers = [
-        full().layer("shed").expect("sound policies"),
-        limit.layer("limit").expect("sound policies"),
+        full().layer("shed").expect("the policies are valid"),
+        limit.layer("limit").expect("the policies are valid"),
     ];
     for (layer, policy) in layers
         .into_iter()
@@ -130,11 +130,14 @@ async fn overload_policies_work_as_layers() {
         let rejected = expect_rejected(service.clone().oneshot(true).await);
         assert_eq!(rejected.reason.policy(), policy);
         drop(held);
-        assert!(poll!(Box::pin(service.oneshot(true))).is_pending(), "free");
+        assert!(
+            poll!(Box::pin(service.oneshot(true))).is_pending(),
+            "the permit should be released"
+        );
     }
     let throttle = ThrottleConfig::default()
         .layer("throttle")
-        .expect("sound policies");
+        .expect("the policies are valid");
     let service = ServiceBuilder::new().layer(throttle).service(service());
     let mut throttled = 0;
     for _ in 0..1_000 {
@@ -151,7 +154,7 @@ async fn hedge_layer_hedges_only_idempotent_requests() {
     for (idempotent, expected_calls) in [(true, 2), (false, 1)] {
         let layer = HedgeConfig::delay(ms(20))
             .layer("hedge")
-            .expect("sound policies");
+            .expect("the policies are valid");
         let layer = layer.options(move |_: &bool| match idempotent {
             true => CallOptions::new().idempotent(),
             false => CallOptions::new(),
@@ -167,6 +170,6 @@ async fn hedge_layer_hedges_only_idempotent_requests() {
         });
         let service = ServiceBuilder::new().layer(layer).service(slow);
         assert_eq!(service.oneshot(true).await, Ok(7));
-        assert_eq!(calls.get(), expected_calls, "marked: {idempotent}");
+        assert_eq!(calls.get(), expected_calls, "idempotent: {idempotent}");
     }
 }

@@ -1,4 +1,4 @@
-//! Layers of what depends on the types of calls: deadlines, shared answers, fallbacks.
+//! Tests for the layers that depend on request types: deadline, single flight, cache and fallback.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
@@ -9,7 +9,7 @@ use crate::Deadline;
 use crate::cache::{Cache, CacheConfig};
 use crate::coalesce::{SingleFlight, SingleFlightConfig};
 
-/// Takes ten milliseconds, and answers how often it was called; fails at 13.
+/// Returns a service that takes 10 ms and responds with its call count. It fails for item 13.
 fn counting_service()
 -> impl Service<u32, Response = u32, Error = &'static str, Future: Send> + Clone + Send {
     let calls = Arc::new(AtomicU32::new(0));
@@ -22,14 +22,15 @@ fn counting_service()
     })
 }
 
-/// Items below 100 are read, others changed.
+/// Treats items below 100 as reads, which have a key, and all others as writes, which do not.
 fn key(item: &u32) -> Option<u32> {
     (*item < 100).then_some(*item)
 }
 
 #[tokio::test(start_paused = true)]
 async fn concurrent_identical_requests_are_coalesced() {
-    let single_flight = SingleFlight::new(&SingleFlightConfig::new(10)).expect("sound settings");
+    let single_flight =
+        SingleFlight::new(&SingleFlightConfig::new(10)).expect("the configuration is valid");
     let single_flight = Arc::new(single_flight);
     let service = ServiceBuilder::new()
         .layer(single_flight.layer(key))
@@ -41,7 +42,7 @@ async fn concurrent_identical_requests_are_coalesced() {
         tokio::join!(send(13), send(13)),
         (Err("unlucky"), Err("unlucky"))
     );
-    assert_eq!(send(1).await, Ok(6), "nothing is kept");
+    assert_eq!(send(1).await, Ok(6), "responses should not be cached");
     assert_eq!(single_flight.stats().coalesced, 2);
 }
 
@@ -49,7 +50,7 @@ async fn concurrent_identical_requests_are_coalesced() {
 #[tokio::test(start_paused = true)]
 async fn cache_layer_serves_until_invalidated_or_expired() {
     let config = CacheConfig::new(10).ttl(ms(1_000));
-    let cache = Arc::new(Cache::new(&config).expect("sound settings"));
+    let cache = Arc::new(Cache::new(&config).expect("the configuration is valid"));
     let service = ServiceBuilder::new()
         .layer(cache.layer(key))
         .service(counting_service());
@@ -76,11 +77,12 @@ async fn inner_readiness_error_fails_the_request() {
         }
 
         fn call(&mut self, _: u32) -> Ready<ServiceResult> {
-            unreachable!("it is never ready")
+            unreachable!("the service is never ready")
         }
     }
-    let single_flight =
-        Arc::new(SingleFlight::new(&SingleFlightConfig::new(10)).expect("sound settings"));
+    let single_flight = Arc::new(
+        SingleFlight::new(&SingleFlightConfig::new(10)).expect("the configuration is valid"),
+    );
     let service = ServiceBuilder::new()
         .layer(single_flight.layer(key))
         .service(NeverReady);
@@ -92,7 +94,7 @@ async fn inner_readiness_error_fails_the_request() {
 #[tokio::test(start_paused = true)]
 async fn deadline_layer_applies_per_request_deadline() {
     let layer = Deadline::layer(|timeout_ms: &u64| Deadline::after(ms(*timeout_ms)));
-    // Whatever is made when it is called, and whatever runs then.
+    // The deadline must be visible both inside `call` and while the future runs.
     let inner = service_fn(|_: u64| {
         let remaining = || Deadline::current().map(Deadline::remaining);
         let at_call = remaining();
@@ -110,7 +112,11 @@ async fn deadline_layer_applies_per_request_deadline() {
         .service(service_fn(async |_: u64| ServiceResult::Ok(7)));
     assert_eq!(service.clone().oneshot(1).await, Ok(7));
     let rejection = expect_rejected(service.oneshot(0).await);
-    assert_eq!(rejection.reason.policy(), "deadline", "nobody waits for it");
+    assert_eq!(
+        rejection.reason.policy(),
+        "deadline",
+        "the deadline has expired"
+    );
 }
 
 #[tokio::test(start_paused = true)]

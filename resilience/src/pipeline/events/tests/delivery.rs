@@ -1,4 +1,4 @@
-//! Which events there are, and who hears them.
+//! Tests for the emitted events and their delivery to subscribers.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -26,13 +26,13 @@ async fn breaker_emits_transitions_in_order() {
     advance(ms(1_000)).await;
     assert!(succeed(&shop).await.is_ok());
     shop.breaker()
-        .expect("it has one")
+        .expect("the policy is configured")
         .set_control(ManualControl::Disable);
     let expected = [
         "shop: circuit_breaker opened for 1s",
-        "shop: circuit_breaker tries whether the service works",
+        "shop: circuit_breaker is half-open",
         "shop: circuit_breaker opened for 1s",
-        "shop: circuit_breaker tries whether the service works",
+        "shop: circuit_breaker is half-open",
         "shop: circuit_breaker closed",
         "shop: circuit_breaker is disabled",
     ];
@@ -52,8 +52,9 @@ async fn rejection_and_timeout_events_name_their_policy() {
     let results = join_all([hanging_call(), hanging_call()]).await;
     assert!(results.iter().all(Result::is_err));
     let expected = [
-        "shop: bulkhead rejected a call: bulkhead is full: 1 places are taken and 0 callers wait",
-        "shop: attempt_timeout ended a call after 100ms",
+        "shop: bulkhead rejected a call: bulkhead is full: concurrency limit of 1 reached, \
+         0 queued",
+        "shop: attempt_timeout expired after 100ms",
     ];
     assert_eq!(drain_events(&mut events), expected);
 }
@@ -67,11 +68,11 @@ async fn retry_emits_each_retry_and_give_up_reason() {
     assert!(fail(&shop).await.is_err());
     assert!(fail(&shop).await.is_err());
     let expected = [
-        "shop: retry tries again in 10ms (attempts: 1)",
-        "shop: retry tries again in 10ms (attempts: 2)",
-        "shop: retry gave up: attempts used up",
-        "shop: retry tries again in 10ms (attempts: 1)",
-        "shop: retry gave up: budget empty",
+        "shop: retry scheduled in 10ms (attempts: 1)",
+        "shop: retry scheduled in 10ms (attempts: 2)",
+        "shop: retry gave up: attempts exhausted",
+        "shop: retry scheduled in 10ms (attempts: 1)",
+        "shop: retry gave up: budget exhausted",
     ];
     assert_eq!(drain_events(&mut events), expected);
 }
@@ -87,8 +88,8 @@ async fn hedge_emits_hedged_and_denied_events() {
     });
     assert_eq!(slow_call.await, Ok(7));
     let expected = [
-        "shop: hedge began an attempt beside others (attempts: 2)",
-        "shop: hedge began no attempt beside others: budget empty",
+        "shop: hedge started an extra attempt (attempts: 2)",
+        "shop: hedge skipped an extra attempt: budget exhausted",
     ];
     assert_eq!(drain_events(&mut events), expected);
 }
@@ -97,7 +98,7 @@ async fn hedge_emits_hedged_and_denied_events() {
 fn event_is_not_constructed_without_subscribers() {
     let event_bus = Arc::new(EventBus::new(&"shop".into()));
     drop(event_bus.subscribe());
-    event_bus.emit("retry", || panic!("it was made"));
+    event_bus.emit("retry", || panic!("the event must not be constructed"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -105,7 +106,7 @@ async fn slow_subscriber_loses_oldest_events_without_blocking() {
     let shop = build(builder().circuit_breaker(sensitive_breaker()));
     let (mut slow, mut fast) = (shop.subscribe(), shop.subscribe());
     shop.breaker()
-        .expect("it has one")
+        .expect("the policy is configured")
         .set_control(ManualControl::ForceOpen);
     assert_eq!(drain_events(&mut fast).len(), 1);
     for _ in 0..1_500 {
@@ -121,7 +122,7 @@ async fn subscription_ends_when_pipeline_is_dropped() {
     let shop = build(builder().circuit_breaker(sensitive_breaker()));
     let mut events = shop.subscribe();
     shop.breaker()
-        .expect("it has one")
+        .expect("the policy is configured")
         .set_control(ManualControl::ForceOpen);
     drop(shop);
     assert!(events.recv().await.is_some());
@@ -131,21 +132,23 @@ async fn subscription_ends_when_pipeline_is_dropped() {
 #[tokio::test(start_paused = true)]
 async fn subscription_survives_reconfiguration() {
     let registry = Registry::new();
-    let plain = registry.insert(builder()).expect("sound policies");
+    let plain = registry.insert(builder()).expect("the policies are valid");
     let mut events = plain.subscribe();
     let with_breaker = builder().circuit_breaker(sensitive_breaker());
     registry
         .update(with_breaker.clone())
-        .expect("sound policies");
-    let breaker = plain.breaker().expect("it has one now");
+        .expect("the policies are valid");
+    let breaker = plain.breaker().expect("the update added a breaker");
     breaker.set_control(ManualControl::ForceOpen);
     let with_bulkhead = with_breaker.bulkhead(BulkheadConfig::max_concurrent_calls(1));
-    registry.update(with_bulkhead).expect("sound policies");
+    registry
+        .update(with_bulkhead)
+        .expect("the policies are valid");
     assert!(succeed(&plain).await.is_err());
     breaker.set_control(ManualControl::Automatic);
     let expected = [
         "shop: circuit_breaker is forced open",
-        "shop: circuit_breaker rejected a call: its circuit breaker is forced open",
+        "shop: circuit_breaker rejected a call: circuit breaker is forced open",
         "shop: circuit_breaker closed",
     ];
     assert_eq!(drain_events(&mut events), expected);
@@ -154,10 +157,10 @@ async fn subscription_survives_reconfiguration() {
 #[tokio::test(start_paused = true)]
 async fn keyed_pipeline_subscription_covers_all_keys() {
     let shops = KeyedPipeline::<String>::new(builder().circuit_breaker(sensitive_breaker()), 2);
-    let shops = shops.expect("sound policies");
+    let shops = shops.expect("the policies are valid");
     let mut events = shops.subscribe();
     for key in ["north", "south", "west"] {
-        let breaker = shops.get(key).breaker().expect("it has one");
+        let breaker = shops.get(key).breaker().expect("the policy is configured");
         breaker.set_control(ManualControl::ForceOpen);
     }
     assert_eq!(

@@ -1,4 +1,4 @@
-//! What is written to the log, and how much of it.
+//! Tests for the content and rate limiting of log lines.
 
 use std::fmt::{self, Write as _};
 use std::sync::{Arc, Mutex};
@@ -7,13 +7,13 @@ use tokio::time::advance;
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::set_default;
-use tracing::{Metadata, Subscriber};
+use tracing::{Dispatch, Metadata, Subscriber};
 
 use super::*;
 use crate::breaker::ManualControl;
 use crate::retry::{RetryBudgetConfig, RetryConfig};
 
-/// Keeps the lines of this thread.
+/// A `tracing` subscriber that records the log lines of the current thread.
 #[derive(Clone, Default)]
 struct LogCapture(Arc<Mutex<Vec<String>>>);
 
@@ -21,7 +21,7 @@ struct LineVisitor(String);
 
 impl Visit for LineVisitor {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        write!(self.0, " {field}={value:?}").expect("a string takes all");
+        write!(self.0, " {field}={value:?}").expect("writing to a string cannot fail");
     }
 }
 
@@ -33,7 +33,10 @@ impl Subscriber for LogCapture {
     fn event(&self, event: &tracing::Event<'_>) {
         let mut line = LineVisitor(event.metadata().level().to_string());
         event.record(&mut line);
-        self.0.lock().expect("nobody panics with it").push(line.0);
+        self.0
+            .lock()
+            .expect("the lock is not poisoned")
+            .push(line.0);
     }
 
     fn new_span(&self, _: &Attributes<'_>) -> Id {
@@ -50,15 +53,22 @@ impl Subscriber for LogCapture {
 }
 
 impl LogCapture {
+    /// Records the output of this thread until the result is dropped.
+    fn install(&self) -> impl Sized + use<> {
+        // With only one dispatcher, `tracing` lets tests on other threads disable a call site.
+        let second = Dispatch::new(Self::default());
+        (second, set_default(self.clone()))
+    }
+
     fn take(&self) -> Vec<String> {
-        std::mem::take(&mut self.0.lock().expect("nobody panics with it"))
+        std::mem::take(&mut self.0.lock().expect("the lock is not poisoned"))
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn breaker_transitions_are_logged_but_rejections_are_not() {
     let logs = LogCapture::default();
-    let _guard = set_default(logs.clone());
+    let _guard = logs.install();
     let shop = build(builder().circuit_breaker(sensitive_breaker()));
     for _ in 0..20 {
         assert!(fail(&shop).await.is_err());
@@ -67,7 +77,7 @@ async fn breaker_transitions_are_logged_but_rejections_are_not() {
     assert!(succeed(&shop).await.is_ok());
     let expected = [
         "WARN message=circuit_breaker opened for 1s",
-        "INFO message=circuit_breaker tries whether the service works",
+        "INFO message=circuit_breaker is half-open",
         "INFO message=circuit_breaker closed",
     ];
     let expected = expected.map(|line| format!("{line} pipeline=\"shop\" suppressed=0"));
@@ -77,14 +87,14 @@ async fn breaker_transitions_are_logged_but_rejections_are_not() {
 #[tokio::test(start_paused = true)]
 async fn exhausted_budget_logs_one_line_per_second() {
     let logs = LogCapture::default();
-    let _guard = set_default(logs.clone());
+    let _guard = logs.install();
     let budget = RetryBudgetConfig::ratio(0.0).min_per_second(1);
     let retry = RetryConfig::constant(ms(0)).budget(budget);
     let shop = build(builder().retry(retry));
     for _ in 0..50 {
         assert!(fail(&shop).await.is_err());
     }
-    let expected = "WARN message=retry gave up: budget empty pipeline=\"shop\" suppressed=0";
+    let expected = "WARN message=retry gave up: budget exhausted pipeline=\"shop\" suppressed=0";
     assert_eq!(logs.take(), [expected]);
     advance(ms(5_000)).await;
     for _ in 0..2 {
@@ -99,9 +109,9 @@ async fn exhausted_budget_logs_one_line_per_second() {
 #[tokio::test(start_paused = true)]
 async fn flapping_breaker_does_not_flood_the_log() {
     let logs = LogCapture::default();
-    let _guard = set_default(logs.clone());
+    let _guard = logs.install();
     let shop = build(builder().circuit_breaker(sensitive_breaker()));
-    let breaker = shop.breaker().expect("it has one");
+    let breaker = shop.breaker().expect("the policy is configured");
     for _ in 0..50 {
         breaker.set_control(ManualControl::ForceOpen);
         breaker.set_control(ManualControl::Automatic);

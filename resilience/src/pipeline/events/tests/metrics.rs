@@ -1,4 +1,4 @@
-//! Metrics: each that is documented is reported, by its name and labels, and says what is so.
+//! Tests for the names, labels and values of the documented metrics.
 
 use ::metrics::with_local_recorder;
 use metrics_util::debugging::{DebugValue, DebuggingRecorder};
@@ -15,7 +15,7 @@ use crate::retry::RetryConfig;
 use crate::shed::LoadShedderConfig;
 use crate::throttle::ThrottleConfig;
 
-/// Each series by `name{label=value,..}` without the pipeline's, after a report.
+/// Runs a report and returns each series as `name{label=value,..}`, omitting the `pipeline` label.
 fn collect_metrics(pipeline: &Pipeline) -> Vec<(String, f64)> {
     let recorder = DebuggingRecorder::new();
     with_local_recorder(&recorder, || pipeline.report_metrics());
@@ -37,7 +37,7 @@ fn collect_metrics(pipeline: &Pipeline) -> Vec<(String, f64)> {
             let value = match value {
                 DebugValue::Counter(count) => count as f64,
                 DebugValue::Gauge(value) => value.into_inner(),
-                DebugValue::Histogram(_) => panic!("there is none"),
+                DebugValue::Histogram(_) => panic!("pipelines report no histograms"),
             };
             (format!("{}{{{}}}", key.name(), others.join(",")), value)
         })
@@ -46,7 +46,7 @@ fn collect_metrics(pipeline: &Pipeline) -> Vec<(String, f64)> {
     series
 }
 
-/// The states that are reported as the breaker's.
+/// Returns the breaker states whose gauge is 1.
 fn reported_states(pipeline: &Pipeline) -> Vec<String> {
     let state = collect_metrics(pipeline)
         .into_iter()
@@ -72,7 +72,7 @@ async fn breaker_state_gauge_reports_exactly_one_state() {
     drop(trial);
     assert!(succeed(&shop).await.is_ok());
     assert_eq!(reported_states(&shop), ["closed"]);
-    let breaker = shop.breaker().expect("it has one");
+    let breaker = shop.breaker().expect("the policy is configured");
     let forced = [
         (ManualControl::ForceOpen, BreakerState::ForcedOpen),
         (ManualControl::MetricsOnly, BreakerState::MetricsOnly),
@@ -162,14 +162,17 @@ async fn gauges_report_current_policy_state() {
 async fn gauges_of_removed_policy_are_zeroed_once() {
     let registry = Registry::new();
     let breaker = builder().circuit_breaker(sensitive_breaker());
-    let shop = registry.insert(breaker).expect("sound policies");
+    let shop = registry.insert(breaker).expect("the policies are valid");
     shop.breaker()
-        .expect("it has one")
+        .expect("the policy is configured")
         .set_control(ManualControl::ForceOpen);
     assert_eq!(reported_states(&shop), ["forced open"]);
     let other = builder().bulkhead(BulkheadConfig::max_concurrent_calls(2));
-    registry.update(other).expect("sound policies");
+    registry.update(other).expect("the policies are valid");
     let state = ("greenroom_breaker_state{state=forced open}".to_owned(), 0.0);
     assert!(collect_metrics(&shop).contains(&state));
-    assert!(!collect_metrics(&shop).contains(&state), "once is enough");
+    assert!(
+        !collect_metrics(&shop).contains(&state),
+        "a removed gauge is zeroed only once"
+    );
 }

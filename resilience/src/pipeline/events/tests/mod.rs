@@ -1,4 +1,4 @@
-//! What is told of calls, on a paused clock.
+//! Tests for events, logs and metrics, run on a paused clock.
 
 mod delivery;
 mod log;
@@ -20,10 +20,10 @@ fn builder() -> PipelineBuilder {
 }
 
 fn build(builder: PipelineBuilder) -> Pipeline {
-    builder.build().expect("sound policies")
+    builder.build().expect("the policies are valid")
 }
 
-/// Opens after two failures in a row for a second, and tries with one call.
+/// Returns a breaker that opens for 1 s after two consecutive failures and allows one trial call.
 fn sensitive_breaker() -> CircuitBreakerConfig {
     CircuitBreakerConfig::consecutive_failures(2)
         .open_duration(ms(1_000))
@@ -40,7 +40,7 @@ async fn fail(pipeline: &Pipeline) -> PipelineResult {
     pipeline.call(|| async { Err("down") }).await
 }
 
-/// What came in since the last time, a line for each.
+/// Returns all buffered events, formatted as strings.
 fn drain_events(events: &mut Events) -> Vec<String> {
     let lines = std::iter::from_fn(|| events.try_recv());
     lines.map(|event| event.to_string()).collect()

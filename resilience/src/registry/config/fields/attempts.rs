@@ -1,4 +1,4 @@
-//! Settings of what makes attempts, and ends them.
+//! Configuration keys for timeouts, retries and hedging.
 
 use ValueType::{Bool, Count, Duration, Number, Off, Table};
 
@@ -10,14 +10,14 @@ pub(super) const TIMEOUT: &[FieldSpec] = &[
         path: "idempotent",
         types: &[Bool],
         default: None,
-        description: "whether a call may have its effect twice; to be said where there are `retry` and \
-                `attempt_timeout`, since nobody else knows",
+        description: "Whether calls are safe to execute more than once. Required with `hedge`, \
+                      and with both `retry` and `attempt_timeout`, because it cannot be inferred",
     },
     FieldSpec {
         path: "timeout",
         types: &[Duration, Off],
         default: None,
-        description: "ends the whole call, with all its attempts and pauses",
+        description: "The timeout of the whole call, including all attempts and backoff delays",
     },
 ];
 
@@ -26,81 +26,88 @@ pub(super) const RETRY: &[FieldSpec] = &[
         path: "retry",
         types: &[Table, Off],
         default: None,
-        description: "repeats what may be repeated",
+        description: "Retries failed attempts that are safe to retry",
     },
     FieldSpec {
         path: "retry.max_attempts",
         types: &[Count],
         default: Some("3"),
-        description: "attempts in all, the first one included; a passing fault is over by the third",
+        description: "The maximum number of attempts, including the first. A transient fault has \
+                      usually cleared by the third",
     },
     FieldSpec {
         path: "retry.backoff",
         types: &[Duration, Table],
         default: Some("{ min = \"50ms\", max = \"1s\" }"),
-        description: "the pauses: a time is up to the same for each, with full jitter; a table lets \
-                them grow",
+        description: "The delay between attempts. A duration gives a constant backoff with full \
+                      jitter, and a table gives a growing backoff",
     },
     FieldSpec {
         path: "retry.backoff.schedule",
         types: &[SCHEDULES],
         default: Some("\"exponential\""),
-        description: "how the pauses grow; doubling is the customary",
+        description: "How the delay grows from one retry to the next",
     },
     FieldSpec {
         path: "retry.backoff.min",
         types: &[Duration],
         default: Some("\"50ms\""),
-        description: "the first pause, at most: long against a round trip, short against patience",
+        description: "The first delay, before jitter. It should be longer than a round trip and \
+                      much shorter than the caller's timeout",
     },
     FieldSpec {
         path: "retry.backoff.max",
         types: &[Duration],
         default: Some("\"1s\""),
-        description: "the longest pause; behind a longer one there is rarely anybody who still waits",
+        description: "The maximum delay. Callers rarely wait longer than the default",
     },
     FieldSpec {
         path: "retry.backoff.factor",
         types: &[Number, Off],
         default: None,
-        description: "what an exponential pause is multiplied by: 2 unless set",
+        description: "The multiplier of an exponential backoff. Default: 2",
     },
     FieldSpec {
         path: "retry.backoff.jitter",
         types: &[JITTERS],
         default: Some("\"full\""),
-        description: "callers that failed together come back apart",
+        description: "The randomization of delays, which keeps callers that failed together from \
+                      retrying together",
     },
     FieldSpec {
         path: "retry.max_elapsed",
         types: &[Duration, Off],
         default: None,
-        description: "within which a repeat begins; attempts and deadline are bounds already",
+        description: "The time after the start of the first attempt beyond which no retry \
+                      starts. Optional, because `max_attempts` and the deadline already bound \
+                      retries",
     },
     FieldSpec {
         path: "retry.budget",
         types: &[Table, Off],
         default: Some("{}"),
-        description: "how many repeats all calls together may cause; without one, a service that is \
-                down gets a multiple of its load",
+        description: "The limit on retries across all calls. Without a budget, retries multiply \
+                      the load on a failing service",
     },
     FieldSpec {
         path: "retry.budget.ratio",
         types: &[Number],
         default: Some("0.2"),
-        description: "of the calls of the last 10 s",
+        description: "The maximum number of retries as a fraction of the calls in the last 10 s",
     },
     FieldSpec {
         path: "retry.budget.min_per_second",
         types: &[Count],
         default: Some("3"),
-        description: "at least so many, so that a quiet client can repeat at all",
+        description: "The number of retries per second allowed regardless of `ratio`, so that a \
+                      low-traffic client can still retry",
     },
     FieldSpec {
         path: "retry.max_retry_after",
         types: &[Duration],
         default: Some("\"30s\""),
-        description: "the longest `Retry-After` that is waited for; a wrong one must not park callers",
+        description: "The longest `Retry-After` delay that a retry waits for, so that a bad \
+                      value cannot stall callers",
     },
 ];
 
@@ -108,7 +115,7 @@ pub(super) const ATTEMPT_TIMEOUT: &[FieldSpec] = &[FieldSpec {
     path: "attempt_timeout",
     types: &[Duration, Off],
     default: None,
-    description: "ends one attempt",
+    description: "The timeout of each attempt",
 }];
 
 pub(super) const HEDGE: &[FieldSpec] = &[
@@ -116,51 +123,55 @@ pub(super) const HEDGE: &[FieldSpec] = &[
         path: "hedge",
         types: &[Table, Off],
         default: None,
-        description: "begins another attempt beside one that does not answer, if `idempotent` is \
-                true; one of `delay` and `quantile` is to be said",
+        description: "Starts another attempt concurrently with a slow one, for idempotent calls. \
+                      Set exactly one of `delay` and `quantile`",
     },
     FieldSpec {
         path: "hedge.delay",
         types: &[Duration, Off],
         default: None,
-        description: "after this time",
+        description: "The fixed delay before a hedged attempt starts",
     },
     FieldSpec {
         path: "hedge.quantile",
         types: &[Number, Off],
         default: None,
-        description: "after the time within which this share of the calls had their answers",
+        description: "The quantile of observed latencies to use as the delay, such as 0.95 for \
+                      p95",
     },
     FieldSpec {
         path: "hedge.min_delay",
         types: &[Duration],
         default: Some("\"1ms\""),
-        description: "the shortest time that a quantile gives; as exact as timers are",
+        description: "The minimum delay when `quantile` is used. The default matches the timer \
+                      resolution",
     },
     FieldSpec {
         path: "hedge.max_attempts",
         types: &[Count],
         default: Some("2"),
-        description: "attempts at once, the first one included; the second catches nearly all that \
-                the first was unlucky with",
+        description: "The maximum number of concurrent attempts, including the first. A second \
+                      attempt covers nearly all slow first attempts",
     },
     FieldSpec {
         path: "hedge.budget",
         types: &[Table, Off],
         default: None,
-        description: "how many hedges all calls together may cause; not to be said beside a `retry`, \
-                whose budget is that of both",
+        description: "The limit on hedged attempts across all calls. Not allowed with `retry`, \
+                      because hedged attempts then share the retry budget",
     },
     FieldSpec {
         path: "hedge.budget.ratio",
         types: &[Number],
         default: None,
-        description: "of the calls of the last 10 s: 0.2 unless set",
+        description: "The maximum number of hedged attempts as a fraction of the calls in the \
+                      last 10 s. Default: 0.2",
     },
     FieldSpec {
         path: "hedge.budget.min_per_second",
         types: &[Count],
         default: None,
-        description: "at least so many, so that a quiet client can hedge at all: 3 unless set",
+        description: "The number of hedged attempts per second allowed regardless of `ratio`, so \
+                      that a low-traffic client can still hedge. Default: 3",
     },
 ];

@@ -1,4 +1,4 @@
-//! Settings of a circuit breaker.
+//! Configuration keys for the circuit breaker.
 
 use ValueType::{Count, Duration, Number, Off, Table};
 
@@ -12,124 +12,133 @@ pub(super) const CIRCUIT_BREAKER: &[FieldSpec] = &[
         path: "circuit_breaker",
         types: &[Table, Off],
         default: None,
-        description: "stops calling a service that fails",
+        description: "Rejects calls while the service is failing",
     },
     FieldSpec {
         path: "circuit_breaker.failure_rate",
         types: &[Number, Off],
         default: Some("0.5"),
-        description: "the share of failures that opens it; half of the calls is no accident",
+        description: "The fraction of failed calls at which the breaker opens. The default is \
+                      high enough to rule out sporadic failures",
     },
     FieldSpec {
         path: "circuit_breaker.consecutive_failures",
         types: &[Count, Off],
         default: None,
-        description: "so many failures in a row open it too",
+        description: "The number of consecutive failures that opens the breaker, regardless of \
+                      the failure rate",
     },
     FieldSpec {
         path: "circuit_breaker.slow_calls",
         types: &[Table, Off],
         default: None,
-        description: "slow calls open it too; both of its settings are to be said. What a call waits \
-                for its turn counts",
+        description: "Also opens the breaker when too many calls are slow. Both keys are \
+                      required. Time spent waiting for a permit counts toward a call's duration",
     },
     FieldSpec {
         path: "circuit_breaker.slow_calls.duration_threshold",
         types: &[Duration],
         default: None,
-        description: "what is slow",
+        description: "The duration above which a call counts as slow",
     },
     FieldSpec {
         path: "circuit_breaker.slow_calls.rate_threshold",
         types: &[Number],
         default: None,
-        description: "the share of slow calls that opens it",
+        description: "The fraction of slow calls at which the breaker opens",
     },
     FieldSpec {
         path: "circuit_breaker.window",
         types: &[Duration, Count],
         default: Some("\"10s\""),
-        description: "which calls count: those within a time, or the last so many. About what a human \
-                would wait",
+        description: "The sliding window: a duration for a time-based window, or a number of \
+                      calls for a count-based window. The default is about as long as a user \
+                      would wait",
     },
     FieldSpec {
         path: "circuit_breaker.min_calls",
         types: &[Count],
         default: Some("20"),
-        description: "below which a rate means nothing; with fewer, one unlucky call is a large share",
+        description: "The minimum number of calls in the window before rates are evaluated, so \
+                      that a single failure cannot dominate the rate",
     },
     FieldSpec {
         path: "circuit_breaker.open_duration",
         types: &[Duration, Table],
         default: Some("{ min = \"5s\", max = \"60s\" }"),
-        description: "how long it stays open: a time is exactly that, each time; a table lets it grow, \
-                so that a service that stays down is asked less and less",
+        description: "How long the breaker stays open. A duration is used exactly, and a table \
+                      gives a growing backoff, so that a service that stays down is probed less \
+                      often",
     },
     FieldSpec {
         path: "circuit_breaker.open_duration.schedule",
         types: &[SCHEDULES],
         default: Some("\"exponential\""),
-        description: "how the open time grows from one opening to the next",
+        description: "How the open duration grows each time the breaker reopens",
     },
     FieldSpec {
         path: "circuit_breaker.open_duration.min",
         types: &[Duration],
         default: Some("\"5s\""),
-        description: "the first open time, at most",
+        description: "The first open duration, before jitter",
     },
     FieldSpec {
         path: "circuit_breaker.open_duration.max",
         types: &[Duration],
         default: Some("\"60s\""),
-        description: "the longest open time; a service that is well again is found out within it",
+        description: "The maximum open duration, which bounds the time to detect recovery",
     },
     FieldSpec {
         path: "circuit_breaker.open_duration.factor",
         types: &[Number, Off],
         default: None,
-        description: "what an exponential open time is multiplied by: 2 unless set",
+        description: "The multiplier of an exponential open duration. Default: 2",
     },
     FieldSpec {
         path: "circuit_breaker.open_duration.jitter",
         types: &[JITTERS],
         default: Some("\"equal\""),
-        description: "callers don't all come back together, and none at once",
+        description: "The randomization of the open duration. With the default, clients probe at \
+                      different times and none probes immediately",
     },
     FieldSpec {
         path: "circuit_breaker.max_retry_after",
         types: &[Duration],
         default: Some("\"5m\""),
-        description: "how far a `Retry-After` can lengthen the open time; a mistake must not shut \
-                callers out for a day",
+        description: "The longest open duration that a `Retry-After` can cause, so that a bad \
+                      value cannot block callers for a day",
     },
     FieldSpec {
         path: "circuit_breaker.half_open",
         types: &[Table],
         default: Some("{ calls = 10 }"),
-        description: "how recovery is probed; set exactly one of `calls` and `ramp`",
+        description: "How the half-open breaker probes for recovery. Set exactly one of `calls` \
+                      and `ramp`",
     },
     FieldSpec {
         path: "circuit_breaker.half_open.calls",
         types: &[Count, Off],
         default: None,
-        description: "the number of trial calls; a single success proves little",
+        description: "The number of trial calls. A single success is weak evidence of recovery",
     },
     FieldSpec {
         path: "circuit_breaker.half_open.ramp",
         types: &[Duration, Off],
         default: None,
-        description: "the interval between steps that admit a growing fraction of calls",
+        description: "The interval between steps that admit a growing fraction of calls",
     },
     FieldSpec {
         path: "circuit_breaker.half_open_timeout",
         types: &[Duration],
         default: Some("\"60s\""),
-        description: "how long it waits for its trial calls; those that never end would keep all out",
+        description: "How long the half-open breaker waits for its trial calls, so that hanging \
+                      trial calls cannot block all others",
     },
     FieldSpec {
         path: "circuit_breaker.on_cancel",
         types: &[ON_CANCEL],
         default: Some("\"ignore\""),
-        description: "how a dropped call counts; a caller that goes away says nothing about the service",
+        description: "How a canceled call is recorded. By default it is ignored, because \
+                      cancellation does not indicate the health of the service",
     },
 ];

@@ -1,4 +1,4 @@
-//! Settings of what limits calls by number.
+//! Configuration keys for the rate limiter and the bulkhead.
 
 use ValueType::{Count, Duration, Off, Table};
 
@@ -12,38 +12,40 @@ pub(super) const RATE_LIMIT: &[FieldSpec] = &[
         path: "rate_limit",
         types: &[Table, Off],
         default: None,
-        description: "lets so many calls start in a time",
+        description: "Limits the number of calls that start per period",
     },
     FieldSpec {
         path: "rate_limit.permits",
         types: &[Count],
         default: None,
-        description: "how many; to be said, as it is a property of what is called",
+        description: "The number of permits per period. Required, because it depends on the \
+                      service",
     },
     FieldSpec {
         path: "rate_limit.period",
         types: &[Duration],
         default: Some("\"1s\""),
-        description: "in which time; rates are mostly given by the second",
+        description: "The period that `permits` applies to",
     },
     FieldSpec {
         path: "rate_limit.kind",
         types: &[RATE_LIMIT_KINDS],
         default: Some("\"token_bucket\""),
-        description: "a sliding window is exact and remembers each call, a bucket one number",
+        description: "The algorithm. A sliding window is exact but stores every call, while a \
+                      token bucket stores a single number",
     },
     FieldSpec {
         path: "rate_limit.burst",
         types: &[Count, Off],
         default: None,
-        description: "what a token bucket holds: as much as `permits` unless set",
+        description: "The capacity of the token bucket. Default: the value of `permits`",
     },
     FieldSpec {
         path: "rate_limit.max_wait",
         types: &[Duration],
         default: Some("\"0s\""),
-        description: "how long a call may wait for its turn; a wait nobody asked for looks like a slow \
-                service",
+        description: "How long a call may wait for a permit. By default calls do not wait, \
+                      because an unexpected wait looks like a slow service",
     },
 ];
 
@@ -52,32 +54,34 @@ pub(super) const BULKHEAD: &[FieldSpec] = &[
         path: "bulkhead",
         types: &[Table, Off],
         default: None,
-        description: "limits how many calls run at once",
+        description: "Limits the number of concurrent calls",
     },
     FieldSpec {
         path: "bulkhead.max_concurrent_calls",
         types: &[Count],
         default: None,
-        description: "how many; to be said, as it is a property of what is called",
+        description: "The maximum number of concurrent calls. Required, because it depends on \
+                      the service",
     },
     FieldSpec {
         path: "bulkhead.max_queued",
         types: &[Count],
         default: Some("0"),
-        description: "how many may wait; of use only where calls are short against patience",
+        description: "The maximum number of calls waiting for a permit. A queue helps only if \
+                      calls are much shorter than the caller's timeout",
     },
     FieldSpec {
         path: "bulkhead.max_wait",
         types: &[Duration, Off],
         default: None,
-        description: "how long; to be said where there is a queue, as it is a part of the caller's \
-                patience",
+        description: "How long a call may wait in the queue. Required if there is a queue, \
+                      because it depends on the caller's timeout",
     },
     FieldSpec {
         path: "bulkhead.order",
         types: &[QUEUE_ORDERS],
         default: Some("\"fifo\""),
-        description: "who is served first; `lifo` for overload, where fifo serves each just as it \
-                gives up",
+        description: "The order in which queued calls get permits. Use `lifo` under overload, \
+                      where `fifo` serves each call just as its caller gives up",
     },
 ];

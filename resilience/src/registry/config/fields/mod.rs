@@ -1,5 +1,5 @@
-//! Every setting that a file can have. The reader, the JSON schema and the table of the docs all
-//! come from here.
+//! The definitions of all configuration keys. The parser, the JSON schema and the table in the
+//! documentation are derived from them.
 
 use super::field::{FieldSpec, ValueType};
 
@@ -11,7 +11,7 @@ mod overload;
 const SCHEDULES: ValueType = ValueType::Enum(&["exponential", "fibonacci"]);
 const JITTERS: ValueType = ValueType::Enum(&["full", "equal", "decorrelated", "none"]);
 
-/// By policy, in the order in which a pipeline from a file has them.
+/// The keys grouped by policy, from the outermost policy to the innermost.
 const FIELDS: &[&[FieldSpec]] = &[
     attempts::TIMEOUT,
     attempts::RETRY,

@@ -1,4 +1,4 @@
-//! Settings of what limits calls by how the service does.
+//! Configuration keys for throttling, load shedding and adaptive concurrency.
 
 use ValueType::{Bool, Count, Duration, Number, Off, Table};
 
@@ -11,34 +11,36 @@ pub(super) const THROTTLE: &[FieldSpec] = &[
         path: "throttle",
         types: &[Table, Off],
         default: None,
-        description: "does not make calls that the service would refuse anyhow",
+        description: "Client-side adaptive throttling: locally rejects calls that the service is \
+                      likely to refuse",
     },
     FieldSpec {
         path: "throttle.factor",
         types: &[Number],
         default: Some("2.0"),
-        description: "how many calls are made for each that is accepted; twice as many, so that \
-                recovery is noticed soon",
+        description: "The number of calls sent for each call that the service accepts. The \
+                      default detects recovery quickly",
     },
     FieldSpec {
         path: "throttle.window",
         types: &[Duration],
         default: Some("\"2m\""),
-        description: "how far back calls count, as in the book on site reliability",
+        description: "The period over which calls are counted. The default comes from Google's \
+                      Site Reliability Engineering book",
     },
     FieldSpec {
         path: "throttle.min_calls",
         types: &[Count],
         default: Some("10"),
-        description: "below which nothing is throttled; with fewer, one unlucky call is a large \
-                share",
+        description: "The minimum number of calls in the window before throttling starts, so \
+                      that a single failure cannot dominate the rate",
     },
     FieldSpec {
         path: "throttle.per_criticality",
         types: &[Bool],
         default: Some("true"),
-        description: "each class of criticality by itself: of a service that refuses the less \
-                critical calls only those are throttled",
+        description: "Whether each criticality is tracked separately. If the service refuses \
+                      only less critical calls, only those are then throttled",
     },
 ];
 
@@ -47,28 +49,30 @@ pub(super) const LOAD_SHED: &[FieldSpec] = &[
         path: "load_shed",
         types: &[Table, Off],
         default: None,
-        description: "refuses the least critical calls first; one of `target_delay` and \
-                `max_in_flight` is to be said",
+        description: "Rejects the least critical calls first under overload. Set exactly one of \
+                      `target_delay` and `max_in_flight`",
     },
     FieldSpec {
         path: "load_shed.target_delay",
         types: &[Duration, Off],
         default: None,
-        description: "how long calls may wait at the policies before, on the long run",
+        description: "The CoDel target: the acceptable sustained queue delay in the outer \
+                      policies",
     },
     FieldSpec {
         path: "load_shed.interval",
         types: &[Duration, Off],
         default: None,
-        description: "for how long all have to wait longer before any is shed: 100 ms unless set, \
-                some round trips",
+        description: "The CoDel interval: how long the queue delay must stay above \
+                      `target_delay` before calls are shed. It should span a few round trips. \
+                      Default: 100 ms",
     },
     FieldSpec {
         path: "load_shed.max_in_flight",
         types: &[Count, Off],
         default: None,
-        description: "how many calls inside are a utilization of 1; marks that are not the default \
-                are set in code",
+        description: "The number of calls in flight that corresponds to a utilization of 1. \
+                      Custom watermarks can be set only in code",
     },
 ];
 
@@ -77,50 +81,53 @@ pub(super) const ADAPTIVE_CONCURRENCY: &[FieldSpec] = &[
         path: "adaptive_concurrency",
         types: &[Table, Off],
         default: None,
-        description: "finds by itself how many calls may run at once",
+        description: "Adjusts the concurrency limit automatically",
     },
     FieldSpec {
         path: "adaptive_concurrency.algorithm",
         types: &[ALGORITHMS],
         default: None,
-        description: "to be said: `aimd` follows failures and `latency_threshold`, \
-                `vegas` and `gradient2` how long calls take",
+        description: "The limit algorithm. Required. `aimd` reacts to failures and \
+                      `latency_threshold`, while `vegas` and `gradient2` react to latency",
     },
     FieldSpec {
         path: "adaptive_concurrency.min_limit",
         types: &[Count],
         default: Some("4"),
-        description: "the least that the limit can be; with fewer calls there is too little to \
-                measure",
+        description: "The lower bound of the limit. A limit below the default gives too few \
+                      samples",
     },
     FieldSpec {
         path: "adaptive_concurrency.max_limit",
         types: &[Count],
         default: Some("200"),
-        description: "the most; few services serve more at once",
+        description: "The upper bound of the limit. Few services handle more concurrent calls \
+                      than the default",
     },
     FieldSpec {
         path: "adaptive_concurrency.initial_limit",
         types: &[Count],
         default: Some("20"),
-        description: "the limit at the beginning",
+        description: "The limit before the first adjustment",
     },
     FieldSpec {
         path: "adaptive_concurrency.window",
         types: &[Duration],
         default: Some("\"100ms\""),
-        description: "for how long calls are measured before the limit changes",
+        description: "The sampling period between adjustments of the limit",
     },
     FieldSpec {
         path: "adaptive_concurrency.failure_rate",
         types: &[Number],
         default: Some("0.1"),
-        description: "the share of failures at which the limit falls, whatever the algorithm says",
+        description: "The fraction of failed calls at which the limit decreases, regardless of \
+                      the algorithm",
     },
     FieldSpec {
         path: "adaptive_concurrency.latency_threshold",
         types: &[Duration, Off],
         default: None,
-        description: "with `aimd`: the limit falls when calls take longer on average",
+        description: "The average latency above which the limit decreases. Valid only with \
+                      `aimd`",
     },
 ];

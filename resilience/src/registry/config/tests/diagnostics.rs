@@ -1,4 +1,4 @@
-//! What is wrong in a file: all of it, where it stands, and what was expected.
+//! Tests for the locations and messages of configuration diagnostics.
 
 use super::*;
 use crate::registry::config::{MAX_DIAGNOSTICS, MAX_FILE_SIZE};
@@ -25,22 +25,22 @@ timeout = "2s"
 [instnces.typo]
 "#;
     let expected = [
-        "2:11: defaults.default.timeout: expected a time such as \"250ms\" or false, found 5",
-        "3:22: defaults.default.retry.max_attempts: retry allows zero attempts; the first one \
-         counts, so at least 1 is needed, found 0",
+        "2:11: defaults.default.timeout: expected a duration such as \"250ms\" or false, found 5",
+        "3:22: defaults.default.retry.max_attempts: retry `max_attempts` includes the first \
+         attempt and must be at least 1, found 0",
         "6:11: instances.inventory.extends: expected the name of a set in defaults: \"default\", \
          found \"fast\"",
-        "7:7: instances.inventory.retry.attemps: unknown; there are max_attempts, backoff, \
-         max_elapsed, budget, max_retry_after",
-        "8:1: instances.inventory.bulkhead: \"max_concurrent_calls\" has to be said",
-        "12:10: instances.billing.circuit_breaker.window: expected a time such as \"250ms\" or a \
-         whole number, found \"ten\"",
-        "14:12: instances.shipping.idempotent: to be said: after the attempt_timeout of 3s nobody \
-         knows whether an attempt had its effect; true if a call may have it twice, false to \
-         repeat only what was refused",
-        "15:19: instances.shipping.attempt_timeout: attempt_timeout 3s is not shorter than timeout \
-         2s, found \"3s\"",
-        "18:2: instnces: unknown; there are defaults, instances",
+        "7:7: instances.inventory.retry.attemps: unknown key; expected one of: max_attempts, \
+         backoff, max_elapsed, budget, max_retry_after",
+        "8:1: instances.inventory.bulkhead: missing required key \"max_concurrent_calls\"",
+        "12:10: instances.billing.circuit_breaker.window: expected a duration such as \"250ms\" \
+         or a non-negative integer, found \"ten\"",
+        "14:12: instances.shipping.idempotent: required because an attempt that exceeds the \
+         attempt_timeout of 3s has an unknown outcome; set to true if calls are safe to execute \
+         twice, or to false to retry only refused attempts",
+        "15:19: instances.shipping.attempt_timeout: attempt_timeout (3s) must be shorter than \
+         timeout (2s), found \"3s\"",
+        "18:2: instnces: unknown key; expected one of: defaults, instances",
     ];
     let expected: Vec<_> = expected
         .iter()
@@ -49,7 +49,8 @@ timeout = "2s"
     assert_eq!(diagnostics_for(text), expected);
 }
 
-/// What is said of `a`, with a mark before what is wrong about it, and of which setting that is.
+/// Invalid settings for instance `a`, each with the path of its diagnostic. `@` marks the expected
+/// column.
 const INVALID_SETTINGS: &[(&str, &str)] = &[
     ("timeout = @\"0s\"", "timeout"),
     ("retry.max_attempts = @0", "retry.max_attempts"),
@@ -250,7 +251,7 @@ const INVALID_SETTINGS: &[(&str, &str)] = &[
 #[test]
 fn invalid_policy_setting_is_reported_at_its_location() {
     for (marked, path) in INVALID_SETTINGS {
-        let column = marked.find('@').expect("it is marked") + 1;
+        let column = marked.find('@').expect("the setting has an @ marker") + 1;
         let setting = marked.replace('@', "");
         let found = diagnostics_for(&format!("[instances.a]\n{setting}\n"));
         let expected = format!("test.toml:2:{column}: instances.a.{path}: ");
@@ -264,36 +265,45 @@ fn type_mismatch_reports_expected_type() {
     for (setting, expected) in [
         (
             "timeout = \"5\"",
-            "a time such as \"250ms\" or false, found \"5\"",
+            "a duration such as \"250ms\" or false, found \"5\"",
         ),
         (
             "timeout = -1",
-            "a time such as \"250ms\" or false, found -1",
+            "a duration such as \"250ms\" or false, found -1",
         ),
         (
             "timeout = true",
-            "a time such as \"250ms\" or false, found true",
+            "a duration such as \"250ms\" or false, found true",
         ),
         (
             "timeout = [\"1s\"]",
-            "a time such as \"250ms\" or false, found [\"1s\"]",
+            "a duration such as \"250ms\" or false, found [\"1s\"]",
         ),
         (
             "timeout = 1979-05-27",
-            "a time such as \"250ms\" or false, found 1979-05-27",
+            "a duration such as \"250ms\" or false, found 1979-05-27",
         ),
         (
             "timeout = { delay = \"1s\" }",
-            "a time such as \"250ms\" or false, not a table",
+            "a duration such as \"250ms\" or false, found a table",
         ),
         ("retry = true", "a table or false, found true"),
-        ("retry.max_attempts = -3", "a whole number, found -3"),
-        ("retry.max_attempts = 3.0", "a whole number, found 3.0"),
+        (
+            "retry.max_attempts = -3",
+            "a non-negative integer, found -3",
+        ),
+        (
+            "retry.max_attempts = 3.0",
+            "a non-negative integer, found 3.0",
+        ),
         (
             "retry.max_attempts = 4294967296",
-            "a whole number, found 4294967296",
+            "a non-negative integer, found 4294967296",
         ),
-        ("retry.max_attempts = false", "a whole number, found false"),
+        (
+            "retry.max_attempts = false",
+            "a non-negative integer, found false",
+        ),
         ("idempotent = \"yes\"", "true or false, found \"yes\""),
         (
             "bulkhead = { max_concurrent_calls = 1, order = \"random\" }",
@@ -316,7 +326,8 @@ fn error_in_default_set_is_reported_once_even_if_unused() {
     assert_eq!(
         diagnostics_for(text),
         [
-            "test.toml:2:11: defaults.default.timeout: the timeout is zero, found \"0s\"",
+            "test.toml:2:11: defaults.default.timeout: timeout duration must be greater than zero, \
+             found \"0s\"",
             "test.toml:4:9: defaults.unused.retry: expected a table or false, found 7",
         ]
     );
@@ -333,7 +344,7 @@ fn non_table_sections_are_reported() {
     );
     let expected = "test.toml:2:6: instances.shop: expected a table, found 5";
     assert_eq!(diagnostics_for("[instances]\nshop=5\n"), [expected]);
-    let expected = "test.toml:1:1: instances: has to be said: the pipelines, by name";
+    let expected = "test.toml:1:1: instances: missing required table of pipelines";
     assert_eq!(diagnostics_for("[defaults.default]\n"), [expected]);
 }
 
@@ -370,23 +381,23 @@ fn oversized_empty_and_unknown_format_files_are_rejected() {
     let large = "#".repeat(10_000_000);
     let error = registry
         .load_str("test.toml", &large)
-        .expect_err("it is too large");
+        .expect_err("the input is too large");
     let expected =
-        format!("test.toml: over the most a configuration can have, {MAX_FILE_SIZE} bytes");
+        format!("test.toml: configuration file exceeds the limit of {MAX_FILE_SIZE} bytes");
     assert_eq!(error.to_string(), expected);
     for empty in ["", " \n\n"] {
         let error = registry
             .load_str("test.toml", empty)
-            .expect_err("it is empty");
-        assert_eq!(error.to_string(), "test.toml: empty");
+            .expect_err("the input is empty");
+        assert_eq!(error.to_string(), "test.toml: configuration file is empty");
     }
     for name in ["test.yaml", "test", "toml"] {
         let error = registry
             .load_str(name, "a: 1")
-            .expect_err("it is something else");
+            .expect_err("the extension is unsupported");
         assert_eq!(
             error.to_string(),
-            format!("{name}: neither .toml nor .json")
+            format!("{name}: unknown configuration format; use a .toml or .json extension")
         );
     }
 }

@@ -1,4 +1,4 @@
-//! The table of settings in the docs is the table that the reader goes by.
+//! Checks that the settings table in `docs/registry.md` matches the key definitions.
 
 use crate::registry::config::fields;
 
@@ -23,11 +23,13 @@ fn docs_list_every_setting_with_type_and_default() {
         )
     });
     let table = rows.collect::<Vec<_>>().join("\n");
-    let (_, settings) = PAGE.split_once("# Settings").expect("the page has it");
+    let (_, settings) = PAGE
+        .split_once("# Settings")
+        .expect("the page has a Settings section");
     let documented = settings.lines().filter(|line| line.starts_with("| `"));
     let documented: Vec<_> = documented.collect();
     assert!(
         documented.join("\n") == table,
-        "put this into docs/registry.md:\n{table}"
+        "the settings table in docs/registry.md is out of date; expected:\n{table}"
     );
 }

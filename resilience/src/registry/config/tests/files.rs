@@ -1,4 +1,4 @@
-//! Files on a disk.
+//! Tests for loading configuration files from disk.
 
 use std::fs;
 use std::path::PathBuf;
@@ -8,9 +8,9 @@ use tempfile::TempDir;
 use super::*;
 use crate::registry::config::MAX_FILE_SIZE;
 
-/// A folder, and a file in it that need not be there.
+/// Returns a temporary directory and the path of a file in it that does not exist yet.
 fn temp_config_path() -> (TempDir, PathBuf) {
-    let dir = tempfile::tempdir().expect("a temporary folder");
+    let dir = tempfile::tempdir().expect("a temporary directory can be created");
     let path = dir.path().join("pipelines.toml");
     (dir, path)
 }
@@ -18,15 +18,17 @@ fn temp_config_path() -> (TempDir, PathBuf) {
 #[test]
 fn load_reads_file_from_disk() {
     let (_dir, path) = temp_config_path();
-    fs::write(&path, "[instances.shop]\n").expect("it can be written");
-    let changes = Registry::new().load(&path).expect("it is right");
+    fs::write(&path, "[instances.shop]\n").expect("the file is writable");
+    let changes = Registry::new()
+        .load(&path)
+        .expect("the configuration is valid");
     assert_eq!(changes.to_string(), "+ shop");
 }
 
 #[test]
 fn diagnostics_name_the_file() {
     let (_dir, path) = temp_config_path();
-    fs::write(&path, "[instances.shop]\nx = 1\n").expect("it can be written");
+    fs::write(&path, "[instances.shop]\nx = 1\n").expect("the file is writable");
     let error = Registry::new()
         .load(&path)
         .expect_err("x is unknown")
@@ -41,9 +43,9 @@ fn unreadable_files_produce_specific_errors() {
     let registry = Registry::new();
     let load = |content: Option<&[u8]>| {
         if let Some(content) = content {
-            fs::write(&path, content).expect("it can be written");
+            fs::write(&path, content).expect("the file is writable");
         }
-        registry.load(&path).expect_err("it is refused")
+        registry.load(&path).expect_err("the file is rejected")
     };
     assert!(matches!(load(None), ConfigError::Read { .. }));
     assert!(matches!(load(Some(b"")), ConfigError::Empty { .. }));
@@ -57,12 +59,14 @@ fn unreadable_files_produce_specific_errors() {
     let error = load(Some(&vec![b'#'; max_size]));
     assert!(
         matches!(error, ConfigError::Invalid(_)),
-        "just small enough: {error}"
+        "a file of the maximum size should be parsed: {error}"
     );
     let error = load(Some(&vec![b'#'; max_size + 1]));
     assert!(matches!(error, ConfigError::TooLarge { .. }), "{error}");
     let error = load(Some(&vec![b'#'; 10_000_000]));
     assert!(matches!(error, ConfigError::TooLarge { .. }), "{error}");
-    let error = registry.load(dir.path()).expect_err("a folder");
+    let error = registry
+        .load(dir.path())
+        .expect_err("a directory is rejected");
     assert!(matches!(error, ConfigError::NotAFile { .. }), "{error}");
 }

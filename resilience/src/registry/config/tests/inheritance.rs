@@ -1,4 +1,4 @@
-//! What an instance has from its sets of defaults.
+//! Tests for the inheritance of settings from sets of defaults.
 
 use super::*;
 use crate::breaker::CircuitBreakerConfig;
@@ -77,8 +77,8 @@ fn re_enabled_policy_uses_built_in_defaults() {
 fn scalar_and_table_forms_replace_each_other() {
     let text = |set: &str, own: &str| {
         format!(
-            "[defaults.default.circuit_breaker]\nopen_for = {set}\n\
-             [instances.shop.circuit_breaker]\nopen_for = {own}\n"
+            "[defaults.default.circuit_breaker]\nopen_duration = {set}\n\
+             [instances.shop.circuit_breaker]\nopen_duration = {own}\n"
         )
     };
     let table = "{ max = \"20s\" }";
@@ -90,6 +90,6 @@ fn scalar_and_table_forms_replace_each_other() {
     assert_eq!(
         parse_shop(&text("\"7s\"", table)),
         parse_shop(&text("{}", table)),
-        "of a single value nothing is left"
+        "a table should fully replace an inherited scalar"
     );
 }

@@ -1,4 +1,4 @@
-//! Configuration files, right and wrong, and what a registry makes of them.
+//! Tests for loading valid and invalid configuration files.
 
 mod diagnostics;
 mod docs;
@@ -27,19 +27,22 @@ fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
 }
 
-/// What a TOML file says, if nothing is wrong in it.
+/// Parses TOML `text`, and asserts that there are no diagnostics.
 fn parse_valid(text: &str) -> Instances {
     let file: Arc<str> = "test.toml".into();
     let mut diagnostics = DiagnosticCollector::new(text);
-    let instances = document::parse(&file, text, None, &mut diagnostics).expect("it is TOML");
+    let instances = document::parse(&file, text, None, &mut diagnostics).expect("the text is TOML");
     assert!(diagnostics.is_empty(), "{}", diagnostics.finish(file));
     instances
 }
 
-/// The pipeline `shop` of a file that has only that.
+/// Parses valid TOML `text`, and returns the builder of the instance `shop`.
 fn parse_shop(text: &str) -> PipelineBuilder {
     let mut instances = parse_valid(text);
-    instances.remove("shop").expect("it is there").builder
+    instances
+        .remove("shop")
+        .expect("the instance exists")
+        .builder
 }
 
 fn load(registry: &Registry, text: &str) -> ConfigChanges {
@@ -47,19 +50,19 @@ fn load(registry: &Registry, text: &str) -> ConfigChanges {
     loaded.unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// All that is wrong, a line for each.
+/// Loads invalid TOML `text`, and returns one line per diagnostic.
 fn diagnostics_for(text: &str) -> Vec<String> {
     diagnostics_for_file("test.toml", text)
 }
 
 fn diagnostics_for_file(file: &str, text: &str) -> Vec<String> {
     let result = Registry::new().load_str(file, text);
-    let error = result.expect_err("something is wrong");
+    let error = result.expect_err("the configuration is invalid");
     assert!(matches!(error, ConfigError::Invalid(_)), "{error:?}");
     error.to_string().lines().map(str::to_owned).collect()
 }
 
-/// Why a pipeline rejects a call that would succeed; `None` if it doesn't.
+/// Makes a call that would succeed. Returns the reject reason, or `None` if the call is admitted.
 async fn rejection(pipeline: &Pipeline) -> Option<RejectReason> {
     match pipeline.call(|| async { Ok::<_, ()>(()) }).await {
         Err(CallError::Rejected(rejected)) => Some(rejected.reason),
@@ -69,5 +72,5 @@ async fn rejection(pipeline: &Pipeline) -> Option<RejectReason> {
 
 async fn fail(pipeline: &Pipeline) {
     let failed = pipeline.call(|| async { Err::<(), _>("down") }).await;
-    failed.expect_err("it is down");
+    failed.expect_err("the service is down");
 }

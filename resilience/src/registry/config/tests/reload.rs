@@ -1,4 +1,4 @@
-//! A registry that is told of a file again.
+//! Tests for reloading a configuration file.
 
 use super::*;
 use crate::breaker::BreakerState;
@@ -52,7 +52,7 @@ idempotent = true
 async fn reload_updates_existing_handles_and_keeps_state() {
     let registry = Registry::new();
     load(&registry, BEFORE);
-    let inventory = registry.get("inventory").expect("it was added");
+    let inventory = registry.get("inventory").expect("the pipeline was loaded");
     for _ in 0..2 {
         fail(&inventory).await;
     }
@@ -70,7 +70,7 @@ async fn reload_updates_existing_handles_and_keeps_state() {
     assert_eq!(
         rejection(&inventory).await,
         open,
-        "it was told 5 s when it opened"
+        "the breaker should keep the 5 s duration that it opened with"
     );
     tokio::time::advance(ms(1)).await;
     assert_eq!(rejection(&inventory).await, None);
@@ -80,11 +80,11 @@ async fn reload_updates_existing_handles_and_keeps_state() {
 async fn invalid_file_changes_nothing() {
     let registry = Registry::new();
     load(&registry, BEFORE);
-    let inventory = registry.get("inventory").expect("it was added");
+    let inventory = registry.get("inventory").expect("the pipeline was loaded");
     let bad = "[instances.inventory]\ntimeout = \"1ms\"\n[instances.new]\ntimeout = \"0s\"\n";
     registry
         .load_str("test.toml", bad)
-        .expect_err("a call of no time");
+        .expect_err("a zero timeout is invalid");
     assert_eq!(registry.names(), ["billing".into(), "inventory".into()]);
     let slow = || async {
         tokio::time::sleep(ms(100)).await;
@@ -99,29 +99,33 @@ fn pipeline_name_is_owned_by_code_or_one_file() {
     let registry = Registry::new();
     registry
         .insert(Pipeline::builder("billing"))
-        .expect("it is free");
+        .expect("the name is unused");
     let error = registry
         .load_str("test.toml", BEFORE)
-        .expect_err("it is taken");
-    let expected = "test.toml:6:12: instances.billing: there is a pipeline of this name, of code \
-                    or of another file";
+        .expect_err("the name is in use");
+    let expected = "test.toml:6:12: instances.billing: pipeline is already defined in code or in \
+                    another file";
     assert_eq!(error.to_string(), expected);
     assert_eq!(registry.names(), ["billing".into()]);
 
     registry
         .load_str("other.toml", "[instances.inventory]")
-        .expect("it is free");
+        .expect("the name is unused");
     registry
         .load_str("test.toml", "[instances.inventory]")
-        .expect_err("it is of the other");
+        .expect_err("another file defines the name");
     let update = registry.update(Pipeline::builder("inventory"));
     let (name, file) = ("inventory".into(), "other.toml".into());
     assert_eq!(update, Err(RegistryError::ManagedByFile { name, file }));
     let changes = registry
         .load_str("./other.toml", "instances = {}")
-        .expect("it is right");
+        .expect("the configuration is valid");
     assert_eq!(changes.to_string(), "- inventory");
-    assert_eq!(registry.names(), ["billing".into()], "that of code stays");
+    assert_eq!(
+        registry.names(),
+        ["billing".into()],
+        "the pipeline defined in code should remain"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -131,11 +135,11 @@ async fn pipelines_use_the_registry_seed() {
     for seed in [1, 1, 2] {
         let registry = Registry::with_seed(seed);
         load(&registry, text);
-        let shop = registry.get("shop").expect("it was added");
+        let shop = registry.get("shop").expect("the pipeline was loaded");
         fail(&shop).await;
         let rejected = shop.call(|| async { Ok::<_, ()>(()) }).await;
         let Err(CallError::Rejected(rejected)) = rejected else {
-            panic!("it is open")
+            panic!("expected the open breaker to reject the call")
         };
         open_durations.push(rejected.retry_after);
     }
@@ -145,13 +149,19 @@ async fn pipelines_use_the_registry_seed() {
 
 #[test]
 fn equivalent_paths_identify_the_same_file() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a temporary directory can be created");
     let plain = dir.path().join("app.toml");
-    std::fs::write(&plain, "[instances.billing]\ntimeout = \"2s\"\n").expect("it is written");
+    std::fs::write(&plain, "[instances.billing]\ntimeout = \"2s\"\n")
+        .expect("the file is writable");
     let registry = Registry::new();
-    assert!(!registry.load(&plain).expect("it is sound").is_empty());
+    assert!(!registry.load(&plain).expect("the file is valid").is_empty());
     let other = dir.path().join(".").join("app.toml");
-    assert!(registry.load(&other).expect("it is the same").is_empty());
+    assert!(
+        registry
+            .load(&other)
+            .expect("the path names the same file")
+            .is_empty()
+    );
 }
 
 #[test]

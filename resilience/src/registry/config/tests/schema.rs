@@ -1,5 +1,4 @@
-//! The JSON schema in the repository: that it is what the code makes, and knows what the code
-//! knows.
+//! Checks that the committed JSON schema is up to date and agrees with the loader.
 
 use std::path::Path;
 
@@ -11,25 +10,26 @@ use crate::registry::config::schema;
 const EXAMPLE: &str = include_str!("../../../../schema/pipelines.example.toml");
 
 fn validator() -> jsonschema::Validator {
-    let schema: Value = serde_json::from_str(&schema()).expect("it is JSON");
-    jsonschema::validator_for(&schema).expect("it is a schema")
+    let schema: Value = serde_json::from_str(&schema()).expect("the schema is valid JSON");
+    jsonschema::validator_for(&schema).expect("the schema compiles")
 }
 
-/// Writes it anew where the environment asks for that.
+/// Set `WRITE_SCHEMA=1` to regenerate the committed schema.
 #[test]
 fn committed_schema_matches_generated_schema() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("schema/pipelines.schema.json");
     let generated = schema();
     if std::env::var_os("WRITE_SCHEMA").is_some() {
-        std::fs::write(&path, &generated).expect("it can be written");
+        std::fs::write(&path, &generated).expect("the file is writable");
     }
     let committed = std::fs::read_to_string(&path).unwrap_or_default();
-    // By value: the order of keys is another where something else in the build asks for that.
+    // Compare parsed values: key order changes if another crate enables `preserve_order` in
+    // `serde_json`.
     let [committed, generated] =
         [committed, generated].map(|text| serde_json::from_str::<Value>(&text).ok());
     assert!(
         committed == generated,
-        "run this test with WRITE_SCHEMA=1 and commit what it writes"
+        "the committed schema is out of date; run this test with WRITE_SCHEMA=1"
     );
 }
 
@@ -37,7 +37,7 @@ fn committed_schema_matches_generated_schema() {
 fn example_config_passes_loader_and_schema() {
     let changes = load(&Registry::new(), EXAMPLE);
     assert!(changes.as_slice().len() >= 2, "{changes}");
-    let value: Value = ::toml::from_str(EXAMPLE).expect("it is TOML");
+    let value: Value = ::toml::from_str(EXAMPLE).expect("the text is TOML");
     let errors: Vec<_> = validator()
         .iter_errors(&value)
         .map(|error| error.to_string())
@@ -80,7 +80,7 @@ fn schema_and_loader_agree_on_key_names_and_types() {
     }
     assert!(
         !schema.is_valid(&json!({ "defaults": {} })),
-        "without instances"
+        "`instances` should be required"
     );
     assert!(!schema.is_valid(&json!({ "instances": {}, "pipelines": {} })));
 }

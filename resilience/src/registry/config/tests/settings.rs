@@ -1,4 +1,4 @@
-//! What a file says is what code would say.
+//! Checks that configuration files produce the same builders as the equivalent code.
 
 use super::*;
 use crate::adaptive::AdaptiveLimiterConfig;
@@ -16,6 +16,44 @@ use crate::throttle::ThrottleConfig;
 
 fn shop_builder() -> PipelineBuilder {
     Pipeline::builder("shop")
+}
+
+fn builder_with_every_option() -> PipelineBuilder {
+    let backoff = Backoff::exponential(ms(20)..=secs(2))
+        .factor(3.0)
+        .jitter(Jitter::Equal);
+    let retry = RetryConfig::backoff(backoff)
+        .max_attempts(4)
+        .max_elapsed(ms(1_500))
+        .max_retry_after(secs(10))
+        .budget(RetryBudgetConfig::ratio(0.1).min_per_second(5));
+    let breaker = CircuitBreakerConfig::failure_rate(0.4)
+        .or_consecutive_failures(7)
+        .slow_calls(secs(1), 0.8)
+        .window(Window::calls(200))
+        .min_calls(50)
+        .open_duration(secs(9))
+        .max_retry_after(secs(60))
+        .half_open(HalfOpen::Ramp(secs(3)))
+        .half_open_timeout(secs(30))
+        .on_cancel(OnCancel::Failure);
+    shop_builder()
+        .timeout(secs(2))
+        .retry(retry)
+        .circuit_breaker(breaker)
+        .rate_limit(
+            RateLimiterConfig::per(100, secs(60))
+                .burst(20)
+                .max_wait(ms(50)),
+        )
+        .bulkhead(
+            BulkheadConfig::max_concurrent_calls(64)
+                .max_queued(128)
+                .max_wait(ms(50))
+                .lifo(),
+        )
+        .attempt_timeout(ms(400))
+        .idempotent()
 }
 
 #[test]
@@ -57,45 +95,11 @@ fn every_policy_option_is_configurable() {
         max_wait = "50ms"
         order = "lifo"
     "#;
-    let backoff = Backoff::exponential(ms(20)..=secs(2))
-        .factor(3.0)
-        .jitter(Jitter::Equal);
-    let retry = RetryConfig::backoff(backoff)
-        .max_attempts(4)
-        .max_elapsed(ms(1_500))
-        .max_retry_after(secs(10))
-        .budget(RetryBudgetConfig::ratio(0.1).min_per_second(5));
-    let breaker = CircuitBreakerConfig::failure_rate(0.4)
-        .or_consecutive_failures(7)
-        .slow_calls(secs(1), 0.8)
-        .window(Window::calls(200))
-        .min_calls(50)
-        .open_duration(secs(9))
-        .max_retry_after(secs(60))
-        .half_open(HalfOpen::Ramp(secs(3)))
-        .half_open_timeout(secs(30))
-        .on_cancel(OnCancel::Failure);
-    let expected = shop_builder()
-        .timeout(secs(2))
-        .retry(retry)
-        .circuit_breaker(breaker)
-        .rate_limit(
-            RateLimiterConfig::per(100, secs(60))
-                .burst(20)
-                .max_wait(ms(50)),
-        )
-        .bulkhead(
-            BulkheadConfig::max_concurrent_calls(64)
-                .max_queued(128)
-                .max_wait(ms(50))
-                .lifo(),
-        )
-        .attempt_timeout(ms(400))
-        .idempotent();
+    let expected = builder_with_every_option();
     assert_eq!(
         parse_shop(text),
         expected,
-        "in this order, whatever that of the file"
+        "policy order should not depend on key order"
     );
 }
 
@@ -220,7 +224,7 @@ fn alternative_setting_forms_are_parsed() {
     assert_eq!(parse_shop(text), expected);
 }
 
-/// A file that says of one policy what has to be said, and this.
+/// Returns a configuration with the required keys of `policy`, plus `overrides`.
 fn config_with(policy: &str, overrides: &[(&str, &str)]) -> String {
     let is_set = |key: &str| overrides.iter().any(|(other, _)| *other == key);
     let required: &[(&str, &str)] = match policy {
@@ -262,7 +266,7 @@ fn documented_defaults_match_actual_defaults() {
             checked += 1;
         }
     }
-    assert!(checked > 20, "the table has defaults");
+    assert!(checked > 20, "expected more than 20 documented defaults");
 }
 
 #[test]
@@ -273,7 +277,7 @@ fn every_setting_affects_the_pipeline() {
             .iter()
             .find(|value_type| **value_type != ValueType::Off)
         else {
-            panic!("{} can only be off", field.path);
+            panic!("{} accepts only `false`", field.path);
         };
         let value = match first_type {
             ValueType::Bool => "false".to_owned(),
@@ -283,7 +287,7 @@ fn every_setting_affects_the_pipeline() {
             ValueType::Enum(variants) => format!("{:?}", variants[variants.len() - 1]),
             ValueType::Table | ValueType::Off => continue,
         };
-        // What makes no difference by itself.
+        // Some keys have an effect only in combination with another key.
         let prerequisites: &[(&str, &str)] = match field.path {
             "circuit_breaker.slow_calls.rate_threshold" => {
                 &[("slow_calls.duration_threshold", "\"7s\"")]
@@ -307,10 +311,13 @@ fn every_setting_affects_the_pipeline() {
     }
 }
 
-/// The builder of `shop`, right or wrong.
+/// Returns the builder of the instance `shop`, ignoring diagnostics.
 fn parse_unchecked(text: &str) -> PipelineBuilder {
     let mut diagnostics = DiagnosticCollector::new(text);
     let instances = document::parse(&"test.toml".into(), text, None, &mut diagnostics);
-    let mut instances = instances.expect("it is TOML");
-    instances.remove("shop").expect("it is there").builder
+    let mut instances = instances.expect("the text is TOML");
+    instances
+        .remove("shop")
+        .expect("the instance exists")
+        .builder
 }

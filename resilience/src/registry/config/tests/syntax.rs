@@ -1,4 +1,4 @@
-//! TOML and JSON: what can't be parsed, and that both say the same.
+//! Tests for syntax errors and for the equivalence of TOML and JSON.
 
 use proptest::prelude::*;
 
@@ -39,7 +39,8 @@ const JSON: &str = r#"{
 
 fn builders(file: &str, text: &str) -> Vec<PipelineBuilder> {
     let mut diagnostics = DiagnosticCollector::new(text);
-    let read = document::parse(&file.into(), text, None, &mut diagnostics).expect("a known format");
+    let read = document::parse(&file.into(), text, None, &mut diagnostics)
+        .expect("the format is supported");
     assert!(
         diagnostics.is_empty(),
         "{}",
@@ -69,14 +70,14 @@ fn json_diagnostics_have_line_and_column() {
     assert_eq!(
         diagnostics_for_file("a.json", text),
         [
-            "a.json:3:26: instances.shop.timeout: expected a time such as \"250ms\" or false, \
+            "a.json:3:26: instances.shop.timeout: expected a duration such as \"250ms\" or false, \
              found 5",
-            "a.json:3:29: instances.shop.timeout: said twice",
-            "a.json:3:73: instances.shop.retry.max_attempts: retry allows zero attempts; the \
-             first one counts, so at least 1 is needed, found 0",
+            "a.json:3:29: instances.shop.timeout: duplicate key",
+            "a.json:3:73: instances.shop.retry.max_attempts: retry `max_attempts` includes the \
+             first attempt and must be at least 1, found 0",
             "a.json:3:90: instances.shop.bulkhead: expected a table or false, found null",
             "a.json:4:13: instances.shop: expected a table, found []",
-            "a.json:5:5: instances: a pipeline without a name",
+            "a.json:5:5: instances: pipeline name must not be empty",
         ]
     );
 }
@@ -84,7 +85,7 @@ fn json_diagnostics_have_line_and_column() {
 #[test]
 fn syntax_errors_are_reported_by_line() {
     let found = diagnostics_for("[instances.a]\ntimeout = \n[instances.b\nretry = {\n");
-    assert!(found.len() >= 2, "all of them: {found:?}");
+    assert!(found.len() >= 2, "expected all syntax errors: {found:?}");
     assert!(found[0].starts_with("test.toml:2:"), "{found:?}");
     assert!(found[1].starts_with("test.toml:3:"), "{found:?}");
     let duplicate = diagnostics_for("[instances.a]\ntimeout = \"1s\"\ntimeout = \"2s\"\n");
