@@ -1,4 +1,10 @@
-//! [`Driver`]: runs a protocol machine as an actor.
+//! [`Driver`]: runs a sans-I/O protocol state machine as an actor.
+//!
+//! # Design
+//!
+//! The driver polls for outputs only after it has handled all messages that were already queued, so
+//! that the state machine can batch its writes and messages. With 64 clients, this reduces the time
+//! per Raft command by a quarter.
 
 #[cfg(doc)]
 use std::convert::Infallible;
@@ -10,19 +16,22 @@ use greenroom::{Actor, ActorResult, Context, Failure, Reply, Signal};
 use greenroom_machine::Machine;
 use tokio::time::Instant;
 
-/// What is around a machine, and carries out what it wants done: sends, persists, tells.
+/// The I/O side of a sans-I/O [`Machine`]. It executes the machine's outputs, such as sending
+/// messages, persisting state and publishing events.
 pub trait Host: Sized + Send + 'static {
-    /// The machine.
+    /// The protocol state machine whose outputs this [`Host`] executes.
     type Machine: Machine<Input: Send, Output: Send> + Send + 'static;
 
-    /// What it is told besides what happens to the machine; [`Infallible`] for nothing.
+    /// The messages that the driver passes to [`handle_message`](Self::handle_message) instead of
+    /// the state machine. Use [`Infallible`] if there are none.
     type Message: Send + 'static;
 
-    /// The actor begins, before anything happens to the machine.
+    /// Runs when the actor starts, before the state machine receives any input. Default: does
+    /// nothing.
     ///
     /// # Errors
     ///
-    /// If it can't begin, which is a failure of the actor.
+    /// An error fails the actor.
     fn started(
         &mut self,
         ctx: &mut Context<Driver<Self>>,
@@ -31,11 +40,12 @@ pub trait Host: Sized + Send + 'static {
         ready(Ok(()))
     }
 
-    /// It is told something; what it makes of that happens to the machine.
+    /// Handles a [`DriverMsg::Host`] message, and optionally returns an input for the state
+    /// machine. Default: ignores the message.
     ///
     /// # Errors
     ///
-    /// If the machine can't go on, which is a failure of the actor.
+    /// An error fails the actor. Return one if the state machine cannot continue.
     fn handle_message(
         &mut self,
         message: Self::Message,
@@ -47,12 +57,12 @@ pub trait Host: Sized + Send + 'static {
         ready(Ok(None))
     }
 
-    /// The actor is told something besides its messages: who ends that the context watches, and
-    /// more.
+    /// Handles a [`Signal`], such as the termination of a watched actor. Default: ignores the
+    /// signal.
     ///
     /// # Errors
     ///
-    /// As of [`Actor::signal`].
+    /// Same as [`Actor::signal`].
     fn signal(
         &mut self,
         signal: Signal,
@@ -62,12 +72,13 @@ pub trait Host: Sized + Send + 'static {
         ready(Ok(()))
     }
 
-    /// Carries out something. The machine waits for it: what takes longer is a task of the context,
-    /// and its result an input.
+    /// Executes one output of the state machine. The machine processes no input until this returns,
+    /// so run slow work as a task of `ctx` and deliver its result as an input.
     ///
     /// # Errors
     ///
-    /// If the machine can't go on without it, which is a failure of the actor.
+    /// An error fails the actor. Return one if the state machine cannot continue without this
+    /// output.
     fn handle_output(
         &mut self,
         output: <Self::Machine as Machine>::Output,
@@ -81,25 +92,28 @@ pub trait Host: Sized + Send + 'static {
     }
 }
 
-/// Looks at a machine, and is told the time of its clock.
+/// A closure that reads a state machine. Its second argument is the current time on the machine's
+/// clock.
 pub type QueryFn<M> = Box<dyn FnOnce(&M, Duration) + Send>;
 
-/// What a [`Driver`] is told.
+/// The message type of a [`Driver`].
 pub enum DriverMsg<H: Host> {
-    /// Something happens to the machine.
+    /// An input for the state machine.
     Input(<H::Machine as Machine>::Input),
-    /// Something for the host.
+    /// A message for [`Host::handle_message`].
     Host(H::Message),
-    /// Somebody wants to know something of it; [`look`](Self::look) makes this.
+    /// A read-only query of the state machine. Create it with [`query`](Self::query).
     Query(QueryFn<H::Machine>),
-    /// The machine's next deadline has come.
+    /// The timer for the state machine's next deadline has fired.
     Timeout,
-    /// All that had come is handled: what the machine wants done is done now.
+    /// Executes the pending outputs. The driver sends this to itself, behind the messages that are
+    /// already queued.
     Flush,
 }
 
 impl<H: Host> DriverMsg<H> {
-    /// Asks for something that the machine knows, which is told the time of the machine's clock.
+    /// Builds a request for `ask` that runs `query` and replies with its result. `query` receives
+    /// the state machine and the current time on its clock.
     pub fn query<R: Send + 'static>(
         query: impl FnOnce(&H::Machine, Duration) -> R + Send + 'static,
     ) -> impl FnOnce(Reply<R>) -> Self {
@@ -111,11 +125,11 @@ impl<H: Host> DriverMsg<H> {
     }
 }
 
-/// An actor that runs a [`Machine`]: one mailbox for all that happens to it, its deadlines
-/// included, and a [`Host`] that carries out what it wants done.
+/// An actor that runs a sans-I/O [`Machine`]. All inputs and timeouts go through one mailbox, and a
+/// [`Host`] executes the outputs.
 ///
-/// Nothing but the machine decides. So it is not to be started again in place, where what is under
-/// way for the instance before would be taken for its own: spawn it as
+/// The state machine makes all protocol decisions. Do not let a supervisor restart the driver: the
+/// new machine would take messages in flight to the old one for its own. Spawn it with
 /// [`RestartType::Temporary`](greenroom::supervision::RestartType).
 ///
 /// ```
@@ -127,7 +141,7 @@ impl<H: Host> DriverMsg<H> {
 /// use greenroom_machine::Machine;
 /// use greenroom_protocols::{DriverMsg, Driver, Host};
 ///
-/// /// Goes out by itself.
+/// /// A lamp that switches itself off after 90 s.
 /// #[derive(Default)]
 /// struct Lamp { until: Option<Duration> }
 ///
@@ -143,9 +157,9 @@ impl<H: Host> DriverMsg<H> {
 ///     fn poll_timeout(&self) -> Option<Duration> { self.until }
 /// }
 ///
-/// struct Staircase;
+/// struct LampHost;
 ///
-/// impl Host for Staircase {
+/// impl Host for LampHost {
 ///     type Machine = Lamp;
 ///     type Message = std::convert::Infallible;
 ///     async fn handle_output(&mut self, (): (), _: &mut Context<Driver<Self>>) -> ActorResult {
@@ -154,7 +168,7 @@ impl<H: Host> DriverMsg<H> {
 /// }
 ///
 /// testkit::run(7, async |system| {
-///     let lamp = system.spawn("lamp", || Driver::new(Lamp::default(), Staircase));
+///     let lamp = system.spawn("lamp", || Driver::new(Lamp::default(), LampHost));
 ///     let lamp = lamp.restart(RestartType::Temporary).await.unwrap();
 ///     lamp.tell(DriverMsg::Input(())).await.unwrap();
 ///     let is_on = || lamp.ask(DriverMsg::query(|lamp: &Lamp, _| lamp.until.is_some()));
@@ -167,19 +181,20 @@ pub struct Driver<H: Host> {
     machine: H::Machine,
     host: H,
     started_at: Instant,
-    /// For when a timer is set: not later than the next deadline.
+    /// The time at which the armed timer fires. Never later than the machine's next deadline.
     timer_deadline: Option<Duration>,
-    /// Whether a [`DriverMsg::Settle`] is on its way.
+    /// Whether a [`DriverMsg::Flush`] is in the mailbox.
     flush_pending: bool,
 }
 
 impl<H: Host> Driver<H> {
-    /// A driver of this machine. Its clock begins now.
+    /// Creates an actor that runs `machine` and has `host` execute its outputs. The machine's clock
+    /// starts at zero now.
     pub fn new(machine: H::Machine, host: H) -> Self {
         Self::with_start_time(Instant::now(), machine, host)
     }
 
-    /// A driver of this machine, whose clock began then.
+    /// Creates a driver whose state machine's clock was zero at `started_at`.
     pub(crate) const fn with_start_time(started_at: Instant, machine: H::Machine, host: H) -> Self {
         Self {
             machine,
@@ -190,13 +205,14 @@ impl<H: Host> Driver<H> {
         }
     }
 
-    /// Does what the machine wants done, and sees to it that it is woken.
+    /// Executes all pending outputs, and arms the timer for the next deadline.
     async fn flush(&mut self, ctx: &mut Context<Self>) -> ActorResult {
         self.host.before_outputs(&self.machine);
         while let Some(output) = self.machine.poll_output() {
             self.host.handle_output(output, ctx).await?;
         }
-        // One that is set too early only looks again: deadlines are put off at each message.
+        // Most messages postpone the deadline. Firing early is harmless, so the timer is rearmed
+        // only for an earlier deadline.
         if let Some(deadline) = self.machine.poll_timeout()
             && self.timer_deadline.is_none_or(|armed| deadline < armed)
         {
@@ -221,9 +237,9 @@ impl<H: Host> fmt::Debug for DriverMsg<H> {
         f.write_str(match self {
             Self::Input(_) => "Input",
             Self::Host(_) => "Host",
-            Self::Query(_) => "Look",
-            Self::Timeout => "Due",
-            Self::Flush => "Settle",
+            Self::Query(_) => "Query",
+            Self::Timeout => "Timeout",
+            Self::Flush => "Flush",
         })
     }
 }
@@ -266,7 +282,7 @@ impl<H: Host> Actor for Driver<H> {
         {
             self.machine.handle_timeout(now);
         }
-        // Behind what others have told by now, so that what comes together goes out together.
+        // Flush after the messages that are already queued, so that their outputs are batched.
         self.flush_pending = self.flush_pending || ctx.myself().try_tell(DriverMsg::Flush).is_ok();
         match self.flush_pending {
             true => Ok(()),

@@ -1,8 +1,9 @@
-//! [`EventPublisher`]: tells events to whoever subscribes.
+//! [`EventPublisher`]: forwards events to the subscribers of a topic.
 
 use greenroom::{Actor, ActorResult, Context, Topic};
 
-/// Tells events one after the other, so that a slow subscriber holds up nobody else.
+/// An actor that publishes events in order, so that a slow subscriber does not block the protocol
+/// actor that produces them.
 pub(crate) struct EventPublisher<E>(pub(crate) Topic<E>);
 
 impl<E: Clone + Send + Sync + 'static> Actor for EventPublisher<E> {

@@ -1,8 +1,8 @@
-//! What a node knows of its cluster, for people and their pages.
+//! A node's view of its cluster, for operators and dashboards.
 //!
-//! An [`Inspector`] is told what runs on a node, and looks at all of it at once. What it finds, a
-//! [`ClusterInfo`], has a form in serde: as JSON, with the feature `axum`, it is served by
-//! `Inspector::routes`, to be merged into those of a service. Its actors are shown by
+//! Register a node's components with an [`Inspector`], which queries all of them concurrently. The
+//! result is a serializable [`ClusterInfo`]. With the `axum` feature, `Inspector::routes` serves it
+//! as JSON from a router that you can merge into your own. To inspect the node's actors, use
 //! [`System::inspect`](greenroom::System::inspect).
 //!
 //! ```
@@ -40,54 +40,56 @@ use crate::saga::Orchestrator;
 use crate::sharding::Sharding;
 use crate::two_phase::{Participant, ResourceManager};
 
-/// For so long an answer is waited for: people look again, and who has too much to do is told to
-/// have.
+/// How long to wait for each component. It is short because operators poll, and an overloaded
+/// component should be reported as unresponsive.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Looks at what runs on a node. Cheap to clone.
+/// Collects the status of the components that run on a node. Cheap to clone.
 ///
-/// Of two parts of a kind that have the same name, only the last is shown.
+/// If two components of the same kind have the same name, only the last one is reported.
 #[derive(Clone, Default)]
 pub struct Inspector(Vec<Collector>);
 
-/// What a node knows at a moment, by the names that its parts have in the [`Inspector`].
+/// A snapshot of a node's view of the cluster. Components are keyed by the names under which they
+/// were registered with the [`Inspector`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ClusterInfo {
-    /// Who is there, this node included: `alive`, or `suspect` of being gone.
+    /// The state of each member, including this node: `alive` or `suspect`.
     pub members: BTreeMap<String, String>,
-    /// Who leads each log, if anybody does.
+    /// The leader of each replicated log, or `None` if no leader is known.
     pub logs: BTreeMap<String, Option<LeaderInfo>>,
-    /// Who has which shard; none while it is on its way.
+    /// The node that owns each shard, or `None` while the shard is moving between nodes.
     pub shards: BTreeMap<String, Vec<Option<String>>>,
-    /// The sagas that have not ended.
+    /// The unfinished sagas of each orchestrator.
     pub sagas: BTreeMap<String, SagasInfo>,
-    /// How many transactions there are of which a participant does not know what becomes of them.
+    /// The number of in-doubt transactions (prepared, but awaiting the decision) of each two-phase
+    /// commit participant.
     pub in_doubt: BTreeMap<String, usize>,
-    /// What the breaker of each pipeline that has one does: `closed`, `open`, `half-open`, or what
-    /// it was told to do.
+    /// The circuit breaker state of each pipeline that has a breaker: `closed`, `open`,
+    /// `half-open`, or a manual override such as `forced open`.
     pub breakers: BTreeMap<String, String>,
-    /// What is missing above, as `members` or `logs.shards`: it did not answer within a second, or
-    /// has ended.
+    /// The components that have stopped or did not respond within 1 s, and are therefore missing
+    /// from the other fields. Examples: `members`, `logs.shards`.
     pub unresponsive: Vec<String>,
 }
 
-/// The sagas of a kind that have not ended.
+/// The unfinished sagas of one orchestrator.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct SagasInfo {
-    /// How many there are.
+    /// The number of unfinished sagas.
     pub in_flight: usize,
-    /// Those of them that somebody has to look after, since a step can't be undone.
+    /// The IDs of the sagas that need an operator because a compensation has failed.
     pub stuck: Vec<String>,
 }
 
-/// Looks at a part, and writes down what it has found.
+/// Queries one component, and returns a closure that adds the result to a [`ClusterInfo`].
 type Collector = Arc<dyn Fn() -> BoxFuture<'static, InfoUpdate> + Send + Sync>;
 type InfoUpdate = Box<dyn FnOnce(&mut ClusterInfo) + Send>;
 
 impl Inspector {
-    /// Shows who is there.
+    /// Reports the members of the cluster in [`ClusterInfo::members`].
     #[must_use]
     pub fn membership(self, membership: &Membership) -> Self {
         let query = |membership: Membership| async move {
@@ -106,7 +108,7 @@ impl Inspector {
         })
     }
 
-    /// Shows who leads a log.
+    /// Reports the leader of `log` under `name` in [`ClusterInfo::logs`].
     #[must_use]
     pub fn log<A: StateMachine>(self, name: &str, log: &ReplicatedLog<A>) -> Self {
         let query = |log: ReplicatedLog<A>| async move { log.leader().await.ok() };
@@ -115,7 +117,7 @@ impl Inspector {
         })
     }
 
-    /// Shows which node has which shard.
+    /// Reports the owner of each shard under `name` in [`ClusterInfo::shards`].
     #[must_use]
     pub fn sharding(self, name: &str, sharding: &Sharding) -> Self {
         let query = |sharding: Sharding| async move {
@@ -127,7 +129,7 @@ impl Inspector {
         })
     }
 
-    /// Shows the sagas of a kind that have not ended.
+    /// Reports the unfinished sagas of `orchestrator` under `name` in [`ClusterInfo::sagas`].
     #[must_use]
     pub fn sagas<I>(self, name: &str, orchestrator: &Orchestrator<I>) -> Self
     where
@@ -148,7 +150,8 @@ impl Inspector {
         })
     }
 
-    /// Shows of how many transactions a participant does not know what becomes of them.
+    /// Reports the number of in-doubt transactions of `participant` under `name` in
+    /// [`ClusterInfo::in_doubt`].
     #[must_use]
     pub fn participant<P: ResourceManager>(self, name: &str, participant: &Participant<P>) -> Self {
         let query = |participant: Participant<P>| async move {
@@ -159,7 +162,8 @@ impl Inspector {
         })
     }
 
-    /// Shows what the breaker of a pipeline does, under the pipeline's name.
+    /// Reports the circuit breaker state of `pipeline` under the pipeline's name in
+    /// [`ClusterInfo::breakers`].
     #[must_use]
     pub fn pipeline(self, pipeline: &Pipeline) -> Self {
         let name = pipeline.snapshot().pipeline;
@@ -198,11 +202,11 @@ impl Inspector {
         self
     }
 
-    /// Looks at all parts at a time. It takes a second at most.
+    /// Queries all registered components concurrently. Takes at most 1 s.
     ///
     /// # Cancel safety
     ///
-    /// Looking changes nothing.
+    /// Cancel safe: it has no side effects.
     pub async fn snapshot(&self) -> ClusterInfo {
         let mut info = ClusterInfo::default();
         for update in join_all(self.0.iter().map(|collector| collector())).await {
@@ -211,15 +215,15 @@ impl Inspector {
         info
     }
 
-    /// What [`look`](Self::look) finds, as JSON, at `GET /cluster`: for a page, or for people with
-    /// `curl`. Merge it into the routes of your service, beside those of
-    /// [`System::routes`](greenroom::System::routes), where those alone reach it who may know.
+    /// Returns a router that serves the [`snapshot`](Self::snapshot) as JSON at `GET /cluster`.
+    /// Merge it into your service's router, next to [`System::routes`](greenroom::System::routes).
+    /// It has no authentication, so expose it only to trusted clients.
     ///
     /// ```
     /// # use greenroom::System;
     /// # use greenroom_protocols::inspect::Inspector;
     /// # fn routes(system: &System, inspector: &Inspector) -> axum::Router {
-    /// axum::Router::new().nest("/inside", system.routes().merge(inspector.routes()))
+    /// axum::Router::new().nest("/admin", system.routes().merge(inspector.routes()))
     /// # }
     /// ```
     #[cfg(feature = "axum")]

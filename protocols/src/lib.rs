@@ -1,20 +1,21 @@
-//! Distributed protocols, hosted by actors. The page [`cluster`] goes from one process to three.
+//! Distributed protocols that run as actors. The [`cluster`] tutorial goes from one process to a
+//! three-node cluster.
 //!
-//! - [`Membership`] tells who is there: the nodes of a cluster find each other, and notice who is
-//!   gone.
-//! - A [`Log`](log::Log) is kept alike by several nodes, and tells who leads them: what an
-//!   application has acknowledged survives the loss of some of them.
-//! - A [`KvActor`](replicated_log::KvActor) of keys and values stands on a log, for clients on any node.
-//! - A [`saga`] does several steps, or undoes them, whatever crashes.
-//! - [`two_phase`] commits a transaction at several places, or at none.
-//! - [`entities`] are actors by key, each at one node at a time.
-//! - What has happened to them is kept as [`events`].
-//! - A [`lock`] is held by one of them at a time.
-//! - A [`journal`] keeps what has to survive a node's end.
-//! - What a node knows of all that can be [inspected](inspect), and shown on a page.
+//! - [`membership`]: node discovery and failure detection by SWIM gossip, with split-brain
+//!   resolution.
+//! - [`replicated_log`]: linearizable state machine replication and leader election by Raft, with
+//!   cluster singletons and a [key-value store](replicated_log::KvActor) for clients on any node.
+//! - [`sharding`]: virtual actors that are addressed by key, each active on one node at a time.
+//! - [`event_sourcing`]: entity state that is persisted as events, with a transactional outbox.
+//! - [`saga`]: multi-step operations that either complete or are compensated, despite crashes.
+//! - [`two_phase`]: atomic transactions across several participants by two-phase commit (2PC).
+//! - [`lock`]: distributed locks with leases and fencing tokens.
+//! - [`journal`]: durable record storage with group commit and checksums.
+//! - [`inspect`]: a node's view of all of the above, for operators and dashboards.
 //!
-//! Each protocol is a [machine](greenroom_machine::Machine) of `greenroom-protocols-core`, which
-//! knows neither clock nor network. A [`Driver`] runs it as an actor.
+//! Each protocol is a sans-I/O [state machine](greenroom_machine::Machine) in
+//! `greenroom-protocols-core`, with no access to the clock or the network. A [`Driver`] runs it as
+//! an actor.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! Locks that several nodes share.
+//! Distributed locks with leases and fencing tokens.
 //!
 #![doc = include_str!("../docs/lock.md")]
 
@@ -16,39 +16,41 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use crate::replicated_log::{ProposeError, ReplicatedLog, Session, Sessions, StateMachine};
 
-/// Who holds which lock: what the [log](Log) of locks is kept for.
+/// The lock table: a [`StateMachine`] that records the holder of each lock.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Locks {
     holders: BTreeMap<String, Holder>,
-    /// The last epoch of any lock, so that those of each one rise, and no lock has to be
-    /// remembered.
+    /// The last epoch (fencing token) granted for any lock. One shared counter keeps each lock's
+    /// epochs increasing without storing released locks.
     last_epoch: u64,
 }
 
-/// A holder, as others can tell it from the next one, and whether it is alive.
+/// The current holder of a lock. The value changes with every acquisition and renewal, so a waiter
+/// that sees the same value for a whole TTL knows that the lease has expired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Holder {
     epoch: u64,
     renewals: u64,
-    /// For how long after each of these nobody else may take the lock.
+    /// How long other nodes must wait after the acquisition or a renewal before taking the lock.
     ttl: Duration,
 }
 
-/// What is done to a lock.
+/// A command of the [`Locks`] state machine. The first field of each variant is the lock's name.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum LockCommand {
-    /// Somebody wants it, if it is free, or held still by this one, who has not been heard for
-    /// long.
+    /// Acquires the lock with the given TTL, if its current holder equals the last field. Pass
+    /// `None` for a free lock, or a holder whose lease has expired.
     Acquire(String, Duration, Option<Holder>),
-    /// The holder of this epoch is still there.
+    /// Renews the lease of the holder with the given epoch.
     Renew(String, u64),
-    /// The holder of this epoch needs it no more.
+    /// Releases the lock if its holder has the given epoch.
     Release(String, u64),
 }
 
 impl StateMachine for Locks {
     type Command = LockCommand;
-    /// The epoch of who has asked, if it holds the lock, or has until now; or else who does.
+    /// The caller's epoch (fencing token) if the lock command succeeded, or else the lock's current
+    /// holder, if any.
     type Response = Result<u64, Option<Holder>>;
 
     fn apply(&mut self, command: LockCommand) -> Self::Response {
@@ -86,33 +88,34 @@ impl StateMachine for Locks {
     }
 }
 
-/// That a lock is held, as long as nobody else can have it. Cheap to clone.
+/// A time-limited lease on a lock. While it is valid, no other node can acquire the lock. Cheap to
+/// clone.
 ///
-/// The clock is read at each use. What the holder does elsewhere goes through
-/// [`fence`](Self::fence): it may have stood still right after it had looked, or its machine was
-/// suspended, and the clock with it.
+/// Each use checks the expiry against the clock. The process can still be paused right after a
+/// check, and the clock stops while the host is suspended. Therefore attach a fencing token to
+/// every external effect with [`fence`](Self::fence).
 #[derive(Debug, Clone)]
 pub struct LockLease {
     epoch: Epoch<String>,
     expires_at: Arc<Mutex<Instant>>,
 }
 
-/// Why something was not done under a lock, or not to its end.
+/// An error from [`with_lock`].
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum LockError {
-    /// The log of locks does not answer. Nothing was begun.
-    #[error("the lock can't be had: {0}")]
+    /// The lock could not be acquired because a proposal to the log failed. The task did not start.
+    #[error("failed to acquire the lock: {0}")]
     Log(#[from] ProposeError),
-    /// The holder could not say in time that it is still there. What it was doing was dropped.
-    #[error("the lock was lost: the log did not answer in time")]
+    /// The lease expired before it could be renewed. The task was cancelled.
+    #[error("lost the lock: its lease could not be renewed before it expired")]
     Lost,
 }
 
 impl LockLease {
-    /// Marks something as wanted by the holder; `None` once the lock may be somebody else's. Where
-    /// it is done, a [`FenceGuard`](greenroom_protocols_core::FenceGuard) refuses it after the next
-    /// holder has come.
+    /// Attaches this lease's fencing token to `value`, or returns `None` if the lease has expired.
+    /// A [`FenceGuard`](greenroom_protocols_core::FenceGuard) at the receiver rejects the value
+    /// once it has seen the token of a later holder.
     #[must_use]
     pub fn fence<T>(&self, value: T) -> Option<Fenced<T, String>> {
         let is_held = Instant::now() < *self.expires_at.lock();
@@ -120,19 +123,20 @@ impl LockLease {
     }
 }
 
-/// Waits for a lock, does something as its holder, and gives the lock back.
+/// Waits for the lock `name`, runs `task` while holding it, and releases it.
 ///
-/// The others take it from a holder that they have not heard of for this `time`: ten seconds or so,
-/// more than it ever stands still. It says three times within it that it is there. Once it can't,
-/// the task is dropped where it is.
+/// Other nodes take over the lock if the holder does not renew its lease for `ttl`. Choose a `ttl`
+/// longer than any expected process pause, such as 10 s. The lease is renewed three times per
+/// `ttl`. If it expires, `task` is cancelled.
 ///
 /// # Errors
 ///
-/// [`LockError`]: the lock could not be had, or was lost.
+/// Returns [`LockError`] if the lock could not be acquired or was lost.
 ///
 /// # Cancel safety
 ///
-/// Dropped, the task is too, and others have to wait until the time is over.
+/// If cancelled, `task` is cancelled too. The lock is not released, so other nodes must wait for
+/// `ttl` to expire.
 pub async fn with_lock<R>(
     log: &ReplicatedLog<Sessions<Locks>>,
     name: &str,
@@ -148,17 +152,17 @@ pub async fn with_lock<R>(
             Either::Right((result, _)) => result,
         }
     };
-    // The task may have handed it on.
+    // The task may have passed clones of the lease elsewhere, so invalidate them.
     *lease.expires_at.lock() = Instant::now();
     let release = LockCommand::Release(name.to_owned(), lease.epoch.number());
     if let Err(error) = session.propose(release).await {
-        tracing::debug!(lock = name, %error, "a lock is free only when its time is over");
+        tracing::debug!(lock = name, %error, "failed to release lock; held until its TTL expires");
     }
     Ok(result)
 }
 
-/// Until when a holder may rely on what it has said at this time: a little less long than the
-/// others wait, since no two clocks are the same.
+/// Returns when the holder must stop relying on a lease that it requested at `sent_at`. This is 10%
+/// earlier than other nodes assume, to allow for clock drift.
 fn lease_expiry(sent_at: Instant, ttl: Duration) -> Instant {
     sent_at + ttl.mul_f64(0.9)
 }
@@ -168,8 +172,8 @@ async fn acquire(
     name: &str,
     ttl: Duration,
 ) -> Result<LockLease, LockError> {
-    // The holder, if there is one, and when it was heard of first. It is taken for dead once it has
-    // said nothing since then, by the clock of this node alone.
+    // The current holder, and when this node first saw that value. Its lease counts as expired if
+    // the value stays unchanged for its TTL, measured on the local clock only.
     let mut observed: Option<(Holder, Instant)> = None;
     loop {
         let sent_at = Instant::now();
@@ -189,7 +193,7 @@ async fn acquire(
     }
 }
 
-/// Says that the holder is there, until it can't any more.
+/// Renews `lease` periodically. Returns when the lease is lost.
 async fn keep_alive(session: &mut Session<Locks>, lease: &LockLease, ttl: Duration) {
     loop {
         let expires_at = *lease.expires_at.lock();
@@ -198,7 +202,7 @@ async fn keep_alive(session: &mut Session<Locks>, lease: &LockLease, ttl: Durati
         let renew = LockCommand::Renew(lease.epoch.scope().clone(), lease.epoch.number());
         match timeout_at(expires_at, session.propose(renew)).await {
             Ok(Ok(Ok(_))) => *lease.expires_at.lock() = lease_expiry(sent_at, ttl),
-            // The log may answer the next time.
+            // The lease is still valid, so try again.
             Ok(Err(_)) if Instant::now() < expires_at => {}
             _ => return,
         }
@@ -214,15 +218,17 @@ mod tests {
         let (mut locks, ttl) = (Locks::default(), Duration::from_secs(10));
         let acquire = |expired| LockCommand::Acquire("report".to_owned(), ttl, expired);
         assert_eq!(locks.apply(acquire(None)), Ok(1));
-        let observed = locks.apply(acquire(None)).expect_err("it is held");
-        // The holder says something while another one makes up its mind.
+        let observed = locks
+            .apply(acquire(None))
+            .expect_err("the lock should be held");
+        // The holder renews between the waiter's observation and its takeover attempt.
         assert_eq!(
             locks.apply(LockCommand::Renew("report".to_owned(), 1)),
             Ok(1)
         );
         let holder = locks
             .apply(acquire(observed))
-            .expect_err("it is held still");
+            .expect_err("the lock should still be held after a renewal");
         assert_ne!(holder, observed);
         assert_eq!(locks.apply(acquire(holder)), Ok(2));
         assert!(

@@ -1,4 +1,4 @@
-//! [`Sealed`]: the compact encoding of internal protocol messages.
+//! [`Opaque`]: the compact encoding of internal protocol messages.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -6,7 +6,8 @@ use std::marker::PhantomData;
 use serde::de::{DeserializeOwned, Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Something that travels as a row of bytes, and within a node as it is.
+/// A wrapper that serializes its value as one postcard-encoded byte string. Within a node, the
+/// value is passed without serialization.
 #[derive(Debug, Clone)]
 pub(crate) struct Opaque<T>(pub(crate) T);
 

@@ -1,4 +1,4 @@
-//! What each store of events has to do.
+//! The conformance suite for [`EventStore`] implementations.
 
 use std::sync::Arc;
 
@@ -8,16 +8,18 @@ use greenroom_protocols_core::{Epoch, Fenced};
 use super::outbox::{OutboxBatch, OutboxMessage};
 use super::store::{AppendRequest, EncodedRecord, EventError, EventStore, EventStream};
 
-/// Tests a store of events for entities that move: for who writes one. `open` makes it as each of
-/// two nodes does, for entities of this kind; at first it is empty.
+/// Tests that a custom [`EventStore`] is suitable for sharded entities.
+///
+/// `open` is called twice, to simulate two nodes. Each call must return a handle to the same,
+/// initially empty, storage for entities of type `entity_type`.
 ///
 /// # Panics
 ///
-/// When the store does not keep to what [`EventStore`] says.
+/// Panics if the store violates the contract of [`EventStore`].
 ///
 /// # Cancel safety
 ///
-/// Dropped, it leaves what it has done by then.
+/// If the future is dropped, the data written so far stays in the store.
 pub async fn run_conformance_suite<E: EventStore>(
     entity_type: &str,
     open: impl AsyncFn() -> Arc<E>,
@@ -29,7 +31,7 @@ pub async fn run_conformance_suite<E: EventStore>(
         assert_eq!(
             stream,
             Ok(EventStream::default()),
-            "it is not empty at first"
+            "expected the store to be empty initially"
         );
     }
     appended_events_are_loaded(&*store_a, &*store_b, first_epoch).await;
@@ -40,7 +42,7 @@ pub async fn run_conformance_suite<E: EventStore>(
     outbox_message_is_consumed_once(&*store_b, entity_type, first_epoch.next()).await;
 }
 
-/// A key can be any text.
+/// A key with special characters, because stores must accept any string as a key.
 const UNUSUAL_KEY: &str = "bea\0/%\u{1f98a}";
 
 fn record(text: &str) -> EncodedRecord {
@@ -73,7 +75,7 @@ async fn load_events(
     owner_epoch: Epoch<u32>,
 ) -> Vec<EncodedRecord> {
     let stream = store.load(entity, owner_epoch).await;
-    stream.expect("the holder can read it").events
+    stream.expect("the shard owner can load the entity").events
 }
 
 async fn appended_events_are_loaded(
@@ -92,13 +94,13 @@ async fn appended_events_are_loaded(
         assert_eq!(
             store.await,
             ["a", "\0", ""].map(record),
-            "something differs"
+            "expected to load exactly the appended events"
         );
     }
     assert_eq!(
         load_events(store_a, UNUSUAL_KEY, owner_epoch).await,
         [],
-        "it is somebody else's"
+        "expected no events for a different entity"
     );
 }
 
@@ -108,7 +110,7 @@ async fn wrong_expected_seq_is_rejected(store: &dyn EventStore, owner_epoch: Epo
         assert_eq!(
             result,
             Err(EventError::SequenceConflict),
-            "there are 3 events"
+            "expected a conflict because the stream has 3 events"
         );
     }
     assert_eq!(load_events(store, "ann", owner_epoch).await.len(), 3);
@@ -150,14 +152,14 @@ async fn stale_owner_is_fenced(
         assert_eq!(
             result,
             Err(EventError::OwnershipLost),
-            "its shard has moved"
+            "expected the previous shard owner to be fenced"
         );
     }
     assert_eq!(
         append(store_b, "ann", second_epoch, request(5, ["e"])).await,
         Ok(())
     );
-    // As one of another shard it is still there.
+    // Fencing is per shard: the previous owner can still write to another shard.
     let other_shard = Epoch::first(2);
     assert_eq!(load_events(store_a, "cal", other_shard).await, []);
     assert_eq!(
@@ -189,7 +191,7 @@ async fn all_pending_messages(store: &dyn EventStore) -> Vec<OutboxMessage> {
         let page = store
             .pending_messages(last)
             .await
-            .expect("they can be read");
+            .expect("pending outbox messages can be read");
         let Some(message) = page.last() else {
             return messages;
         };
@@ -220,14 +222,14 @@ async fn outbox_message_is_consumed_once(
     assert_eq!(
         all_pending_messages(store).await,
         [],
-        "the event was refused"
+        "expected no outbox messages from a rejected append"
     );
     assert_eq!(write(6, outbox(message_count)).await, Ok(()));
     let written = all_pending_messages(store).await;
     let decoded = written.iter().map(OutboxMessage::decode::<i32>);
     assert!(
         decoded.eq((0..message_count).map(Ok)),
-        "they differ from what was written"
+        "expected the pending messages to match those sent, in order"
     );
 
     let consume = async |expected_seq, message| {
@@ -251,6 +253,6 @@ async fn outbox_message_is_consumed_once(
     let remaining = all_pending_messages(store).await;
     assert!(
         remaining[0] == written[1] && remaining[1..] == written[3..],
-        "others are gone"
+        "expected only the consumed messages to be removed"
     );
 }

@@ -1,4 +1,4 @@
-//! [`Journaled`]: a state that is what its events have made of it.
+//! [`Journaled`]: entity state that is persisted as events and rebuilt by replaying them.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,51 +14,55 @@ use super::store::{AppendRequest, EncodedRecord, EventError, EventStore, EventSt
 use super::testkit::EventSourcedTestKit;
 use crate::sharding::ShardLease;
 
-/// After so many events the state is written down in their place: an entity that wakes reads some
-/// kilobytes then, whatever has happened to it.
+/// The number of events between snapshots. This bounds recovery to a few kilobytes of events,
+/// however long the entity's history is.
 const SNAPSHOT_INTERVAL: u64 = 100;
 
-/// Bytes of a state and the event before it, which go into a log together: half of what a command
-/// of one may have. The events of larger states stay.
+/// The maximum size in bytes of a snapshot plus the event written with it: half of the replicated
+/// log's command size limit. A larger state gets no snapshot, and its events are retained.
 const MAX_SNAPSHOT_SIZE: usize = 512 << 10;
 
-/// A state that is what its events have made of it (event sourcing).
+/// State that is built by applying a sequence of events (event sourcing).
 pub trait EventSourced: Default + Serialize + DeserializeOwned + Send + 'static {
-    /// What can happen.
+    /// The type of the events that change the state.
     type Event: Serialize + DeserializeOwned + Send;
 
     /// The schema version of events. Raise it for an [incompatible change](codec), and implement
     /// [`migrate`](Self::migrate). Default: 1.
     const VERSION: u32 = 1;
 
-    /// Which version of states this is: every hundred events one is written down in their place.
+    /// The schema version of snapshots, which replace the stored events every 100 events. Raise it
+    /// for an incompatible change to the state type, and implement
+    /// [`migrate_snapshot`](Self::migrate_snapshot). Default: 1.
     const SNAPSHOT_VERSION: u32 = 1;
 
-    /// Something has happened. It can't be refused any more.
+    /// Applies `event` to the state. An event is a fact and cannot be rejected here, so validate
+    /// commands before appending it.
     fn apply(&mut self, event: &Self::Event);
 
     /// Converts an event of another [`VERSION`](Self::VERSION).
     ///
     /// # Errors
     ///
-    /// Fails by default. The entity then does not load.
+    /// Fails by default. Recovery of the entity then fails.
     fn migrate(event: Stored<'_>) -> Result<Self::Event, CodecError> {
         event.unsupported()
     }
 
-    /// Converts a snapshot of another [`STATE_VERSION`](Self::STATE_VERSION).
+    /// Converts a snapshot of another [`SNAPSHOT_VERSION`](Self::SNAPSHOT_VERSION).
     ///
     /// # Errors
     ///
-    /// Fails by default. The entity then does not load.
+    /// Fails by default. Recovery of the entity then fails.
     fn migrate_snapshot(snapshot: Stored<'_>) -> Result<Self, CodecError> {
         snapshot.unsupported()
     }
 }
 
-/// The state of an entity, which outlives it: each event is kept before it counts.
+/// The durable state of an event-sourced entity. Each event is persisted before its effect becomes
+/// visible.
 ///
-/// The [module](super) has an example.
+/// See the [module documentation](super) for an example.
 #[doc(
     alias = "EventSourcedBehavior",
     alias = "PersistentActor",
@@ -66,9 +70,9 @@ pub trait EventSourced: Default + Serialize + DeserializeOwned + Send + 'static 
 )]
 pub struct Journaled<S: EventSourced> {
     state: S,
-    /// How many events have made it.
+    /// The total number of events applied to `state`.
     seq: u64,
-    /// Since when all of them are kept one by one.
+    /// The number of events that the latest snapshot covers.
     snapshot_seq: u64,
     is_recovered: bool,
     entity: String,
@@ -78,13 +82,13 @@ pub struct Journaled<S: EventSourced> {
 
 enum Ownership {
     Leased(ShardLease),
-    /// There is no other.
+    /// The entity is not sharded, so it has no other possible owner.
     Local,
 }
 
 impl<S: EventSourced> Journaled<S> {
-    /// That of an entity that has this key, and moves from node to node. It has to be
-    /// [loaded](Self::load).
+    /// Creates the state of the sharded entity with key `entity`. Its writes are fenced by `lease`.
+    /// Call [`recover`](Self::recover) before using it.
     pub fn new(
         store: &Arc<impl EventStore>,
         entity: &(impl ToString + ?Sized),
@@ -97,16 +101,18 @@ impl<S: EventSourced> Journaled<S> {
         )
     }
 
-    /// That of an entity that is at one node alone.
+    /// Creates the state of the entity with key `entity`, which always runs on the same node. Call
+    /// [`recover`](Self::recover) before using it.
     pub fn local(store: &Arc<impl EventStore>, entity: &(impl ToString + ?Sized)) -> Self {
         Self::from_parts(Arc::clone(store) as _, entity.to_string(), Ownership::Local)
     }
 
-    /// For tests: one to which this has happened, with a [`EventSourcedTestKit`] that tells what happens then.
+    /// Creates an in-memory state with `events` already applied, for tests. The returned
+    /// [`EventSourcedTestKit`] records the events and outbox messages appended afterward.
     ///
     /// # Panics
     ///
-    /// When an event can't be written.
+    /// Panics if an event cannot be encoded.
     #[cfg(feature = "testkit")]
     pub fn given(events: impl IntoIterator<Item = S::Event>) -> (Self, EventSourcedTestKit<S>) {
         let (mut state, kit) = (S::default(), EventSourcedTestKit::default());
@@ -135,7 +141,8 @@ impl<S: EventSourced> Journaled<S> {
         }
     }
 
-    /// Returns a snapshot, unless it could not be read back: it replaces the events.
+    /// Encodes a snapshot of the state. Returns `None` if it could not be decoded again: a snapshot
+    /// replaces the events, so the state would be lost.
     fn snapshot(&self) -> Option<EncodedRecord> {
         let snapshot = codec::encode(S::SNAPSHOT_VERSION, &self.state);
         if let Err(error) = &snapshot {
@@ -151,15 +158,17 @@ impl<S: EventSourced> Journaled<S> {
         }
     }
 
-    /// Reads all that has happened: in `started`, before anything else.
+    /// Rebuilds the state from the latest snapshot and the events after it. Call this in the
+    /// actor's `started` hook, before any other method.
     ///
     /// # Errors
     ///
-    /// [`EventError`], which names an event that can't be read.
+    /// Returns an [`EventError`] if the store fails, this node no longer owns the entity, or a
+    /// record cannot be decoded. A decoding error names the event.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, it is not loaded.
+    /// If the future is dropped, the state is unusable until a later call to `recover` succeeds.
     pub async fn recover(&mut self) -> Result<(), EventError> {
         self.is_recovered = false;
         let stream = self.store.load(&self.entity, self.owner_epoch()?).await?;
@@ -170,33 +179,39 @@ impl<S: EventSourced> Journaled<S> {
         Ok(())
     }
 
-    /// Lets something happen: once it is kept, it is part of the state.
+    /// Persists and applies `event`, and returns the new state once the event is durable.
     ///
-    /// The event is applied as it reads back, so the state is the same after a restart. For example,
-    /// a field with `#[serde(skip)]` has its default.
+    /// The event is applied in its decoded form, so the state is the same after a restart. For
+    /// example, a field with `#[serde(skip)]` has its default.
     ///
     /// # Errors
     ///
-    /// [`EventError`]: it may be kept or not. Fail then, so that the next instance
-    /// [loads](Self::load) what is. After [`EventError::Codec`] nothing has changed.
+    /// After [`EventError::Codec`], nothing has changed. After any other [`EventError`], the event
+    /// may or may not be stored. Fail the actor in that case, so that the next instance
+    /// [recovers](Self::recover) the stored state.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, as on an error.
+    /// If the future is dropped, the event may or may not be stored, and the state must be
+    /// recovered as after an error.
     pub async fn append(&mut self, event: S::Event) -> Result<&S, EventError> {
         self.append_with_outbox(event, OutboxBatch::default()).await
     }
 
-    /// Lets something happen that others are told for certain, or that comes of what this one was
-    /// told: that happens once, however often the letter comes.
+    /// Like [`append`](Self::append), but also commits `outbox` atomically with the event
+    /// (transactional outbox).
+    ///
+    /// Messages that `outbox` sends are delivered until they are consumed. If `outbox` consumes a
+    /// message that was already consumed, the event is discarded and the stored state is returned,
+    /// so a redelivered message takes effect only once.
     ///
     /// # Errors
     ///
-    /// As of [`append`](Self::append).
+    /// See [`append`](Self::append).
     ///
     /// # Cancel safety
     ///
-    /// As of [`append`](Self::append).
+    /// See [`append`](Self::append).
     pub async fn append_with_outbox(
         &mut self,
         event: S::Event,
@@ -225,7 +240,8 @@ impl<S: EventSourced> Journaled<S> {
         let has_snapshot = request.snapshot.is_some();
         let request = Fenced::new(owner_epoch, request);
         match self.store.append(&self.entity, request).await {
-            // It has happened before, and is part of the state without this.
+            // A duplicate delivery: the first one is already stored. Reload to discard the event
+            // applied above.
             Err(EventError::AlreadyConsumed) => {
                 self.recover().await?;
                 return Ok(&self.state);
@@ -240,14 +256,15 @@ impl<S: EventSourced> Journaled<S> {
         Ok(&self.state)
     }
 
-    /// What came of all events, if no other node can have added one.
+    /// Returns the current state, provided that no other node can have appended an event.
     ///
-    /// The clock is read at each use. Who stands still right after it gives an answer that is as
-    /// old as that.
+    /// Each call checks the shard lease against the clock. If the process pauses right after the
+    /// call, the state can be stale by the length of the pause.
     ///
     /// # Errors
     ///
-    /// [`EventError::OwnershipLost`], and [`Failed`](EventError::Failed) if it is not loaded.
+    /// Returns [`EventError::OwnershipLost`] if the lease is no longer valid, or
+    /// [`EventError::RecoveryRequired`] if the state has not been recovered.
     pub fn state(&self) -> Result<&S, EventError> {
         match self.is_recovered {
             true => self.owner_epoch().map(|_| &self.state),

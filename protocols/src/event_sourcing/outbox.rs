@@ -1,4 +1,12 @@
-//! [`Letter`] and [`Mail`]: what entities tell each other for certain.
+//! The transactional outbox: reliable messaging between event-sourced entities.
+//!
+//! # Design
+//!
+//! Outbox messages are added and consumed in the same writes as events, so the store always knows
+//! which are pending. The alternative is for the sender to resend from its own state and for the
+//! recipient to deduplicate. That would require waking senders that have moved or passivated, state
+//! that grows with the number of senders, and user code on both sides. The cost of this design is
+//! that both entities must use the same store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
@@ -16,43 +24,45 @@ use tokio::time::Instant;
 use super::store::{EventError, EventStore};
 use crate::sharding::Sharding;
 
-/// Something that one entity has told another one: it is kept from the event that tells it until an
-/// event of the other one [comes of it](Mail::taking).
+/// A message from one entity to another. It is stored with the sender's event, and deleted when an
+/// event of the recipient [consumes](OutboxBatch::consuming) it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct OutboxMessage {
-    /// What tells it apart.
+    /// The unique ID of the message.
     pub id: OutboxMessageId,
-    /// The key of the entity that it is for.
+    /// The key of the recipient entity.
     pub to: String,
-    /// The content as a [`codec`] record; [`read`](Self::read) reads that.
+    /// The payload as a [`codec`] record. Use [`decode`](Self::decode) to read it.
     #[serde(with = "serde_bytes")]
     pub payload: Vec<u8>,
 }
 
-/// Which letter: a text that no other one has, by which those of one entity are in their order.
+/// The unique ID of an outbox message. The IDs of one sender's messages sort in the order of
+/// sending.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct OutboxMessageId(pub String);
 
-/// What goes with an event: all of it is kept together with the event, or nothing is.
+/// The outbox changes to commit atomically with an event: messages to send, and at most one message
+/// to consume.
 ///
 /// ```
 /// use greenroom_protocols::event_sourcing::OutboxBatch;
 ///
-/// let bill = OutboxBatch::default().send("accounts", "ann", &-5).send("orders", &17, &true);
-/// # let _ = bill;
+/// let outbox = OutboxBatch::default().send("accounts", "ann", &-5).send("orders", &17, &true);
+/// # let _ = outbox;
 /// ```
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[must_use = "it goes with an event"]
+#[must_use = "an outbox batch has no effect unless passed to `append_with_outbox`"]
 pub struct OutboxBatch {
-    /// The letter that it comes of.
+    /// The ID of the incoming message that the event consumes, if any.
     pub consumes: Option<OutboxMessageId>,
     sends: Vec<UnsentMessage>,
-    /// Why a message could not be encoded.
+    /// The encoding error of a failed `send`, reported when the event is appended.
     #[serde(skip)]
     error: Option<CodecError>,
 }
 
-/// A letter that is not written down yet.
+/// An outgoing message that has not been assigned an ID or stored yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct UnsentMessage {
     entity_type: String,
@@ -62,12 +72,12 @@ struct UnsentMessage {
 }
 
 impl OutboxMessage {
-    /// What it says.
+    /// Decodes the payload as `T`.
     ///
     /// # Errors
     ///
-    /// [`EventError::Codec`] if the content does not match `T`. After an incompatible change, read
-    /// it again as the former type.
+    /// Returns [`EventError::Codec`] if the payload does not match `T`. After an incompatible
+    /// change of the type, decode it again as the former type.
     pub fn decode<T: Serialize + DeserializeOwned>(&self) -> Result<T, EventError> {
         let payload = codec::decode(&self.payload, 1, |stored| stored.unsupported());
         Ok(payload.map_err(|error| error.in_record(format_args!("outbox message {}", self.id)))?)
@@ -75,7 +85,8 @@ impl OutboxMessage {
 }
 
 impl OutboxBatch {
-    /// The event comes of this letter: if there was such an event before, this one does not happen.
+    /// Creates a batch that consumes `message`. If an earlier event already consumed it, the event
+    /// appended with this batch is discarded.
     pub fn consuming(message: &OutboxMessage) -> Self {
         Self {
             consumes: Some(message.id.clone()),
@@ -83,11 +94,11 @@ impl OutboxBatch {
         }
     }
 
-    /// Tells something to the entity of this kind and key, which has its events in the same log,
-    /// database or journals.
+    /// Adds a message with `payload` for the entity with type `entity_type` and key `key`. The
+    /// recipient must store its events in the same replicated log, database or journal store.
     ///
-    /// If `content` cannot be encoded and read back, appending the event fails. It also fails if
-    /// [`codec::encode_key`] refuses `key`.
+    /// Appending the event fails if `payload` cannot be encoded and decoded again, or if
+    /// [`codec::encode_key`] rejects `key`.
     pub fn send(
         mut self,
         entity_type: impl Into<String>,
@@ -110,8 +121,11 @@ impl OutboxBatch {
         self.error.clone().map_or(Ok(()), Err)
     }
 
-    /// The letters that it writes, each with the kind of who it is for: for who keeps them. They go
-    /// with the event of this number of an entity.
+    /// Returns the outgoing messages, each paired with its recipient's entity type. Intended for
+    /// [`EventStore`] implementations.
+    ///
+    /// `entity_type`, `entity` and `event_seq` identify the sender's event and determine the
+    /// message IDs.
     pub fn into_messages(
         self,
         entity_type: &str,
@@ -123,7 +137,7 @@ impl OutboxBatch {
             .enumerate()
             .map(move |(index, unsent)| {
                 let message = OutboxMessage {
-                    // By this they have the order in which one has written them.
+                    // Fixed-width numbers make one sender's IDs sort in the order of sending.
                     id: OutboxMessageId(format!(
                         "{entity_type}/{entity} {event_seq:016x}.{index:08x}"
                     )),
@@ -141,21 +155,24 @@ impl Display for OutboxMessageId {
     }
 }
 
-/// For new letters.
+/// The interval between polls for pending messages.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A letter that was not taken by then is brought again.
+/// The time after which a delivered message that has not been consumed is delivered again.
 const REDELIVERY_DELAY: Duration = Duration::from_secs(5);
 
-/// And one for a key that can't be one is looked at again: another version may know better.
+/// The retry delay for a message with an invalid recipient key. Such a message is retained, because
+/// another release may accept the key.
 const INVALID_KEY_RETRY_DELAY: Duration = Duration::from_secs(60 * 60);
 
 /// The minimum time between two warnings about failed polls.
 const POLL_WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Brings [letters](Letter) to the entities of one kind, each again and again until it is taken,
-/// and wakes those that sleep. The [module](super#what-entities-tell-each-other) has an example.
-#[must_use = "nothing is brought before `start`"]
+/// Delivers outbox messages to the entities of one type, at least once.
+///
+/// The relay redelivers each message until it is consumed, and activates passivated recipients. See
+/// the [module documentation](super#transactional-outbox) for an example.
+#[must_use = "the relay delivers nothing until `start` is called"]
 #[doc(alias = "AtLeastOnceDelivery", alias = "transactional outbox")]
 pub struct OutboxRelay<K, M> {
     store: Arc<dyn EventStore>,
@@ -164,14 +181,15 @@ pub struct OutboxRelay<K, M> {
     convert: Arc<dyn Fn(OutboxMessage) -> M + Send + Sync>,
 }
 
-/// Looks for letters.
+/// Polls the store for pending messages and delivers them.
 struct RelayActor<K, M> {
     relay: OutboxRelay<K, M>,
-    /// What it has brought, and until when that is left alone.
+    /// The redelivery time of each message that was delivered recently.
     redeliver_at: BTreeMap<OutboxMessageId, Instant>,
-    /// Who has no room in this round: what comes later must not overtake what has to wait.
+    /// The recipients that could not accept a message in this pass. Their later messages are held
+    /// back to preserve the order.
     blocked: BTreeSet<String>,
-    /// The last one of the page that it has read last.
+    /// The ID of the last message of the previous page.
     cursor: Option<OutboxMessageId>,
     /// The time of the last warning about a failed poll.
     warned_at: Option<Instant>,
@@ -184,7 +202,8 @@ where
     K: Display + FromStr + Send + Sync + 'static,
     M: Send + 'static,
 {
-    /// That of these entities, whose letters are in this store, and become messages so.
+    /// Creates a relay that delivers the outbox messages in `store` to `entities`. `convert` wraps
+    /// each one in the entities' message type.
     pub fn new(
         store: &Arc<impl EventStore>,
         entities: &Entities<K, M>,
@@ -198,21 +217,22 @@ where
         }
     }
 
-    /// Leaves letters to other nodes whose entities are there: for those that are spread.
+    /// Restricts the relay to entities whose shard this node owns. For sharded entities, set this
+    /// and run a relay on every node.
     pub fn sharding(mut self, sharding: &Sharding) -> Self {
         self.sharding = Some(sharding.clone());
         self
     }
 
-    /// Begins, until the system shuts down.
+    /// Spawns the relay as an actor named `name`, which runs until the system shuts down.
     ///
     /// # Errors
     ///
-    /// [`SpawnError`]: there is an actor of this name, or the system is shutting down.
+    /// Returns a [`SpawnError`] if `name` is taken or the system is shutting down.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, it may have begun.
+    /// If the future is dropped, the relay may still have started.
     pub async fn start(self, system: &System, name: impl Into<String>) -> Result<(), SpawnError> {
         let spawn = system.spawn(name, move || RelayActor {
             relay: self.clone(),
@@ -249,13 +269,16 @@ where
         let entity = decode_key::<K>(&to).ok().map(|key| entities.get(&key));
         let delay = match entity {
             Some(Ok(entity)) if entity.try_tell(convert(message)).is_ok() => REDELIVERY_DELAY,
-            // There is no room, or the system is about to end.
+            // The mailbox is full, or the system is shutting down.
             Some(Ok(_) | Err(EntityError::Spawn(_))) => {
                 self.blocked.insert(to);
                 return;
             }
             Some(Err(_)) | None => {
-                tracing::error!(letter = %id, to, "a letter is for nobody: that is no key here");
+                tracing::error!(
+                    message_id = %id, to,
+                    "outbox message has an invalid entity key; retrying in 1 h"
+                );
                 INVALID_KEY_RETRY_DELAY
             }
         };
@@ -282,7 +305,7 @@ where
         }
         match self.relay.store.pending_messages(self.cursor.take()).await {
             Ok(mut messages) => {
-                // After the last one, from the first one again.
+                // An empty page resets the cursor, which starts the next pass.
                 self.cursor = messages.last().map(|message| message.id.clone());
                 messages.sort_unstable_by(|a, b| a.id.cmp(&b.id));
                 messages

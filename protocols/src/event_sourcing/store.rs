@@ -1,4 +1,4 @@
-//! [`EventStore`]: what events are kept in.
+//! [`EventStore`]: the storage interface for events, snapshots and outbox messages.
 
 use std::fmt;
 
@@ -12,91 +12,97 @@ use super::outbox::{OutboxBatch, OutboxMessage, OutboxMessageId};
 use crate::journal::JournalError;
 use crate::replicated_log::ProposeError;
 
-/// So many letters are read at a time.
+/// The maximum number of outbox messages returned by one read.
 pub(super) const OUTBOX_PAGE_SIZE: usize = 1_000;
 
-/// Keeps the events of entities of one kind, each in its order: a replicated log, a file, a
+/// Storage for the event streams of one entity type, such as a replicated log, a file or a
 /// database.
 pub trait EventStore: fmt::Debug + Send + Sync + 'static {
-    /// What is kept of an entity. From now on nothing is taken any more that an earlier holder of
-    /// its shard wants to append.
+    /// Loads the stream of `entity`, and fences previous owners of its shard: from now on, appends
+    /// with an epoch lower than `owner_epoch` must be rejected.
     fn load(
         &self,
         entity: &str,
         owner_epoch: Epoch<u32>,
     ) -> BoxFuture<'_, Result<EventStream, EventError>>;
 
-    /// Appends to what is kept of an entity, and waits until that is durable. What it says of
-    /// letters is done together with that, or not at all.
+    /// Appends `request` to the stream of `entity`, and waits until it is durable. The request's
+    /// outbox changes must be committed atomically with its events.
     fn append(
         &self,
         entity: &str,
         request: Fenced<AppendRequest, u32>,
     ) -> BoxFuture<'_, Result<(), EventError>>;
 
-    /// Letters to entities of this kind that were not taken, in an order that stays: some of them,
-    /// from the first one after this, and none if there are no more.
+    /// Returns a page of the unconsumed outbox messages addressed to this entity type, in a stable
+    /// order.
+    ///
+    /// The page starts after the message `after`, or at the first message if `after` is `None`. An
+    /// empty page means that there are no more messages.
     fn pending_messages(
         &self,
         after: Option<OutboxMessageId>,
     ) -> BoxFuture<'_, Result<Vec<OutboxMessage>, EventError>>;
 }
 
-/// An event or a snapshot, as [`codec::encode`](greenroom::codec::encode) wrote it.
+/// An event or a snapshot, encoded by [`codec::encode`](greenroom::codec::encode).
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct EncodedRecord(#[serde(with = "serde_bytes")] pub Vec<u8>);
 
-/// What is kept of an entity.
+/// The stored history of an entity: its latest snapshot and the events after it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventStream {
-    /// How many events came before those that are here.
+    /// The number of events that precede `events` and are covered by `snapshot`.
     pub snapshot_seq: u64,
-    /// What came of them, if there were any.
+    /// The state after the first `snapshot_seq` events, if a snapshot has been taken.
     pub snapshot: Option<EncodedRecord>,
-    /// The events since then.
+    /// The events after the snapshot, in order.
     pub events: Vec<EncodedRecord>,
 }
 
-/// What is appended to a [`EventStream`].
+/// An atomic append to an [`EventStream`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppendRequest {
-    /// How many events there were before. Others would mean that somebody else has appended some.
+    /// The expected length of the stream before the append (optimistic concurrency control). Any
+    /// other length means that another writer has appended events.
     pub expected_seq: u64,
-    /// What has happened.
+    /// The events to append.
     pub events: Vec<EncodedRecord>,
-    /// What came of all of it: then the events themselves are not needed any more.
+    /// The state after these events. If present, it replaces all events up to and including them.
     pub snapshot: Option<EncodedRecord>,
-    /// The letter that it takes, and those that it writes.
+    /// The outbox message to consume and the messages to send.
     pub outbox: OutboxBatch,
 }
 
-/// Why an entity's events were not kept, or can't be read.
+/// An error from storing or loading an entity's events.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum EventError {
-    /// Another node has the entity by now, or may have it. Or the log of shards has begun anew: see
-    /// [there](super#when-all-nodes-are-lost).
-    #[error("the entity is at another node by now, or the log of shards has begun anew")]
+    /// Another node owns, or may own, the entity's shard. This also occurs if the shard
+    /// coordinator's log was lost and recreated; see [recovering from the loss of all
+    /// nodes](super#when-all-nodes-are-lost).
+    #[error("this node no longer owns the entity's shard, or the shard coordinator log was reset")]
     OwnershipLost,
-    /// Somebody else has appended something: load it again.
-    #[error("there are other events than this entity knows: load them")]
+    /// Another writer has appended events. Recover the entity before appending again.
+    #[error("cannot append: another writer has changed the event stream; call `recover`")]
     SequenceConflict,
     /// An event, a snapshot or an outbox message cannot be encoded or decoded. Nothing was written.
     #[error(transparent)]
     Codec(#[from] CodecError),
-    /// An event is not there, and later ones are.
-    #[error("event {0} is missing")]
+    /// The stream has a gap: the event with this sequence number is missing, but later ones exist.
+    #[error("event {0} is missing from the stored event stream")]
     MissingEvent(u64),
-    /// The letter that this comes of was taken before.
-    #[error("the letter was taken before")]
+    /// The outbox message that the event consumes was already consumed.
+    #[error("outbox message was already consumed")]
     AlreadyConsumed,
-    /// What had failed left open what is kept.
-    #[error("an event before failed: load them again")]
+    /// The state has not been recovered yet, or an earlier operation failed and left the stored
+    /// state unknown.
+    #[error("entity state is not loaded, or an earlier append failed; call `recover`")]
     RecoveryRequired,
-    /// The log that keeps them does not work. They may be kept or not.
+    /// The replicated log failed. The events may or may not be stored.
     #[error(transparent)]
     Log(#[from] ProposeError),
-    /// The journal that keeps them does not work. They may be kept or not.
+    /// The journal or database failed. The events may or may not be stored.
     #[error(transparent)]
     Journal(#[from] JournalError),
 }
@@ -108,23 +114,23 @@ impl From<FenceError<u32>> for EventError {
 }
 
 impl EventStream {
-    /// How many events there have been.
+    /// Returns the total number of events, including those covered by the snapshot.
     #[must_use]
     pub const fn len(&self) -> u64 {
         self.snapshot_seq + self.events.len() as u64
     }
 
-    /// Whether nothing has happened yet.
+    /// Returns `true` if no event has ever been appended.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Adds what comes next.
+    /// Applies the events and snapshot of `request` to this stream. Ignores its outbox changes.
     ///
     /// # Errors
     ///
-    /// [`EventError::Conflict`], if something else does.
+    /// Returns [`EventError::SequenceConflict`] if `expected_seq` differs from the stream's length.
     pub fn append(&mut self, request: AppendRequest) -> Result<(), EventError> {
         if request.expected_seq != self.len() {
             return Err(EventError::SequenceConflict);

@@ -1,4 +1,4 @@
-//! [`EventSourcedTestKit`]: what happens in a test.
+//! [`EventSourcedTestKit`]: unit testing of event-sourced entities without storage.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -16,7 +16,8 @@ use super::journaled::EventSourced;
 use super::outbox::{OutboxBatch, OutboxMessage, OutboxMessageId};
 use super::store::{AppendRequest, EncodedRecord, EventError, EventStore, EventStream};
 
-/// Tells a test what has happened since the [given](super::Journaled::given) events.
+/// A recorder of the events and outbox messages appended to a state created by
+/// [`Journaled::given`](super::Journaled::given).
 #[doc(alias = "EventSourcedBehaviorTestKit")]
 pub struct EventSourcedTestKit<S> {
     recording: Arc<Mutex<Recording>>,
@@ -24,49 +25,49 @@ pub struct EventSourcedTestKit<S> {
 }
 
 impl<S: EventSourced> EventSourcedTestKit<S> {
-    /// What has happened since then, or since this was called last.
+    /// Removes and returns the events appended since the previous call, excluding the given events.
     ///
     /// # Panics
     ///
-    /// When an event can be written and not be read.
+    /// Panics if a recorded event cannot be decoded.
     #[must_use]
     pub fn take_events(&self) -> Vec<S::Event> {
         let events = mem::take(&mut self.recording.lock().events);
         let decode = |record: EncodedRecord| {
-            codec::decode(&record.0, S::VERSION, S::migrate).expect("it was written")
+            codec::decode(&record.0, S::VERSION, S::migrate).expect("a recorded event decodes")
         };
         events.into_iter().map(decode).collect()
     }
 
-    /// What others were told since then, or since this was called last, with the kind and key of
-    /// each.
+    /// Removes and returns the outbox messages sent since the previous call, each as the
+    /// recipient's entity type, the recipient's key and the payload.
     ///
     /// # Panics
     ///
-    /// When something else was told.
+    /// Panics if a payload cannot be decoded as `T`.
     #[must_use]
     pub fn take_sent<T: Serialize + DeserializeOwned>(&self) -> Vec<(String, String, T)> {
         let sent = mem::take(&mut self.recording.lock().sent);
         let decode = |(entity_type, message): (String, OutboxMessage)| {
-            let payload = message.decode().expect("it is what was told");
+            let payload = message.decode().expect("the sent payload has type `T`");
             (entity_type, message.to, payload)
         };
         sent.into_iter().map(decode).collect()
     }
 
-    /// A letter that says this.
+    /// Creates an outbox message with `payload`, to pass to the entity under test.
     ///
     /// # Panics
     ///
-    /// When the content can't be written by serde.
+    /// Panics if `payload` cannot be encoded.
     pub fn message(&self, payload: &(impl Serialize + DeserializeOwned)) -> OutboxMessage {
         let outbox = OutboxBatch::default().send("", "", payload);
-        outbox.validate().expect("cannot encode the content");
+        outbox.validate().expect("cannot encode the payload");
         let mut messages = outbox.into_messages("", "", 0);
-        messages.next().expect("there is one").1
+        messages.next().expect("the batch has one message").1
     }
 
-    /// A store in which these events are, and which tells this what comes to them.
+    /// Returns a store that contains `events` and records later appends in this kit.
     pub(super) fn store(&self, events: Vec<EncodedRecord>) -> Arc<dyn EventStore> {
         self.recording.lock().stream.events = events;
         Arc::new(RecordingStore(Arc::clone(&self.recording)))
@@ -97,7 +98,7 @@ impl<S> fmt::Debug for EventSourcedTestKit<S> {
     }
 }
 
-/// Notes what happens, in memory.
+/// An in-memory store that records every append.
 #[derive(Debug)]
 struct RecordingStore(Arc<Mutex<Recording>>);
 

@@ -1,23 +1,24 @@
-//! [`CheckpointedLog`]: a state that is kept as what has happened to it.
+//! [`CheckpointedLog`]: state that is persisted as a checkpoint plus the events since then.
 
 use greenroom::Failure;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::store::{Batch, Journal};
+use super::store::{Journal, WriteBatch};
 
-/// Below so many bytes what has happened is not summed up.
+/// No checkpoint is written until the events since the last one exceed this size in bytes.
 const MIN_CHECKPOINT_BYTES: usize = 64 << 10;
 
-/// A state that is kept on a shelf as it was once, and what has happened to it since. Once that is
-/// longer than the state, it is written anew.
+/// State that is persisted in one keyspace (namespace) of a journal, as a checkpoint plus the
+/// events since then. When the events grow larger than the checkpoint, a new checkpoint replaces
+/// them.
 pub(crate) struct CheckpointedLog<S, E> {
     keyspace: u8,
     state: S,
     apply: fn(&mut S, &E),
-    /// The index of the next record. The first one is the state.
+    /// The index of the next event record. Index 0 holds the checkpoint.
     next_index: u64,
-    /// How many bytes the state had, and all since then.
+    /// The encoded size of the last checkpoint.
     checkpoint_bytes: usize,
     bytes_since_checkpoint: usize,
 }
@@ -25,7 +26,7 @@ pub(crate) struct CheckpointedLog<S, E> {
 impl<S: Default + Serialize + DeserializeOwned, E: Serialize + DeserializeOwned>
     CheckpointedLog<S, E>
 {
-    /// What is on this shelf.
+    /// Recovers the state from `keyspace` by replaying its events with `apply`.
     pub(crate) async fn open(
         journal: &Journal,
         keyspace: u8,
@@ -56,17 +57,17 @@ impl<S: Default + Serialize + DeserializeOwned, E: Serialize + DeserializeOwned>
         &self.state
     }
 
-    /// Something happens, which is kept with the rest of the batch.
-    pub(crate) fn append(&mut self, event: &E, batch: &mut Batch) {
+    /// Applies `event` to the state, and adds the writes that persist it to `batch`.
+    pub(crate) fn append(&mut self, event: &E, batch: &mut WriteBatch) {
         (self.apply)(&mut self.state, event);
-        let record = postcard::to_allocvec(event).expect("memory takes all");
+        let record = postcard::to_allocvec(event).expect("journal events are serializable");
         self.bytes_since_checkpoint += record.len();
         if self.bytes_since_checkpoint <= self.checkpoint_bytes.max(MIN_CHECKPOINT_BYTES) {
             batch.put(self.keyspace, self.next_index, record);
             self.next_index += 1;
             return;
         }
-        let state = postcard::to_allocvec(&self.state).expect("memory takes all");
+        let state = postcard::to_allocvec(&self.state).expect("journal state is serializable");
         (
             self.checkpoint_bytes,
             self.bytes_since_checkpoint,

@@ -1,4 +1,4 @@
-//! What each storage has to do.
+//! The conformance suite for [`Storage`] implementations.
 
 use super::storage::{RecordKey, Storage, WriteOp};
 
@@ -14,12 +14,12 @@ fn put(key: RecordKey, record: &str) -> WriteOp {
     WriteOp::Put(key, record.into())
 }
 
-/// Tests a storage: for who writes one. The function opens it, each time with what was written
-/// before; at first it is empty.
+/// Tests a custom [`Storage`] implementation. `open` is called several times: it must return an
+/// empty storage first, and then reopen the same data.
 ///
 /// # Panics
 ///
-/// When the storage does not keep to what [`Storage`] says.
+/// Panics if the storage violates the contract of [`Storage`].
 ///
 /// ```
 /// use greenroom_protocols::journal::{MemoryDisk, MemoryStorage, run_conformance_suite};
@@ -31,13 +31,17 @@ pub fn run_conformance_suite<S: Storage>(mut open: impl FnMut() -> S) {
     let mut storage = open();
     assert!(
         read_all(&mut storage).is_empty(),
-        "it is not empty at first"
+        "a new storage must be empty"
     );
     writes_are_applied_in_order(&mut storage);
     let before = read_all(&mut storage);
     drop(storage);
     let mut storage = open();
-    assert_eq!(read_all(&mut storage), before, "it has forgotten something");
+    assert_eq!(
+        read_all(&mut storage),
+        before,
+        "records must survive reopening the storage"
+    );
     reads_and_deletes_follow_key_order(&mut storage);
     reads_respect_byte_limit(&mut storage);
 }
@@ -45,11 +49,13 @@ pub fn run_conformance_suite<S: Storage>(mut open: impl FnMut() -> S) {
 fn read_all(storage: &mut impl Storage) -> Vec<(RecordKey, Vec<u8>)> {
     storage
         .read(RecordKey::ALL, usize::MAX)
-        .expect("it can be read")
+        .expect("reading the storage must succeed")
 }
 
 fn write(storage: &mut impl Storage, ops: &[WriteOp]) {
-    storage.write(ops.to_vec()).expect("it can be written");
+    storage
+        .write(ops.to_vec())
+        .expect("writing to the storage must succeed");
 }
 
 fn writes_are_applied_in_order(storage: &mut impl Storage) {
@@ -81,7 +87,7 @@ fn writes_are_applied_in_order(storage: &mut impl Storage) {
     assert_eq!(
         read_all(storage),
         records,
-        "changes are not made in their order"
+        "write operations must be applied in order"
     );
 }
 
@@ -97,24 +103,28 @@ fn reads_and_deletes_follow_key_order(storage: &mut impl Storage) {
         record_key(high_bit, 0, high_bit),
         record_key(max, 255, max),
     ];
-    // Last ones first, and an empty one among them.
+    // Written in reverse key order, and some records are empty.
     let ops = keys
         .iter()
         .rev()
         .map(|key| WriteOp::Put(*key, vec![0; usize::from(key.keyspace)]));
     write(storage, &ops.collect::<Vec<_>>());
     let found: Vec<_> = read_all(storage).into_iter().map(|(key, _)| key).collect();
-    assert_eq!(found, keys, "records are not in the order of their places");
+    assert_eq!(found, keys, "records must be returned in key order");
     let page = storage
         .read(keys[2]..=keys[4], usize::MAX)
-        .expect("it can be read");
+        .expect("reading the storage must succeed");
     let page: Vec<_> = page.into_iter().map(|(key, _)| key).collect();
-    assert_eq!(page, keys[2..=4], "a part is not read by its places");
+    assert_eq!(
+        page,
+        keys[2..=4],
+        "a read must return exactly the keys in its range"
+    );
     write(storage, &[WriteOp::DeleteRange(keys[1]..=keys[5])]);
     assert_eq!(
         read_all(storage).len(),
         2,
-        "a part is not removed by its places"
+        "a delete must remove exactly the keys in its range"
     );
 }
 
@@ -123,14 +133,26 @@ fn reads_respect_byte_limit(storage: &mut impl Storage) {
     let large = vec![7; 3 << 20];
     let ops = (0..4).map(|index| WriteOp::Put(record_key(1, 1, index), large.clone()));
     write(storage, &ops.collect::<Vec<_>>());
-    let read = storage.read(RecordKey::ALL, 1_000).expect("it can be read");
+    let read = storage
+        .read(RecordKey::ALL, 1_000)
+        .expect("reading the storage must succeed");
     let is_first = read
         .first()
         .is_some_and(|first| *first == (record_key(1, 1, 0), large));
-    assert!(is_first, "a long record is not read as it was written");
-    assert!(read.len() < 4, "more is read at a time than was asked for");
+    assert!(
+        is_first,
+        "a record larger than `max_bytes` must be returned intact"
+    );
+    assert!(
+        read.len() < 4,
+        "a read must stop after it exceeds `max_bytes`"
+    );
     let page = storage
         .read(RecordKey::ALL, 7 << 20)
-        .expect("it can be read");
-    assert_eq!(page.len(), 3, "less is read at a time than was asked for");
+        .expect("reading the storage must succeed");
+    assert_eq!(
+        page.len(),
+        3,
+        "a read must end with the record that exceeds `max_bytes`"
+    );
 }

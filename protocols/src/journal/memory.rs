@@ -1,4 +1,4 @@
-//! [`MemoryStorage`]: for tests, and for what need not outlive the process.
+//! [`MemoryStorage`]: in-memory storage for tests and for data that may be lost with the process.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -8,16 +8,16 @@ use parking_lot::Mutex;
 
 use super::storage::{RecordKey, Storage, StorageError, WriteOp};
 
-/// A disk in memory. It outlives the storage that is on it, as a disk outlives a process, and tests
-/// can let it fail.
+/// A simulated disk with fault injection. It outlives the [`MemoryStorage`] that uses it, as a real
+/// disk outlives a process. Clones share the same data.
 ///
 /// ```
 /// use greenroom_protocols::journal::{MemoryDisk, MemoryStorage};
 ///
 /// let disk = MemoryDisk::default();
 /// let storage = MemoryStorage::with_disk(&disk);
-/// drop(storage); // The process has died.
-/// let again = MemoryStorage::with_disk(&disk);
+/// drop(storage); // Simulates a process crash.
+/// let reopened = MemoryStorage::with_disk(&disk);
 /// ```
 #[derive(Debug, Clone, Default)]
 pub struct MemoryDisk(Arc<Mutex<State>>);
@@ -25,17 +25,18 @@ pub struct MemoryDisk(Arc<Mutex<State>>);
 #[derive(Debug, Default)]
 struct State {
     records: BTreeMap<RecordKey, Vec<u8>>,
-    /// Whether the next write fails, and is there all the same.
+    /// If set, the next write returns an error. The flag says whether it is applied anyway.
     next_write_fault: Option<bool>,
 }
 
 impl MemoryDisk {
-    /// Lets the next write fail. What was to be written is there all the same, or is not.
+    /// Makes the next write return an error. If `is_applied` is true, the write takes effect
+    /// anyway.
     pub fn fail_next_write(&self, is_applied: bool) {
         self.0.lock().next_write_fault = Some(is_applied);
     }
 
-    /// Forgets everything, as a disk that was replaced.
+    /// Deletes all records, to simulate a replaced disk.
     pub fn wipe(&self) {
         self.0.lock().records.clear();
     }
@@ -52,8 +53,9 @@ impl MemoryDisk {
         self.0.lock().records = records;
     }
 
-    /// Changes a bit of a record, whichever comes first from this place on; false if there is none.
-    #[must_use = "a record that is not there is not damaged"]
+    /// Flips one bit of the first record at or after the key `from`. Returns `false` if there is no
+    /// such record.
+    #[must_use = "nothing is corrupted if there is no such record"]
     pub fn flip_bit(&self, from: RecordKey) -> bool {
         let mut state = self.0.lock();
         let record = state.records.range_mut(from..).next();
@@ -61,9 +63,9 @@ impl MemoryDisk {
         first_byte.map(|byte| *byte ^= 1).is_some()
     }
 
-    /// Puts the record of one place to another one, as a disk that writes to the wrong place; false
-    /// if there is none.
-    #[must_use = "a record that is not there is not misplaced"]
+    /// Moves the record at `from` to `to`, to simulate a misdirected write. Returns `false` if
+    /// there is no record at `from`.
+    #[must_use = "nothing is moved if there is no such record"]
     pub fn misdirect(&self, from: RecordKey, to: RecordKey) -> bool {
         let mut state = self.0.lock();
         let record = state.records.remove(&from);
@@ -72,12 +74,12 @@ impl MemoryDisk {
     }
 }
 
-/// Records in memory, on a [`Disk`].
+/// A [`Storage`] that holds its records in a [`MemoryDisk`].
 #[derive(Debug, Default)]
 pub struct MemoryStorage(MemoryDisk);
 
 impl MemoryStorage {
-    /// What is on this disk.
+    /// Opens the records on `disk`.
     #[must_use]
     pub fn with_disk(disk: &MemoryDisk) -> Self {
         Self(disk.clone())
@@ -91,7 +93,7 @@ impl Storage for MemoryStorage {
         let mut state = self.0.0.lock();
         let fault = state.next_write_fault.take();
         if fault == Some(false) {
-            return Err(StorageError("the disk fails".to_owned()));
+            return Err(StorageError("injected disk failure".to_owned()));
         }
         for op in ops {
             match op {
@@ -107,7 +109,9 @@ impl Storage for MemoryStorage {
                 }
             }
         }
-        fault.map_or(Ok(()), |_| Err(StorageError("the disk fails".to_owned())))
+        fault.map_or(Ok(()), |_| {
+            Err(StorageError("injected disk failure".to_owned()))
+        })
     }
 
     fn read(

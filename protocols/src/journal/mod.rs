@@ -1,4 +1,4 @@
-//! Journals: what has to outlive the process, and sometimes the machine.
+//! Durable record storage with group commit and checksums.
 //!
 #![doc = include_str!("../../docs/journal.md")]
 
@@ -25,5 +25,5 @@ pub use record::{CorruptRecord, CorruptionKind};
 #[cfg(feature = "redb")]
 pub use redb::RedbStorage;
 pub use storage::{RecordKey, Storage, StorageError, WriteOp};
-pub use store::{Batch, Journal, JournalError, JournalStore, PendingWrite};
+pub use store::{Journal, JournalError, JournalStore, PendingWrite, WriteBatch};
 pub(crate) use writer::WriteCompleted;

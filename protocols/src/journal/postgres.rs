@@ -1,4 +1,4 @@
-//! [`PostgresStorage`]: a database that outlives the node, and that other nodes reach too.
+//! [`PostgresStorage`]: journal storage in a PostgreSQL database, which outlives any one node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -22,13 +22,14 @@ const SCHEMA_SQL: &str = "
         PRIMARY KEY (journal, keyspace, index)
     )";
 
-/// Takes lists, so that a thousand records are one round trip.
+/// The SQL statement that inserts or replaces records. Its parameters are arrays, so that any
+/// number of records needs only one round trip.
 const PUT: &str = "
     INSERT INTO greenroom_journal
         SELECT * FROM unnest($1::bigint[], $2::smallint[], $3::bigint[], $4::bytea[])
         ON CONFLICT (journal, keyspace, index) DO UPDATE SET record = excluded.record";
 
-/// Returns the condition that selects `places`, given the parameters of [`range`].
+/// Returns the SQL condition that selects `keys`, given the parameters of [`range_parameters`].
 fn condition(keys: &RangeInclusive<RecordKey>) -> &'static str {
     let (start, end) = (keys.start(), keys.end());
     if (start.journal, start.keyspace) == (end.journal, end.keyspace) {
@@ -50,24 +51,27 @@ fn read_query(keys: &RangeInclusive<RecordKey>) -> String {
     )
 }
 
-/// Waits for a write in flight, such as the last one of a process that has just died.
+/// The query that reads a journal's owner epoch and write sequence number. `FOR SHARE` makes it
+/// wait for a write in flight, such as the last one of a process that has just died.
 const SELECT_OWNER: &str = "SELECT epoch, sequence FROM greenroom_owners WHERE name = $1 FOR SHARE";
 
-/// Takes ownership of journals, locks them until the transaction ends, and counts the write.
+/// The SQL statement that sets the owner epoch of the given journals, increments their write
+/// sequence numbers, and locks their owner rows until the transaction ends.
 const ADVANCE_SEQUENCE: &str = "
     INSERT INTO greenroom_owners AS it SELECT unnest($1::text[]), $2, 1
     ON CONFLICT (name) DO UPDATE SET epoch = $2, sequence = it.sequence + 1
     RETURNING name, sequence";
 
-/// Stores journals in the table `greenroom_journal`. Nodes can share a database if they use different
-/// journal names. See [`postgres`](crate::postgres) for outages, fencing and an example.
+/// A [`Storage`] that holds journals in the table `greenroom_journal`. Nodes can share a database
+/// if they use different journal names. See [`postgres`](crate::postgres) for outages, fencing and
+/// an example.
 #[derive(Debug)]
 pub struct PostgresStorage {
     pool: Pool,
     reconnect_timeout: Duration,
     epoch: i64,
-    /// The number of writes that each journal has had, as far as this storage knows. A write succeeds
-    /// only if the database agrees, so it never builds on records that another owner has changed.
+    /// The number of writes to each journal, as far as this storage knows. A write succeeds only if
+    /// the database agrees, so it never builds on records that another owner has changed.
     sequences: BTreeMap<String, i64>,
     /// The journals in `sequences` that this storage has read but never written.
     unwritten: BTreeSet<String>,
@@ -98,19 +102,21 @@ impl PostgresStorage {
         })
     }
 
-    /// Returns the epoch of a journal's owner, and the number of writes.
+    /// Returns the epoch (fencing token) of the owner of `journal`, and the journal's write
+    /// sequence number. Both are 0 if it has no owner.
     async fn read_owner(&self, journal: &str) -> Result<(i64, i64), PostgresError> {
         let transaction = self.pool.begin().await?;
         let row = transaction
             .query_typed_opt(SELECT_OWNER, &[(&journal, Type::TEXT)])
             .await?;
-        // The observed write may have lost its connection before it reached the synchronous standbys.
-        // Committing the row lock waits for them.
+        // The observed write may have lost its connection before it reached the synchronous
+        // standbys. Committing the row lock waits for them.
         transaction.finish("COMMIT").await?;
         row.map_or(Ok((0, 0)), |row| Ok((row.try_get(0)?, row.try_get(1)?)))
     }
 
-    /// Fences the current owner of a journal, even a busy one, and returns the new sequence.
+    /// Takes ownership of `journal`, so that further writes by its current owner fail, even if that
+    /// owner is active. Returns the journal's new write sequence number.
     async fn take_over(&self, journal: &str) -> Result<i64, PostgresError> {
         let transaction = self.pool.begin().await?;
         let row = transaction
@@ -126,7 +132,8 @@ impl PostgresStorage {
         Ok(row.try_get(1)?)
     }
 
-    /// Reads records, and notes the sequence that a later write to their journal builds on.
+    /// Reads records, and remembers their journal's write sequence number, so that a later write
+    /// can detect that another owner has written in between.
     async fn read_tracked(
         &mut self,
         keys: &RangeInclusive<RecordKey>,
@@ -173,7 +180,8 @@ impl PostgresStorage {
         Ok(())
     }
 
-    /// The inner error means that this storage is fenced.
+    /// Applies `ops` in one transaction. The inner error means that this storage is fenced, or that
+    /// the database has lost acknowledged writes.
     async fn try_write_ops(
         &self,
         journals: &[String],
@@ -195,7 +203,7 @@ impl PostgresStorage {
                 return Ok(self.resolve_conflict(journal, &label, observed));
             }
         }
-        // Consecutive puts are one statement, with the last record for each place.
+        // Consecutive puts are one statement, with the last record for each key.
         let mut records = BTreeMap::new();
         for op in ops {
             match op {
@@ -217,7 +225,8 @@ impl PostgresStorage {
         Ok(Ok(()))
     }
 
-    /// Names a journal in an error. Only a claimed journal has a recorded name; others get their `key`.
+    /// Returns the name of a journal for error messages. Only a claimed journal has a recorded
+    /// name; others are identified by `key`.
     async fn label(&self, key: &str, ops: &[WriteOp]) -> Result<String, PostgresError> {
         let mut journals = ops.iter().map(WriteOp::journal);
         let name_key = RecordKey {
@@ -265,7 +274,7 @@ impl PostgresStorage {
     ) -> Result<Vec<(RecordKey, Vec<u8>)>, PostgresError> {
         let (start, end) = (columns(keys.start()), columns(keys.end()));
         let max_bytes = i64::try_from(max_bytes).unwrap_or(i64::MAX);
-        // With its place and checksum, no record is shorter than 16 bytes.
+        // Every record has a trailer with its key and checksum, so none is shorter than 16 bytes.
         let rows = max_bytes / 16 + 1;
         let mut parameters = range_parameters(&start, &end).to_vec();
         parameters.push((&rows, Type::INT8));
@@ -334,7 +343,8 @@ async fn put(
         .map(drop)
 }
 
-/// SQL has no numbers without a sign: with the first bit turned they have the same order.
+/// Maps `u64` to `i64` by flipping the top bit, which preserves order. PostgreSQL has no unsigned
+/// integers.
 const fn to_signed(number: u64) -> i64 {
     (number ^ 1 << 63).cast_signed()
 }

@@ -1,52 +1,52 @@
-//! How a record is kept: with its place and a checksum behind it, so that damage is found, and also
-//! what was written to the wrong place.
+//! The stored format of a record. A trailer with the record's key and a checksum detects corruption
+//! and misdirected writes.
 
 use crc32c::{crc32c, crc32c_append};
 use thiserror::Error;
 
 use super::storage::{RecordKey, StorageError};
 
-/// The place, and the checksum of all before that.
+/// The size of the trailer: the 17-byte key, then a CRC-32C of the payload and the key.
 const TRAILER_LEN: usize = 21;
 
-/// Seeds the checksum in journal format 1. It differs from the seed of format 0 in many bits, so that
-/// a flipped bit does not turn a record of one format into the other.
+/// Seeds the checksum in journal format 1. It differs from the seed of format 0 in many bits, so
+/// that a flipped bit does not turn a record of one format into the other.
 const CHECKSUM_SEED: u32 = u32::from_be_bytes(*b"grj1");
 
-/// A record that is not what was written there.
+/// A record that failed its integrity check when it was read.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("journal {journal:?}: {key} {kind}")]
+#[error("integrity check failed in journal {journal:?}: {key} {kind}")]
 pub struct CorruptRecord {
     /// The name of the journal.
     pub journal: String,
-    /// Where it is.
+    /// The key of the record.
     pub key: RecordKey,
-    /// What is wrong with it.
+    /// The kind of corruption.
     pub kind: CorruptionKind,
 }
 
-/// What is wrong with a record.
+/// The way in which a record is corrupt.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum CorruptionKind {
-    /// Its bytes are others than were written.
-    #[error("is damaged: its checksum is {stored:08x}, and has to be {computed:08x}")]
+    /// The stored checksum does not match the record's content.
+    #[error("is corrupt: stored checksum {stored:08x} differs from computed {computed:08x}")]
     ChecksumMismatch {
-        /// The checksum that stands there.
+        /// The checksum in the record's trailer.
         stored: u32,
-        /// That of its bytes.
+        /// The checksum of the bytes that were read.
         computed: u32,
     },
-    /// It is too short to be one.
-    #[error("is damaged: it has {0} bytes, fewer than any record")]
+    /// The record is shorter than its trailer. Contains its length in bytes.
+    #[error("is corrupt: truncated to {0} bytes, which is shorter than the record trailer")]
     Truncated(usize),
-    /// It was to be written somewhere else.
-    #[error("was written over by {0}")]
+    /// The record was written for the contained key, but is stored under a different one.
+    #[error("was overwritten by a misdirected write of {0}")]
     MisdirectedWrite(RecordKey),
 }
 
-/// Refuses a storage whose `records` have format 0, which had numbered journals and positional
-/// values. It would otherwise look empty.
+/// Returns an error if `records` are in the obsolete journal format 0, which had numbered journals
+/// and positional values. Such a storage would otherwise look empty.
 pub(super) fn check_format(records: &[(RecordKey, Vec<u8>)]) -> Result<(), StorageError> {
     let mut records = records
         .iter()
@@ -89,7 +89,9 @@ pub(super) fn verify_and_strip_trailer(
     let Some(length) = record.len().checked_sub(TRAILER_LEN) else {
         return Err(corrupt(CorruptionKind::Truncated(record.len())));
     };
-    let (body, checksum) = record.split_last_chunk().expect("a tail is longer");
+    let (body, checksum) = record
+        .split_last_chunk()
+        .expect("the trailer contains a checksum");
     let (checksum, computed) = (
         u32::from_le_bytes(*checksum),
         crc32c_append(CHECKSUM_SEED, body),
@@ -135,7 +137,8 @@ mod tests {
         for bit in 0..record.len() * 8 {
             let mut record = record.clone();
             record[bit / 8] ^= 1 << (bit % 8);
-            let error = verify_and_strip_trailer("orders", key, record).expect_err("it is damaged");
+            let error = verify_and_strip_trailer("orders", key, record)
+                .expect_err("a flipped bit should be detected");
             assert!(
                 matches!(error.kind, CorruptionKind::ChecksumMismatch { .. }),
                 "{error}"

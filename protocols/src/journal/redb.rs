@@ -1,4 +1,4 @@
-//! [`RedbStorage`]: a file.
+//! [`RedbStorage`]: journal storage in a local file.
 
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -8,24 +8,24 @@ use redb::{Database, ReadOnlyDatabase, ReadableDatabase, TableDefinition, WriteT
 use super::record::check_format;
 use super::storage::{RecordKey, Storage, StorageError, WriteOp};
 
-/// By journal, shelf and index.
+/// All records, keyed by journal, keyspace and index.
 const RECORDS: TableDefinition<'_, (u64, u8, u64), &[u8]> = TableDefinition::new("records");
 
 type TableKey = (u64, u8, u64);
 
-/// Records in one file, by the embedded database [redb](https://www.redb.org). The node that has
-/// the file is the only one that can read it.
+/// A [`Storage`] in one file of the embedded database [redb](https://www.redb.org). Only the
+/// process that has the file open can read it.
 #[derive(Debug)]
 pub struct RedbStorage(Database);
 
 impl RedbStorage {
-    /// Opens the file, or makes it. All that is in it is checked, which takes about a second for
-    /// each gigabyte.
+    /// Opens or creates the file at `path`, and checks the integrity of all its data. The check
+    /// takes about 1 s per gigabyte.
     ///
     /// # Errors
     ///
-    /// [`StorageError`]: it can't be opened, another process has it open, it is damaged, or
-    /// it has an older format.
+    /// Returns [`StorageError`] if the file cannot be opened, is open in another process, is
+    /// corrupt, or has an older format.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
         // Opening for writing changes the file, so the format is checked first. If the file needs
         // crash recovery, it cannot be read this way, and `JournalStore::open` refuses it instead.
@@ -37,14 +37,16 @@ impl RedbStorage {
         Self::from_database(Database::create(path).map_err(storage_error)?)
     }
 
-    /// Uses a database that was opened with settings of its own.
+    /// Uses a `database` that was opened with custom settings, after checking its integrity.
     ///
     /// # Errors
     ///
-    /// [`StorageError`], if it is damaged.
+    /// Returns [`StorageError`] if the database is corrupt.
     pub fn from_database(mut database: Database) -> Result<Self, StorageError> {
         if !database.check_integrity().map_err(storage_error)? {
-            return Err(StorageError("the file is damaged".to_owned()));
+            return Err(StorageError(
+                "the redb file failed its integrity check".to_owned(),
+            ));
         }
         let transaction = begin_write(&database)?;
         transaction.open_table(RECORDS).map_err(storage_error)?;
@@ -53,9 +55,9 @@ impl RedbStorage {
     }
 }
 
-/// Begins a write that is committed in two steps, each with a sync. With one step the database
-/// can't tell a write that was torn from one that was damaged later: it would go back to the one
-/// before, and what was acknowledged would be gone without a word.
+/// Starts a write transaction that commits in two phases, with one fsync each. With a single phase,
+/// redb cannot distinguish a torn write from later corruption. It would roll back to the previous
+/// commit and silently lose acknowledged writes.
 fn begin_write(database: &Database) -> Result<WriteTransaction, StorageError> {
     let mut transaction = database.begin_write().map_err(storage_error)?;
     transaction.set_two_phase_commit(true);

@@ -1,4 +1,4 @@
-//! [`Storage`]: what journals are kept in.
+//! [`Storage`]: the backend interface for journals.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -6,19 +6,19 @@ use std::ops::RangeInclusive;
 use greenroom_protocols_core::sharding::stable_hash;
 use thiserror::Error;
 
-/// Where a record is.
+/// The key of a record in a [`Storage`]. Keys are ordered by journal, keyspace and index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RecordKey {
-    /// The hash of its journal's name.
+    /// The hash of the journal's name.
     pub journal: u64,
-    /// What kind of record it is, by a number that the owner of the journal has given to it.
+    /// A namespace within the journal. The journal's owner uses one for each kind of record.
     pub keyspace: u8,
-    /// Its number among its kind.
+    /// The index of the record within its keyspace.
     pub index: u64,
 }
 
 impl RecordKey {
-    /// Every place of a storage.
+    /// The range of all keys.
     pub(super) const ALL: RangeInclusive<Self> = Self {
         journal: 0,
         keyspace: 0,
@@ -29,7 +29,7 @@ impl RecordKey {
         index: u64::MAX,
     };
 
-    /// Returns the place of a record in the journal named `journal`.
+    /// Returns the key of a record in the journal named `journal`.
     #[must_use]
     pub fn new(journal: &str, keyspace: u8, index: u64) -> Self {
         Self {
@@ -40,17 +40,17 @@ impl RecordKey {
     }
 }
 
-/// A change of what is kept.
+/// One operation of an atomic write to a [`Storage`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WriteOp {
-    /// These bytes are at this place from now on, whatever was there.
+    /// Stores a record under a key, replacing any existing record.
     Put(RecordKey, Vec<u8>),
-    /// Nothing is from the first of these places to the last.
+    /// Deletes all records in an inclusive range of keys.
     DeleteRange(RangeInclusive<RecordKey>),
 }
 
 impl WriteOp {
-    /// The journal that it is in.
+    /// Returns the ID of the journal that this operation changes.
     pub(super) const fn journal(&self) -> u64 {
         match self {
             Self::Put(key, _) => key.journal,
@@ -58,7 +58,7 @@ impl WriteOp {
         }
     }
 
-    /// How many bytes it writes.
+    /// Returns the number of record bytes that this operation writes.
     pub(super) const fn size(&self) -> usize {
         match self {
             Self::Put(_, record) => record.len(),
@@ -67,30 +67,31 @@ impl WriteOp {
     }
 }
 
-/// Keeps records by their places: a file, a database, memory.
+/// An ordered, transactional key-value store that holds journals, such as a file or a database.
 ///
-/// It need not look for damage: what it is given ends with a checksum, which is looked at when it
-/// is read. [`conforms`](super::conforms) tests one.
+/// An implementation does not need to detect corruption: each record ends with a checksum, which
+/// the journal verifies on every read. Test an implementation with `run_conformance_suite` (feature
+/// `testkit`).
 pub trait Storage: Send + 'static {
-    /// Whether its calls keep their thread waiting. Then they are made on one of their own, within
-    /// a tokio runtime.
+    /// Whether the methods block the calling thread. If so, they are called on a dedicated thread,
+    /// within the context of a tokio runtime.
     const BLOCKING: bool;
 
-    /// Carries out all of these changes, in their order, or none of them. When it returns they are
-    /// durable: they survive a loss of power.
+    /// Applies `ops` atomically and in order. When this returns `Ok`, the changes must be durable,
+    /// even across a power loss.
     ///
     /// # Errors
     ///
-    /// [`StorageError`]: whether they were carried out is not known. Nothing more is asked of this
-    /// storage before it was opened again.
+    /// After a [`StorageError`], it is unknown whether `ops` were applied. The storage receives no
+    /// further writes until it is reopened.
     fn write(&mut self, ops: Vec<WriteOp>) -> Result<(), StorageError>;
 
-    /// What is from the first of these places to the last, in their order. It may end as soon as it
-    /// has more than so many bytes, but has one record at least, if there is one.
+    /// Returns the records in `keys`, in key order. It stops after the record that takes their
+    /// total size above `max_bytes`, so it returns at least one record unless the range is empty.
     ///
     /// # Errors
     ///
-    /// [`StorageError`], if it can't be read.
+    /// Returns [`StorageError`] if the storage cannot be read.
     fn read(
         &mut self,
         keys: RangeInclusive<RecordKey>,
@@ -98,13 +99,13 @@ pub trait Storage: Send + 'static {
     ) -> Result<Vec<(RecordKey, Vec<u8>)>, StorageError>;
 }
 
-/// What a storage says of why it does not work any more.
+/// A failure of a [`Storage`], described by a message.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("{0}")]
 pub struct StorageError(pub String);
 
 impl StorageError {
-    /// An error that says what this one says, with all that it comes from.
+    /// Creates an error from the messages of `error` and all of its sources.
     pub fn from_error(error: &(dyn std::error::Error + 'static)) -> Self {
         let mut text = error.to_string();
         let mut cause = error.source();
@@ -120,9 +121,12 @@ impl fmt::Display for RecordKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
             journal,
-            keyspace: shelf,
+            keyspace,
             index,
         } = self;
-        write!(f, "record {index} of shelf {shelf} in journal {journal:x}")
+        write!(
+            f,
+            "record {index} of keyspace {keyspace} in journal {journal:x}"
+        )
     }
 }

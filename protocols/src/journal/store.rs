@@ -20,18 +20,19 @@ use super::storage::{RecordKey, Storage, StorageError, WriteOp};
 use super::writer::{GroupCommitWriter, WriteCompleted, WriteWaiter, WriterMsg};
 use crate::factory::once;
 
-/// How long a caller waits for the storage. It exceeds the time that PostgreSQL gets to come back.
+/// How long a caller waits for the storage. It exceeds the maximum PostgreSQL reconnect timeout.
 const STORAGE_TIMEOUT: Duration = Duration::from_secs(11 * 60);
 
-/// The shelf that records the name and the owner of a journal.
+/// The reserved keyspace (namespace within a journal) that stores the journal's name and owner.
 pub(super) const OWNER_KEYSPACE: u8 = u8::MAX;
 
-/// What is read at a time, unless one record is longer.
+/// The approximate size of one page of a read. A larger record is still returned whole.
 const READ_PAGE_BYTES: usize = 1 << 20;
 
-/// All journals in one storage, written by one actor. Cheap to clone.
+/// The journals in one [`Storage`]. Cheap to clone.
 ///
-/// What several of them write at the same time goes to the disk together.
+/// One actor performs all writes, and combines concurrent writes from any of the journals into one
+/// group commit.
 #[derive(Clone)]
 #[doc(alias = "WAL", alias = "write-ahead log")]
 pub struct JournalStore {
@@ -42,20 +43,22 @@ pub struct JournalStore {
 /// The owners of the journals that are claimed in this process.
 type Claims = Arc<Mutex<BTreeMap<u64, Weak<str>>>>;
 
-/// One journal: records on shelves, each by its number. Cheap to clone.
+/// A durable, ordered store of records. Each is addressed by a keyspace (a numbered namespace
+/// within the journal) and an index in that keyspace. Cheap to clone.
 #[derive(Clone)]
 pub struct Journal {
     writer: ActorRef<WriterMsg>,
     claims: Claims,
     name: Arc<str>,
     id: u64,
-    /// Keeps the claim alive.
+    /// The owner's name, if this handle has claimed the journal. The in-process claim lasts until
+    /// all such handles are dropped.
     owner: Option<Arc<str>>,
 }
 
-/// Changes to a journal that are carried out together or not at all, in their order.
+/// A list of changes to a [`Journal`] that are applied atomically and in order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Batch(Vec<BatchOp>);
+pub struct WriteBatch(Vec<BatchOp>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum BatchOp {
@@ -63,15 +66,15 @@ enum BatchOp {
     DeleteRange(u8, RangeInclusive<u64>),
 }
 
-/// Why a journal can't be written or read.
+/// An error from reading, writing or claiming a journal.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum JournalError {
-    /// The storage does not work. A write may have been carried out or not, and nothing more is
-    /// written: open the storage again, and see what it holds.
-    #[error("the journal's storage does not work: {0}")]
+    /// The storage has failed. A write may or may not have been applied, and all later writes fail.
+    /// Reopen the storage to find out what it contains.
+    #[error("journal storage failed: {0}")]
     Storage(#[from] StorageError),
-    /// A record is not what was written there.
+    /// A record failed its integrity check.
     #[error(transparent)]
     Corrupt(#[from] CorruptRecord),
     /// The journal belongs to another component, or is already open. Nothing was written.
@@ -82,18 +85,19 @@ pub enum JournalError {
     Claimed {
         /// The name of the journal.
         journal: String,
-        /// The component that has it.
+        /// The component that owns the journal.
         owner: String,
         /// The component that was refused.
         claimant: String,
     },
-    /// The actor that writes has ended. A write may have been carried out or not.
+    /// The journal's writer actor has stopped. A write may or may not have been applied.
     #[error("the journal is closed")]
     Closed,
 }
 
 impl JournalStore {
-    /// Begins to write to a storage, which nobody else may do meanwhile.
+    /// Spawns the writer actor for `storage` under `name`. The store must be the only writer of the
+    /// storage while it is open.
     ///
     /// # Errors
     ///
@@ -101,13 +105,14 @@ impl JournalStore {
     ///
     /// # Cancel safety
     ///
-    /// Dropped, the storage is closed.
+    /// If cancelled, the storage is closed.
     pub async fn open<S: Storage>(
         system: &System,
         name: impl Into<String>,
         storage: S,
     ) -> Result<Self, SpawnError> {
-        // It is not started again: what the storage holds then is for its users to find out.
+        // The writer is never restarted: after a failure, the journals' owners must recover from
+        // whatever the storage contains.
         let factory = once(GroupCommitWriter::new(storage));
         let spawn = match S::BLOCKING {
             true => system.spawn_blocking_actor(name, factory),
@@ -135,12 +140,12 @@ impl JournalStore {
         }
     }
 
-    /// Writes to several journals atomically, unless there is a record in one of the `vacant` ranges.
-    /// Returns whether it did.
+    /// Writes to several journals atomically, unless there is a record in one of the `vacant`
+    /// ranges. Returns whether it wrote.
     pub(crate) async fn write_if_vacant(
         &self,
         vacant: Vec<RangeInclusive<RecordKey>>,
-        batches: Vec<(Journal, Batch)>,
+        batches: Vec<(Journal, WriteBatch)>,
     ) -> Result<bool, JournalError> {
         let batches = batches.into_iter();
         let ops =
@@ -161,19 +166,19 @@ impl JournalStore {
     }
 }
 
-impl Batch {
-    /// Puts a record onto a shelf, in place of the one that has this number. Shelf 255 is
-    /// reserved for the [owner](Journal::claim).
+impl WriteBatch {
+    /// Stores `record` at `index` in `keyspace`, replacing any existing record. Keyspace 255 is
+    /// reserved for the journal's [owner](Journal::claim).
     pub fn put(&mut self, keyspace: u8, index: u64, record: Vec<u8>) {
         self.0.push(BatchOp::Put(keyspace, index, record));
     }
 
-    /// Adds all changes of another one.
+    /// Appends all changes of `other`.
     pub(crate) fn extend(&mut self, other: Self) {
         self.0.extend(other.0);
     }
 
-    /// Takes records off a shelf.
+    /// Deletes the records at `indices` in `keyspace`.
     pub fn delete_range(&mut self, keyspace: u8, indices: impl RangeBounds<u64>) {
         let indices = to_inclusive(&indices);
         if !indices.is_empty() {
@@ -190,7 +195,7 @@ fn to_inclusive(indices: &impl RangeBounds<u64>) -> RangeInclusive<u64> {
     };
     let last = match indices.end_bound() {
         Bound::Included(last) => *last,
-        // There is no index before the first one.
+        // `..0` is empty.
         Bound::Excluded(0) => return RangeInclusive::new(1, 0),
         Bound::Excluded(after) => after - 1,
         Bound::Unbounded => u64::MAX,
@@ -199,11 +204,12 @@ fn to_inclusive(indices: &impl RangeBounds<u64>) -> RangeInclusive<u64> {
 }
 
 impl Journal {
-    /// Claims the journal for `owner`, a description such as `table "north"`. Logs, sagas, tables and
-    /// coordinators call this when they open.
+    /// Claims the journal for `owner`, a description such as `table "north"`. Logs, sagas, tables
+    /// and coordinators call this when they open.
     ///
-    /// The owner is recorded on shelf 255, so no other can claim the journal, even after a restart.
-    /// The same owner can claim it again once the returned handle and its clones are dropped.
+    /// The owner is recorded in keyspace 255, so no other owner can claim the journal, even after a
+    /// restart. The same owner can claim it again once the returned handle and its clones are
+    /// dropped.
     ///
     /// # Errors
     ///
@@ -216,7 +222,8 @@ impl Journal {
         self.claim_with_former_owners(owner, &[]).await
     }
 
-    /// Like [`claim`](Self::claim), for an owner that had one of the `former` names.
+    /// Like [`claim`](Self::claim), but also succeeds if the recorded owner is one of `former`, the
+    /// earlier names of `owner`.
     pub(crate) async fn claim_with_former_owners(
         &self,
         owner: &str,
@@ -244,7 +251,7 @@ impl Journal {
             }
         }
         // Written even if unchanged: on a shared storage, this fences the previous process.
-        let mut batch = Batch::default();
+        let mut batch = WriteBatch::default();
         batch.put(OWNER_KEYSPACE, 0, self.name.as_bytes().to_vec());
         batch.put(OWNER_KEYSPACE, 1, owner.as_bytes().to_vec());
         self.write(batch).await?;
@@ -254,47 +261,48 @@ impl Journal {
         })
     }
 
-    /// Writes these changes, and waits until they are durable.
+    /// Writes `batch` atomically, and waits until it is durable.
     ///
     /// # Errors
     ///
-    /// [`JournalError`]: they may have been carried out or not.
+    /// After a [`JournalError`], the batch may or may not have been applied.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, they may be carried out or not.
-    pub async fn write(&self, batch: Batch) -> Result<(), JournalError> {
+    /// If cancelled, the batch may or may not be applied.
+    pub async fn write(&self, batch: WriteBatch) -> Result<(), JournalError> {
         self.submit(batch).await?.await
     }
 
-    /// Begins to write these changes: after all that were begun before, and before all that are
-    /// begun later. It waits only while too much is waiting already.
+    /// Enqueues `batch` and returns a future that completes when it is durable. Batches are applied
+    /// in submission order. This method waits only while the write queue is full.
     ///
     /// # Errors
     ///
-    /// [`JournalError::Closed`], and nothing of it is written.
+    /// Returns [`JournalError::Closed`] if the batch could not be enqueued. Nothing is written.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, nothing of it is written.
-    pub async fn submit(&self, batch: Batch) -> Result<PendingWrite, JournalError> {
+    /// If cancelled, nothing is written.
+    pub async fn submit(&self, batch: WriteBatch) -> Result<PendingWrite, JournalError> {
         let (tx, rx) = oneshot::channel();
         self.enqueue(WriteWaiter::Task(tx), batch).await?;
         Ok(PendingWrite(rx))
     }
 
-    /// As [`begin`](Self::begin), for an actor that [watches](Self::watch) the journal and is told
-    /// when the write of this number is durable: that needs no task for each.
+    /// Enqueues `batch` like [`submit`](Self::submit), but reports the result to `notify` with
+    /// `seq`, which avoids one task per write. The calling actor must [watch](Self::watch) the
+    /// journal.
     pub(crate) async fn submit_from_actor(
         &self,
         notify: ActorRef<WriteCompleted>,
         seq: u64,
-        batch: Batch,
+        batch: WriteBatch,
     ) -> Result<(), JournalError> {
         self.enqueue(WriteWaiter::Actor(notify, seq), batch).await
     }
 
-    async fn enqueue(&self, waiter: WriteWaiter, batch: Batch) -> Result<(), JournalError> {
+    async fn enqueue(&self, waiter: WriteWaiter, batch: WriteBatch) -> Result<(), JournalError> {
         let write = WriterMsg::Write(self.to_write_ops(batch).collect(), waiter);
         self.writer
             .tell(write)
@@ -303,11 +311,11 @@ impl Journal {
             .map_err(|_| JournalError::Closed)
     }
 
-    fn to_write_ops(&self, batch: Batch) -> impl Iterator<Item = WriteOp> {
+    fn to_write_ops(&self, batch: WriteBatch) -> impl Iterator<Item = WriteOp> {
         batch.0.into_iter().map(|op| self.to_write_op(op))
     }
 
-    /// Has an actor told this once nothing more is written.
+    /// Delivers `on_closed` to the calling actor when the journal's writer stops.
     pub(crate) fn watch<A: Actor>(&self, ctx: &mut greenroom::Context<A>, on_closed: A::Msg) {
         ctx.watch_with(&self.writer, on_closed);
     }
@@ -340,16 +348,18 @@ impl Journal {
         self.key(keyspace, *indices.start())..=self.key(keyspace, *indices.end())
     }
 
-    /// Reads records of a shelf, by rising numbers: some of them, from the first on, and all if
-    /// there are none after the last one read.
+    /// Reads one page (about 1 MiB) of the records at `indices` in `keyspace`, in ascending index
+    /// order. To read the rest, call it again starting after the last returned index, until the
+    /// result is empty.
     ///
     /// # Errors
     ///
-    /// [`JournalError`], which names a damaged record.
+    /// Returns [`JournalError`] if the storage fails, the journal is closed, or a record is
+    /// corrupt. In the last case, the error names the record.
     ///
     /// # Cancel safety
     ///
-    /// Reading changes nothing.
+    /// Cancel safe: it has no side effects.
     pub async fn read(
         &self,
         keyspace: u8,
@@ -377,15 +387,15 @@ impl Journal {
             .collect()
     }
 
-    /// Reads all records of a shelf.
+    /// Reads all records in `keyspace`, in ascending index order.
     ///
     /// # Errors
     ///
-    /// As [`read`](Self::read).
+    /// Same as [`read`](Self::read).
     ///
     /// # Cancel safety
     ///
-    /// Reading changes nothing.
+    /// Cancel safe: it has no side effects.
     pub async fn read_all(&self, keyspace: u8) -> Result<Vec<(u64, Vec<u8>)>, JournalError> {
         let mut records = self.read(keyspace, ..).await?;
         while let Some((last, _)) = records.last() {
@@ -401,13 +411,13 @@ impl Journal {
     }
 }
 
-/// Changes on their way to the disk; see [`Journal::begin`].
+/// A future that completes when a submitted batch is durable. Returned by [`Journal::submit`].
 ///
 /// # Cancel safety
 ///
-/// Dropped, they are carried out all the same.
+/// Dropping it does not cancel the write.
 #[derive(Debug)]
-#[must_use = "they are durable once this is ready"]
+#[must_use = "the batch is not known to be durable until this future completes"]
 pub struct PendingWrite(oneshot::Receiver<Result<(), StorageError>>);
 
 impl Future for PendingWrite {

@@ -1,4 +1,4 @@
-//! [`Keeper`]: the actor that writes to a storage.
+//! [`GroupCommitWriter`]: the actor that owns a storage and batches writes to it.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -11,38 +11,38 @@ use super::record::check_format;
 use super::storage::{RecordKey, Storage, StorageError, WriteOp};
 use super::store::JournalError;
 
-/// With so many bytes waiting, they are written without looking for more.
+/// When more than this many bytes are pending, they are committed without waiting for more writes.
 const MAX_BATCH_BYTES: usize = 8 << 20;
 
 pub(super) type Records = Vec<(RecordKey, Vec<u8>)>;
 
-/// Who is told what has become of a write.
+/// The recipient of a write's result.
 #[derive(Debug)]
 pub(super) enum WriteWaiter {
     Task(oneshot::Sender<Result<(), StorageError>>),
-    /// It knows the write by this number.
+    /// An actor to notify of the result, and the sequence number by which it identifies the write.
     Actor(ActorRef<WriteCompleted>, u64),
 }
 
-/// What has become of the write of this number.
+/// The result of the write with sequence number `seq`.
 #[derive(Debug)]
 pub(crate) struct WriteCompleted {
     pub(crate) seq: u64,
     pub(crate) result: Result<(), StorageError>,
 }
 
-/// What a [`Keeper`] is told.
+/// The message type of [`GroupCommitWriter`].
 #[derive(Debug)]
 pub(super) enum WriterMsg {
     Write(Vec<WriteOp>, WriteWaiter),
-    /// Writes only if no record is in any of the ranges, and replies whether it does.
+    /// Applies the write only if all the key ranges are empty, and replies whether they were.
     WriteIfVacant(
         Vec<RangeInclusive<RecordKey>>,
         Vec<WriteOp>,
         WriteWaiter,
         Reply<Result<bool, StorageError>>,
     ),
-    /// All that was told before is to be written.
+    /// Commits all pending writes.
     Flush,
     Read {
         keys: RangeInclusive<RecordKey>,
@@ -51,16 +51,17 @@ pub(super) enum WriterMsg {
     },
 }
 
-/// Writes what has come together by one call, since most of what that takes is the wait for the
-/// disk.
+/// An actor that combines queued writes into one storage call (group commit), because the fsync
+/// dominates the cost of a write.
 pub(super) struct GroupCommitWriter<S> {
     storage: S,
     pending_ops: Vec<WriteOp>,
     pending_bytes: usize,
     waiters: Vec<WriteWaiter>,
-    /// Whether a [`Task::Sync`] is on its way.
+    /// Whether a [`WriterMsg::Flush`] is in the mailbox.
     flush_pending: bool,
-    /// Why nothing more is written: what a storage holds after a failure is not known.
+    /// The first write error. It fails all later writes, because the content of the storage is then
+    /// unknown.
     failure: Option<StorageError>,
 }
 
@@ -86,7 +87,8 @@ impl<S: Storage> GroupCommitWriter<S> {
         self.pending_ops.extend(ops);
         self.waiters.push(waiter);
         if !self.flush_pending {
-            // Behind what others have told by now. Without room there is enough to write.
+            // Flush after the writes that are already queued. If the mailbox is full, there is
+            // enough to batch, so flush now.
             self.flush_pending = ctx.myself().try_tell(WriterMsg::Flush).is_ok();
         }
         if !self.flush_pending || self.pending_bytes > MAX_BATCH_BYTES {
@@ -122,7 +124,7 @@ impl<S: Storage> GroupCommitWriter<S> {
         for waiter in waiters {
             let result = result.clone();
             match waiter {
-                // It may not want to know any more.
+                // The caller may have dropped its receiver.
                 WriteWaiter::Task(waiter) => drop(waiter.send(result)),
                 WriteWaiter::Actor(waiter, seq) => {
                     let sent = waiter.try_tell(WriteCompleted { seq, result });
@@ -173,12 +175,12 @@ impl<S: Storage> Actor for GroupCommitWriter<S> {
                 self.flush(ctx)?;
             }
             WriterMsg::Read {
-                keys: places,
-                max_bytes: bytes,
+                keys,
+                max_bytes,
                 reply,
             } => {
                 self.flush(ctx)?;
-                reply.send(self.read(places, bytes, ctx));
+                reply.send(self.read(keys, max_bytes, ctx));
             }
         }
         Ok(())

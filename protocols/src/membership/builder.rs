@@ -1,4 +1,4 @@
-//! [`MembershipBuilder`]: how a node becomes a member.
+//! [`MembershipBuilder`]: configures and starts gossip on a node.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -12,20 +12,20 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 use thiserror::Error;
 
-use super::host::GossipHost;
+use super::gossip_io::GossipHost;
 use super::{Member, Membership};
 use crate::driver::Driver;
 
-/// The most bytes of news in a message: with some more for the last piece and for what the message
-/// is about, it fits into what a connection for control takes.
+/// The limit on piggybacked updates per message. It leaves space for the last update and the
+/// message body within the frame limit of a control connection.
 const MAX_PIGGYBACK_BYTES: usize = 12 << 10;
 
-/// A system that shuts down waits no longer for the others to hear it.
+/// How long system shutdown waits for the leave announcement to complete.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A membership about to begin; see [`Membership::of`].
+/// A builder for [`Membership`]. Created by [`Membership::builder`].
 #[derive(Debug)]
-#[must_use = "nothing begins before `start`"]
+#[must_use = "the node does not join the cluster until `start` is called"]
 pub struct MembershipBuilder {
     node: Node,
     advertise_address: Option<String>,
@@ -34,20 +34,21 @@ pub struct MembershipBuilder {
     config: GossipConfig,
 }
 
-/// Why a node can't be a member.
+/// An error from [`MembershipBuilder::start`].
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum MembershipError {
-    /// The settings can't work.
+    /// The gossip configuration is invalid.
     #[error(transparent)]
     Config(#[from] GossipConfigError),
-    /// Nobody could find it.
-    #[error("others can't reach a node at {0}: say by `address` where they do")]
+    /// The node listens on an unspecified address, such as `0.0.0.0`, and has no advertised
+    /// address.
+    #[error("cannot advertise the unspecified address {0} to peers; set `advertise_address`")]
     UnspecifiedAddress(SocketAddr),
-    /// Its actor did not start: most likely the node is a member already.
+    /// The gossip actor did not start, most likely because the node is already a member.
     #[error(transparent)]
     Spawn(#[from] SpawnError),
-    /// Its topic of events can't be had.
+    /// The topic for membership events could not be created.
     #[error(transparent)]
     Topic(#[from] TopicError),
 }
@@ -63,46 +64,47 @@ impl MembershipBuilder {
         }
     }
 
-    /// Sets where others reach this node. By default that is where it listens; one that listens at
-    /// any address of the machine has to say which one others use.
+    /// Sets the address at which other nodes reach this one. Required if the node listens on an
+    /// unspecified address, such as `0.0.0.0`. Default: the listening address.
     pub fn advertise_address(mut self, address: impl Into<String>) -> Self {
         self.advertise_address = Some(address.into());
         self
     }
 
-    /// Sets where some members are, or will be; this node may be among them. The same few for all
-    /// nodes are best.
+    /// Sets the addresses to contact in order to join the cluster. The seed nodes need not be
+    /// running yet, and may include this node. Prefer the same short list on all nodes.
     ///
-    /// A DNS name stands for all of its records. It is resolved again, and each record is contacted,
-    /// at every [search](Settings::search) for other parts of the cluster.
+    /// A DNS name stands for all of its records. It is resolved again, and each record is
+    /// contacted, at every [reconnect attempt](GossipConfig::reconnect_interval).
     pub fn seeds<S: Into<String>>(mut self, seeds: impl IntoIterator<Item = S>) -> Self {
         self.seeds = seeds.into_iter().map(Into::into).collect();
         self
     }
 
-    /// Sets what the node tells of itself.
+    /// Sets the metadata that this node advertises to the other members. Default: empty.
     pub fn metadata(mut self, metadata: Metadata) -> Self {
         self.metadata = metadata;
         self
     }
 
-    /// Sets how long gossip waits for what, and how much it says. Of the members that may be known
-    /// there are never more than a node can be [connected to](Node::MAX_PEERS), and a message has
-    /// 12 KiB of news at most.
+    /// Sets the gossip timeouts and limits. `max_members` is capped at [`Node::MAX_PEERS`], and
+    /// `max_piggyback_bytes` at 12 KiB.
     pub fn config(mut self, config: GossipConfig) -> Self {
         self.config = config;
         self
     }
 
-    /// Begins. The node finds others by and by, whichever of them is there first.
+    /// Starts gossip and returns without waiting for other members. The node discovers them in the
+    /// background, so nodes can start in any order.
     ///
     /// # Errors
     ///
-    /// [`MembershipError`]: the settings can't work, or the node is a member already.
+    /// Returns [`MembershipError`] if the configuration is invalid, the node has no address to
+    /// advertise, or it is already a member.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, the node may be a member all the same.
+    /// If cancelled, the node may still become a member.
     pub async fn start(self, system: &System) -> Result<Membership, MembershipError> {
         let node = self.node;
         let address = match (self.advertise_address, node.address()) {
@@ -146,7 +148,7 @@ impl MembershipBuilder {
             "membership",
             LEAVE_TIMEOUT,
             async move || {
-                // It may have left before.
+                // The node may already have left.
                 let _ = handle.leave().await;
             },
         );

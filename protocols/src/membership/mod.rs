@@ -1,9 +1,9 @@
-//! Who is there: the members of a cluster, by gossip.
+//! Cluster membership and failure detection by SWIM gossip.
 //!
 #![doc = include_str!("../../docs/membership.md")]
 
 mod builder;
-mod host;
+mod gossip_io;
 mod split_brain;
 mod transport;
 
@@ -26,29 +26,29 @@ pub use greenroom_protocols_core::split_brain::{SplitBrainDecision, SplitBrainSt
 use thiserror::Error;
 
 pub use builder::{MembershipBuilder, MembershipError};
-use host::GossipHost;
+use gossip_io::GossipHost;
 
 use crate::driver::DriverMsg;
 
-/// A node in one of its lives, as it describes itself, with the address at which it is reached.
+/// A cluster member: its name and generation, its advertised address and its metadata.
 pub type Member = gossip::Member<String>;
 
-/// What has changed among the members.
+/// A membership change or another gossip event.
 pub type Event = gossip::Event<String>;
 
-/// The node is no member any more: it has left, another node has its name, or its system shuts
-/// down.
+/// The error returned when this node is no longer a member: it has left, another node has taken its
+/// name, or its system is shutting down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[error("the node is no member any more")]
+#[error("this node is no longer a member of the cluster")]
 pub struct NotAMember;
 
-/// A node's membership of a cluster. Cheap to clone; it lasts until the node [leaves](Self::leave)
-/// or its system shuts down.
+/// A handle to a node's cluster membership. Cheap to clone. The node remains a member until it
+/// [leaves](Self::leave) or its system shuts down.
 ///
-/// Who is gone is lost for the node too: references to its actors are dead, and whoever watches one
-/// is told. So bind the node with an endless
-/// [`lost_after`](greenroom::remote::NodeBuilder::lost_after), or it judges by itself. The
-/// [module](self) has an example.
+/// When gossip declares a member down, the remoting layer marks it down too: references to its
+/// actors terminate, and their watchers are notified. Set
+/// [`down_after`](greenroom::remote::NodeBuilder::down_after) to `Duration::MAX`, or the remoting
+/// layer also marks peers down by its own timeout. The [module](self) has an example.
 #[derive(Clone)]
 #[doc(alias = "Cluster", alias = "SWIM")]
 pub struct Membership {
@@ -59,50 +59,50 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// Prepares the membership of a node.
+    /// Returns a builder that makes `node` a member of a cluster.
     pub fn builder(node: &Node) -> MembershipBuilder {
         MembershipBuilder::new(node)
     }
 
-    /// All who are there, this node included, in the order of their names. Who is suspected is
-    /// there still.
+    /// Returns the alive and suspect members, including this node, sorted by name.
     ///
     /// # Errors
     ///
-    /// [`NotAMember`], once the node has left.
+    /// Returns [`NotAMember`] if this node has left.
     ///
     /// # Cancel safety
     ///
-    /// Looking changes nothing.
+    /// Cancel safe: it has no side effects.
     pub async fn members(&self) -> Result<Vec<Arc<Member>>, NotAMember> {
         self.query(|gossip, _| gossip.members().cloned().collect())
             .await
     }
 
-    /// What is thought of a member, and how sure it is by now that it is gone
-    /// ([`Gossip::phi`]); `None` if nothing is known of it.
+    /// Returns the state of the member `name` and its phi accrual suspicion level
+    /// ([`Gossip::phi`]), or `None` if the member is unknown.
     ///
     /// # Errors
     ///
-    /// [`NotAMember`], once the node has left.
+    /// Returns [`NotAMember`] if this node has left.
     ///
     /// # Cancel safety
     ///
-    /// Looking changes nothing.
+    /// Cancel safe: it has no side effects.
     pub async fn state(&self, name: NodeName) -> Result<Option<(MemberState, f64)>, NotAMember> {
         self.query(move |gossip, now| Some((gossip.state(&name)?, gossip.phi(now, &name)?)))
             .await
     }
 
-    /// Looks at all that the node knows.
+    /// Runs `query` on the gossip state machine and returns its result. The second argument of
+    /// `query` is the current time on the state machine's clock.
     ///
     /// # Errors
     ///
-    /// [`NotAMember`], once the node has left.
+    /// Returns [`NotAMember`] if this node has left.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, the look may be taken all the same.
+    /// If cancelled, `query` may still run.
     pub async fn query<R: Send + 'static>(
         &self,
         query: impl FnOnce(&Gossip<String>, Duration) -> R + Send + 'static,
@@ -111,52 +111,53 @@ impl Membership {
         result.map_err(|_| NotAMember)
     }
 
-    /// Tells whoever subscribes what changes, from then on. Of a subscriber that keeps the others
-    /// waiting, all miss what comes after a thousand events.
+    /// Returns the topic of membership events. A subscriber receives the events that occur after it
+    /// subscribes. If a slow subscriber causes a backlog of about a thousand events, all
+    /// subscribers miss the further ones.
     #[must_use]
     pub fn events(&self) -> Topic<Event> {
         self.events.clone()
     }
 
-    /// Describes this node anew, to all.
+    /// Replaces this node's metadata, and gossips the change to all members.
     ///
     /// # Errors
     ///
-    /// [`NotAMember`], once the node has left.
+    /// Returns [`NotAMember`] if this node has left.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, it may happen or not.
+    /// If cancelled, the metadata may or may not be replaced.
     pub async fn set_metadata(&self, metadata: Metadata) -> Result<(), NotAMember> {
         self.send_input(Input::SetMetadata(metadata)).await
     }
 
-    /// Lets all other members hear this once: each gets it as
-    /// [`Event::Heard`](gossip::Event::Heard) within the time in which all hear of a change, unless
-    /// more is told than goes along with other messages.
+    /// Gossips `payload` to all other members. Each receives it once, as
+    /// [`Event::BroadcastReceived`](gossip::Event::BroadcastReceived). It spreads as fast as a
+    /// membership update, unless broadcasts exceed the piggyback capacity of gossip messages.
     ///
     /// # Errors
     ///
-    /// [`NotAMember`], once the node has left.
+    /// Returns [`NotAMember`] if this node has left.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, it may happen or not.
+    /// If cancelled, the payload may or may not be broadcast.
     pub async fn broadcast(&self, payload: BroadcastPayload) -> Result<(), NotAMember> {
         self.send_input(Input::Broadcast(payload)).await
     }
 
-    /// Takes leave: the others know that this node is not lost, and have ten seconds to end what
-    /// they have to do with its actors. It is no member afterwards, and can become one again. A
-    /// system that shuts down does this by itself.
+    /// Leaves the cluster gracefully. The other members report this node as left instead of down,
+    /// and have 10 s to finish their work with its actors. The node can join again later. System
+    /// shutdown calls this automatically.
     ///
     /// # Errors
     ///
-    /// [`NotAMember`], if the node has left before.
+    /// Returns [`NotAMember`] if this node has already left.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, the node leaves all the same.
+    /// If cancelled, the node still leaves.
     pub async fn leave(&self) -> Result<(), NotAMember> {
         self.send_input(Input::Leave).await?;
         self.driver.terminated().await;
@@ -169,10 +170,14 @@ impl Membership {
     }
 }
 
-/// Returns the ID that `node` has when it starts.
+/// Returns the gossip member ID with which `node` first joins the cluster: its name and the
+/// generation number it started with.
 pub(crate) fn local_member_id(node: &Node) -> MemberId {
     MemberId {
-        name: node.name().parse().expect("it is the name of a node"),
+        name: node
+            .name()
+            .parse()
+            .expect("a started node has a valid name"),
         generation: node.generation(),
     }
 }

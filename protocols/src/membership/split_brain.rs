@@ -1,4 +1,4 @@
-//! What a node finds out when its cluster has fallen apart: whether its part has to stop.
+//! Split-brain resolution: decides whether this side of a network partition must stop.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,22 +8,23 @@ use tokio::time::{Instant, sleep};
 
 use super::{MemberState, Membership, NotAMember, SplitBrainDecision, SplitBrainStrategy};
 
-/// How often it looks: as often as a node asks others whether they are there.
+/// How often the member list is checked. Equal to the default probe interval.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Membership {
-    /// Waits until this node has to stop what only one part of a cluster may do, since by this
-    /// choice its part [leaves](Verdict::Leave).
+    /// Waits until this node is on the losing side of a network partition, which is when `strategy`
+    /// decides [`DownSelf`](SplitBrainDecision::DownSelf). The caller must then stop all work that
+    /// only one side may do.
     ///
-    /// It decides when members were lost, and nobody has come, gone or been suspected for as long
-    /// as `still`: before that a part does not know who is in it. Half a minute is enough for ten
-    /// nodes, each of which asks another one each second. All need the same time, and the same
-    /// choice. Where somebody always comes or goes, nothing is ever decided.
+    /// A decision is made once members have been lost and no member has joined, gone or been
+    /// suspected for `stable_after`. Before that, a side does not know who belongs to it. 30 s is
+    /// enough for 10 nodes with a probe interval of 1 s. All nodes must use the same `strategy` and
+    /// `stable_after`. If the membership never stabilizes, no decision is made.
     ///
-    /// Until then both parts go on, as they do before anybody notices. So whoever takes over from
-    /// those who are lost waits for that time as well, and for longer. And no choice is a proof:
-    /// see [`partition`](greenroom_protocols_core::partition), and for what must never be done
-    /// twice take a [log](crate::log).
+    /// Both sides keep running until the decision, so the surviving side must wait longer than
+    /// `stable_after` before it takes over the work of lost members. No strategy is safe in every
+    /// case: see [`split_brain`](greenroom_protocols_core::split_brain). Use a [replicated
+    /// log](crate::replicated_log) for work that must never run twice.
     ///
     /// ```no_run
     /// use std::time::Duration;
@@ -32,21 +33,23 @@ impl Membership {
     /// use greenroom_protocols::membership::{SplitBrainStrategy, Membership, NotAMember};
     ///
     /// async fn watch(system: System, membership: Membership) -> Result<(), NotAMember> {
-    ///     let half_a_minute = Duration::from_secs(30);
-    ///     membership.lost_split_brain(&SplitBrainStrategy::keep_majority(), half_a_minute).await?;
-    ///     let _ = system.shutdown().await; // And something starts the process again.
+    ///     let strategy = SplitBrainStrategy::keep_majority();
+    ///     let stable_after = Duration::from_secs(30);
+    ///     membership.wait_for_split_brain_loss(&strategy, stable_after).await?;
+    ///     let _ = system.shutdown().await; // A process supervisor then restarts the node.
     ///     Ok(())
     /// }
     /// ```
     ///
     /// # Errors
     ///
-    /// [`NotAMember`], once the node has left.
+    /// Returns [`NotAMember`] if this node has left.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, it forgets who was there before. Call it once, when the node begins.
-    pub async fn lost_split_brain(
+    /// Not cancel safe: cancelling discards the last stable member list. Call it once, when the
+    /// node starts.
+    pub async fn wait_for_split_brain_loss(
         &self,
         strategy: &SplitBrainStrategy<NodeName>,
         stable_after: Duration,
@@ -72,7 +75,7 @@ impl Membership {
         }
     }
 
-    /// Who is there, and whether nobody of them is suspected.
+    /// Returns the names of the current members, and whether none of them is suspect.
     async fn reachable_members(&self) -> Result<(BTreeSet<NodeName>, bool), NotAMember> {
         self.query(|gossip, _| {
             let names = gossip.members().map(|member| member.id.name.clone());
@@ -84,7 +87,8 @@ impl Membership {
         .await
     }
 
-    /// These, but for those who have taken their leave: nobody has to wonder where they are.
+    /// Removes the nodes that left gracefully from `members`. They cannot be on the other side of a
+    /// partition.
     async fn exclude_left(
         &self,
         mut members: BTreeSet<NodeName>,

@@ -1,4 +1,4 @@
-//! [`Courier`]: brings gossip to one address.
+//! [`PeerSender`]: delivers gossip packets to one address.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,23 +10,24 @@ use greenroom::remote::{Node, Peer, PeerState, RemoteLookupError, RemoteMessage}
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-/// The name under which nodes find each other's membership.
+/// The name under which each node publishes its gossip inbox.
 pub(super) const PUBLISHED_NAME: &str = "greenroom/membership";
 
-/// The additional name that only the member advertising `address` publishes.
+/// Returns the second name of a gossip inbox, which only the member that advertises `address`
+/// publishes.
 pub(super) fn published_name_at(address: &str) -> String {
     format!("{PUBLISHED_NAME}/{address}")
 }
 
-/// A courier with nothing to bring for so long is not needed.
+/// A [`PeerSender`] stops after this long without a packet to send.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What gossip travels in.
+/// The remote message that carries one gossip message.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct GossipPacket {
-    /// Where an answer reaches the sender.
+    /// The sender's advertised address, for replies.
     pub(super) from: String,
-    /// An encoded message.
+    /// The encoded gossip message.
     #[serde(with = "serde_bytes")]
     pub(super) message: Vec<u8>,
 }
@@ -40,14 +41,15 @@ impl RemoteMessage for GossipPacket {
 /// each. They are not in the mailbox itself, where each displaced packet would be a dead letter.
 pub(super) type SendQueue = Arc<Mutex<VecDeque<GossipPacket>>>;
 
-/// Brings gossip to one address, as soon as there is a way there. What can't be brought is dropped:
-/// gossip counts on no message, and its silence tells.
+/// An actor that connects to one address and sends gossip packets to it. Undeliverable packets are
+/// dropped: gossip tolerates loss, and detects failures from missing acks.
 pub(super) struct PeerSender {
     node: Node,
     address: String,
     queue: SendQueue,
-    /// The member that advertises the address. No other node is cached: a seed name or a stale DNS
-    /// record may lead elsewhere next time.
+    /// The cached connection and gossip inbox of the member that advertises `address`. Other nodes
+    /// reached at it are not cached: a seed name or a stale DNS record may lead elsewhere next
+    /// time.
     cached_peer: Option<(Peer, ActorRef<GossipPacket>)>,
 }
 
@@ -61,7 +63,7 @@ impl PeerSender {
         }
     }
 
-    /// Sends `letter` to each node at the address, until one of them advertises that address.
+    /// Sends `packet` to each node at the address, until one of them advertises that address.
     async fn discover(&self, packet: GossipPacket) -> Option<(Peer, ActorRef<GossipPacket>)> {
         let address = &self.address;
         let mut peers = self.node.connect_all(address).await.ok()?;

@@ -16,7 +16,8 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 use crate::journal::StorageError;
 pub(crate) use pool::{Pool, Transaction, retry};
 
-/// Holds the fencing state of each journal and each two-phase commit participant.
+/// The schema of the table that holds the fencing state of each journal and each two-phase commit
+/// participant.
 const OWNERS_SCHEMA_SQL: &str = "
     CREATE TABLE IF NOT EXISTS greenroom_owners (
         name text PRIMARY KEY, epoch bigint NOT NULL, sequence bigint NOT NULL
@@ -47,7 +48,7 @@ pub enum PostgresError {
 }
 
 impl PostgresError {
-    /// Returns whether a new connection may succeed later.
+    /// Returns whether the error is transient, so that a retry on a new connection may succeed.
     fn is_transient(&self) -> bool {
         // Connection failures, conflicts, shutdowns, too many connections, lock timeouts, a primary
         // that has become read-only, and an idle transaction that the server has ended.
@@ -71,8 +72,8 @@ impl From<PostgresError> for StorageError {
 }
 
 impl Postgres {
-    /// Parses a `postgres://` URL or a `key=value` connection string, and reads the certificate files
-    /// that it names. Does not connect.
+    /// Parses a `postgres://` URL or a `key=value` connection string, and reads the certificate
+    /// files that it names. Does not connect.
     ///
     /// # Errors
     ///
@@ -110,8 +111,9 @@ impl Postgres {
         self
     }
 
-    /// Sets how long a journal waits for the database to come back before the outage becomes a fatal
-    /// storage error. At most 10 minutes. Default: 5 minutes, which outlasts a typical failover.
+    /// Sets how long a journal waits for the database to come back before the outage becomes a
+    /// fatal storage error. At most 10 minutes. Default: 5 minutes, which outlasts a typical
+    /// failover.
     #[must_use]
     pub fn reconnect_timeout(mut self, timeout: Duration) -> Self {
         self.reconnect_timeout = timeout.min(Duration::from_secs(10 * 60));

@@ -18,19 +18,21 @@ use super::{Postgres, PostgresError};
 #[derive(Debug)]
 pub(crate) struct Pool {
     connections: deadpool_postgres::Pool,
-    /// `BEGIN`, and the settings of each transaction.
+    /// The SQL that starts each transaction: `BEGIN`, followed by the transaction's settings.
     begin_sql: String,
 }
 
 impl Pool {
-    /// Connects once. `lock_timeout` applies unless the user has configured one.
+    /// Creates a pool of up to `size` connections, and connects once to check the database.
+    /// `lock_timeout` applies unless the user has configured one.
     pub(crate) async fn open(
         postgres: &Postgres,
         size: usize,
         lock_timeout: &str,
     ) -> Result<Self, PostgresError> {
         let config = &postgres.config;
-        // `connect_timeout` covers only TCP, for each host. This also bounds TLS and authentication.
+        // `connect_timeout` covers only TCP, for each host. This also bounds TLS and
+        // authentication.
         let attempts = config.get_hosts().len() as u32 + 1;
         let timeout = config
             .get_connect_timeout()
@@ -126,7 +128,7 @@ impl Pool {
         Ok(transaction.finish("COMMIT").await?)
     }
 
-    /// Returns an owner epoch that is higher than all earlier ones in this database.
+    /// Returns a new owner epoch (fencing token), higher than all earlier ones in this database.
     pub(crate) async fn new_epoch(&self) -> Result<i64, PostgresError> {
         self.create_table("greenroom_owners", super::OWNERS_SCHEMA_SQL)
             .await?;
@@ -157,7 +159,7 @@ impl Deref for Transaction {
     fn deref(&self) -> &Client {
         self.0
             .as_ref()
-            .expect("only `end` and `drop` take the connection")
+            .expect("only `finish` and `drop` take the connection")
     }
 }
 
@@ -167,7 +169,7 @@ impl Drop for Transaction {
     }
 }
 
-/// Repeats an idempotent `operation` with backoff while it fails transiently, for up to `timeout`.
+/// Retries an idempotent `operation` with backoff while it fails transiently, for up to `timeout`.
 pub(crate) async fn retry<T, F>(
     timeout: Duration,
     operation: impl Fn() -> F,

@@ -51,7 +51,8 @@ impl TlsOptions {
             ("disable", _) => SslMode::Disable,
             _ => {
                 return Err(format!(
-                    "unknown sslmode {name:?}; use disable, prefer, require, verify-ca or verify-full"
+                    "unknown sslmode {name:?}; use disable, prefer, require, verify-ca or \
+                     verify-full"
                 ));
             }
         };

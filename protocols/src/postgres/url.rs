@@ -6,7 +6,8 @@ use tokio_postgres::Config;
 use super::tls::TlsOptions;
 use crate::journal::StorageError;
 
-/// Errors never quote `url`, which may contain a password.
+/// Parses a URL or a `key=value` connection string. Errors never quote `url`, which may contain a
+/// password.
 pub(super) fn parse(url: &str) -> Result<(Config, TlsOptions), String> {
     let trimmed = url.trim();
     let is_url = trimmed.starts_with("postgres://") || trimmed.starts_with("postgresql://");

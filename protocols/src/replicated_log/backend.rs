@@ -1,4 +1,4 @@
-//! [`ReplicatedLog`]: what a [`Log`] needs of the engine that keeps it.
+//! [`ConsensusBackend`]: the interface between a [`ReplicatedLog`] and its consensus engine.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -17,42 +17,43 @@ use super::handle::ReplicatedLog;
 use super::leadership::LeaderLease;
 use super::state_machine::StateMachine;
 
-/// What a [`Log`] needs of the engine that keeps it, at one node: the embedded Raft of
-/// [`Log::of`], or another one, for [`Log::on`].
+/// The consensus engine behind a [`ReplicatedLog`] on one node: either the built-in Raft of
+/// [`ReplicatedLog::builder`], or another one passed to [`ReplicatedLog::from_backend`].
 ///
-/// Nothing waits here for somebody to lead: what comes while nobody does is refused with
-/// [`ProposeError::NoLeader`], and the log tries again.
+/// The methods do not wait for a leader election. While there is no leader they must return
+/// [`ProposeError::NoLeader`], and the log retries.
 pub trait ConsensusBackend<A: StateMachine>: Any + Debug + Send + Sync {
-    /// Has a command carried out by all replicas, wherever the log is led, and says what came of
-    /// it. The command is a [`codec`](greenroom::codec) record. The engine must refuse one that
-    /// does not decode, before it appends it.
+    /// Replicates `command` through the leader, which may be another node, and returns the state
+    /// machine's response. The command is a [`codec`](greenroom::codec) record. The engine must
+    /// reject one that does not decode, before it appends it.
     fn propose(&self, command: Bytes) -> BoxFuture<'_, Result<A::Response, ProposeError>>;
 
-    /// Looks at the application of this node once it has all that was committed before the call.
+    /// Runs `read` on the local state machine once it has applied every entry that was committed
+    /// before this call.
     fn read(&self, read: ReadFn<A>) -> BoxFuture<'_, Result<(), ProposeError>>;
 
-    /// Who leads, as far as this node knows.
+    /// Returns the leader as last known to this node.
     fn leader(&self) -> BoxFuture<'_, Result<Option<LeaderInfo>, ProposeError>>;
 
-    /// Until when this node leads, and in which epoch.
+    /// Returns this node's leader lease, which the engine must keep up to date.
     fn lease(&self) -> &Arc<LeaderLease>;
 
-    /// Lets these nodes keep the log from now on, of those that do or learn to; see
-    /// [`Log::change`].
+    /// Reconfigures the log to consist of `members`, each of which must already be a member or a
+    /// learner. See [`ReplicatedLog::change_membership`].
     fn change_membership(
         &self,
         members: BTreeMap<NodeName, MemberKind>,
     ) -> BoxFuture<'_, Result<(), ProposeError>>;
 }
 
-/// A node that leads a log.
+/// The leader of a replicated log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaderInfo {
-    /// Its name.
+    /// The name of the leader's node.
     pub node: String,
-    /// In which term. It rises with each election, and no two nodes lead in the same.
+    /// The leader's term. Terms increase with each election, and each has at most one leader.
     pub term: u64,
 }
 
-/// Looks at an application.
+/// A closure that reads the state machine.
 pub type ReadFn<A> = Box<dyn FnOnce(&A) + Send>;

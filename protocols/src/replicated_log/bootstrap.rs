@@ -1,9 +1,9 @@
-//! How a log begins: its members have to know each other by their journals, and each of those is
-//! made by its own node.
+//! Bootstraps a new Raft group. A replica's ID includes the ID of its journal, which each node
+//! generates itself, so the initial members must first exchange their IDs.
 //!
-//! The first of them, by name, begins the log once all others have said that their journals are
-//! empty; the others begin with what it tells. So who has lost its journal never begins a second
-//! log: somebody tells it that there is one.
+//! The member with the lowest name creates the group once all others have reported an empty
+//! journal. The others then adopt its configuration. A node that has lost its journal therefore
+//! never creates a second group: a peer reports that one exists.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,23 +22,24 @@ use super::rpc::{BootstrapState, ReplicaRpc};
 use super::transport::Resolver;
 use crate::opaque::Opaque;
 
-/// Between two rounds of questions.
+/// The delay between two rounds of querying the other initial members.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Members that are started together find each other within this time.
+/// How long bootstrap waits before it first warns about missing initial members. Members that are
+/// started together find each other within this time.
 const FIRST_WARNING_DELAY: Duration = Duration::from_secs(5);
 
 /// The time between further warnings about missing members.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
-/// A replica that has nothing yet, and says so.
+/// An actor that stands in for an uninitialized replica and answers `Identify` with its ID.
 pub(super) struct BootstrapResponder(pub(super) ReplicaId);
 
 impl Actor for BootstrapResponder {
     type Msg = ReplicaRpc;
 
     async fn handle(&mut self, rpc: ReplicaRpc, _: &mut Context<Self>) -> ActorResult {
-        // Whoever says anything else says it again.
+        // Other RPCs can be dropped, because their senders retry.
         if let ReplicaRpc::Identify(reply) = rpc {
             reply.send(BootstrapState::Uninitialized(Opaque(self.0.clone())));
         }
@@ -54,8 +55,8 @@ async fn query_bootstrap_state(
     Ok(channels.data.ask(ReplicaRpc::Identify).await?)
 }
 
-/// What the journal of this replica begins with, as soon as that can be known; an error for who
-/// would begin a log with an even number of voters.
+/// Polls the other `members` until the initial state of this replica's journal is known. Fails if
+/// this node would create a group with an even number of voters.
 pub(super) async fn bootstrap(
     log: &str,
     local: ReplicaId,
@@ -97,7 +98,7 @@ pub(super) async fn bootstrap(
                 return Err(StartError::EvenVoterCount(voters));
             }
             let members =
-                Configuration::new(uninitialized).expect("each name is there once, and it votes");
+                Configuration::new(uninitialized).expect("the initial members were validated");
             return Ok(PersistentState::bootstrap(
                 GroupId(local.journal_id),
                 local,

@@ -1,4 +1,4 @@
-//! [`ReplicatedLogBuilder`]: how a node begins to keep a log.
+//! [`ReplicatedLogBuilder`]: configures and starts a replica.
 
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
@@ -21,29 +21,29 @@ use tokio::time::Instant;
 
 use super::bootstrap::{BootstrapResponder, bootstrap};
 use super::error::StartError;
+use super::event_logging::ReplicaLogger;
 use super::handle::ReplicatedLog;
-use super::host::{DiskWatchdog, ReplicaHost, SnapshotTracker};
 use super::journal::ReplicaJournal;
 use super::leader_tasks::KillOnDrop;
 use super::leadership::LeaderLease;
-use super::logger::ReplicaLogger;
-use super::pending::PendingRequests;
+use super::pending_requests::PendingRequests;
 use super::raft_handle::RaftHandle;
-use super::replacement::Replacement;
+use super::replica_io::{DiskWatchdog, ReplicaHost, SnapshotTracker};
 use super::rpc::{LeaseParams, MAX_COMMAND_SIZE};
+use super::stale_journal::StaleJournalDetector;
 use super::state_machine::StateMachine;
 use super::transport::{Peers, Resolver, Transport};
 use crate::driver::Driver;
 use crate::factory::once;
 use crate::journal::Journal;
 
-/// So many messages can wait for a replica. Clients wait for room, but other replicas in the same
-/// process don't: what they say is lost then, and said again after a heartbeat.
+/// The capacity of a replica's mailbox. When it is full, clients wait. Messages from in-process
+/// peers are dropped instead, and retransmitted after a heartbeat.
 const MAILBOX_CAPACITY: usize = 16 << 10;
 
-/// A replica of a log about to begin; see [`Log::of`].
+/// A builder for one replica of a [`ReplicatedLog`]. Created by [`ReplicatedLog::builder`].
 #[derive(Debug)]
-#[must_use = "nothing begins before `start`"]
+#[must_use = "the replica does not run until `start` is called"]
 pub struct ReplicatedLogBuilder<A> {
     transport: Transport,
     name: String,
@@ -65,12 +65,14 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
         }
     }
 
-    /// Adds a node with which the log begins, and where it is reached; this one is among them. All
-    /// name the same. Later on the log knows who keeps it, and only the addresses are used; who
-    /// joins it then names all that are there, and itself.
+    /// Adds `node`, reachable at `address`, to the initial members. The list must include this
+    /// node, and must be the same on all initial members.
     ///
-    /// One that has begun a log alone would begin another one, should it lose its journal: so it
-    /// names the others too as soon as there are any.
+    /// After the first start, the membership comes from the log, and only the addresses are used. A
+    /// node that joins later lists all current members and itself.
+    ///
+    /// A node that lists only itself creates a second, independent log if it loses its journal. Add
+    /// the other members to its list as soon as there are any.
     pub fn initial_member(
         mut self,
         node: NodeName,
@@ -81,8 +83,8 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
         self
     }
 
-    /// Sets how long replicas wait for what. A command has 3 MiB at most, and a batch 2, so that
-    /// they fit into what nodes send each other.
+    /// Sets the Raft timeouts and limits. `max_command_size` is capped at 3 MiB and
+    /// `max_size_per_msg` at 2 MiB, so that they fit into a remote message.
     pub fn config(mut self, config: RaftConfig) -> Self {
         self.config = config;
         self.config.max_command_size = self.config.max_command_size.min(MAX_COMMAND_SIZE as u32);
@@ -90,32 +92,38 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
         self
     }
 
-    /// Sets after how many commands the application is written down, so that the log can be cut:
-    /// 10,000 unless set, and sooner if they have as many bytes as it, or 32 MiB. That takes as
-    /// long as the state is large, and meanwhile nothing else is done.
+    /// Sets the number of applied `commands` after which the replica takes a snapshot and compacts
+    /// its log. Default: 10,000.
+    ///
+    /// It takes one sooner if the commands since the last snapshot add up to both 32 MiB and the
+    /// size of that snapshot. Serializing a snapshot blocks the replica for a time proportional to
+    /// the size of the state.
     pub fn snapshot_every(mut self, commands: u64) -> Self {
         self.snapshot_every = commands.max(1);
         self
     }
 
-    /// Begins, with what is in the journal. The very first time it waits until all members are
-    /// there, later for nobody. While it waits, it logs the missing members after
-    /// 5 s and then every 30 s.
+    /// Starts the replica, recovering its state from `journal`.
+    ///
+    /// The first start of a new log waits until all initial members are running. While it waits, it
+    /// logs the missing members after 5 s and then every 30 s. A restart does not wait for any
+    /// peer.
     ///
     /// # Errors
     ///
-    /// [`StartError`]: the journal can't be used, the settings can't work, or the log would begin
-    /// with an even number of voters.
+    /// Returns [`StartError`] if the journal is unusable, the configuration is invalid, or a new
+    /// log would have an even number of voters.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, nothing has begun but perhaps the journal: call it again.
+    /// If cancelled, the replica is not started, but its journal may have been initialized. It is
+    /// safe to start again.
     pub async fn start(
         self,
         system: &System,
         journal: Journal,
     ) -> Result<ReplicatedLog<A>, StartError> {
-        // Before it waits for anybody.
+        // Validate first, because bootstrapping can wait indefinitely for peers.
         self.config.validate().map_err(RaftOpenError::from)?;
         let resolver = self.resolver();
         let node = self.transport.local_name();
@@ -125,7 +133,8 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
         let journal = match ReplicaJournal::open(journal.clone(), &self.name, &node).await? {
             Some(journal) => journal,
             None => {
-                // A system with a fixed seed draws the same number in each life.
+                // A system with a fixed seed draws the same number after each restart, so mix in
+                // the node's generation.
                 let journal_id = system.random() ^ self.transport.generation();
                 let local = ReplicaJournal::load_or_create_id(&journal, node, journal_id).await?;
                 let state = self.bootstrap(system, local, &resolver).await?;
@@ -135,7 +144,7 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
         self.spawn_replica(system, journal, resolver).await
     }
 
-    /// How the replicas of other nodes are found.
+    /// Returns the function that looks up the replica on another node.
     fn resolver(&self) -> Resolver {
         let (transport, log_name) = (self.transport.clone(), self.name.clone());
         let addresses = self.initial_members.iter();
@@ -152,7 +161,8 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
         })
     }
 
-    /// What its actor and its topic are called. Several replicas can be in one system.
+    /// Returns the name of the replica's actor and event topic. It includes the node name, because
+    /// one system can run several replicas of a log.
     fn actor_name(&self) -> String {
         format!("log-{}-{}", self.name, self.transport.local_name())
     }
@@ -170,7 +180,7 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
         {
             return Err(StartError::NotAMember(local.node.to_string()));
         }
-        // Their journals are not known yet, but whether there is a voter among them is.
+        // The journal IDs are not known yet, but placeholders suffice to validate the members.
         let replica = |node: &NodeName| ReplicaId {
             node: node.clone(),
             journal_id: 0,
@@ -178,7 +188,7 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
         let members = self.initial_members.iter();
         Configuration::new(members.map(|(node, kind, _)| (replica(node), *kind)))?;
         let responder = local.clone();
-        // Another attempt may end just now.
+        // The name is random because the responder of a cancelled attempt may still be stopping.
         let name = format!("{}-bootstrap-{:x}", self.actor_name(), system.random());
         let responder = system.spawn(name, move || BootstrapResponder(responder.clone()));
         let responder = KillOnDrop(responder.await?);
@@ -217,7 +227,7 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
         let raft = Raft::open(Duration::ZERO, group, state, self.config.clone(), rng)?;
         let events = system.topic(&self.actor_name())?;
         let (actor_name, local) = (self.actor_name(), self.transport.local_name());
-        // The log knows better, once it has begun.
+        // The persisted configuration takes precedence over the initial members.
         let join_as = raft.configuration().kind_of(raft.id());
         let (local_members, others): (Vec<_>, Vec<_>) = self
             .initial_members
@@ -245,7 +255,7 @@ impl<A: StateMachine> ReplicatedLogBuilder<A> {
             queued_reads: Vec::new(),
             read_index_in_flight: false,
             disk_watchdog: DiskWatchdog::default(),
-            replacement: Replacement::default(),
+            replacement: StaleJournalDetector::default(),
             publisher: None,
             logger,
         };

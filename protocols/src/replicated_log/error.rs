@@ -1,4 +1,4 @@
-//! What can go wrong with a log.
+//! The errors of a replicated log.
 
 use greenroom::codec::CodecError;
 use greenroom::{Failure, SpawnError, TopicError};
@@ -8,59 +8,60 @@ use thiserror::Error;
 
 use crate::journal::JournalError;
 
-/// Why a command was not carried out, or may not have been.
+/// An error from proposing a command, reading, or changing the membership of a replicated log. Each
+/// variant states whether the request may have taken effect.
 #[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ProposeError {
-    /// It may have been carried out, or will be, or not: the leader was lost with it. Whoever can't
-    /// bear to do it twice asks for its effect, or gives it a number that the application knows.
-    #[error("whether it was done is not known: the leader was lost")]
+    /// The leader was lost while the command was in flight, so it may or may not be applied, now or
+    /// later. Before retrying a command that is not idempotent, check for its effect, or
+    /// deduplicate it with [`Sessions`](super::Sessions).
+    #[error("proposal outcome unknown: lost the leader before it responded")]
     Unknown,
-    /// Nobody leads, since too few replicas reach each other. Nothing was done.
-    #[error("nobody leads the log: too few replicas reach each other")]
+    /// There is no leader, because no majority of the voters can communicate. The request had no
+    /// effect.
+    #[error("the replicated log has no leader: a quorum of replicas is unreachable")]
     NoLeader,
-    /// It is longer than a command may be. Nothing was done.
-    #[error("a command of {bytes} bytes is over the limit of {limit}")]
+    /// The encoded command exceeds the size limit. It was not applied.
+    #[error("command of {bytes} bytes exceeds the limit of {limit} bytes")]
     TooLarge {
-        /// How many it has.
+        /// The size of the encoded command in bytes.
         bytes: u64,
-        /// The limit.
+        /// The maximum size in bytes.
         limit: u64,
     },
     /// The command cannot be encoded, or the leader cannot decode it. It was not applied.
-    #[error("the command was refused: {0}")]
-    InvalidCommand(CodecError),
-    /// The command was applied, but its answer could not be transferred. Do not repeat it.
-    #[error("the command was applied, but its answer is unavailable: {0}")]
-    ResponseUnavailable(CodecError),
-    /// This replica cannot decode a committed entry or a snapshot. Its journal is intact: restart it
-    /// with a release that can. Commands in flight may be applied by other replicas.
+    #[error("the replicated log rejected the command: {0}")]
+    InvalidCommand(#[source] CodecError),
+    /// The command was applied, but its response could not be encoded or decoded. Do not retry it.
+    #[error("the command was applied, but its response is unavailable: {0}")]
+    ResponseUnavailable(#[source] CodecError),
+    /// This replica cannot decode a committed entry or a snapshot. Its journal is intact: restart
+    /// it with a release that can. Commands in flight may be applied by other replicas.
     #[error("the replica has halted: {0}")]
-    Halted(CodecError),
-    /// The members can't be these, or not now. Nothing was done.
-    #[error("the members can't change so: {0}")]
+    Halted(#[source] CodecError),
+    /// The requested membership is invalid, or cannot be adopted yet. The membership is unchanged.
+    #[error("membership change rejected: {0}")]
     MembershipChange(String),
-    /// The replica of this node votes, and knows nothing of the application: ask another one.
-    #[error("a witness has nothing to look at")]
+    /// The local replica is a witness, which votes but has no state machine. Read from another
+    /// replica.
+    #[error("cannot read from a witness replica: it has no state machine")]
     Witness,
-    /// More waits to be written than there is room for. Nothing was done; try again later.
-    #[error("the log has more to write than it has room for")]
+    /// Too many requests are queued or uncommitted. The request had no effect; retry later.
+    #[error("the replicated log is overloaded: too many pending requests; retry later")]
     Overloaded,
-    /// The replica has ended, or can't go on with its journal. What was under way may have been
-    /// done.
-    #[error("the replica of this node has ended")]
+    /// The local replica has stopped, for example because its journal failed. Requests in flight
+    /// may have taken effect.
+    #[error("the local replica has stopped")]
     Stopped,
 }
 
 impl From<RequestError> for ProposeError {
     fn from(error: RequestError) -> Self {
         match error {
-            RequestError::TooLarge {
-                size: bytes,
-                limit: most,
-            } => Self::TooLarge {
-                bytes: u64::from(bytes),
-                limit: u64::from(most),
+            RequestError::TooLarge { size, limit } => Self::TooLarge {
+                bytes: u64::from(size),
+                limit: u64::from(limit),
             },
             RequestError::UncommittedLimit { .. } => Self::Overloaded,
             RequestError::NotLeader(_) | RequestError::TransferInProgress(_) => Self::NoLeader,
@@ -71,47 +72,46 @@ impl From<RequestError> for ProposeError {
     }
 }
 
-/// Why a replica can't begin.
+/// An error from starting a replica.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// Its journal can't be read or written.
+    /// The journal cannot be claimed, read or written.
     #[error(transparent)]
     Journal(#[from] JournalError),
     /// The snapshot does not match the state type. The journal is intact.
     #[error(transparent)]
     Snapshot(#[from] CodecError),
-    /// What the journal holds is not what this replica of this log has written.
-    #[error("the journal is not that of this replica: {0}")]
+    /// The journal was written by another replica or for another log.
+    #[error("the journal does not belong to this replica: {0}")]
     JournalMismatch(String),
-    /// Something is missing that the replica had written. It can join the others again with an
-    /// empty journal.
-    #[error("the journal is not whole: {0}")]
+    /// Records that the replica had persisted are missing. It can rejoin the log with an empty
+    /// journal.
+    #[error("the replica's journal is incomplete: {0}")]
     JournalIncomplete(String),
-    /// The settings can't work, or the journal is another log's.
+    /// The Raft configuration is invalid, or the journal belongs to another Raft group.
     #[error(transparent)]
     Replica(#[from] RaftOpenError),
-    /// The members can't keep a log.
+    /// The initial members are not a valid Raft configuration.
     #[error(transparent)]
     InvalidMembership(#[from] ConfigurationError),
-    /// It would begin with an even number of voters, of which no more may be missing than of one
-    /// less. The first of them by name says so, and the others wait for that one. The log may come
-    /// to have so many later, while members change.
-    #[error(
-        "of {0} voters no more may be missing than of one less: add another one, or make one of \
-         them a learner"
-    )]
+    /// A new log would have an even number of voters, which tolerates no more failures than one
+    /// voter fewer. Only the member with the lowest name returns this error; the others keep
+    /// waiting for it. Later membership changes may result in an even number.
+    #[error("the initial voter count must be odd, got {0}: add a voter or make one a learner")]
     EvenVoterCount(usize),
-    /// Its actor did not start: most likely the node has a replica of this log already.
+    /// The replica's actor did not start, most likely because this node already runs a replica of
+    /// the log.
     #[error(transparent)]
     Spawn(#[from] SpawnError),
-    /// Its topic of events can't be had.
+    /// The topic for the replica's events could not be created.
     #[error(transparent)]
     Topic(#[from] TopicError),
-    /// The system had a [fatal error](greenroom::System::fail) while the log waited for its members.
-    #[error("the system has failed: {0}")]
+    /// The system had a [fatal error](greenroom::System::fail) while the log waited for its initial
+    /// members.
+    #[error("cannot start the replica because the actor system has failed: {0}")]
     SystemFailed(Failure),
-    /// The node is none of the members with which the log is to begin.
-    #[error("{0} is none of the members that were named")]
+    /// The local node is not in the list of initial members.
+    #[error("node {0} is not an initial member of the log; add it with `initial_member`")]
     NotAMember(String),
 }

@@ -1,4 +1,4 @@
-//! [`Log`]: a replicated log, as a service uses it.
+//! [`ReplicatedLog`]: the handle for proposing commands and reading the state machine.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -23,23 +23,24 @@ use super::raft_handle::RaftHandle;
 use super::state_machine::StateMachine;
 use super::transport::{InProcessNetwork, Transport};
 
-/// For so long it is waited that somebody leads: several elections.
+/// How long a request waits for a leader. Long enough for several elections.
 const LEADER_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Before it is tried again.
+/// The delay between attempts while there is no leader.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// A replicated log, and the application that it is kept for, at one node. Cheap to clone.
+/// A handle to the local replica of a log and its state machine `A`. Cheap to clone.
 #[doc(alias = "Raft", alias = "consensus")]
 pub struct ReplicatedLog<A: StateMachine>(pub(super) Arc<dyn ConsensusBackend<A>>);
 
 impl<A: StateMachine> ReplicatedLog<A> {
-    /// Prepares a replica of this log at a node.
+    /// Returns a builder for the replica of the log `name` on `node`.
     pub fn builder(node: &Node, name: &str) -> ReplicatedLogBuilder<A> {
         ReplicatedLogBuilder::new(Transport::Remote(node.clone()), name)
     }
 
-    /// Prepares a replica of this log beside others in the same process, where it has this name.
+    /// Returns a builder for a replica of the log `name` whose peers run in the same process. They
+    /// reach it as `node_name` on `network`.
     pub fn builder_in_process(
         network: &InProcessNetwork,
         node_name: NodeName,
@@ -48,45 +49,48 @@ impl<A: StateMachine> ReplicatedLog<A> {
         ReplicatedLogBuilder::new(Transport::InProcess(node_name, network.clone()), name)
     }
 
-    /// The log that this engine keeps.
+    /// Creates a log that runs on a custom consensus `backend`.
     pub fn from_backend(backend: impl ConsensusBackend<A>) -> Self {
         Self(Arc::new(backend))
     }
 
-    /// What only the embedded Raft tells and does; `None` on another engine.
+    /// Returns the operations specific to the built-in Raft, or `None` if the log uses another
+    /// backend.
     #[must_use]
     pub fn raft_handle(&self) -> Option<&RaftHandle<A>> {
         let backend: &dyn Any = &*self.0;
         backend.downcast_ref()
     }
 
-    /// Has a command carried out, by all replicas, and says what came of it. Any of them can be
-    /// asked; it is waited up to five seconds for one to lead.
+    /// Replicates `command`, and returns the state machine's response once it is applied. It can be
+    /// called on any replica: a follower forwards the command to the leader. Waits up to 5 s for a
+    /// leader to be elected.
     ///
     /// # Errors
     ///
-    /// [`ProposeError`]. After [`Unknown`](ProposeError::Unknown) it may have been carried out.
+    /// Returns a [`ProposeError`]. After [`Unknown`](ProposeError::Unknown), the command may or may
+    /// not be applied.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, it may be carried out or not.
+    /// If cancelled, the command may or may not be applied.
     pub async fn propose(&self, command: &A::Command) -> Result<A::Response, ProposeError> {
         let command = codec::encode(A::VERSION, command);
         let command = Bytes::from(command.map_err(ProposeError::InvalidCommand)?);
         retry_until_leader(|| self.0.propose(command.clone())).await
     }
 
-    /// Looks at what the application has come to, with all that was done before this call,
-    /// wherever that was.
+    /// Runs `query` on the local state machine and returns its result. The read is linearizable: it
+    /// sees every command that completed on any node before this call.
     ///
     /// # Errors
     ///
-    /// [`ProposeError`], if nobody leads or the replica has ended; also
-    /// [`Unknown`](ProposeError::Unknown), if `look` panics.
+    /// Returns a [`ProposeError`] if there is no leader or the replica has stopped, and
+    /// [`Unknown`](ProposeError::Unknown) if `query` panics.
     ///
     /// # Cancel safety
     ///
-    /// Looking changes nothing.
+    /// Cancel safe: it has no side effects.
     pub async fn read<R: Send + 'static>(
         &self,
         query: impl Fn(&A) -> R + Clone + Send + 'static,
@@ -94,7 +98,7 @@ impl<A: StateMachine> ReplicatedLog<A> {
         retry_until_leader(|| {
             let (query, (tx, rx)) = (query.clone(), oneshot::channel());
             let query = Box::new(move |state_machine: &A| {
-                // It is not the engine's fault, and without an answer nobody waits.
+                // A panic must not fail the backend. It drops `tx`, so the caller does not hang.
                 let result = catch_unwind(AssertUnwindSafe(|| query(state_machine)));
                 let _ = result.map(|value| tx.send(value));
             });
@@ -106,39 +110,42 @@ impl<A: StateMachine> ReplicatedLog<A> {
         .await
     }
 
-    /// Who leads, as far as this node knows: another one may lead meanwhile. For people to look at,
-    /// and to send requests there; what only a leader may do takes a
-    /// [leadership](Self::leadership).
+    /// Returns the leader as last known to this node, which may be out of date. Use it for
+    /// monitoring and request routing. For work that only the leader may do, use
+    /// [`leadership`](Self::leadership).
     ///
     /// # Errors
     ///
-    /// [`Ended`](ProposeError::Ended), if the replica has.
+    /// Returns [`Stopped`](ProposeError::Stopped) if the replica has stopped.
     ///
     /// # Cancel safety
     ///
-    /// Looking changes nothing.
+    /// Cancel safe: it has no side effects.
     pub async fn leader(&self) -> Result<Option<LeaderInfo>, ProposeError> {
         self.0.leader().await
     }
 
-    /// That this node leads, if it does.
+    /// Returns this node's [`Leadership`] if it is the leader and its lease is valid.
     #[must_use]
     pub fn leadership(&self) -> Option<Leadership> {
         self.0.lease().leadership()
     }
 
-    /// Lets these nodes keep the log from now on, all at once: who is named and takes part stays,
-    /// and who is not named goes. Who is new can't be named: it joins by itself when it is
-    /// started, and votes once it has caught up. Call it where the log [is led](Self::led), or it
-    /// is refused.
+    /// Atomically reconfigures the log to consist of `members`. Current members that are not listed
+    /// are removed.
+    ///
+    /// This cannot add a node. A new node joins automatically when it starts, and becomes a voter
+    /// once it has caught up. Call this on the [leader](Self::wait_for_leadership); other replicas
+    /// reject it.
     ///
     /// # Errors
     ///
-    /// [`ProposeError`]. After [`Unknown`](ProposeError::Unknown) it may be so or not.
+    /// Returns a [`ProposeError`]. After [`Unknown`](ProposeError::Unknown), the change may or may
+    /// not take effect.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, it may happen or not.
+    /// If cancelled, the change may or may not take effect.
     pub async fn change_membership(
         &self,
         members: BTreeMap<NodeName, MemberKind>,
@@ -147,7 +154,7 @@ impl<A: StateMachine> ReplicatedLog<A> {
     }
 }
 
-/// Tries until somebody leads.
+/// Retries `attempt` while it returns `NoLeader`, for up to [`LEADER_WAIT_TIMEOUT`].
 async fn retry_until_leader<R, F: Future<Output = Result<R, ProposeError>>>(
     attempt: impl Fn() -> F,
 ) -> Result<R, ProposeError> {

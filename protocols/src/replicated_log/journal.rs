@@ -1,4 +1,11 @@
-//! [`ReplicaJournal`]: how a replica's part of a log is kept in a [`Journal`].
+//! [`ReplicaJournal`]: the layout of a Raft replica's persistent state in a [`Journal`].
+//!
+//! # Design
+//!
+//! A checksum detects a corrupt record, and a gap in the indexes detects a missing one. Losing the
+//! newest record would leave no trace, and would silently discard a vote or an acknowledged entry,
+//! so each write also updates an `EndMarker` that is verified on recovery. The loss of an entire
+//! write cannot be detected from the journal alone.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -18,42 +25,50 @@ use serde::de::DeserializeOwned;
 
 use super::error::StartError;
 use super::state_machine::{StateMachine, decode_state};
-use crate::journal::{Batch, Journal, JournalError, WriteCompleted};
+use crate::journal::{Journal, JournalError, WriteBatch, WriteCompleted};
 
-/// On this shelf are what is known besides the entries; which log it is and with whom it began;
-/// whose journal it is, before there is a log; and how it ends.
+/// The keyspace for metadata. Its records are:
+///
+/// - 0: the header, which is the persistent state without the entries.
+/// - 1: the name of the log and its initial members.
+/// - 2: the replica's ID, which is written before bootstrap.
+/// - 3: the [`EndMarker`].
+/// - 4: [`ROLLED_BACK`].
 const META_KEYSPACE: u8 = 0;
-/// What was written together is one record, under the index of its first entry.
+/// The keyspace for log entries. The entries of one write form one record, stored under the index
+/// of the first.
 const ENTRIES_KEYSPACE: u8 = 1;
-/// Parts of snapshots: those of the last one, of the one before, which may be on its way to
-/// somebody, and of one that comes.
+/// The keyspace for snapshot chunks. It holds the latest snapshot, the previous one (which may
+/// still be in transfer to a follower), and one that is being received.
 const SNAPSHOTS_KEYSPACE: u8 = 2;
 
-/// The record of [`HEAD`] that marks a journal as rolled back. It holds the index of a lost entry.
+/// The record in [`META_KEYSPACE`] that marks a journal as rolled back. It holds the index of a
+/// lost entry.
 const ROLLED_BACK: u64 = 4;
 
-/// How many bytes of a snapshot are in a record. All replicas of a log have the same, so that each
-/// part that one sends is a record for the other.
+/// The number of snapshot bytes per record. It must be the same on all replicas, so that
+/// transferred chunks align with the receiver's records.
 const CHUNK_SIZE: usize = 64 << 10;
 
-/// About how many bytes an entry has, with a short command.
+/// The approximate encoded size of an entry with a short command, in bytes.
 const ENTRY_SIZE_HINT: usize = 32;
 
-/// The number of a part, after the index of the snapshot: for 2^44 entries, and 64 GiB.
+/// The low bits of a record index that hold the chunk number. The high bits hold the snapshot's log
+/// index. This allows 2^44 entries and 64 GiB per snapshot.
 const CHUNK_INDEX_BITS: u32 = 20;
 
-/// How a journal ends, written with each change: the last index, and the checksum of what is known
-/// besides the entries. A record that is gone has no checksum that fails.
+/// The last log index and the checksum of the header, rewritten with every write. It detects
+/// missing records at the end of the journal, which per-record checksums cannot.
 type EndMarker = (u64, u32);
 
-/// What a replica has written to its journal, and how it writes more.
+/// Reads and writes the persistent state of one Raft replica.
 pub(super) struct ReplicaJournal {
     journal: Journal,
-    /// What the journal holds once all is written that was begun.
+    /// The Raft state that the journal will hold once all submitted writes are durable.
     state: PersistentState<Bytes>,
-    /// The checksum of what is known besides the entries.
+    /// The checksum of the header record.
     header_checksum: u32,
-    /// The index of the first entry of each record.
+    /// The log index of the first Raft entry in each journal record.
     first_indices: VecDeque<u64>,
     initial_members: Configuration,
 }
@@ -63,14 +78,14 @@ fn decode<T: DeserializeOwned>(record: &[u8]) -> Result<T, StartError> {
 }
 
 fn encode<T: Serialize + ?Sized>(record: &T) -> Vec<u8> {
-    postcard::to_allocvec(record).expect("memory takes all, and everything here has a form")
+    postcard::to_allocvec(record).expect("Raft metadata is serializable")
 }
 
 fn check_owner(replica: &ReplicaId, node: &NodeName) -> Result<(), StartError> {
     match replica.node == *node {
         true => Ok(()),
         false => Err(StartError::JournalMismatch(format!(
-            "it is that of {replica}"
+            "it was written by replica {replica}"
         ))),
     }
 }
@@ -80,7 +95,8 @@ const fn chunk_index(snapshot: u64, offset: u64) -> u64 {
 }
 
 impl ReplicaJournal {
-    /// What the journal of this node's replica of this log holds; `None` if it has not begun.
+    /// Recovers the replica of the log `name` on `node` from `journal`. Returns `None` if the
+    /// replica has not been bootstrapped.
     pub(super) async fn open(
         journal: Journal,
         name: &str,
@@ -98,14 +114,14 @@ impl ReplicaJournal {
             [(0, header), (1, bootstrap_record), .., (3, end)] => (header, bootstrap_record, end),
             _ => {
                 return Err(StartError::JournalIncomplete(
-                    "its head lacks a record".to_owned(),
+                    "a metadata record is missing".to_owned(),
                 ));
             }
         };
         let (stored_name, initial_members): (String, Configuration) = decode(bootstrap_record)?;
         if stored_name != name {
             return Err(StartError::JournalMismatch(format!(
-                "it is of the log {stored_name:?}"
+                "it was written for log {stored_name:?}"
             )));
         }
         let mut state: PersistentState<Bytes> = decode(header)?;
@@ -123,7 +139,7 @@ impl ReplicaJournal {
         let (end, checksum): (EndMarker, _) = (decode(end)?, crc32c(header));
         if end != (last, checksum) {
             let reason = format!(
-                "its newest records are gone: it ends at {last}, not at {}",
+                "its newest records are missing: it ends at entry {last}, expected {}",
                 end.0
             );
             return Err(StartError::JournalIncomplete(reason));
@@ -137,7 +153,8 @@ impl ReplicaJournal {
         }))
     }
 
-    /// Whom an empty journal makes a node: the same one each time, whoever was told meanwhile.
+    /// Returns the replica ID stored in `journal`, or persists a new one. Peers may have seen the
+    /// ID during an interrupted bootstrap, so it must not change.
     pub(super) async fn load_or_create_id(
         journal: &Journal,
         node: NodeName,
@@ -149,13 +166,13 @@ impl ReplicaJournal {
             return Ok(stored);
         }
         let id = ReplicaId { node, journal_id };
-        let mut batch = Batch::default();
+        let mut batch = WriteBatch::default();
         batch.put(META_KEYSPACE, 2, encode(&id));
         journal.write(batch).await?;
         Ok(id)
     }
 
-    /// Begins an empty journal with this, for the log of this name.
+    /// Initializes an empty journal with `state` for the log `name`.
     pub(super) async fn create(
         journal: Journal,
         name: &str,
@@ -168,7 +185,7 @@ impl ReplicaJournal {
             header_checksum: 0,
             first_indices: VecDeque::new(),
         };
-        let mut batch = Batch::default();
+        let mut batch = WriteBatch::default();
         this.put_header(&mut batch);
         batch.put(META_KEYSPACE, 1, encode(&(name, &this.initial_members)));
         this.put_end_marker(&mut batch);
@@ -176,9 +193,10 @@ impl ReplicaJournal {
         Ok(this)
     }
 
-    /// Makes [`open`](Self::open) refuse this journal, so that a restart cannot let it vote.
+    /// Marks this journal as having lost the log entry at `index`. [`open`](Self::open) then
+    /// refuses it, so that the replica cannot vote after a restart.
     pub(super) async fn mark_rolled_back(&self, index: u64) -> Result<(), JournalError> {
-        let mut batch = Batch::default();
+        let mut batch = WriteBatch::default();
         batch.put(META_KEYSPACE, ROLLED_BACK, encode(&index));
         self.journal.write(batch).await
     }
@@ -187,13 +205,13 @@ impl ReplicaJournal {
         &self.state
     }
 
-    /// The members with which the log began.
+    /// Returns the members with which the log was bootstrapped.
     pub(super) const fn initial_members(&self) -> &Configuration {
         &self.initial_members
     }
 
-    /// Puts down all that is known besides the entries.
-    fn put_header(&mut self, batch: &mut Batch) {
+    /// Adds the header, which is the persistent state without the entries, to `batch`.
+    fn put_header(&mut self, batch: &mut WriteBatch) {
         let entries = take(&mut self.state.entries);
         let header = encode(&self.state);
         self.header_checksum = crc32c(&header);
@@ -205,23 +223,24 @@ impl ReplicaJournal {
         self.state.compacted.index + self.state.entries.len() as u64
     }
 
-    fn put_end_marker(&self, batch: &mut Batch) {
+    fn put_end_marker(&self, batch: &mut WriteBatch) {
         let end: EndMarker = (self.last_index(), self.header_checksum);
         batch.put(META_KEYSPACE, 3, encode(&end));
     }
 
-    /// Has an actor told this once the journal is closed.
+    /// Delivers `on_closed` to the calling actor when the journal closes.
     pub(super) fn watch<A: Actor>(&self, ctx: &mut Context<A>, on_closed: A::Msg) {
         self.journal.watch(ctx, on_closed);
     }
 
-    /// Begins to write what a replica wants written, which is told when it is durable.
+    /// Submits `write` to the journal. `notify` receives the result once it is durable or has
+    /// failed.
     pub(super) async fn write(
         &mut self,
         write: StorageWrite<Bytes>,
         notify: ActorRef<WriteCompleted>,
     ) -> Result<(), JournalError> {
-        let mut batch = Batch::default();
+        let mut batch = WriteBatch::default();
         let seq = write.seq;
         let last = self.last_index();
         let first = write.entries.first().map(|entry| entry.id.index);
@@ -234,7 +253,7 @@ impl ReplicaJournal {
         for chunk in &write.chunks {
             let index = chunk.snapshot.last_included.index;
             if chunk.offset == 0 {
-                // Another leader may have sent a longer one.
+                // Delete the chunks of any longer snapshot that another leader sent for this index.
                 batch.delete_range(
                     SNAPSHOTS_KEYSPACE,
                     chunk_index(index, 0)..chunk_index(index + 1, 0),
@@ -247,7 +266,7 @@ impl ReplicaJournal {
         }
         self.state
             .apply(write)
-            .expect("a replica writes without gaps");
+            .expect("Raft writes entries without gaps");
         if header_changed {
             self.put_header(&mut batch);
         }
@@ -262,8 +281,8 @@ impl ReplicaJournal {
         self.journal.submit_from_actor(notify, seq, batch).await
     }
 
-    /// Takes out records that have nothing more than the log was cut by.
-    fn compact(&mut self, batch: &mut Batch) {
+    /// Deletes the records that contain only compacted entries.
+    fn compact(&mut self, batch: &mut WriteBatch) {
         let compacted = self.state.compacted.index;
         if self.state.entries.is_empty() {
             self.first_indices.clear();
@@ -281,9 +300,9 @@ impl ReplicaJournal {
         }
     }
 
-    /// Puts down all entries from this index on. Where they replace others, what was written
-    /// together with some of those is written anew.
-    fn put_entries(&mut self, mut first: u64, replace: bool, batch: &mut Batch) {
+    /// Adds all entries from index `first` on to `batch`. If they `replace` existing entries, the
+    /// preceding record is rewritten too, because it may contain some of those.
+    fn put_entries(&mut self, mut first: u64, replace: bool, batch: &mut WriteBatch) {
         if replace {
             batch.delete_range(ENTRIES_KEYSPACE, first..);
             while self.first_indices.back().is_some_and(|last| *last >= first) {
@@ -295,12 +314,12 @@ impl ReplicaJournal {
         let offset = first.saturating_sub(self.state.compacted.index + 1);
         let entries = &self.state.entries[offset as usize..];
         let record = Vec::with_capacity(entries.len() * ENTRY_SIZE_HINT);
-        let record = postcard::to_extend(entries, record).expect("an entry has a form");
+        let record = postcard::to_extend(entries, record).expect("log entries are serializable");
         batch.put(ENTRIES_KEYSPACE, first, record);
     }
 
-    /// Writes down what the application has come to with the entry of this index; the last time it
-    /// was that of the other one.
+    /// Returns the digest of `state`, the snapshot at `index`, and a future that writes it.
+    /// `previous_index` is the index of the previous snapshot.
     pub(super) fn save_snapshot(
         &self,
         index: u64,
@@ -310,14 +329,14 @@ impl ReplicaJournal {
         SnapshotDigest,
         impl Future<Output = Result<(), JournalError>> + Send + use<>,
     ) {
-        /// So many parts at a time, so that what the replica writes meanwhile does not wait long.
+        /// Limits the size of each write, so that concurrent log appends are not delayed for long.
         const CHUNKS_PER_WRITE: usize = 128;
         let digest = SnapshotDigest {
             length: state.len() as u64,
             checksum: crc32c(&state),
         };
-        let mut batch = Batch::default();
-        // The replica had no use for these.
+        let mut batch = WriteBatch::default();
+        // Delete earlier snapshots that were written but that Raft never adopted.
         let last = self
             .state
             .snapshot
@@ -341,7 +360,7 @@ impl ReplicaJournal {
         (digest, write)
     }
 
-    /// Reads the part of a snapshot that another replica needs; `None` if it is not there any more.
+    /// Reads the snapshot chunk that a follower needs. Yields `None` if it has been deleted.
     pub(super) fn read_snapshot_chunk(
         &self,
         request: &SnapshotChunkRequest,
@@ -390,7 +409,7 @@ impl ReplicaJournal {
         };
         if actual != expected {
             let reason =
-                format!("of the snapshot with entry {index} is {actual:?} there, not {expected:?}");
+                format!("snapshot at entry {index} has digest {actual:?}, expected {expected:?}");
             return Err(StartError::JournalIncomplete(reason));
         }
         Ok(decode_state(&state, index)?)

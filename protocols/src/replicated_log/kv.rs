@@ -1,4 +1,4 @@
-//! [`KeyValue`]: values by their keys.
+//! [`KeyValue`]: a replicated key-value store, and [`KvActor`], which serves it to remote clients.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +11,11 @@ use super::handle::ReplicatedLog;
 use super::sessions::{SessionRequest, SessionResponse, Sessions};
 use super::state_machine::StateMachine;
 
-/// Values by their keys, as an [`StateMachine`]: what many services need of a log.
+/// A [`StateMachine`] that implements a versioned key-value store with compare-and-swap.
 ///
 /// ```no_run
-/// # use greenroom_protocols::replicated_log::{KvCommand, KeyValue, ReplicatedLog, ProposeError, Sessions};
+/// # use greenroom_protocols::replicated_log::{KeyValue, KvCommand, ProposeError};
+/// # use greenroom_protocols::replicated_log::{ReplicatedLog, Sessions};
 /// # async fn demo(log: ReplicatedLog<Sessions<KeyValue>>) -> Result<(), ProposeError> {
 /// let mut session = log.session().await?;
 /// session.propose(KvCommand::Put("price/apple".to_owned(), b"3".to_vec())).await?;
@@ -28,41 +29,43 @@ pub struct KeyValue {
     revision: u64,
 }
 
-/// A value, and which one it is.
+/// A value with its version.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Versioned {
     /// The value.
     #[serde(with = "serde_bytes")]
     pub value: Vec<u8>,
-    /// Rises with each change of any key: no two values have the same.
+    /// The revision of the store at which the value was written. It increases with every change to
+    /// any key, so no two values have the same version.
     pub version: u64,
 }
 
-/// A change of one key.
+/// A write to one key of a [`KeyValue`] store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KvCommand {
-    /// The key has this value from now on.
+    /// Sets the value of a key.
     Put(String, #[serde(with = "serde_bytes")] Vec<u8>),
-    /// The key has no value from now on.
+    /// Deletes a key.
     Delete(String),
-    /// The key has this value from now on, or none, if its value is of this version still; 0 if it
-    /// has to have none.
+    /// Sets the value of a key, or deletes it for `None`, if its current version equals the given
+    /// one. Version 0 requires the key to be absent.
     CompareAndSwap(String, u64, #[serde(with = "serde_bytes")] Option<Vec<u8>>),
 }
 
-/// The key has a value of another version, or 0, if it has none: nothing was changed.
+/// The error of a compare-and-swap whose expected version did not match. Contains the current
+/// version, or 0 if the key is absent. Nothing was changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error, Serialize, Deserialize)]
-#[error("the value has version {0}, and another one was expected")]
+#[error("compare-and-swap failed: the key's current version is {0}, not the expected one")]
 pub struct VersionConflict(pub u64);
 
 impl KeyValue {
-    /// The value of a key.
+    /// Returns the value and version of `key`.
     #[must_use]
     pub fn get(&self, key: &str) -> Option<&Versioned> {
         self.entries.get(key)
     }
 
-    /// All keys that begin like this, in their order.
+    /// Returns the entries whose keys start with `prefix`, in key order.
     pub fn with_prefix<'a>(
         &'a self,
         prefix: &'a str,
@@ -99,19 +102,21 @@ impl StateMachine for KeyValue {
     }
 }
 
-/// Keys and values that a [`Log`] keeps, as an actor, which clients on any node reach by an
-/// ordinary reference.
+/// An actor that serves a replicated [`KeyValue`] store to clients on any node, through an ordinary
+/// actor reference.
 ///
-/// Its answers are linearizable, whichever replica's store is asked: who has changed something, or
-/// was told that somebody has, sees that from then on. A client whose changes are to be made once
-/// each [begins](SessionRequest::Begin) with a number of its own, and sends a change again, under the
-/// same number, to any of the stores until one answers; and only then the next one.
+/// All operations are linearizable, whichever replica's actor handles them: a read sees every write
+/// that completed before it. For exactly-once writes, a client first
+/// [registers](SessionRequest::RegisterClient) to get a client ID. It then retries each command
+/// with the same sequence number, on any replica, until it gets a response. Only then does it send
+/// the next command.
 ///
 /// ```
 /// # use greenroom::System;
 /// # use greenroom::remote::Node;
-/// use greenroom_protocols::replicated_log::{KvCommand, SessionResponse, KeyValue, ReplicatedLog, SessionRequest, Sessions};
-/// use greenroom_protocols::replicated_log::{KvActor, KvActorCalls as _};
+/// use greenroom_protocols::replicated_log::{KeyValue, KvActor, KvActorCalls as _, KvCommand};
+/// use greenroom_protocols::replicated_log::{ReplicatedLog, SessionRequest, SessionResponse};
+/// use greenroom_protocols::replicated_log::Sessions;
 ///
 /// # async fn publish(
 /// #     system: System, node: Node, log: ReplicatedLog<Sessions<KeyValue>>
@@ -119,10 +124,11 @@ impl StateMachine for KeyValue {
 /// let store = system.spawn("prices", move || KvActor::new(log.clone())).await?;
 /// node.publish("prices", &store);
 ///
-/// // On any node, with what `lookup("prices")` has found:
-/// let SessionResponse::Registered(client) = store.propose(SessionRequest::RegisterClient).await?? else { return Ok(()) };
-/// let (number, command) = (1, KvCommand::Put("apple".to_owned(), vec![3]));
-/// store.propose(SessionRequest::Command { client, seq: number, command }).await??;
+/// // On any node, with the reference that `lookup("prices")` returns:
+/// let response = store.propose(SessionRequest::RegisterClient).await??;
+/// let SessionResponse::Registered(client) = response else { return Ok(()) };
+/// let command = KvCommand::Put("apple".to_owned(), vec![3]);
+/// store.propose(SessionRequest::Command { client, seq: 1, command }).await??;
 /// assert_eq!(store.get("apple".to_owned()).await??.unwrap().value, [3]);
 /// # Ok(()) }
 /// ```
@@ -130,7 +136,7 @@ impl StateMachine for KeyValue {
 pub struct KvActor(ReplicatedLog<Sessions<KeyValue>>);
 
 impl KvActor {
-    /// The store of this replica.
+    /// Creates an actor that serves the local replica of `log`.
     #[must_use]
     pub const fn new(log: ReplicatedLog<Sessions<KeyValue>>) -> Self {
         Self(log)
@@ -139,7 +145,7 @@ impl KvActor {
 
 #[actor(pub, remote = "greenroom/store@1")]
 impl KvActor {
-    /// Changes something, once for each number of a client.
+    /// Proposes `request`. A command is applied at most once per client ID and sequence number.
     #[message]
     fn propose(
         &mut self,
@@ -151,7 +157,7 @@ impl KvActor {
         spawn_reply(ctx, async move { reply.send(log.propose(&request).await) });
     }
 
-    /// What is there under a key.
+    /// Returns the value and version of `key`, if it exists.
     #[message]
     fn get(
         &mut self,
@@ -164,7 +170,7 @@ impl KvActor {
         spawn_reply(ctx, async move { reply.send(log.read(get).await) });
     }
 
-    /// All keys that begin so.
+    /// Returns the keys that start with `prefix`, in order.
     #[message]
     fn list(
         &mut self,
@@ -181,8 +187,9 @@ impl KvActor {
     }
 }
 
-/// Answers beside the next requests, so that many changes go into the log together.
+/// Runs `task` concurrently with later requests, so that the log can batch their commands.
 fn spawn_reply(ctx: &mut Context<KvActor>, task: impl Future<Output = ()> + Send + 'static) {
-    // With too many under way its client learns that nothing was done: the reply is dropped.
+    // If too many tasks are running, this drops the reply, so the client gets an error and the
+    // request has no effect.
     let _ = ctx.spawn_task(task);
 }

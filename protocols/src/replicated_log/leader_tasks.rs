@@ -1,4 +1,4 @@
-//! What only the node does that leads.
+//! Tasks and cluster singletons that run only on the leader.
 
 use std::future::pending;
 use std::pin::pin;
@@ -14,15 +14,16 @@ use super::leadership::Leadership;
 use super::state_machine::StateMachine;
 
 impl<A: StateMachine> ReplicatedLog<A> {
-    /// Waits until this node leads.
+    /// Waits until this node is the leader and holds a valid lease.
     ///
     /// # Errors
     ///
-    /// [`ProposeError::Ended`]: it never will.
+    /// Returns [`ProposeError::Stopped`] if the replica has stopped and can never become the
+    /// leader.
     ///
     /// # Cancel safety
     ///
-    /// Waiting changes nothing.
+    /// Cancel safe: it has no side effects.
     pub async fn wait_for_leadership(&self) -> Result<Leadership, ProposeError> {
         loop {
             let lease = self.0.lease();
@@ -37,35 +38,35 @@ impl<A: StateMachine> ReplicatedLog<A> {
         }
     }
 
-    /// Does something whenever this node leads, and drops it where it is when the node does no
-    /// more: a scheduler, a clean-up, an actor that is there once. It ends when the replica does,
-    /// as one whose disk has failed.
+    /// Runs `task` each time this node becomes the leader, and cancels it when the node loses
+    /// leadership. Use it for work such as a scheduler or a cleanup job. Returns when the replica
+    /// stops, for example after a disk failure.
     ///
-    /// For a moment two nodes can do it: one that stood still does not know yet that its time is
-    /// over. What it has done elsewhere is to be [fenced](Leadership::fence).
+    /// The task can briefly run on two nodes, because a paused leader has not yet noticed that its
+    /// lease has expired. Protect external effects with a [fencing token](Leadership::fence).
     ///
     /// # Cancel safety
     ///
-    /// Dropped, it ends where it is.
+    /// Cancelling this future cancels the running task.
     pub async fn while_leading(&self, task: impl AsyncFn(Leadership)) {
         while let Ok(leadership) = self.wait_for_leadership().await {
             let current = leadership.clone();
             let task = async {
                 task(current).await;
-                // Once in each epoch.
+                // Do not run a finished task again within the same leadership.
                 pending::<()>().await;
             };
             select(pin!(leadership.lost()), pin!(task)).await;
         }
     }
 
-    /// Lets an actor be there once: it begins where the log is led, and is killed when that node
-    /// leads it no more. Call it at each node. It goes on until the replica ends; one that fails to
-    /// start, or ends, is started again, after a second.
+    /// Runs a cluster singleton. The actor that `factory` creates is spawned as `name` on the
+    /// leader, and is killed when that node loses leadership. If it stops or fails to start, it is
+    /// started again after 1 s. Call this on every node. It returns when the replica stops.
     ///
-    /// For others to find it, it registers itself with the
-    /// [receptionist](greenroom::System::receptionist) when it has started. What it does elsewhere
-    /// is to be [fenced](Leadership::fence), as with [`while_leading`](Self::while_leading).
+    /// To be discoverable, the actor should register with the
+    /// [receptionist](greenroom::System::receptionist) when it starts. Protect its external effects
+    /// with a [fencing token](Leadership::fence), as with [`while_leading`](Self::while_leading).
     ///
     /// ```no_run
     /// # use greenroom::prelude::*;
@@ -75,7 +76,7 @@ impl<A: StateMachine> ReplicatedLog<A> {
     /// #[actor]
     /// impl Scheduler {
     ///     #[message]
-    ///     fn tick(&mut self) { println!("once in the cluster") }
+    ///     fn tick(&mut self) { println!("running on the leader only") }
     /// }
     ///
     /// # async fn demo(log: ReplicatedLog<KeyValue>, system: System) {
@@ -85,12 +86,11 @@ impl<A: StateMachine> ReplicatedLog<A> {
     ///
     /// # Errors
     ///
-    /// [`SpawnError`], if there can't be such an actor here: its name is taken, or the system shuts
-    /// down.
+    /// Returns [`SpawnError`] if `name` is taken or the system is shutting down.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, the actor is killed.
+    /// If cancelled, the actor is killed.
     #[doc(alias = "ClusterSingleton")]
     pub async fn singleton<B: Actor>(
         &self,
@@ -103,7 +103,7 @@ impl<A: StateMachine> ReplicatedLog<A> {
             let (factory, current) = (factory.clone(), leadership.clone());
             let start = system.spawn(name, move || factory(current.clone()));
             let start = pin!(start.into_future());
-            // One that takes long to start may do so when somebody else leads.
+            // Leadership can be lost while a slow actor is still starting.
             match select(start, pin!(leadership.lost())).await {
                 Either::Left((Ok(actor), lost)) => {
                     let guard = KillOnDrop(actor);
@@ -116,7 +116,7 @@ impl<A: StateMachine> ReplicatedLog<A> {
                     guard.0.terminated().await;
                 }
                 Either::Left((Err(SpawnError::Failed(failure)), _)) => {
-                    tracing::error!(name, %failure, "a singleton did not start");
+                    tracing::error!(name, %failure, "singleton failed to start; retrying in 1 s");
                     sleep(RESTART_DELAY).await;
                 }
                 Either::Left((Err(error), _)) => return Err(error),
@@ -127,7 +127,7 @@ impl<A: StateMachine> ReplicatedLog<A> {
     }
 }
 
-/// An actor that is killed when nobody sees to it any more.
+/// A guard that kills an actor when it is dropped.
 pub(crate) struct KillOnDrop<M: Send + 'static>(pub(crate) ActorRef<M>);
 
 impl<M: Send + 'static> Drop for KillOnDrop<M> {

@@ -1,4 +1,4 @@
-//! [`Leadership`]: that a node leads, as long as nobody else can.
+//! [`Leadership`] and [`LeaderLease`]: time-limited proof that this node is the leader.
 
 use std::mem::replace;
 use std::pin::pin;
@@ -13,28 +13,30 @@ use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 use tokio::time::{Instant, sleep_until};
 
-/// That this node leads a log, as long as nobody else can.
+/// A handle to one term of this node's leadership. While its lease is valid, no other node can be
+/// the leader.
 ///
-/// The clock is read at each use, not when this was handed out: a process that stood still for a
-/// minute finds that its time is over. Still it can stand still right after it has looked, and the
-/// clock itself stands still while a machine is suspended, as that of some virtual machines while
-/// they are paused. So who does something elsewhere hands on the [epoch](Self::epoch), and there it
-/// is compared with the highest one seen.
+/// Each use checks the lease against the clock, so a process that was paused for a minute sees that
+/// the lease has expired. The process can still be paused right after a check, and the clock stops
+/// while the host is suspended, as it does in some paused virtual machines. Therefore send the
+/// [epoch](Self::epoch) as a fencing token with every external effect, and let the receiver compare
+/// it with the highest epoch that it has seen.
 #[derive(Debug, Clone)]
 pub struct Leadership {
     epoch: Epoch<GroupId>,
     lease: Arc<LeaderLease>,
 }
 
-/// Until when a node leads.
+/// The epoch and expiry time of a node's leadership. A
+/// [`ConsensusBackend`](super::ConsensusBackend) updates it, and [`Leadership`] reads it.
 #[derive(Debug)]
 pub struct LeaderLease {
-    /// The beginning of its clock.
+    /// The instant from which `expires_at` is measured.
     clock_origin: Instant,
     state: Mutex<State>,
-    /// Somebody has begun to lead, or ended.
+    /// Notified when this node gains or loses leadership.
     changed: Notify,
-    /// There is another leader, whoever that is.
+    /// Notified when any node becomes the new leader.
     leader_changed: Notify,
 }
 
@@ -42,12 +44,13 @@ pub struct LeaderLease {
 struct State {
     epoch: Option<Epoch<GroupId>>,
     expires_at: Duration,
-    /// It never leads again.
+    /// Whether the replica has stopped, so that this node can never be the leader again.
     is_closed: bool,
 }
 
 impl Leadership {
-    /// The epoch of this leadership; `None` once it is over, or can't be told from one that is.
+    /// Returns the epoch (fencing token) of this leadership, or `None` if it has ended or its lease
+    /// has expired.
     #[must_use]
     pub fn epoch(&self) -> Option<Epoch<GroupId>> {
         let state = self.lease.state.lock();
@@ -55,25 +58,25 @@ impl Leadership {
         (is_leased && state.epoch == Some(self.epoch)).then_some(self.epoch)
     }
 
-    /// Marks something as wanted by this leader; `None` once it is one no more. Where it is done, a
-    /// [`FenceGuard`](greenroom_protocols_core::FenceGuard) refuses it after a later leader has
-    /// come.
+    /// Attaches this leader's fencing token to `value`, or returns `None` if the leadership is no
+    /// longer valid. A [`FenceGuard`](greenroom_protocols_core::FenceGuard) at the receiver rejects
+    /// the value once it has seen the token of a later leader.
     #[must_use]
     pub fn fence<T>(&self, value: T) -> Option<Fenced<T, GroupId>> {
         Some(Fenced::new(self.epoch()?, value))
     }
 
-    /// Waits until this leadership is over.
+    /// Waits until this leadership ends or its lease expires.
     ///
     /// # Cancel safety
     ///
-    /// Waiting changes nothing.
+    /// Cancel safe: it has no side effects.
     pub async fn lost(&self) {
         self.lost_for(Duration::ZERO).await;
     }
 
-    /// Waits until it is over for good, or has been for so long: one whose lease has only run out
-    /// may go on.
+    /// Waits until this node steps down, or its lease has been expired for `grace_period`. An
+    /// expired lease can still be extended within the same term.
     pub(crate) async fn lost_for(&self, grace_period: Duration) {
         loop {
             let changed = self.lease.changed();
@@ -92,7 +95,8 @@ impl Leadership {
 }
 
 impl LeaderLease {
-    /// That of a node that does not lead. Its clock began then.
+    /// Creates the lease of a node that is not the leader. Expiry times are measured from
+    /// `clock_origin`.
     #[must_use]
     pub fn new(clock_origin: Instant) -> Arc<Self> {
         Arc::new(Self {
@@ -103,15 +107,16 @@ impl LeaderLease {
         })
     }
 
-    /// The node was elected, in this epoch. It leads once it has heard of a majority since, which
-    /// [`extend`](Self::extend) tells.
+    /// Records that this node was elected in `epoch`. The lease is not valid until a quorum has
+    /// acknowledged the leader and [`extend`](Self::extend) is called.
     pub fn on_elected(&self, epoch: Epoch<GroupId>) {
         let mut state = self.state.lock();
         (state.epoch, state.expires_at) = (Some(epoch), Duration::ZERO);
     }
 
-    /// Before this time of the lease's clock nobody else leads, as far as a majority has promised.
-    /// It can be earlier than what was said before: a leader that hands over gives up the rest.
+    /// Sets the expiry time, measured from the clock origin. A quorum must have promised not to
+    /// elect another leader before `expires_at`. It can be earlier than the previous value, because
+    /// a leadership transfer gives up the rest of the lease.
     pub fn extend(&self, expires_at: Duration) {
         let previous = replace(&mut self.state.lock().expires_at, expires_at);
         let is_continuous = (self.clock_origin.elapsed()..=expires_at).contains(&previous);
@@ -120,13 +125,13 @@ impl LeaderLease {
         }
     }
 
-    /// The node leads no more.
+    /// Records that this node is no longer the leader.
     pub fn revoke(&self) {
         self.state.lock().epoch = None;
         self.changed.notify_waiters();
     }
 
-    /// The node never leads again: its replica has ended.
+    /// Revokes the lease permanently, because the replica has stopped.
     pub fn close(&self) {
         self.state.lock().is_closed = true;
         self.revoke();
@@ -136,23 +141,24 @@ impl LeaderLease {
         self.state.lock().is_closed
     }
 
-    /// There is another leader, here or elsewhere.
+    /// Signals that this node or another one has become the new leader.
     pub(super) fn notify_leader_changed(&self) {
         self.leader_changed.notify_waiters();
     }
 
-    /// Waits until there is another leader, from now on; nothing where this node leads.
+    /// Returns a future that completes at the next leader change, or `None` if this node is the
+    /// leader.
     pub(super) fn leader_changed(&self) -> Option<Notified<'_>> {
         let is_leader = self.state.lock().epoch.is_some();
         (!is_leader).then(|| self.leader_changed.notified())
     }
 
-    /// Waits until somebody leads or does no more, from now on.
+    /// Returns a future that completes the next time this node gains or loses leadership.
     pub(super) fn changed(&self) -> Notified<'_> {
         self.changed.notified()
     }
 
-    /// The leadership of now, if there is one.
+    /// Returns the current leadership, if the lease is valid.
     pub(super) fn leadership(self: &Arc<Self>) -> Option<Leadership> {
         let epoch = self.state.lock().epoch?;
         let lease = Arc::clone(self);

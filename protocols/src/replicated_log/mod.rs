@@ -1,4 +1,4 @@
-//! Logs that several nodes keep alike, and what stands on them.
+//! State machine replication and leader election with Raft.
 //!
 #![doc = include_str!("../../docs/replicated_log.md")]
 
@@ -6,20 +6,20 @@ mod backend;
 mod bootstrap;
 mod builder;
 mod error;
+mod event_logging;
 mod handle;
-mod host;
 mod journal;
 mod kv;
 mod leader_tasks;
 mod leadership;
-mod logger;
 #[cfg(feature = "openraft")]
 pub mod openraft;
-mod pending;
+mod pending_requests;
 mod raft_handle;
-mod replacement;
+mod replica_io;
 mod rpc;
 mod sessions;
+mod stale_journal;
 mod state_machine;
 mod transport;
 

@@ -1,4 +1,4 @@
-//! [`Embedded`]: a log on the embedded Raft.
+//! [`RaftHandle`]: the consensus backend for the built-in Raft.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,13 +17,13 @@ use tokio::time::sleep;
 
 use super::backend::{ConsensusBackend, LeaderInfo, ReadFn};
 use super::error::ProposeError;
-use super::host::{ReplicaHost, ReplicaMsg, validate_command};
 use super::leadership::LeaderLease;
+use super::replica_io::{ReplicaHost, ReplicaMsg, validate_command};
 use super::state_machine::StateMachine;
 use crate::driver::DriverMsg;
 
-/// A log on the embedded Raft, for what only that one tells and does; see
-/// [`Log::embedded`](super::Log::embedded).
+/// A handle to a replica of the built-in Raft, for its status, events and leadership transfer.
+/// Returned by [`ReplicatedLog::raft_handle`](super::ReplicatedLog::raft_handle).
 pub struct RaftHandle<A: StateMachine> {
     pub(super) driver: ActorRef<DriverMsg<ReplicaHost<A>>>,
     pub(super) events: Topic<Event>,
@@ -31,42 +31,42 @@ pub struct RaftHandle<A: StateMachine> {
     pub(super) halted: Arc<OnceLock<CodecError>>,
 }
 
-/// What a replica knows of its log.
+/// The Raft state of one replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Status {
-    /// Who keeps the log.
+    /// The current membership of the log.
     pub members: Configuration,
-    /// Who leads.
+    /// The leader, if this replica knows one.
     pub leader: Option<ReplicaId>,
-    /// In which term: it rises with each election.
+    /// The current term, which increases with each election.
     pub term: u64,
-    /// The number of the last entry that it has.
+    /// The index of the last entry in this replica's log.
     pub last_index: u64,
-    /// The number of the last one that all will have.
+    /// The index of the last entry that this replica knows to be committed.
     pub commit_index: u64,
 }
 
-/// For answers that are on their way when there is another leader.
+/// How long a forwarded proposal waits for an in-flight response after the leader changes.
 const LEADER_CHANGE_GRACE_PERIOD: Duration = Duration::from_millis(100);
 
 impl<A: StateMachine> RaftHandle<A> {
-    /// Tells whoever subscribes what happens at this replica.
+    /// Returns the topic of this replica's Raft events.
     #[must_use]
     pub fn events(&self) -> Topic<Event> {
         self.events.clone()
     }
 
-    /// Lets another voter lead, once it has all that this node has. Nothing happens where the log
-    /// is not led; the [events](Self::events) tell what became of it.
+    /// Starts a leadership transfer to the voter `to`, which takes over once it has caught up. Does
+    /// nothing unless this replica is the leader. The [events](Self::events) report the outcome.
     ///
     /// # Errors
     ///
-    /// [`ProposeError::Ended`].
+    /// Returns [`ProposeError::Stopped`] if the replica has stopped.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, it may happen or not.
+    /// If cancelled, the transfer may or may not start.
     pub async fn transfer_leader(&self, to: ReplicaId) -> Result<(), ProposeError> {
         let result = self
             .driver
@@ -75,15 +75,15 @@ impl<A: StateMachine> RaftHandle<A> {
         result.map_err(|_| ProposeError::Stopped)
     }
 
-    /// What this replica knows of the log.
+    /// Returns the current Raft state of this replica.
     ///
     /// # Errors
     ///
-    /// [`ProposeError::Ended`].
+    /// Returns [`ProposeError::Stopped`] if the replica has stopped.
     ///
     /// # Cancel safety
     ///
-    /// Looking changes nothing.
+    /// Cancel safe: it has no side effects.
     pub async fn status(&self) -> Result<Status, ProposeError> {
         let status = DriverMsg::query(|raft: &Raft<Bytes>, _| Status {
             members: raft.configuration().clone(),
@@ -102,8 +102,9 @@ impl<A: StateMachine> RaftHandle<A> {
         let Some(leader_changed) = self.lease.leader_changed() else {
             return response.await;
         };
-        // What was handed on to a leader that is gone has no answer, and this node finds out sooner
-        // than a time-out. In a box, since who asks the leader does without it.
+        // A command forwarded to a failed leader never gets a response, and the leader change
+        // reveals that sooner than a timeout. Boxed, because proposals on the leader do not need
+        // this future.
         let abandoned = leader_changed
             .then(|()| sleep(LEADER_CHANGE_GRACE_PERIOD))
             .boxed();

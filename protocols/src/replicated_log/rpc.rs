@@ -1,4 +1,4 @@
-//! [`Letter`]: what replicas say to each other, and their clients to them.
+//! [`ReplicaRpc`]: the messages that replicas exchange.
 
 use std::time::Duration;
 
@@ -14,26 +14,27 @@ use serde::{Deserialize, Serialize};
 use super::error::ProposeError;
 use crate::opaque::Opaque;
 
-/// The most bytes of a command, so that it fits into what nodes send each other.
+/// The maximum size of a command in bytes, so that it fits into a remote message.
 pub(super) const MAX_COMMAND_SIZE: usize = 3 << 20;
 
-/// What a replica is told.
+/// A message from one replica to another.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum ReplicaRpc {
-    /// By another replica.
+    /// A Raft protocol message.
     Raft(Opaque<Box<Message<Bytes>>>),
-    /// To put a command into the log, since this replica leads, and to say what came of it.
+    /// A command that a follower forwards to the leader. The reply is the encoded response.
     Propose(Bytes, Reply<Result<Bytes, ProposeError>>),
-    /// To say up to which index a reader has to have applied all.
+    /// A follower's request for the index that it must apply before it serves a read.
     ReadIndex(Reply<Result<u64, ProposeError>>),
-    /// To say who it is.
+    /// A request for the receiver's identity and bootstrap state.
     Identify(Reply<BootstrapState>),
-    /// To let this replica take part, for that.
+    /// A request to add the sender to the group as the given kind of member.
     Join(Opaque<(ReplicaId, MemberKind)>),
 }
 
 impl ReplicaRpc {
-    /// Whether it has to arrive soon, however many entries are under way: votes and heartbeats.
+    /// Returns whether this is a control message, such as a vote or a heartbeat, which must not
+    /// queue behind log entries.
     pub(super) fn is_control(&self) -> bool {
         let Self::Raft(message) = self else {
             return false;
@@ -58,16 +59,17 @@ impl RemoteMessage for ReplicaRpc {
     const IS_LOSS_TOLERANT: bool = true;
 }
 
-/// What a replica knows of its log.
+/// The response to [`ReplicaRpc::Identify`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) enum BootstrapState {
-    /// Nothing: its journal is empty.
+    /// The replica has an empty journal and does not belong to a group yet.
     Uninitialized(Opaque<ReplicaId>),
-    /// It has begun with these members.
+    /// The replica belongs to this group, with these initial members and lease parameters.
     Initialized(Opaque<(GroupId, Configuration, LeaseParams)>),
 }
 
-/// What leases rest on: a leader counts on others to wait as long as it would.
+/// The settings that must be equal on all replicas for leader leases to be safe. A leader assumes
+/// that its followers wait as long as it would before they vote for another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct LeaseParams {
     election_timeout_min: Duration,

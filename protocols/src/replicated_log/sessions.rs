@@ -1,4 +1,4 @@
-//! [`Sessions`]: commands that are carried out exactly once.
+//! [`Sessions`]: client sessions that deduplicate retried commands.
 
 use std::collections::BTreeMap;
 
@@ -9,62 +9,62 @@ use super::error::ProposeError;
 use super::handle::ReplicatedLog;
 use super::state_machine::StateMachine;
 
-/// The most clients that are remembered. Of more, the one that has said nothing for the longest
-/// time is forgotten.
+/// The maximum number of sessions. Beyond it, the least recently used session is evicted.
 const MAX_SESSIONS: usize = 10_000;
 
-/// An application that remembers what it has answered: a client that does not know whether a
-/// command was carried out sends it again, under the same number, and gets the same answer
-/// (Ongaro's thesis, 6.3). A [`Session`] does that.
+/// A [`StateMachine`] wrapper that gives exactly-once semantics by caching the last response to
+/// each client (Raft thesis, 6.3). A client that retries a command with the same sequence number
+/// gets the cached response, and the command is not applied again. [`Session`] is the client side.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(bound = "A: StateMachine<Response: Clone>")]
 pub struct Sessions<A: StateMachine> {
     state_machine: A,
     clients: BTreeMap<u64, ClientSession<A::Response>>,
-    /// The clients, by when they have last said something.
+    /// The client IDs, keyed by `last_active`.
     lru: BTreeMap<u64, u64>,
     command_count: u64,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 struct ClientSession<R> {
-    /// Its last command, and what was answered.
+    /// The sequence number of the client's last command, and its response.
     last_response: Option<(u64, R)>,
     last_active: u64,
 }
 
-/// A command of a client.
+/// A command of the [`Sessions`] state machine.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SessionRequest<C> {
-    /// There is a new client.
+    /// Opens a session. The response contains the new client ID.
     RegisterClient,
-    /// A client wants this.
+    /// Applies a client's command, unless it is a duplicate.
     Command {
-        /// The client.
+        /// The client ID from [`SessionResponse::Registered`].
         client: u64,
-        /// Counts its commands. The next one is sent once this one was answered: only what came of
-        /// the last one is remembered.
+        /// The command's sequence number, which must increase with each new command. Send the next
+        /// command only after this one has a response, because only the last response is cached.
         seq: u64,
-        /// The command.
+        /// The command for the wrapped state machine.
         command: C,
     },
 }
 
-/// What comes of it.
+/// The response to a [`SessionRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SessionResponse<R> {
-    /// The number of the new client.
+    /// A session was opened with this client ID.
     Registered(u64),
-    /// The command was carried out once, with this answer.
+    /// The command was applied exactly once, with this response.
     Applied(R),
-    /// There was a later command of this client. Whether this one was carried out before is
-    /// forgotten, and it is not now.
+    /// The client has already sent a later command. This one was not applied now, and it is unknown
+    /// whether it was applied earlier.
     StaleSequence,
-    /// The client was forgotten, since it was silent and there were many others.
+    /// The session is unknown, because it was evicted as the least recently used of more than
+    /// 10,000.
     SessionExpired,
 }
 
-/// A client of a log, whose commands are carried out exactly once.
+/// A client session on a replicated log. It retries commands, and each is applied exactly once.
 #[derive(Debug)]
 pub struct Session<A: StateMachine<Response: Clone>> {
     log: ReplicatedLog<Sessions<A>>,
@@ -73,7 +73,7 @@ pub struct Session<A: StateMachine<Response: Clone>> {
 }
 
 impl<A: StateMachine> Sessions<A> {
-    /// What it has come to.
+    /// Returns the wrapped state machine.
     pub const fn state_machine(&self) -> &A {
         &self.state_machine
     }
@@ -102,11 +102,11 @@ impl<A: StateMachine<Response: Clone>> StateMachine for Sessions<A> {
             SessionRequest::RegisterClient => SessionRequest::RegisterClient,
             SessionRequest::Command {
                 client,
-                seq: number,
+                seq,
                 command,
             } => SessionRequest::Command {
                 client,
-                seq: number,
+                seq,
                 command: A::migrate(command.as_stored(stored.version()))?,
             },
         })
@@ -123,15 +123,8 @@ impl<A: StateMachine<Response: Clone>> StateMachine for Sessions<A> {
 
         let (raw, version) = (stored.decode::<RawSessions>()?, stored.version());
         let mut clients = BTreeMap::new();
-        for (
-            id,
-            ClientSession {
-                last_response: last,
-                last_active: heard,
-            },
-        ) in raw.clients
-        {
-            let last = match last {
+        for (id, session) in raw.clients {
+            let last_response = match session.last_response {
                 Some((seq, response)) => {
                     Some((seq, A::migrate_response(response.as_stored(version))?))
                 }
@@ -140,8 +133,8 @@ impl<A: StateMachine<Response: Clone>> StateMachine for Sessions<A> {
             clients.insert(
                 id,
                 ClientSession {
-                    last_response: last,
-                    last_active: heard,
+                    last_response,
+                    last_active: session.last_active,
                 },
             );
         }
@@ -169,9 +162,9 @@ impl<A: StateMachine<Response: Clone>> StateMachine for Sessions<A> {
             SessionRequest::RegisterClient => (self.command_count, None),
             SessionRequest::Command {
                 client,
-                seq: number,
+                seq,
                 command,
-            } => (client, Some((number, command))),
+            } => (client, Some((seq, command))),
         };
         let last = match (self.clients.remove(&client), &command) {
             (None, Some(_)) => return SessionResponse::SessionExpired,
@@ -217,15 +210,15 @@ impl<A: StateMachine<Response: Clone>> StateMachine for Sessions<A> {
 }
 
 impl<A: StateMachine<Response: Clone>> ReplicatedLog<Sessions<A>> {
-    /// Begins a session.
+    /// Opens a client session for exactly-once commands.
     ///
     /// # Errors
     ///
-    /// As of [`propose`](Log::propose).
+    /// Same as [`propose`](Self::propose).
     ///
     /// # Cancel safety
     ///
-    /// Dropped, nothing has happened that matters.
+    /// Cancel safe: at worst, an unused session is registered.
     pub async fn session(&self) -> Result<Session<A>, ProposeError> {
         let log = self.clone();
         match self
@@ -237,22 +230,23 @@ impl<A: StateMachine<Response: Clone>> ReplicatedLog<Sessions<A>> {
                 client,
                 seq: 0,
             }),
-            _ => unreachable!("a beginning is answered by one"),
+            _ => unreachable!("`RegisterClient` always returns `Registered`"),
         }
     }
 
-    /// Sends a command again for as long as it is not known whether it was carried out.
+    /// Proposes `command`, and retries it while its outcome is unknown.
     async fn propose_with_retry(
         &self,
         command: &SessionRequest<A::Command>,
     ) -> Result<SessionResponse<A::Response>, ProposeError> {
-        /// A log that says nothing for so long has no majority.
+        /// The maximum number of attempts with an unknown outcome, after which the log is presumed
+        /// to have no quorum.
         const MAX_ATTEMPTS: u32 = 5;
         let mut may_be_applied = false;
         for _ in 0..MAX_ATTEMPTS {
             match self.propose(command).await {
                 Err(ProposeError::Unknown) => may_be_applied = true,
-                // That this attempt was refused says nothing of the one before.
+                // This attempt was rejected, but an earlier one may still have been applied.
                 Err(ProposeError::NoLeader | ProposeError::Overloaded) if may_be_applied => {}
                 Err(error @ (ProposeError::ResponseUnavailable(_) | ProposeError::Halted(_))) => {
                     return Err(error);
@@ -266,16 +260,17 @@ impl<A: StateMachine<Response: Clone>> ReplicatedLog<Sessions<A>> {
 }
 
 impl<A: StateMachine<Response: Clone>> Session<A> {
-    /// Has a command carried out exactly once.
+    /// Proposes `command` and returns its response. Retries are deduplicated, so the command is
+    /// applied exactly once.
     ///
     /// # Errors
     ///
-    /// As of [`Log::propose`], but that [`Unknown`](ProposeError::Unknown) is rare: only when
-    /// nobody could say for long, or the session was forgotten after a long silence.
+    /// Same as [`ReplicatedLog::propose`], except that [`Unknown`](ProposeError::Unknown) is rare.
+    /// It occurs only if all retries are inconclusive, or the session was evicted after being idle.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, it may be carried out or not.
+    /// If cancelled, the command may or may not be applied.
     pub async fn propose(&mut self, command: A::Command) -> Result<A::Response, ProposeError> {
         self.seq += 1;
         let command = SessionRequest::Command {
@@ -300,7 +295,7 @@ mod tests {
         let mut sessions: Sessions<KeyValue> = Sessions::default();
         let SessionResponse::Registered(client) = sessions.apply(SessionRequest::RegisterClient)
         else {
-            panic!("it has not begun")
+            panic!("expected `Registered`")
         };
         let mut put = |seq, value| {
             let command = KvCommand::Put("price".to_owned(), vec![value]);

@@ -1,4 +1,4 @@
-//! [`StateMachine`]: what a log is kept for.
+//! [`StateMachine`]: the application state that a log replicates.
 
 use bytes::Bytes;
 use greenroom::codec::{self, CodecError, Stored};
@@ -7,33 +7,33 @@ use serde::de::DeserializeOwned;
 
 use super::error::ProposeError;
 
-/// What a log is kept for: a state, and commands that change it. Each replica carries out the same
-/// commands in the same order, and so comes to the same state.
+/// A replicated state machine: state, and the commands that change it. Every replica applies the
+/// same commands in the same order, and so reaches the same state.
 ///
-/// For that to hold, a command may depend on nothing but the state and itself: no clock, no
-/// chance, no iteration over a hash map. What needs a time or a random number gets it in the
-/// command.
+/// [`apply`](Self::apply) must be deterministic. It may depend only on the state and the command,
+/// not on a clock, on randomness or on the iteration order of a hash map. Put timestamps and random
+/// numbers into the command.
 ///
-/// It must not panic either: each replica would end over the same command, and again when it is
-/// started. What can't be done is an answer.
+/// It also must not panic: every replica would fail on the same command, and fail again after each
+/// restart. Report an invalid command in the response instead.
 ///
-/// The state is written down as serde has it, now and then, in place of the commands that led
-/// there. An empty log begins with the default.
+/// The state is periodically serialized with serde as a snapshot, which replaces the commands
+/// before it. A new log starts from [`Default::default`].
 pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static {
-    /// What can be done.
+    /// The type of the commands that change the state.
     type Command: Serialize + DeserializeOwned + Send + 'static;
 
-    /// What comes of it for who wanted it.
+    /// The result of a command, which is returned to its proposer.
     type Response: Serialize + DeserializeOwned + Send + 'static;
 
     /// The schema version of commands. Raise it for an [incompatible change](codec), and implement
     /// [`migrate`](Self::migrate). Default: 1.
     const VERSION: u32 = 1;
 
-    /// The schema version of the state and of answers, which sessions keep in it. Default: 1.
+    /// The schema version of the state and of responses, which sessions cache in it. Default: 1.
     const STATE_VERSION: u32 = 1;
 
-    /// Carries out a command.
+    /// Applies a committed `command` and returns its response.
     fn apply(&mut self, command: Self::Command) -> Self::Response;
 
     /// Converts a command of another [`VERSION`](Self::VERSION). It must be deterministic.
@@ -54,11 +54,11 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
         state.unsupported()
     }
 
-    /// Converts an answer of another [`STATE_VERSION`](Self::STATE_VERSION).
+    /// Converts a response of another [`STATE_VERSION`](Self::STATE_VERSION).
     ///
     /// # Errors
     ///
-    /// By default, fails if the answer does not decode as the current type.
+    /// By default, fails if the response does not decode as the current type.
     fn migrate_response(response: Stored<'_>) -> Result<Self::Response, CodecError> {
         response.decode()
     }

@@ -1,4 +1,10 @@
-//! [`Transport`]: how the replicas of a log reach each other.
+//! [`Transport`] and [`Peers`]: lookup of, and message delivery to, the other replicas of a log.
+//!
+//! # Design
+//!
+//! Two clusters can use the same log and node names, so replicas also compare the group ID stored
+//! in their journals. A replica that finds most of its peers in a different group halts before it
+//! can become the leader of a separate log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -15,39 +21,41 @@ use tokio::time::sleep;
 
 use super::rpc::{BootstrapState, LeaseParams, ReplicaRpc};
 
-/// How a replica is reached.
+/// The actor references through which messages are sent to one peer replica.
 #[derive(Debug, Clone)]
 pub(super) struct PeerChannels {
     pub(super) data: ActorRef<ReplicaRpc>,
-    /// For what has to arrive soon, however many entries are under way: votes and heartbeats.
+    /// The channel for votes and heartbeats, which must not queue behind log entries.
     control: ActorRef<ReplicaRpc>,
 }
 
-/// How the replicas of a log reach each other.
+/// The means by which the replicas of a log communicate.
 #[derive(Debug, Clone)]
 pub(super) enum Transport {
-    /// Over the network, from this node.
+    /// The replicas communicate over the network, through this local node.
     Remote(Node),
-    /// Within a process, where this one has this name.
+    /// The replicas run in one process, where the local one is known by this node name.
     InProcess(NodeName, InProcessNetwork),
 }
 
-/// Replicas of logs in one process, which reach each other without a network: to try a log out, and
-/// to measure what it costs.
+/// A transport for replicas that run in one process, without a network. Use it for experiments and
+/// benchmarks.
 ///
 /// ```
 /// use greenroom::testkit;
 /// use greenroom_protocols::journal::{JournalStore, MemoryStorage};
-/// use greenroom_protocols::replicated_log::{KvCommand, MemberKind, KeyValue, ReplicatedLog, InProcessNetwork, NodeName};
+/// use greenroom_protocols::replicated_log::{InProcessNetwork, KeyValue, KvCommand};
+/// use greenroom_protocols::replicated_log::{MemberKind, NodeName, ReplicatedLog};
 ///
 /// # testkit::run(7, async |system| {
 /// let names = ["ann", "bea", "cal"].map(|name| name.parse::<NodeName>().unwrap());
-/// let (neighbours, storage) = (InProcessNetwork::default(), MemoryStorage::default());
+/// let (network, storage) = (InProcessNetwork::default(), MemoryStorage::default());
 /// let journals = JournalStore::open(&system, "journals", storage).await?;
 /// let replicas = names.iter().map(|name| {
-///     let log = ReplicatedLog::<KeyValue>::builder_in_process(&neighbours, name.clone(), "prices");
-///     let members = names.iter().cloned();
-///     let log = members.fold(log, |log, member| log.initial_member(member, MemberKind::Voter, ""));
+///     let mut log = ReplicatedLog::<KeyValue>::builder_in_process(&network, name.clone(), "kv");
+///     for member in &names {
+///         log = log.initial_member(member.clone(), MemberKind::Voter, "");
+///     }
 ///     log.start(&system, journals.journal(name))
 /// });
 /// let replicas = futures::future::try_join_all(replicas).await?;
@@ -57,18 +65,21 @@ pub(super) enum Transport {
 #[derive(Clone, Default)]
 pub struct InProcessNetwork(Arc<Mutex<ReplicaRegistry>>);
 
-/// The replicas of each log by their names.
+/// The published replicas, keyed by node name and log name.
 type ReplicaRegistry = BTreeMap<(NodeName, String), ActorRef<ReplicaRpc>>;
 
 impl Transport {
     pub(super) fn local_name(&self) -> NodeName {
         match self {
-            Self::Remote(node) => node.name().parse().expect("it is the name of a node"),
+            Self::Remote(node) => node
+                .name()
+                .parse()
+                .expect("a started node has a valid name"),
             Self::InProcess(local_name, _) => local_name.clone(),
         }
     }
 
-    /// Which life of its node this is; replicas in one process have all one.
+    /// Returns the generation number of the local node, or 0 for an in-process replica.
     pub(super) fn generation(&self) -> u64 {
         match self {
             Self::Remote(node) => node.generation().number(),
@@ -76,7 +87,7 @@ impl Transport {
         }
     }
 
-    /// Lets the others find the replica of this log that is here.
+    /// Publishes the local `replica` of `log`, so that peers can look it up.
     pub(super) fn publish(&self, log: &str, replica: &ActorRef<ReplicaRpc>) {
         match self {
             Self::Remote(node) => {
@@ -90,7 +101,7 @@ impl Transport {
         }
     }
 
-    /// Lets nobody find it any more.
+    /// Removes the local replica of `log` from lookup.
     pub(super) fn unpublish(&self, log: &str) {
         match self {
             Self::Remote(node) => [data_name(log), control_name(log)]
@@ -103,7 +114,8 @@ impl Transport {
         }
     }
 
-    /// The replica of another node, which is reached there if there is no connection yet.
+    /// Looks up the replica of `log` on `target`. Connects to `address` if there is no connection
+    /// yet.
     pub(super) async fn resolve(
         &self,
         log: &str,
@@ -131,7 +143,7 @@ impl Transport {
     }
 }
 
-/// Under which name nodes find each other's replica.
+/// Returns the name under which a replica of `log` publishes its data channel.
 fn data_name(log: &str) -> String {
     format!("greenroom/log/{log}")
 }
@@ -146,35 +158,36 @@ impl fmt::Debug for InProcessNetwork {
     }
 }
 
-/// Finds the replica of a node, if it can be reached.
+/// A function that looks up the replica on a node. It fails if the replica is unreachable.
 pub(super) type Resolver =
     Arc<dyn Fn(NodeName) -> BoxFuture<'static, Result<PeerChannels, Failure>> + Send + Sync>;
 
-/// What became of the search for a replica.
+/// The result of looking up a peer replica.
 pub(super) enum Resolution {
     Resolved(PeerChannels),
     Unreachable,
-    /// It keeps another log, which has the same name.
+    /// The peer belongs to a different Raft group with the same log name.
     GroupMismatch,
-    /// It waits for other times: while this one has a lease, it may vote for somebody else.
+    /// The peer has different lease parameters, so it could vote for another node while this one
+    /// holds a lease.
     LeaseParamsMismatch(LeaseParams),
 }
 
-/// Before who was not found is looked for again.
+/// The delay after a failed lookup before the next attempt.
 const RESOLVE_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// The other replicas, as this one reaches them.
+/// The connections to the other replicas, and the state of their lookups.
 pub(super) struct Peers {
     resolver: Resolver,
     group: GroupId,
     pub(super) lease_params: LeaseParams,
-    /// Who keeps another log of this name.
+    /// The peers that belong to a different Raft group with the same log name.
     pub(super) group_mismatches: BTreeSet<NodeName>,
-    /// Who waits for other times.
+    /// The peers whose mismatched lease parameters have been logged.
     lease_mismatches: BTreeSet<NodeName>,
-    /// None, while somebody looks for it.
+    /// The channels to each peer, or `None` while its lookup is in progress.
     channels: BTreeMap<NodeName, Option<PeerChannels>>,
-    /// Who is to be looked for.
+    /// The peers whose lookups are scheduled but not started.
     unresolved: Vec<NodeName>,
 }
 
@@ -191,8 +204,8 @@ impl Peers {
         }
     }
 
-    /// Sends something, if there is a way and room. What can't be sent comes back, if it is there
-    /// still.
+    /// Sends `rpc` without waiting, if the peer is resolved and has capacity. Schedules a lookup if
+    /// one is needed. On failure, returns the RPC if it can be recovered.
     pub(super) fn send(
         &mut self,
         to: &NodeName,
@@ -216,7 +229,7 @@ impl Peers {
         Err(Some(rpc))
     }
 
-    /// Somebody is to be looked for, if nobody looks for it, and no way leads there any more.
+    /// Schedules a lookup of `name`, unless its channels are open or a lookup is in progress.
     pub(super) fn ensure_resolved(&mut self, name: &NodeName) {
         let is_closed =
             |channels: &PeerChannels| channels.data.is_stopped() || channels.control.is_stopped();
@@ -231,13 +244,13 @@ impl Peers {
         self.unresolved.push(name.clone());
     }
 
-    /// The way to a replica, if it is known.
+    /// Returns the channels to the peer `name`, if it is resolved.
     pub(super) fn get(&self, name: &NodeName) -> Option<PeerChannels> {
         self.channels.get(name)?.clone()
     }
 
-    /// Somebody who could not be reached, and the search for it; what that finds is for
-    /// [`found`](Self::found).
+    /// Returns the next scheduled peer and the future that looks it up. Pass the result to
+    /// [`on_resolved`](Self::on_resolved).
     pub(super) fn next_resolve(
         &mut self,
     ) -> Option<(NodeName, impl Future<Output = Resolution> + use<>)> {
@@ -247,7 +260,7 @@ impl Peers {
         let resolve = async move {
             let mut resolution = Resolution::Unreachable;
             if let Ok(channels) = resolver(target).await
-                // Who has yet to begin is somebody else then.
+                // Do not cache an uninitialized peer: another actor replaces it after bootstrap.
                 && let Ok(BootstrapState::Initialized(info)) =
                     channels.data.ask(ReplicaRpc::Identify).await
             {
@@ -279,7 +292,8 @@ impl Peers {
                 if self.lease_mismatches.insert(name.clone()) {
                     tracing::error!(
                         %name, ?theirs, ?ours,
-                        "a replica is left out: all need the same `election_min` and `drift`"
+                        "excluding a Raft peer: `election_timeout_min` and `max_clock_drift_ppm` \
+                         must be the same on all replicas"
                     );
                 }
             }

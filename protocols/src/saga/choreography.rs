@@ -1,4 +1,4 @@
-//! [`Choreography`]: sagas that nobody leads.
+//! [`Choreography`]: sagas without a central orchestrator.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -11,20 +11,24 @@ use greenroom_protocols_core::saga::SagaOutcome;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::choreography_service::{ChoreographyService, ProgressMessage, ServiceMsg, recover};
 use super::definition::SagaDefinition;
-use super::executor::Executor;
+use super::idempotency_keys::Executor;
 use super::input::SagaInput;
 use super::orchestrator::SagaError;
-use super::service::{ChoreographyService, ProgressMessage, ServiceMsg, recover};
 use crate::factory::once;
 use crate::journal::Journal;
 
-/// Sagas that nobody leads: each service does the steps that are its own, once it hears that all is
-/// done that comes before them, and undoes them once it hears that one was refused. Cheap to clone.
+/// A handle to one service in a choreographed saga, which has no central orchestrator. Cheap to
+/// clone.
 ///
-/// Each of them has the whole plan, and acts for its own steps alone. Of its settings it has the
-/// pause and the patience: a step is tried until it is done or refused, however long that takes.
-/// What they tell each other goes over a topic, which nodes [share](Self::share).
+/// Each service has the whole definition but runs only its own steps. It executes a step once it
+/// learns that all of the step's dependencies have completed, and compensates the step once it
+/// learns that another step was refused. Services exchange their progress over a topic, which nodes
+/// must [share](Self::share).
+///
+/// Of the [`SagaConfig`](super::SagaConfig), only `initial_backoff` and `attempt_timeout` apply: a
+/// step is retried indefinitely, until it completes or is refused.
 ///
 /// ```
 /// use greenroom::testkit;
@@ -35,8 +39,8 @@ use crate::journal::Journal;
 ///     let trip = SagaDefinition::builder("trip").compensatable(
 ///         "hotel",
 ///         [],
-///         // This is there if and only if the step is done.
-///         async |call| Ok::<_, StepError>(call.persist_with_step(16, 7, b"booked".to_vec())),
+///         // The record is stored if and only if the step completes.
+///         async |step| Ok::<_, StepError>(step.persist_with_step(16, 7, b"booked".to_vec())),
 ///         async |_| Ok(()),
 ///     );
 ///     let trip = trip.retriable("payment", ["hotel"], async |_| Ok::<_, StepError>(()));
@@ -44,12 +48,14 @@ use crate::journal::Journal;
 /// }
 ///
 /// testkit::run(7, async |system| {
-///     let journals = JournalStore::open(&system, "journals", MemoryStorage::default()).await.unwrap();
-///     let (one, other) = (journals.journal("hotel"), journals.journal("bank"));
-///     let hotel = Choreography::open(&system, trip(), ["hotel"], one.clone()).await.unwrap();
-///     let bank = Choreography::open(&system, trip(), ["payment"], other).await.unwrap();
-///     assert_eq!(bank.run("ann's", 3).await.unwrap(), SagaOutcome::Completed);
-///     assert_eq!(one.read_all(16).await.unwrap(), [(7, b"booked".to_vec())]);
+///     let storage = MemoryStorage::default();
+///     let journals = JournalStore::open(&system, "journals", storage).await.unwrap();
+///     let (hotel_log, bank_log) = (journals.journal("hotel"), journals.journal("bank"));
+///     let hotel = Choreography::open(&system, trip(), ["hotel"], hotel_log.clone());
+///     let hotel = hotel.await.unwrap();
+///     let bank = Choreography::open(&system, trip(), ["payment"], bank_log).await.unwrap();
+///     assert_eq!(bank.run("trip-1", 3).await.unwrap(), SagaOutcome::Completed);
+///     assert_eq!(hotel_log.read_all(16).await.unwrap(), [(7, b"booked".to_vec())]);
 ///     # let _ = hotel;
 /// });
 /// ```
@@ -59,32 +65,34 @@ pub struct Choreography<I> {
     version: u32,
 }
 
-/// Where a saga stands, as far as a service knows.
+/// The progress of a choreographed saga, as known to one service.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SagaStatus {
-    /// The saga.
+    /// The ID of the saga.
     pub id: String,
-    /// The steps that are done.
+    /// The steps that have completed.
     pub completed: Vec<String>,
-    /// Those that were refused, or are undone.
+    /// The steps that were refused or have been compensated.
     pub compensated: Vec<String>,
-    /// Those of which nothing is known yet.
+    /// The steps whose outcome this service does not know yet.
     pub pending: Vec<String>,
 }
 
 impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Choreography<I> {
-    /// Does these steps of all sagas of a plan from now on, with what is in this journal, which
-    /// nobody else uses. Each step is one service's. A service with sagas that have not ended can't
-    /// have another plan.
+    /// Starts a service that runs the named `steps` of every saga of `definition`, and resumes the
+    /// unfinished sagas in `journal`.
+    ///
+    /// The service needs exclusive use of `journal`. Each step must belong to exactly one service.
+    /// A service cannot change its definition while it has unfinished sagas.
     ///
     /// # Errors
     ///
-    /// [`SagaError`]: the journal can't be used or holds something else, or the plan has no such
-    /// step.
+    /// Returns a [`SagaError`] if the journal fails or contains other data, or if `definition`
+    /// lacks one of `steps`.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, nothing has begun.
+    /// If the future is dropped, the service is not started.
     pub async fn open<'a>(
         system: &System,
         definition: SagaDefinition<I>,
@@ -110,7 +118,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Choreography<I> {
         let active = active.map(|(saga_number, _)| *saga_number).collect();
         let executor = Executor::open(system, name, &journal, next_number, active).await?;
         let topic = system.topic(&format!("greenroom/saga/{}", definition.graph.name()))?;
-        // There can be several in one system, each with steps of its own.
+        // One system can run several services of a definition, so the name includes a step.
         let first = own_steps.first().copied().unwrap_or_default();
         let name = format!("choreography-{}-{first}", definition.graph.name());
         let service = ChoreographyService::new(
@@ -130,16 +138,19 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Choreography<I> {
         })
     }
 
-    /// Begins a saga, and waits for its end. There is one of each id and input, wherever it was
-    /// begun, as of [`Orchestrator`](super::Orchestrator::run).
+    /// Starts the saga `id` with `input` and waits for its outcome.
+    ///
+    /// Calls with the same ID and input refer to the same saga, on whichever service they are made.
+    /// See also [`Orchestrator::run`](super::Orchestrator::run).
     ///
     /// # Errors
     ///
-    /// [`SagaError`]: this service has ended, or that id is another saga's.
+    /// Returns [`SagaError::Stopped`] if this service has stopped, [`SagaError::DuplicateId`] if
+    /// `id` was used with a different input, or [`SagaError::Input`] if `input` cannot be encoded.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, the saga goes on by itself.
+    /// If the future is dropped, the saga keeps running.
     pub async fn run(&self, id: impl Into<String>, input: I) -> Result<SagaOutcome, SagaError> {
         let id = id.into();
         let (record, input) = SagaInput::encode(&id, self.version, &input)?;
@@ -153,25 +164,26 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Choreography<I> {
 }
 
 impl<I: Send + 'static> Choreography<I> {
-    /// Lets services at other nodes that do this hear what those here have done.
+    /// Shares the progress topic through `node`, so that services on this node exchange progress
+    /// with those on other nodes that also call `share`.
     ///
     /// # Errors
     ///
-    /// [`ShareError`]: the system takes no more names, or is about to end.
+    /// Returns a [`ShareError`] if the system has reached its limit on names or is shutting down.
     pub async fn share(&self, node: &Node) -> Result<(), ShareError> {
-        // What is missed is told again.
+        // Missed updates are recovered by the periodic sync.
         node.share_topic(&self.topic, SlowSubscriber::Miss).await
     }
 
-    /// Where all sagas stand that have not ended, as far as this service knows.
+    /// Returns the status of every unfinished saga, as known to this service.
     ///
     /// # Errors
     ///
-    /// [`SagaError::Ended`]
+    /// Returns [`SagaError::Stopped`] if this service has stopped.
     ///
     /// # Cancel safety
     ///
-    /// Looking changes nothing.
+    /// This method is cancel safe: it has no side effects.
     pub async fn in_flight(&self) -> Result<Vec<SagaStatus>, SagaError> {
         let active = self.service.ask(ServiceMsg::InFlight).await;
         active.map_err(|_| SagaError::Stopped)

@@ -1,4 +1,9 @@
-//! [`Plan`]: which steps a saga has, and what each of them does.
+//! [`SagaDefinition`]: the steps of a saga and their handlers.
+//!
+//! # Design
+//!
+//! Sagas are defined with a builder rather than a macro. A step is only a name, its dependencies
+//! and two closures, and a macro would obscure where those go.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,45 +15,46 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use greenroom::codec::{self, CodecError, Stored};
 use greenroom_protocols_core::saga::{
-    IdempotencyKey, InvalidDefinition, SagaConfig, StepGraph, StepGraphBuilder, StepKind,
+    IdempotencyKey, SagaConfig, StepGraph, StepGraphBuilder, StepGraphError, StepKind,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::context::{StepContext, StepError};
 use super::input::{MigrateFn, SagaInput};
+use super::step_context::{StepContext, StepError};
 
 pub(super) type StepFn<I, R> =
     Box<dyn Fn(StepContext<I>) -> BoxFuture<'static, Result<R, StepError>> + Send + Sync>;
 
-/// What is done about one step.
+/// The handlers of one step.
 pub(super) struct StepHandlers<I> {
     pub(super) execute: StepFn<I, Bytes>,
-    /// Says what became of it, and refuses it for ever if nothing did.
+    /// The handler for a pivot step (the saga's point of no return) whose outcome is unknown. It
+    /// returns the step's result if the step took effect, and otherwise rejects it permanently.
     pub(super) resolve: StepFn<I, Bytes>,
     pub(super) compensate: StepFn<I, ()>,
 }
 
-/// Which steps a saga has, and what each of them does, for an input of this type.
+/// The steps, dependencies and handlers of a saga whose input has type `I`.
 pub struct SagaDefinition<I> {
     pub(super) graph: Arc<StepGraph>,
     pub(super) config: SagaConfig,
     pub(super) version: u32,
     migrate: MigrateFn<I>,
     pub(super) steps: Vec<StepHandlers<I>>,
-    /// Those with which older sagas were begun.
+    /// Earlier definitions that unfinished sagas may still use.
     pub(super) previous_versions: Vec<Self>,
 }
 
-/// A plan being written; see [`Plan::named`].
-#[must_use = "it is checked by `build`"]
+/// A builder for a [`SagaDefinition`], created by [`SagaDefinition::builder`].
+#[must_use = "call `build` to validate and create the definition"]
 pub struct SagaDefinitionBuilder<I> {
     graph: StepGraphBuilder,
     config: SagaConfig,
     version: u32,
     migrate: MigrateFn<I>,
     steps: Vec<StepHandlers<I>>,
-    /// The steps of each part.
+    /// The names of each subsaga's steps, prefixed with the name of the subsaga.
     subsagas: BTreeMap<String, Vec<String>>,
 }
 
@@ -65,7 +71,7 @@ where
     let handler = Arc::new(handler);
     Box::new(move |context| {
         let handler = Arc::clone(&handler);
-        // All of it within the task: it may panic.
+        // Call the handler inside the future, so that a panic is caught by the task that runs it.
         async move {
             let (version, key) = (context.version, Arc::clone(&context.key));
             Ok(encode(&handler(context).await?, version, &key))
@@ -74,8 +80,9 @@ where
     })
 }
 
-/// Encodes the result of a step. The step has taken effect even if that fails, so it is then recorded
-/// as completed with an empty result, which [`Call::result`] reports as an error.
+/// Encodes the result of a step. The step has taken effect even if encoding fails, so it is then
+/// recorded as completed with an empty result, which [`StepContext::output_of`] reports as an
+/// error.
 fn encode_output<R: Serialize + DeserializeOwned>(
     output: &R,
     version: u32,
@@ -98,7 +105,8 @@ impl<I: Serialize + DeserializeOwned> SagaDefinition<I> {
 }
 
 impl<I: Send + Sync + 'static> SagaDefinition<I> {
-    /// Begins a plan. Another name, and another order of its steps, is another plan.
+    /// Returns a builder for a definition named `name`. Changing the name or the order of the steps
+    /// makes it a different definition.
     pub fn builder(name: impl Into<String>) -> SagaDefinitionBuilder<I> {
         SagaDefinitionBuilder {
             graph: StepGraph::builder(name),
@@ -110,14 +118,15 @@ impl<I: Send + Sync + 'static> SagaDefinition<I> {
         }
     }
 
-    /// Lets sagas that were begun with an earlier plan go on with it. New ones begin with this one.
+    /// Registers an earlier definition, so that sagas started with `previous` can finish with it.
+    /// New sagas use this definition.
     #[must_use]
     pub fn with_previous_version(mut self, previous: Self) -> Self {
         self.previous_versions.push(previous);
         self
     }
 
-    /// This plan, and the earlier ones.
+    /// Returns this definition, followed by all previous versions.
     pub(super) fn into_all_versions(self) -> Vec<Arc<Self>> {
         let mut definitions = vec![self];
         let mut next = 0;
@@ -131,10 +140,12 @@ impl<I: Send + Sync + 'static> SagaDefinition<I> {
 }
 
 impl<I: Send + Sync + 'static> SagaDefinitionBuilder<I> {
-    /// Sets the schema version of the input and of step results, and the hook that converts inputs of
-    /// other versions. Raise it for an [incompatible change](codec). Steps convert results with
-    /// [`Call::output_of_with`]. A plan that is used as a [`part`](Self::part) has the version of the
-    /// enclosing plan. Default: 1, with no migration.
+    /// Sets the schema version of the input and of step results, and the hook that converts inputs
+    /// of other versions. Default: 1, with no migration.
+    ///
+    /// Raise the version for an [incompatible change](codec). Steps convert results with
+    /// [`StepContext::output_of_with`]. A definition that is used as a [`subsaga`](Self::subsaga)
+    /// has the version of the enclosing definition.
     pub fn version(
         mut self,
         version: u32,
@@ -144,14 +155,16 @@ impl<I: Send + Sync + 'static> SagaDefinitionBuilder<I> {
         self
     }
 
-    /// Sets how often something is tried, and for how long.
+    /// Sets the retry limits, backoff, timeout and deadline. See [`SagaConfig`] for the defaults.
     pub fn config(mut self, config: SagaConfig) -> Self {
         self.config = config;
         self
     }
 
-    /// Adds a step that can be undone, done once all of those named are. `undo` is also asked to
-    /// undo what was never done, and says then that it has.
+    /// Adds a step that can be compensated. `execute` runs once all `dependencies` have completed.
+    ///
+    /// `compensate` reverses the step. It can also be called for a step that never took effect, and
+    /// must then succeed.
     pub fn compensatable<'a, R, F, U>(
         self,
         name: &str,
@@ -175,9 +188,12 @@ impl<I: Send + Sync + 'static> SagaDefinitionBuilder<I> {
         )
     }
 
-    /// Adds the step that decides: what comes before it is undone if it is refused, and nothing is
-    /// once it is done. `settle` is asked when nobody knows that: it says what became of the step,
-    /// and if nothing did, it is refused for ever.
+    /// Adds the pivot, the saga's point of no return. `execute` runs once all `dependencies` have
+    /// completed. If it is refused, the earlier steps are compensated. Once it completes, no step
+    /// is compensated.
+    ///
+    /// `resolve` is called if the outcome of `execute` is unknown. It must return the step's result
+    /// if the step took effect, and otherwise reject the step permanently.
     pub fn pivot<'a, R, F, G>(
         self,
         name: &str,
@@ -201,7 +217,8 @@ impl<I: Send + Sync + 'static> SagaDefinitionBuilder<I> {
         )
     }
 
-    /// Adds a step that succeeds in the end, and so comes after all that can be undone.
+    /// Adds a step that is retried until it succeeds. `execute` runs once all `dependencies` have
+    /// completed. The step must come after all compensatable steps.
     pub fn retriable<'a, R, F>(
         self,
         name: &str,
@@ -222,8 +239,11 @@ impl<I: Send + Sync + 'static> SagaDefinitionBuilder<I> {
         )
     }
 
-    /// Adds all steps of another plan, done once all of those named are. They are steps of this
-    /// saga like the others: undone with it, in their order. What comes after them names this part.
+    /// Adds all steps of `definition` as a subsaga, which runs once all `dependencies` have
+    /// completed. `input` derives the subsaga's input from that of this saga.
+    ///
+    /// The steps become ordinary steps of this saga and are compensated with it, in the order that
+    /// their dependencies require. A later step can depend on `name` to wait for all of them.
     ///
     /// ```
     /// use greenroom_protocols::saga::{SagaDefinition, StepError};
@@ -238,7 +258,7 @@ impl<I: Send + Sync + 'static> SagaDefinitionBuilder<I> {
     ///     .compensatable("hotel", ["travel"], book, book)
     ///     .build()?;
     /// # let _ = trip;
-    /// # Ok::<(), greenroom_protocols::saga::InvalidDefinition>(())
+    /// # Ok::<(), greenroom_protocols::saga::StepGraphError>(())
     /// ```
     pub fn subsaga<'a, J: Send + Sync + 'static>(
         mut self,
@@ -251,7 +271,7 @@ impl<I: Send + Sync + 'static> SagaDefinitionBuilder<I> {
         let steps: Vec<_> = definition.graph.describe().collect();
         let qualify = |step: &str| format!("{name}/{step}");
         for (step, kind, dependencies) in &steps {
-            // All wait for what the whole part waits for.
+            // Every step also inherits the dependencies of the subsaga.
             let dependencies = dependencies
                 .iter()
                 .map(|dependency| qualify(dependency))
@@ -272,7 +292,7 @@ impl<I: Send + Sync + 'static> SagaDefinitionBuilder<I> {
         self
     }
 
-    /// The steps of these names, or of the parts that have them.
+    /// Replaces each subsaga name in `names` with the names of its steps.
     fn expand_names<'a>(&self, names: impl IntoIterator<Item = &'a str>) -> Vec<String> {
         let steps = names.into_iter().map(|name| match self.subsagas.get(name) {
             Some(steps) => steps.clone(),
@@ -305,12 +325,12 @@ impl<I: Send + Sync + 'static> SagaDefinitionBuilder<I> {
         self
     }
 
-    /// Checks it.
+    /// Validates the steps and builds the definition.
     ///
     /// # Errors
     ///
-    /// [`InvalidDefinition`], which names the steps.
-    pub fn build(self) -> Result<SagaDefinition<I>, InvalidDefinition> {
+    /// Returns a [`StepGraphError`] that names the offending steps.
+    pub fn build(self) -> Result<SagaDefinition<I>, StepGraphError> {
         Ok(SagaDefinition {
             graph: Arc::new(self.graph.build()?),
             config: self.config,
@@ -322,7 +342,7 @@ impl<I: Send + Sync + 'static> SagaDefinitionBuilder<I> {
     }
 }
 
-/// What is done for a step of a part, whose input comes from that of the saga.
+/// Wraps the handler of a subsaga step so that it receives the subsaga's input.
 fn subsaga_step_fn<I: Send + Sync + 'static, J: Send + Sync + 'static, R: 'static>(
     subsaga: &Arc<str>,
     input: &Arc<impl Fn(&I) -> J + Send + Sync + 'static>,
@@ -343,7 +363,7 @@ fn subsaga_step_fn<I: Send + Sync + 'static, J: Send + Sync + 'static, R: 'stati
     })
 }
 
-/// Nobody asks a step of this kind for that.
+/// Returns a placeholder for a handler that is never called for this kind of step.
 fn unsupported_step_fn<I, R: Send + 'static>() -> StepFn<I, R> {
     let error = StepError::Unknown(String::new());
     Box::new(move |_| ready(Err(error.clone())).boxed())

@@ -1,4 +1,4 @@
-//! [`Event`]: what has happened to a saga, and when.
+//! [`HistoryEvent`]: the timestamped history of a saga.
 
 use std::time::{Duration, SystemTime};
 
@@ -6,17 +6,17 @@ use bytes::Bytes;
 use greenroom_protocols_core::saga::{SagaLogRecord, SagaOutcome, StepGraph};
 use serde::{Deserialize, Serialize};
 
-/// Milliseconds since 1970.
+/// Returns the wall-clock time in milliseconds since the Unix epoch.
 #[expect(
     clippy::disallowed_methods,
-    reason = "people read it, and a deadline goes on while nobody runs the saga"
+    reason = "timestamps are shown to operators, and deadlines must include downtime"
 )]
 pub(super) fn unix_millis() -> u64 {
     let elapsed = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     elapsed.unwrap_or_default().as_millis() as u64
 }
 
-/// What was written down together, and when, in milliseconds since 1970.
+/// The saga log records of one write, with its time in milliseconds since the Unix epoch.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct RecordBatch {
     timestamp_millis: u64,
@@ -32,7 +32,7 @@ impl RecordBatch {
         }
     }
 
-    /// What that was, for people.
+    /// Converts the records to history events, replacing step indices with names.
     pub(super) fn into_events(self, graph: &StepGraph) -> impl Iterator<Item = HistoryEvent> {
         let timestamp = SystemTime::UNIX_EPOCH + Duration::from_millis(self.timestamp_millis);
         let step_name = |step| graph.name_of(step).to_owned();
@@ -54,29 +54,29 @@ impl RecordBatch {
     }
 }
 
-/// What has happened to a saga, and when.
+/// An entry in the history of a saga.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HistoryEvent {
-    /// By the clock of the machine that ran it then.
+    /// The time of the event, by the wall clock of the node that was running the saga.
     pub timestamp: SystemTime,
-    /// What.
+    /// The kind of event.
     pub kind: HistoryEventKind,
 }
 
-/// What has happened to a saga, with the names of its steps.
+/// The kind of a [`HistoryEvent`]. Step events contain the name of the step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum HistoryEventKind {
-    /// This step may be done from now on.
+    /// The step was started and may take effect from this point on.
     StepStarted(String),
-    /// It is.
+    /// The step completed.
     StepCompleted(String),
-    /// It was refused, or is undone.
+    /// The step was refused (it failed permanently without taking effect), or has been compensated.
     StepCompensated(String),
-    /// Somebody wanted it undone, or its time was over.
+    /// Cancellation was requested, or the saga's deadline passed.
     Cancelled,
-    /// From then on everything was undone.
+    /// The saga started to compensate its steps.
     CompensationStarted,
-    /// That was its end.
+    /// The saga finished with this outcome.
     Finished(SagaOutcome),
 }

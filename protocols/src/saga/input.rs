@@ -5,18 +5,19 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use siphasher::sip::SipHasher13;
 
-/// Converts an input of another schema version.
+/// A hook that converts a stored saga input of another schema version to the current type.
 pub(super) type MigrateFn<I> = fn(Stored<'_>) -> Result<I, CodecError>;
 
-/// A saga input in the form that recovery would produce.
+/// A saga input as decoded from its stored record, so that it is the same after a restart.
 pub(super) struct SagaInput<I> {
     pub(super) value: I,
-    /// Equal for equal values. Computed after decoding, so that it follows changes of the type.
+    /// A hash of `value`, used to compare inputs. It is computed after decoding, so that it follows
+    /// changes of the input type.
     pub(super) digest: u64,
 }
 
 impl<I: Serialize + DeserializeOwned> SagaInput<I> {
-    /// Returns the record for `input`, and what it reads back as.
+    /// Returns the encoded record for `input`, and the input as decoded from that record.
     pub(super) fn encode(
         saga: &str,
         version: u32,
@@ -44,12 +45,12 @@ impl<I: Serialize + DeserializeOwned> SagaInput<I> {
     }
 }
 
-/// Logs that the input of an ended saga no longer decodes.
+/// Logs that the input of a finished saga no longer decodes.
 pub(super) fn warn_unreadable(error: &CodecError) {
     tracing::warn!(
         %error,
-        "an ended saga has an unreadable input, so requests for its id are refused; \
-         add a migration with `PlanBuilder::version`"
+        "cannot decode the input of a finished saga, so requests for its ID are rejected; \
+         add a migration with `SagaDefinitionBuilder::version`"
     );
 }
 

@@ -1,26 +1,26 @@
-//! Sagas: several steps that end all done or all undone, whatever crashes.
+//! Sagas: crash-safe multi-step transactions with compensation, by orchestration or choreography.
 //!
 #![doc = include_str!("../../docs/saga.md")]
 
 mod choreography;
-mod context;
+mod choreography_service;
 mod definition;
-mod executor;
 mod history;
-mod host;
+mod idempotency_keys;
 mod input;
 mod orchestrator;
 mod orchestrator_actor;
-mod service;
+mod saga_runner;
+mod step_context;
 
 pub use choreography::{Choreography, SagaStatus};
-pub use context::{StepContext, StepError};
 pub use definition::{SagaDefinition, SagaDefinitionBuilder};
 #[doc(inline)]
 pub use greenroom_protocols_core::saga::{
-    IdempotencyKey, IdempotencyTable, InvalidDefinition, LockConflict, ReceiverError, SagaConfig,
-    SagaOutcome, SemanticLocks,
+    IdempotencyKey, IdempotencyTable, LockConflict, ReceiverError, SagaConfig, SagaOutcome,
+    SemanticLocks, StepGraphError,
 };
 pub use history::{HistoryEvent, HistoryEventKind};
 pub use orchestrator::{Orchestrator, SagaError};
 pub use orchestrator_actor::ActiveSaga;
+pub use step_context::{StepContext, StepError};

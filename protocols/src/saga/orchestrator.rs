@@ -1,4 +1,4 @@
-//! [`Orchestrator`]: runs sagas of one plan.
+//! [`Orchestrator`]: the public handle for running orchestrated sagas.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -14,76 +14,81 @@ use serde::de::DeserializeOwned;
 use thiserror::Error;
 
 use super::definition::SagaDefinition;
-use super::executor::Executor;
 use super::history::HistoryEvent;
+use super::idempotency_keys::Executor;
 use super::input::SagaInput;
 use super::orchestrator_actor::{ActiveSaga, OrchestratorActor, OrchestratorMsg, recover};
 use crate::factory::once;
 use crate::journal::{Journal, JournalError};
 
-/// Runs sagas of one plan. Cheap to clone.
+/// A handle to the orchestrator that runs the sagas of one [`SagaDefinition`]. Cheap to clone.
 #[doc(alias = "process manager")]
 pub struct Orchestrator<I> {
     actor: ActorRef<OrchestratorMsg<I>>,
     version: u32,
 }
 
-/// Why sagas can't be run.
+/// An error from an [`Orchestrator`] or a [`Choreography`](super::Choreography).
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum SagaError {
-    /// The journal can't be used.
+    /// The journal could not be claimed, read or written.
     #[error(transparent)]
     Journal(#[from] JournalError),
-    /// The journal holds something else.
-    #[error("there is something else than sagas of this plan in the journal: {0}")]
+    /// The journal contains records that are not saga records of this definition.
+    #[error("cannot decode the journal's records as sagas of this definition: {0}")]
     JournalMismatch(#[from] postcard::Error),
-    /// This saga was begun with another plan, and has not ended: let the new one come
-    /// [after](Plan::after) that.
-    #[error("the saga {id:?} was begun when `{definition}` had other steps, and has not ended")]
+    /// An unfinished saga was started with a different definition. For an orchestrator, register
+    /// that definition with [`SagaDefinition::with_previous_version`].
+    #[error(
+        "cannot resume unfinished saga {id:?}: the steps of `{definition}` have changed since it \
+         started"
+    )]
     DefinitionChanged {
-        /// The saga.
+        /// The ID of the saga.
         id: String,
-        /// The plan.
+        /// The name of the definition.
         definition: String,
     },
     /// An input cannot be encoded or decoded. No saga was started or resumed.
     #[error(transparent)]
     Input(#[from] CodecError),
-    /// There is a saga of this id already, which was begun with another input, or has ended and has an
-    /// input that no longer decodes.
-    #[error("there is a saga of this id already, with another input")]
+    /// A saga with this ID already exists. Either it has a different input, or it has finished and
+    /// its input no longer decodes.
+    #[error("a saga with this ID already exists with a different input")]
     DuplicateId,
-    /// The plan has no such step.
-    #[error("`{definition}` has no step `{step}`")]
+    /// The definition has no step with the given name.
+    #[error("saga definition `{definition}` has no step `{step}`")]
     UnknownStep {
-        /// The step.
+        /// The name of the step.
         step: String,
-        /// The plan.
+        /// The name of the definition.
         definition: String,
     },
-    /// There can't be such a topic.
+    /// The choreography's progress topic could not be created.
     #[error(transparent)]
     Topic(#[from] TopicError),
-    /// There can't be such an actor.
+    /// The orchestrator or service actor could not be spawned.
     #[error(transparent)]
     Spawn(#[from] SpawnError),
-    /// Whoever runs sagas here has ended. The saga goes on when it is started again; ask for it
-    /// once more then, by the same id.
-    #[error("nobody runs sagas here any more")]
+    /// The orchestrator or choreography service has stopped. Its sagas resume when it is opened
+    /// again; then repeat the request with the same ID.
+    #[error("the saga orchestrator or choreography service has stopped; reopen it and retry")]
     Stopped,
 }
 
 impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Orchestrator<I> {
-    /// Goes on with all sagas in this journal, which nobody else uses, and begins new ones there.
+    /// Starts an orchestrator for `definition` and resumes the unfinished sagas in `journal`. The
+    /// orchestrator needs exclusive use of the journal.
     ///
     /// # Errors
     ///
-    /// [`SagaError`]: the journal can't be used, or holds sagas of another plan.
+    /// Returns a [`SagaError`] if the journal fails or contains sagas of another definition, or if
+    /// the input of an unfinished saga cannot be decoded.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, nothing has begun.
+    /// If the future is dropped, the orchestrator is not started.
     pub async fn open(
         system: &System,
         definition: SagaDefinition<I>,
@@ -117,7 +122,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Orchestrator<I> {
                 definition: definition_name,
             });
         }
-        // Before any saga resumes.
+        // Check all inputs before any saga resumes.
         for (_, header, _) in active() {
             definitions[0].decode_input(&header.id, &header.input)?;
         }
@@ -132,17 +137,21 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Orchestrator<I> {
         Ok(Self { actor, version })
     }
 
-    /// Runs a saga, and waits for its end. There is one saga of each id: whoever asks for it again
-    /// waits for the same one, or is told how it has ended. That is so for all that are open and
-    /// the last 10,000 that have ended, so an id is not to be used again after that.
+    /// Runs the saga `id` with `input` and waits for its outcome.
+    ///
+    /// The call is idempotent: repeating it waits for the same saga or returns its recorded
+    /// outcome. This holds for all unfinished sagas and the 10,000 most recently finished ones. An
+    /// older ID would start a new saga, so do not reuse it.
     ///
     /// # Errors
     ///
-    /// [`SagaError`]: sagas can't be run here any more, or that id is another saga's.
+    /// Returns [`SagaError::Stopped`] if the orchestrator has stopped, [`SagaError::DuplicateId`]
+    /// if `id` was used with a different input, or [`SagaError::Input`] if `input` cannot be
+    /// encoded.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, the saga goes on by itself.
+    /// If the future is dropped, the saga keeps running.
     pub async fn run(&self, id: impl Into<String>, input: I) -> Result<SagaOutcome, SagaError> {
         let id = id.into();
         let (record, input) = SagaInput::encode(&id, self.version, &input)?;
@@ -154,15 +163,15 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Orchestrator<I> {
         outcome.ok_or(SagaError::DuplicateId)
     }
 
-    /// Those that have not ended.
+    /// Returns the sagas that have not finished.
     ///
     /// # Errors
     ///
-    /// [`SagaError::Ended`]
+    /// Returns [`SagaError::Stopped`] if the orchestrator has stopped.
     ///
     /// # Cancel safety
     ///
-    /// Looking changes nothing.
+    /// This method is cancel safe: it has no side effects.
     pub async fn in_flight(&self) -> Result<Vec<ActiveSaga>, SagaError> {
         let sagas = self.actor.ask(OrchestratorMsg::InFlight).await;
         sagas.map_err(|_| SagaError::Stopped)
@@ -170,30 +179,33 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Orchestrator<I> {
 }
 
 impl<I: Send + 'static> Orchestrator<I> {
-    /// Has a saga undone, unless it is decided already. False, if it is not open. If its node dies
-    /// right then, it may go on all the same: [`history`](Self::history) tells.
+    /// Requests compensation of the saga `id`, unless its outcome is already decided. Returns
+    /// `false` if the saga is not running.
+    ///
+    /// If the node crashes right after the call, the request can be lost and the saga may still
+    /// complete. Check [`history`](Self::history) to find out.
     ///
     /// # Errors
     ///
-    /// [`SagaError::Ended`]
+    /// Returns [`SagaError::Stopped`] if the orchestrator has stopped.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, it may be undone or not.
+    /// If the future is dropped, the saga may or may not be cancelled.
     pub async fn cancel(&self, id: impl Into<String>) -> Result<bool, SagaError> {
         self.send_input(id.into(), Input::Cancel).await
     }
 
-    /// Tries again to undo what could not be undone, after somebody has looked after it. False, if
-    /// the saga is not open.
+    /// Retries the compensations of the saga `id` that are stuck (have exhausted their retries).
+    /// Call this after fixing the cause. Returns `false` if the saga is not running.
     ///
     /// # Errors
     ///
-    /// [`SagaError::Ended`]
+    /// Returns [`SagaError::Stopped`] if the orchestrator has stopped.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, it may be tried or not.
+    /// If the future is dropped, the compensations may or may not be retried.
     pub async fn resume(&self, id: impl Into<String>) -> Result<bool, SagaError> {
         self.send_input(id.into(), Input::Resume).await
     }
@@ -206,16 +218,17 @@ impl<I: Send + 'static> Orchestrator<I> {
         result.map_err(|_| SagaError::Stopped)
     }
 
-    /// What has happened to a saga, also to one of the last 10,000 that have ended; `None`, if
-    /// nobody knows it.
+    /// Returns the history of the saga `id`, or `None` if it is unknown. History is available for
+    /// unfinished sagas and the 10,000 most recently finished ones.
     ///
     /// # Errors
     ///
-    /// [`SagaError::Ended`]
+    /// Returns [`SagaError::Stopped`] if the orchestrator has stopped, and
+    /// [`SagaError::Journal`] or [`SagaError::JournalMismatch`] if a record cannot be read.
     ///
     /// # Cancel safety
     ///
-    /// Looking changes nothing.
+    /// This method is cancel safe: it has no side effects.
     pub async fn history(
         &self,
         id: impl Into<String>,
@@ -225,7 +238,7 @@ impl<I: Send + 'static> Orchestrator<I> {
             .actor
             .ask(|reply| OrchestratorMsg::History(id, reply))
             .await;
-        events.map_err(|_| SagaError::Stopped)
+        events.map_err(|_| SagaError::Stopped)?
     }
 }
 
@@ -240,6 +253,6 @@ impl<I> Clone for Orchestrator<I> {
 
 impl<I> fmt::Debug for Orchestrator<I> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Sagas")
+        f.write_str("Orchestrator")
     }
 }

@@ -1,4 +1,4 @@
-//! [`Desk`]: begins sagas, each once, and knows how they have ended.
+//! [`OrchestratorActor`]: starts sagas, deduplicates them by ID and retains their outcomes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
@@ -14,73 +14,73 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use super::definition::SagaDefinition;
-use super::executor::Executor;
 use super::history::{self, HistoryEvent, RecordBatch};
-use super::host::{
-    RECORDS_KEYSPACE, SAGAS_KEYSPACE, SagaHeader, SagaHost, record_range, saga_of_record,
-};
+use super::idempotency_keys::Executor;
 use super::input::{SagaInput, warn_unreadable};
 use super::orchestrator::SagaError;
+use super::saga_runner::{
+    RECORDS_KEYSPACE, SAGAS_KEYSPACE, SagaHeader, SagaHost, record_range, saga_of_record,
+};
 use crate::driver::{Driver, DriverMsg};
 use crate::factory::once;
-use crate::journal::{Batch, Journal, JournalError};
+use crate::journal::{Journal, WriteBatch};
 
-/// Of so many sagas that have ended it is known how. So long a client can ask for the end of one
-/// again, and does not begin another.
+/// The number of finished sagas to retain. While a saga is retained, repeating its ID returns its
+/// outcome instead of starting a new saga.
 const MAX_FINISHED_SAGAS: usize = 10_000;
 
-/// What a desk is told.
+/// A message to the [`OrchestratorActor`].
 pub(super) enum OrchestratorMsg<I> {
-    /// Somebody wants this saga to be run, and to know its end.
-    /// Its input is there as it is written, too.
+    /// Runs a saga and replies with its outcome. Carries the input both decoded and encoded.
     Run(String, SagaInput<I>, Vec<u8>, OutcomeReply),
-    /// Something happens to a saga. The answer says whether it is open.
+    /// Sends a cancel or resume input to a saga. The reply is whether the saga is running.
     Control(String, Input<Bytes>, Reply<bool>),
-    /// Somebody wants to know which have not ended.
+    /// Lists the unfinished sagas.
     InFlight(Reply<Vec<ActiveSaga>>),
-    /// Somebody wants to know what has happened to this one.
-    History(String, Reply<Option<Vec<HistoryEvent>>>),
+    /// Reads the history of a saga.
+    History(String, Reply<Result<Option<Vec<HistoryEvent>>, SagaError>>),
     Finished(String, SagaOutcome),
-    /// This step of a saga can't be undone.
+    /// A compensation exhausted its retries. Carries the saga ID and the step name.
     CompensationStuck(String, String),
-    /// The actor of this saga is no more.
+    /// The actor that runs this saga has terminated.
     HostTerminated(String),
 }
 
-/// Who waits for the end of a saga. There is none for another input.
+/// The reply to a `run` request: the outcome, or `None` if the ID was used with a different input.
 pub(super) type OutcomeReply = Reply<Option<SagaOutcome>>;
 
-/// A saga that has not ended.
+/// An orchestrated saga that has not finished.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ActiveSaga {
-    /// Which one.
+    /// The ID of the saga.
     pub id: String,
-    /// Its steps that can't be undone: somebody has to look after them, and to
-    /// [resume](super::Orchestrator::resume).
+    /// The steps whose compensation has exhausted its retries. An operator must fix the cause and
+    /// call [`resume`](super::Orchestrator::resume).
     pub failed_compensations: Vec<String>,
 }
 
-/// What was found of a saga: its number, and what it has written down, if it has not ended.
+/// A saga read from the journal: its number, its header and, if it is unfinished, its log records.
 pub(super) type RecoveredSaga = (u64, SagaHeader, Vec<SagaLogRecord<Bytes>>);
 
-/// Begins sagas, each once.
+/// Spawns one child actor per saga ID and tracks the outcomes.
 pub(super) struct OrchestratorActor<I: Send + Sync + 'static> {
-    /// The first one is for new sagas.
+    /// All versions of the definition. New sagas use the first.
     definitions: Vec<Arc<SagaDefinition<I>>>,
     executor: Arc<Executor>,
     journal: Journal,
-    /// What was found in the journal.
+    /// The sagas read from the journal, consumed in `started`.
     recovered: Vec<RecoveredSaga>,
     sagas: BTreeMap<String, SagaEntry<I>>,
-    /// Those that have ended, in their order.
+    /// The IDs of the finished sagas, oldest first.
     finished: VecDeque<String>,
 }
 
 struct SagaEntry<I: Send + Sync + 'static> {
     number: u64,
-    /// None, if it had ended before its plan was given up.
+    /// The definition that the saga was started with. `None` if the saga has finished and that
+    /// definition is no longer registered.
     definition: Option<Arc<SagaDefinition<I>>>,
-    /// The digest of its input. `None` if it has ended and the input no longer decodes.
+    /// The digest of the input. `None` if the saga has finished and its input no longer decodes.
     input_digest: Option<u64>,
     state: State<I>,
     waiters: Vec<OutcomeReply>,
@@ -109,7 +109,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<
         }
     }
 
-    /// The plan with which a saga was begun.
+    /// Returns the definition that the saga was started with.
     fn definition_for(&self, header: &SagaHeader) -> Option<Arc<SagaDefinition<I>>> {
         let has_fingerprint = |definition: &&Arc<SagaDefinition<I>>| {
             definition.graph.fingerprint() == header.fingerprint
@@ -117,7 +117,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<
         self.definitions.iter().find(has_fingerprint).cloned()
     }
 
-    /// Begins a saga, or goes on with what it has written down.
+    /// Starts a new saga, or resumes one from its log records.
     async fn start(
         &mut self,
         (number, header, saved_records): RecoveredSaga,
@@ -129,7 +129,9 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<
             Duration::from_millis(history::unix_millis().saturating_sub(header.started_at_millis));
         let started_at = Instant::now();
         let started_at = started_at.checked_sub(age).unwrap_or(started_at);
-        let definition = self.definition_for(&header).expect("it was looked for");
+        let definition = self
+            .definition_for(&header)
+            .expect("`open` checked that every unfinished saga has a definition");
         let id = header.id.clone();
         let mut host = SagaHost {
             definition: Arc::clone(&definition),
@@ -139,7 +141,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<
             number,
             header,
             input: Arc::new(input.value),
-            // More than was written, however it was put together.
+            // Every write holds at least one record, so this write number is unused.
             next_record: saved_records.len() as u64,
             outputs: Arc::default(),
             step_writes: BTreeMap::new(),
@@ -209,40 +211,37 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> OrchestratorActor<
         if self.finished.len() > MAX_FINISHED_SAGAS
             && let Some(oldest) = self.finished.pop_front()
             && let Some(SagaEntry { number, .. }) = self.sagas.remove(&oldest)
-            // By that the next life knows which numbers were given.
+            // Keep the latest saga in the journal: recovery derives the next number from it.
             && !self.executor.is_latest(number)
         {
-            let mut batch = Batch::default();
+            let mut batch = WriteBatch::default();
             batch.delete_range(SAGAS_KEYSPACE, number..=number);
             batch.delete_range(RECORDS_KEYSPACE, record_range(number));
-            // Should that be lost, it is known for longer.
+            // No need to wait: if the deletion is lost, the saga is only retained for longer.
             drop(self.journal.submit(batch).await?);
         }
         Ok(())
     }
 
-    /// Looks up what has happened to a saga.
+    /// Reads the history of a saga in a background task and sends it to `reply`.
     fn history(
         &self,
         id: &str,
-        reply: Reply<Option<Vec<HistoryEvent>>>,
+        reply: Reply<Result<Option<Vec<HistoryEvent>>, SagaError>>,
         ctx: &mut Context<Self>,
     ) -> ActorResult {
         let entry = self.sagas.get(id);
         let Some((number, definition)) =
             entry.and_then(|entry| Some((entry.number, entry.definition.clone()?)))
         else {
-            reply.send(None);
+            reply.send(Ok(None));
             return Ok(());
         };
         let journal = self.journal.clone();
         ctx.spawn_task(async move {
-            let batches = read_records(&journal, number)
-                .await
-                .unwrap_or_default()
-                .into_iter();
-            let events = batches.flat_map(|batch| batch.into_events(&definition.graph));
-            reply.send(Some(events.collect()));
+            let events = |batch: RecordBatch| batch.into_events(&definition.graph);
+            let batches = read_records(&journal, number).await;
+            reply.send(batches.map(|batches| Some(batches.into_iter().flat_map(events).collect())));
         })?;
         Ok(())
     }
@@ -318,8 +317,8 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Actor for Orchestr
             OrchestratorMsg::Finished(id, outcome) => self.finish(id, outcome).await,
             OrchestratorMsg::HostTerminated(id) => {
                 match self.sagas.get(&id).map(|entry| &entry.state) {
-                    // What it has written down is not known: all begin again with what the journal
-                    // holds.
+                    // The saga's persisted state is unknown. Fail, so that all sagas are recovered
+                    // from the journal when the orchestrator is reopened.
                     Some(State::Running(..)) => Err(SagaError::Stopped.into()),
                     _ => Ok(()),
                 }
@@ -328,8 +327,8 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Actor for Orchestr
     }
 }
 
-/// What a saga has written down.
-async fn read_records(journal: &Journal, saga: u64) -> Result<Vec<RecordBatch>, JournalError> {
+/// Reads all log records of `saga`.
+async fn read_records(journal: &Journal, saga: u64) -> Result<Vec<RecordBatch>, SagaError> {
     let (mut batches, end) = (Vec::new(), Bound::Excluded(record_range(saga).end));
     let mut next = Bound::Included(record_range(saga).start);
     loop {
@@ -338,12 +337,13 @@ async fn read_records(journal: &Journal, saga: u64) -> Result<Vec<RecordBatch>, 
             return Ok(batches);
         };
         next = Bound::Excluded(*last);
-        let page = page.iter();
-        batches.extend(page.filter_map(|(_, record)| postcard::from_bytes(record).ok()));
+        for (_, record) in &page {
+            batches.push(postcard::from_bytes(record)?);
+        }
     }
 }
 
-/// What is in a journal: the sagas by their numbers, with their records.
+/// Reads all sagas in `journal`, ordered by number.
 pub(super) async fn recover(journal: &Journal) -> Result<Vec<RecoveredSaga>, SagaError> {
     let mut sagas: BTreeMap<u64, (SagaHeader, Vec<SagaLogRecord<Bytes>>)> = BTreeMap::new();
     for (number, header) in journal.read_all(SAGAS_KEYSPACE).await? {

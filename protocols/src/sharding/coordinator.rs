@@ -1,4 +1,4 @@
-//! [`Desk`]: where nodes say that they are there, at the node that leads.
+//! Runs the shard coordinator on the Raft leader.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -32,7 +32,7 @@ impl StateMachine for ShardMap<MemberId> {
     }
 }
 
-/// A node says that it is there.
+/// A request to the shard coordinator from a node's shard region, to renew the lease on its shards.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct RenewLease(
     pub(super) MemberId,
@@ -45,7 +45,8 @@ impl RemoteMessage for RenewLease {
     const IS_LOSS_TOLERANT: bool = true;
 }
 
-/// The leader's ear and hand.
+/// Answers lease renewals and commits shard assignments on behalf of the shard coordinator's state
+/// machine.
 struct CoordinatorHost {
     routing: Arc<RoutingTable>,
     name: String,
@@ -59,7 +60,7 @@ enum CoordinatorMsg {
     AssignFailed(CoordinatorError),
 }
 
-/// Why a node does not give shards to others, though it leads.
+/// An error that prevents the leader from running the shard coordinator.
 #[derive(Debug, Error)]
 enum CoordinatorError {
     #[error(transparent)]
@@ -70,16 +71,16 @@ enum CoordinatorError {
     Spawn(#[from] SpawnError),
 }
 
-/// Gives shards to nodes whenever this node leads the log, until its replica ends.
+/// Runs the shard coordinator whenever this node is the leader of `log`, until its replica stops.
 pub(super) async fn run_coordinator(
     system: System,
     routing: Arc<RoutingTable>,
     name: String,
     log: ReplicatedLog<ShardMap<MemberId>>,
 ) {
-    /// Before it is tried again.
+    /// The delay before the coordinator is restarted.
     const RETRY_DELAY: Duration = Duration::from_millis(100);
-    /// Who has not been heard for so long is most likely followed by somebody else.
+    /// The time without a leader lease after which another node has most likely been elected.
     const LEADERSHIP_GRACE_PERIOD: Duration = Duration::from_secs(1);
     while let Ok(leadership) = log.wait_for_leadership().await {
         let host = CoordinatorHost {
@@ -95,11 +96,12 @@ pub(super) async fn run_coordinator(
                     let _unpublish = UnpublishOnDrop(&routing, &name);
                     actor.0.terminated().await;
                 }
-                Err(error) => tracing::warn!(%error, "nobody gives shards to nodes for a moment"),
+                Err(error) => tracing::warn!(%error, "failed to start shard coordinator; retrying"),
             }
             sleep(RETRY_DELAY).await;
         };
-        // Without a lease it promises nothing. To begin anew would make all wait for a whole one.
+        // Tolerate a brief loss of the leader lease: the coordinator grants nothing meanwhile, and
+        // a restart would make all nodes wait for a full shard lease.
         select(
             pin!(leadership.lost_for(LEADERSHIP_GRACE_PERIOD)),
             pin!(serve),
@@ -108,7 +110,7 @@ pub(super) async fn run_coordinator(
     }
 }
 
-/// That others find a desk here.
+/// Unpublishes the coordinator's name when dropped, so that other nodes no longer find it here.
 struct UnpublishOnDrop<'a>(&'a RoutingTable, &'a str);
 
 impl Drop for UnpublishOnDrop<'_> {
@@ -119,7 +121,7 @@ impl Drop for UnpublishOnDrop<'_> {
 
 impl CoordinatorHost {
     async fn spawn(self, system: &System) -> Result<KillOnDrop<DriverMsg<Self>>, CoordinatorError> {
-        // From here on the table changes by what this desk wants, and by nothing else.
+        // Fence previous coordinators: from now on, only this one can change the shard map.
         let epoch = self
             .log
             .propose(&ShardMapCommand::ClaimCoordinator)
@@ -194,11 +196,12 @@ impl Host for CoordinatorHost {
                     let theirs = (renewal.shard_count, renewal.lease_duration);
                     tracing::error!(
                         node = %member.name(), ?theirs, ours = ?(shards, lease),
-                        "a node takes no part, since it has another number of shards or lease"
+                        "rejected lease renewal: the node's `shard_count` or `lease_duration` \
+                         differs from the shard coordinator's"
                     );
                     return Ok(None);
                 }
-                // Nobody has so many nodes: somebody makes them up.
+                // No real cluster has this many nodes, so a peer must be fabricating member IDs.
                 let is_known = self.pending_grants.contains_key(&member);
                 if !is_known && coordinator.nodes().count() > Node::MAX_PEERS {
                     return Ok(None);
@@ -206,7 +209,8 @@ impl Host for CoordinatorHost {
                 self.pending_grants.insert(member.clone(), reply);
                 Ok(Some(Input::RenewLease(member, renewal)))
             }
-            // Whether it is in the log nobody knows. It begins anew, with what is there then.
+            // The assignment may or may not be committed. Fail, so that the coordinator restarts
+            // from the shard map in the log.
             CoordinatorMsg::AssignFailed(error) => Err(error.into()),
         }
     }
@@ -220,7 +224,7 @@ impl Host for CoordinatorHost {
             Output::Assign(command) => self.assign(command, ctx)?,
             Output::Grant(member, grant) => {
                 let reply = self.pending_grants.remove(&member);
-                // Who leads no more can promise nothing.
+                // Only a leader with a valid leader lease may grant shard leases.
                 let is_leader = self.leadership.epoch().is_some();
                 reply
                     .filter(|_| is_leader)

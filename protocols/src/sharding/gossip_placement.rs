@@ -1,4 +1,4 @@
-//! [`GossipPlacement`]: gives shards to members without a log, each node by what it sees.
+//! [`GossipPlacement`]: shard placement without a log, from each node's view of the membership.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -21,32 +21,36 @@ use super::region::RegionHost;
 use super::routing::RoutingTable;
 use crate::membership::{Member, MemberId, Membership};
 
-/// Enough that each of some hundred members has its share to within a third.
+/// The number of shards: enough to keep the load of each of a few hundred members within a third of
+/// its fair share.
 const SHARD_COUNT: u32 = 4_096;
 
-/// A node asks nobody but itself, so this ends only when it stands still for as long.
+/// The duration of the shard lease. Each node grants its own lease, so it expires only if the
+/// process is paused for this long.
 const LEASE_DURATION: Duration = Duration::from_secs(60 * 60);
 
-/// For who could not be reached, for news that were missed, and for a node that has to hear again
-/// that it may rely on what it knows.
+/// The interval of the periodic refresh, which reconnects to unreachable members, catches up on
+/// missed membership events and renews the local lease.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Membership {
-    /// Has an actor for each key, at the member that is to have it by this node's own view: without
-    /// a log, and with [less that holds](crate::entities#without-a-log). Members whose
-    /// [profile](crate::membership::Metadata) has the name of the entities as a tag have them; all
-    /// reach them. Call it at each of both, with keys of the same text.
+    /// Creates entities that are placed according to this node's view of the membership. This needs
+    /// no replicated log, but has [weaker guarantees](crate::sharding#sharding-without-a-log).
     ///
-    /// [`Entities::get`] refuses a key whose text does not parse back to an equal key; see
+    /// Members whose [metadata](crate::membership::Metadata) has the tag `name` host the entities,
+    /// which `factory` builds. Call this method on every member that hosts entities or sends to
+    /// them, with key types that have the same text form.
+    ///
+    /// [`Entities::get`] rejects a key whose text does not parse back to an equal key; see
     /// [`encode_key`](greenroom::codec::encode_key).
     ///
     /// # Errors
     ///
-    /// [`SpawnError`]: there are actors of this name, or the system is shutting down.
+    /// Returns a [`SpawnError`] if `name` is taken or the system is shutting down.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, some of it may be there.
+    /// If the future is dropped, some of the supporting actors may already be running.
     pub async fn entities<K, A>(
         &self,
         name: &str,
@@ -80,16 +84,17 @@ impl Membership {
     }
 }
 
-/// What a [`Desk`](super::desk) is for all nodes, this is for its own.
+/// A substitute for the shard coordinator that serves only this node's region.
 struct GossipPlacement {
     routing: Arc<RoutingTable>,
     membership: Membership,
     tag: String,
-    /// Who has the tag, by name.
+    /// The members that host entities (those whose metadata has `tag`), by name.
     members: BTreeMap<String, MemberId>,
-    /// Who has which shard, as far as this node can see.
+    /// The shard owners according to this node's view of the membership.
     shard_map: ShardMap<MemberId>,
-    /// The version that its node knows, and what tells it the next one.
+    /// The unanswered lease renewal: the shard map version that the region has, and its reply
+    /// channel.
     pending_grant: Option<(u64, Reply<LeaseGrant<MemberId>>)>,
 }
 
@@ -116,11 +121,14 @@ impl GossipPlacement {
 
     #[message]
     async fn refresh(&mut self, ctx: &mut Context<Self>) -> ActorResult {
-        // A node that has left sees nobody, and what it has seen last is as good as anything.
+        // A node that has left gets no member list, and keeps its last assignment.
         let mut members = self.membership.members().await.unwrap_or_default();
         members.retain(|member| member.metadata.has_tag(&self.tag));
         if members.is_empty() {
-            tracing::warn!(tag = self.tag, "no member has this tag, so entities wait");
+            tracing::warn!(
+                tag = self.tag,
+                "no member has the tag required to host these entities; messages to them may wait"
+            );
         }
         self.connect_to_members(&members, ctx)?;
         let lost_shards = self.reassign(&members);
@@ -134,12 +142,14 @@ impl GossipPlacement {
 }
 
 impl GossipPlacement {
-    /// Gives each shard the member that it likes best, and says which ones this node has no more.
+    /// Assigns shards to `members` by rendezvous hashing. Returns the shards that this node has
+    /// lost.
     fn reassign(&mut self, members: &[Arc<Member>]) -> Vec<u32> {
         let local_id = &self.routing.local_id;
         let member_ids = members.iter().map(|member| {
             let id = member.id.clone();
-            // After a partition it is a member in another life, and a node in the same.
+            // After a partition, this node rejoins with a new member generation, but its region
+            // keeps the original ID.
             let is_local = id.name() == local_id.name();
             (
                 id.name().to_owned(),
@@ -148,11 +158,11 @@ impl GossipPlacement {
         });
         let member_ids = member_ids.collect();
         if self.members == member_ids {
-            // Most news are of something else.
+            // Most membership events do not change the set of hosts.
             return Vec::new();
         }
         self.members = member_ids;
-        // By name: one that is started again has what it had.
+        // Hash by name, so that a restarted member gets its previous shards back.
         let eligible = self.members.keys().map(|name| sharding::WeightedNode {
             node: name.as_str(),
             weight: 1,
@@ -178,7 +188,7 @@ impl GossipPlacement {
         if !changed.is_empty() {
             self.routing.log_assignment(&self.tag, &changed);
             let result = self.shard_map.apply(ShardMapCommand::Assign(0, changed));
-            debug_assert!(result.is_ok(), "nobody else changes it");
+            debug_assert!(result.is_ok(), "only this actor modifies the shard map");
         }
         lost_shards
     }
@@ -194,7 +204,7 @@ impl GossipPlacement {
         }
     }
 
-    /// Connects this node with members that it may have something for.
+    /// Connects to those of `members` that this node is not connected to.
     fn connect_to_members(&self, members: &[Arc<Member>], ctx: &mut Context<Self>) -> ActorResult {
         let mut unconnected = members.to_vec();
         unconnected.retain(|member| member.id.name.as_str() != self.routing.local_id.name());
@@ -206,7 +216,7 @@ impl GossipPlacement {
         if !unconnected.is_empty() {
             let node = self.routing.node.clone();
             ctx.spawn_task(async move {
-                // Who is not there may be at the next look.
+                // Failed connections are retried at the next refresh.
                 join_all(
                     unconnected
                         .iter()

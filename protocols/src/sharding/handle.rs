@@ -1,4 +1,4 @@
-//! [`Sharding`]: entities that are spread over a cluster.
+//! [`Sharding`]: the public handle for cluster sharding, and its builder.
 
 use std::fmt::Display;
 use std::str::FromStr;
@@ -18,10 +18,11 @@ use crate::driver::DriverMsg;
 use crate::membership::MemberId;
 use crate::replicated_log::ReplicatedLog;
 
-/// For so long a system that shuts down waits until others have its entities.
+/// The maximum time that a system shutdown waits for this node's shards to be handed off.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A node's part in having entities that are spread over a cluster. Cheap to clone.
+/// A handle to this node's shard region, which hosts sharded entities and routes messages to them.
+/// Cheap to clone.
 #[derive(Debug, Clone)]
 #[doc(alias = "ClusterSharding", alias = "virtual actor", alias = "grain")]
 pub struct Sharding {
@@ -30,9 +31,9 @@ pub struct Sharding {
     region: ActorRef<DriverMsg<RegionHost>>,
 }
 
-/// A node's part about to begin; see [`Sharding::of`].
+/// A builder for [`Sharding`], created by [`Sharding::builder`].
 #[derive(Debug)]
-#[must_use = "nothing begins before `start`"]
+#[must_use = "sharding does not run until `start` is called"]
 pub struct ShardingBuilder {
     node: Node,
     name: String,
@@ -42,7 +43,8 @@ pub struct ShardingBuilder {
 }
 
 impl Sharding {
-    /// Prepares a node's part in shards of this name.
+    /// Returns a builder for the region of `node` in the sharding group `name`. All nodes of the
+    /// group must use the same name.
     pub fn builder(node: &Node, name: &str) -> ShardingBuilder {
         ShardingBuilder {
             node: node.clone(),
@@ -53,13 +55,14 @@ impl Sharding {
         }
     }
 
-    /// Who has which shard, as far as this node knows; `None` as long as nobody has told it.
+    /// Returns the last known owner of each shard, indexed by shard number. An entry is `None`
+    /// until this node has learned the owner.
     #[must_use]
     pub fn owners(&self) -> Vec<Option<MemberId>> {
         self.routing.owners()
     }
 
-    /// Whether the entity of this key is at this node.
+    /// Returns whether this node currently owns the shard of `key`.
     #[must_use]
     pub fn is_local(&self, key: &(impl Display + ?Sized)) -> bool {
         self.routing
@@ -67,14 +70,14 @@ impl Sharding {
             .is_some()
     }
 
-    /// Gives all entities of this node to others, if there are any, and gets none any more. A
-    /// shutdown does it by itself, before it ends any actor.
+    /// Hands off all of this node's shards, if another node can take them, and stops accepting new
+    /// ones. A system shutdown does this automatically before it stops any actor.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, they go all the same.
+    /// If the future is dropped, the handoff continues.
     pub async fn leave(&self) {
-        // Without its actor it has left.
+        // If the region actor has stopped, the node has already left.
         if self
             .region
             .tell(DriverMsg::Input(RegionInput::SetWeight(0)))
@@ -85,19 +88,21 @@ impl Sharding {
         }
     }
 
-    /// Has an actor for each key, at one node at a time. Call it at each node; `factory` makes
-    /// those that are at this one.
+    /// Registers the entity type `name`, with one actor per key on one node at a time.
     ///
-    /// [`Entities::get`] refuses a key whose text does not parse back to an equal key; see
+    /// Call this on every node. `factory` builds the entities that this node hosts, from the key
+    /// and the lease on its shard.
+    ///
+    /// [`Entities::get`] rejects a key whose text does not parse back to an equal key; see
     /// [`encode_key`](greenroom::codec::encode_key).
     ///
     /// # Errors
     ///
-    /// [`SpawnError`]: there are actors of this name, or the system is shutting down.
+    /// Returns a [`SpawnError`] if `name` is taken or the system is shutting down.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, some of it may be there.
+    /// If the future is dropped, some of the supporting actors may already be running.
     pub async fn entities<K, A>(
         &self,
         name: &str,
@@ -114,43 +119,46 @@ impl Sharding {
 }
 
 impl ShardingBuilder {
-    /// Lets this node take its turn in giving shards to others: for each node that keeps this log.
+    /// Makes this node run the shard coordinator whenever it is the leader of `log`. Set this on
+    /// every node that has a replica of the log.
     pub fn coordinator_log(mut self, log: &ReplicatedLog<ShardMap<MemberId>>) -> Self {
         self.coordinator_log = Some(log.clone());
         self
     }
 
-    /// Sets how much the node bears, beside the others: 1 unless set. One with none has no
-    /// entities, and reaches those of others.
+    /// Sets this node's share of the shards, relative to the weights of the other nodes. A node
+    /// with weight 0 hosts no entities but can send to those on other nodes. Default: 1.
     pub fn weight(mut self, weight: u32) -> Self {
         self.weight = weight;
         self
     }
 
-    /// Sets how many shards there are, and how long a node may be silent.
+    /// Sets the shard count, lease duration and hashing algorithm. See [`ShardingConfig`] for the
+    /// defaults.
     pub fn config(mut self, config: ShardingConfig) -> Self {
         self.config = config;
         self
     }
 
-    /// Begins.
+    /// Starts this node's shard region in `system`.
     ///
     /// # Errors
     ///
-    /// [`SpawnError`]: the node has a part in shards of this name already, most likely.
+    /// Returns a [`SpawnError`], most likely because the system already has a region with this
+    /// name.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, it may have begun all the same.
+    /// If the future is dropped, the region may still have started.
     pub async fn start(self, system: &System) -> Result<Sharding, SpawnError> {
         let Self {
             node,
             name,
             coordinator_log: log,
             weight,
-            config: settings,
+            config,
         } = self;
-        let routing = Arc::new(RoutingTable::new(&node, weight, settings));
+        let routing = Arc::new(RoutingTable::new(&node, weight, config));
         let sharding = Sharding {
             system: system.clone(),
             region: RegionHost::spawn(system, &routing, name, log).await?,

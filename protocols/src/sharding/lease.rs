@@ -1,4 +1,4 @@
-//! [`Seat`]: that a node has an entity.
+//! [`ShardLease`]: time-limited ownership of a shard, and the source of fencing tokens.
 
 use std::sync::Arc;
 
@@ -6,10 +6,11 @@ use greenroom_protocols_core::{Epoch, Fenced};
 
 use super::routing::RoutingTable;
 
-/// That this node has an entity, as long as no other can. Cheap to clone.
+/// A lease on the shard that contains an entity. While it is valid, no other node owns the shard.
+/// Cheap to clone.
 ///
-/// The clock is read at each use. What the entity does elsewhere goes through
-/// [`fence`](Self::fence): it may have stood still right after it had looked.
+/// Each method call checks the lease against the clock. The process can pause right after such a
+/// check, so protect writes to external systems with [`fence`](Self::fence).
 #[derive(Debug, Clone)]
 pub struct ShardLease {
     routing: Arc<RoutingTable>,
@@ -26,8 +27,8 @@ impl ShardLease {
         }
     }
 
-    /// The epoch of its shard, which is higher at each node that has it later; `None` once another
-    /// node may have it.
+    /// Returns the shard's epoch, a fencing token that increases with each new owner. Returns
+    /// `None` once another node may own the shard.
     #[must_use]
     pub fn epoch(&self) -> Option<Epoch<u32>> {
         let epoch = self
@@ -36,9 +37,10 @@ impl ShardLease {
         Some(Epoch::new(self.shard, epoch))
     }
 
-    /// Marks something as wanted by the entity here; `None` once there may be one elsewhere. Where
-    /// it is done, a [`FenceGuard`](greenroom_protocols_core::FenceGuard) refuses it after the next
-    /// one has come.
+    /// Attaches the shard's epoch to `value`. Returns `None` once another node may own the shard.
+    ///
+    /// At the destination, a [`FenceGuard`](greenroom_protocols_core::FenceGuard) rejects the value
+    /// if it has already seen a higher epoch.
     #[must_use]
     pub fn fence<T>(&self, value: T) -> Option<Fenced<T, u32>> {
         Some(Fenced::new(self.epoch()?, value))

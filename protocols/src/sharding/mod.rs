@@ -1,4 +1,4 @@
-//! Entities that are spread over a cluster: an actor for each key, at one node at a time.
+//! Cluster sharding: virtual actors distributed by key, each active on one node at a time.
 //!
 #![doc = include_str!("../../docs/sharding.md")]
 

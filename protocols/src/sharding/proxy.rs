@@ -1,4 +1,11 @@
-//! [`EntityProxy`]: stands for an entity, wherever that is.
+//! [`EntityProxy`]: the local actor that forwards messages to a sharded entity on any node.
+//!
+//! # Design
+//!
+//! Every node that references an entity reaches it through a local proxy actor. The reference
+//! therefore stays valid when the entity moves, messages wait in an ordinary mailbox during a
+//! handoff, and neither `ActorRef` nor the message loop has to know about sharding. The cost is one
+//! extra message per send, even on the entity's own node.
 
 use std::fmt::Display;
 use std::str::FromStr;
@@ -17,7 +24,7 @@ use tokio::time::{sleep, timeout};
 
 use super::routing::{AnyLocalEntities, RouteGuard, RoutingTable};
 
-/// The entities of one kind that are at this node.
+/// The entities of one type that this node hosts.
 struct LocalEntities<K, M> {
     entities: Entities<K, M>,
     shard_count: u32,
@@ -42,7 +49,8 @@ where
     }
 }
 
-/// Finds the actor of a key wherever it is; `factory` makes those that are here.
+/// Spawns the set of locally hosted entities, built by `factory`, and the set of proxies. Returns
+/// the proxies.
 pub(super) async fn spawn_sharded_entities<K, A>(
     system: &System,
     routing: &Arc<RoutingTable>,
@@ -78,29 +86,29 @@ where
         local_lookup: Arc::clone(&lookup),
         cached: None,
     });
-    // What it can't hand on is lost, and what comes after that is not.
+    // A failure loses only the message that could not be forwarded; resume with the next one.
     let proxies = proxies.supervision(Strategy::independent().on_failure(|_| OnFailure::Resume));
     proxies.validate_keys(|key| encode_key(key).map(drop)).await
 }
 
-/// Finds an entity at this node.
+/// A function that returns the local entity for a key, if this node owns its shard.
 type LocalLookup<M> = Arc<dyn Fn(&str) -> Option<ActorRef<M>> + Send + Sync>;
 
-/// Hands on what it gets to the entity of a key, one message after the other, and keeps it while
-/// the entity is on its way from one node to another.
+/// Forwards messages in order to the entity for one key. During a handoff, they are buffered in
+/// this actor's mailbox.
 struct EntityProxy<M: Send + 'static> {
     routing: Arc<RoutingTable>,
-    /// Of the entities.
     entity_type: Arc<str>,
     key: String,
     shard: u32,
     local_lookup: LocalLookup<M>,
-    /// The entity, and the epoch of its shard.
+    /// The shard's epoch at the last lookup, and the entity reference that the lookup returned.
     cached: Option<(u64, ActorRef<M>)>,
 }
 
 impl<M: RemoteMessage> EntityProxy<M> {
-    /// The entity, where it is now; nothing, if its node does not know yet that it has it.
+    /// Resolves the entity on the shard's current owner. Returns `None` if the lookup should be
+    /// retried, for example because the owner has not yet learned of its assignment.
     async fn resolve(
         &mut self,
         route: &RouteGuard<'_>,
@@ -133,18 +141,20 @@ impl<M: RemoteMessage> Actor for EntityProxy<M> {
     type Msg = M;
 
     async fn handle(&mut self, message: M, _: &mut Context<Self>) -> ActorResult {
-        /// Before it is tried again.
+        /// The delay between forwarding attempts.
         const RETRY_DELAY: Duration = Duration::from_millis(10);
-        /// Before it is looked again where the entity is.
+        /// The time limit for one lookup or send, after which the route is looked up again.
         const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
         let mut message = Some(message);
         let routing = Arc::clone(&self.routing);
         while let Some(next) = message.take() {
             let route = routing.route(self.shard).await;
             if Deadline::current().is_some_and(Deadline::is_expired) {
-                return Err(Failure::message("it was on its way for too long"));
+                return Err(Failure::message(
+                    "message deadline expired before it could be forwarded to the sharded entity",
+                ));
             }
-            // Not for longer: its node may be gone, and others know that by then.
+            // Bound the lookup: the owner may have failed, and its shard may have been reassigned.
             let resolved = timeout(ATTEMPT_TIMEOUT, self.resolve(&route)).await;
             let Some(entity) = resolved.unwrap_or(Ok(None))? else {
                 message = Some(next);
@@ -152,17 +162,17 @@ impl<M: RemoteMessage> Actor for EntityProxy<M> {
                 sleep(RETRY_DELAY).await;
                 continue;
             };
-            // What is lost on the way is counted there.
+            // The remoting layer records messages lost in transit as dead letters.
             let mut tell = entity.tell(next).timeout(ATTEMPT_TIMEOUT);
             if let Some(deadline) = Deadline::current() {
-                // Who has asked does not count on it after that.
+                // Propagate the deadline, because the caller stops waiting after it.
                 tell = tell.deadline(deadline.remaining());
             }
             message = match tell.await {
-                // It would be the same each time, and keep all that comes after it.
+                // A retry would fail in the same way and block all later messages.
                 Err(SendError::Unprocessable(_)) => {
                     return Err(Failure::message(
-                        "it can't be sent to its node: is it too long?",
+                        "cannot send the message to the sharded entity's node; it may be too large",
                     ));
                 }
                 result => result.err().and_then(SendError::into_message),

@@ -1,4 +1,4 @@
-//! [`RegionHost`]: how a node says to whoever leads that it is there, and does its part of moves.
+//! [`RegionHost`]: renews this node's lease with the shard coordinator and runs its handoff steps.
 
 use std::sync::Arc;
 
@@ -16,22 +16,25 @@ use crate::driver::{Driver, DriverMsg, Host};
 use crate::membership::MemberId;
 use crate::replicated_log::ReplicatedLog;
 
-/// What is around the tenant of a node.
+/// Renews the lease and runs the handoff steps of this node's shard region (the shards that it
+/// hosts), on behalf of the region's state machine.
 pub(super) struct RegionHost {
     routing: Arc<RoutingTable>,
-    /// The name of the desk.
+    /// The name under which the shard coordinator is published.
     coordinator_name: String,
-    /// The desk that has answered last, and when.
+    /// The coordinator that responded last, and the time of its response.
     coordinator: Option<(ActorRef<RenewLease>, Instant)>,
-    /// The log, if this node keeps it.
+    /// The coordinator's log, if this node has a replica of it.
     coordinator_log: Option<ReplicatedLog<ShardMap<MemberId>>>,
 }
 
-/// What came of a call, and who has answered.
+/// The result of a lease renewal: its sequence number and, on success, the coordinator and its
+/// grant.
 pub(super) struct RenewalResult(u64, Option<(ActorRef<RenewLease>, LeaseGrant<MemberId>)>);
 
 impl RegionHost {
-    /// Has a node take part.
+    /// Spawns the region actor, which also runs the coordinator while this node is the leader of
+    /// `log`.
     pub(super) async fn spawn(
         system: &System,
         routing: &Arc<RoutingTable>,
@@ -59,7 +62,7 @@ impl RegionHost {
     ) -> ActorResult {
         let (routing, name) = (Arc::clone(&self.routing), self.coordinator_name.clone());
         let lease = routing.config.lease_duration;
-        // Who has not answered for so long may be gone, and somebody else may lead.
+        // Look up an unresponsive coordinator again, because the leader may have changed.
         self.coordinator
             .take_if(|(_, responded_at)| responded_at.elapsed() >= lease / 3);
         let coordinator = self.coordinator.clone();
@@ -82,7 +85,7 @@ impl RegionHost {
     }
 }
 
-/// The desk of whoever leads: it is there, or at another node that this one knows.
+/// Finds the running shard coordinator on this node or on one of its peers.
 async fn find_coordinator(routing: &RoutingTable, name: &str) -> Option<ActorRef<RenewLease>> {
     let local = routing
         .local_coordinator

@@ -1,4 +1,4 @@
-//! [`View`]: what a node knows of all shards, as its entities and envoys look at it.
+//! [`RoutingTable`]: this node's view of shard ownership, shared with its entities and proxies.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
@@ -20,33 +20,34 @@ use tokio::time::{Instant, sleep_until};
 use super::coordinator::RenewLease;
 use crate::membership::{MemberId, local_member_id};
 
-/// What a node knows of all shards.
+/// This node's view of shard ownership.
 pub(super) struct RoutingTable {
     pub(super) node: Node,
     pub(super) local_id: MemberId,
     pub(super) config: ShardingConfig,
     region: Mutex<ShardRegion<MemberId>>,
-    /// When the tenant's clock began.
+    /// The instant from which the times passed to the region's state machine are measured.
     pub(super) started_at: Instant,
     pub(super) changed: Notify,
-    /// Who sends something to a shard is in its gate.
+    /// One lock per shard. Senders hold it for reading; a handoff acquires it for writing to wait
+    /// for them.
     send_locks: Vec<RwLock<()>>,
-    /// The desk of this node, when it leads.
+    /// The shard coordinator, if it runs on this node.
     pub(super) local_coordinator: Mutex<Option<ActorRef<RenewLease>>>,
-    /// What has entities here.
+    /// The locally hosted entities, by entity type.
     pub(super) entity_types: Mutex<BTreeMap<String, Arc<dyn AnyLocalEntities>>>,
 }
 
-/// Entities of one kind at this node.
+/// A type-erased set of the entities of one type on this node.
 pub(super) trait AnyLocalEntities: Send + Sync {
-    /// Ends those of these shards, after what has come for them.
+    /// Stops the entities in `shards` after they have handled their queued messages.
     fn drain(&self, shards: Vec<u32>) -> BoxFuture<'static, ()>;
 
-    /// Ends all at once.
+    /// Kills all entities immediately.
     fn kill_all(&self);
 }
 
-/// The right to send something to a shard, which stays where it is meanwhile.
+/// A permit to send to a shard. A handoff of the shard waits until the guard is dropped.
 pub(super) struct RouteGuard<'a> {
     pub(super) owner: Owner<MemberId>,
     _send_lock: RwLockReadGuard<'a, ()>,
@@ -74,26 +75,25 @@ impl RoutingTable {
         }
     }
 
-    /// The shard of a key.
     pub(super) fn shard_of(&self, key: &(impl Display + ?Sized)) -> u32 {
         shard_of(&key.to_string(), self.config.shard_count)
     }
 
-    /// The epoch in which this node has a shard, if it has.
+    /// Returns the epoch of `shard` if this node owns it and the lease is valid.
     pub(super) fn owned_epoch(&self, shard: u32) -> Option<u64> {
         self.region
             .lock()
             .owned_epoch(self.started_at.elapsed(), shard)
     }
 
-    /// Who has which shard, as far as this node knows.
+    /// Returns the last known owner of each shard.
     pub(super) fn owners(&self) -> Vec<Option<MemberId>> {
         let region = self.region.lock();
         let owner = |shard| region.last_owner(shard).map(|owner| owner.node.clone());
         (0..self.config.shard_count).map(owner).collect()
     }
 
-    /// Waits until others have all that this node had.
+    /// Waits until this node's shards have been handed off.
     pub(super) async fn wait_until_drained(&self) {
         loop {
             let changed = self.changed.notified();
@@ -105,12 +105,12 @@ impl RoutingTable {
         }
     }
 
-    /// When this node knows nothing any more, unless it is told again before.
+    /// Returns the time at which this node's lease expires unless it is renewed.
     pub(super) fn lease_expiry(&self) -> Instant {
         self.started_at + self.region.lock().lease_expiry()
     }
 
-    /// Waits until it is known who has a shard.
+    /// Waits until `shard` has a known owner, and returns a permit to send to it.
     pub(super) async fn route(&self, shard: u32) -> RouteGuard<'_> {
         loop {
             let changed = self.changed.notified();
@@ -128,11 +128,13 @@ impl RoutingTable {
         }
     }
 
-    /// Does this node's part of a move.
+    /// Performs this node's part of one phase of a shard handoff: flushes the messages sent to the
+    /// shards, or stops their local entities.
     pub(super) async fn run_handoff_step(&self, handoff: &Handoff) {
         match handoff.step.phase {
             HandoffPhase::Buffer => {
-                // Nobody can enter any more, so all who have sent something have done so.
+                // No new routes are granted for these shards, so acquiring the write locks waits
+                // for the last sends in progress.
                 let send_locks = handoff.shards.iter();
                 let send_locks =
                     send_locks.filter_map(|shard| self.send_locks.get(*shard as usize));
@@ -148,7 +150,7 @@ impl RoutingTable {
         }
     }
 
-    /// Ends all that is here of these shards, after what has come for it.
+    /// Stops the local entities in `shards` after they have handled their queued messages.
     pub(super) async fn drain(&self, shards: Vec<u32>) {
         let entity_types: Vec<_> = self.entity_types.lock().values().cloned().collect();
         join_all(
@@ -159,7 +161,7 @@ impl RoutingTable {
         .await;
     }
 
-    /// Waits until all that was sent to these shards has arrived.
+    /// Waits until all messages sent to `shards` have reached their owners.
     async fn flush(&self, shards: &[u32]) {
         let owners = {
             let region = self.region.lock();
@@ -171,7 +173,7 @@ impl RoutingTable {
         };
         let peers = self.node.peers().into_iter();
         let peers = peers.filter(|peer| owners.iter().any(|name| name == peer.name()));
-        // An answer, whatever it is, comes after what was sent before the question.
+        // Use a lookup as a barrier: any response means that all earlier messages have arrived.
         let barriers = peers.map(|peer| async move { drop(peer.lookup::<RenewLease>("").await) });
         join_all(barriers).await;
     }
@@ -191,7 +193,7 @@ impl RoutingTable {
     }
 }
 
-/// The tenant of a view, as a machine that a driver runs.
+/// An adapter that lets a driver run the region state machine inside a [`RoutingTable`].
 pub(super) struct SharedRegion(pub(super) Arc<RoutingTable>);
 
 impl Machine for SharedRegion {

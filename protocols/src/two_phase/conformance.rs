@@ -1,4 +1,4 @@
-//! What each participant has to do.
+//! The conformance suite for [`ResourceManager`] implementations.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,24 +10,28 @@ use greenroom_protocols_core::two_phase::{
     PrepareInfo, Presumption, TwoPhaseConfig,
 };
 
-use super::discovery::{EncodedOperations, PartyName};
-use super::resource::ResourceManager;
+use super::discovery::{EncodedOperations, EndpointName};
+use super::resource_manager::ResourceManager;
 use super::{NoVoteReason, ParticipantLog, ParticipantRecord, TransactionId, Vote};
 
-/// The name under which participants are tested.
+/// The participant name that the suite passes to `recover`.
 const NAME: &str = "tested";
 
-/// Tests a participant: for who writes one. `open` makes it, each time with what was kept before;
-/// at first it is empty. `add` is the work of adding so much to the number of a key, which is zero
-/// at first and is not to fall below it; `value` looks at that.
+/// Tests a custom [`ResourceManager`], which must be able to model integer counters by key.
+///
+/// - `open` creates the resource manager. Each call must use the same storage, which is initially
+///   empty.
+/// - `add` builds an operation that adds an amount to the counter for a key. Counters start at
+///   zero, and the operation must fail if the result would be negative.
+/// - `value` reads the committed value of the counter for a key.
 ///
 /// # Panics
 ///
-/// When the participant does not keep to what [`Participant`] says.
+/// Panics if the implementation violates the contract of [`ResourceManager`].
 ///
 /// # Cancel safety
 ///
-/// Dropped, it leaves what it has done by then.
+/// If the future is dropped, the data written so far stays in the storage.
 pub async fn run_conformance_suite<P: ResourceManager>(
     open: impl AsyncFn() -> P,
     add: impl Fn(&str, i64) -> P::Operation,
@@ -57,7 +61,7 @@ fn id(number: u64) -> TransactionId {
     }
 }
 
-fn prepare_info() -> PrepareInfo<PartyName> {
+fn prepare_info() -> PrepareInfo<EndpointName> {
     PrepareInfo {
         low_watermark: 0,
         conflict_retries: 0,
@@ -74,11 +78,11 @@ fn finished(number: u64, decision: Decision) -> ParticipantRecord {
     ParticipantRecord::Finished(id(number), BranchOutcome::Decided(decision))
 }
 
-fn machine(log: ParticipantLog) -> Machine<PartyName, EncodedOperations> {
+fn machine(log: ParticipantLog) -> Machine<EndpointName, EncodedOperations> {
     Machine::open(Duration::ZERO, log, TwoPhaseConfig::default())
 }
 
-/// Which transactions are in doubt for who has written down this.
+/// Returns the transactions that a participant recovered from `log` considers in doubt.
 fn in_doubt(log: ParticipantLog) -> BTreeSet<u64> {
     let machine = machine(log);
     machine
@@ -87,7 +91,7 @@ fn in_doubt(log: ParticipantLog) -> BTreeSet<u64> {
         .collect()
 }
 
-/// Whether who has written down this would do something for a transaction.
+/// Returns whether a participant recovered from `log` would prepare transaction `number`.
 fn would_prepare(log: ParticipantLog, number: u64) -> bool {
     let mut machine = machine(log);
     let prepare = Message::Prepare(id(number), prepare_info(), Vec::new());
@@ -108,7 +112,7 @@ where
     async fn open(&self) -> (Arc<P>, ParticipantLog) {
         let resource = (self.open)().await;
         let log = resource.recover(NAME).await;
-        let log = log.unwrap_or_else(|error| panic!("it can't be opened: {error}"));
+        let log = log.unwrap_or_else(|error| panic!("expected `recover` to succeed: {error}"));
         (Arc::new(resource), log)
     }
 
@@ -123,14 +127,14 @@ where
             .map(|(key, amount)| (self.add)(key, *amount))
             .collect();
         let vote = Arc::clone(resource).prepare(record, operations).await;
-        vote.unwrap_or_else(|error| panic!("it can't prepare: {error}"))
+        vote.unwrap_or_else(|error| panic!("expected `prepare` to succeed: {error}"))
     }
 
     async fn finish(&self, resource: &Arc<P>, number: u64, decision: Decision) {
         let result = Arc::clone(resource)
             .finish(finished(number, decision), true)
             .await;
-        result.unwrap_or_else(|error| panic!("it can't {decision:?}: {error}"));
+        result.unwrap_or_else(|error| panic!("expected {decision:?} to succeed: {error}"));
     }
 
     async fn values(&self, resource: &P, keys: [&str; 2]) -> [i64; 2] {
@@ -143,14 +147,14 @@ where
 
     async fn prepared_writes_are_visible_only_after_commit(&self) {
         let (resource, log) = self.open().await;
-        assert_eq!(in_doubt(log), [].into(), "it is not empty at first");
+        assert_eq!(in_doubt(log), [].into(), "expected an empty log initially");
         let operations = [("a", 5), ("b", 1), ("a", 2)];
         let vote = self.prepare(&resource, prepared(1), &operations).await;
         assert_eq!(vote, Vote::Yes);
         assert_eq!(self.values(&resource, ["a", "b"]).await, [0, 0]);
         assert!(
             !resource.locks(&id(1)).await.is_empty(),
-            "nothing is locked"
+            "expected a prepared transaction to hold locks"
         );
         drop(resource);
 
@@ -158,11 +162,11 @@ where
         assert_eq!(
             in_doubt(log),
             [1].into(),
-            "it has forgotten what is prepared"
+            "expected the prepared transaction to be in doubt after recovery"
         );
         assert!(
             !resource.locks(&id(1)).await.is_empty(),
-            "nothing is locked"
+            "expected a prepared transaction to hold its locks after recovery"
         );
         self.finish(&resource, 1, Decision::Commit).await;
         assert_eq!(self.values(&resource, ["a", "b"]).await, [7, 1]);
@@ -173,7 +177,7 @@ where
         assert_eq!(in_doubt(log.clone()), [].into());
         assert!(
             !would_prepare(log, 1),
-            "it would do again what it has committed"
+            "expected a committed transaction not to be prepared again"
         );
     }
 
@@ -182,7 +186,7 @@ where
         let vote = self.prepare(&resource, prepared(2), &[("a", 5)]).await;
         assert_eq!(vote, Vote::Yes);
         self.finish(&resource, 2, Decision::Abort).await;
-        // One that it has not heard of.
+        // Abort a transaction that was never prepared.
         self.finish(&resource, 3, Decision::Abort).await;
         assert_eq!(self.values(&resource, ["a", "b"]).await, [7, 1]);
         drop(resource);
@@ -193,12 +197,12 @@ where
         for number in [2, 3] {
             assert!(
                 !would_prepare(log.clone(), number),
-                "it would begin what was aborted"
+                "expected an aborted transaction not to be prepared"
             );
         }
         assert!(
             would_prepare(log, 4),
-            "it refuses what it has never heard of"
+            "expected a new transaction to be prepared"
         );
     }
 
@@ -214,14 +218,14 @@ where
         assert_eq!(self.values(&resource, ["a", "b"]).await, [7, 1]);
         assert!(
             resource.locks(&id(4)).await.is_empty(),
-            "something is locked"
+            "expected no locks after a no vote"
         );
-        // To add nothing is to read.
+        // Adding zero changes nothing, so the operation is read-only.
         let vote = self.prepare(&resource, prepared(5), &[("a", 0)]).await;
         assert_eq!(vote, Vote::ReadOnly);
         assert!(
             resource.locks(&id(5)).await.is_empty(),
-            "something is locked"
+            "expected no locks after a read-only vote"
         );
     }
 
@@ -232,11 +236,11 @@ where
         let vote = self.prepare(&resource, prepared(7), &[("a", 1)]).await;
         assert_eq!(vote, Vote::No(NoVoteReason::LockConflict));
         let vote = self.prepare(&resource, prepared(8), &[("b", 1)]).await;
-        assert_eq!(vote, Vote::Yes, "it needs something else");
+        assert_eq!(vote, Vote::Yes, "expected no conflict on another key");
         self.finish(&resource, 6, Decision::Commit).await;
         self.finish(&resource, 8, Decision::Commit).await;
         let vote = self.prepare(&resource, prepared(9), &[("a", 1)]).await;
-        assert_eq!(vote, Vote::Yes, "it is not locked any more");
+        assert_eq!(vote, Vote::Yes, "expected the commit to release the lock");
         self.finish(&resource, 9, Decision::Commit).await;
         assert_eq!(self.values(&resource, ["a", "b"]).await, [9, 2]);
     }
@@ -253,7 +257,7 @@ where
         assert_eq!(self.values(&resource, ["a", "b"]).await, [10, 2]);
         assert!(
             !would_prepare(log, 10),
-            "it would do again what it has committed"
+            "expected a one-phase commit not to be prepared again"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! [`Host`] of a coordinator's machine.
+//! The 2PC coordinator: its public handle, and the [`Host`] that runs its state machine.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep};
 
 use super::decision_log::{DecisionBackend, DecisionLog, DecisionStore};
 use super::discovery::{
-    EncodedOperations, InvalidName, ParticipantKey, PartyDirectory, PartyName, PeerEvent,
+    EncodedOperations, EndpointDirectory, EndpointName, InvalidName, ParticipantKey, PeerEvent,
     validate_name,
 };
 use super::recovery::{Recover, RecoveryMsg, RecoverySupervisor};
@@ -29,56 +29,57 @@ use crate::driver::{Driver, DriverMsg, Host};
 use crate::journal::Journal;
 use crate::replicated_log::ReplicatedLog;
 
-/// After a transaction was refused, since others have locked what it needs. They take about a
-/// millisecond.
+/// The backoff range for retries after a lock conflict. A conflicting transaction typically takes
+/// about a millisecond.
 const CONFLICT_BACKOFF: RangeInclusive<Duration> =
     Duration::from_millis(1)..=Duration::from_millis(200);
 
-/// Has several participants do something, or none of them, and decides which. Cheap to clone.
+/// A handle to a two-phase commit coordinator, which commits a transaction at all of its
+/// participants or at none. Cheap to clone.
 #[derive(Clone)]
 #[doc(alias = "2PC", alias = "transaction manager")]
 pub struct Coordinator {
     supervisor: ActorRef<RecoveryMsg<CoordinatorHost>>,
     system: System,
-    /// For so long a transaction is begun again.
+    /// The time for which a transaction is retried after lock conflicts.
     conflict_retry_timeout: Duration,
 }
 
-/// Why a transaction was not committed.
+/// An error returned by [`Transaction::commit`].
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum TransactionError {
-    /// This participant can't do its part. Nobody does anything.
-    #[error("{participant} refuses: {reason}")]
+    /// A participant voted no. The transaction was aborted.
+    #[error("transaction aborted: participant {participant} voted no: {reason}")]
     Refused {
-        /// Who.
+        /// The name of the participant.
         participant: String,
-        /// Why.
+        /// The reason the participant voted no.
         reason: NoVoteReason,
     },
-    /// These have not said in time that they can do their parts. Nobody does anything.
-    #[error("there is no word in time of {}", .0.join(", "))]
+    /// These participants did not vote within `prepare_timeout`. The transaction was aborted.
+    #[error("transaction aborted: timed out waiting for votes from {}", .0.join(", "))]
     PrepareTimeout(Vec<String>),
-    /// There is more to do than there is room for. Nobody does anything.
-    #[error("the coordinator has too much to do")]
+    /// The coordinator has too many transactions in flight. The transaction was not started.
+    #[error("transaction not started: the coordinator is overloaded")]
     Overloaded,
-    /// The coordinator has ended. Nobody does anything.
-    #[error("the coordinator has ended")]
+    /// The coordinator has stopped. The transaction was not started.
+    #[error("transaction not started: the coordinator has stopped")]
     CoordinatorStopped,
-    /// The coordinator was lost, or the only participant does not answer. The transaction is done
-    /// at all its participants, or at none.
-    #[error("whether it was committed is not known: who decides is lost")]
+    /// The coordinator was lost, or the sole participant did not respond. The transaction commits
+    /// at all participants or at none, but the outcome is unknown.
+    #[error("transaction outcome unknown: no response from the coordinator or sole participant")]
     Unknown,
-    /// An operation cannot be encoded and read back. The transaction was not started.
-    #[error("the operation was refused: {0}")]
+    /// An operation cannot be encoded and decoded again. The transaction was not started.
+    #[error("transaction not started: invalid operation: {0}")]
     Encode(#[from] CodecError),
-    /// There can't be a participant of this name.
+    /// A participant name is invalid. The transaction was not started.
     #[error(transparent)]
     InvalidName(#[from] InvalidName),
 }
 
-impl From<CommitError<PartyName>> for TransactionError {
-    fn from(error: CommitError<PartyName>) -> Self {
+impl From<CommitError<EndpointName>> for TransactionError {
+    fn from(error: CommitError<EndpointName>) -> Self {
         match error {
             CommitError::Refused(participant, reason) => Self::Refused {
                 participant: participant.to_string(),
@@ -94,16 +95,18 @@ impl From<CommitError<PartyName>> for TransactionError {
 }
 
 impl Coordinator {
-    /// Goes on with all transactions in this journal, which nobody else uses, and begins new ones,
-    /// as the coordinator of this name. Participants know it by that: it is no one else's.
+    /// Starts the coordinator `name` and recovers the unfinished transactions in `journal`.
+    ///
+    /// The coordinator needs exclusive use of the journal. Participants identify the coordinator by
+    /// `name`, which must be unique in the cluster.
     ///
     /// # Errors
     ///
-    /// [`SpawnError`]: the journal can't be used or is somebody else's, or the name can't be one.
+    /// Returns a [`SpawnError`] if the journal fails or has another owner, or if `name` is invalid.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, nothing has begun.
+    /// If the future is dropped, the coordinator is not started.
     pub async fn open(
         system: &System,
         name: &str,
@@ -116,17 +119,19 @@ impl Coordinator {
         Self::spawn(system, name, DecisionBackend::Journal(journal), config).await
     }
 
-    /// As [`open`](Self::open), with a log in place of the journal: if this node is gone, another
-    /// one that [stands in](super::stand_in) finishes what was begun here. So nobody stays in doubt
-    /// for long.
+    /// Like [`open`](Self::open), but stores the decisions in the replicated `log`.
+    ///
+    /// If this node fails, another node that runs
+    /// [`run_coordinator_failover`](super::run_coordinator_failover) finishes its transactions, so
+    /// participants do not stay in doubt for long.
     ///
     /// # Errors
     ///
-    /// [`SpawnError`]: the log's replica has ended, or the name can't be one.
+    /// Returns a [`SpawnError`] if the local replica of `log` has stopped or `name` is invalid.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, nothing has begun.
+    /// If the future is dropped, the coordinator is not started.
     pub async fn open_replicated(
         system: &System,
         name: &str,
@@ -155,7 +160,7 @@ impl Coordinator {
         })
     }
 
-    /// A transaction about to begin.
+    /// Creates an empty transaction. No participant is contacted until [`Transaction::commit`].
     pub fn begin(&self) -> Transaction<'_> {
         Transaction {
             coordinator: self,
@@ -167,7 +172,7 @@ impl Coordinator {
     async fn commit(
         &self,
         conflict_retries: u32,
-        operations: BTreeMap<PartyName, EncodedOperations>,
+        operations: BTreeMap<EndpointName, EncodedOperations>,
     ) -> Result<(), TransactionError> {
         let request = |reply| {
             RecoveryMsg::Forward(DriverMsg::Host(CoordinatorMsg::Commit(CommitRequest {
@@ -192,17 +197,18 @@ fn map_ask_error(error: &AskError) -> TransactionError {
     }
 }
 
-/// What several participants are to do, or none of them.
-#[must_use = "nothing begins before `commit`"]
+/// A set of operations to commit atomically, created by [`Coordinator::begin`].
+#[must_use = "a transaction does nothing until `commit` is called"]
 pub struct Transaction<'a> {
     coordinator: &'a Coordinator,
-    operations: BTreeMap<PartyName, EncodedOperations>,
-    /// Why one of them can't be asked for.
+    operations: BTreeMap<EndpointName, EncodedOperations>,
+    /// The encoding error of a failed `enlist`, reported by `commit`.
     error: Option<CodecError>,
 }
 
 impl Transaction<'_> {
-    /// Asks somebody to do this, after what it was asked for before.
+    /// Adds `operation` for `participant`. A participant executes its operations in the order in
+    /// which they were enlisted.
     pub fn enlist<W: Serialize + DeserializeOwned>(
         mut self,
         participant: &ParticipantKey<W>,
@@ -221,22 +227,28 @@ impl Transaction<'_> {
         self
     }
 
-    /// Has all do their parts, or none. Once this returns all have done so, but who is silent for
-    /// [long](Settings::patience), or if commits are [presumed](Settings::presumption). If others
-    /// have locked what it needs it is begun again, for as long as there is time to
-    /// [vote](Settings::votes).
+    /// Runs two-phase commit, so that all participants apply their operations or none does.
+    ///
+    /// On success, every participant has applied the commit, with two exceptions. The call does not
+    /// wait for a participant that is slow to acknowledge (see
+    /// [`TwoPhaseConfig::resend_interval`]), and it waits for none under presumed commit (see
+    /// [`TwoPhaseConfig::presumption`]).
+    ///
+    /// After a lock conflict, the transaction is retried until [`TwoPhaseConfig::prepare_timeout`]
+    /// has elapsed.
     ///
     /// # Errors
     ///
-    /// [`TransactionError`]: nothing was done, unless it is [`Unknown`](TransactionError::Unknown).
+    /// Returns a [`TransactionError`] if the commit is not confirmed. Unless the error is
+    /// [`Unknown`](TransactionError::Unknown), the transaction had no effect.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, it may be done or not, by all or by none.
+    /// If the future is dropped, the transaction may or may not commit, but it stays atomic.
     pub async fn commit(self) -> Result<(), TransactionError> {
         let Coordinator {
             system,
-            conflict_retry_timeout: patience,
+            conflict_retry_timeout: retry_timeout,
             ..
         } = self.coordinator;
         for name in self.operations.keys() {
@@ -256,7 +268,7 @@ impl Transaction<'_> {
                 let conflict = NoVoteReason::LockConflict;
                 matches!(error, TransactionError::Refused { reason, .. } if *reason == conflict)
             };
-            if !outcome.as_ref().is_err_and(is_conflict) || started_at.elapsed() >= *patience {
+            if !outcome.as_ref().is_err_and(is_conflict) || started_at.elapsed() >= *retry_timeout {
                 return outcome;
             }
             let jitter = f64::from(system.random() as u32) / f64::from(u32::MAX);
@@ -282,35 +294,36 @@ impl fmt::Debug for Transaction<'_> {
     }
 }
 
-/// Somebody wants these to do their works, or none of them.
+/// A request to commit `operations` atomically.
 pub(super) struct CommitRequest {
     conflict_retries: u32,
-    operations: BTreeMap<PartyName, EncodedOperations>,
-    reply: Reply<Result<(), CommitError<PartyName>>>,
+    operations: BTreeMap<EndpointName, EncodedOperations>,
+    reply: Reply<Result<(), CommitError<EndpointName>>>,
 }
 
-/// What a coordinator is told besides what happens to its machine.
+/// A message to the [`CoordinatorHost`].
 pub(super) enum CoordinatorMsg {
     Peer(PeerEvent),
     Commit(CommitRequest),
-    /// What it has decided can't be written down.
+    /// A write to the decision store failed.
     StoreFailed(Failure),
 }
 
-/// What is around the machine of a coordinator.
+/// Sends the messages, persists the decisions and replies to the callers of the coordinator's state
+/// machine.
 pub(super) struct CoordinatorHost {
-    directory: PartyDirectory,
+    directory: EndpointDirectory,
     store: DecisionStore,
-    /// Who waits for the end of which transaction.
-    waiters: BTreeMap<u64, Reply<Result<(), CommitError<PartyName>>>>,
+    /// The callers that are waiting for an outcome, by request ID.
+    waiters: BTreeMap<u64, Reply<Result<(), CommitError<EndpointName>>>>,
     last_request_id: u64,
 }
 
-/// A coordinator: where it writes down what it decides, and how long it waits for what.
+/// The storage backend and configuration from which a coordinator is recovered.
 pub(super) struct CoordinatorFactory {
     pub(super) backend: DecisionBackend,
     pub(super) config: TwoPhaseConfig,
-    /// For a journal that is new.
+    /// The journal ID to use if the backend has no state for this coordinator yet.
     pub(super) new_journal_id: u64,
 }
 
@@ -319,11 +332,11 @@ impl Recover for CoordinatorFactory {
 
     async fn recover(
         &self,
-        name: &PartyName,
-    ) -> Result<(PartyName, Driver<CoordinatorHost>), Failure> {
+        name: &EndpointName,
+    ) -> Result<(EndpointName, Driver<CoordinatorHost>), Failure> {
         let recovered = DecisionStore::open(&self.backend, name, self.new_journal_id).await?;
         let (qualified_name, config) = (
-            PartyName::clone(&recovered.qualified_name),
+            EndpointName::clone(&recovered.qualified_name),
             self.config.clone(),
         );
         let machine = Machine::open(
@@ -334,7 +347,7 @@ impl Recover for CoordinatorFactory {
             config,
         );
         let host = CoordinatorHost {
-            directory: PartyDirectory::new(PartyName::clone(&recovered.qualified_name)),
+            directory: EndpointDirectory::new(EndpointName::clone(&recovered.qualified_name)),
             store: recovered.store,
             waiters: BTreeMap::new(),
             last_request_id: 0,
@@ -344,12 +357,12 @@ impl Recover for CoordinatorFactory {
 }
 
 impl Host for CoordinatorHost {
-    type Machine = Machine<PartyName, EncodedOperations>;
+    type Machine = Machine<EndpointName, EncodedOperations>;
     type Message = CoordinatorMsg;
 
     async fn started(&mut self, ctx: &mut Context<Driver<Self>>) -> ActorResult {
         self.store.attach(ctx)?;
-        PartyDirectory::register(ctx, |event| DriverMsg::Host(CoordinatorMsg::Peer(event)))
+        EndpointDirectory::register(ctx, |event| DriverMsg::Host(CoordinatorMsg::Peer(event)))
     }
 
     async fn handle_message(
@@ -357,15 +370,15 @@ impl Host for CoordinatorHost {
         message: CoordinatorMsg,
         _: &Self::Machine,
         _: &mut Context<Driver<Self>>,
-    ) -> Result<Option<CoordinatorInput<PartyName, EncodedOperations>>, Failure> {
+    ) -> Result<Option<CoordinatorInput<EndpointName, EncodedOperations>>, Failure> {
         Ok(match message {
             CoordinatorMsg::Peer(event) => {
                 let received = self.directory.receive(event);
                 received.map(|(from, message)| CoordinatorInput::Received(from, message))
             }
             CoordinatorMsg::Commit(CommitRequest {
-                conflict_retries: age,
-                operations: works,
+                conflict_retries,
+                operations,
                 reply,
             }) => {
                 self.last_request_id += 1;
@@ -373,8 +386,8 @@ impl Host for CoordinatorHost {
                 let id = self.last_request_id;
                 Some(CoordinatorInput::Begin {
                     id,
-                    conflict_retries: age,
-                    operations: works,
+                    conflict_retries,
+                    operations,
                 })
             }
             CoordinatorMsg::StoreFailed(failure) => return Err(failure),
@@ -383,17 +396,13 @@ impl Host for CoordinatorHost {
 
     async fn handle_output(
         &mut self,
-        output: CoordinatorOutput<PartyName, EncodedOperations>,
+        output: CoordinatorOutput<EndpointName, EncodedOperations>,
         ctx: &mut Context<Driver<Self>>,
     ) -> ActorResult {
         match output {
             CoordinatorOutput::Send(to, message) => self.directory.send(&to, message),
-            CoordinatorOutput::Persist {
-                seq: number,
-                record,
-                ..
-            } => {
-                self.store.write(number, record, ctx).await?;
+            CoordinatorOutput::Persist { seq, record, .. } => {
+                self.store.write(seq, record, ctx).await?;
             }
             CoordinatorOutput::Decided(id, outcome) => {
                 let waiter = self.waiters.remove(&id);

@@ -1,4 +1,11 @@
-//! [`Book`]: where a coordinator writes down what it decides.
+//! Durable storage for a coordinator's decisions, in a journal or a replicated log.
+//!
+//! # Design
+//!
+//! Each run of a coordinator begins by appending an entry that starts a new epoch, after which the
+//! log rejects records from earlier epochs. A transaction without a decision by then is aborted for
+//! good. The protocol is therefore the same whether decisions are stored in a journal or in a
+//! replicated log.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,44 +19,48 @@ use thiserror::Error;
 use tokio::time::sleep;
 
 use super::coordinator::{CoordinatorHost, CoordinatorMsg};
-use super::discovery::PartyName;
+use super::discovery::EndpointName;
 use crate::driver::{Driver, DriverMsg};
-use crate::journal::{Batch, CheckpointedLog, Journal, JournalError, WriteCompleted};
+use crate::journal::{CheckpointedLog, Journal, JournalError, WriteBatch, WriteCompleted};
 use crate::replicated_log::{ProposeError, ReplicatedLog, StateMachine};
 
-/// What coordinators have decided, for a [`Log`](crate::log::Log) of their own: whoever goes on for
-/// one that is gone finds it there. It remembers each name that there ever was, so one is to be
-/// that of a node, and not of a process.
+/// The replicated state machine that stores coordinators' decisions, so that a replacement
+/// coordinator can recover them. Run it in a dedicated [`ReplicatedLog`].
+///
+/// It retains every coordinator name forever, so use one stable name per node, not one per process.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct DecisionLog(BTreeMap<PartyName, CoordinatorState>);
+pub struct DecisionLog(BTreeMap<EndpointName, CoordinatorState>);
 
-/// What a coordinator has written down, and in which life it is.
+/// The current epoch and log records of one coordinator in a [`DecisionLog`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct CoordinatorState {
-    /// As if it was a journal of its own.
+    /// The ID that is appended to the coordinator's name to tell its stored state from that of an
+    /// earlier coordinator with the same name.
     journal_id: u64,
     epoch: u64,
-    log: CoordinatorLog<PartyName>,
+    log: CoordinatorLog<EndpointName>,
 }
 
-/// What a coordinator has to say.
+/// A command for the [`DecisionLog`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum DecisionLogCommand {
-    /// This one begins a new life, and if it is the first one, with a journal of this number. The
-    /// answer is what it has written down.
-    BeginEpoch(PartyName, u64),
-    /// This one writes something down, in this life. The answer is nothing after a later one has
-    /// begun: then it is not written.
-    Append(PartyName, u64, CoordinatorRecord<PartyName>),
+    /// Starts a new epoch (incarnation) of the named coordinator. On its first epoch, the `u64`
+    /// becomes its journal ID, the suffix of its name. The response is the coordinator's stored
+    /// state.
+    BeginEpoch(EndpointName, u64),
+    /// Appends a record for the named coordinator in the given epoch. If a later epoch has started,
+    /// the record is discarded and the response is `None`.
+    Append(EndpointName, u64, CoordinatorRecord<EndpointName>),
 }
 
 impl DecisionLog {
-    /// All coordinators that have ever begun, and as whom others know them.
-    pub(super) fn coordinators(&self) -> impl Iterator<Item = (PartyName, PartyName)> {
+    /// Returns the name of every coordinator that has ever started, without and with its journal ID
+    /// suffix.
+    pub(super) fn coordinators(&self) -> impl Iterator<Item = (EndpointName, EndpointName)> {
         let entries = self.0.iter();
         entries.map(|(name, state)| {
             (
-                PartyName::clone(name),
+                EndpointName::clone(name),
                 qualified_name(name, state.journal_id),
             )
         })
@@ -79,62 +90,62 @@ impl StateMachine for DecisionLog {
     }
 }
 
-/// On this shelf is whose journal it is, and in which life.
+/// The journal keyspace (section) that stores the journal ID and the coordinator's epoch.
 const HEADER_KEYSPACE: u8 = 0;
-/// On this one what it has written down.
+/// The journal keyspace (section) that stores the coordinator's log records.
 const RECORDS_KEYSPACE: u8 = 1;
 
-/// Before a log that did not answer is asked again.
+/// The delay before a failed proposal to the replicated decision log is retried.
 const PROPOSE_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Where a coordinator writes down what it decides.
+/// The storage for a coordinator's decisions.
 #[derive(Clone)]
 pub(super) enum DecisionBackend {
-    /// In a journal, which is gone with its node.
+    /// A local journal, which is unavailable while its node is down.
     Journal(Journal),
-    /// In a log that several nodes keep: another one can go on with it.
+    /// A replicated log, from which another node can take over.
     Log(ReplicatedLog<DecisionLog>),
 }
 
-/// What a coordinator has written down, and how it writes more.
+/// An open [`DecisionBackend`], to which a coordinator writes during one epoch.
 pub(super) enum DecisionStore {
     Journal {
         journal: Journal,
-        records: CheckpointedLog<CoordinatorLog<PartyName>, CoordinatorRecord<PartyName>>,
-        /// As whom it writes there, once it has started.
+        records: CheckpointedLog<CoordinatorLog<EndpointName>, CoordinatorRecord<EndpointName>>,
+        /// The recipient of write completions, set by `attach`.
         write_completions: Option<ActorRef<WriteCompleted>>,
     },
     Log {
         log: ReplicatedLog<DecisionLog>,
-        name: PartyName,
+        name: EndpointName,
         epoch: u64,
     },
 }
 
-/// A coordinator that begins a life.
+/// The recovered state of a coordinator at the start of a new epoch.
 pub(super) struct RecoveredCoordinator {
-    /// As whom others know it.
-    pub(super) qualified_name: PartyName,
+    /// The name by which participants address the coordinator.
+    pub(super) qualified_name: EndpointName,
     pub(super) epoch: u64,
-    pub(super) log: CoordinatorLog<PartyName>,
+    pub(super) log: CoordinatorLog<EndpointName>,
     pub(super) store: DecisionStore,
 }
 
-/// The name of a coordinator with this journal.
-pub(super) fn qualified_name(name: &str, journal_id: u64) -> PartyName {
+/// Returns a coordinator's name with its journal ID appended.
+pub(super) fn qualified_name(name: &str, journal_id: u64) -> EndpointName {
     format!("{name}.{:08x}", journal_id as u32).into()
 }
 
-/// Another node has gone on with what this one has begun.
+/// The error when another node has started a later epoch for this coordinator.
 #[derive(Debug, Error)]
-#[error("another node decides as {0:?} now")]
-struct CoordinatorFenced(PartyName);
+#[error("coordinator {0:?} is fenced: another node has taken over")]
+struct CoordinatorFenced(EndpointName);
 
 impl DecisionStore {
-    /// Begins a life, later than all before, with what is written down.
+    /// Starts a new epoch and recovers the coordinator's log.
     ///
-    /// Others know the coordinator by its name and that of its journal: who has lost the one before
-    /// does not know what was decided there, and must not answer for it.
+    /// The qualified name includes the journal ID. A coordinator that has lost its journal does not
+    /// know the decisions in it, so it must not answer inquiries about those transactions.
     pub(super) async fn open(
         backend: &DecisionBackend,
         name: &str,
@@ -143,8 +154,8 @@ impl DecisionStore {
         let journal = match backend {
             DecisionBackend::Journal(journal) => journal.clone(),
             DecisionBackend::Log(log) => {
-                // From then on nothing more is written by the lives before: what they have not
-                // committed by now they never will.
+                // This fences earlier epochs: a transaction that they have not committed by now can
+                // never commit.
                 let command = DecisionLogCommand::BeginEpoch(name.into(), new_journal_id);
                 let Some(state) = propose_with_retry(log, &command).await? else {
                     return Err(CoordinatorFenced(name.into()).into());
@@ -170,7 +181,7 @@ impl DecisionStore {
                 (journal_id, epoch + 1)
             }
         };
-        let mut batch = Batch::default();
+        let mut batch = WriteBatch::default();
         batch.put(
             HEADER_KEYSPACE,
             0,
@@ -193,57 +204,56 @@ impl DecisionStore {
         })
     }
 
-    /// The coordinator is about to write there.
+    /// Routes the journal's write completions and failures to the coordinator actor.
     pub(super) fn attach(&mut self, ctx: &mut Context<Driver<CoordinatorHost>>) -> ActorResult {
         if let Self::Journal {
             journal,
-            write_completions: writer,
+            write_completions,
             ..
         } = self
         {
             let failed = JournalError::Closed.into();
             journal.watch(ctx, DriverMsg::Host(CoordinatorMsg::StoreFailed(failed)));
-            *writer = Some(ctx.adapt(|WriteCompleted { seq, result }| match result {
-                Ok(()) => DriverMsg::Input(CoordinatorInput::Persisted(seq)),
-                Err(error) => DriverMsg::Host(CoordinatorMsg::StoreFailed(
-                    JournalError::from(error).into(),
-                )),
-            })?);
+            *write_completions =
+                Some(ctx.adapt(|WriteCompleted { seq, result }| match result {
+                    Ok(()) => DriverMsg::Input(CoordinatorInput::Persisted(seq)),
+                    Err(error) => DriverMsg::Host(CoordinatorMsg::StoreFailed(
+                        JournalError::from(error).into(),
+                    )),
+                })?);
         }
         Ok(())
     }
 
-    /// Writes this down. The coordinator is told when it is durable.
+    /// Starts writing `record`. The coordinator receives `Persisted(seq)` once it is durable.
     pub(super) async fn write(
         &mut self,
         seq: u64,
-        record: CoordinatorRecord<PartyName>,
+        record: CoordinatorRecord<EndpointName>,
         ctx: &mut Context<Driver<CoordinatorHost>>,
     ) -> ActorResult {
         match self {
             Self::Journal {
                 journal,
                 records,
-                write_completions: writer,
+                write_completions,
             } => {
-                let mut batch = Batch::default();
+                let mut batch = WriteBatch::default();
                 records.append(&record, &mut batch);
-                let notify = writer.clone().expect("it has started");
+                let notify = write_completions.clone().expect("`attach` has been called");
                 journal.submit_from_actor(notify, seq, batch).await?;
             }
-            Self::Log {
-                log,
-                name: own,
-                epoch,
-            } => {
-                let (log, name) = (log.clone(), PartyName::clone(own));
+            Self::Log { log, name, epoch } => {
+                let (log, name) = (log.clone(), EndpointName::clone(name));
                 let decision = match &record {
                     CoordinatorRecord::Decision(_, decision, _) => Some(*decision),
                     CoordinatorRecord::End(_) => None,
                 };
-                let command = DecisionLogCommand::Append(PartyName::clone(&name), *epoch, record);
-                // That something may be committed later would be taken for its end, should it come
-                // after that.
+                let command =
+                    DecisionLogCommand::Append(EndpointName::clone(&name), *epoch, record);
+                // Under presumed commit, an abort record is written before voting starts. A delayed
+                // duplicate of it could be applied after the commit record and be taken as the
+                // outcome.
                 let is_safe_to_retry = !matches!(decision, Some(Decision::Abort));
                 let write = async move {
                     let result = match is_safe_to_retry {
@@ -266,7 +276,8 @@ impl DecisionStore {
     }
 }
 
-/// Has a log do something, however long nobody leads it. To do it twice is to do it once.
+/// Proposes `command`, retrying for as long as the log has no leader, is overloaded or reports an
+/// unknown outcome. The command must be safe to apply more than once.
 async fn propose_with_retry(
     log: &ReplicatedLog<DecisionLog>,
     command: &DecisionLogCommand,

@@ -1,4 +1,4 @@
-//! [`Party`]: who takes part in transactions, by name, and how they reach each other.
+//! Naming and discovery of the endpoints of a transaction: participants and coordinators.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -15,27 +15,26 @@ use thiserror::Error;
 
 use crate::opaque::Opaque;
 
-/// The name of somebody who takes part in transactions, or decides them: of what it keeps, wherever
-/// that is. No two in a cluster have the same. That of a coordinator has the number of its journal
-/// at its end.
-pub type PartyName = Arc<str>;
+/// The name of a participant or coordinator. It identifies the endpoint's durable state, regardless
+/// of the node, and must be unique in the cluster. A coordinator's name ends with its journal ID.
+pub type EndpointName = Arc<str>;
 
-/// What a participant is to do, each work written for itself.
+/// The operations for one participant, each encoded separately.
 pub(super) type EncodedOperations = Vec<Bytes>;
 
-pub(super) type ProtocolMessage = Message<PartyName, EncodedOperations>;
+pub(super) type ProtocolMessage = Message<EndpointName, EncodedOperations>;
 
-/// Who takes part in transactions, with the type of what it can be asked for: a constant that both
-/// sides know.
+/// The name of a participant together with its operation type `W`. Typically a constant that the
+/// participant and its clients share.
 ///
 /// ```
 /// use greenroom_protocols::two_phase::ParticipantKey;
 ///
-/// /// Takes so much from an account.
+/// /// Withdraws an amount from the named account.
 /// #[derive(serde::Serialize, serde::Deserialize)]
-/// struct Take(String, u64);
+/// struct Withdraw(String, u64);
 ///
-/// const ACCOUNTS: ParticipantKey<Take> = ParticipantKey::from_static("accounts");
+/// const ACCOUNTS: ParticipantKey<Withdraw> = ParticipantKey::from_static("accounts");
 /// # let _ = ACCOUNTS;
 /// ```
 pub struct ParticipantKey<W> {
@@ -44,7 +43,8 @@ pub struct ParticipantKey<W> {
 }
 
 impl<W> ParticipantKey<W> {
-    /// Who has this name: 1 to 30 letters, digits, hyphens, dots and underscores.
+    /// Creates a key for the participant `name`, which must consist of 1 to 30 ASCII letters,
+    /// digits, hyphens, dots or underscores. The name is validated when the key is used.
     #[must_use]
     pub const fn from_static(name: &'static str) -> Self {
         Self {
@@ -53,7 +53,7 @@ impl<W> ParticipantKey<W> {
         }
     }
 
-    /// As [`named`](Self::named), with a name that was put together.
+    /// Like [`from_static`](Self::from_static), for a name that is built at run time.
     #[must_use]
     pub const fn new(name: String) -> Self {
         Self {
@@ -62,7 +62,7 @@ impl<W> ParticipantKey<W> {
         }
     }
 
-    /// Its name.
+    /// Returns the participant's name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
@@ -80,32 +80,36 @@ impl<W> Clone for ParticipantKey<W> {
 
 impl<W> fmt::Debug for ParticipantKey<W> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Party({})", self.name)
+        write!(f, "ParticipantKey({})", self.name)
     }
 }
 
-/// A text that can't be a name.
+/// The error for an invalid participant or coordinator name.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("{0:?} is no name: it has 1 to 30 letters, digits, hyphens, dots and underscores")]
+#[error(
+    "invalid participant or coordinator name {0:?}: use 1 to 30 ASCII letters, digits, hyphens, \
+     dots or underscores"
+)]
 pub struct InvalidName(String);
 
-/// Whether somebody can be called so.
+/// Returns whether `name` is a valid endpoint name, which may include a journal ID suffix.
 fn is_valid_name(name: &str) -> bool {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
     !name.is_empty() && name.len() <= 40 && name.chars().all(is_allowed)
 }
 
-/// A name that somebody gives, which leaves room for a number.
-pub(super) fn validate_name(name: &str) -> Result<PartyName, InvalidName> {
+/// Validates a user-supplied participant or coordinator name. Its limit of 30 bytes leaves space
+/// for the journal ID suffix.
+pub(super) fn validate_name(name: &str) -> Result<EndpointName, InvalidName> {
     match is_valid_name(name) && name.len() <= 30 {
         true => Ok(name.into()),
         false => Err(InvalidName(name.chars().take(80).collect())),
     }
 }
 
-/// What two parties say to each other, and who says it.
+/// A protocol message with the name of its sender.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct TwoPhasePacket(Opaque<(PartyName, ProtocolMessage)>);
+pub(super) struct TwoPhasePacket(Opaque<(EndpointName, ProtocolMessage)>);
 
 impl RemoteMessage for TwoPhasePacket {
     const NAME: &'static str = "greenroom/two-phase@1";
@@ -114,46 +118,47 @@ impl RemoteMessage for TwoPhasePacket {
 
 static SERVICE_KEY: ServiceKey<TwoPhasePacket> = ServiceKey::new("greenroom/two-phase");
 
-/// Lets all who take part in transactions at this node, and at others that do this, find each
-/// other.
+/// Lets the participants and coordinators on `node` discover those on other nodes that also call
+/// this function.
 ///
 /// # Errors
 ///
-/// [`ShareError`]: the system takes no more names, or is about to end.
+/// Returns a [`ShareError`] if the system has reached its limit on names or is shutting down.
 pub async fn enable_discovery(node: &Node) -> Result<(), ShareError> {
     node.share(&SERVICE_KEY).await
 }
 
-/// The names of all that are there.
-pub(super) fn registered_names(system: &System) -> Vec<PartyName> {
-    let parties = system.receptionist().find(&SERVICE_KEY);
-    parties
+/// Returns the names of all registered endpoints, once per running instance.
+pub(super) fn registered_names(system: &System) -> Vec<EndpointName> {
+    let endpoints = system.receptionist().find(&SERVICE_KEY);
+    endpoints
         .iter()
         .map(|actor| actor.path().name().into())
         .collect()
 }
 
-/// What a party is told of the others.
+/// A packet from another endpoint, or an update of the list of endpoints.
 pub(super) enum PeerEvent {
     Packet(TwoPhasePacket),
     Listing(Listing<TwoPhasePacket>),
 }
 
-/// The others, as one of them reaches them.
-pub(super) struct PartyDirectory {
-    local_name: PartyName,
-    peers: BTreeMap<PartyName, ActorRef<TwoPhasePacket>>,
+/// One endpoint's directory of the other endpoints, through which it sends and receives messages.
+pub(super) struct EndpointDirectory {
+    local_name: EndpointName,
+    peers: BTreeMap<EndpointName, ActorRef<TwoPhasePacket>>,
 }
 
-impl PartyDirectory {
-    pub(super) const fn new(local_name: PartyName) -> Self {
+impl EndpointDirectory {
+    pub(super) const fn new(local_name: EndpointName) -> Self {
         Self {
             local_name,
             peers: BTreeMap::new(),
         }
     }
 
-    /// Lets the others find this actor, whose last name is that of the party.
+    /// Registers this actor with the receptionist and subscribes it to the list of endpoints. The
+    /// last segment of the actor's path must be the endpoint's name.
     pub(super) fn register<A: Actor>(
         ctx: &mut Context<A>,
         wrap: impl Fn(PeerEvent) -> A::Msg + Clone + Send + Sync + 'static,
@@ -166,24 +171,30 @@ impl PartyDirectory {
             && receptionist.subscribe(&SERVICE_KEY, &listings)
         {
             true => Ok(()),
-            false => Err(Failure::message("the system has too many names")),
+            false => Err(Failure::message(
+                "cannot register for two-phase commit discovery: too many names in the system",
+            )),
         }
     }
 
-    /// Sends something, if there is a way and room: whoever has to hear it says it again.
-    pub(super) fn send(&self, to: &PartyName, message: ProtocolMessage) {
+    /// Sends `message` on a best-effort basis. It is dropped if the peer is unknown or its mailbox
+    /// is full; the protocol retransmits.
+    pub(super) fn send(&self, to: &EndpointName, message: ProtocolMessage) {
         let packet = TwoPhasePacket(Opaque((Arc::clone(&self.local_name), message)));
         match self.peers.get(to) {
             Some(peer) => drop(peer.try_tell(packet)),
-            None => tracing::debug!(party = &**to, "nobody has this name"),
+            None => tracing::debug!(
+                endpoint = &**to,
+                "dropped 2PC message to an unknown endpoint"
+            ),
         }
     }
 
-    /// What another one has said, if that is what has come.
-    pub(super) fn receive(&mut self, event: PeerEvent) -> Option<(PartyName, ProtocolMessage)> {
+    /// Returns the sender and message of a valid packet, or updates the directory from a listing.
+    pub(super) fn receive(&mut self, event: PeerEvent) -> Option<(EndpointName, ProtocolMessage)> {
         match event {
             PeerEvent::Packet(packet) => Some(packet.0.0).filter(|(from, message)| {
-                // A name goes into what others write down, and into a database's commands.
+                // Validate all names, because they are persisted and interpolated into SQL.
                 let others = match message {
                     Message::Prepare(_, info, _) => Some(&info.other_participants),
                     _ => None,
@@ -193,7 +204,7 @@ impl PartyDirectory {
             }),
             PeerEvent::Listing(listing) => {
                 let actors = listing.actors.into_iter();
-                // Of two, which are two lives of one, the later one is there.
+                // If two instances have the same name, the later one is the live one and wins.
                 self.peers = actors
                     .map(|actor| (actor.path().name().into(), actor))
                     .collect();

@@ -1,4 +1,4 @@
-//! Who goes on for a coordinator whose node is gone.
+//! Coordinator failover: starts replacements for coordinators whose nodes have failed.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -13,28 +13,31 @@ use tokio::time::{Instant, sleep};
 use super::coordinator::{CoordinatorFactory, CoordinatorHost};
 use super::decision_log::DecisionBackend;
 use super::decision_log::DecisionLog;
-use super::discovery::{PartyName, registered_names};
+use super::discovery::{EndpointName, registered_names};
 use super::recovery::Recover;
 use crate::driver::DriverMsg;
 use crate::factory::once;
 use crate::replicated_log::{KillOnDrop, ReplicatedLog};
 
-/// A coordinator that nobody has seen for so long is gone. Its node takes less than that to begin
-/// again.
+/// The time for which a coordinator must be missing before it is replaced. This is longer than a
+/// node takes to restart.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 const FAILOVER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Goes on for coordinators whose node is gone, as long as this one leads the log in which they
-/// [write down](super::Coordinator::on) what they decide: participants in doubt hear what has
-/// become of their transactions, and those that nobody has decided are aborted. Call it at each
-/// node. A coordinator that comes back takes over again.
+/// Runs coordinator failover whenever this node is the leader of `log`. Call it on every replica of
+/// the log.
 ///
-/// It ends when the log's replica does.
+/// The leader starts a replacement for each coordinator that was opened with
+/// [`open_replicated`](super::Coordinator::open_replicated) and has been missing for 10 s. The
+/// replacement reports decided outcomes to in-doubt participants and aborts undecided transactions.
+/// If the original coordinator returns, it takes over again.
+///
+/// Returns when the local replica stops.
 ///
 /// # Cancel safety
 ///
-/// Dropped, it goes on for nobody.
+/// Dropping the future stops the replacement coordinators that it started.
 pub async fn run_coordinator_failover(
     system: &System,
     log: &ReplicatedLog<DecisionLog>,
@@ -46,15 +49,14 @@ pub async fn run_coordinator_failover(
     }
 }
 
-/// Looks for coordinators that are gone, and goes on for them.
+/// Polls for missing coordinators and starts a replacement for each.
 async fn replace_lost_coordinators(
     system: &System,
     log: &ReplicatedLog<DecisionLog>,
     config: &TwoPhaseConfig,
 ) {
-    // Since when nobody has seen them.
     let mut missing_since = BTreeMap::new();
-    let mut replacements: BTreeMap<PartyName, KillOnDrop<DriverMsg<CoordinatorHost>>> =
+    let mut replacements: BTreeMap<EndpointName, KillOnDrop<DriverMsg<CoordinatorHost>>> =
         BTreeMap::new();
     loop {
         sleep(FAILOVER_POLL_INTERVAL).await;
@@ -63,8 +65,8 @@ async fn replace_lost_coordinators(
         let Ok(names) = names.await else { continue };
         let registered = registered_names(system);
         let instance_count =
-            |name: &PartyName| registered.iter().filter(|other| *other == name).count();
-        // One that is there twice has come back.
+            |name: &EndpointName| registered.iter().filter(|other| *other == name).count();
+        // A second instance means that the original coordinator has returned.
         replacements
             .retain(|name, replacement| instance_count(name) < 2 && !replacement.0.is_stopped());
         missing_since.retain(|name, _| instance_count(name) == 0);
@@ -73,14 +75,17 @@ async fn replace_lost_coordinators(
             .filter(|(_, name)| instance_count(name) == 0)
         {
             let since = *missing_since
-                .entry(PartyName::clone(&name))
+                .entry(EndpointName::clone(&name))
                 .or_insert_with(Instant::now);
             if since.elapsed() < FAILOVER_TIMEOUT {
                 continue;
             }
             match spawn_replacement(system, log, config, &base_name).await {
                 Ok(replacement) => drop(replacements.insert(name, KillOnDrop(replacement))),
-                Err(failure) => tracing::error!(%name, %failure, "nobody decides for it"),
+                Err(failure) => tracing::error!(
+                    %name, %failure,
+                    "coordinator failover failed; its transactions remain in doubt"
+                ),
             }
         }
     }
@@ -90,9 +95,9 @@ async fn spawn_replacement(
     system: &System,
     log: &ReplicatedLog<DecisionLog>,
     config: &TwoPhaseConfig,
-    name: &PartyName,
+    name: &EndpointName,
 ) -> Result<ActorRef<DriverMsg<CoordinatorHost>>, Failure> {
-    tracing::info!(%name, "this node goes on for a coordinator that is gone");
+    tracing::info!(%name, "starting a replacement for a missing two-phase commit coordinator");
     let factory = CoordinatorFactory {
         backend: DecisionBackend::Log(log.clone()),
         config: config.clone(),

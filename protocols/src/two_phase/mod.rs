@@ -1,4 +1,4 @@
-//! Two-phase commit: transactions that are done at several places, or at none.
+//! Two-phase commit (2PC): atomic transactions across several participants.
 //!
 #![doc = include_str!("../../docs/two_phase.md")]
 
@@ -10,9 +10,9 @@ mod discovery;
 mod failover;
 mod participant;
 #[cfg(feature = "postgres")]
-mod postgres;
+mod postgres_resource;
 mod recovery;
-mod resource;
+mod resource_manager;
 mod table;
 mod table_transaction;
 
@@ -24,20 +24,20 @@ pub use coordinator::{Coordinator, Transaction, TransactionError};
 #[doc(inline)]
 pub use core::{CommitError, Decision, NoVoteReason, Presumption, TwoPhaseConfig, Vote};
 pub use decision_log::{CoordinatorState, DecisionLog, DecisionLogCommand};
-pub use discovery::{InvalidName, ParticipantKey, PartyName, enable_discovery};
+pub use discovery::{EndpointName, InvalidName, ParticipantKey, enable_discovery};
 pub use failover::run_coordinator_failover;
 pub use participant::{InDoubt, Participant};
 #[cfg(feature = "postgres")]
-pub use postgres::{DatabaseError, PostgresResource, SqlOperation};
-pub use resource::ResourceManager;
+pub use postgres_resource::{DatabaseError, PostgresResource, SqlOperation};
+pub use resource_manager::ResourceManager;
 pub use table::{TableOperation, TransactionalTable};
 pub use table_transaction::{RowLocked, TableTransaction};
 
-/// Names a transaction: who decides it, in which of its lives, and the how many-th there.
-pub type TransactionId = core::TransactionId<PartyName>;
+/// The ID of a transaction: its coordinator's name and epoch, and its number within that epoch.
+pub type TransactionId = core::TransactionId<EndpointName>;
 
-/// What a participant writes down.
-pub type ParticipantRecord = core::ParticipantRecord<PartyName>;
+/// A record that a participant persists for a transaction.
+pub type ParticipantRecord = core::ParticipantRecord<EndpointName>;
 
-/// What a participant has written down.
-pub type ParticipantLog = core::ParticipantLog<PartyName>;
+/// The state that a participant recovers from its persisted records.
+pub type ParticipantLog = core::ParticipantLog<EndpointName>;

@@ -1,4 +1,4 @@
-//! [`Host`] of a participant's machine.
+//! The 2PC participant: its public handle, and the [`Host`] that runs its state machine.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,41 +12,45 @@ use greenroom_protocols_core::two_phase::{
 };
 use tokio::time::sleep;
 
-use super::discovery::{EncodedOperations, ParticipantKey, PartyDirectory, PartyName, PeerEvent};
+use super::discovery::{
+    EncodedOperations, EndpointDirectory, EndpointName, ParticipantKey, PeerEvent,
+};
 use super::recovery::{Recover, RecoveryMsg, RecoverySupervisor};
-use super::resource::ResourceManager;
+use super::resource_manager::ResourceManager;
 use super::{NoVoteReason, ParticipantRecord, TransactionId, Vote};
 use crate::driver::{Driver, DriverMsg, Host};
 
-/// A participant that takes part in transactions, until its system ends. Cheap to clone.
+/// A handle to a two-phase commit participant, which runs until its system shuts down. Cheap to
+/// clone.
 pub struct Participant<P: ResourceManager> {
     resource: Arc<P>,
     supervisor: ActorRef<RecoveryMsg<ParticipantHost<P>>>,
 }
 
-/// A transaction whose end a participant does not know yet, and has to wait for.
+/// An in-doubt transaction: the participant has voted yes and is waiting for the decision.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InDoubt {
-    /// Which one. Its coordinator knows its end, or will decide it.
+    /// The ID of the transaction. It names the coordinator that has made, or will make, the
+    /// decision.
     pub id: TransactionId,
-    /// Who takes part in it too, and may know its end.
-    pub other_participants: Vec<PartyName>,
-    /// For how long it has been in doubt here, in this life.
+    /// The other participants, which may know the decision.
+    pub other_participants: Vec<EndpointName>,
+    /// The time that the transaction has been in doubt since this participant last started.
     pub age: Duration,
-    /// What nobody else can use meanwhile.
+    /// Descriptions of the locks that the transaction holds.
     pub locks: Vec<String>,
 }
 
 impl<W> ParticipantKey<W> {
-    /// Takes part in transactions under this name.
+    /// Recovers `resource` and starts a participant for it under this key's name.
     ///
     /// # Errors
     ///
-    /// [`SpawnError`]: what it keeps can't be used, or the name can't be one or is taken.
+    /// Returns a [`SpawnError`] if recovery fails, or if the name is invalid or taken.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, it takes no part.
+    /// If the future is dropped, the participant is not started.
     pub async fn open<P: ResourceManager<Operation = W>>(
         &self,
         system: &System,
@@ -63,17 +67,18 @@ impl<W> ParticipantKey<W> {
 }
 
 impl<P: ResourceManager> Participant<P> {
-    /// The transactions whose end it does not know, and what they have locked: the oldest first.
+    /// Returns the in-doubt transactions and their locks, oldest first.
     ///
     /// # Errors
     ///
-    /// [`AskError`], if it has ended, or can't use what it keeps now.
+    /// Returns an [`AskError`] if the participant has stopped or its resource is currently
+    /// unavailable.
     ///
     /// # Cancel safety
     ///
-    /// Looking changes nothing.
+    /// This method is cancel safe: it has no side effects.
     pub async fn in_doubt(&self) -> Result<Vec<InDoubt>, AskError> {
-        let query = DriverMsg::query(|machine: &Machine<PartyName, EncodedOperations>, now| {
+        let query = DriverMsg::query(|machine: &Machine<EndpointName, EncodedOperations>, now| {
             let in_doubt = machine.in_doubt().map(|transaction| InDoubt {
                 id: transaction.id.clone(),
                 other_participants: transaction.other_participants.iter().cloned().collect(),
@@ -93,18 +98,22 @@ impl<P: ResourceManager> Participant<P> {
         Ok(in_doubt)
     }
 
-    /// Ends a transaction that is [in doubt](Self::in_doubt) and stays so, since its coordinator
-    /// has lost its journal and no other participant knows more: for people, who have found out
-    /// what the others have done. Against that, one place has what another has not. One that is
-    /// committed, and of which nothing is known here any more, is taken for done.
+    /// Forces `decision` on the [in-doubt](Self::in_doubt) transaction `id` (a heuristic decision).
+    ///
+    /// This is for operators, when the coordinator has lost its journal and no other participant
+    /// knows the outcome. First find out what the other participants did: a decision that differs
+    /// from theirs breaks atomicity.
+    ///
+    /// If the transaction was committed but this participant has lost its record of it, this method
+    /// marks it as finished.
     ///
     /// # Errors
     ///
-    /// [`AskError`], if it has ended.
+    /// Returns an [`AskError`] if the participant has stopped.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, it may end so or not.
+    /// If the future is dropped, the decision may or may not be applied.
     pub async fn resolve_heuristically(
         &self,
         id: TransactionId,
@@ -118,16 +127,17 @@ impl<P: ResourceManager> Participant<P> {
         self.supervisor.ask(resolve).await
     }
 
-    /// Waits until nothing is in doubt, and nothing under way: after a restart, or before a look at
-    /// what is there. That never comes while others begin more and more.
+    /// Waits until no transaction is in doubt or in progress, for example after a restart or before
+    /// inspecting the resource. Under continuous load, this may never return.
     ///
     /// # Errors
     ///
-    /// [`AskError`], if it has ended, or can't use what it keeps now.
+    /// Returns an [`AskError`] if the participant has stopped or its resource is currently
+    /// unavailable.
     ///
     /// # Cancel safety
     ///
-    /// Waiting changes nothing.
+    /// This method is cancel safe: it has no side effects.
     pub async fn wait_idle(&self) -> Result<(), AskError> {
         let wait_idle =
             |reply| RecoveryMsg::Forward(DriverMsg::Host(ParticipantMsg::WaitIdle(reply)));
@@ -152,33 +162,33 @@ impl<P: ResourceManager> fmt::Debug for Participant<P> {
     }
 }
 
-/// In so many transactions a participant takes part at a time, whatever it is set to: each may have
-/// a task. With as many under way what nobody waits for is done at once.
+/// The upper bound on `max_in_flight`, because each transaction may need a task. Once this many
+/// tasks are running, writes that need not be durable (unforced writes) run inline instead.
 const MAX_IN_FLIGHT: usize = 5_000;
 
-/// Between two looks whether all has an end.
+/// The interval at which `wait_idle` checks the participant.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// What a participant is told besides what happens to its machine.
+/// A message to the [`ParticipantHost`].
 enum ParticipantMsg {
     Peer(PeerEvent),
-    /// This has become of what it wanted done, if its machine wants to know.
-    TaskFinished(Result<Option<ParticipantInput<PartyName, EncodedOperations>>, Failure>),
-    /// Somebody has decided in place of a coordinator.
+    /// A resource manager call has finished, possibly with an input for the state machine.
+    TaskFinished(Result<Option<ParticipantInput<EndpointName, EncodedOperations>>, Failure>),
+    /// Applies an operator's decision in place of the coordinator's.
     ResolveHeuristically(TransactionId, Decision, Reply<()>),
-    /// Somebody wants to know when nothing is in doubt or under way.
+    /// Replies once no transaction is in doubt or in progress.
     WaitIdle(Reply<()>),
 }
 
-/// What is around the machine of a participant.
+/// Sends messages and calls the resource manager on behalf of the participant's state machine.
 struct ParticipantHost<P> {
     resource: Arc<P>,
-    directory: PartyDirectory,
-    /// How many works are under way.
+    directory: EndpointDirectory,
+    /// The number of resource manager calls in progress.
     tasks_in_flight: usize,
 }
 
-/// A participant, and how long it waits for what.
+/// The resource manager and configuration from which a participant is recovered.
 struct ParticipantFactory<P>(Arc<P>, TwoPhaseConfig);
 
 impl<P: ResourceManager> Recover for ParticipantFactory<P> {
@@ -186,8 +196,8 @@ impl<P: ResourceManager> Recover for ParticipantFactory<P> {
 
     async fn recover(
         &self,
-        name: &PartyName,
-    ) -> Result<(PartyName, Driver<ParticipantHost<P>>), Failure> {
+        name: &EndpointName,
+    ) -> Result<(EndpointName, Driver<ParticipantHost<P>>), Failure> {
         let Self(resource, config) = self;
         let log = resource.recover(name).await?;
         let mut config = config.clone();
@@ -195,19 +205,19 @@ impl<P: ResourceManager> Recover for ParticipantFactory<P> {
         let machine = Machine::open(Duration::ZERO, log, config);
         let host = ParticipantHost {
             resource: Arc::clone(resource),
-            directory: PartyDirectory::new(Arc::clone(name)),
+            directory: EndpointDirectory::new(Arc::clone(name)),
             tasks_in_flight: 0,
         };
-        Ok((PartyName::clone(name), Driver::new(machine, host)))
+        Ok((EndpointName::clone(name), Driver::new(machine, host)))
     }
 }
 
 impl<P: ResourceManager> ParticipantHost<P> {
-    /// Does this beside what else happens.
+    /// Runs `task` in the background and reports its result as `TaskFinished`.
     fn spawn_task(
         &mut self,
         task: impl Future<
-            Output = Result<Option<ParticipantInput<PartyName, EncodedOperations>>, Failure>,
+            Output = Result<Option<ParticipantInput<EndpointName, EncodedOperations>>, Failure>,
         > + Send
         + 'static,
         ctx: &mut Context<Driver<Self>>,
@@ -243,11 +253,11 @@ impl<P: ResourceManager> ParticipantHost<P> {
 }
 
 impl<P: ResourceManager> Host for ParticipantHost<P> {
-    type Machine = Machine<PartyName, EncodedOperations>;
+    type Machine = Machine<EndpointName, EncodedOperations>;
     type Message = ParticipantMsg;
 
     async fn started(&mut self, ctx: &mut Context<Driver<Self>>) -> ActorResult {
-        PartyDirectory::register(ctx, |event| DriverMsg::Host(ParticipantMsg::Peer(event)))
+        EndpointDirectory::register(ctx, |event| DriverMsg::Host(ParticipantMsg::Peer(event)))
     }
 
     async fn handle_message(
@@ -255,7 +265,7 @@ impl<P: ResourceManager> Host for ParticipantHost<P> {
         message: ParticipantMsg,
         machine: &Self::Machine,
         ctx: &mut Context<Driver<Self>>,
-    ) -> Result<Option<ParticipantInput<PartyName, EncodedOperations>>, Failure> {
+    ) -> Result<Option<ParticipantInput<EndpointName, EncodedOperations>>, Failure> {
         match message {
             ParticipantMsg::Peer(event) => {
                 let received = self.directory.receive(event);
@@ -283,7 +293,7 @@ impl<P: ResourceManager> Host for ParticipantHost<P> {
 
     async fn handle_output(
         &mut self,
-        output: ParticipantOutput<PartyName, EncodedOperations>,
+        output: ParticipantOutput<EndpointName, EncodedOperations>,
         ctx: &mut Context<Driver<Self>>,
     ) -> ActorResult {
         match output {
@@ -291,14 +301,11 @@ impl<P: ResourceManager> Host for ParticipantHost<P> {
             ParticipantOutput::Prepare(record, operations) => {
                 self.prepare(record, &operations, ctx)?
             }
-            ParticipantOutput::Finish {
-                record: entry,
-                is_forced,
-            } => {
+            ParticipantOutput::Finish { record, is_forced } => {
                 let resource = Arc::clone(&self.resource);
-                let id = entry.id().clone();
+                let id = record.id().clone();
                 let finish = async move {
-                    resource.finish(entry, is_forced).await?;
+                    resource.finish(record, is_forced).await?;
                     Ok(is_forced.then_some(ParticipantInput::Finished(id)))
                 };
                 match self.tasks_in_flight >= MAX_IN_FLIGHT && !is_forced {
@@ -308,8 +315,9 @@ impl<P: ResourceManager> Host for ParticipantHost<P> {
             }
             ParticipantOutput::PreparedStateLost(id) => tracing::error!(
                 transaction = %id,
-                "it is committed, and nothing is known of it here: what was kept is lost or older. \
-                 Once that is mended, or can't be, resolve it"
+                "participant has no record of a committed transaction: its storage was lost or \
+                 restored from an old copy; repair the data if possible, then call \
+                 `Participant::resolve_heuristically`"
             ),
         }
         Ok(())

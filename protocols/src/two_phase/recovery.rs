@@ -1,4 +1,4 @@
-//! [`RecoverySupervisor`]: opens a party again whenever it has failed.
+//! [`RecoverySupervisor`]: recovers a coordinator or participant from storage after each failure.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,37 +6,39 @@ use std::time::Duration;
 use greenroom::supervision::RestartType;
 use greenroom::{Actor, ActorRef, ActorResult, Context, Failure, SpawnError, System};
 
-use super::discovery::{PartyName, validate_name};
+use super::discovery::{EndpointName, validate_name};
 use crate::driver::{Driver, DriverMsg, Host};
 use crate::factory::once;
 use crate::journal::JournalError;
 use crate::replicated_log::ProposeError;
 
-/// Between two attempts.
+/// The delay between recovery attempts.
 const RECOVERY_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// What can be opened again with what it has kept, whatever was under way.
+/// A factory that rebuilds a coordinator or participant from its durable state.
 pub(super) trait Recover: Send + 'static {
     type Host: Host;
 
-    /// Finds what it has kept under this name, and goes on with it: as whom, and what does so.
+    /// Recovers the state stored under `name`. Returns the name by which other endpoints address
+    /// it, and the driver to run.
     fn recover(
         &self,
-        name: &PartyName,
-    ) -> impl Future<Output = Result<(PartyName, Driver<Self::Host>), Failure>> + Send;
+        name: &EndpointName,
+    ) -> impl Future<Output = Result<(EndpointName, Driver<Self::Host>), Failure>> + Send;
 }
 
-/// What a caretaker is told.
+/// A message to the [`RecoverySupervisor`].
 pub(super) enum RecoveryMsg<H: Host> {
-    /// To pass this on to who is there; nobody answers if there is nobody.
+    /// Forwards a message to the child. If there is no child, the message is dropped without a
+    /// reply.
     Forward(DriverMsg<H>),
-    /// It is time to open it again.
+    /// Recovers the child, because it terminated or the previous attempt failed.
     Recover,
 }
 
-/// Opens a party, and again whenever it has failed.
+/// Runs a coordinator or participant as its child, and recovers it after each failure.
 pub(super) struct RecoverySupervisor<O: Recover> {
-    name: PartyName,
+    name: EndpointName,
     factory: Arc<O>,
     child: Option<ActorRef<DriverMsg<O::Host>>>,
 }
@@ -62,7 +64,7 @@ impl<O: Recover + Sync> RecoverySupervisor<O> {
 
     async fn recover(&mut self, ctx: &mut Context<Self>) -> ActorResult {
         let (name, driver) = self.factory.recover(&self.name).await?;
-        // The others know it by this name.
+        // Discovery identifies an endpoint by its actor name.
         let child = ctx.spawn(&*name, once(driver));
         let child = child.restart(RestartType::Temporary).await?;
         ctx.watch_with(&child, RecoveryMsg::Recover);
@@ -89,7 +91,8 @@ impl<O: Recover + Sync> Actor for RecoverySupervisor<O> {
             (RecoveryMsg::Recover, _) => {
                 self.child = None;
                 if let Err(failure) = self.recover(ctx).await {
-                    // Such a journal will not work again, nor will such a log.
+                    // Journal errors and a stopped or halted replica are permanent, so do not
+                    // retry.
                     let is_fatal = matches!(
                         failure.downcast_ref(),
                         Some(ProposeError::Stopped | ProposeError::Halted(_))
@@ -103,7 +106,10 @@ impl<O: Recover + Sync> Actor for RecoverySupervisor<O> {
                     if is_fatal || failure.downcast_ref::<JournalError>().is_some() {
                         return Err(failure);
                     }
-                    tracing::error!(party = &*self.name, %failure, "two-phase commit recovery failed; retrying");
+                    tracing::error!(
+                        endpoint = &*self.name, %failure,
+                        "two-phase commit recovery failed; retrying"
+                    );
                     ctx.set_timer("recover", RECOVERY_RETRY_DELAY, RecoveryMsg::Recover)?;
                 }
             }

@@ -1,4 +1,4 @@
-//! [`Table`]: rows in a journal that transactions change.
+//! [`TransactionalTable`]: a resource manager for a key-value table in a journal.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,24 +16,24 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, Notify};
 use tokio::time::{Instant, timeout_at};
 
-use super::resource::ResourceManager;
+use super::resource_manager::ResourceManager;
 use super::table_transaction::{LockOwner, RowMap, TableTransaction};
 use super::{NoVoteReason, ParticipantLog, ParticipantRecord, TransactionId, Vote};
-use crate::journal::{Batch, CheckpointedLog, Journal};
+use crate::journal::{CheckpointedLog, Journal, WriteBatch};
 
-/// The rows, by their numbers.
+/// The journal keyspace that stores the committed rows.
 const ROWS_KEYSPACE: u8 = 0;
-/// What is prepared, by its number.
+/// The journal keyspace that stores the write sets of prepared transactions.
 const PREPARED_KEYSPACE: u8 = 1;
-/// What is known of transactions.
+/// The journal keyspace that stores the participant log.
 const LOG_KEYSPACE: u8 = 2;
 
-/// For so long a work waits for a row that another transaction has locked.
+/// The maximum wait for a row that another transaction has locked.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Something that can be done to a table.
+/// An operation that a [`TransactionalTable`] executes as part of a transaction.
 pub trait TableOperation: Serialize + DeserializeOwned + Send + Sync + 'static {
-    /// What the table keeps under each key.
+    /// The type of the value stored under each key.
     type Row: Serialize + DeserializeOwned + Clone + Send + Sync + 'static;
 
     /// The schema version of rows. Raise it for an [incompatible change](codec), and implement
@@ -49,39 +49,43 @@ pub trait TableOperation: Serialize + DeserializeOwned + Send + Sync + 'static {
         row.unsupported()
     }
 
-    /// Does it. It may be done again with other rows, and what it does may be lost: nothing but the
-    /// rows is to change.
+    /// Executes the operation on `rows`.
+    ///
+    /// The operation may be run again with different row values, and its changes may be discarded.
+    /// It must therefore have no side effects other than on `rows`.
     ///
     /// # Errors
     ///
-    /// If it can't be done. Whoever wants the transaction is told why.
+    /// An error makes the participant vote no. Its message is reported to the caller of `commit`.
     fn execute(&self, rows: &mut TableTransaction<'_, Self::Row>) -> ActorResult;
 }
 
-/// Rows by their keys, in memory and in a journal, that transactions change. Where one changes
-/// something, nobody else sees or changes what it has seen or changed there before it has an end.
-/// Where it only looks, it lets go at once: what it has to rely on until its end it puts back as it
-/// was.
+/// A transactional key-value table that is held in memory and persisted in a journal.
+///
+/// A transaction that writes to the table locks every row that it reads or writes until it commits
+/// or aborts. A transaction that only reads from the table holds no locks. To keep a row from
+/// changing until such a transaction finishes, write the row back unchanged.
 pub struct TransactionalTable<W: TableOperation> {
     journal: Journal,
-    /// The claim on the journal, and the participant that it is for.
+    /// The journal that the table has claimed for exclusive use, and the owner name under which it
+    /// was claimed.
     claim: OnceLock<(Journal, String)>,
     state: Mutex<Option<State<W::Row>>>,
-    /// Something was locked, and is not any more.
+    /// Notified when a transaction releases its locks.
     released: Notify,
 }
 
 struct State<R> {
-    /// Each with the number of its record.
+    /// The committed rows, each with its record index.
     rows: RowMap<(u64, R)>,
     locks: RowMap<LockOwner>,
     prepared: BTreeMap<TransactionId, (u64, WriteSet)>,
     log: CheckpointedLog<ParticipantLog, ParticipantRecord>,
-    /// The number of the next record of a row, or of what is prepared.
+    /// The next record index for a row or a prepared write set.
     next_index: u64,
 }
 
-/// What a transaction does here if it is committed.
+/// The changes that a transaction applies on commit, and the keys that it locks until then.
 #[derive(Serialize, Deserialize)]
 struct WriteSet {
     conflict_retries: u32,
@@ -90,7 +94,7 @@ struct WriteSet {
     locked_keys: Vec<String>,
 }
 
-/// What comes of the attempt to do something.
+/// The result of one attempt to execute a transaction's operations.
 enum ExecutionResult {
     Vote(Vote),
     Blocked,
@@ -174,9 +178,9 @@ impl<R: Serialize + DeserializeOwned + Clone> State<R> {
     ) -> ExecutionResult {
         let mut rows = TableTransaction::new(&self.rows, &self.locks, owner);
         let result = operations.iter().try_for_each(|operation| {
-            // It sees only what it may change, and that is dropped.
+            // Unwind safe: the operation can modify only `rows`, which is discarded on failure.
             let result = catch_unwind(AssertUnwindSafe(|| operation.execute(&mut rows)));
-            result.unwrap_or_else(|_| Err(Failure::message("it has panicked")))
+            result.unwrap_or_else(|_| Err(Failure::message("the operation panicked")))
         });
         match (rows.blocked, result) {
             (Some(true), _) => ExecutionResult::Blocked,
@@ -198,11 +202,11 @@ impl<R: Serialize + DeserializeOwned + Clone> State<R> {
         }
     }
 
-    /// Changes the rows.
+    /// Applies `changes` to the in-memory rows and adds the corresponding writes to `batch`.
     fn apply<W: TableOperation<Row = R>>(
         &mut self,
         changes: RowMap<Option<Bytes>>,
-        batch: &mut Batch,
+        batch: &mut WriteBatch,
     ) -> ActorResult {
         for (key, change) in changes {
             let existing = self.rows.get(&key).map(|(index, _)| *index);
@@ -221,7 +225,7 @@ impl<R: Serialize + DeserializeOwned + Clone> State<R> {
 }
 
 impl<W: TableOperation> TransactionalTable<W> {
-    /// A table in this journal, which nobody else uses.
+    /// Creates a table that is stored in `journal`. The table needs exclusive use of the journal.
     #[must_use]
     pub fn new(journal: Journal) -> Self {
         Self {
@@ -232,12 +236,12 @@ impl<W: TableOperation> TransactionalTable<W> {
         }
     }
 
-    /// The rows after all that was committed here by now; none before the table
-    /// [takes part](super::Party::open) in transactions.
+    /// Returns a copy of all committed rows. The result is empty until the table's participant has
+    /// been [opened](super::ParticipantKey::open).
     ///
     /// # Cancel safety
     ///
-    /// Looking changes nothing.
+    /// This method is cancel safe: it has no side effects.
     pub async fn rows(&self) -> BTreeMap<String, W::Row> {
         let state = self.state.lock().await;
         let rows = state.iter().flat_map(|state| &state.rows);
@@ -246,7 +250,7 @@ impl<W: TableOperation> TransactionalTable<W> {
     }
 }
 
-/// What is asked for before it was opened.
+/// Returns the error for a request that is made before `recover`.
 fn not_open() -> Failure {
     Failure::message("the table is not open")
 }
@@ -262,11 +266,11 @@ impl<W: TableOperation> ResourceManager for TransactionalTable<W> {
             .is_none_or(|(_, current)| *current != owner)
         {
             let journal = self.journal.claim(&owner).await?;
-            // A second claim has failed above.
+            // If the journal was already claimed under another name, `claim` has failed above.
             drop(self.claim.set((journal, owner)));
         }
-        // After a failure a journal may be read, and not written any more.
-        self.journal.write(Batch::default()).await?;
+        // Test with an empty write: after a failure, a journal can be readable but not writable.
+        self.journal.write(WriteBatch::default()).await?;
         let mut guard = self.state.lock().await;
         let state = guard.insert(State::open::<W>(&self.journal).await?);
         Ok(state.log.state().clone())
@@ -281,7 +285,7 @@ impl<W: TableOperation> ResourceManager for TransactionalTable<W> {
         let id = record.id().clone();
         let conflict_retries = match &record {
             ParticipantRecord::Prepared(_, info) => info.conflict_retries,
-            // It holds nothing that others wait for, so it may always wait itself.
+            // A one-phase transaction holds no locks, so it can always wait without deadlock.
             ParticipantRecord::Finished(..) => u32::MAX,
         };
         let owner = LockOwner {
@@ -290,7 +294,7 @@ impl<W: TableOperation> ResourceManager for TransactionalTable<W> {
         };
         let (mut guard, write_set) = loop {
             let mut released = pin!(self.released.notified());
-            // Before it looks, so that nothing is released unseen in between.
+            // Register before checking the locks, so that no release is missed in between.
             released.as_mut().enable();
             let guard = self.state.lock().await;
             match guard
@@ -301,8 +305,8 @@ impl<W: TableOperation> ResourceManager for TransactionalTable<W> {
                 ExecutionResult::Executed(write_set) => break (guard, write_set),
                 ExecutionResult::Vote(Vote::ReadOnly) => {
                     drop(guard);
-                    // What it has seen may not be durable yet.
-                    self.journal.write(Batch::default()).await?;
+                    // The rows that were read may not be durable yet, so wait for pending writes.
+                    self.journal.write(WriteBatch::default()).await?;
                     return Ok(Vote::ReadOnly);
                 }
                 ExecutionResult::Vote(vote) => return Ok(vote),
@@ -313,7 +317,7 @@ impl<W: TableOperation> ResourceManager for TransactionalTable<W> {
             }
         };
         let state = guard.as_mut().ok_or_else(not_open)?;
-        let mut batch = Batch::default();
+        let mut batch = WriteBatch::default();
         state.log.append(&record, &mut batch);
         if matches!(record, ParticipantRecord::Finished(..)) {
             state.apply::<W>(write_set.changes, &mut batch)?;
@@ -327,8 +331,7 @@ impl<W: TableOperation> ResourceManager for TransactionalTable<W> {
             state.lock(&owner.id, &write_set);
             state.prepared.insert(owner.id, (index, write_set));
         }
-        // While nobody else can begin anything, so that all is written in the order in which it
-        // was done.
+        // Submit while holding the lock, so that writes reach the journal in execution order.
         let pending_write = self.journal.submit(batch).await?;
         drop(guard);
         pending_write.await?;
@@ -342,7 +345,7 @@ impl<W: TableOperation> ResourceManager for TransactionalTable<W> {
     ) -> Result<(), Failure> {
         let mut guard = self.state.lock().await;
         let state = guard.as_mut().ok_or_else(not_open)?;
-        let mut batch = Batch::default();
+        let mut batch = WriteBatch::default();
         state.log.append(&record, &mut batch);
         if let Some((index, write_set)) = state.prepared.remove(record.id()) {
             batch.delete_range(PREPARED_KEYSPACE, index..=index);

@@ -1,4 +1,9 @@
-//! [`TableTransaction`]: what a transaction sees of a table, and changes.
+//! [`TableTransaction`]: one transaction's view of a table.
+//!
+//! # Design
+//!
+//! Wait-die orders transactions by their number of conflict retries instead of their start time, so
+//! it needs no clock that nodes agree on.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,10 +11,10 @@ use thiserror::Error;
 
 use super::TransactionId;
 
-/// Rows by their keys.
 pub(super) type RowMap<R> = BTreeMap<String, R>;
 
-/// Who has locked something. The greater one is older: it was refused more often, or came first.
+/// A transaction's priority for wait-die deadlock prevention. The transaction with more conflict
+/// retries counts as older; on a tie, the one with the lower ID does.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct LockOwner {
     pub(super) conflict_retries: u32,
@@ -17,28 +22,29 @@ pub(super) struct LockOwner {
 }
 
 impl LockOwner {
-    /// Whether it may wait for the other one, which then never waits for it.
+    /// Returns whether `self` is older than `other` and may therefore wait for it.
     fn may_wait_for(&self, other: &Self) -> bool {
         (self.conflict_retries, &other.id) > (other.conflict_retries, &self.id)
     }
 }
 
-/// What a transaction sees of a table, and changes: as if nobody else did meanwhile.
+/// One transaction's isolated view of a [`TransactionalTable`](super::TransactionalTable),
+/// including its own uncommitted changes.
 #[derive(Debug)]
 pub struct TableTransaction<'a, R> {
     rows: &'a RowMap<(u64, R)>,
     locks: &'a RowMap<LockOwner>,
     owner: &'a LockOwner,
-    /// What becomes of which key.
+    /// The uncommitted changes; `None` for a removal.
     pub(super) changes: RowMap<Option<R>>,
-    /// All that it has seen or changed.
+    /// All keys that the transaction has read or written.
     pub(super) accessed_keys: BTreeSet<String>,
-    /// Whether it met something that is locked, and may wait for it.
+    /// Set if the transaction encountered a locked row: `true` if it may wait for the lock.
     pub(super) blocked: Option<bool>,
 }
 
-/// Somebody else has locked a row. The work is tried again later, so it is best to end it with
-/// this.
+/// The error when another transaction has locked a row. Propagate it with `?`; the operation is
+/// retried later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("another transaction has locked the row")]
 pub struct RowLocked;
@@ -70,11 +76,11 @@ impl<'a, R: Clone> TableTransaction<'a, R> {
         Ok(())
     }
 
-    /// The row of this key, if there is one.
+    /// Returns the row for `key`, or `None` if there is none.
     ///
     /// # Errors
     ///
-    /// [`RowLocked`], until another transaction has an end.
+    /// Returns [`RowLocked`] if another transaction holds the lock on `key`.
     pub fn get(&mut self, key: &str) -> Result<Option<R>, RowLocked> {
         self.record_access(key)?;
         Ok(match self.changes.get(key) {
@@ -83,22 +89,22 @@ impl<'a, R: Clone> TableTransaction<'a, R> {
         })
     }
 
-    /// Puts a row there, in place of the one that is there.
+    /// Inserts or replaces the row for `key`.
     ///
     /// # Errors
     ///
-    /// As [`get`](Self::get).
+    /// Returns [`RowLocked`] if another transaction holds the lock on `key`.
     pub fn put(&mut self, key: &str, row: R) -> Result<(), RowLocked> {
         self.record_access(key)?;
         self.changes.insert(key.to_owned(), Some(row));
         Ok(())
     }
 
-    /// Takes the row out, if there is one.
+    /// Removes the row for `key`, if there is one.
     ///
     /// # Errors
     ///
-    /// As [`get`](Self::get).
+    /// Returns [`RowLocked`] if another transaction holds the lock on `key`.
     pub fn remove(&mut self, key: &str) -> Result<(), RowLocked> {
         self.record_access(key)?;
         self.changes.insert(key.to_owned(), None);

@@ -1,4 +1,4 @@
-//! Sagas that nobody leads, whose services die.
+//! Choreographed sagas, including under service crashes and network faults.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -18,13 +18,13 @@ use tokio::time::{Instant, sleep, timeout};
 
 const NODES: [&str; 3] = ["hotel", "flight", "bank"];
 
-/// On this shelf each service has what it does for which trip.
+/// Keyspace in which each service records its status per trip: 1 if booked, 0 if cancelled.
 const TRIPS_KEYSPACE: u8 = 16;
 
 async fn book(ctx: StepContext<u64>) -> Result<(), StepError> {
     sleep(Duration::from_millis(5)).await;
     if ctx.idempotency_key().step == "flight" && ctx.input().is_multiple_of(5) {
-        return Err(StepError::Refused("there is no seat".to_owned()));
+        return Err(StepError::Refused("no seat available".to_owned()));
     }
     ctx.persist_with_step(TRIPS_KEYSPACE, *ctx.input(), vec![1]);
     Ok(())
@@ -40,7 +40,7 @@ fn trip_definition() -> SagaDefinition<u64> {
         .compensatable("hotel", [], book, cancel)
         .compensatable("flight", [], book, cancel)
         .retriable("bank", ["hotel", "flight"], book);
-    builder.build().expect("it can be")
+    builder.build().expect("the definition is valid")
 }
 
 type Services = Rc<RefCell<BTreeMap<&'static str, (Choreography<u64>, Journal)>>>;
@@ -50,18 +50,18 @@ async fn start_services(cluster: &TestCluster) -> Services {
     for name in NODES {
         let (services, disk) = (Rc::clone(&services), MemoryDisk::default());
         let start = async move |system: System, node: NodeBuilder| {
-            let node = node.start(&system).await.expect("a node starts");
+            let node = node.start(&system).await.expect("the node starts");
             let membership = Membership::builder(&node)
                 .advertise_address(name)
                 .seeds(NODES);
-            membership.start(&system).await.expect("it begins");
+            membership.start(&system).await.expect("membership starts");
             let store =
                 JournalStore::open(&system, "journals", MemoryStorage::with_disk(&disk)).await;
-            let journal = store.expect("it opens").journal(1);
+            let journal = store.expect("the store opens").journal(1);
             let trips =
                 Choreography::open(&system, trip_definition(), [name], journal.clone()).await;
-            let trips = trips.expect("it is the same plan");
-            trips.share(&node).await.expect("there is room");
+            let trips = trips.expect("the definition is unchanged");
+            trips.share(&node).await.expect("discovery is enabled");
             services.borrow_mut().insert(name, (trips, journal));
         };
         cluster.start(name, start).await;
@@ -81,7 +81,8 @@ fn trips_are_booked_atomically_under_random_faults() {
                     sleep(Duration::from_millis(500)).await;
                     last_trip.set(last_trip.get() + 1);
                     let (trips, _) = services.borrow()[name].clone();
-                    // Its node may die before it has told anybody.
+                    // The result is ignored: the node may crash before it notifies the other
+                    // services.
                     let _ = trips
                         .run(format!("trip {}", last_trip.get()), last_trip.get())
                         .await;
@@ -95,7 +96,12 @@ fn trips_are_booked_atomically_under_random_faults() {
             .await;
             for name in NODES {
                 let (trips, _) = services.borrow()[name].clone();
-                while !trips.in_flight().await.expect("it is there").is_empty() {
+                while !trips
+                    .in_flight()
+                    .await
+                    .expect("the service is running")
+                    .is_empty()
+                {
                     sleep(Duration::from_secs(1)).await;
                 }
             }
@@ -105,7 +111,7 @@ fn trips_are_booked_atomically_under_random_faults() {
                 for (trip, record) in journal
                     .read_all(TRIPS_KEYSPACE)
                     .await
-                    .expect("it can be read")
+                    .expect("the read succeeds")
                 {
                     booked.entry(trip).or_default().extend(record);
                 }
@@ -129,7 +135,7 @@ fn trips_are_booked_atomically_under_random_faults() {
     let (booked_count, cancelled_count) = (booked_count.get(), cancelled_count.get());
     assert!(
         booked_count > 150 && cancelled_count > 30,
-        "{booked_count} were booked, {cancelled_count} not"
+        "too few outcomes: {booked_count} booked, {cancelled_count} cancelled"
     );
 }
 
@@ -144,7 +150,10 @@ fn all_services_see_the_same_outcome_and_in_flight_status() {
         let run = trips("hotel");
         let run = tokio::spawn(async move { run.run("two", 2).await.ok() });
         sleep(Duration::from_secs(5)).await;
-        let in_flight = trips("bank").in_flight().await.expect("it is there");
+        let in_flight = trips("bank")
+            .in_flight()
+            .await
+            .expect("the service is running");
         let [status] = &in_flight[..] else {
             panic!("{in_flight:?}")
         };
@@ -157,7 +166,7 @@ fn all_services_see_the_same_outcome_and_in_flight_status() {
         assert_eq!(run.await.ok().flatten(), Some(SagaOutcome::Completed));
         let system = System::new("other");
         let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
-        let journal = store.expect("it opens").journal(1);
+        let journal = store.expect("the store opens").journal(1);
         let unknown = Choreography::open(&system, trip_definition(), ["car"], journal).await;
         assert!(
             matches!(unknown, Err(SagaError::UnknownStep { .. })),
@@ -171,19 +180,19 @@ fn service_rejects_changed_definition_while_sagas_are_in_flight() {
     testkit::run(1, async |system| {
         let disk = MemoryDisk::default();
         let store = JournalStore::open(&system, "journals", MemoryStorage::with_disk(&disk)).await;
-        let journal = store.expect("it opens").journal(1);
-        // Nobody does the other steps, so it stays open.
+        let journal = store.expect("the store opens").journal(1);
+        // No service executes the other steps, so the saga stays in flight.
         let trips =
             Choreography::open(&system, trip_definition(), ["hotel"], journal.clone()).await;
-        let trips = trips.expect("it is new");
+        let trips = trips.expect("the service opens");
         let run = timeout(Duration::from_secs(1), trips.run("one", 1)).await;
         assert!(run.is_err(), "{run:?}");
         let changed_definition =
             SagaDefinition::builder("trip").compensatable("hotel", [], book, cancel);
-        let changed_definition = changed_definition.build().expect("it can be");
+        let changed_definition = changed_definition.build().expect("the definition is valid");
         let system = System::new("next");
         let store = JournalStore::open(&system, "journals", MemoryStorage::with_disk(&disk)).await;
-        let journal = store.expect("it opens").journal(1);
+        let journal = store.expect("the store opens").journal(1);
         let changed = Choreography::open(&system, changed_definition, ["hotel"], journal).await;
         assert!(
             matches!(changed, Err(SagaError::DefinitionChanged { .. })),

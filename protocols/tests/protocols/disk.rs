@@ -1,4 +1,4 @@
-//! [`FaultyDisk`]: a disk that can lose its power.
+//! [`FaultyDisk`]: a simulated disk that can lose power, fill up or flip bits.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -9,7 +9,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::{Rng, SeedableRng};
 use redb::StorageBackend;
 
-/// A disk with a cache that is written to it by a sync.
+/// An in-memory redb backend with a volatile write cache that `sync_data` flushes.
 #[derive(Debug, Clone)]
 pub(crate) struct FaultyDisk(Arc<Mutex<State>>);
 
@@ -17,23 +17,23 @@ pub(crate) struct FaultyDisk(Arc<Mutex<State>>);
 struct State {
     durable: Vec<u8>,
     visible: Vec<u8>,
-    /// What was written since the last sync, by page.
+    /// Byte offsets of the sectors written since the last sync.
     dirty_sectors: BTreeSet<usize>,
     rng: ChaCha8Rng,
-    /// After so many writes and syncs all fail.
+    /// Countdown of writes, resizes and syncs. Once it reaches zero, all of them fail.
     ops_until_failure: u64,
-    /// So many bytes fit onto it.
+    /// Maximum size in bytes.
     capacity: u64,
 }
 
-/// What a disk writes as a whole.
+/// Unit of atomic writes, in bytes.
 const SECTOR_SIZE: usize = 512;
 
 impl State {
     fn count_operation(&mut self) -> Result<(), io::Error> {
         self.ops_until_failure = self.ops_until_failure.saturating_sub(1);
         match self.ops_until_failure {
-            0 => Err(io::Error::other("there is no power")),
+            0 => Err(io::Error::other("simulated power loss")),
             _ => Ok(()),
         }
     }
@@ -56,12 +56,12 @@ impl FaultyDisk {
         state.ops_until_failure = 5 + u64::from(state.rng.next_u32() % 200);
     }
 
-    /// The process dies: it writes nothing more, and all that it was told to be durable is there.
+    /// Simulates a process crash: further writes fail, and all synced data is preserved.
     pub(crate) fn kill(&self) {
         self.0.lock().ops_until_failure = 0;
     }
 
-    /// Another disk with the same on it but for one bit, of those that hold something.
+    /// Returns a copy of the durable contents with one random bit flipped in a nonzero byte.
     pub(crate) fn with_flipped_bit(&self, seed: u64) -> Self {
         let mut bytes = self.0.lock().durable.clone();
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
@@ -78,12 +78,12 @@ impl FaultyDisk {
         corrupted
     }
 
-    /// Lets no more than so many bytes fit onto it.
+    /// Limits the disk to `capacity` bytes.
     pub(crate) fn set_capacity(&self, capacity: u64) {
         self.0.lock().capacity = capacity;
     }
 
-    /// Some sectors were written by then, and others not.
+    /// Restores power. Each unsynced sector is either persisted or lost, at random.
     pub(crate) fn power_on(&self) {
         let state = &mut *self.0.lock();
         state

@@ -1,4 +1,4 @@
-//! What a page is told of a cluster, while it changes.
+//! The `/cluster` endpoint while the cluster changes.
 
 use std::future::ready;
 use std::time::Duration;
@@ -18,10 +18,10 @@ use greenroom_resilience::{CircuitBreakerConfig, Pipeline};
 use tokio::time::{sleep, timeout};
 use tower::ServiceExt;
 
-/// Longer than anything takes that is to be seen.
+/// Long enough for every state that the test checks to be reached.
 const SETTLE_TIME: Duration = Duration::from_secs(30);
 
-/// A saga whose first step can't be undone.
+/// Starts a saga that gets stuck because the compensation of its first step fails.
 async fn start_stuck_saga(system: &System, store: &JournalStore) -> Orchestrator<u8> {
     let refused = |_: StepContext<u8>| ready(Err::<(), _>(StepError::Refused("full".to_owned())));
     let unknown = |_: StepContext<u8>| ready(Err::<(), _>(StepError::Unknown("closed".to_owned())));
@@ -32,49 +32,57 @@ async fn start_stuck_saga(system: &System, store: &JournalStore) -> Orchestrator
         })
         .compensatable("hotel", [], |_: StepContext<u8>| ready(Ok(())), unknown)
         .compensatable("flight", ["hotel"], refused, unknown);
-    let definition = definition.build().expect("it can be");
+    let definition = definition.build().expect("the definition is valid");
     let orchestrator = Orchestrator::open(system, definition, store.journal(2)).await;
-    let orchestrator = orchestrator.expect("it is new");
+    let orchestrator = orchestrator.expect("the orchestrator opens");
     let run = timeout(SETTLE_TIME, orchestrator.run("ann's", 1)).await;
-    assert!(run.is_err(), "it has no end");
+    assert!(run.is_err(), "the saga should be stuck");
     orchestrator
 }
 
 async fn start_inspected_node(system: &System, node: NodeBuilder) -> Inspector {
-    let node = node.start(system).await.expect("a node starts");
+    let node = node.start(system).await.expect("the node starts");
     let membership = Membership::builder(&node)
         .advertise_address("ann")
         .start(system)
         .await;
     let store = JournalStore::open(system, "journals", MemoryStorage::default()).await;
-    let store = store.expect("it opens");
-    let name = "ann".parse().expect("a name");
+    let store = store.expect("the store opens");
+    let name = "ann".parse().expect("valid name");
     let log: ReplicatedLog<ShardMap<MemberId>> = ReplicatedLog::builder(&node, "shards")
         .initial_member(name, MemberKind::Voter, "ann")
         .start(system, store.journal(1))
         .await
-        .expect("it begins");
+        .expect("the log starts");
     let sharding = Sharding::builder(&node, "shop")
         .coordinator_log(&log)
         .start(system)
         .await;
     let bank = Pipeline::builder("bank").circuit_breaker(CircuitBreakerConfig::failure_rate(0.5));
     Inspector::default()
-        .membership(&membership.expect("it begins"))
+        .membership(&membership.expect("membership starts"))
         .log("shards", &log)
-        .sharding("shop", &sharding.expect("it begins"))
+        .sharding("shop", &sharding.expect("sharding starts"))
         .sagas("trips", &start_stuck_saga(system, &store).await)
-        .pipeline(&bank.build().expect("it can be"))
-        .pipeline(&Pipeline::builder("mail").build().expect("it can be"))
+        .pipeline(&bank.build().expect("the pipeline is valid"))
+        .pipeline(
+            &Pipeline::builder("mail")
+                .build()
+                .expect("the pipeline is valid"),
+        )
 }
 
-/// What is told over HTTP.
+/// Requests `GET /cluster` and parses the response.
 async fn get_cluster_info(inspector: &Inspector) -> ClusterInfo {
     let request = Request::get("/cluster").body(axum::body::Body::empty());
-    let response = inspector.routes().oneshot(request.expect("a request"));
-    let body = response.await.expect("an answer").into_body();
-    let body = to_bytes(body, usize::MAX).await.expect("a body");
-    serde_json::from_slice(&body).expect("it has the form of what is found")
+    let response = inspector
+        .routes()
+        .oneshot(request.expect("the request is valid"));
+    let body = response.await.expect("routing is infallible").into_body();
+    let body = to_bytes(body, usize::MAX)
+        .await
+        .expect("the body is readable");
+    serde_json::from_slice(&body).expect("the body is a `ClusterInfo` in JSON")
 }
 
 #[test]
@@ -85,18 +93,18 @@ fn cluster_endpoint_reports_members_leaders_and_stuck_sagas() {
         };
         let (inspector, system) = cluster.start("ann", start).await;
         let start = async |system: System, node: NodeBuilder| {
-            let node = node.start(&system).await.expect("a node starts");
+            let node = node.start(&system).await.expect("the node starts");
             let membership = Membership::builder(&node)
                 .advertise_address("bob")
                 .seeds(["ann"]);
-            membership.start(&system).await.expect("it begins");
+            membership.start(&system).await.expect("membership starts");
         };
         cluster.start("bob", start).await;
         sleep(SETTLE_TIME).await;
 
         let info = get_cluster_info(&inspector).await;
         assert_eq!(info, inspector.snapshot().await);
-        let json = serde_json::to_value(&info).expect("it has a form");
+        let json = serde_json::to_value(&info).expect("`ClusterInfo` serializes");
         assert_eq!(
             json["members"],
             serde_json::json!({ "ann": "alive", "bob": "alive" })
@@ -115,9 +123,12 @@ fn cluster_endpoint_reports_members_leaders_and_stuck_sagas() {
             was_suspected |= state == "suspect";
             sleep(Duration::from_millis(100)).await;
         }
-        assert!(was_suspected, "a member is suspected before it is gone");
+        assert!(
+            was_suspected,
+            "bob should be suspected before it is removed"
+        );
 
-        system.shutdown().await.expect("all end in time");
+        system.shutdown().await.expect("shutdown succeeds");
         let info = get_cluster_info(&inspector).await;
         assert_eq!(info.unresponsive, ["members", "logs.shards", "sagas.trips"]);
         assert!(info.members.is_empty() && info.logs.is_empty() && info.sagas.is_empty());

@@ -7,7 +7,9 @@ use std::time::Duration;
 use greenroom::testkit::TestCa;
 use greenroom::{ActorResult, Failure, System};
 use greenroom_protocols::event_sourcing::{self, PostgresEventStore};
-use greenroom_protocols::journal::{Batch, Journal, JournalError, JournalStore, PostgresStorage};
+use greenroom_protocols::journal::{
+    Journal, JournalError, JournalStore, PostgresStorage, WriteBatch,
+};
 use greenroom_protocols::postgres::Postgres;
 use greenroom_protocols::saga::{Orchestrator, SagaDefinition, SagaOutcome};
 use greenroom_protocols::two_phase::{
@@ -24,7 +26,7 @@ const SOUTH: ParticipantKey<Sql> = ParticipantKey::from_static("south");
 const COUNT_PREPARED: &str = "SELECT count(*) FROM pg_prepared_xacts";
 const COUNT_ITEMS: &str = "SELECT count(*) FROM items";
 
-/// Runs statements. Errors are swallowed if they contain `-- ignore`.
+/// An operation that runs SQL statements. Errors are ignored if the SQL contains `-- ignore`.
 #[derive(Serialize, Deserialize)]
 struct Sql(String);
 
@@ -74,7 +76,7 @@ async fn open_store(url: &str) -> Result<(System, JournalStore), Failure> {
 }
 
 async fn put(journal: &Journal, index: u64, byte: u8) -> Result<(), JournalError> {
-    let mut batch = Batch::default();
+    let mut batch = WriteBatch::default();
     batch.put(0, index, vec![byte]);
     journal.write(batch).await
 }
@@ -161,7 +163,7 @@ async fn journal_write_with_lost_response_is_applied_once() -> ActorResult {
     // The commit is durable locally when its connection is cut.
     let terminate_sql = "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity
         WHERE wait_event = 'SyncRep' AND query = 'COMMIT'";
-    let mut batch = Batch::default();
+    let mut batch = WriteBatch::default();
     batch.put(0, 0, vec![1]);
     let mut written = journal.submit(batch).await?;
     wait_for_count(&admin, terminate_sql, 1).await?;
@@ -206,13 +208,13 @@ async fn a_process_that_has_read_a_journal_can_take_it_over() -> ActorResult {
 async fn a_small_range_does_not_scan_the_whole_journal() -> ActorResult {
     let (server, admin) = start("").await?;
     let (system, all) = open_store(&server.connection_string()).await?;
-    let (journal, mut batch) = (all.journal("orders"), Batch::default());
+    let (journal, mut batch) = (all.journal("orders"), WriteBatch::default());
     (0..20_000).for_each(|index| batch.put(0, index, vec![1]));
     journal.write(batch).await?;
     admin.batch_execute("ANALYZE greenroom_journal").await?;
     for index in 0..50 {
         assert_eq!(journal.read(0, index..=index).await?.len(), 1);
-        let mut batch = Batch::default();
+        let mut batch = WriteBatch::default();
         batch.delete_range(0, index..=index);
         journal.write(batch).await?;
     }
@@ -377,7 +379,7 @@ async fn a_participant_replaces_connections_that_have_become_read_only() -> Acto
     wait_for_count(&admin, COUNT_ITEMS, 4).await
 }
 
-/// Leaves north a prepared transaction whose coordinator is gone.
+/// Creates a prepared transaction for north whose coordinator no longer exists.
 async fn prepare_orphan(admin: &Client) -> ActorResult {
     admin
         .batch_execute("BEGIN; INSERT INTO items VALUES (1)")
@@ -411,7 +413,7 @@ async fn abort_or_recovery_during_blocked_prepare_leaves_nothing() -> ActorResul
     let waiting = "SELECT count(*) FROM pg_locks WHERE NOT granted";
     let mut shop = Shop::open(&url, "bank").await?;
     for restarts in [false, true] {
-        // North's PREPARE waits on the deferred constraint, while south refuses.
+        // North's PREPARE waits on the deferred constraint, while south votes no.
         blocker
             .batch_execute("BEGIN; INSERT INTO items VALUES (1)")
             .await?;

@@ -1,4 +1,4 @@
-//! Sagas with real steps, whose node dies, and whose clients ask twice.
+//! Orchestrated sagas with real steps, under crashes and duplicate requests.
 
 use std::collections::BTreeMap;
 use std::future::ready;
@@ -9,7 +9,7 @@ use futures::FutureExt;
 use futures::future::join_all;
 use greenroom::System;
 use greenroom::testkit::{self, for_seeds};
-use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage};
+use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage, RecordKey};
 use greenroom_protocols::saga::{
     HistoryEventKind, IdempotencyTable, Orchestrator, SagaConfig, SagaDefinition, SagaError,
     SagaOutcome, StepContext, StepError,
@@ -19,19 +19,19 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 
-/// Accounts that remember, with each change, under which key it was made.
+/// A set of accounts that records the idempotency key of each change.
 #[derive(Clone, Default)]
 struct Bank(Arc<Mutex<BankState>>);
 
 #[derive(Default)]
 struct BankState {
     balances: BTreeMap<&'static str, i64>,
-    /// What was done under each key; nothing, if it was refused.
+    /// The amount applied under each idempotency key, or zero if the change was refused.
     applied: BTreeMap<String, i64>,
 }
 
 impl Bank {
-    /// Changes an account by this amount, once for each key, if there is enough on it.
+    /// Adds `delta` to `account` at most once per `key`. Refuses if the funds are insufficient.
     async fn adjust(&self, account: &'static str, delta: i64, key: &str) -> Result<i64, StepError> {
         sleep(Duration::from_millis(10)).await;
         let mut state = self.0.lock();
@@ -43,12 +43,14 @@ impl Bank {
             delta
         });
         match applied_delta {
-            0 => Err(StepError::Refused(format!("{account} has not so much"))),
+            0 => Err(StepError::Refused(format!(
+                "{account} has too little money"
+            ))),
             applied_delta => Ok(applied_delta),
         }
     }
 
-    /// Takes back what was done under a key, or refuses it for ever.
+    /// Reverts the change made under `key`, and refuses any later change under that key.
     async fn compensate(&self, account: &'static str, key: &str) {
         sleep(Duration::from_millis(10)).await;
         let mut state = self.0.lock();
@@ -62,7 +64,7 @@ impl Bank {
     }
 }
 
-/// Takes from ann, gives to bob, who takes no more than 100 at a time, and tells both.
+/// Defines a saga that debits ann, credits bob (at most 100 per transfer) and sends a notification.
 fn transfer_definition(bank: &Bank) -> SagaDefinition<i64> {
     let [
         debit_bank,
@@ -91,7 +93,7 @@ fn transfer_definition(bank: &Bank) -> SagaDefinition<i64> {
         async move {
             assert_eq!(ctx.output_of::<i64>("take")?, Some(-ctx.input()));
             match *ctx.input() {
-                101.. => Err(StepError::Refused("that is too much".to_owned())),
+                101.. => Err(StepError::Refused("amount exceeds the limit".to_owned())),
                 amount => {
                     bank.adjust("bob", amount, &ctx.idempotency_key().to_string())
                         .await
@@ -117,7 +119,7 @@ fn transfer_definition(bank: &Bank) -> SagaDefinition<i64> {
         .compensatable("take", [], debit, compensate)
         .pivot("give", ["take"], credit, resolve)
         .retriable("tell", ["give"], notify);
-    definition.build().expect("it can be")
+    definition.build().expect("the definition is valid")
 }
 
 #[test]
@@ -125,22 +127,23 @@ fn transfers_complete_once_or_are_compensated_across_crashes() {
     for_seeds(0..40, |seed| {
         let (bank, disk) = (Bank::default(), MemoryDisk::default());
         bank.0.lock().balances.insert("ann", 1_000);
-        // At each moment of the first life, and soon after in the next one.
+        // Crashes the first run after `seed` ms and the second soon after it starts. The third run
+        // completes.
         for (run_index, millis) in [seed, seed * 7 % 20, 600_000].into_iter().enumerate() {
             let crash_after = Duration::from_millis(millis);
             testkit::run(seed, async |system| {
                 let storage = MemoryStorage::with_disk(&disk);
                 let store = JournalStore::open(&system, "journals", storage).await;
-                let journal = store.expect("it opens").journal(1);
+                let journal = store.expect("the store opens").journal(1);
                 let orchestrator =
                     Orchestrator::open(&system, transfer_definition(&bank), journal).await;
-                let orchestrator = orchestrator.expect("it is the same plan");
+                let orchestrator = orchestrator.expect("the definition is unchanged");
                 if run_index == 2 {
-                    // What was begun comes to its end, though nobody asks for it.
+                    // Recovered sagas finish without a new client request.
                     while !orchestrator
                         .in_flight()
                         .await
-                        .expect("it goes on")
+                        .expect("the query succeeds")
                         .is_empty()
                     {
                         sleep(Duration::from_millis(10)).await;
@@ -157,7 +160,7 @@ fn transfers_complete_once_or_are_compensated_across_crashes() {
                     let is_completed = matches!(outcome, Ok(SagaOutcome::Completed));
                     assert_eq!(is_completed, amount <= 100, "{amount}: {outcome:?}");
                 }
-                let in_flight = orchestrator.in_flight().await.expect("it goes on");
+                let in_flight = orchestrator.in_flight().await.expect("the query succeeds");
                 assert!(in_flight.is_empty(), "{in_flight:?}");
             });
         }
@@ -173,27 +176,28 @@ fn in_flight_saga_resumes_only_with_its_original_definition() {
         testkit::run(1, async |system| {
             let store =
                 JournalStore::open(&system, "journals", MemoryStorage::with_disk(&disk)).await;
-            let journal = store.expect("it opens").journal(1);
+            let journal = store.expect("the store opens").journal(1);
             let hang = async |_| std::future::pending::<Result<(), StepError>>().await;
             let definition = SagaDefinition::builder("waits")
                 .retriable(step, [], hang)
                 .build();
             let orchestrator =
-                Orchestrator::open(&system, definition.expect("it can be"), journal).await?;
+                Orchestrator::open(&system, definition.expect("valid definition"), journal).await?;
             let run = timeout(Duration::from_secs(1), orchestrator.run("one", ())).await;
-            assert!(run.is_err(), "it has no end");
+            assert!(run.is_err(), "the saga should still be in flight");
             let in_flight = orchestrator
                 .in_flight()
                 .await
-                .expect("it goes on")
+                .expect("the query succeeds")
                 .into_iter();
             Ok::<_, SagaError>(in_flight.map(|saga| saga.id).collect::<Vec<_>>())
         })
     };
-    assert_eq!(open("a").expect("it is new"), ["one"]);
-    assert_eq!(open("a").expect("it is the same"), ["one"]);
-    let error = open("b").expect_err("it is another plan").to_string();
-    let expected = "the saga \"one\" was begun when `waits` had other steps, and has not ended";
+    assert_eq!(open("a").expect("the first open succeeds"), ["one"]);
+    assert_eq!(open("a").expect("the definition is unchanged"), ["one"]);
+    let error = open("b").expect_err("the definition changed").to_string();
+    let expected = "cannot resume unfinished saga \"one\": the steps of `waits` have changed \
+                    since it started";
     assert_eq!(error, expected);
 }
 
@@ -204,14 +208,14 @@ fn orchestrator_stops_on_journal_failure_and_works_after_reopen() {
         bank.0.lock().balances.insert("ann", 100);
         let open = async |name: &str| {
             let store = JournalStore::open(&system, name, MemoryStorage::with_disk(&disk)).await;
-            let journal = store.expect("it opens").journal(1);
+            let journal = store.expect("the store opens").journal(1);
             Orchestrator::open(&system, transfer_definition(&bank), journal).await
         };
-        let orchestrator = open("first").await.expect("it is empty");
+        let orchestrator = open("first").await.expect("the orchestrator opens");
         disk.fail_next_write(false);
         let result = orchestrator.run("one", 30).await;
         assert!(matches!(result, Err(SagaError::Stopped)), "{result:?}");
-        let reopened = open("second").await.expect("it works again");
+        let reopened = open("second").await.expect("the orchestrator reopens");
         assert_eq!(
             reopened.run("one", 30).await.ok(),
             Some(SagaOutcome::Completed)
@@ -230,7 +234,12 @@ where
 {
     let name = format!("journals-{:x}", system.random());
     let store = JournalStore::open(system, name, MemoryStorage::with_disk(disk)).await;
-    Orchestrator::open(system, definition, store.expect("it opens").journal(1)).await
+    Orchestrator::open(
+        system,
+        definition,
+        store.expect("the store opens").journal(1),
+    )
+    .await
 }
 
 async fn succeed(_: StepContext<u8>) -> Result<(), StepError> {
@@ -242,29 +251,45 @@ async fn hang(_: StepContext<u8>) -> Result<(), StepError> {
 }
 
 #[test]
+fn history_reports_a_corrupt_record() {
+    testkit::run(1, async |system| {
+        let definition =
+            SagaDefinition::builder("trip").compensatable("hotel", [], succeed, succeed);
+        let disk = MemoryDisk::default();
+        let orchestrator = open(&system, &disk, definition.build().unwrap())
+            .await
+            .unwrap();
+        orchestrator.run("trip-1", 1).await.unwrap();
+        assert!(disk.flip_bit(RecordKey::new("1", 1, 0)));
+        let history = orchestrator.history("trip-1").await;
+        assert!(matches!(history, Err(SagaError::Journal(_))), "{history:?}");
+    });
+}
+
+#[test]
 fn cancelled_saga_is_compensated_and_recorded_in_history() {
     testkit::run(1, async |system| {
         let definition = SagaDefinition::builder("trip")
             .compensatable("hotel", [], succeed, succeed)
             .compensatable("flight", ["hotel"], hang, succeed);
-        let definition = definition.build().expect("it can be");
+        let definition = definition.build().expect("the definition is valid");
         let orchestrator = open(&system, &MemoryDisk::default(), definition)
             .await
-            .expect("it is new");
+            .expect("the orchestrator opens");
         let run = timeout(Duration::from_secs(1), orchestrator.run("ann's", 1)).await;
-        assert!(run.is_err(), "it has no end");
-        assert!(orchestrator.cancel("ann's").await.expect("it is there"));
+        assert!(run.is_err(), "the saga should still be in flight");
+        assert!(orchestrator.cancel("ann's").await.expect("cancel succeeds"));
         assert_eq!(
             orchestrator.run("ann's", 1).await.ok(),
             Some(SagaOutcome::Compensated)
         );
         assert!(
-            !orchestrator.cancel("ann's").await.expect("it is there"),
-            "it has ended"
+            !orchestrator.cancel("ann's").await.expect("cancel succeeds"),
+            "a finished saga cannot be cancelled"
         );
-        let history = orchestrator.history("ann's").await.expect("it is there");
+        let history = orchestrator.history("ann's").await.expect("history loads");
         let history = history
-            .expect("it is known")
+            .expect("the saga has a history")
             .into_iter()
             .map(|event| event.kind);
         let (hotel, flight) = (|| "hotel".to_owned(), || "flight".to_owned());
@@ -280,7 +305,7 @@ fn cancelled_saga_is_compensated_and_recorded_in_history() {
         ];
         assert_eq!(history.collect::<Vec<_>>(), expected);
         assert_eq!(
-            orchestrator.history("bob's").await.expect("it is there"),
+            orchestrator.history("bob's").await.expect("history loads"),
             None
         );
     });
@@ -290,19 +315,26 @@ fn cancelled_saga_is_compensated_and_recorded_in_history() {
 fn older_sagas_resume_with_the_previous_definition() {
     let disk = MemoryDisk::default();
     let old = || SagaDefinition::builder("trip").compensatable("hotel", [], hang, succeed);
-    let old = || old().build().expect("it can be");
+    let old = || old().build().expect("the definition is valid");
     testkit::run(1, async |system| {
-        let orchestrator = open(&system, &disk, old()).await.expect("it is new");
+        let orchestrator = open(&system, &disk, old())
+            .await
+            .expect("the journal is empty");
         let run = timeout(Duration::from_secs(1), orchestrator.run("ann's", 1)).await;
-        assert!(run.is_err(), "it has no end");
+        assert!(run.is_err(), "the saga should still be in flight");
     });
     testkit::run(2, async |system| {
         let new = SagaDefinition::builder("trip").retriable("payment", [], succeed);
-        let new = new.build().expect("it can be").with_previous_version(old());
-        let orchestrator = open(&system, &disk, new).await.expect("it knows both");
-        let in_flight = orchestrator.in_flight().await.expect("it goes on");
+        let new = new
+            .build()
+            .expect("valid definition")
+            .with_previous_version(old());
+        let orchestrator = open(&system, &disk, new)
+            .await
+            .expect("both versions are known");
+        let in_flight = orchestrator.in_flight().await.expect("the query succeeds");
         assert_eq!(in_flight[0].id, "ann's");
-        assert!(orchestrator.cancel("ann's").await.expect("it is there"));
+        assert!(orchestrator.cancel("ann's").await.expect("cancel succeeds"));
         assert_eq!(
             orchestrator.run("ann's", 1).await.ok(),
             Some(SagaOutcome::Compensated)
@@ -333,7 +365,7 @@ fn subsaga_is_executed_and_compensated_with_its_parent() {
             assert_eq!(
                 ctx.output_of::<()>("flight"),
                 Ok(Some(())),
-                "it is of the same part"
+                "a step sees the outputs of its own subsaga"
             );
             Ok(())
         };
@@ -345,15 +377,15 @@ fn subsaga_is_executed_and_compensated_with_its_parent() {
                 recording_step("cancel"),
             )
             .compensatable("seats", ["flight"], seats, recording_step("cancel"));
-        let travel = travel.build().expect("it can be");
+        let travel = travel.build().expect("the definition is valid");
         let refuse = async |_| Err::<(), _>(StepError::Refused("no".to_owned()));
         let trip = SagaDefinition::<String>::builder("trip")
             .subsaga("travel", [], travel, String::len)
             .pivot("payment", ["travel"], refuse, refuse);
-        let trip = trip.build().expect("it can be");
+        let trip = trip.build().expect("the definition is valid");
         let orchestrator = open(&system, &MemoryDisk::default(), trip)
             .await
-            .expect("it is new");
+            .expect("the orchestrator opens");
         let outcome = orchestrator.run("one", "ann".to_owned()).await;
         assert_eq!(outcome.ok(), Some(SagaOutcome::Compensated));
         let expected = [
@@ -365,7 +397,7 @@ fn subsaga_is_executed_and_compensated_with_its_parent() {
     });
 }
 
-/// Has rooms, and remembers what it has done.
+/// A step receiver that deduplicates bookings with an idempotency table.
 #[derive(Default)]
 struct Hotel {
     booked: u32,
@@ -405,24 +437,24 @@ fn replaced_orchestrator_is_fenced_by_idempotency_table() {
             definition
                 .retriable("book", ["wait"], book)
                 .build()
-                .expect("it can be")
+                .expect("the definition is valid")
         };
         let first = open(&system, &disk, definition(Duration::from_secs(5)))
             .await
-            .expect("it is new");
+            .expect("the orchestrator opens");
         let unfinished = timeout(Duration::from_secs(1), first.run("ann's", 1)).await;
-        assert!(unfinished.is_err(), "it takes longer");
-        // The first one has not noticed, and goes on.
+        assert!(unfinished.is_err(), "the saga should still be in flight");
+        // The first orchestrator does not know that it has been replaced, and keeps running.
         let other = System::new("other");
         let second = open(&other, &disk, definition(Duration::ZERO))
             .await
-            .expect("it is the same plan");
+            .expect("the definition is unchanged");
         assert_eq!(
             second.run("ann's", 1).await.ok(),
             Some(SagaOutcome::Completed)
         );
         let stale = timeout(Duration::from_secs(60), first.run("ann's", 1)).await;
-        assert!(stale.is_err(), "it was served: {stale:?}");
+        assert!(stale.is_err(), "expected to be fenced: {stale:?}");
         assert_eq!(hotel.lock().await.booked, 1);
     });
 }
@@ -439,7 +471,7 @@ fn panicking_step_is_compensated_and_stuck_saga_waits_for_resume() {
             })
         };
         let panicking_step = |_: StepContext<u8>| -> std::future::Ready<Result<(), StepError>> {
-            panic!("there is no flight")
+            panic!("deliberate panic in the flight step")
         };
         let config = SagaConfig {
             max_attempts: 2,
@@ -450,16 +482,16 @@ fn panicking_step_is_compensated_and_stuck_saga_waits_for_resume() {
             .config(config)
             .compensatable("hotel", [], succeed, compensate)
             .compensatable("flight", ["hotel"], panicking_step, succeed);
-        let definition = definition.build().expect("it can be");
+        let definition = definition.build().expect("the definition is valid");
         let orchestrator = open(&system, &MemoryDisk::default(), definition)
             .await
-            .expect("it is new");
+            .expect("the orchestrator opens");
         let run = timeout(Duration::from_secs(10), orchestrator.run("ann's", 1)).await;
-        assert!(run.is_err(), "it has no end");
-        let in_flight = orchestrator.in_flight().await.expect("it is there");
+        assert!(run.is_err(), "the saga should be stuck");
+        let in_flight = orchestrator.in_flight().await.expect("the query succeeds");
         assert_eq!(in_flight[0].failed_compensations, ["hotel"]);
         *is_repaired.lock() = true;
-        assert!(orchestrator.resume("ann's").await.expect("it is there"));
+        assert!(orchestrator.resume("ann's").await.expect("resume succeeds"));
         assert_eq!(
             orchestrator.run("ann's", 1).await.ok(),
             Some(SagaOutcome::Compensated)

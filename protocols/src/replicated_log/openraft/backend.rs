@@ -1,4 +1,4 @@
-//! [`Openraft`]: a log that openraft keeps.
+//! [`Openraft`]: a consensus backend that runs on openraft.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -19,20 +19,23 @@ use tokio::time::{Instant, timeout};
 use super::lease::track_lease;
 use super::state_machine::{StateMachineAdapter, StateMachineFn, with_state_machine};
 use super::type_config::TypeConfig;
-use crate::replicated_log::host::validate_command;
+use crate::replicated_log::replica_io::validate_command;
 use crate::replicated_log::state_machine::decode_response;
 use crate::replicated_log::{
     ConsensusBackend, GroupId, LeaderInfo, LeaderLease, MemberKind, ProposeError, ReadFn,
     StateMachine,
 };
 
-/// For so long an answer is waited for: openraft's leader waits for a majority without an end.
+/// The timeout of each request. An openraft leader would wait for a quorum indefinitely.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A log that openraft keeps, at one node, for [`Log::on`](crate::log::Log::on). Cheap to clone.
+/// A [`ConsensusBackend`] that wraps one openraft node. Pass it to
+/// [`ReplicatedLog::from_backend`](crate::replicated_log::ReplicatedLog::from_backend). Cheap to
+/// clone.
 pub struct Openraft<A: StateMachine, C: TypeConfig> {
     raft: Arc<Raft<C>>,
-    /// Not the state machine, whose claim on the journal must end when openraft does.
+    /// The actor that owns the state machine. The adapter is not stored here, because its claim on
+    /// the journal must end when openraft stops.
     state_machine: ActorRef<StateMachineFn<A>>,
     forward: Arc<ForwardFn<C>>,
     lease: Arc<LeaderLease>,
@@ -43,28 +46,28 @@ type ForwardFn<C> =
 
 type ForwardFuture = BoxFuture<'static, Result<Bytes, ProposeError>>;
 
-/// What a node asks of the one that leads.
+/// A request that a follower forwards to the leader.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum ForwardedRequest {
-    /// To have a command carried out.
+    /// Proposes an encoded command.
     Propose(Bytes),
-    /// To say up to which entry a reader has to see all.
+    /// Asks for the index that the follower must apply before it serves a linearizable read.
     ReadIndex,
 }
 
 impl<A: StateMachine, C: TypeConfig> Openraft<A, C> {
-    /// The log of this `Raft`, which was made with this machine. Its [epochs](crate::Epoch) have
-    /// this scope, at all nodes.
+    /// Creates a backend for `raft`, which must have been built with a clone of `adapter`. `group`
+    /// is the scope of the leader's [epochs](crate::Epoch), and must be the same on all nodes.
     ///
-    /// What `forward` is handed goes to the node of that number, which leads, and to
-    /// [`serve`](Self::serve) there. If it can't be reached, that is [`ProposeError::NoLeader`]; if
-    /// it does not answer, [`ProposeError::Unknown`].
+    /// `forward` must deliver a request to [`serve`](Self::serve) on the given node, which is the
+    /// leader. It must return [`ProposeError::NoLeader`] if that node is unreachable, and
+    /// [`ProposeError::Unknown`] if it does not respond.
     ///
     /// A [fatal error](greenroom::System::fail) of the state machine's system shuts `raft` down.
     ///
     /// # Panics
     ///
-    /// Outside of a tokio runtime.
+    /// Panics if called outside a tokio runtime.
     pub fn new<F>(
         raft: Raft<C>,
         adapter: StateMachineAdapter<A, C>,
@@ -75,15 +78,15 @@ impl<A: StateMachine, C: TypeConfig> Openraft<A, C> {
         F: Future<Output = Result<Bytes, ProposeError>> + Send + 'static,
     {
         let lease = LeaderLease::new(Instant::now());
-        let following = tokio::spawn(track_lease(&raft, group, Arc::clone(&lease)));
+        let lease_task = tokio::spawn(track_lease(&raft, group, Arc::clone(&lease)));
         let (raft, failed) = (Arc::new(raft), adapter.system.failed());
-        // Weak, so that openraft still ends when its last handle is dropped.
+        // Weak, so that openraft still stops when its last handle is dropped.
         let weak = Arc::downgrade(&raft);
         tokio::spawn(async move {
-            if let Either::Right(_) = select(following, pin!(failed)).await
+            if let Either::Right(_) = select(lease_task, pin!(failed)).await
                 && let Some(raft) = weak.upgrade()
             {
-                // An error means that it has ended already.
+                // An error means that openraft has already stopped.
                 let _ = raft.shutdown().await;
             }
         });
@@ -95,16 +98,19 @@ impl<A: StateMachine, C: TypeConfig> Openraft<A, C> {
         }
     }
 
-    /// Does what another node asks of this one, which leads.
+    /// Handles a `request` that a follower has forwarded to this node, the leader.
     ///
     /// # Errors
     ///
-    /// [`ProposeError`], which the other one is to be told.
+    /// Returns a [`ProposeError`], which the caller must send back to the follower.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, a command may be carried out or not.
-    #[expect(clippy::missing_panics_doc, reason = "a number has a form")]
+    /// If cancelled, a proposed command may or may not be applied.
+    #[expect(
+        clippy::missing_panics_doc,
+        reason = "serializing an index cannot fail"
+    )]
     pub async fn serve(&self, request: ForwardedRequest) -> Result<Bytes, ProposeError> {
         match request {
             ForwardedRequest::Propose(command) => {
@@ -114,7 +120,7 @@ impl<A: StateMachine, C: TypeConfig> Openraft<A, C> {
                     Ok(response) => {
                         postcard::from_bytes(&response.data).unwrap_or(Err(ProposeError::Unknown))
                     }
-                    // It may be in the log of somebody who leads later.
+                    // The entry may have been replicated to a node that becomes the leader later.
                     Err(RaftError::APIError(_)) if was_leader => Err(ProposeError::Unknown),
                     Err(error) => Err(map_raft_error(&error)),
                 }
@@ -123,7 +129,7 @@ impl<A: StateMachine, C: TypeConfig> Openraft<A, C> {
                 let read = self.raft.get_read_log_id().await;
                 let (last, _) = read.map_err(|error| map_raft_error(&error))?;
                 let index = postcard::to_allocvec(&last.index());
-                Ok(index.expect("memory takes it").into())
+                Ok(index.expect("a log index is serializable").into())
             }
         }
     }
@@ -132,7 +138,7 @@ impl<A: StateMachine, C: TypeConfig> Openraft<A, C> {
         self.raft.metrics().borrow().state == ServerState::Leader
     }
 
-    /// Has the leader do something, wherever that is.
+    /// Serves `request` locally if this node is the leader, and forwards it otherwise.
     async fn send_to_leader(&self, request: ForwardedRequest) -> Result<Bytes, ProposeError> {
         let (local_id, leader) = {
             let metrics = self.raft.metrics();
@@ -148,20 +154,19 @@ impl<A: StateMachine, C: TypeConfig> Openraft<A, C> {
         response.unwrap_or(Err(ProposeError::Unknown))
     }
 
-    /// Looks at the application of this node once it has all that the leader has committed.
+    /// Runs `read` on the local state machine once it has applied the leader's read index.
     async fn linearizable_read(&self, read: ReadFn<A>) -> Result<(), ProposeError> {
         let index = self.send_to_leader(ForwardedRequest::ReadIndex).await?;
         let index = postcard::from_bytes(&index).map_err(|_| ProposeError::NoLeader)?;
         let applied = self.raft.wait(Some(REQUEST_TIMEOUT));
-        let applied =
-            applied.applied_index_at_least(index, "all is there that a reader has to see");
+        let applied = applied.applied_index_at_least(index, "read index is applied");
         applied.await.map_err(|_| ProposeError::NoLeader)?;
         let result =
             with_state_machine(&self.state_machine, |state_machine| read(state_machine)).await;
         result.map_err(|_| ProposeError::Stopped)
     }
 
-    /// Lets these members keep the log, as far as they take part.
+    /// Reconfigures the group to `members`, which must all be known to openraft already.
     async fn set_members(
         &self,
         members: BTreeMap<NodeName, MemberKind>,
@@ -174,11 +179,11 @@ impl<A: StateMachine, C: TypeConfig> Openraft<A, C> {
         };
         if let Some(name) = members.keys().find(|name| !is_known(name)) {
             return Err(ProposeError::MembershipChange(format!(
-                "{name} does not take part"
+                "{name} is not a member of the log"
             )));
         }
         if members.values().any(|kind| *kind == MemberKind::Witness) {
-            let reason = "openraft has no witnesses: make it a learner, or a voter";
+            let reason = "openraft does not support witnesses; use a learner or a voter";
             return Err(ProposeError::MembershipChange(reason.to_owned()));
         }
         let (mut voters, mut leaving) = (BTreeSet::new(), BTreeSet::new());
@@ -196,14 +201,14 @@ impl<A: StateMachine, C: TypeConfig> Openraft<A, C> {
             RaftError::APIError(ClientWriteError::ChangeMembershipError(reason)) => {
                 ProposeError::MembershipChange(reason.to_string())
             }
-            // Its first step may be in the log.
+            // The joint configuration may already be in the log.
             RaftError::APIError(_) if was_leader => ProposeError::Unknown,
             error => map_raft_error(&error),
         })?;
         if !leaving.is_empty() {
             let remove = ChangeMembers::RemoveNodes(leaving);
             let removed = self.raft.change_membership(remove, true).await;
-            // Their voices are gone already.
+            // The change is partly applied: these nodes have already lost their votes.
             removed.map_err(|_| ProposeError::Unknown)?;
         }
         Ok(())
@@ -220,7 +225,7 @@ fn map_raft_error<N: openraft::NodeId, E>(error: &RaftError<N, E>) -> ProposeErr
 impl<A: StateMachine, C: TypeConfig> ConsensusBackend<A> for Openraft<A, C> {
     fn propose(&self, command: Bytes) -> BoxFuture<'_, Result<A::Response, ProposeError>> {
         async {
-            // Here too: the way to the leader may not take so much.
+            // Validate before forwarding too: the transport may not accept an oversized command.
             validate_command::<A>(&command)?;
             let response = self
                 .send_to_leader(ForwardedRequest::Propose(command))
@@ -256,7 +261,7 @@ impl<A: StateMachine, C: TypeConfig> ConsensusBackend<A> for Openraft<A, C> {
         &self,
         members: BTreeMap<NodeName, MemberKind>,
     ) -> BoxFuture<'_, Result<(), ProposeError>> {
-        // Dropped half-way, it would leave two groups that both have to agree.
+        // Run it as a task: cancelling it halfway would leave the group in joint consensus.
         let backend = self.clone();
         let change = async move { backend.set_members(members).await };
         async {

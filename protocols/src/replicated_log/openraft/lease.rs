@@ -1,4 +1,4 @@
-//! Until when a node leads, by what openraft's metrics say.
+//! Derives the leader lease from openraft's metrics.
 
 use std::mem::replace;
 use std::sync::Arc;
@@ -11,9 +11,10 @@ use tokio::time::Instant;
 use super::type_config::TypeConfig;
 use crate::replicated_log::{GroupId, LeaderLease, RaftConfig};
 
-/// For how long nobody of a quorum votes for anybody else, on the fastest clock, counted from when
-/// the leader sent what the quorum has answered: as `raft::Settings` has it, but that a voter of
-/// openraft's keeps its vote for `election_timeout_max`.
+/// Returns how long no member of a quorum votes for another node, measured from when the leader
+/// sent the message that the quorum acknowledged. It allows for the default clock drift and margin
+/// of [`RaftConfig`], but starts from `election_timeout_max`, for which an openraft voter stays
+/// with its leader.
 fn lease_duration(config: &Config) -> Duration {
     let RaftConfig {
         max_clock_drift_ppm: drift,
@@ -25,20 +26,21 @@ fn lease_duration(config: &Config) -> Duration {
     duration.saturating_sub(margin)
 }
 
-/// Tells the lease of this log when the node leads, until openraft ends.
+/// Returns a future that updates `lease` from the metrics of `raft` until openraft stops.
 pub(super) fn track_lease<C: TypeConfig>(
     raft: &Raft<C>,
     group: GroupId,
     lease: Arc<LeaderLease>,
 ) -> impl Future<Output = ()> + use<C> {
     let (mut metrics, duration) = (raft.metrics(), lease_duration(raft.config()));
-    // After that of the lease, which so ends too early rather than too late.
+    // This is later than the lease's clock origin, so the lease expires early rather than late.
     let started_at = Instant::now();
     let (mut last_poll, mut term, mut expires_at) = (started_at, None, Duration::ZERO);
     metrics.mark_unchanged();
     async move {
         while metrics.changed().await.is_ok() {
-            // What is there now was told after the last look; how long after, nobody knows.
+            // These metrics were published at an unknown time after the previous poll, so assume
+            // the earliest.
             let reported_at = replace(&mut last_poll, Instant::now()) - started_at;
             let (leader_term, since_quorum_ack) = {
                 let current = metrics.borrow_and_update();
@@ -54,7 +56,7 @@ pub(super) fn track_lease<C: TypeConfig>(
                 }
             }
             if let (Some(_), Some(millis)) = (leader_term, since_quorum_ack) {
-                // The milliseconds are rounded down.
+                // openraft rounds the milliseconds down.
                 let since_quorum_ack = Duration::from_millis(millis + 1);
                 expires_at =
                     expires_at.max((reported_at + duration).saturating_sub(since_quorum_ack));
@@ -65,7 +67,8 @@ pub(super) fn track_lease<C: TypeConfig>(
     }
 }
 
-/// Whether a term has one leader at most: openraft's feature `single-term-leader`.
+/// Returns whether openraft's `single-term-leader` feature is enabled, so that each term has at
+/// most one leader.
 fn is_single_term_leader() -> bool {
     let leader = |node: u64| LeaderId::new(1, node);
     leader(1).partial_cmp(&leader(2)).is_none()

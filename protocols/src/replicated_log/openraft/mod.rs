@@ -1,4 +1,4 @@
-//! Logs that openraft keeps, for those who run it already (feature `openraft`).
+//! A consensus backend for services that already run openraft (feature `openraft`).
 //!
 #![doc = include_str!("../../../docs/openraft.md")]
 

@@ -1,4 +1,4 @@
-//! [`StateMachine`]: an application, as openraft carries it along.
+//! [`StateMachineAdapter`]: runs a [`StateMachine`] as an openraft state machine.
 
 use std::fmt;
 use std::io::Cursor;
@@ -17,15 +17,16 @@ use openraft::{
 
 use super::type_config::{AppliedState, Meta, TypeConfig};
 use crate::factory::once;
-use crate::journal::{Batch, Journal, PendingWrite};
+use crate::journal::{Journal, PendingWrite, WriteBatch};
 use crate::replicated_log::state_machine::{decode_command, decode_state, encode_response};
 use crate::replicated_log::{StartError, StateMachine};
 
-/// An [`StateMachine`] for `openraft::Raft::new`. Cheap to clone.
+/// An adapter that implements openraft's `RaftStateMachine` for a [`StateMachine`]. Pass it to
+/// `openraft::Raft::new`. Cheap to clone.
 ///
-/// What the application has come to is written down when openraft wants a snapshot, as one record
-/// of a [`Journal`] that nothing else uses. What came later is carried out again after a restart,
-/// as soon as openraft knows that it was committed.
+/// When openraft requests a snapshot, the state is persisted as one record in a dedicated
+/// [`Journal`]. After a restart, openraft applies the later entries again once it knows that they
+/// are committed.
 pub struct StateMachineAdapter<A: StateMachine, C: TypeConfig> {
     pub(super) actor: ActorRef<StateMachineFn<A>>,
     pub(super) system: System,
@@ -33,10 +34,10 @@ pub struct StateMachineAdapter<A: StateMachine, C: TypeConfig> {
     meta: Meta<C>,
 }
 
-/// Does something with an application.
+/// A closure that runs with exclusive access to the state machine.
 pub(super) type StateMachineFn<A> = Box<dyn FnOnce(&mut A) + Send>;
 
-/// Has the application, so that none of its code runs under a lock.
+/// An actor that owns the state machine, so that no user code runs under a lock.
 struct StateMachineActor<A>(A);
 
 impl<A: StateMachine> Actor for StateMachineActor<A> {
@@ -49,15 +50,17 @@ impl<A: StateMachine> Actor for StateMachineActor<A> {
 }
 
 impl<A: StateMachine, C: TypeConfig> StateMachineAdapter<A, C> {
-    /// Begins with what is in the journal. Its actor has this name.
+    /// Restores the state machine from the snapshot in `journal`, if there is one, and spawns the
+    /// actor that owns it as `name`.
     ///
     /// # Errors
     ///
-    /// [`StartError`]: the journal can't be used.
+    /// Returns [`StartError`] if the journal is unusable, the snapshot does not decode, or the
+    /// actor cannot be spawned.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, nothing has begun.
+    /// If cancelled, the state machine is not started.
     pub async fn open(
         system: &System,
         name: impl Into<String>,
@@ -87,11 +90,11 @@ impl<A: StateMachine, C: TypeConfig> StateMachineAdapter<A, C> {
         fatal_error::<C>(failure)
     }
 
-    /// Begins to write a snapshot, in place of the one before.
+    /// Submits a write that replaces the stored snapshot.
     async fn save_snapshot(&self, meta: &Meta<C>, state: &[u8]) -> Result<PendingWrite, Failure> {
         let mut record = postcard::to_allocvec(meta)?;
         record.extend_from_slice(state);
-        let mut batch = Batch::default();
+        let mut batch = WriteBatch::default();
         batch.put(0, 0, record);
         Ok(self.journal.submit(batch).await?)
     }
@@ -102,7 +105,7 @@ impl<A: StateMachine, C: TypeConfig> StateMachineAdapter<A, C> {
         });
         let state = state.await??;
         let mut meta = self.meta.clone();
-        // Replicas that have come to the same may write it differently.
+        // Replicas can serialize equal states differently, so the ID includes a checksum.
         meta.snapshot_id = format!("{:?} {:x}", meta.last_log_id, crc32c(&state));
         let pending_write = self.save_snapshot(&meta, &state).await?;
         Ok((new_snapshot(meta, state), pending_write))
@@ -116,12 +119,13 @@ impl<A: StateMachine, C: TypeConfig> StateMachineAdapter<A, C> {
     }
 }
 
-/// Does something with the application, after all that was begun before.
+/// Runs `task` on the state machine, after all previously submitted tasks.
 pub(super) async fn with_state_machine<A: StateMachine, R: Send + 'static>(
     actor: &ActorRef<StateMachineFn<A>>,
     task: impl FnOnce(&mut A) -> R + Send + 'static,
 ) -> Result<R, Failure> {
-    /// An application that takes longer will not come back.
+    /// The timeout of a task on the state machine, after which the state machine is presumed to be
+    /// hung.
     const APPLY_TIMEOUT: Duration = Duration::from_secs(60);
     let task = |reply: Reply<R>| -> StateMachineFn<A> {
         Box::new(move |state_machine| reply.send(task(state_machine)))
@@ -129,7 +133,7 @@ pub(super) async fn with_state_machine<A: StateMachine, R: Send + 'static>(
     Ok(actor.ask(task).timeout(APPLY_TIMEOUT).await?)
 }
 
-/// The last snapshot that was written, if there is one.
+/// Reads the stored snapshot, if there is one.
 async fn load_snapshot<C: TypeConfig>(
     journal: &Journal,
 ) -> Result<Option<(Meta<C>, Vec<u8>)>, StartError> {
@@ -146,7 +150,7 @@ fn new_snapshot<C: TypeConfig>(meta: Meta<C>, state: Vec<u8>) -> Snapshot<C> {
     Snapshot { meta, snapshot }
 }
 
-/// What openraft stops for.
+/// Creates the storage error that makes openraft shut down.
 fn fatal_error<C: TypeConfig>(reason: impl fmt::Display) -> StorageError<C::NodeId> {
     StorageIOError::write_state_machine(AnyError::error(reason)).into()
 }
@@ -155,7 +159,7 @@ fn last_index<C: TypeConfig>(meta: &Meta<C>) -> u64 {
     meta.last_log_id.as_ref().map_or(0, |id| id.index)
 }
 
-/// Applies the command at `index`. An answer that cannot be encoded fails only its client.
+/// Applies the command at `index`. A response that cannot be encoded fails only its client.
 fn apply_command<A: StateMachine>(
     state_machine: &mut A,
     index: u64,
@@ -205,7 +209,8 @@ impl<A: StateMachine, C: TypeConfig> RaftStateMachine<C> for StateMachineAdapter
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder<C> {
-        // Written in its turn, so that it never replaces a later one.
+        // Submit the write here, in order with other snapshots, so that it never replaces a later
+        // one.
         let snapshot = self.take_snapshot().await;
         SnapshotBuilder(Some(
             snapshot.inspect_err(|failure| self.system.fail(failure.clone())),
@@ -237,13 +242,17 @@ impl<A: StateMachine, C: TypeConfig> RaftStateMachine<C> for StateMachineAdapter
     }
 }
 
-/// A snapshot that is being written.
+/// The openraft snapshot builder of a [`StateMachineAdapter`]. It holds a snapshot that is already
+/// serialized, and waits until it is durable.
 #[derive(Debug)]
 pub struct SnapshotBuilder<C: TypeConfig>(Option<Result<(Snapshot<C>, PendingWrite), Failure>>);
 
 impl<C: TypeConfig> RaftSnapshotBuilder<C> for SnapshotBuilder<C> {
     async fn build_snapshot(&mut self) -> Result<Snapshot<C>, StorageError<C::NodeId>> {
-        let pending = self.0.take().ok_or("it was built before");
+        let pending = self
+            .0
+            .take()
+            .ok_or("`build_snapshot` was called twice on one builder");
         let (snapshot, pending_write) = pending
             .map_err(fatal_error::<C>)?
             .map_err(fatal_error::<C>)?;

@@ -1,4 +1,4 @@
-//! [`Types`]: with which types openraft has to run.
+//! [`TypeConfig`]: the openraft type configuration that this backend requires.
 
 use std::io::Cursor;
 
@@ -6,8 +6,8 @@ use bytes::Bytes;
 use openraft::impls::{Entry, OneshotResponder, TokioRuntime};
 use openraft::{LogId, RaftTypeConfig, SnapshotMeta, StoredMembership};
 
-/// A `RaftTypeConfig` whose commands and answers are [`Bytes`]. Nodes and their addresses are the
-/// user's, and all else is as `declare_raft_types!` has it by itself.
+/// A `RaftTypeConfig` whose commands and responses are [`Bytes`]. The node ID and node types are
+/// free to choose. All other types must be the defaults of `declare_raft_types!`.
 pub trait TypeConfig:
     RaftTypeConfig<
         D = Bytes,
@@ -32,11 +32,11 @@ impl<C> TypeConfig for C where
 {
 }
 
-/// The last entry that an application knows, and who keeps the log there.
+/// The ID of the last applied entry, and the membership as of that entry.
 pub(super) type AppliedState<C> = (
     Option<LogId<<C as RaftTypeConfig>::NodeId>>,
     StoredMembership<<C as RaftTypeConfig>::NodeId, <C as RaftTypeConfig>::Node>,
 );
 
-/// The same, and a name for what it has come to.
+/// Snapshot metadata: the [`AppliedState`] and a snapshot ID.
 pub(super) type Meta<C> = SnapshotMeta<<C as RaftTypeConfig>::NodeId, <C as RaftTypeConfig>::Node>;

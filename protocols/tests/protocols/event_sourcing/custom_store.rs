@@ -1,4 +1,4 @@
-//! A store of events as somebody else writes one.
+//! Runs the conformance suite against an `EventStore` implemented outside the crate.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -13,7 +13,7 @@ use greenroom_protocols::event_sourcing::{
 use greenroom_protocols::{Epoch, FenceGuard, Fenced};
 use parking_lot::Mutex;
 
-/// Events of one kind, in memory.
+/// An in-memory event store for a single entity type.
 #[derive(Debug, Default)]
 struct CustomStore(Mutex<StoreState>);
 

@@ -1,4 +1,4 @@
-//! What has happened to an entity, over restarts, versions and damage.
+//! Event-sourced entities across restarts, schema migrations and storage faults.
 
 mod custom_store;
 mod outbox;
@@ -15,7 +15,7 @@ use greenroom_protocols::event_sourcing::{
     EventError, EventSourced, EventStoreState, Journaled, LocalEventStore, ReplicatedEventStore,
     run_conformance_suite,
 };
-use greenroom_protocols::journal::{Batch, JournalStore, MemoryDisk, MemoryStorage};
+use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage, WriteBatch};
 use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog};
 use serde::{Deserialize, Serialize};
 
@@ -30,7 +30,7 @@ impl EventSourced for Sum {
     }
 }
 
-/// The same, when events have become longer.
+/// A later version of `Sum` whose events have an additional field.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 struct SumWithAuthor(u64);
 
@@ -47,7 +47,7 @@ impl EventSourced for SumWithAuthor {
     }
 }
 
-/// The same, later: it also counts, and knows what it was given before.
+/// A later version of `Sum` that also counts events, and migrates both events and snapshots.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 struct SumWithCount {
     sum: u64,
@@ -72,7 +72,7 @@ impl EventSourced for SumWithCount {
 
     fn migrate(event: Stored<'_>) -> Result<Deposit, CodecError> {
         let amount = event.decode()?;
-        let author = "somebody".to_owned();
+        let author = "unknown".to_owned();
         Ok(Deposit { amount, author })
     }
 
@@ -82,7 +82,7 @@ impl EventSourced for SumWithCount {
     }
 }
 
-/// The same, by somebody who knows nothing of the versions before.
+/// A later version of `Sum` that has no migration from earlier versions.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct SumWithoutMigration;
 
@@ -96,7 +96,7 @@ impl EventSourced for SumWithoutMigration {
 
 async fn open_store(system: &System, name: &str, disk: &MemoryDisk) -> Arc<LocalEventStore> {
     let journal_store = JournalStore::open(system, name, MemoryStorage::with_disk(disk)).await;
-    let journal_store = journal_store.expect("it opens");
+    let journal_store = journal_store.expect("the store opens");
     Arc::new(LocalEventStore::new(&journal_store, "sums"))
 }
 
@@ -113,11 +113,11 @@ fn state_is_recovered_after_restart_with_and_without_snapshot() {
     testkit::run(1, async |system| {
         let disk = MemoryDisk::default();
         for run in 0..6 {
-            let store = open_store(&system, &format!("life {run}"), &disk).await;
-            let mut sum = recover::<Sum>(&store).await.expect("it can be read");
+            let store = open_store(&system, &format!("run-{run}"), &disk).await;
+            let mut sum = recover::<Sum>(&store).await.expect("recovery succeeds");
             assert_eq!(sum.state(), Ok(&Sum(run * 70)));
             for _ in 0..70 {
-                sum.append(1).await.expect("it is kept");
+                sum.append(1).await.expect("the event is persisted");
             }
         }
     });
@@ -127,8 +127,10 @@ fn state_is_recovered_after_restart_with_and_without_snapshot() {
 fn old_versions_are_migrated_and_unknown_versions_fail() {
     testkit::run(1, async |system| {
         let store = open_store(&system, "journals", &MemoryDisk::default()).await;
-        let mut sum = recover::<Sum>(&store).await.expect("there is nothing yet");
-        sum.append(2).await.expect("it is kept");
+        let mut sum = recover::<Sum>(&store)
+            .await
+            .expect("an empty stream recovers");
+        sum.append(2).await.expect("the event is persisted");
         let unknown = recover::<SumWithoutMigration>(&store).await.map(drop);
         let error = unknown.unwrap_err().to_string();
         assert!(
@@ -143,16 +145,16 @@ fn old_versions_are_migrated_and_unknown_versions_fail() {
         );
 
         for _ in 1..130 {
-            sum.append(2).await.expect("it is kept");
+            sum.append(2).await.expect("the event is persisted");
         }
-        // Only events have changed, and the state that was written down is what it was.
+        // Only the event version has changed, so the snapshot needs no migration.
         let with_author = recover::<SumWithAuthor>(&store)
             .await
-            .expect("it is migrated");
+            .expect("migration succeeds");
         assert_eq!(with_author.state(), Ok(&SumWithAuthor(260)));
         let mut with_count = recover::<SumWithCount>(&store)
             .await
-            .expect("it is migrated");
+            .expect("migration succeeds");
         let author = "ann".to_owned();
         let state = with_count.append(Deposit { amount: 5, author }).await;
         assert_eq!(
@@ -176,28 +178,30 @@ fn failed_append_is_not_applied_and_requires_recovery() {
     crate::fatal::run(1, async |system| {
         let disk = MemoryDisk::default();
         let store = open_store(&system, "journals", &disk).await;
-        let mut sum = recover::<Sum>(&store).await.expect("there is nothing yet");
-        sum.append(3).await.expect("it is kept");
+        let mut sum = recover::<Sum>(&store)
+            .await
+            .expect("an empty stream recovers");
+        sum.append(3).await.expect("the event is persisted");
         disk.fail_next_write(false);
         assert!(matches!(sum.append(4).await, Err(EventError::Journal(_))));
         assert_eq!(sum.state(), Err(EventError::RecoveryRequired));
         assert_eq!(sum.append(5).await, Err(EventError::RecoveryRequired));
         let reopened = open_store(&system, "again", &disk).await;
-        let sum = recover::<Sum>(&reopened).await.expect("it can be read");
+        let sum = recover::<Sum>(&reopened).await.expect("recovery succeeds");
         assert_eq!(sum.state(), Ok(&Sum(3)));
     });
 }
 
 async fn start_log(system: &System, node: NodeBuilder) -> ReplicatedLog<EventStoreState> {
-    let node = node.start(system).await.expect("a node starts");
+    let node = node.start(system).await.expect("the node starts");
     let journal_store = JournalStore::open(system, "journals", MemoryStorage::default()).await;
-    let journal = journal_store.expect("it opens").journal(1);
+    let journal = journal_store.expect("the store opens").journal(1);
     let log = ReplicatedLog::builder(&node, "texts").initial_member(
-        "ann".parse().expect("a name"),
+        "ann".parse().expect("valid name"),
         MemberKind::Voter,
         "ann",
     );
-    log.start(system, journal).await.expect("it begins")
+    log.start(system, journal).await.expect("the log starts")
 }
 
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -232,13 +236,13 @@ fn state_larger_than_max_command_size_is_recovered() {
             let log = start_log(&system, node).await;
             let store = Arc::new(ReplicatedEventStore::new(&log, "texts"));
             let mut text = Journaled::<Text>::local(&store, "ann");
-            text.recover().await.expect("there is nothing yet");
+            text.recover().await.expect("an empty stream recovers");
             for _ in 0..250 {
                 let chunk = "all work and no play".repeat(1_000);
-                text.append(chunk).await.expect("it is kept");
+                text.append(chunk).await.expect("the event is persisted");
             }
             let mut reopened = Journaled::<Text>::local(&store, "ann");
-            reopened.recover().await.expect("it can be read");
+            reopened.recover().await.expect("recovery succeeds");
             assert_eq!(reopened.state(), text.state());
         };
         cluster.start("ann", start).await;
@@ -251,16 +255,18 @@ fn missing_event_is_reported_with_its_sequence_number() {
         let disk = MemoryDisk::default();
         let journal_store =
             JournalStore::open(&system, "journals", MemoryStorage::with_disk(&disk)).await;
-        let journal_store = journal_store.expect("it opens");
+        let journal_store = journal_store.expect("the store opens");
         let store = Arc::new(LocalEventStore::new(&journal_store, "sums"));
-        let mut sum = recover::<Sum>(&store).await.expect("there is nothing yet");
+        let mut sum = recover::<Sum>(&store)
+            .await
+            .expect("an empty stream recovers");
         for _ in 0..5 {
-            sum.append(1).await.expect("it is kept");
+            sum.append(1).await.expect("the event is persisted");
         }
         let journal = journal_store.journal("greenroom/events/sums/ann");
-        let mut batch = Batch::default();
+        let mut batch = WriteBatch::default();
         batch.delete_range(2, 3..4);
-        journal.write(batch).await.expect("it is written");
+        journal.write(batch).await.expect("the write succeeds");
         assert_eq!(
             recover::<Sum>(&store).await.map(drop),
             Err(EventError::MissingEvent(3))

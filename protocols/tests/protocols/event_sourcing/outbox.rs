@@ -1,4 +1,4 @@
-//! Money that accounts send each other: none is lost, and none comes twice.
+//! The transactional outbox: transfers between accounts are neither lost nor duplicated.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,18 +62,18 @@ fn test_kit_records_events_and_sent_messages() {
     testkit::run(1, async |_| {
         let (balance, kit) = Journaled::given([50]);
         let mut account = Account { balance };
-        // As it is when its actor starts.
-        account.load().await.expect("it is there");
+        // Calls the start hook by hand, since no actor is spawned.
+        account.load().await.expect("recovery succeeds");
         assert_eq!(account.balance.state(), Ok(&Balance(50)));
         let message = kit.message(&20_i64);
-        account.receive(message).await.expect("it is a number");
+        account.receive(message).await.expect("the message decodes");
         assert_eq!(kit.take_events(), [20]);
         let outbox = OutboxBatch::default().send("accounts", "bea", &70_i64);
         account
             .balance
             .append_with_outbox(-70, outbox)
             .await
-            .expect("it is noted");
+            .expect("the event is persisted");
         assert_eq!(
             kit.take_sent::<i64>(),
             [("accounts".to_owned(), "bea".to_owned(), 70)]
@@ -87,7 +87,7 @@ async fn open_accounts(system: &System, disk: &MemoryDisk) -> Entities<u32, Acco
     let journal_store =
         JournalStore::open(system, "journals", MemoryStorage::with_disk(disk)).await;
     let store = Arc::new(LocalEventStore::new(
-        &journal_store.expect("it opens"),
+        &journal_store.expect("the store opens"),
         "accounts",
     ));
     let entity_store = Arc::clone(&store);
@@ -106,29 +106,32 @@ fn transfers_arrive_exactly_once_despite_kills_and_restart() {
         let disk = MemoryDisk::default();
         let first = System::new("first");
         let accounts = open_accounts(&first, &disk).await;
-        let account = |id: u32| accounts.get(&id).expect("the system is there");
+        let account = |id: u32| accounts.get(&id).expect("the system is running");
         for i in 0..200 {
-            account(i % 7).send(i % 5, 1).await.expect("it is there");
+            account(i % 7)
+                .send(i % 5, 1)
+                .await
+                .expect("the transfer is accepted");
             if i % 3 == 0 {
-                // With letters that it was about to take.
+                // Kills the receiver while it still has outbox messages to consume.
                 account(i % 5).kill();
             }
             sleep(Duration::from_millis(10)).await;
         }
-        // What is under way is brought by the next one.
-        first.shutdown().await.expect("it ends");
+        // The next system must deliver the messages that are still pending.
+        first.shutdown().await.expect("shutdown succeeds");
         let accounts = open_accounts(&system, &disk).await;
         sleep(Duration::from_secs(30)).await;
         for id in 0..7 {
             let expected = (0..200).map(|i| i64::from(i % 5 == id) - i64::from(i % 7 == id));
-            let account = accounts.get(&id).expect("the system is there");
-            let balance = account.balance().await.expect("it answers");
+            let account = accounts.get(&id).expect("the system is running");
+            let balance = account.balance().await.expect("the actor replies");
             assert_eq!(balance, expected.sum::<i64>(), "account {id}");
         }
     });
 }
 
-/// Hears numbers, and takes its time.
+/// An entity that records the numbers it receives, taking 1 ms for each.
 struct SlowReceiver {
     received: Journaled<Received>,
 }
@@ -167,18 +170,18 @@ fn messages_of_one_sender_stay_ordered_when_the_mailbox_is_full() {
     testkit::run(1, async |system| {
         let journal_store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
         let store = Arc::new(LocalEventStore::new(
-            &journal_store.expect("it opens"),
+            &journal_store.expect("the store opens"),
             "clerks",
         ));
         let mut sender = Journaled::<Received>::local(&store, "writer");
-        sender.recover().await.expect("there is nothing yet");
-        // More than a mailbox has room for.
+        sender.recover().await.expect("an empty stream recovers");
+        // Sends more messages than a mailbox can hold.
         for number in 0..3_000 {
             let outbox = OutboxBatch::default().send("clerks", "reader", &number);
             sender
                 .append_with_outbox(number, outbox)
                 .await
-                .expect("it is kept");
+                .expect("the event is persisted");
         }
         let entity_store = Arc::clone(&store);
         let receivers = system.entities("clerks", move |name: &String| SlowReceiver {
@@ -192,7 +195,7 @@ fn messages_of_one_sender_stay_ordered_when_the_mailbox_is_full() {
             .expect("the name is free");
         sleep(Duration::from_secs(60)).await;
         let mut receiver = Journaled::<Received>::local(&store, "reader");
-        receiver.recover().await.expect("it can be read");
+        receiver.recover().await.expect("recovery succeeds");
         assert_eq!(receiver.state(), Ok(&Received((0..3_000).collect())));
     });
 }

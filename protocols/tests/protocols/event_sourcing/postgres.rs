@@ -1,4 +1,4 @@
-//! Events in a PostgreSQL database, in a server of its own.
+//! The PostgreSQL event store. Each test starts its own server.
 
 use std::cell::Cell;
 use std::pin::pin;
@@ -36,7 +36,7 @@ async fn open_at(address: String, node: &str) -> (System, Arc<PostgresEventStore
     let system = System::new(node);
     let postgres = Postgres::new(&address).expect("the URL is valid");
     let store = PostgresEventStore::open(&system, "accounts", &postgres);
-    let store = store.await.expect("it opens");
+    let store = store.await.expect("the event store opens");
     (system, Arc::new(store))
 }
 
@@ -82,18 +82,21 @@ async fn new_owner_waits_for_in_flight_append_and_fences_old_owner() {
             .is_ok_and(|stream| stream.is_empty())
     );
 
-    // Whoever adds the same row waits until it is known what becomes of this one.
+    // Any other insert of the same row blocks until this transaction commits or rolls back.
     let client = connect(&server.connection_string())
         .await
-        .expect("it answers");
+        .expect("connect succeeds");
     let insert_row = "BEGIN; INSERT INTO greenroom_events VALUES ('accounts', 'account 1', 1, '')";
-    client.batch_execute(insert_row).await.expect("it may");
+    client
+        .batch_execute(insert_row)
+        .await
+        .expect("the SQL succeeds");
     let wait_for_blocked = async |connections: i64| {
         let count_sql = "SELECT count(*) FROM pg_locks WHERE NOT granted";
         while client
             .query_one(count_sql, &[])
             .await
-            .expect("it can count")
+            .expect("the query succeeds")
             .get::<_, i64>(0)
             < connections
         {}
@@ -105,9 +108,12 @@ async fn new_owner_waits_for_in_flight_append_and_fences_old_owner() {
             pin!(load(&new_owner, first.next())),
             pin!(wait_for_blocked(2)),
         );
-        // Either it waits, too, or it has not seen what is written after that.
+        // The load must block too. If it returns now, it misses the append that commits next.
         let waited = select(loading, both_blocked).await;
-        client.batch_execute("ROLLBACK").await.expect("it may");
+        client
+            .batch_execute("ROLLBACK")
+            .await
+            .expect("the SQL succeeds");
         match waited {
             Either::Left((loaded, _)) => loaded,
             Either::Right(((), loading)) => loading.await,
@@ -130,15 +136,18 @@ async fn of_two_concurrent_appends_with_one_epoch_only_one_succeeds() {
     let (_old_system, first) = open_at(address.clone(), "first").await;
     let (_new_system, second) = open_at(address, "second").await;
     let epoch = Epoch::first(1);
-    first.load("account", epoch).await.expect("it is there");
+    first
+        .load("account", epoch)
+        .await
+        .expect("the stream loads");
     // Keeps each append open until the other has started.
     let slow = "CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql
             AS 'BEGIN PERFORM pg_sleep(0.5); RETURN NEW; END';
         CREATE TRIGGER slow AFTER INSERT ON greenroom_events EXECUTE FUNCTION slow()";
     let client = connect(&server.connection_string())
         .await
-        .expect("it answers");
-    client.batch_execute(slow).await.expect("it may");
+        .expect("connect succeeds");
+    client.batch_execute(slow).await.expect("the SQL succeeds");
     let append = async |store: &PostgresEventStore, events| {
         let request = AppendRequest {
             expected_seq: 0,
@@ -153,8 +162,8 @@ async fn of_two_concurrent_appends_with_one_epoch_only_one_succeeds() {
         (Err(EventError::SequenceConflict), Ok(())) => 2,
         results => panic!("{results:?}"),
     };
-    let story = first.load("account", epoch).await;
-    assert_eq!(story.map(|it| it.len()), Ok(kept));
+    let stream = first.load("account", epoch).await;
+    assert_eq!(stream.map(|stream| stream.len()), Ok(kept));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -163,15 +172,21 @@ async fn lost_connection_is_reported_and_reopened() {
     let server = Server::start().expect("PostgreSQL is installed");
     let (_system, store) = open(&server, "node").await;
     let epoch = Epoch::first(1);
-    store.load("account 1", epoch).await.expect("it is there");
+    store
+        .load("account 1", epoch)
+        .await
+        .expect("the stream loads");
     assert_eq!(append(&store, epoch, 0).await, Ok(()));
     let client = connect(&server.connection_string())
         .await
-        .expect("it answers");
+        .expect("connect succeeds");
     let terminate_sql =
         "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE pid <> pg_backend_pid()";
-    client.batch_execute(terminate_sql).await.expect("it may");
-    // The first one may find out.
+    client
+        .batch_execute(terminate_sql)
+        .await
+        .expect("the SQL succeeds");
+    // The first append may fail, because it is the one that detects the lost connection.
     if let Err(error) = append(&store, epoch, 1).await {
         assert!(matches!(error, EventError::Journal(_)), "{error}");
         assert_eq!(append(&store, epoch, 1).await, Ok(()));
@@ -179,11 +194,11 @@ async fn lost_connection_is_reported_and_reopened() {
     server.kill();
     let error = append(&store, epoch, 2)
         .await
-        .expect_err("there is no server");
+        .expect_err("the server is down");
     assert!(matches!(error, EventError::Journal(_)), "{error}");
 }
 
-/// An account at one of several nodes, all in this process.
+/// A sharded account entity. All nodes run in this process.
 struct Account {
     balance: Journaled<Sum>,
 }
@@ -210,41 +225,47 @@ async fn entity_state_survives_shard_handoff() {
     let ann = Node::builder("ann", "127.0.0.1:0")
         .start(&system)
         .await
-        .expect("it starts");
+        .expect("the node starts");
     let address = ann.address().to_string();
     let journal_store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
     let log = ReplicatedLog::builder(&ann, "shards").initial_member(
-        "ann".parse().expect("a name"),
+        "ann".parse().expect("valid name"),
         MemberKind::Voter,
         &address,
     );
     let log = log
-        .start(&system, journal_store.expect("it opens").journal(1))
+        .start(&system, journal_store.expect("the store opens").journal(1))
         .await;
-    let builder = Sharding::builder(&ann, "shards").coordinator_log(&log.expect("it begins"));
-    let ann_sharding = builder.start(&system).await.expect("it begins");
+    let builder = Sharding::builder(&ann, "shards").coordinator_log(&log.expect("the log starts"));
+    let ann_sharding = builder.start(&system).await.expect("sharding starts");
     let ann_accounts = shard_accounts(&ann_sharding, &store).await;
     let deposit_all = async |accounts: &Entities<u32, AccountMsg>| {
-        let deposit = async |id| accounts.get(&id).expect("a key").deposit(1).await;
+        let deposit = async |id| {
+            accounts
+                .get(&id)
+                .expect("the key is valid")
+                .deposit(1)
+                .await
+        };
         join_all((0..50).map(deposit))
             .await
             .into_iter()
-            .map(|result| result.expect("it is kept"))
+            .map(|result| result.expect("the deposit is persisted"))
             .collect::<Vec<_>>()
     };
     assert_eq!(deposit_all(&ann_accounts).await, [1; 50]);
 
-    // One that comes, and keeps no log.
+    // A second node joins without a replica of the shard log.
     let (system, store) = open(&server, "bea").await;
     let bea = Node::builder("bea", "127.0.0.1:0")
         .start(&system)
         .await
-        .expect("it starts");
-    bea.connect(&address).await.expect("she is there");
+        .expect("the node starts");
+    bea.connect(&address).await.expect("ann is reachable");
     let sharding = Sharding::builder(&bea, "shards")
         .start(&system)
         .await
-        .expect("it begins");
+        .expect("sharding starts");
     let bea_accounts = shard_accounts(&sharding, &store).await;
     while !(0..50).any(|id: u32| sharding.is_local(&id)) {
         tokio::task::yield_now().await;
@@ -272,11 +293,14 @@ async fn role_without_create_privilege_uses_existing_tables() {
     let server = Server::start().expect("PostgreSQL is installed");
     let client = connect(&server.connection_string())
         .await
-        .expect("it answers");
+        .expect("connect succeeds");
     let grants = "CREATE ROLE clerk LOGIN; REVOKE CREATE ON SCHEMA public FROM public;
         GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO clerk";
     let setup_sql = format!("{}; {grants}", PostgresEventStore::SCHEMA_SQL);
-    client.batch_execute(&setup_sql).await.expect("it may");
+    client
+        .batch_execute(&setup_sql)
+        .await
+        .expect("the SQL succeeds");
     let address = server
         .connection_string()
         .replace("user=greenroom", "user=clerk");

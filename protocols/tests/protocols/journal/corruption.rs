@@ -1,9 +1,9 @@
-//! What a disk can do to records, and what becomes of that.
+//! Detection of corrupt records and handling of failed writes.
 
 use greenroom::testkit;
 use greenroom_protocols::journal::{
-    Batch, CorruptRecord, CorruptionKind, Journal, JournalError, JournalStore, MemoryDisk,
-    MemoryStorage, RecordKey,
+    CorruptRecord, CorruptionKind, Journal, JournalError, JournalStore, MemoryDisk, MemoryStorage,
+    RecordKey, WriteBatch,
 };
 
 fn record_key(index: u64) -> RecordKey {
@@ -11,21 +11,21 @@ fn record_key(index: u64) -> RecordKey {
 }
 
 async fn write(journal: &Journal, index: u64) -> Result<(), JournalError> {
-    let mut batch = Batch::default();
+    let mut batch = WriteBatch::default();
     batch.put(2, index, format!("record {index}").into_bytes());
     journal.write(batch).await
 }
 
-/// Lets something happen to a disk with three records, and reads them.
+/// Writes three records, applies `inject_fault` to the disk, and reads the records back.
 fn read_after_fault(
     inject_fault: impl FnOnce(&MemoryDisk),
 ) -> Result<Vec<(u64, Vec<u8>)>, JournalError> {
     testkit::run(1, async |system| {
         let disk = MemoryDisk::default();
         let store = JournalStore::open(&system, "journals", MemoryStorage::with_disk(&disk)).await;
-        let journal = store.expect("it opens").journal(5);
+        let journal = store.expect("the store opens").journal(5);
         for index in 1..=3 {
-            write(&journal, index).await.expect("it is written");
+            write(&journal, index).await.expect("the write succeeds");
         }
         inject_fault(&disk);
         journal.read_all(2).await
@@ -36,15 +36,18 @@ fn read_after_fault(
 fn corrupt_record_is_reported_with_its_key() {
     assert_eq!(read_after_fault(|_| {}).map(|records| records.len()), Ok(3));
     let error =
-        read_after_fault(|disk| assert!(disk.flip_bit(record_key(2)))).expect_err("it is damaged");
+        read_after_fault(|disk| assert!(disk.flip_bit(record_key(2)))).expect_err("bit is flipped");
     let is_checksum_mismatch =
         |kind: &CorruptionKind| matches!(kind, CorruptionKind::ChecksumMismatch { .. });
-    assert!(
-        matches!(&error, JournalError::Corrupt(record) if record.key == record_key(2) && is_checksum_mismatch(&record.kind))
-    );
+    assert!(matches!(
+        &error,
+        JournalError::Corrupt(record)
+            if record.key == record_key(2) && is_checksum_mismatch(&record.kind)
+    ));
     let text = error.to_string();
     assert!(
-        text.starts_with(r#"journal "5": record 2 of shelf 2"#) && text.contains("is damaged"),
+        text.starts_with(r#"integrity check failed in journal "5": record 2 of keyspace 2"#)
+            && text.contains("is corrupt"),
         "{text}"
     );
 }
@@ -72,8 +75,8 @@ fn failed_write_rejects_further_writes_until_reopen() {
         crate::fatal::run(1, async |system| {
             let disk = MemoryDisk::default();
             let store = JournalStore::open(&system, "first", MemoryStorage::with_disk(&disk)).await;
-            let journal = store.expect("it opens").journal(5);
-            write(&journal, 1).await.expect("it is written");
+            let journal = store.expect("the store opens").journal(5);
+            write(&journal, 1).await.expect("the write succeeds");
             disk.fail_next_write(is_durable);
             for index in 2..5 {
                 let error = write(&journal, index)
@@ -83,10 +86,12 @@ fn failed_write_rejects_further_writes_until_reopen() {
             }
             let store =
                 JournalStore::open(&system, "second", MemoryStorage::with_disk(&disk)).await;
-            let journal = store.expect("it opens").journal(5);
-            let records = journal.read_all(2).await.expect("it can be read");
+            let journal = store.expect("the store opens").journal(5);
+            let records = journal.read_all(2).await.expect("the read succeeds");
             assert_eq!(records.len(), if is_durable { 2 } else { 1 });
-            write(&journal, 2).await.expect("it works again");
+            write(&journal, 2)
+                .await
+                .expect("writes succeed after reopening");
         });
     }
 }

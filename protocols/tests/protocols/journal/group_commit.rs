@@ -1,4 +1,4 @@
-//! Writes of many journals go to the disk together.
+//! Group commit: concurrent writes to many journals share one storage write.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use futures::future::join_all;
 use greenroom::testkit;
 use greenroom_protocols::journal::{
-    Batch, JournalStore, MemoryStorage, RecordKey, Storage, StorageError, WriteOp,
+    JournalStore, MemoryStorage, RecordKey, Storage, StorageError, WriteBatch, WriteOp,
 };
 
-/// Counts writes.
+/// A storage that counts its `write` calls.
 #[derive(Default)]
 struct CountingStorage(MemoryStorage, Arc<AtomicU64>);
 
@@ -31,8 +31,8 @@ impl Storage for CountingStorage {
     }
 }
 
-fn single_record_batch(index: u64) -> Batch {
-    let mut batch = Batch::default();
+fn single_record_batch(index: u64) -> WriteBatch {
+    let mut batch = WriteBatch::default();
     batch.put(0, index, vec![1; 100]);
     batch
 }
@@ -44,14 +44,14 @@ fn concurrent_writes_are_group_committed() {
         let writes = Arc::clone(&storage.1);
         let store = JournalStore::open(&system, "journals", storage)
             .await
-            .expect("it opens");
+            .expect("the store opens");
         for round in 1..=10 {
             let journals: Vec<_> = (0..200).map(|id| store.journal(id)).collect();
             let pending = journals
                 .iter()
                 .map(|journal| journal.write(single_record_batch(round)));
             for result in join_all(pending).await {
-                result.expect("it is written");
+                result.expect("the write succeeds");
             }
         }
         let writes = writes.load(Ordering::Relaxed);
@@ -66,21 +66,21 @@ fn concurrent_writes_are_group_committed() {
 fn writes_to_one_journal_apply_in_submission_order() {
     testkit::run(1, async |system| {
         let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
-        let journal = store.expect("it opens").journal(1);
+        let journal = store.expect("the store opens").journal(1);
         let mut pending = Vec::new();
         for index in 0..100 {
-            let mut batch = Batch::default();
+            let mut batch = WriteBatch::default();
             batch.delete_range(0, ..);
             batch.put(0, index, vec![0]);
-            pending.push(journal.submit(batch).await.expect("it begins"));
+            pending.push(journal.submit(batch).await.expect("the batch is submitted"));
         }
-        // The last one is durable, so all are.
+        // Writes are ordered, so all are durable once the last one is.
         pending
             .pop()
-            .expect("there are some")
+            .expect("writes are pending")
             .await
-            .expect("it is written");
-        let remaining = journal.read_all(0).await.expect("it can be read");
+            .expect("the write succeeds");
+        let remaining = journal.read_all(0).await.expect("the read succeeds");
         assert_eq!(remaining, [(99, vec![0])]);
     });
 }

@@ -1,4 +1,4 @@
-//! Journals: what was acknowledged is there again, and what is damaged is found.
+//! Journals: durability of acknowledged writes and detection of corruption.
 
 mod corruption;
 mod group_commit;
@@ -19,27 +19,27 @@ fn memory_storage_passes_conformance_suite() {
 
 #[test]
 fn redb_storage_passes_conformance_suite() {
-    let dir = tempfile::tempdir().expect("a folder");
-    run_conformance_suite(|| RedbStorage::open(dir.path().join("journals")).expect("it opens"));
+    let dir = tempfile::tempdir().expect("a temp dir is created");
+    run_conformance_suite(|| RedbStorage::open(dir.path().join("journals")).expect("redb opens"));
 }
 
 #[test]
 fn invalid_or_already_open_file_is_rejected() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a temp dir is created");
     let path = dir.path().join("journals");
     std::fs::write(
         &path,
         "a shopping list, which is long enough to be a database",
     )
-    .expect("it is written");
+    .expect("the write succeeds");
     let error = RedbStorage::open(&path)
-        .expect_err("it is none")
+        .expect_err("the file is not a database")
         .to_string();
     assert!(!error.is_empty());
-    std::fs::remove_file(&path).expect("it is there");
-    let _open = RedbStorage::open(&path).expect("it opens");
+    std::fs::remove_file(&path).expect("the file exists");
+    let _open = RedbStorage::open(&path).expect("the database opens");
     let error = RedbStorage::open(&path)
-        .expect_err("it is open")
+        .expect_err("the database is already open")
         .to_string();
     assert!(error.contains("already open"), "{error}");
 }

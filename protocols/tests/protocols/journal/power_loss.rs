@@ -1,4 +1,4 @@
-//! A file on a disk that loses its power: what was not synced is lost, in part or torn.
+//! redb storage under disk faults. On power loss, unsynced writes are lost or torn.
 
 use greenroom::testkit::for_seeds;
 use greenroom_protocols::journal::{RecordKey, RedbStorage, Storage, StorageError, WriteOp};
@@ -7,7 +7,7 @@ use redb::Database;
 use crate::disk::FaultyDisk;
 
 fn open(disk: &FaultyDisk) -> RedbStorage {
-    try_open(disk).expect("nothing is damaged")
+    try_open(disk).expect("the storage is not corrupt")
 }
 
 fn try_open(disk: &FaultyDisk) -> Result<RedbStorage, StorageError> {
@@ -31,20 +31,22 @@ fn acknowledged_batches_survive_power_loss_atomically() {
         for _ in 0..10 {
             let mut storage = open(&disk);
             let records = storage.read(record_key(0)..=record_key(u64::MAX), usize::MAX);
-            let records = records.expect("it can be read");
-            // A batch writes its number to three places.
+            let records = records.expect("the read succeeds");
+            // Each batch writes its number to three keys.
             let batch_number = |(_, record): &(RecordKey, Vec<u8>)| {
-                let number = record.first_chunk().expect("it begins with its number");
+                let number = record
+                    .first_chunk()
+                    .expect("a record starts with its batch number");
                 u64::from_le_bytes(*number)
             };
             let recovered = records.first().map_or(0, batch_number);
             assert!(
                 records.iter().all(|entry| batch_number(entry) == recovered),
-                "torn"
+                "recovered a torn batch"
             );
             assert!(
                 recovered == batch || recovered == batch + 1,
-                "{recovered} is there, and {batch} was acknowledged"
+                "recovered batch {recovered}, but batch {batch} was acknowledged"
             );
             batch = recovered;
             disk.schedule_power_loss();
@@ -61,12 +63,15 @@ fn acknowledged_batches_survive_power_loss_atomically() {
             drop(storage);
             disk.power_on();
         }
-        assert!(power_losses == 10 && batch > 10, "{batch} batches in all");
+        assert!(
+            power_losses == 10 && batch > 10,
+            "only {batch} batches written"
+        );
     });
 }
 
-/// A database can take damage for a write that was not finished, and go back to the one before:
-/// what was acknowledged would be gone without a word.
+/// A database can mistake corruption for an incomplete write and roll back to the previous commit,
+/// which would silently lose acknowledged data.
 #[test]
 fn bit_flip_is_harmless_or_detected_on_every_open() {
     let disk = FaultyDisk::new(1);
@@ -74,7 +79,7 @@ fn bit_flip_is_harmless_or_detected_on_every_open() {
     let record = |index: u64| vec![index as u8; 3_000];
     for index in 1..=9 {
         let put = vec![WriteOp::Put(record_key(index), record(index))];
-        storage.write(put).expect("there is room");
+        storage.write(put).expect("the write succeeds");
     }
     disk.kill();
     drop(storage);
@@ -85,7 +90,7 @@ fn bit_flip_is_harmless_or_detected_on_every_open() {
             let mut storage = try_open(&corrupted)?;
             storage.read(record_key(0)..=record_key(u64::MAX), usize::MAX)
         };
-        // A repair may have hidden by the second time what was wrong at the first.
+        // Opens twice, because a repair during the first open could hide the corruption.
         for _ in 0..2 {
             let Ok(records) = read() else {
                 errors += 1;
@@ -93,7 +98,10 @@ fn bit_flip_is_harmless_or_detected_on_every_open() {
             };
             intact += 1;
             let expected = (1..=9).map(|index| (record_key(index), record(index)));
-            assert!(records.into_iter().eq(expected), "records are gone");
+            assert!(
+                records.into_iter().eq(expected),
+                "records were silently lost"
+            );
         }
     });
     assert!(intact > 50 && errors > 50, "{intact} {errors}");
@@ -107,13 +115,18 @@ fn full_disk_fails_writes_and_keeps_acknowledged_records() {
     let put = |index| vec![WriteOp::Put(record_key(index), vec![7; 64 << 10])];
     let written = (0..1_000).take_while(|index| storage.write(put(*index)).is_ok());
     let written = written.count();
-    assert!((10..100).contains(&written), "{written} fit");
-    let error = storage.write(put(1_000)).expect_err("it does not go on");
+    assert!(
+        (10..100).contains(&written),
+        "{written} records fit on the disk"
+    );
+    let error = storage.write(put(1_000)).expect_err("the disk is full");
     assert!(!error.to_string().is_empty());
     drop(storage);
     disk.set_capacity(u64::MAX);
     let mut storage = open(&disk);
     let records = storage.read(record_key(0)..=record_key(u64::MAX), usize::MAX);
-    assert!(records.expect("it can be read").len() >= written);
-    storage.write(put(1_000)).expect("there is room");
+    assert!(records.expect("the read succeeds").len() >= written);
+    storage
+        .write(put(1_000))
+        .expect("the disk has free space again");
 }

@@ -1,4 +1,4 @@
-//! What members tell each other.
+//! Broadcasts, metadata updates and graceful leave.
 
 use std::time::Duration;
 
@@ -18,20 +18,28 @@ fn broadcast_and_metadata_update_reach_every_member_once() {
             .iter()
             .for_each(|name| drop(members.get(name).take_events()));
         let ann = members.get("ann").membership;
-        let payload = BroadcastPayload::new("the prices have changed").expect("it is short");
+        let payload = BroadcastPayload::new("the prices have changed").expect("payload fits");
         ann.broadcast(payload.clone())
             .await
-            .expect("it is a member");
-        let metadata = Metadata::default().tag("till").expect("it is short");
+            .expect("ann is a member");
+        let metadata = Metadata::default()
+            .tag("till")
+            .expect("within the size limit");
         ann.set_metadata(metadata.clone())
             .await
-            .expect("it is a member");
+            .expect("ann is a member");
         sleep(Duration::from_secs(10)).await;
         for name in &NODES[1..] {
             let events = members.get(name).take_events();
             let is_ann = |sender: &MemberId| sender.name.as_str() == "ann";
-            let is_broadcast = |event: &&Event| matches!(event, Event::BroadcastReceived(sender, received) if is_ann(sender) && *received == payload);
-            let is_update = |event: &&Event| matches!(event, Event::Updated(member) if member.metadata == metadata);
+            let is_broadcast = |event: &&Event| {
+                matches!(event, Event::BroadcastReceived(sender, received)
+                    if is_ann(sender) && *received == payload)
+            };
+            let is_update = |event: &&Event| {
+                matches!(event, Event::Updated(member)
+                    if member.metadata == metadata)
+            };
             assert_eq!(
                 events.iter().filter(is_broadcast).count(),
                 1,
@@ -53,36 +61,39 @@ fn graceful_leave_is_reported_as_left_and_allows_rejoin() {
         let ann = members.get("ann");
         ann.take_events();
         let eve = members.get("eve");
-        eve.membership.leave().await.expect("it is a member");
+        eve.membership.leave().await.expect("eve is a member");
         assert_eq!(eve.membership.members().await, Err(NotAMember));
         members
             .wait_for_convergence(&NODES[..4], Duration::from_secs(1))
             .await;
-        let state = ann.membership.state("eve".parse().expect("a name")).await;
+        let state = ann
+            .membership
+            .state("eve".parse().expect("valid name"))
+            .await;
         assert!(
             matches!(state, Ok(Some((MemberState::Left, _)))),
             "{state:?}"
         );
         let events = ann.take_events();
         assert!(matches!(&events[..], [Event::Left(_)]), "{events:?}");
-        // Its node is there all the same.
+        // The node stays reachable after it has left the cluster.
         ann.lookup_greeter("eve")
             .await
             .greet()
             .await
-            .expect("it answers");
+            .expect("the actor replies");
 
         let rejoined = Membership::builder(&eve.node)
             .advertise_address("eve")
             .seeds(["ann"]);
-        let rejoined = rejoined.start(&eve.system).await.expect("it is no member");
+        let rejoined = rejoined.start(&eve.system).await.expect("eve can rejoin");
         sleep(Duration::from_secs(10)).await;
         for view in [rejoined.members().await, ann.membership.members().await] {
             assert_eq!(view.map(|members| members.len()), Ok(NODES.len()));
         }
         let greeter = ann.lookup_greeter("eve").await;
         sleep(Duration::from_secs(30)).await;
-        greeter.greet().await.expect("it is a member again");
+        greeter.greet().await.expect("eve is a member again");
     });
 }
 
@@ -92,7 +103,12 @@ fn system_shutdown_leaves_the_cluster_gracefully() {
         let members = TestMembers::start(cluster).await;
         let ann = members.get("ann");
         ann.take_events();
-        members.get("eve").system.shutdown().await.expect("it ends");
+        members
+            .get("eve")
+            .system
+            .shutdown()
+            .await
+            .expect("shutdown succeeds");
         sleep(Duration::from_secs(60)).await;
         let events = ann.take_events();
         assert!(matches!(&events[..], [Event::Left(_)]), "{events:?}");
@@ -108,15 +124,18 @@ fn all_nodes_shut_down_together_after_a_long_idle_period() {
             .membership
             .leave()
             .await
-            .expect("a member");
-        // Connections rest by now.
+            .expect("eve is a member");
+        // Waits until the connections are idle.
         sleep(Duration::from_secs(200)).await;
         let shutdowns = NODES.map(|name| {
             let system = members.get(name).system;
             tokio::spawn(async move { system.shutdown().await })
         });
         for shutdown in shutdowns {
-            shutdown.await.expect("no panic").expect("nobody waits");
+            shutdown
+                .await
+                .expect("no panic")
+                .expect("shutdown does not hang");
         }
     });
 }
@@ -127,10 +146,10 @@ fn watcher_is_notified_when_a_node_dies_after_leaving() {
         let members = TestMembers::start(cluster).await;
         let greeter = members.get("ann").lookup_greeter("eve").await;
         let eve = members.get("eve").membership;
-        eve.leave().await.expect("it is a member");
+        eve.leave().await.expect("eve is a member");
         cluster.kill("eve");
         let terminated = timeout(Duration::from_secs(20), greeter.terminated()).await;
-        assert!(terminated.is_ok(), "nobody tells");
+        assert!(terminated.is_ok(), "the watcher was not notified");
     });
 }
 
@@ -146,7 +165,7 @@ fn remote_refs_work_after_long_idle_periods() {
         for _ in 0..3 {
             sleep(Duration::from_secs(600)).await;
             for greeter in &greeters {
-                greeter.greet().await.expect("it is still there");
+                greeter.greet().await.expect("the reference is still valid");
             }
         }
     });

@@ -1,4 +1,4 @@
-//! What becomes of members, and of references to their actors.
+//! Failure detection, and its effect on members and on references to their actors.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ const fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
 }
 
-/// The names in all losses told.
+/// Returns the names of the members in all `Down` events.
 fn down_names(events: &[Event]) -> Vec<&str> {
     let down = events.iter().filter_map(|event| match event {
         Event::Down(members) => Some(members),
@@ -44,13 +44,13 @@ fn watcher_is_notified_when_a_node_goes_down() {
             cluster.kill("cal");
             let start_time = Instant::now();
             assert_node_lost(&greeter).await;
-            // The least time of a suspicion is 4 s.
+            // The minimum suspicion timeout is 4 s.
             assert!((secs(4)..secs(15)).contains(&start_time.elapsed()));
             members
                 .wait_for_convergence(&["ann", "bea", "dot", "eve"], secs(15))
                 .await;
             assert_eq!(down_names(&ann.take_events()), ["cal"]);
-            other.greet().await.expect("dot is there");
+            other.greet().await.expect("dot is still reachable");
         });
     });
 }
@@ -63,7 +63,7 @@ fn restarted_node_has_new_generation_and_old_refs_stay_dead() {
         let greeter = ann.lookup_greeter("cal").await;
         let before = members.view("ann").await;
         ann.take_events();
-        cluster.restart("cal").await; // Long before anybody could have suspected it.
+        cluster.restart("cal").await; // Restarts well before any member could suspect it.
         members.wait_for_convergence(&NODES, secs(10)).await;
         assert_ne!(members.view("ann").await, before);
         let events = ann.take_events();
@@ -76,7 +76,7 @@ fn restarted_node_has_new_generation_and_old_refs_stay_dead() {
             .await
             .greet()
             .await
-            .expect("it is there again");
+            .expect("the new generation is reachable");
     });
 }
 
@@ -96,7 +96,7 @@ fn short_pause_or_connection_reset_marks_no_member_down() {
             sleep(secs(40)).await;
             members.wait_for_convergence(&NODES, secs(1)).await;
             assert_eq!(members.view("ann").await, before);
-            greeter.greet().await.expect("it is the same one");
+            greeter.greet().await.expect("the reference is still valid");
         });
     });
 }
@@ -109,10 +109,10 @@ fn refs_resolved_right_after_a_quick_restart_stay_valid() {
             cluster.restart("cal").await;
             let ann_greeter = members.get("cal").lookup_greeter("ann").await;
             let cal_greeter = members.get("eve").lookup_greeter("cal").await;
-            // Until then all have heard that the life before is over.
+            // Within these 10 s, all members learn that the previous generation is down.
             for _ in 0..10 {
-                ann_greeter.greet().await.expect("ann was never away");
-                cal_greeter.greet().await.expect("cal is back");
+                ann_greeter.greet().await.expect("ann stays reachable");
+                cal_greeter.greet().await.expect("the new cal is reachable");
                 sleep(secs(1)).await;
             }
         });
@@ -139,18 +139,21 @@ fn partitioned_cluster_splits_and_merges_after_healing() {
             let after = members.view("eve").await;
             let unchanged: Vec<_> = before.intersection(&after).map(|(name, _)| name).collect();
             assert_eq!(unchanged, majority);
-            same_side.greet().await.expect("it was never away");
+            same_side
+                .greet()
+                .await
+                .expect("the majority stays reachable");
             let result = timeout(secs(5), other_side.greet())
                 .await
-                .expect("an answer");
-            assert!(result.is_err(), "it was down");
+                .expect("the ask does not hang");
+            assert!(result.is_err(), "a reference to a downed node stays dead");
             members
                 .get("eve")
                 .lookup_greeter("ann")
                 .await
                 .greet()
                 .await
-                .expect("it is back");
+                .expect("ann is reachable again");
         });
     });
 }

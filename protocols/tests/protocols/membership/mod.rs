@@ -1,4 +1,4 @@
-//! What users of a cluster notice of its membership: real nodes in one thread, with faults.
+//! Cluster membership through its public API, with real nodes on one thread and injected faults.
 
 mod broadcast_and_leave;
 mod failure_detection;

@@ -1,4 +1,4 @@
-//! Everything at once.
+//! Membership convergence under a random mix of all fault types.
 
 use std::time::Duration;
 

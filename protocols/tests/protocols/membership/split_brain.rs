@@ -1,4 +1,4 @@
-//! Which nodes have to stop when their cluster falls apart.
+//! Split-brain resolution: which nodes must stop after a network partition.
 
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ const fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
 }
 
-/// Who of these has to stop, once all was still for so long, if something happens after a minute.
+/// Injects `fault` after one minute, and returns the nodes in `names` that lose under
+/// `keep_majority` once membership has been stable for `stable_after`.
 async fn split_brain_losers(
     members: &TestMembers,
     names: &[&'static str],
@@ -27,7 +28,7 @@ async fn split_brain_losers(
         async move {
             let lost = timeout(
                 secs(240),
-                membership.lost_split_brain(strategy, stable_after),
+                membership.wait_for_split_brain_loss(strategy, stable_after),
             )
             .await;
             matches!(lost, Ok(Ok(()))).then_some(*name)
@@ -53,7 +54,8 @@ fn minority_loses_split_brain_and_majority_survives() {
         run_cluster(seed, async |cluster| {
             let members = TestMembers::start(cluster).await;
             let (minority, majority) = NODES.split_at(2);
-            // Whoever is suspected may still be there, which takes longer to find out.
+            // `stable_after` is shorter than the suspicion timeout, so the decision must also wait
+            // for suspicions to resolve.
             let split = async { partition(cluster, minority, majority) };
             assert_eq!(
                 split_brain_losers(&members, &NODES, secs(3), split).await,
@@ -69,7 +71,7 @@ fn successive_failures_within_stable_after_count_together() {
         let members = TestMembers::start(cluster).await;
         let (minority, majority) = NODES.split_at(2);
         let kill_majority = async {
-            // One by one, those who are left are always a majority of those before.
+            // After each single failure, the survivors are a majority of the previous members.
             for name in majority {
                 cluster.kill(name);
                 sleep(secs(15)).await;
@@ -90,7 +92,7 @@ fn members_that_left_gracefully_do_not_count_as_lost() {
         let leave = async {
             for name in majority {
                 let leaver = members.get(name);
-                leaver.membership.leave().await.expect("it is a member");
+                leaver.membership.leave().await.expect("still a member");
                 sleep(secs(5)).await;
                 leaver.node.leave().await;
             }
@@ -99,7 +101,7 @@ fn members_that_left_gracefully_do_not_count_as_lost() {
             split_brain_losers(&members, minority, secs(30), leave).await,
             [""; 0]
         );
-        // Of two, the first stays.
+        // In a tie, the side with the first node by name survives.
         let split = async { partition(cluster, &["ann"], &["bea"]) };
         assert_eq!(
             split_brain_losers(&members, minority, secs(30), split).await,

@@ -1,4 +1,4 @@
-//! [`Members`]: the nodes of a test, and what each was told.
+//! [`TestMembers`]: the nodes of a test cluster and the membership events that each has received.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 pub(crate) const NODES: [&str; 5] = ["ann", "bea", "cal", "dot", "eve"];
 
-/// Somebody to refer to.
+/// An actor for other nodes to hold references to.
 #[derive(Debug, Default)]
 pub(crate) struct Greeter;
 
@@ -26,7 +26,7 @@ impl Greeter {
     fn greet(&mut self) {}
 }
 
-/// Writes down what its node is told.
+/// An actor that records the membership events of its node.
 struct EventRecorder(Arc<Mutex<Vec<Event>>>);
 
 impl Actor for EventRecorder {
@@ -38,7 +38,7 @@ impl Actor for EventRecorder {
     }
 }
 
-/// What a test has of a node, in its last life.
+/// Handles to the latest generation of a node.
 #[derive(Clone)]
 pub(crate) struct TestMember {
     pub(crate) system: System,
@@ -52,7 +52,7 @@ pub(crate) struct TestMember {
 pub(crate) struct TestMembers(Rc<RefCell<BTreeMap<&'static str, TestMember>>>);
 
 impl TestMembers {
-    /// Starts all nodes, and waits until each knows the others.
+    /// Starts all nodes and waits until their membership views converge.
     pub(crate) async fn start(cluster: &TestCluster) -> Self {
         let members = Self::default();
         for name in NODES {
@@ -68,17 +68,17 @@ impl TestMembers {
         let members = self.clone();
         let start = async move |system: System, node: NodeBuilder| {
             let node = node.down_after(Duration::MAX).start(&system).await;
-            let node = node.expect("a node starts");
-            let greeter = system.spawn("clerk", Greeter::default).await;
-            node.publish("clerk", &greeter.expect("an actor starts"));
+            let node = node.expect("the node starts");
+            let greeter = system.spawn("greeter", Greeter::default).await;
+            node.publish("greeter", &greeter.expect("the actor starts"));
             let membership = Membership::builder(&node)
                 .advertise_address(name)
                 .seeds([NODES[0], NODES[1]]);
-            let membership = membership.start(&system).await.expect("it begins");
+            let membership = membership.start(&system).await.expect("membership starts");
             let events = Arc::default();
             let recorded = Arc::clone(&events);
-            let recorder = system.spawn("scribe", move || EventRecorder(Arc::clone(&recorded)));
-            let recorder = recorder.await.expect("an actor starts");
+            let recorder = system.spawn("events", move || EventRecorder(Arc::clone(&recorded)));
+            let recorder = recorder.await.expect("the actor starts");
             membership
                 .events()
                 .subscribe(&recorder, SlowSubscriber::Wait);
@@ -97,16 +97,16 @@ impl TestMembers {
         self.0.borrow()[name].clone()
     }
 
-    /// Who is there to a node, with their lives.
+    /// Returns the name and generation nonce of each member that the node `name` sees.
     pub(crate) async fn view(&self, name: &str) -> BTreeSet<(String, u64)> {
         let members = self.get(name).membership.members().await;
-        let members = members.expect("it is a member");
+        let members = members.expect("the node is a member");
         let ids = members.iter().map(|member| &member.id);
         ids.map(|id| (id.name.to_string(), id.generation.nonce()))
             .collect()
     }
 
-    /// Waits until these all see each other in the same lives, and nobody else.
+    /// Waits until the nodes in `names` see exactly each other and agree on their generations.
     pub(crate) async fn wait_for_convergence(&self, names: &[&str], timeout: Duration) {
         let start_time = Instant::now();
         loop {
@@ -121,7 +121,7 @@ impl TestMembers {
             }
             assert!(
                 start_time.elapsed() < timeout,
-                "no agreement in {timeout:?}: {views:#?}"
+                "membership did not converge within {timeout:?}: {views:#?}"
             );
             sleep(Duration::from_millis(200)).await;
         }
@@ -129,13 +129,19 @@ impl TestMembers {
 }
 
 impl TestMember {
-    /// The clerk of another node.
+    /// Looks up the greeter on the node `node_name`.
     pub(crate) async fn lookup_greeter(&self, node_name: &str) -> ActorRef<GreeterMsg> {
-        let peer = self.node.connect(node_name).await.expect("it is there");
-        peer.lookup("clerk").await.expect("each node has a clerk")
+        let peer = self
+            .node
+            .connect(node_name)
+            .await
+            .expect("connect succeeds");
+        peer.lookup("greeter")
+            .await
+            .expect("each node has a greeter")
     }
 
-    /// What was told since the last time.
+    /// Returns the events received since the previous call.
     pub(crate) fn take_events(&self) -> Vec<Event> {
         std::mem::take(&mut self.events.lock())
     }

@@ -1,4 +1,4 @@
-//! Names with several addresses, and addresses that change their owner.
+//! DNS names that resolve to several addresses, and addresses that are reused by another node.
 
 use greenroom::System;
 use greenroom::remote::NodeBuilder;
@@ -9,8 +9,8 @@ use tokio::time::sleep;
 use super::deployment::{Deployment, SECOND};
 use crate::replicated_log::support::NODES;
 
-/// Each resolver lists the own address first and a partner second, so stopping at the first other
-/// node would form two clusters.
+/// Each resolver lists the node's own address first and a partner's second, so stopping at the
+/// first other node would form two clusters.
 #[test]
 fn every_address_of_a_seed_name_is_contacted() {
     run_cluster(1, async |cluster| {

@@ -107,7 +107,11 @@ impl Deployment {
             ..Default::default()
         });
         self.names.iter().fold(log, |log, name| {
-            log.initial_member(name.parse().unwrap(), MemberKind::Voter, *name)
+            log.initial_member(
+                name.parse().expect("valid node name"),
+                MemberKind::Voter,
+                *name,
+            )
         })
     }
 

@@ -1,4 +1,4 @@
-//! Duplicate node names, and restarts that must not be taken for them.
+//! Duplicate node names, and restarts that must not be mistaken for duplicates.
 
 use futures::future::{join, join_all};
 use greenroom::System;

@@ -135,6 +135,8 @@ fn lost_user_message_is_logged_with_its_target_and_type() {
         let _bea = cluster.start("bea", start).await;
         let peer = node.connect("bea").await.unwrap();
         let sink = peer.lookup::<SinkMsg>("sink").await.unwrap();
+        // Until the peer confirms the lookup as handled, it would count as lost too.
+        sleep(SECOND).await;
         cluster.kill("bea");
         sink.put(1).await.unwrap();
         sleep(30 * SECOND).await;

@@ -1,4 +1,4 @@
-//! Operator events in a cluster that runs gossip, replicated logs and shards.
+//! Operational scenarios in a cluster that runs gossip, replicated logs and sharding.
 
 mod addresses;
 mod backups;

@@ -1,4 +1,4 @@
-//! Operator events that overlap with each other, a 2/3 partition, a crash and link faults, under load.
+//! Operational faults under load, overlapping with a 2/3 partition, a crash and link faults.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -28,12 +28,12 @@ fn shuffled(rng: &mut ChaCha8Rng) -> [&'static str; 5] {
     names
 }
 
-/// Returns a time of less than six seconds.
+/// Returns a random duration below six seconds.
 fn draw_time(rng: &mut ChaCha8Rng) -> Duration {
     SECOND * (rng.next_u32() % 6_000) / 1_000
 }
 
-/// Injects each fault on a host of its own, and returns the hosts that are expected to recover.
+/// Injects each fault on a different host, and returns the hosts that are expected to recover.
 async fn inject(
     cluster: &TestCluster,
     nodes: &Deployment,
@@ -86,10 +86,11 @@ async fn inject(
     join(network, join_all(events)).await;
     let mut survivors = join_all(repairs).await;
     survivors.extend(&hosts[faults.len()..]);
-    survivors.try_into().unwrap()
+    survivors.try_into().expect("each node has one host")
 }
 
-/// Repairs a victim as the operations guide says, and returns the host that runs its node then.
+/// Repairs `victim` as the operations guide prescribes, and returns the host that now runs its
+/// node.
 async fn repair(
     cluster: &TestCluster,
     nodes: &Deployment,
@@ -121,7 +122,9 @@ async fn repair(
         Fault::DuplicateName if failure.contains("duplicate node name") => {
             return if failed == victim { "twin" } else { victim };
         }
-        Fault::FullDisk if failure.contains("the disk fails") => cluster.restart(victim).await,
+        Fault::FullDisk if failure.contains("injected disk failure") => {
+            cluster.restart(victim).await;
+        }
         _ => panic!("{fault:?} caused: {failure}"),
     }
     victim
@@ -153,7 +156,7 @@ fn assert_survives(faults: &[Fault]) {
                 let count = count.expect("the node has recovered");
                 assert!(
                     (acknowledged.get()..=attempts.get()).contains(&count),
-                    "{host} has {count}"
+                    "the counter on {host} is out of range: {count}"
                 );
             }
         });

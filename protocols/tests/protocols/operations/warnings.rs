@@ -1,4 +1,4 @@
-//! What is logged when a cluster cannot form.
+//! The warnings that are logged when a cluster cannot form.
 
 use std::fmt::Debug;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What each engine of a log has to do.
+//! The conformance suite that every consensus backend must pass.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -25,19 +25,19 @@ const fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
 }
 
-/// Three replicas of a log, whichever engine keeps it. They cut it every 20 commands or so.
+/// Three replicas of a log on any backend. They compact the log about every 20 commands.
 pub(crate) trait ReplicaGroup<A: StateMachine> {
     fn name(&self, index: usize) -> NodeName;
 
     fn log(&self, index: usize) -> ReplicatedLog<A>;
 
-    /// Where actors of that node are.
+    /// Returns the actor system of the replica's node.
     fn system(&self, index: usize) -> System;
 
-    /// Ends a node at once, and starts it again with what it had stored.
+    /// Kills a replica and restarts it from its persisted state.
     fn restart(&self, index: usize) -> impl Future<Output = ()>;
 
-    /// Parts a node from the others.
+    /// Partitions a replica from the others.
     fn isolate(&self, index: usize);
 
     fn heal(&self);
@@ -45,7 +45,7 @@ pub(crate) trait ReplicaGroup<A: StateMachine> {
 
 impl<A: StateMachine> ReplicaGroup<A> for (&TestCluster, TestReplicas<A>) {
     fn name(&self, index: usize) -> NodeName {
-        NODES[index].parse().expect("a name")
+        NODES[index].parse().expect("valid name")
     }
 
     fn log(&self, index: usize) -> ReplicatedLog<A> {
@@ -70,9 +70,9 @@ impl<A: StateMachine> ReplicaGroup<A> for (&TestCluster, TestReplicas<A>) {
     }
 }
 
-/// What keeps logs.
+/// A consensus backend under test.
 pub(crate) trait Backend {
-    /// Three new replicas.
+    /// Starts a new group of three replicas.
     async fn start<A: StateMachine>(cluster: &TestCluster) -> impl ReplicaGroup<A>;
 }
 
@@ -89,7 +89,7 @@ fn embedded_raft_passes_conformance_suite() {
     run_conformance_suite::<EmbeddedBackend>();
 }
 
-/// The suite.
+/// Runs all checks against the backend `E`.
 pub(crate) fn run_conformance_suite<E: Backend>() {
     for_seeds(0..3, |seed| {
         run_cluster(seed, async |cluster| {
@@ -113,8 +113,8 @@ pub(crate) fn run_conformance_suite<E: Backend>() {
     });
 }
 
-/// Who leads, as it says itself. Whoever did before may not know yet that it does no more, but
-/// nobody else can lead then.
+/// Waits until a replica reports that it is the leader. A killed or partitioned leader may report
+/// leadership until its lease expires, and no other replica can be the leader before then.
 async fn wait_for_leader<A: StateMachine>(group: &impl ReplicaGroup<A>) -> (usize, Leadership) {
     loop {
         let leadership_of = |index| Some((index, group.log(index).leadership()?));
@@ -149,7 +149,7 @@ async fn commands_apply_once_and_are_visible_on_all_replicas(group: &impl Replic
 
 async fn isolated_leader_is_fenced_and_catches_up(group: &impl ReplicaGroup<Registers>) {
     let (index, old_leadership) = wait_for_leader(group).await;
-    let fence = |value| old_leadership.fence(value).expect("it leads");
+    let fence = |value| old_leadership.fence(value).expect("the lease is valid");
     let (early, late) = (fence("early"), fence("late"));
     let mut guard = FenceGuard::new(*early.epoch().scope(), 0);
     assert_eq!(guard.admit(early), Ok("early"));
@@ -158,13 +158,13 @@ async fn isolated_leader_is_fenced_and_catches_up(group: &impl ReplicaGroup<Regi
     assert!(old_leadership.epoch().is_none() && old_leadership.fence("too late").is_none());
     let (other, new_leadership) = wait_for_leader(group).await;
     assert_eq!(
-        guard.admit(new_leadership.fence("next").expect("it leads")),
+        guard.admit(new_leadership.fence("next").expect("the lease is valid")),
         Ok("next")
     );
-    // It was on its way when its sender was parted from the others.
+    // Simulates a write that was in flight when the old leader was partitioned.
     assert!(guard.admit(late).is_err());
 
-    // The log that it would need is cut by then.
+    // Proposes enough commands to compact the entries that the isolated replica needs.
     for number in 1..=100 {
         let result = group.log(other).propose(&Command::Add(1, 1)).await;
         assert_eq!(result, Ok(number));
@@ -177,7 +177,7 @@ async fn restarted_replica_recovers_its_state(group: &impl ReplicaGroup<Register
     for index in 0..3 {
         group.restart(index).await;
         let other = group.log((index + 1) % 3);
-        // Once somebody leads who is there still.
+        // The read waits until a running replica is the leader.
         assert_eq!(other.read(|state| state.value(1)).await, Ok(100));
         let result = other.propose(&Command::Add(3, 1)).await;
         assert_eq!(result, Ok(index as u64 + 1));
@@ -191,7 +191,7 @@ async fn restarted_replica_recovers_its_state(group: &impl ReplicaGroup<Register
 
 async fn membership_change_removes_omitted_replicas(group: &impl ReplicaGroup<Registers>) {
     let (index, _) = wait_for_leader(group).await;
-    let misspelled = "an".parse().expect("a name");
+    let misspelled = "an".parse().expect("valid name");
     let misspelled = BTreeMap::from([
         (group.name(index), MemberKind::Voter),
         (misspelled, MemberKind::Voter),
@@ -200,7 +200,7 @@ async fn membership_change_removes_omitted_replicas(group: &impl ReplicaGroup<Re
     assert_eq!(
         result,
         Err(ProposeError::MembershipChange(
-            "an does not take part".to_owned()
+            "an is not a member of the log".to_owned()
         ))
     );
     let single_voter = BTreeMap::from([(group.name(index), MemberKind::Voter)]);
@@ -212,9 +212,10 @@ async fn membership_change_removes_omitted_replicas(group: &impl ReplicaGroup<Re
     assert_eq!(group.log(index).propose(&Command::Add(2, 5)).await, Ok(5));
 }
 
-/// One node at a time does what the leader does, although each leader is parted from the others.
+/// Checks that only one node at a time runs the leader task, even though each leader is partitioned
+/// in turn.
 async fn check_single_leader(group: &impl ReplicaGroup<Registers>) {
-    // By whom, in their order in true time.
+    // The epoch of each iteration of the task, in global time order.
     let epoch_log: RefCell<Vec<u64>> = RefCell::default();
     let work = async |index| {
         let log = group.log(index);
@@ -231,7 +232,7 @@ async fn check_single_leader(group: &impl ReplicaGroup<Registers>) {
     assert_epochs_do_not_overlap(&epoch_log.into_inner());
 }
 
-/// Parts each leader from the others for a while, four times in 40 s.
+/// Partitions the current leader for 5 s, four times in 40 s.
 pub(crate) async fn isolate_leaders<A: StateMachine>(group: &impl ReplicaGroup<A>) {
     for _ in 0..4 {
         let (leader, _) = wait_for_leader(group).await;
@@ -243,21 +244,24 @@ pub(crate) async fn isolate_leaders<A: StateMachine>(group: &impl ReplicaGroup<A
 }
 
 pub(crate) fn assert_epochs_do_not_overlap(epoch_log: &[u64]) {
-    assert!(epoch_log.is_sorted(), "two led at a time: {epoch_log:?}");
+    assert!(epoch_log.is_sorted(), "epochs overlap: {epoch_log:?}");
     let mut epochs = epoch_log.to_vec();
     epochs.dedup();
     let count = epoch_log.len();
-    assert!(epochs.len() >= 5 && count > 400, "{epochs:?} in {count}");
+    assert!(
+        epochs.len() >= 5 && count > 400,
+        "{epochs:?}, {count} samples"
+    );
 }
 
-/// Notes in which epoch it is there.
+/// A singleton actor that records its leadership epoch every 50 ms.
 struct EpochRecorder(Leadership, Arc<Mutex<Vec<u64>>>);
 
 impl Actor for EpochRecorder {
     type Msg = ();
 
     async fn started(&mut self, ctx: &mut Context<Self>) -> ActorResult {
-        Ok(ctx.set_interval("turn", Duration::from_millis(50), || ())?)
+        Ok(ctx.set_interval("tick", Duration::from_millis(50), || ())?)
     }
 
     async fn handle(&mut self, (): (), _: &mut Context<Self>) -> ActorResult {
@@ -267,13 +271,13 @@ impl Actor for EpochRecorder {
     }
 }
 
-/// It is there once, and soon somewhere else.
+/// Checks that at most one instance of a singleton runs, and that it fails over quickly.
 async fn check_singleton(group: &impl ReplicaGroup<Registers>) {
     let epoch_log = Arc::new(Mutex::new(Vec::new()));
     let host = async |index| {
         let epoch_log = Arc::clone(&epoch_log);
         let factory = move |leadership| EpochRecorder(leadership, Arc::clone(&epoch_log));
-        let name = format!("only-{index}");
+        let name = format!("singleton-{index}");
         group
             .log(index)
             .singleton(&group.system(index), &name, factory)
@@ -283,31 +287,33 @@ async fn check_singleton(group: &impl ReplicaGroup<Registers>) {
     let _ = timeout(secs(41), run).await;
     assert_epochs_do_not_overlap(&epoch_log.lock());
 
-    // One that ends is followed by another one.
+    // A singleton that stops is replaced by a new instance.
     let (index, _) = wait_for_leader(group).await;
     let stop = async {
         for _ in 0..2 {
             sleep(secs(2)).await;
-            let singleton = group.system(index).lookup::<()>(&format!("only-{index}"));
-            singleton.expect("it is there").stop();
+            let singleton = group
+                .system(index)
+                .lookup::<()>(&format!("singleton-{index}"));
+            singleton.expect("the singleton is running").stop();
         }
     };
     sleep(secs(1)).await;
     let _ = timeout(secs(5), join(host(index), stop)).await;
 }
 
-/// What one store has changed once all others show.
+/// Checks that a write through one `KvActor` is applied once and is visible through another.
 async fn check_kv_actors(group: &impl ReplicaGroup<Sessions<KeyValue>>) {
     let start = async |index| {
         let (system, log) = (group.system(index), group.log(index));
         let store = system.spawn(format!("store-{index}"), move || KvActor::new(log.clone()));
-        store.await.expect("it starts")
+        store.await.expect("the actor starts")
     };
     let (first_store, second_store) = (start(0).await, start(1).await);
     let registered = first_store
         .propose(SessionRequest::RegisterClient)
         .await
-        .expect("it answers");
+        .expect("the actor replies");
     let Ok(SessionResponse::Registered(client)) = registered else {
         panic!("{registered:?}")
     };
@@ -318,12 +324,15 @@ async fn check_kv_actors(group: &impl ReplicaGroup<Sessions<KeyValue>>) {
             seq: seq.into(),
             command,
         };
-        // It is sent again to somebody else, since the answer was lost.
+        // Sends the request to a second replica too, as a client would after a lost response.
         let first = first_store
             .propose(request.clone())
             .await
-            .expect("it answers");
-        let duplicate = second_store.propose(request).await.expect("it answers");
+            .expect("the actor replies");
+        let duplicate = second_store
+            .propose(request)
+            .await
+            .expect("the actor replies");
         assert!(
             matches!(first, Ok(SessionResponse::Applied(Ok(_)))),
             "{first:?}"
@@ -332,19 +341,20 @@ async fn check_kv_actors(group: &impl ReplicaGroup<Sessions<KeyValue>>) {
         let entry = second_store
             .get("price".to_owned())
             .await
-            .expect("it answers");
-        let entry = entry.expect("it is led").expect("it was put there");
+            .expect("the actor replies");
+        let entry = entry.expect("the read succeeds").expect("the key exists");
         assert_eq!(entry.value, [seq]);
         assert_eq!(entry.version, u64::from(seq));
     }
     let keys = second_store
         .list("pri".to_owned())
         .await
-        .expect("it answers");
+        .expect("the actor replies");
     assert_eq!(keys, Ok(vec!["price".to_owned()]));
 }
 
-/// A lock has one holder at a time, and its epochs rise; each of its commands is one of a session.
+/// Checks that a lock has one holder at a time and that its epochs increase. Lock commands go
+/// through client sessions.
 async fn check_locks(group: &impl ReplicaGroup<Sessions<Locks>>) {
     let epoch_log: RefCell<Vec<u64>> = RefCell::default();
     let client = async |index| {
@@ -352,26 +362,25 @@ async fn check_locks(group: &impl ReplicaGroup<Sessions<Locks>>) {
         for _ in 0..3 {
             let lease = lock::with_lock(&log, "report", secs(4), async |lease| {
                 for _ in 0..5 {
-                    let fenced = lease.fence(()).expect("nobody else has it");
+                    let fenced = lease.fence(()).expect("the lock is held");
                     epoch_log.borrow_mut().push(fenced.epoch().number());
                     sleep(Duration::from_millis(50)).await;
                 }
                 lease
             });
-            let lease = lease.await.expect("it is held to the end");
-            assert!(lease.fence(()).is_none(), "it was given back");
+            let lease = lease
+                .await
+                .expect("the lock is held until the closure returns");
+            assert!(lease.fence(()).is_none(), "the lock should be released");
         }
     };
     join_all([0, 1, 2].map(client)).await;
     let epoch_log = epoch_log.into_inner();
-    assert!(
-        epoch_log.is_sorted(),
-        "two held it at a time: {epoch_log:?}"
-    );
+    assert!(epoch_log.is_sorted(), "lock holders overlap: {epoch_log:?}");
     assert_eq!(epoch_log.len(), 3 * 3 * 5);
 }
 
-/// One of its commands can be written, and not be read again.
+/// A state machine with a command that can be encoded but not decoded.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct WriteOnly;
 
@@ -389,7 +398,8 @@ impl StateMachine for WriteOnly {
     fn apply(&mut self, _: UndecodableCommand) {}
 }
 
-/// In the log they would end each replica, also after each restart.
+/// Checks that undecodable and oversized commands are rejected. Once in the log, they would halt
+/// every replica, even after a restart.
 async fn check_invalid_commands_are_rejected(group: &impl ReplicaGroup<WriteOnly>) {
     for log in (0..3).map(|index| group.log(index)) {
         let short = log.propose(&UndecodableCommand::Name("a".to_owned())).await;
@@ -404,6 +414,6 @@ async fn check_invalid_commands_are_rejected(group: &impl ReplicaGroup<WriteOnly
             matches!(long, Err(ProposeError::TooLarge { .. })),
             "{long:?}"
         );
-        log.read(|_| ()).await.expect("it goes on");
+        log.read(|_| ()).await.expect("the log is still available");
     }
 }

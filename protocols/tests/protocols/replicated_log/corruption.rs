@@ -1,4 +1,4 @@
-//! Journals that are damaged while their replicas run.
+//! Journals that are corrupted while their replicas are running.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ const fn to_unused_keyspace(key: RecordKey) -> RecordKey {
     RecordKey { keyspace: 9, ..key }
 }
 
-/// Takes the first part of each snapshot off a disk.
+/// Moves the first chunk of each snapshot to an unused keyspace, and returns the original keys.
 fn remove_first_snapshot_chunks(disk: &MemoryDisk) -> Vec<RecordKey> {
     let chunks = (1..1_000_u64).map(|index| RecordKey::new("1", 2, index << 20));
     chunks
@@ -21,7 +21,7 @@ fn remove_first_snapshot_chunks(disk: &MemoryDisk) -> Vec<RecordKey> {
         .collect()
 }
 
-/// The others have it too, and can send it.
+/// Another replica has an intact snapshot, which it can send once it is the leader.
 #[test]
 fn leader_with_corrupt_snapshot_halts_and_is_replaced() {
     for is_missing in [false, true] {
@@ -29,15 +29,15 @@ fn leader_with_corrupt_snapshot_halts_and_is_replaced() {
             let replicas: TestReplicas<Registers> = TestReplicas::start(cluster).await;
             let leader = replicas.wait_for_leader().await;
             let lagging = NODES.into_iter().find(|name| *name != leader);
-            let lagging = lagging.expect("there are three");
+            let lagging = lagging.expect("there are three nodes");
             cluster.kill(lagging);
             for sum in 1..=100 {
                 let result = replicas.log(leader).propose(&Command::Add(1, 1)).await;
                 assert_eq!(result, Ok(sum));
-                // Entries are kept for a moment for who lacks them.
+                // The leader retains entries for lagging followers for a short time.
                 sleep(Duration::from_millis(50)).await;
             }
-            // What has come meanwhile, the one that was away can only get by a snapshot.
+            // The lagging replica can now catch up only from a snapshot.
             let disk = replicas.disk(leader);
             let removed = remove_first_snapshot_chunks(&disk);
             assert!(!removed.is_empty());
@@ -56,7 +56,7 @@ fn leader_with_corrupt_snapshot_halts_and_is_replaced() {
             sleep(Duration::from_secs(1)).await;
             let result = replicas.log(leader).propose(&Command::Add(1, 1)).await;
             assert_eq!(result, Err(ProposeError::Stopped));
-            // Its system has failed, and cannot shut down cleanly.
+            // The leader's system has failed and cannot shut down cleanly.
             cluster.kill(leader);
         });
     }

@@ -1,4 +1,4 @@
-//! A log on journals that outlive a process: files, and a database.
+//! A replicated log on durable storage: redb files and PostgreSQL.
 
 use futures::future::join_all;
 use greenroom::System;
@@ -8,32 +8,32 @@ use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog};
 
 use super::support::{Command, NODES, Registers};
 
-/// Three nodes of one cluster, in one life.
+/// One run of a three-node cluster.
 struct RunningCluster {
     systems: Vec<System>,
     logs: Vec<ReplicatedLog<Registers>>,
 }
 
 impl RunningCluster {
-    /// Begins, with what was written to the journal of each node.
+    /// Starts the three nodes, each on the journal that `open_journal` returns for its index.
     async fn start(open_journal: impl AsyncFn(&System, usize) -> Journal) -> Self {
         let (mut systems, mut nodes) = (Vec::new(), Vec::new());
         for name in NODES {
             let system = System::new(name);
             let node = Node::builder(name, "127.0.0.1:0").start(&system).await;
-            nodes.push(node.expect("it starts"));
+            nodes.push(node.expect("the node starts"));
             systems.push(system);
         }
         let start_replica = async |index: usize| {
             let mut log = ReplicatedLog::builder(&nodes[index], "registers");
             for node in &nodes {
-                let name = node.name().parse().expect("a name");
+                let name = node.name().parse().expect("valid name");
                 log = log.initial_member(name, MemberKind::Voter, node.address().to_string());
             }
             let journal = open_journal(&systems[index], index).await;
-            // So that snapshots are among what is written.
+            // Takes snapshots often, so that recovery also covers them.
             let log = log.snapshot_every(20).start(&systems[index], journal).await;
-            log.expect("it begins")
+            log.expect("the log starts")
         };
         let logs = join_all([0, 1, 2].map(start_replica)).await;
         Self { systems, logs }
@@ -42,12 +42,12 @@ impl RunningCluster {
     async fn shutdown(self) {
         let shutdowns = self.systems.iter().map(System::shutdown);
         for result in join_all(shutdowns).await {
-            result.expect("it ends");
+            result.expect("shutdown succeeds");
         }
     }
 }
 
-/// What was acknowledged is there again in each life.
+/// Asserts that acknowledged writes survive each restart of the whole cluster.
 async fn assert_log_survives_restarts(open_journal: impl AsyncFn(&System, usize) -> Journal) {
     let mut sum = 0;
     for run in 0..3 {
@@ -56,7 +56,7 @@ async fn assert_log_survives_restarts(open_journal: impl AsyncFn(&System, usize)
             assert_eq!(
                 log.read(|state| state.value(1)).await,
                 Ok(sum),
-                "in life {run}"
+                "in run {run}"
             );
         }
         for number in 0..30 {
@@ -70,11 +70,11 @@ async fn assert_log_survives_restarts(open_journal: impl AsyncFn(&System, usize)
 
 #[tokio::test]
 async fn log_on_redb_survives_restarts() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a temp dir is created");
     assert_log_survives_restarts(async |system, index| {
         let storage = RedbStorage::open(dir.path().join(NODES[index]));
-        let store = JournalStore::open(system, "journals", storage.expect("it opens")).await;
-        store.expect("it opens").journal(1)
+        let store = JournalStore::open(system, "journals", storage.expect("redb opens")).await;
+        store.expect("the store opens").journal(1)
     })
     .await;
 }
@@ -92,9 +92,9 @@ async fn log_on_postgres_survives_restarts() {
             &Postgres::new(&server.connection_string()).expect("the URL is valid"),
         )
         .await;
-        let storage = storage.expect("it can make its table");
+        let storage = storage.expect("the storage opens");
         let store = JournalStore::open(system, "journals", storage).await;
-        store.expect("it opens").journal(index as u64)
+        store.expect("the store opens").journal(index as u64)
     })
     .await;
 }

@@ -1,4 +1,4 @@
-//! What clients and operators do that a log has to stand up to.
+//! Misuse and edge cases, caused by clients or operators, that a replicated log must tolerate.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -29,26 +29,28 @@ fn leadership_transfer_never_yields_two_leaders() {
         let replicas: TestReplicas<Registers> = TestReplicas::start(cluster).await;
         let leader = replicas.wait_for_leader().await;
         let other = NODES.into_iter().find(|name| *name != leader);
-        let other = other.expect("there are three");
+        let other = other.expect("there are three nodes");
         let log = replicas.log(leader);
         let result = log.propose(&Command::Add(1, 1)).await;
-        result.expect("it leads");
-        sleep(ms(100)).await; // All have it by then.
-        let raft = log.raft_handle().expect("nothing else was asked for");
-        let status = raft.status().await.expect("it leads");
+        result.expect("the proposal commits");
+        sleep(ms(100)).await; // Lets all followers replicate the entry.
+        let raft = log.raft_handle().expect("the backend is embedded Raft");
+        let status = raft.status().await.expect("the replica is running");
         let target = status
             .members
             .members()
             .find(|(replica, _)| replica.node.as_str() == other);
-        let target = target.expect("a member").0.clone();
-        // It hears of nobody who leads after it.
+        let target = target.expect("the target is a member").0.clone();
+        // Prevents the old leader from learning of its successor.
         let others = NODES.into_iter().filter(|name| *name != leader);
         others.for_each(|name| cluster.block(name, leader));
-        raft.transfer_leader(target).await.expect("it leads");
+        raft.transfer_leader(target)
+            .await
+            .expect("the transfer starts");
         for _ in 0..200 {
             let is_leader = |name: &&str| replicas.log(name).leadership().is_some();
             let leaders: Vec<_> = NODES.iter().filter(|name| is_leader(name)).collect();
-            assert!(leaders.len() <= 1, "{leaders:?} lead at the same time");
+            assert!(leaders.len() <= 1, "multiple leaders: {leaders:?}");
             sleep(ms(5)).await;
         }
         assert!(replicas.log(other).leadership().is_some());
@@ -69,7 +71,7 @@ fn briefly_paused_leader_resumes_its_leader_task() {
         });
         let pause_leader = async {
             sleep(ms(1_000)).await;
-            // Longer than its lease, and not long enough for somebody else.
+            // Longer than the leader lease, but too short for another node to be elected.
             cluster.pause(leader);
             sleep(ms(495)).await;
             cluster.resume(leader);
@@ -80,7 +82,7 @@ fn briefly_paused_leader_resumes_its_leader_task() {
             assert_eq!(
                 iterations.get() > before,
                 is_leader,
-                "{before} turns, and no more"
+                "the task should run if and only if the node is the leader ({before} iterations)"
             );
         };
         let _ = timeout(ms(6_000), join(work, pause_leader)).await;
@@ -112,12 +114,12 @@ fn witness_restarts_after_a_snapshot() {
             TestReplicas::start_with_kinds(cluster, kinds).await;
         for _ in 0..50 {
             let result = replicas.log("ann").propose(&Command::Add(1, 1)).await;
-            result.expect("it is led");
+            result.expect("the proposal commits");
         }
         cluster.restart("cal").await;
         let result = replicas.log("cal").read(|state| state.value(1)).await;
         assert_eq!(result, Err(ProposeError::Witness));
-        // The two others need it.
+        // Without bea, the quorum depends on the witness.
         cluster.kill("bea");
         sleep(ms(3_000)).await;
         assert_eq!(
@@ -127,12 +129,12 @@ fn witness_restarts_after_a_snapshot() {
     });
 }
 
-/// Begins a log of one node on this disk, and carries out some commands.
+/// Starts a single-node log on `disk` and proposes `commands` commands.
 fn run_single_node(disk: &MemoryDisk, commands: u64) -> Result<(), StartError> {
     testkit::run(7, async |system| {
         let store = JournalStore::open(&system, "journals", MemoryStorage::with_disk(disk)).await;
-        let journal = store.expect("it opens").journal(1);
-        let name: NodeName = "ann".parse().expect("a name");
+        let journal = store.expect("the store opens").journal(1);
+        let name: NodeName = "ann".parse().expect("valid name");
         let log = ReplicatedLog::<Registers>::builder_in_process(
             &InProcessNetwork::default(),
             name.clone(),
@@ -142,7 +144,7 @@ fn run_single_node(disk: &MemoryDisk, commands: u64) -> Result<(), StartError> {
         let log = log.snapshot_every(30).start(&system, journal).await?;
         for _ in 0..commands {
             let result = log.propose(&Command::Add(1, 1)).await;
-            result.expect("it leads itself");
+            result.expect("the sole voter commits");
         }
         Ok(())
     })
@@ -153,32 +155,32 @@ fn corrupt_or_incomplete_journal_fails_to_open() {
     let entry_key = |index| RecordKey::new("1", 1, index);
     let to_unused_keyspace = |key| RecordKey { keyspace: 9, ..key };
     let disk = MemoryDisk::default();
-    run_single_node(&disk, 5).expect("it is empty");
-    run_single_node(&disk, 5).expect("all is well");
+    run_single_node(&disk, 5).expect("an empty journal opens");
+    run_single_node(&disk, 5).expect("an intact journal opens");
     assert!(disk.misdirect(entry_key(3), to_unused_keyspace(entry_key(3))));
-    let error = run_single_node(&disk, 5).expect_err("an entry is gone");
+    let error = run_single_node(&disk, 5).expect_err("an entry is missing");
     let error = error.to_string();
-    assert!(error.contains("nothing between 2 and 4"), "{error}");
+    assert!(error.contains("offsets 2 and 4"), "{error}");
     assert!(disk.misdirect(to_unused_keyspace(entry_key(3)), entry_key(3)));
-    run_single_node(&disk, 5).expect("it is whole again");
-    // Its newest entry: nothing comes after it that would show a gap.
+    run_single_node(&disk, 5).expect("the repaired journal opens");
+    // Removes the newest entry, which leaves no gap that a later entry would reveal.
     let mut entries = (1..100).rev().map(entry_key);
     assert!(entries.any(|key| disk.misdirect(key, to_unused_keyspace(key))));
-    let error = run_single_node(&disk, 5).expect_err("an entry is gone");
+    let error = run_single_node(&disk, 5).expect_err("an entry is missing");
     let error = error.to_string();
-    assert!(error.contains("its newest records are gone"), "{error}");
+    assert!(error.contains("its newest records are missing"), "{error}");
 
-    // What it knows besides the entries, an entry, and what the application had come to.
+    // Corrupts the replica's metadata, a log entry and the snapshot in turn.
     for (keyspace, index, expected) in [
-        (0, 0, "record 0 of shelf 0"),
-        (1, 1, "shelf 1"),
-        (2, 0, "shelf 2"),
+        (0, 0, "record 0 of keyspace 0"),
+        (1, 1, "keyspace 1"),
+        (2, 0, "keyspace 2"),
     ] {
         let disk = MemoryDisk::default();
-        run_single_node(&disk, 40).expect("it is empty");
+        run_single_node(&disk, 40).expect("an empty journal opens");
         assert!(disk.flip_bit(RecordKey::new("1", keyspace, index)));
         let error = run_single_node(&disk, 40)
-            .expect_err("a record is damaged")
+            .expect_err("a record is corrupt")
             .to_string();
         assert!(error.contains(expected), "{error}");
     }
@@ -187,21 +189,24 @@ fn corrupt_or_incomplete_journal_fails_to_open() {
 #[test]
 fn truncated_snapshot_is_detected() {
     let disk = MemoryDisk::default();
-    run_single_node(&disk, 40).expect("it is empty");
-    // Whichever entry the last one was written with: its only part is gone.
+    run_single_node(&disk, 40).expect("an empty journal opens");
+    // Removes the only chunk of the latest snapshot, whatever its index.
     let chunk_key = |index: u64| RecordKey::new("1", 2, index << 20);
     let to_unused_keyspace = |key| RecordKey { keyspace: 9, ..key };
     let removed = (1..100)
         .rev()
         .map(chunk_key)
         .find(|key| disk.misdirect(*key, to_unused_keyspace(*key)));
-    let removed = removed.expect("there is one");
+    let removed = removed.expect("a snapshot exists");
     let error = run_single_node(&disk, 40)
-        .expect_err("it lacks a part")
+        .expect_err("a snapshot chunk is missing")
         .to_string();
-    assert!(error.contains("of the snapshot with entry"), "{error}");
+    assert!(
+        error.contains("is incomplete: snapshot at entry"),
+        "{error}"
+    );
     assert!(disk.misdirect(to_unused_keyspace(removed), removed));
-    run_single_node(&disk, 40).expect("it is whole again");
+    run_single_node(&disk, 40).expect("the repaired journal opens");
 }
 
 #[test]
@@ -227,8 +232,8 @@ fn oversized_command_is_rejected_on_every_replica() {
 fn journal_belongs_to_one_replica_of_one_log() {
     testkit::run(6, async |system| {
         let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
-        let store = store.expect("it opens");
-        let name = |name: &str| name.parse::<NodeName>().expect("a name");
+        let store = store.expect("the store opens");
+        let name = |name: &str| name.parse::<NodeName>().expect("valid name");
         let start = |node: &str, log: &str| {
             let log = ReplicatedLog::<KeyValue>::builder_in_process(
                 &InProcessNetwork::default(),
@@ -240,7 +245,7 @@ fn journal_belongs_to_one_replica_of_one_log() {
         };
         start("ann", "prices").await.expect("the journal is empty");
         for (node, log) in [("ann", "stock"), ("bea", "prices")] {
-            let error = start(node, log).await.expect_err("it is another one's");
+            let error = start(node, log).await.expect_err("the journal is claimed");
             assert!(
                 matches!(error, StartError::Journal(JournalError::Claimed { .. })),
                 "{error}"
@@ -268,7 +273,7 @@ fn journal_from_another_cluster_halts_only_its_replica() {
             disks.replace([disks.take(), NODES.map(|name| replicas.disk(name)).into()].concat());
         });
     }
-    // Somebody has given ann the disk of the first cluster, and the others those of the second.
+    // An operator gives ann a disk from the first cluster, and the others disks from the second.
     let disks = disks.take();
     run_cluster(9, async |cluster| {
         let replicas: TestReplicas<Registers> = TestReplicas::default();
@@ -284,12 +289,13 @@ fn journal_from_another_cluster_halts_only_its_replica() {
         let add = async |name| replicas.log(name).propose(&Command::Add(1, 1)).await;
         assert_eq!(add("ann").await, Err(ProposeError::Stopped));
         assert_eq!(add("bea").await, Ok(1));
-        // Its system has failed, and cannot shut down cleanly.
+        // Ann's system has failed and cannot shut down cleanly.
         cluster.kill("ann");
     });
 }
 
-/// Else it would vote as one that has all that it has promised before.
+/// With its old ID, the replica would vote as if it still had the entries and votes that it
+/// acknowledged before.
 #[test]
 fn empty_journal_gets_new_replica_id_despite_same_seed() {
     testkit::run(7, async |_| {
@@ -301,12 +307,12 @@ fn empty_journal_gets_new_replica_id_despite_same_seed() {
                 .start(&system)
                 .await;
             let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
-            let log = ReplicatedLog::<KeyValue>::builder(&node.expect("it starts"), "prices");
-            let log = log.initial_member("ann".parse().expect("a name"), MemberKind::Voter, "");
-            let log = log.start(&system, store.expect("it opens").journal(1));
-            let log = log.await.expect("it begins");
-            let raft = log.raft_handle().expect("nothing else was asked for");
-            raft.status().await.expect("it is there").members
+            let log = ReplicatedLog::<KeyValue>::builder(&node.expect("the node starts"), "prices");
+            let log = log.initial_member("ann".parse().expect("valid name"), MemberKind::Voter, "");
+            let log = log.start(&system, store.expect("the store opens").journal(1));
+            let log = log.await.expect("the log starts");
+            let raft = log.raft_handle().expect("the backend is embedded Raft");
+            raft.status().await.expect("the replica is running").members
         };
         assert_ne!(start_empty().await, start_empty().await);
     });
@@ -316,8 +322,8 @@ fn empty_journal_gets_new_replica_id_despite_same_seed() {
 fn duplicate_initial_member_is_rejected() {
     testkit::run(8, async |system| {
         let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
-        let store = store.expect("it opens");
-        let ann: NodeName = "ann".parse().expect("a name");
+        let store = store.expect("the store opens");
+        let ann: NodeName = "ann".parse().expect("valid name");
         let log = ReplicatedLog::<KeyValue>::builder_in_process(
             &InProcessNetwork::default(),
             ann.clone(),
@@ -326,7 +332,7 @@ fn duplicate_initial_member_is_rejected() {
         let log = log.initial_member(ann.clone(), MemberKind::Voter, "");
         let log = log.initial_member(ann, MemberKind::Learner, "");
         let error = log.start(&system, store.journal(1)).await;
-        let error = error.expect_err("it would be heard twice");
+        let error = error.expect_err("ann is listed twice");
         assert!(matches!(error, StartError::InvalidMembership(_)), "{error}");
     });
 }
@@ -335,8 +341,8 @@ fn duplicate_initial_member_is_rejected() {
 fn bootstrap_rejects_even_voter_count() {
     testkit::run(8, async |system| {
         let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
-        let (store, network) = (store.expect("it opens"), InProcessNetwork::default());
-        let names = ["ann", "bea"].map(|name| name.parse::<NodeName>().expect("a name"));
+        let (store, network) = (store.expect("the store opens"), InProcessNetwork::default());
+        let names = ["ann", "bea"].map(|name| name.parse::<NodeName>().expect("valid name"));
         let start = |index: usize| {
             let mut log = ReplicatedLog::<KeyValue>::builder_in_process(
                 &network,
@@ -348,10 +354,10 @@ fn bootstrap_rejects_even_voter_count() {
             }
             timeout(ms(5_000), log.start(&system, store.journal(index as u64)))
         };
-        // The first one by name begins the log, and the others wait for it.
+        // The first node by name bootstraps the log, and the others wait for it.
         let (first, _) = join(start(0), start(1)).await;
-        let error = first.expect("both are there");
-        let error = error.expect_err("one would do as well");
+        let error = first.expect("both nodes are up, so bootstrap does not time out");
+        let error = error.expect_err("the voter count is even");
         assert!(matches!(error, StartError::EvenVoterCount(2)), "{error}");
     });
 }
@@ -360,8 +366,8 @@ fn bootstrap_rejects_even_voter_count() {
 fn invalid_config_is_rejected_without_waiting_for_peers() {
     testkit::run(9, async |system| {
         let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
-        let store = store.expect("it opens");
-        let [ann, bea] = ["ann", "bea"].map(|name| name.parse::<NodeName>().expect("a name"));
+        let store = store.expect("the store opens");
+        let [ann, bea] = ["ann", "bea"].map(|name| name.parse::<NodeName>().expect("valid name"));
         let log = ReplicatedLog::<KeyValue>::builder_in_process(
             &InProcessNetwork::default(),
             ann.clone(),
@@ -376,7 +382,7 @@ fn invalid_config_is_rejected_without_waiting_for_peers() {
             ..RaftConfig::default()
         });
         let started = timeout(ms(100), log.start(&system, store.journal(1))).await;
-        let error = started.expect("at once").expect_err("it can't work");
+        let error = started.expect("no timeout").expect_err("invalid config");
         assert!(matches!(error, StartError::Replica(_)), "{error}");
     });
 }
@@ -391,7 +397,8 @@ fn replica_with_mismatched_election_timeout_is_excluded() {
             .collect();
         let start = NODES.map(|name| {
             let config = RaftConfig {
-                // Such a voter helps another one to lead while the first still has its lease.
+                // With a shorter timeout, cal could elect a new leader while the old leader's lease
+                // is still valid.
                 election_timeout_min: ms(if name == "cal" { 200 } else { 500 }),
                 ..RaftConfig::default()
             };

@@ -1,4 +1,4 @@
-//! What a log does while all is well, and when a node dies.
+//! Leader failover, catch-up and membership changes of a replicated log.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -22,11 +22,11 @@ fn log_survives_leader_loss_and_restarted_node_catches_up() {
                 .log("ann")
                 .propose(&Command::Add(1, 1))
                 .await
-                .expect("it is done");
+                .expect("the proposal commits");
             for round in 2..=6 {
                 let leader = replicas.wait_for_leader().await;
                 cluster.kill(leader);
-                sleep(Duration::from_secs(1)).await; // Longer than its lease.
+                sleep(Duration::from_secs(1)).await; // Longer than the leader lease.
                 let other = replicas.wait_for_leader().await;
                 assert_ne!(other, leader);
                 assert_eq!(
@@ -49,13 +49,13 @@ fn replica_with_failed_disk_stops_and_the_others_continue() {
         run_cluster(seed, async |cluster| {
             let replicas: TestReplicas<Registers> = TestReplicas::start(cluster).await;
             let leader = replicas.wait_for_leader().await;
-            // What could not be synced may be on the disk, or not.
+            // A write whose sync failed may or may not have reached the disk.
             replicas.disk(leader).fail_next_write(seed % 2 == 0);
             let other = NODES.into_iter().find(|name| *name != leader);
-            let other = replicas.log(other.expect("there are three"));
+            let other = replicas.log(other.expect("there are three nodes"));
             let mut sum = 0;
             while sum < 5 {
-                // The first one is lost with the leader, and nobody knows whether it was done.
+                // The first proposal is lost with the leader, so its outcome is unknown.
                 sum = other.propose(&Command::Add(1, 1)).await.unwrap_or(sum);
                 sleep(Duration::from_millis(100)).await;
             }
@@ -83,10 +83,10 @@ fn new_node_joins_automatically_and_can_become_sole_voter() {
                 .collect();
             replicas.add(cluster, "dan", initial_members).await;
             let single_voter =
-                BTreeMap::from([("dan".parse().expect("a name"), MemberKind::Voter)]);
+                BTreeMap::from([("dan".parse().expect("valid name"), MemberKind::Voter)]);
             let leader = replicas.log(replicas.wait_for_leader().await);
             while let Err(error) = leader.change_membership(single_voter.clone()).await {
-                // It is not there yet, or has not caught up.
+                // The new node has not joined or caught up yet.
                 assert!(
                     matches!(error, ProposeError::MembershipChange(_)),
                     "{error}"
@@ -95,7 +95,9 @@ fn new_node_joins_automatically_and_can_become_sole_voter() {
             }
             NODES.into_iter().for_each(|name| cluster.kill(name));
             let dan = replicas.log("dan");
-            dan.wait_for_leadership().await.expect("it goes on");
+            dan.wait_for_leadership()
+                .await
+                .expect("dan becomes the leader");
             assert_eq!(dan.read(|state| state.value(1)).await, Ok(7));
         });
     });
@@ -117,7 +119,7 @@ fn node_with_wiped_journal_rejoins_as_voter() {
                 replicas.log("cal").read(|state| state.value(1)).await,
                 Ok(30)
             );
-            // It has to be a voter by then, or there is no majority.
+            // Cal must be a voter again by then, or there is no majority without bea.
             sleep(Duration::from_secs(5)).await;
             cluster.kill("bea");
             sleep(Duration::from_secs(3)).await;
@@ -132,20 +134,20 @@ fn demoted_learner_is_not_promoted_again() {
         let replicas: TestReplicas<Registers> = TestReplicas::start(cluster).await;
         let leader = replicas.log(replicas.wait_for_leader().await);
         let result = leader.propose(&Command::Add(1, 1)).await;
-        result.expect("it leads");
+        result.expect("the proposal commits");
         let learner = NODES
             .into_iter()
             .find(|name| replicas.log(name).leadership().is_none());
-        let learner = learner.expect("one leads");
+        let learner = learner.expect("a follower exists");
         let expected_kind = |name| match name == learner {
             true => MemberKind::Learner,
             false => MemberKind::Voter,
         };
-        let kinds = NODES.map(|name| (name.parse().expect("a name"), expected_kind(name)));
+        let kinds = NODES.map(|name| (name.parse().expect("valid name"), expected_kind(name)));
         assert_eq!(leader.change_membership(kinds.into()).await, Ok(()));
         sleep(Duration::from_secs(10)).await;
-        let raft = leader.raft_handle().expect("nothing else was asked for");
-        let membership = raft.status().await.expect("it goes on").members;
+        let raft = leader.raft_handle().expect("the backend is embedded Raft");
+        let membership = raft.status().await.expect("the replica is running").members;
         for (replica, kind) in membership.members() {
             assert_eq!(kind, expected_kind(replica.node.as_str()), "{replica}");
         }
@@ -156,11 +158,13 @@ fn demoted_learner_is_not_promoted_again() {
 fn large_snapshot_is_installed_on_a_wiped_node() {
     run_cluster(2, async |cluster| {
         let replicas: TestReplicas<KeyValue> = TestReplicas::start(cluster).await;
-        // More than is written down at a time.
+        // Makes the state larger than a single snapshot write.
         for number in 0..65 {
             let put = KvCommand::Put(format!("picture {number}"), vec![number; 200_000]);
             let result = replicas.log("ann").propose(&put).await;
-            result.expect("it is led").expect("it is free");
+            result
+                .expect("the proposal commits")
+                .expect("a put cannot conflict");
         }
         let read = async |name: &str| replicas.log(name).read(KeyValue::clone).await;
         let expected = read("ann").await;
@@ -168,7 +172,7 @@ fn large_snapshot_is_installed_on_a_wiped_node() {
         replicas.disk("cal").wipe();
         cluster.restart("cal").await;
         assert_eq!(read("cal").await, expected);
-        // It begins with what has come.
+        // This time cal recovers from the snapshot that it has installed.
         cluster.restart("cal").await;
         assert_eq!(read("cal").await, expected);
     });
@@ -181,7 +185,7 @@ fn proposal_forwarded_to_dead_leader_is_unknown_after_election() {
             let replicas: TestReplicas<Registers> = TestReplicas::start(cluster).await;
             let leader = replicas.wait_for_leader().await;
             let mut others = NODES.into_iter().filter(|name| *name != leader);
-            let log = replicas.log(others.next().expect("there are three"));
+            let log = replicas.log(others.next().expect("there are three nodes"));
             let unknown = Cell::new(0);
             let add = async || {
                 let start_time = Instant::now();
@@ -203,12 +207,13 @@ fn proposal_forwarded_to_dead_leader_is_unknown_after_election() {
                 cluster.kill(leader);
             };
             join(join_all((0..20).map(|_| client())), kill_leader).await;
-            assert!(unknown.get() > 0, "nothing was under way");
+            assert!(unknown.get() > 0, "no proposal was in flight");
         });
     });
 }
 
-/// It has entries that the only other one lacks, so it leads until that one has them.
+/// The witness has entries that the only surviving voter lacks, so it acts as the leader until that
+/// voter has caught up.
 #[test]
 fn witness_as_interim_leader_never_reports_leadership() {
     for_seeds(0..5, |seed| {
@@ -237,7 +242,8 @@ fn witness_as_interim_leader_never_reports_leadership() {
     });
 }
 
-/// Followers don't write to each other, so the first word after a restart would find no way.
+/// Followers exchange no messages, so the first message to a restarted follower could find no
+/// working connection.
 #[test]
 fn earlier_follower_restart_does_not_delay_election() {
     for_seeds(0..10, |seed| {
@@ -245,15 +251,15 @@ fn earlier_follower_restart_does_not_delay_election() {
             let replicas: TestReplicas<Registers> = TestReplicas::start(cluster).await;
             let leader = replicas.wait_for_leader().await;
             let other = NODES.into_iter().find(|name| *name != leader);
-            cluster.restart(other.expect("there are three")).await;
+            cluster.restart(other.expect("there are three nodes")).await;
             sleep(Duration::from_secs(5)).await;
             cluster.kill(leader);
             sleep(RaftConfig::default().election_timeout_max + Duration::from_millis(100)).await;
             for name in NODES.into_iter().filter(|name| *name != leader) {
                 let log = replicas.log(name);
-                let raft = log.raft_handle().expect("nothing else was asked for");
-                let status = raft.status().await.expect("it is there");
-                assert!(status.term > 1, "{name} has not voted");
+                let raft = log.raft_handle().expect("the backend is embedded Raft");
+                let status = raft.status().await.expect("the replica is running");
+                assert!(status.term > 1, "{name} has not entered a new term");
             }
         });
     });

@@ -1,5 +1,4 @@
-//! Whatever happens to the nodes, their stores are one store, and nothing that was acknowledged is
-//! lost.
+//! The replicated key-value store is linearizable and loses no acknowledged write under faults.
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -20,7 +19,7 @@ type KvHistory = History<check::KeyValue<u8, u64>>;
 
 const RUN_DURATION: Duration = Duration::from_secs(60);
 
-/// The store of a node, in its life of now.
+/// Spawns a `KvActor` on the current generation of the node `name`.
 async fn spawn_kv_actor(
     replicas: &TestReplicas<Sessions<KeyValue>>,
     name: &str,
@@ -31,7 +30,7 @@ async fn spawn_kv_actor(
         .await
 }
 
-/// Uses the store of one node until it is time to end.
+/// Sends operations to the node `name` and records them in `history` until `RUN_DURATION` is over.
 async fn run_client(
     replicas: &TestReplicas<Sessions<KeyValue>>,
     name: &str,
@@ -40,8 +39,8 @@ async fn run_client(
 ) {
     let (mut kv, mut client) = (None, None);
     for seq in 1_u64.. {
-        // What is not known to be done may be done at any time: with many such calls there is no
-        // end to looking whether it was.
+        // An operation with an unknown outcome can take effect at any later time. The rate is low
+        // because many such operations make the linearizability check intractable.
         sleep(Duration::from_secs(1)).await;
         if start_time.elapsed() > RUN_DURATION {
             return;
@@ -92,7 +91,7 @@ async fn run_client(
             Ok(Err(ProposeError::NoLeader | ProposeError::Overloaded)) => {
                 history.borrow_mut().fail(id)
             }
-            // It may have been done.
+            // The outcome is unknown, so the operation stays open in the history.
             _ => {}
         }
     }
@@ -100,7 +99,7 @@ async fn run_client(
 
 fn to_register_ret(stored: Option<replicated_log::Versioned>) -> RegisterRet<u64> {
     RegisterRet::Value(stored.map(|entry| {
-        let value = entry.value.try_into().expect("it was written so");
+        let value = entry.value.try_into().expect("values are 8 bytes long");
         u64::from_be_bytes(value)
     }))
 }
@@ -117,7 +116,7 @@ fn kv_store_is_linearizable_under_random_faults() {
                 join_all(clients),
             )
             .await;
-            // All is well again: it goes on soon.
+            // The faults have ended, so the cluster should recover soon.
             sleep(Duration::from_secs(15)).await;
             for name in NODES {
                 let op = (1, RegisterOp::Read);
@@ -125,11 +124,11 @@ fn kv_store_is_linearizable_under_random_faults() {
                 let get =
                     |sessions: &Sessions<KeyValue>| sessions.state_machine().get("1").cloned();
                 let stored = replicas.log(name).read(get).await;
-                let stored = to_register_ret(stored.expect("it goes on"));
+                let stored = to_register_ret(stored.expect("the cluster has recovered"));
                 history.borrow_mut().ok(start_time.elapsed(), id, stored);
             }
             let completed = history.borrow().ok_count();
-            assert!(completed >= 10, "{completed} calls were answered");
+            assert!(completed >= 10, "only {completed} operations completed");
             if let Err(violation) = linearizable(&history.borrow()) {
                 panic!("{violation}");
             }

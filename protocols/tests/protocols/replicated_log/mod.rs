@@ -1,4 +1,4 @@
-//! Logs of real nodes in one thread, with faults.
+//! Replicated logs, with real nodes on one thread and injected faults.
 
 mod conformance;
 mod corruption;

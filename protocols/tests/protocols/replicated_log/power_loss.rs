@@ -1,4 +1,4 @@
-//! Nodes that lose their power: what was not synced is lost there, in part or torn.
+//! Replicas under power loss, in which unsynced writes are lost or torn.
 
 use std::ops::RangeInclusive;
 
@@ -9,7 +9,8 @@ use redb::Database;
 use super::support::{Command, NODES, Registers, TestDisk, TestReplicas};
 use crate::disk::FaultyDisk;
 
-/// A file on such a disk. It is in memory, so that nobody has to wait for it in real time.
+/// A redb storage on a `FaultyDisk`. The disk is in memory, so the storage is declared non-blocking
+/// and the test never waits in real time.
 pub(crate) struct NonBlockingRedb(RedbStorage);
 
 impl Storage for NonBlockingRedb {
@@ -39,8 +40,8 @@ impl TestDisk for FaultyDisk {
 
     fn storage(&self) -> NonBlockingRedb {
         let database = Database::builder().create_with_backend(self.clone());
-        let storage = RedbStorage::from_database(database.expect("it opens"));
-        NonBlockingRedb(storage.expect("nothing is damaged"))
+        let storage = RedbStorage::from_database(database.expect("redb opens"));
+        NonBlockingRedb(storage.expect("the storage is not corrupt"))
     }
 }
 
@@ -68,14 +69,14 @@ fn acknowledged_writes_survive_power_loss() {
                 cluster.restart(name).await;
             }
             let value = replicas.log("ann").read(|state| state.value(1)).await;
-            let value = value.expect("it goes on");
+            let value = value.expect("the cluster has recovered");
             assert!(
                 (acknowledged..=acknowledged + unknown).contains(&value),
-                "{value} of {acknowledged}"
+                "value is {value}, but {acknowledged} writes were acknowledged"
             );
             assert!(
                 acknowledged > 200 && unknown > 0,
-                "{acknowledged} and {unknown}"
+                "too few outcomes: {acknowledged} acknowledged, {unknown} unknown"
             );
         });
     });

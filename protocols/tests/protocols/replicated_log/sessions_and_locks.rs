@@ -1,4 +1,4 @@
-//! What stands on a log: sessions, tasks of the leader, locks.
+//! Client sessions and distributed locks built on a replicated log.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -33,7 +33,7 @@ fn session_applies_each_command_once_under_random_faults() {
                         match session.propose(Command::Add(1, 1)).await {
                             Ok(_) => acknowledged.set(acknowledged.get() + 1),
                             Err(ProposeError::NoLeader | ProposeError::Overloaded) => {}
-                            // Its node was killed, most likely.
+                            // The outcome is unknown, most likely because the node was killed.
                             Err(_) => break unknown.set(unknown.get() + 1),
                         }
                         if start_time.elapsed() > secs(60) {
@@ -49,15 +49,15 @@ fn session_applies_each_command_once_under_random_faults() {
                 .log("cal")
                 .read(|sessions| sessions.state_machine().value(1))
                 .await;
-            let sum = sum.expect("all is well again");
+            let sum = sum.expect("the cluster has recovered");
             let (done, unknown) = (acknowledged.get(), unknown.get());
             assert!(
                 (done..=done + unknown).contains(&sum),
-                "{done} to {unknown} more, not {sum}"
+                "sum is {sum}, but {done} writes were acknowledged and {unknown} are unknown"
             );
             assert!(
                 done > 300 && unknown < 60,
-                "{done} were done, {unknown} perhaps"
+                "{done} acknowledged, {unknown} unknown"
             );
         });
     });
@@ -67,18 +67,20 @@ fn session_applies_each_command_once_under_random_faults() {
 fn compare_and_swap_rejects_stale_version() {
     run_cluster(1, async |cluster| {
         let replicas: TestReplicas<Sessions<KeyValue>> = TestReplicas::start(cluster).await;
-        let mut ann = replicas.log("ann").session().await.expect("it begins");
+        let mut ann = replicas.log("ann").session().await.expect("session opens");
         let key = || "price".to_owned();
         let version = ann
             .propose(KvCommand::Put(key(), vec![3]))
             .await
-            .expect("it is done");
-        let version = version.expect("nothing is expected");
-        let mut bea = replicas.log("bea").session().await.expect("it begins");
+            .expect("the proposal commits");
+        let version = version.expect("a put cannot conflict");
+        let mut bea = replicas.log("bea").session().await.expect("session opens");
         let swapped = bea
             .propose(KvCommand::CompareAndSwap(key(), version, Some(vec![4])))
             .await;
-        let new_version = swapped.expect("it is done").expect("it knows the version");
+        let new_version = swapped
+            .expect("the swap commits")
+            .expect("the version matches");
         let stale = ann
             .propose(KvCommand::CompareAndSwap(key(), version, None))
             .await;
@@ -88,7 +90,7 @@ fn compare_and_swap_rejects_stale_version() {
             .read(|sessions| sessions.state_machine().get("price").cloned())
             .await;
         assert_eq!(
-            entry.expect("it is led").map(|entry| entry.value),
+            entry.expect("the read succeeds").map(|entry| entry.value),
             Some(vec![4])
         );
     });
@@ -103,7 +105,7 @@ fn lock_is_renewed_while_its_holder_is_alive() {
         let first = lock::with_lock(&ann, "report", secs(2), async |lease| {
             for _ in 0..200 {
                 sleep(Duration::from_millis(100)).await;
-                lease.fence(()).expect("nobody else has it");
+                lease.fence(()).expect("the lock is held");
             }
             done.set(true);
         });
@@ -124,7 +126,7 @@ fn lock_is_exclusive_and_recovers_from_dead_holders() {
             let client = async |name: &str| {
                 while start_time.elapsed() < secs(90) {
                     let log = replicas.log(name);
-                    // It is dropped now and then where it is, as if its process had died.
+                    // The timeout sometimes drops this future, as if the holder had crashed.
                     let locked = lock::with_lock(&log, "report", secs(4), async |lease| {
                         for _ in 0..10 {
                             let Some(fenced) = lease.fence(()) else {
@@ -141,10 +143,7 @@ fn lock_is_exclusive_and_recovers_from_dead_holders() {
             let clients = join_all(NODES.map(client));
             join(cluster.inject_random_faults(secs(60), &NODES[..1]), clients).await;
             let epoch_log = epoch_log.into_inner();
-            assert!(
-                epoch_log.is_sorted(),
-                "two held it at a time: {epoch_log:?}"
-            );
+            assert!(epoch_log.is_sorted(), "lock holders overlap: {epoch_log:?}");
             assert!(epoch_log.len() > 200, "{}", epoch_log.len());
         });
     });

@@ -1,4 +1,4 @@
-//! [`Members`]: nodes that keep a log of registers.
+//! [`TestReplicas`]: the nodes of a replicated log, and a simple state machine to run on them.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 pub(crate) const NODES: [&str; 3] = ["ann", "bea", "cal"];
 
-/// A few numbers, by name.
+/// A state machine of numbered counters.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Registers(BTreeMap<u8, u64>);
 
@@ -41,7 +41,7 @@ impl Registers {
     }
 }
 
-/// What a journal is written to, which outlives its node.
+/// A disk that holds a node's journal and survives restarts of the node.
 pub(crate) trait TestDisk: Clone + Default + 'static {
     type Storage: Storage;
 
@@ -56,7 +56,7 @@ impl TestDisk for MemoryDisk {
     }
 }
 
-/// The log at each node, in its last life, with its system and its disk.
+/// The log handle, system and disk of the latest generation of each node.
 pub(crate) struct TestReplicas<A: StateMachine, D = MemoryDisk>(Rc<RefCell<ReplicaMap<A, D>>>);
 
 type ReplicaMap<A, D> = BTreeMap<&'static str, (System, D, ReplicatedLog<A>)>;
@@ -80,8 +80,8 @@ impl<A: StateMachine, D: TestDisk> TestReplicas<A, D> {
         replicas
     }
 
-    /// Starts a node that knows of these: it is one of those with which the log begins, or joins
-    /// them.
+    /// Starts the node `name` with `kinds` as its initial members. The node either bootstraps the
+    /// log with them or joins them.
     pub(crate) async fn add(
         &self,
         cluster: &TestCluster,
@@ -93,7 +93,7 @@ impl<A: StateMachine, D: TestDisk> TestReplicas<A, D> {
             .await;
     }
 
-    /// Starts a node with what is on this disk.
+    /// Starts a node like `add`, but on an existing `disk` and with `config`.
     pub(crate) async fn add_with_disk(
         &self,
         cluster: &TestCluster,
@@ -104,16 +104,16 @@ impl<A: StateMachine, D: TestDisk> TestReplicas<A, D> {
     ) {
         let replicas = Self(Rc::clone(&self.0));
         let start = async move |system: System, node: NodeBuilder| {
-            let node = node.start(&system).await.expect("a node starts");
+            let node = node.start(&system).await.expect("the node starts");
             let store = JournalStore::open(&system, "journals", disk.storage()).await;
-            let journal = store.expect("it opens").journal(1);
+            let journal = store.expect("the store opens").journal(1);
             let mut log = ReplicatedLog::builder(&node, "registers");
             for (name, kind) in &kinds {
-                log = log.initial_member(name.parse().expect("a name"), *kind, *name);
+                log = log.initial_member(name.parse().expect("valid name"), *kind, *name);
             }
             let log = log.snapshot_every(20).config(config.clone());
             let log = log.start(&system, journal).await;
-            let log = log.expect("it begins");
+            let log = log.expect("the log starts");
             let replica = (system, disk.clone(), log);
             replicas.0.borrow_mut().insert(name, replica);
         };
@@ -132,8 +132,9 @@ impl<A: StateMachine, D: TestDisk> TestReplicas<A, D> {
         self.0.borrow()[name].1.clone()
     }
 
-    /// Who leads, as it says itself. Whoever did before may not know yet that it does no more, but
-    /// nobody else can lead then.
+    /// Waits until a replica reports that it is the leader. A killed or partitioned leader may
+    /// report leadership until its lease expires, and no other replica can be the leader before
+    /// then.
     pub(crate) async fn wait_for_leader(&self) -> &'static str {
         loop {
             let is_leader = |name: &&str| self.log(name).leadership().is_some();

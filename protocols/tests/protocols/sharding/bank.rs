@@ -1,4 +1,4 @@
-//! [`Nodes`]: accounts that are spread over a cluster, and the bank that outlives all of them.
+//! [`Nodes`]: a cluster of sharded accounts, backed by a bank that outlives every node.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -19,17 +19,17 @@ use tokio::time::sleep;
 
 pub(crate) const NODES: [&str; 3] = ["ann", "bea", "cal"];
 
-/// What is stored of an account.
+/// The stored state of an account.
 struct StoredAccount {
     guard: FenceGuard<u32>,
     balance: u64,
 }
 
-/// Where accounts are stored, for all nodes.
+/// Fenced account storage shared by all nodes.
 #[derive(Clone, Default)]
 pub(crate) struct Bank {
     accounts: Arc<Mutex<BTreeMap<u32, StoredAccount>>>,
-    /// How often an account was loaded.
+    /// Total number of account loads.
     pub(crate) load_count: Arc<Mutex<u32>>,
 }
 
@@ -56,7 +56,7 @@ pub(crate) struct Account {
     lease: ShardLease,
     bank: Bank,
     balance: u64,
-    /// The last number of each client.
+    /// The last sequence number received from each client.
     last_seq: BTreeMap<u32, u64>,
 }
 
@@ -72,14 +72,15 @@ impl Account {
     fn deposit(&mut self, amount: u64, reply: Reply<u64>) -> ActorResult {
         let balance = self.balance + amount;
         let fenced = self.lease.fence(balance);
-        let fenced = fenced.ok_or_else(|| Failure::message("it is elsewhere by now"))?;
+        let fenced = fenced.ok_or_else(|| Failure::message("the shard lease is lost"))?;
         self.bank.store(self.id, fenced)?;
         self.balance = balance;
         reply.send(balance);
         Ok(())
     }
 
-    /// The next number of a client, which begins anew with each instance.
+    /// Deposits 1, and fails unless `seq` follows the client's previous sequence number. Each new
+    /// instance of the entity accepts any first number.
     #[message]
     fn deposit_in_order(&mut self, client: u32, seq: u64) -> ActorResult {
         if let Some(last_seq) = self.last_seq.insert(client, seq)
@@ -88,7 +89,9 @@ impl Account {
             return Err(Failure::message(format!("{seq} after {last_seq}")));
         }
         let balance = Fenced::new(
-            self.lease.epoch().ok_or_else(|| Failure::message("late"))?,
+            self.lease
+                .epoch()
+                .ok_or_else(|| Failure::message("no lease"))?,
             self.balance + 1,
         );
         self.bank.store(self.id, balance)?;
@@ -97,7 +100,7 @@ impl Account {
     }
 }
 
-/// What a test has of a node in its last life.
+/// Handles to the latest generation of a node.
 #[derive(Clone)]
 pub(crate) struct TestNode {
     pub(crate) system: System,
@@ -120,7 +123,7 @@ impl Nodes {
         nodes
     }
 
-    /// Entities of another kind, as each of the first three nodes reaches them.
+    /// Registers another entity type on the first three nodes, and returns each node's handle.
     pub(crate) async fn shard_entities<A: Actor<Msg: RemoteMessage>>(
         &self,
         entity_type: &str,
@@ -135,29 +138,32 @@ impl Nodes {
         per_node
     }
 
-    /// Starts a node. Those of the first three keep the log.
+    /// Starts a node. Only the first three nodes run a replica of the shard log.
     pub(crate) async fn add(&self, cluster: &TestCluster, name: &'static str) {
         let (nodes, disk) = (self.clone(), MemoryDisk::default());
         let start = async move |system: System, node: NodeBuilder| {
-            let node = node.start(&system).await.expect("a node starts");
+            let node = node.start(&system).await.expect("the node starts");
             let mut sharding = Sharding::builder(&node, "shards");
             if NODES.contains(&name) {
                 let storage = MemoryStorage::with_disk(&disk);
                 let store = JournalStore::open(&system, "journals", storage).await;
                 let mut log = ReplicatedLog::builder(&node, "shards");
                 for name in NODES {
-                    log =
-                        log.initial_member(name.parse().expect("a name"), MemberKind::Voter, name);
+                    log = log.initial_member(
+                        name.parse().expect("valid node name"),
+                        MemberKind::Voter,
+                        name,
+                    );
                 }
-                let journal = store.expect("it opens").journal(1);
-                let log = log.start(&system, journal).await.expect("it begins");
+                let journal = store.expect("the store opens").journal(1);
+                let log = log.start(&system, journal).await.expect("the log starts");
                 sharding = sharding.coordinator_log(&log);
             } else {
                 for other in NODES {
-                    node.connect(other).await.expect("it is there");
+                    node.connect(other).await.expect("connect succeeds");
                 }
             }
-            let sharding = sharding.start(&system).await.expect("it begins");
+            let sharding = sharding.start(&system).await.expect("sharding starts");
             let bank = nodes.bank.clone();
             let accounts = sharding.entities("accounts", move |id: &u32, lease| Account {
                 id: *id,
@@ -181,17 +187,18 @@ impl Nodes {
         self.by_name.borrow()[name].clone()
     }
 
-    /// The account of this number, as a node refers to it.
+    /// Returns the reference to account `id` as resolved on the node `node_name`.
     pub(crate) fn account(&self, node_name: &str, id: u32) -> ActorRef<AccountMsg> {
         let account = self.node(node_name).accounts.get(&id);
-        account.expect("the system is there")
+        account.expect("the system is running")
     }
 
-    /// Deposits until it is done for certain; says how often nobody knows whether it was.
+    /// Retries a deposit until it is acknowledged, and returns the number of attempts with an
+    /// unknown outcome.
     pub(crate) async fn deposit(&self, node_name: &str, id: u32) -> u64 {
         let mut unknown = 0;
         loop {
-            // Not if its node was killed, and is not there again.
+            // The lookup fails while the node is down.
             if let Ok(account) = self.node(node_name).accounts.get(&id) {
                 match account.deposit(1).await {
                     Ok(_) => return unknown,

@@ -1,4 +1,4 @@
-//! Entities that can't be what they should.
+//! Sharded entities that fail to start, receive oversized messages or have invalid keys.
 
 use std::fmt;
 use std::num::ParseIntError;
@@ -18,7 +18,7 @@ impl FailsIfOdd {
     fn on_start(&mut self) -> ActorResult {
         match self.0 % 2 {
             0 => Ok(()),
-            _ => Err(Failure::message("it never starts")),
+            _ => Err(Failure::message("deliberate startup failure")),
         }
     }
 
@@ -40,14 +40,18 @@ fn entity_that_fails_to_start_does_not_block_others() {
         let before = dead_letters();
         for id in 0..20 {
             for entities in &per_node {
-                let result = entities.get(&id).expect("a short key").greet().await;
+                let result = entities.get(&id).expect("the key is valid").greet().await;
                 match id % 2 {
-                    0 => assert_eq!(result.expect("it starts"), id),
+                    0 => assert_eq!(result.expect("an even ID starts"), id),
                     _ => assert!(matches!(result, Err(AskError::NoReply)), "{result:?}"),
                 }
             }
         }
-        assert_eq!(dead_letters() - before, 30, "each greeting is counted");
+        assert_eq!(
+            dead_letters() - before,
+            30,
+            "expected one dead letter per failed ask"
+        );
     });
 }
 
@@ -69,21 +73,24 @@ fn oversized_message_does_not_block_later_messages() {
     run_cluster(1, async |cluster| {
         let nodes = Nodes::start(cluster).await;
         let per_node = nodes.shard_entities("scales", |_| ByteCounter).await;
-        // Some of them are at other nodes.
+        // Some of these entities are on remote nodes.
         for id in 0..10 {
-            let entity = per_node[0].get(&id).expect("a short key");
+            let entity = per_node[0].get(&id).expect("the key is valid");
             entity
                 .put(vec![0; (4 << 20) + 1])
                 .await
-                .expect("there is room");
-            assert_eq!(entity.measure(vec![0; 7]).await.expect("it answers"), 7);
+                .expect("the send succeeds");
+            assert_eq!(
+                entity.measure(vec![0; 7]).await.expect("the actor replies"),
+                7
+            );
         }
         let dead_letters = nodes.node(NODES[0]).system.dead_letter_counts();
         assert!((1..10).contains(&dead_letters.failed), "{dead_letters:?}");
     });
 }
 
-/// Writes itself as it can't be read.
+/// A key whose `Display` output is not accepted by its `FromStr`.
 #[derive(Clone, PartialEq)]
 struct UnparsableKey(u32);
 
@@ -147,7 +154,10 @@ fn key_with_the_text_of_another_key_is_refused() {
         }
         let entity = per_node[0].get(&PairKey("a".into(), "b-c".into()));
         let entity = entity.expect("the key round-trips");
-        assert_eq!(entity.measure(vec![0; 7]).await.expect("it answers"), 7);
+        assert_eq!(
+            entity.measure(vec![0; 7]).await.expect("the actor replies"),
+            7
+        );
         // Refused both where an entity with this text is already known, and where it is not.
         for entities in &per_node {
             let result = entities.get(&PairKey("a-b".into(), "c".into()));

@@ -1,4 +1,4 @@
-//! Entities without a log: each node finds them by the members that it sees.
+//! Entity placement without consensus: each node routes by its own view of the membership.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,14 +14,14 @@ use tokio::time::sleep;
 
 const HOSTS: [&str; 3] = ["ann", "bea", "cal"];
 
-/// Does the same wherever it is.
+/// A stateless entity that can run on any node.
 struct Locator {
     node: &'static str,
 }
 
 #[actor(remote = "test/painter@1")]
 impl Locator {
-    /// Says where it was painted.
+    /// Returns the name of the node that hosts this entity.
     #[message]
     fn node_name(&mut self) -> String {
         self.node.to_owned()
@@ -37,7 +37,7 @@ impl Nodes {
         for name in HOSTS {
             nodes.add(cluster, name).await;
         }
-        // One that has no painters, and needs them.
+        // This node routes to entities but hosts none.
         nodes.add(cluster, "guest").await;
         nodes
     }
@@ -48,12 +48,12 @@ impl Nodes {
             let node = node.down_after(Duration::MAX).start(&system).await;
             let mut metadata = Metadata::default();
             if name != "guest" {
-                metadata = metadata.tag("painters").expect("it is short");
+                metadata = metadata.tag("painters").expect("within the size limit");
             }
             let membership =
-                Membership::builder(&node.expect("a node starts")).advertise_address(name);
+                Membership::builder(&node.expect("the node starts")).advertise_address(name);
             let membership = membership.seeds(["ann", "bea"]).metadata(metadata);
-            let membership = membership.start(&system).await.expect("it begins");
+            let membership = membership.start(&system).await.expect("membership starts");
             let entities = membership.entities("painters", move |_: &u32| Locator { node: name });
             let entities = entities.await.expect("the name is free");
             nodes.0.borrow_mut().insert(name, entities);
@@ -61,13 +61,13 @@ impl Nodes {
         cluster.start(name, start).await;
     }
 
-    /// Where a node finds the first hundred painters.
+    /// Returns the hosts of entities 0 to 99, as resolved on the node `from`.
     async fn locations(&self, from: &str) -> Vec<String> {
         let entities = self.0.borrow()[from].clone();
         let mut locations = Vec::new();
         for id in 0..100 {
-            let entity = entities.get(&id).expect("the system is there");
-            locations.push(entity.node_name().await.expect("it answers"));
+            let entity = entities.get(&id).expect("the system is running");
+            locations.push(entity.node_name().await.expect("the actor replies"));
         }
         locations
     }
@@ -81,7 +81,7 @@ fn distinct(locations: &[String]) -> BTreeSet<&str> {
 fn all_members_route_to_the_same_tagged_node() {
     run_cluster(1, async |cluster| {
         let nodes = Nodes::start(cluster).await;
-        // Until all know all.
+        // Waits for membership to converge.
         sleep(Duration::from_secs(10)).await;
         let locations = nodes.locations("guest").await;
         assert_eq!(distinct(&locations), BTreeSet::from(HOSTS));
@@ -98,7 +98,7 @@ fn only_entities_of_a_down_member_move_and_return_on_rejoin() {
         sleep(Duration::from_secs(10)).await;
         let before = nodes.locations("guest").await;
         cluster.kill("cal");
-        // Asks wait until the others are sure that it is gone, or say that they are lost.
+        // Until cal is declared down, asks to its entities wait or report that they were lost.
         sleep(Duration::from_secs(10)).await;
         let after_kill = nodes.locations("guest").await;
         assert_eq!(distinct(&after_kill), BTreeSet::from(["ann", "bea"]));
@@ -127,7 +127,7 @@ fn each_partition_hosts_its_own_entities_until_healed() {
             cluster.partition("guest", other);
         }
         sleep(Duration::from_secs(30)).await;
-        // What the docs say that it can't promise.
+        // As documented, an entity can be active on both sides of a partition.
         assert_eq!(
             distinct(&nodes.locations("ann").await),
             BTreeSet::from(["ann"])

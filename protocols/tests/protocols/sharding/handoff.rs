@@ -1,4 +1,4 @@
-//! Entities that move while they are used.
+//! Shard handoff while entities are receiving messages.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,7 +20,7 @@ fn every_node_reaches_the_same_entity() {
         for id in 0..50 {
             for (before, name) in (0..).zip(NODES) {
                 let balance = nodes.account(name, id).deposit(1).await;
-                assert_eq!(balance.expect("it answers"), before + 1, "{id}");
+                assert_eq!(balance.expect("the actor replies"), before + 1, "{id}");
             }
         }
     });
@@ -31,7 +31,8 @@ fn messages_arrive_once_and_in_order_during_handoff() {
     for_seeds(0..5, |seed| {
         run_cluster(seed, async |cluster| {
             let nodes = Nodes::start(cluster).await;
-            // What one of them sends is under way for longer than all that the others agree on.
+            // One link is slow, so its messages are still in flight after the other nodes have
+            // completed a handoff.
             let slow = Link::stream(Duration::from_millis(200)..Duration::from_millis(400));
             let (from, to) = [("ann", "cal"), ("bea", "cal"), ("cal", "ann")][seed as usize % 3];
             cluster.set_link(from, to, slow);
@@ -42,9 +43,9 @@ fn messages_arrive_once_and_in_order_during_handoff() {
                         account
                             .deposit_in_order(client, seq)
                             .await
-                            .expect("there is room");
+                            .expect("the send succeeds");
                     }
-                    // More than a slow way has places for.
+                    // This rate exceeds the flow-control window of the slow link.
                     if seq % 5 == 4 {
                         sleep(Duration::from_millis(30)).await;
                     }
@@ -84,15 +85,15 @@ fn shards_of_a_killed_node_recover_soon_after_lease_expiry() {
             cluster.kill("cal");
             let start_time = Instant::now();
             for id in 0..30 {
-                // Nobody waits for this, so it could wait for the dead one for long.
+                // A tell has no timeout, so it could be stuck on the dead node for a long time.
                 let sent = nodes.account("ann", id).deposit_in_order(7, 0).await;
-                sent.expect("there is room");
+                sent.expect("the send succeeds");
             }
             for id in 0..30 {
                 nodes.deposit("ann", id).await;
             }
             let elapsed = start_time.elapsed();
-            // A lease, and if it has led the log an election.
+            // Allows for one shard lease, plus an election if the node was the Raft leader.
             assert!(elapsed < Duration::from_secs(6), "{elapsed:?}");
             let balances = (0..30).map(|id| nodes.bank.balance(id));
             assert!(balances.min() >= Some(2));
@@ -123,7 +124,7 @@ fn node_can_leave_while_another_joins() {
         run_cluster(seed, async |cluster| {
             let nodes = Nodes::start(cluster).await;
             let leave = async {
-                // While the other one is told, or gets its share, or has just got it.
+                // Leaves before, during or just after the handoffs to the joining node.
                 sleep(Duration::from_millis(60 * seed)).await;
                 nodes.node("cal").sharding.leave().await;
             };
@@ -139,7 +140,7 @@ fn node_can_leave_while_another_joins() {
     });
 }
 
-/// One of them leads.
+/// The victims include the Raft leader.
 #[test]
 fn surviving_nodes_keep_their_shards_when_any_node_is_killed() {
     for_seeds(0..9, |seed| {
@@ -173,14 +174,14 @@ fn node_with_mismatched_shard_count_gets_no_shards() {
     run_cluster(1, async |cluster| {
         let nodes = Nodes::start(cluster).await;
         let start = async |system: System, node: NodeBuilder| {
-            let node = node.start(&system).await.expect("a node starts");
-            node.connect("ann").await.expect("it is there");
+            let node = node.start(&system).await.expect("the node starts");
+            node.connect("ann").await.expect("connect succeeds");
             let config = ShardingConfig {
                 shard_count: 100,
                 ..ShardingConfig::default()
             };
             let sharding = Sharding::builder(&node, "shards").config(config);
-            let sharding = sharding.start(&system).await.expect("it begins");
+            let sharding = sharding.start(&system).await.expect("sharding starts");
             sleep(Duration::from_secs(10)).await;
             assert!(sharding.owners().iter().all(Option::is_none));
         };
@@ -244,7 +245,7 @@ fn message_type_mismatch_between_nodes_is_reported() {
         let greeters = greeters.expect("the name is free");
         for name in ["bea", "cal"] {
             let sinks = sharding_of(name).entities("staff", |_: &u32, _| Sink).await;
-            sinks.expect("the name is free there");
+            sinks.expect("the name is free on this node");
         }
         let duplicate = sharding_of("ann")
             .entities("staff", |_: &u32, _| Greeter)
@@ -252,10 +253,13 @@ fn message_type_mismatch_between_nodes_is_reported() {
         assert!(matches!(duplicate, Err(SpawnError::NameTaken(_))));
         let mut errors = Vec::new();
         for id in 0..20 {
-            let result = greeters.get(&id).expect("a short key").greet().await;
+            let result = greeters.get(&id).expect("the key is valid").greet().await;
             errors.extend(result.err().map(|error| error.to_string()));
         }
-        assert!((5..20).contains(&errors.len()), "a third is here");
+        assert!(
+            (5..20).contains(&errors.len()),
+            "about a third should be local"
+        );
         assert!(
             errors.iter().all(|error| error.contains("test/porter@1")),
             "{errors:?}"
@@ -263,7 +267,7 @@ fn message_type_mismatch_between_nodes_is_reported() {
     });
 }
 
-/// One that begins anew waits for a whole lease before it gives away what a dead node had.
+/// A new coordinator would wait for a full lease before reassigning the shards of a dead node.
 #[test]
 fn coordinator_survives_a_brief_leader_lease_lapse() {
     run_cluster(1, async |cluster| {
@@ -277,10 +281,10 @@ fn coordinator_survives_a_brief_leader_lease_lapse() {
         let before = NODES
             .into_iter()
             .find_map(coordinator_on)
-            .expect("somebody leads");
+            .expect("a coordinator is running");
         let others = NODES.into_iter().filter(|name| *name != before.0);
         others.for_each(|name| cluster.block(name, before.0));
-        // Longer than its lease, and not so long that it steps down.
+        // Longer than the leader lease, but too short for the leader to step down.
         sleep(Duration::from_millis(600)).await;
         cluster.heal_all();
         sleep(Duration::from_secs(2)).await;

@@ -1,4 +1,4 @@
-//! Entities over several nodes: where they are, how they move, and what is left when nodes die.
+//! Cluster sharding: entity placement, shard handoff and recovery from node failures.
 
 mod bank;
 mod errors;

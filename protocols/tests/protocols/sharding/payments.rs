@@ -1,4 +1,4 @@
-//! Accounts that pay each other while everything goes wrong.
+//! Payments between sharded, event-sourced accounts under random faults.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +25,7 @@ use super::bank::NODES;
 #[derive(Default, Serialize, Deserialize)]
 struct Balance {
     cents: i64,
-    /// How often it has paid.
+    /// Number of payments sent.
     payment_count: u32,
 }
 
@@ -55,7 +55,7 @@ impl Account {
         Ok(())
     }
 
-    /// Says how often it has paid by then.
+    /// Pays `amount` to the account `to`, and replies with the number of payments sent so far.
     #[message]
     async fn pay(&mut self, to: u32, amount: i64, reply: Reply<u32>) -> ActorResult {
         let outbox = OutboxBatch::default().send("accounts", &to, &amount);
@@ -84,27 +84,26 @@ type Bank = Rc<RefCell<BTreeMap<&'static str, Accounts>>>;
 async fn start_node(cluster: &TestCluster, name: &'static str, bank: &Bank) {
     let (bank, disk) = (Rc::clone(bank), MemoryDisk::default());
     let start = async move |system: System, node: NodeBuilder| {
-        let node = node.start(&system).await.expect("a node starts");
+        let node = node.start(&system).await.expect("the node starts");
         let journal_store =
             JournalStore::open(&system, "journals", MemoryStorage::with_disk(&disk)).await;
-        let journal_store = journal_store.expect("it opens");
+        let journal_store = journal_store.expect("the store opens");
         let (mut shard_log, mut event_log) = (
             ReplicatedLog::builder(&node, "table"),
             ReplicatedLog::builder(&node, "events"),
         );
         for name in NODES {
-            shard_log =
-                shard_log.initial_member(name.parse().expect("a name"), MemberKind::Voter, name);
-            event_log =
-                event_log.initial_member(name.parse().expect("a name"), MemberKind::Voter, name);
+            let node_name = || name.parse().expect("valid node name");
+            shard_log = shard_log.initial_member(node_name(), MemberKind::Voter, name);
+            event_log = event_log.initial_member(node_name(), MemberKind::Voter, name);
         }
         let shard_log = shard_log.start(&system, journal_store.journal(1)).await;
         let event_log = event_log.start(&system, journal_store.journal(2)).await;
         let sharding =
-            Sharding::builder(&node, "shards").coordinator_log(&shard_log.expect("it begins"));
-        let sharding = sharding.start(&system).await.expect("it begins");
+            Sharding::builder(&node, "shards").coordinator_log(&shard_log.expect("log starts"));
+        let sharding = sharding.start(&system).await.expect("sharding starts");
         let store = Arc::new(ReplicatedEventStore::new(
-            &event_log.expect("it begins"),
+            &event_log.expect("the log starts"),
             "accounts",
         ));
         let entity_store = Arc::clone(&store);
@@ -114,7 +113,7 @@ async fn start_node(cluster: &TestCluster, name: &'static str, bank: &Bank) {
         let accounts = accounts.await.expect("the name is free");
         let mut relay = OutboxRelay::new(&store, &accounts, AccountMsg::Receive);
         if name != "ann" {
-            // She brings what others bring, too.
+            // Ann's relay is not limited to local shards, so it duplicates the others' deliveries.
             relay = relay.sharding(&sharding);
         }
         relay
@@ -139,12 +138,12 @@ fn payments_are_applied_exactly_once_under_random_faults() {
                     if start_time.elapsed() > Duration::from_secs(60) {
                         break;
                     }
-                    // Not if its node was killed.
+                    // The lookup fails while the node is down.
                     if let Ok(account) = node(name).0.get(&(i % 11))
                         && let Ok(payment_number) = account.pay(i % 7, 1).await
                     {
                         let is_new = acknowledged.borrow_mut().insert((i % 11, payment_number));
-                        assert!(is_new, "a payment that was acknowledged is forgotten");
+                        assert!(is_new, "an acknowledged payment was lost");
                     }
                     sleep(Duration::from_millis(50)).await;
                 }
@@ -171,13 +170,13 @@ fn payments_are_applied_exactly_once_under_random_faults() {
             let drain_timeout = Duration::from_secs(60);
             timeout(drain_timeout, outbox_drained)
                 .await
-                .expect("each letter is taken");
+                .expect("the outbox drains");
             let mut sum = 0;
             for id in 0..11 {
-                let account = accounts.get(&id).expect("the system is there");
-                sum += account.balance().await.expect("it answers");
+                let account = accounts.get(&id).expect("the system is running");
+                sum += account.balance().await.expect("the actor replies");
             }
-            assert_eq!(sum, 0, "somebody has more than others have paid");
+            assert_eq!(sum, 0, "money was created or lost");
         });
     });
 }

@@ -1,4 +1,4 @@
-//! Entities while everything goes wrong.
+//! Sharded entities under random faults.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -30,12 +30,12 @@ fn acknowledged_deposits_survive_random_faults() {
             let run = futures::future::join(faults, clients);
             let run_timeout = Duration::from_secs(120);
             let run = tokio::time::timeout(run_timeout, run).await;
-            run.expect("all goes on when the storm is over");
+            run.expect("the clients finish once the faults end");
             let sum: u64 = (0..20).map(|id| nodes.bank.balance(id)).sum();
             let (acknowledged, unknown) = (acknowledged.get(), unknown.get());
             assert!(
                 (acknowledged..=acknowledged + unknown).contains(&sum),
-                "{acknowledged} to {unknown} more, not {sum}"
+                "sum is {sum}, but {acknowledged} deposits were acknowledged and {unknown} unknown"
             );
             assert!(
                 acknowledged > 100,

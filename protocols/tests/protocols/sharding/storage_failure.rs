@@ -7,7 +7,7 @@ use futures::future::try_join_all;
 use greenroom::remote::Node;
 use greenroom::testkit::{self, MemoryNetwork};
 use greenroom::{Failure, System};
-use greenroom_protocols::journal::{Batch, JournalStore, MemoryDisk, MemoryStorage};
+use greenroom_protocols::journal::{JournalStore, MemoryDisk, MemoryStorage, WriteBatch};
 use greenroom_protocols::membership::Membership;
 use greenroom_protocols::replicated_log::{MemberKind, ReplicatedLog};
 use greenroom_protocols::sharding::Sharding;
@@ -56,7 +56,7 @@ fn node_with_failed_disk_gives_up_shards_and_leadership() {
 
             // The shard log is idle, and does not notice the failure by itself.
             disk.fail_next_write(false);
-            let mut batch = Batch::default();
+            let mut batch = WriteBatch::default();
             batch.put(0, 0, vec![1]);
             store.journal("events").write(batch).await.unwrap_err();
             sleep(Duration::from_secs(20)).await;
@@ -65,7 +65,10 @@ fn node_with_failed_disk_gives_up_shards_and_leadership() {
             assert!((0..100).all(|key| nodes.iter().any(|node| node.1.is_local(&key))));
             assert_eq!(system.terminated().now_or_never().is_some(), shuts_down);
             let error = system.shutdown().await.unwrap_err();
-            assert!(error.to_string().contains("the disk fails"), "{error}");
+            assert!(
+                error.to_string().contains("injected disk failure"),
+                "{error}"
+            );
             Ok::<_, Failure>(())
         })
         .unwrap();

@@ -1,4 +1,4 @@
-//! Everyday types and everyday edits, as two releases of a program declare them.
+//! Common types and schema changes, as two releases of a program declare them.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::net::IpAddr;
@@ -22,7 +22,12 @@ types! {
     #[serde(tag = "type", content = "data")]
     pub(super) enum Adjacent { Cash(u32) }
     #[serde(untagged)]
-    pub(super) enum Untagged { Number(u32), Text(String), Point { x: u32 }, Pair { x: u32, y: u32 } }
+    pub(super) enum Untagged {
+        Number(u32),
+        Text(String),
+        Point { x: u32 },
+        Pair { x: u32, y: u32 },
+    }
 
     #[derive(PartialEq, Eq, PartialOrd, Ord)]
     pub(super) struct OldKey { region: u8, id: u8 }
@@ -84,7 +89,8 @@ types! {
     }
 }
 
-/// Returns what the old release writes, and the value or the error text that the new one must read.
+/// Returns each value that the old release writes, with the value or error text that the new
+/// release must get when it reads it.
 pub(super) fn cases() -> Vec<(Old, Result<New, &'static str>)> {
     let (amount, time) = (Decimal::new(1999, 2), Duration::new(7, 8));
     let card = Internal::Card {

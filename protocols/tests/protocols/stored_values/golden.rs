@@ -87,7 +87,7 @@ fn golden_journals_stay_readable() {
 
 #[test]
 fn storage_of_format_0_is_refused_and_left_untouched() {
-    // The content, then journal 1, shelf 0 and index 0, then an unseeded checksum.
+    // The payload, then journal 1, keyspace 0 and index 0, then an unseeded checksum.
     let mut record = [&b"\x65\x01"[..], &[0; 16]].concat();
     record.extend(crc32c::crc32c(&record).to_le_bytes());
     let old = || vec![WriteOp::Put(record_key(1, 0, 0), record.clone())];

@@ -1,4 +1,4 @@
-//! Users' types in every store and in remote messages, across restarts and releases.
+//! User-defined types in every store and in remote messages, across restarts and releases.
 
 mod cases;
 mod golden;
@@ -62,7 +62,7 @@ fn every_type_and_schema_change_decodes_or_fails_clearly() {
 #[test]
 fn unreadable_values_are_refused_before_they_are_stored() {
     for (store, _) in STORES {
-        // Only the writer can tell this from a newer release's unset field.
+        // Only the writer can distinguish this from a field that a newer release left unset.
         let ambiguous = Old::Same(Plain::Ambiguous(Untagged::Pair { x: 1, y: 0 }));
         for (value, cause) in unstorable()
             .into_iter()

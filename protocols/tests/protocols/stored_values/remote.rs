@@ -1,4 +1,4 @@
-//! The same types and edits in messages between two releases.
+//! The types and schema changes of `cases`, sent in messages between two releases.
 
 use greenroom::prelude::*;
 use greenroom::remote::Node;
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cases::{New, Old, cases, unstorable};
 
-/// References that serde buffers and reads out of order.
+/// A message with references that serde buffers and deserializes out of order.
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "type")]
 enum Request {

@@ -1,4 +1,4 @@
-//! Writes one value to each place that stores values, and reads it in a new system.
+//! Writes one value to each kind of store, and reads it back in a new system.
 
 use std::fmt::Debug;
 use std::future::{pending, ready};
@@ -108,16 +108,16 @@ pub(super) enum Store {
     EntitySnapshot,
     Outbox,
     Command,
-    /// Includes the answer that the session has cached.
+    /// A log snapshot, including the response that the session has cached.
     LogSnapshot,
     SagaInput,
     SagaResult,
     ChoreographyInput,
-    /// Written by a two-phase commit operation that contains it.
+    /// A table row, written by a two-phase commit operation that contains the value.
     Row,
 }
 
-/// Each store, and how its errors name the record.
+/// Each store, with the text that identifies the record in its errors.
 pub(super) const STORES: [(Store, &str); 9] = [
     (Store::Event, r#"event 0 of entity "ann""#),
     (Store::EntitySnapshot, r#"snapshot of entity "ann""#),
@@ -223,7 +223,8 @@ impl Store {
             .await?)
     }
 
-    /// The second step reports what it reads and never completes, so a restart runs it again.
+    /// Runs a saga whose second step reports the value that it reads and never completes, so that a
+    /// restart runs the step again.
     async fn saga<T: Payload>(
         self,
         system: &System,

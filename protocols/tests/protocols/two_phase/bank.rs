@@ -1,4 +1,4 @@
-//! [`Bank`]: accounts at two nodes, and transfers between them that a third one decides.
+//! [`Bank`]: accounts on two participant nodes, with transfers coordinated by a third node.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use greenroom_protocols::two_phase::{
 };
 use serde::{Deserialize, Serialize};
 
-/// Changes an account by so many cents, if there are enough.
+/// An operation that adds cents to an account, and fails if the balance would become negative.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Adjust(pub(crate) String, pub(crate) i64);
 
@@ -28,9 +28,9 @@ impl TableOperation for Adjust {
         let Self(account, cents) = self;
         let balance = accounts.get(account)?.unwrap_or_default() + cents;
         if balance < 0 {
-            return Err(Failure::message(format!("{account} has not so much")));
+            return Err(Failure::message(format!("{account} has too little money")));
         }
-        // To look is to change nothing.
+        // An adjustment of zero is a read-only operation.
         if *cents != 0 {
             accounts.put(account, balance)?;
         }
@@ -47,7 +47,7 @@ pub(crate) type Accounts = (
     Participant<TransactionalTable<Adjust>>,
 );
 
-/// Opens accounts, in a journal of their own.
+/// Opens a table of accounts on `journal` and starts its participant.
 pub(crate) async fn open_accounts(
     system: &System,
     key: &ParticipantKey<Adjust>,
@@ -59,7 +59,7 @@ pub(crate) async fn open_accounts(
     Ok((table, participant))
 }
 
-/// What the nodes have, each in its last life.
+/// Handles to the latest generation of each node.
 #[derive(Clone, Default)]
 pub(crate) struct Bank {
     accounts: Rc<RefCell<BTreeMap<&'static str, Accounts>>>,
@@ -72,23 +72,23 @@ impl Bank {
         for name in NODES {
             let (bank, disk) = (bank.clone(), MemoryDisk::default());
             let start = async move |system: System, node: NodeBuilder| {
-                let node = node.start(&system).await.expect("a node starts");
+                let node = node.start(&system).await.expect("the node starts");
                 let membership = Membership::builder(&node)
                     .advertise_address(name)
                     .seeds(NODES);
-                membership.start(&system).await.expect("it begins");
-                enable_discovery(&node).await.expect("there is room");
+                membership.start(&system).await.expect("membership starts");
+                enable_discovery(&node).await.expect("discovery is enabled");
                 let storage = MemoryStorage::with_disk(&disk);
                 let store = JournalStore::open(&system, "journals", storage).await;
-                let journal = store.expect("it opens").journal(1);
+                let journal = store.expect("the store opens").journal(1);
                 if name == "bank" {
                     let config = TwoPhaseConfig::default();
                     let coordinator = Coordinator::open(&system, name, journal, config).await;
-                    *bank.coordinator.borrow_mut() = Some(coordinator.expect("it opens"));
+                    *bank.coordinator.borrow_mut() = Some(coordinator.expect("coordinator opens"));
                 } else {
                     let accounts =
                         open_accounts(&system, &ParticipantKey::from_static(name), journal).await;
-                    let accounts = accounts.expect("they open");
+                    let accounts = accounts.expect("the participant opens");
                     bank.accounts.borrow_mut().insert(name, accounts);
                 }
             };
@@ -97,14 +97,18 @@ impl Bank {
         bank
     }
 
-    /// Moves so many cents from an account in the north to one in the south.
+    /// Transfers `cents` from an account on north to an account on south.
     pub(crate) async fn transfer(
         &self,
         from: &str,
         to: &str,
         cents: i64,
     ) -> Result<(), TransactionError> {
-        let coordinator = self.coordinator.borrow().clone().expect("it has started");
+        let coordinator = self
+            .coordinator
+            .borrow()
+            .clone()
+            .expect("the bank has started");
         let transfer = coordinator.begin();
         let transfer = transfer.enlist(&NORTH, &Adjust(from.to_owned(), -cents));
         let transfer = transfer.enlist(&SOUTH, &Adjust(to.to_owned(), cents));
@@ -115,21 +119,25 @@ impl Bank {
         self.accounts.borrow()[node_name].1.clone()
     }
 
-    /// All that is on the accounts of a node.
+    /// Returns the sum of all balances on the node `node_name`.
     pub(crate) async fn total_balance(&self, node_name: &str) -> i64 {
         let table = Arc::clone(&self.accounts.borrow()[node_name].0);
         table.rows().await.values().sum()
     }
 
-    /// Puts the first money onto an account.
+    /// Deposits an initial balance, retrying until the participant is reachable.
     pub(crate) async fn deposit(&self, key: &ParticipantKey<Adjust>, account: &str, cents: i64) {
-        let coordinator = self.coordinator.borrow().clone().expect("it has started");
+        let coordinator = self
+            .coordinator
+            .borrow()
+            .clone()
+            .expect("the bank has started");
         let operation = Adjust(account.to_owned(), cents);
         loop {
             let transaction = coordinator.begin().enlist(key, &operation);
             match transaction.commit().await {
                 Ok(()) => return,
-                // They don't know each other yet, so it was not asked.
+                // The participant is not discovered yet, so it never received the request.
                 Err(TransactionError::PrepareTimeout(_)) => {}
                 Err(error) => panic!("{error}"),
             }
@@ -137,7 +145,7 @@ impl Bank {
     }
 }
 
-/// Waits for something that has to come.
+/// Polls `condition` every 10 ms until it holds. Panics after 10,000 attempts.
 pub(crate) async fn wait_until<F: Future<Output = bool>>(condition: impl Fn() -> F) {
     for _ in 0..10_000 {
         if condition().await {
@@ -145,5 +153,5 @@ pub(crate) async fn wait_until<F: Future<Output = bool>>(condition: impl Fn() ->
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    panic!("it has not come");
+    panic!("timed out waiting for the condition");
 }

@@ -1,4 +1,4 @@
-//! Each participant does what participants have to do.
+//! Runs the resource manager conformance suite against `TransactionalTable`.
 
 use greenroom::testkit;
 use greenroom_protocols::journal::{JournalStore, MemoryStorage};
@@ -19,7 +19,7 @@ fn add(account: &str, cents: i64) -> Adjust {
 fn in_memory_table_passes_conformance_suite() {
     testkit::run(1, async |system| {
         let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
-        let journal = store.expect("it opens").journal(1);
+        let journal = store.expect("the store opens").journal(1);
         run_conformance_suite(
             async || TransactionalTable::new(journal.clone()),
             add,
@@ -35,11 +35,11 @@ async fn redb_table_passes_conformance_suite() {
     use greenroom::System;
     use greenroom_protocols::journal::RedbStorage;
 
-    let dir = tempfile::tempdir().expect("a folder");
-    let storage = RedbStorage::open(dir.path().join("journals.redb")).expect("it opens");
+    let dir = tempfile::tempdir().expect("a temp dir is created");
+    let storage = RedbStorage::open(dir.path().join("journals.redb")).expect("redb opens");
     let system = System::new("bank");
     let store = JournalStore::open(&system, "journals", storage).await;
-    let journal = store.expect("it opens").journal(1);
+    let journal = store.expect("the store opens").journal(1);
     run_conformance_suite(
         async || TransactionalTable::new(journal.clone()),
         add,

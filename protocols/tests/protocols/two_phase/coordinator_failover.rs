@@ -1,4 +1,5 @@
-//! Decisions in a log: another node finishes what one has begun that is gone.
+//! Coordinator failover: with a replicated decision log, another node finishes the transactions of
+//! a lost coordinator.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -20,7 +21,8 @@ use super::bank::{Accounts, Adjust, NORTH, SOUTH, open_accounts, wait_until};
 
 const NODES: [&str; 3] = ["ann", "bea", "cal"];
 
-/// What each node has in its last life. Ann and bea decide; bea and cal have accounts.
+/// Handles to the latest generation of each node. Ann and bea run coordinators; bea and cal run
+/// participants.
 #[derive(Clone, Default)]
 struct Nodes {
     accounts: Rc<RefCell<BTreeMap<&'static str, Accounts>>>,
@@ -48,25 +50,25 @@ impl Nodes {
         system: System,
         node: NodeBuilder,
     ) {
-        let node = node.start(&system).await.expect("a node starts");
-        enable_discovery(&node).await.expect("there is room");
+        let node = node.start(&system).await.expect("the node starts");
+        enable_discovery(&node).await.expect("discovery is enabled");
         let store = JournalStore::open(&system, "journals", MemoryStorage::with_disk(disk)).await;
-        let store = store.expect("it opens");
+        let store = store.expect("the store opens");
         let log = NODES
             .iter()
             .fold(ReplicatedLog::builder(&node, "decisions"), |log, name| {
-                log.initial_member(name.parse().expect("a name"), MemberKind::Voter, *name)
+                log.initial_member(name.parse().expect("valid name"), MemberKind::Voter, *name)
             });
         let log: ReplicatedLog<DecisionLog> = log
             .start(&system, store.journal(1))
             .await
-            .expect("it begins");
+            .expect("the log starts");
         if name != "cal" {
             let config = TwoPhaseConfig::default();
             let coordinator_name = format!("bank-{name}");
             let coordinator =
                 Coordinator::open_replicated(&system, &coordinator_name, &log, config);
-            let coordinator = coordinator.await.expect("it opens");
+            let coordinator = coordinator.await.expect("the coordinator opens");
             self.coordinators.borrow_mut().insert(name, coordinator);
         }
         if name != "ann" {
@@ -74,7 +76,7 @@ impl Nodes {
             let accounts = open_accounts(&system, &key, store.journal(2)).await;
             self.accounts
                 .borrow_mut()
-                .insert(name, accounts.expect("they open"));
+                .insert(name, accounts.expect("the participant opens"));
         }
         tokio::spawn(async move {
             run_coordinator_failover(&system, &log, TwoPhaseConfig::default()).await
@@ -125,24 +127,27 @@ fn failover_finishes_transactions_of_a_lost_coordinator() {
             cluster.kill("ann");
             sleep(Duration::from_millis(100)).await;
             in_doubt_runs.set(in_doubt_runs.get() + u32::from(nodes.is_in_doubt().await));
-            // It never comes back.
+            // Ann is never restarted.
             sleep(Duration::from_secs(40)).await;
-            assert!(!nodes.is_in_doubt().await, "somebody is still in doubt");
+            assert!(
+                !nodes.is_in_doubt().await,
+                "a transaction is still in doubt"
+            );
             let [north, south] = nodes.balances().await[..] else {
-                panic!("there are two")
+                panic!("expected two participants")
             };
             assert_eq!(north, south);
             let min_balance = before + if result.is_ok() { 7 } else { 0 };
             assert!(
                 (min_balance..=before + 7).contains(&north),
-                "{north} after {before}"
+                "balance is {north}, and was {before} before the transfer"
             );
             assert_eq!(nodes.transfer("bea").await, Ok(()));
         });
     });
     assert!(
         in_doubt_runs.get() > 2,
-        "{} times somebody was in doubt",
+        "only {} runs left a transaction in doubt",
         in_doubt_runs.get()
     );
 }
@@ -158,7 +163,7 @@ fn restarted_coordinator_commits_again_after_failover() {
             cluster.restart("ann").await;
             wait_until(async || nodes.transfer("ann").await.is_ok()).await;
             sleep(Duration::from_secs(10)).await;
-            // Nobody else has its name any more.
+            // No replacement coordinator holds ann's coordinator name any longer.
             assert_eq!(nodes.transfer("ann").await, Ok(()));
         }
     });

@@ -1,4 +1,4 @@
-//! A thousand transfers while their process dies again and again: no money is made or lost.
+//! Money is conserved over 1,000 transfers while the process crashes repeatedly.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -15,15 +15,16 @@ use tokio::time::timeout;
 
 use super::bank::{Adjust, NORTH, SOUTH, open_accounts};
 
-/// Accounts that have so many cents at first.
+/// Number of accounts. Each starts with `INITIAL_CENTS`.
 const ACCOUNTS: u64 = 50;
 const INITIAL_CENTS: i64 = 100;
 
-/// What a process has of its bank.
+/// The coordinator and the two participants of one process.
 pub(crate) type BankProcess<P> = (Coordinator, [Participant<P>; 2]);
 
-/// Has money moved from the first party to the second one, in one life after the other. Each ends
-/// where it is, after once or twice this time. In the last one nobody is in doubt any more.
+/// Runs transfers from the first participant to the second in a series of processes. Each process
+/// crashes after one to two times `min_uptime`. The last one waits until no transaction is in
+/// doubt.
 pub(crate) fn run_transfers_with_crashes<P: ResourceManager<Operation: Clone>>(
     keys: &[ParticipantKey<P::Operation>; 2],
     adjust: fn(&str, i64) -> P::Operation,
@@ -33,7 +34,10 @@ pub(crate) fn run_transfers_with_crashes<P: ResourceManager<Operation: Clone>>(
     let (committed, [from, to]) = (AtomicU64::new(0), keys);
     let account = |number| format!("account-{}", number % ACCOUNTS);
     for run in 0..100 {
-        let (runtime, system) = (Runtime::new().expect("a runtime"), System::new("bank"));
+        let (runtime, system) = (
+            Runtime::new().expect("the runtime starts"),
+            System::new("bank"),
+        );
         let is_last = committed.load(Ordering::Relaxed) >= 1_000;
         let _guard = runtime.enter();
         runtime.block_on(async {
@@ -42,12 +46,15 @@ pub(crate) fn run_transfers_with_crashes<P: ResourceManager<Operation: Clone>>(
                 for number in 0..ACCOUNTS {
                     let deposit = adjust(&account(number), INITIAL_CENTS);
                     let result = coordinator.begin().enlist(from, &deposit).commit().await;
-                    result.expect("it is there");
+                    result.expect("the initial deposit commits");
                 }
             }
             if is_last {
                 for participant in &participants {
-                    participant.wait_idle().await.expect("it is there");
+                    participant
+                        .wait_idle()
+                        .await
+                        .expect("the participant is running");
                 }
                 return;
             }
@@ -65,16 +72,16 @@ pub(crate) fn run_transfers_with_crashes<P: ResourceManager<Operation: Clone>>(
             let _ = timeout(min_uptime.mul_f64(1.0 + run as f64 * 0.37 % 1.0), transfers).await;
         });
         if is_last {
-            assert!(run > 1, "all was done in one life");
+            assert!(run > 1, "the transfers finished within a single run");
             return;
         }
     }
-    panic!("only {} transfers were done", committed.into_inner());
+    panic!("only {} transfers committed", committed.into_inner());
 }
 
 async fn open_store(system: &System, dir: &TempDir) -> JournalStore {
     let file = dir.path().join("journals.redb");
-    // The thread of the life before may not have closed it yet.
+    // The storage thread of the previous run may not have closed the file yet.
     let storage = loop {
         match RedbStorage::open(&file) {
             Ok(storage) => break storage,
@@ -82,28 +89,31 @@ async fn open_store(system: &System, dir: &TempDir) -> JournalStore {
         }
     };
     let store = JournalStore::open(system, "journals", storage).await;
-    store.expect("it opens")
+    store.expect("the store opens")
 }
 
 #[test]
 fn tables_on_redb_conserve_money_across_crashes() {
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a temp dir is created");
     let open = async |system: &System| {
         let store = open_store(system, &dir).await;
         let (_, north) = open_accounts(system, &NORTH, store.journal(1))
             .await
-            .expect("they open");
+            .expect("the participant opens");
         let (_, south) = open_accounts(system, &SOUTH, store.journal(2))
             .await
-            .expect("they open");
+            .expect("the participant opens");
         let config = TwoPhaseConfig::default();
         let coordinator = Coordinator::open(system, "bank", store.journal(3), config).await;
-        (coordinator.expect("it opens"), [north, south])
+        (coordinator.expect("the coordinator opens"), [north, south])
     };
     let adjust = |account: &str, cents| Adjust(account.to_owned(), cents);
     run_transfers_with_crashes(&[NORTH, SOUTH], adjust, Duration::from_millis(150), &open);
 
-    let (runtime, system) = (Runtime::new().expect("a runtime"), System::new("bank"));
+    let (runtime, system) = (
+        Runtime::new().expect("the runtime starts"),
+        System::new("bank"),
+    );
     runtime.block_on(async {
         let store = open_store(&system, &dir).await;
         let mut sums = Vec::new();
@@ -111,7 +121,7 @@ fn tables_on_redb_conserve_money_across_crashes() {
             let accounts = open_accounts(&system, key, store.journal(journal_id)).await;
             sums.push(
                 accounts
-                    .expect("they open")
+                    .expect("the participant opens")
                     .0
                     .rows()
                     .await

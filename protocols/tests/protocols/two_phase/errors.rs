@@ -1,4 +1,4 @@
-//! What is refused, and how that is said.
+//! Two-phase commit failures and their error messages.
 
 use std::sync::Arc;
 
@@ -13,13 +13,13 @@ use super::bank::{Adjust, NORTH, open_accounts};
 
 async fn open_store(system: &System) -> JournalStore {
     let store = JournalStore::open(system, "journals", MemoryStorage::default()).await;
-    store.expect("it opens")
+    store.expect("the store opens")
 }
 
 async fn open_coordinator(system: &System, store: &JournalStore) -> Coordinator {
     let coordinator =
         Coordinator::open(system, "bank", store.journal(9), TwoPhaseConfig::default());
-    coordinator.await.expect("it opens")
+    coordinator.await.expect("the coordinator opens")
 }
 
 #[test]
@@ -28,13 +28,13 @@ fn abort_error_names_the_participant_and_reason() {
         let store = open_store(&system).await;
         let (north, _) = open_accounts(&system, &NORTH, store.journal(1))
             .await
-            .expect("it opens");
+            .expect("the participant opens");
         let coordinator = open_coordinator(&system, &store).await;
         let commit_error = async |transaction: greenroom_protocols::two_phase::Transaction<'_>| {
             transaction
                 .commit()
                 .await
-                .expect_err("it can't be")
+                .expect_err("the commit fails")
                 .to_string()
         };
         let adjust = |delta| Adjust("ann".to_owned(), delta);
@@ -44,14 +44,15 @@ fn abort_error_names_the_participant_and_reason() {
             .enlist(&NORTH, &adjust(-6));
         assert_eq!(
             commit_error(overdraft).await,
-            "north refuses: ann has not so much"
+            "transaction aborted: participant north voted no: ann has too little money"
         );
-        // Nobody has told what it is to do to a text.
+        // The participant cannot decode a `String` as its operation type.
         let wrong_type: ParticipantKey<String> = ParticipantKey::from_static("north");
         let text = commit_error(coordinator.begin().enlist(&wrong_type, &String::new())).await;
-        assert!(text.starts_with("north refuses: cannot decode"), "{text}");
+        let expected = "transaction aborted: participant north voted no: cannot decode";
+        assert!(text.starts_with(expected), "{text}");
         assert_eq!(north.rows().await.len(), 0);
-        let absent = ParticipantKey::from_static("nobody");
+        let absent = ParticipantKey::from_static("unknown");
         let missing = coordinator
             .begin()
             .enlist(&NORTH, &adjust(5))
@@ -60,16 +61,16 @@ fn abort_error_names_the_participant_and_reason() {
             .await;
         assert_eq!(
             missing,
-            Err(TransactionError::PrepareTimeout(vec!["nobody".to_owned()]))
+            Err(TransactionError::PrepareTimeout(vec!["unknown".to_owned()]))
         );
-        // dotnet/orleans#7757: after one that had failed, others failed too.
+        // dotnet/orleans#7757: one failed transaction caused later ones to fail.
         let next = coordinator
             .begin()
             .enlist(&NORTH, &adjust(5))
             .commit()
             .await;
         assert_eq!(next, Ok(()));
-        // Who would decide alone may have done so.
+        // A sole participant decides by itself, so it may have committed.
         let one_phase = coordinator
             .begin()
             .enlist(&absent, &adjust(5))
@@ -78,7 +79,8 @@ fn abort_error_names_the_participant_and_reason() {
         assert_eq!(one_phase, Err(TransactionError::Unknown));
         let invalid_key = ParticipantKey::from_static("x'; DROP TABLE accounts; --");
         let message = commit_error(coordinator.begin().enlist(&invalid_key, &adjust(5))).await;
-        assert!(message.contains("is no name"), "{message}");
+        let expected = "invalid participant or coordinator name";
+        assert!(message.contains(expected), "{message}");
     });
 }
 
@@ -91,8 +93,8 @@ fn names_are_validated_and_journals_have_one_owner() {
         let result = ParticipantKey::from_static("a/b")
             .open(&system, table, TwoPhaseConfig::default())
             .await;
-        let expected = "it did not start: \"a/b\" is no name: it has 1 to 30 letters, digits, hyphens, \
-                    dots and underscores";
+        let expected = "actor failed to start: invalid participant or coordinator name \"a/b\": \
+                        use 1 to 30 ASCII letters, digits, hyphens, dots or underscores";
         assert_eq!(result.map(drop).map_err(error), Err(expected.to_owned()));
         open_coordinator(&system, &store).await;
         let config = TwoPhaseConfig::default();
@@ -112,7 +114,7 @@ fn corrupt_journal_is_reported_and_prevents_startup() {
         testkit::run(1, async |system| {
             let storage = MemoryStorage::with_disk(&disk);
             let store = JournalStore::open(&system, "journals", storage).await;
-            let store = store.expect("it opens");
+            let store = store.expect("the store opens");
             let opened = open_accounts(&system, &NORTH, store.journal(1)).await;
             let error = opened.as_ref().map(drop).map_err(ToString::to_string);
             if !is_corrupt {
@@ -126,9 +128,9 @@ fn corrupt_journal_is_reported_and_prevents_startup() {
     };
     assert_eq!(open(false), Ok(()));
     assert!(disk.flip_bit(RecordKey::new("1", 0, 0)));
-    let error = open(true).expect_err("a row is damaged");
+    let error = open(true).expect_err("a row is corrupt");
     assert!(
-        error.contains(r#"journal "1": record 0 of shelf 0"#) && error.contains("is damaged"),
+        error.contains(r#"journal "1": record 0 of keyspace 0"#) && error.contains("is corrupt"),
         "{error}"
     );
 }

@@ -1,4 +1,4 @@
-//! Whatever happens to the nodes, no money is made or lost.
+//! Two-phase commit conserves money under crashes, network faults and contention.
 
 use std::cell::Cell;
 use std::ops::RangeInclusive;
@@ -51,7 +51,7 @@ fn money_is_conserved_under_random_faults() {
                 bank.participant(name)
                     .wait_idle()
                     .await
-                    .expect("it is there");
+                    .expect("the participant is running");
             }
             assert_eq!(
                 bank.total_balance("north").await + bank.total_balance("south").await,
@@ -62,14 +62,15 @@ fn money_is_conserved_under_random_faults() {
     let (committed, failed) = (committed.get(), failed.get());
     assert!(
         committed > 1_500 && failed > 150,
-        "{committed} were done, {failed} perhaps not"
+        "too few outcomes: {committed} committed, {failed} failed or unknown"
     );
 }
 
-/// A disk of a process that dies with a write: it is durable then, or not.
+/// A storage that simulates a process crash during a write. `is_durable` sets whether that write
+/// reaches the disk.
 struct CrashingStorage {
     storage: MemoryStorage,
-    /// How many come before that.
+    /// Number of writes that succeed before the crash.
     writes_until_crash: u64,
     is_durable: bool,
 }
@@ -84,7 +85,7 @@ impl Storage for CrashingStorage {
         }
         self.writes_until_crash = self.writes_until_crash.saturating_sub(1);
         match crashes {
-            true => Err(StorageError("the process dies".to_owned())),
+            true => Err(StorageError("simulated crash".to_owned())),
             false => Ok(()),
         }
     }
@@ -98,8 +99,8 @@ impl Storage for CrashingStorage {
     }
 }
 
-/// Pays the same into both accounts. It says whether that is acknowledged, and what is there once
-/// nobody is in doubt.
+/// Pays 7 into both accounts in one transaction, and adds 7 to `acknowledged` if it commits.
+/// Returns both balances once no transaction is in doubt, or `None` after a crash.
 async fn pay(
     system: &System,
     storage: CrashingStorage,
@@ -145,8 +146,8 @@ fn transfer_is_atomic_when_the_process_crashes_at_any_write() {
             })
         };
         let first = run_process(writes);
-        // In the next life all goes well.
-        let [north, south] = run_process(u64::MAX).expect("nothing dies");
+        // The second run recovers and does not crash.
+        let [north, south] = run_process(u64::MAX).expect("the second run succeeds");
         assert_eq!(north, south, "after {writes} writes");
         assert!((acknowledged.get()..=14).contains(&north), "{north}");
         if first.is_some() {
@@ -154,7 +155,7 @@ fn transfer_is_atomic_when_the_process_crashes_at_any_write() {
         }
         crashes += 1;
     }
-    assert!(crashes >= 8, "{crashes} deaths are few for a transfer");
+    assert!(crashes >= 8, "only {crashes} crash points were tested");
 }
 
 #[test]
@@ -170,7 +171,7 @@ fn participant_reports_in_doubt_until_the_coordinator_returns() {
             cluster.kill("bank");
             sleep(Duration::from_secs(20)).await;
             let north = bank.participant("north");
-            let in_doubt = north.in_doubt().await.expect("it is there");
+            let in_doubt = north.in_doubt().await.expect("the participant is running");
             let info = Inspector::default()
                 .participant("north", &north)
                 .snapshot()
@@ -194,7 +195,7 @@ fn participant_reports_in_doubt_until_the_coordinator_returns() {
                 bank.participant(name)
                     .wait_idle()
                     .await
-                    .expect("it is there");
+                    .expect("the participant is running");
             }
             let sums = (
                 bank.total_balance("north").await,
@@ -205,7 +206,7 @@ fn participant_reports_in_doubt_until_the_coordinator_returns() {
     });
     assert!(
         in_doubt_runs.get() > 2,
-        "{} times somebody was in doubt",
+        "only {} runs left a transaction in doubt",
         in_doubt_runs.get()
     );
 }
@@ -214,16 +215,16 @@ fn participant_reports_in_doubt_until_the_coordinator_returns() {
 fn contending_transactions_commit_or_report_lock_conflict() {
     testkit::run(1, async |system| {
         let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
-        let store = store.expect("it opens");
+        let store = store.expect("the store opens");
         let (north, _) = open_accounts(&system, &NORTH, store.journal(1))
             .await
-            .expect("it opens");
+            .expect("the participant opens");
         let (south, _) = open_accounts(&system, &SOUTH, store.journal(2))
             .await
-            .expect("it opens");
+            .expect("the participant opens");
         let config = TwoPhaseConfig::default();
         let coordinator = Coordinator::open(&system, "bank", store.journal(3), config).await;
-        let coordinator = coordinator.expect("it opens");
+        let coordinator = coordinator.expect("the coordinator opens");
         let transfers = (0..200).map(async |_| {
             let operation = Adjust("ann".to_owned(), 1);
             coordinator
@@ -254,6 +255,6 @@ fn contending_transactions_commit_or_report_lock_conflict() {
             (north.rows().await["ann"], south.rows().await["ann"]),
             (committed as i64, committed as i64)
         );
-        assert!(committed > 190, "only {committed} had them in time");
+        assert!(committed > 190, "only {committed} transactions committed");
     });
 }

@@ -1,4 +1,4 @@
-//! Two-phase commit with real participants, whose nodes die.
+//! Two-phase commit with real participants, including node crashes.
 
 mod bank;
 mod conformance;

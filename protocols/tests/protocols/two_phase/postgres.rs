@@ -1,4 +1,4 @@
-//! PostgreSQL databases take part in transactions, in a server of their own.
+//! PostgreSQL databases as two-phase commit participants. Each test starts its own server.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use tokio::runtime::Runtime;
 use tokio_postgres::{Client, NoTls};
 
-/// Changes an account by so many cents, if there are enough.
+/// An operation that adds cents to an account, and fails if the balance would become negative.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct Adjust(String, i64);
 
@@ -34,7 +34,7 @@ impl SqlOperation for Adjust {
             "UPDATE accounts SET cents = cents + $2 WHERE name = $1 AND cents + $2 >= 0";
         match cents {
             ..0 if client.execute(debit_sql, &[account, cents]).await? == 0 => {
-                Err(Failure::message(format!("{account} has not so much")))
+                Err(Failure::message(format!("{account} has too little money")))
             }
             ..0 => Ok(()),
             _ => {
@@ -57,23 +57,23 @@ fn address(server: &Server, name: &str) -> String {
         .replace("dbname=postgres", &format!("dbname={name}"))
 }
 
-/// A database of this name in this server, with accounts.
+/// Creates the database `name` with an accounts table, and returns a resource for it.
 async fn create_resource(server: &Server, name: &str) -> PostgresResource<Adjust> {
     let client = connect(server.connection_string())
         .await
-        .expect("it answers");
-    // It may be there already.
+        .expect("connect succeeds");
+    // Ignores the error, because the database may already exist.
     let _ = client
         .execute(&format!("CREATE DATABASE {name}"), &[])
         .await;
     let address = address(server, name);
-    let client = connect(address.clone()).await.expect("it answers");
+    let client = connect(address.clone()).await.expect("connect succeeds");
     let create_table_sql =
         "CREATE TABLE IF NOT EXISTS accounts (name text PRIMARY KEY, cents bigint)";
     client
         .batch_execute(create_table_sql)
         .await
-        .expect("it can be made");
+        .expect("the table is created");
     PostgresResource::new(&Postgres::new(&address).expect("the URL is valid"))
 }
 
@@ -86,30 +86,30 @@ fn transfers_conserve_money_across_process_crashes() {
     let disk = MemoryDisk::default();
     let open = async |system: &System| {
         let store = JournalStore::open(system, "journals", MemoryStorage::with_disk(&disk)).await;
-        let journal = store.expect("it opens").journal(1);
+        let journal = store.expect("the store opens").journal(1);
         let coordinator =
             Coordinator::open(system, "bank", journal, TwoPhaseConfig::default()).await;
         let mut participants = Vec::new();
         for key in &keys {
             let resource = Arc::new(create_resource(&server, key.name()).await);
             let participant = key.open(system, resource, TwoPhaseConfig::default()).await;
-            participants.push(participant.expect("nobody else goes by its name"));
+            participants.push(participant.expect("the participant name is free"));
         }
-        let participants: [_; 2] = participants.try_into().expect("there are two");
-        (coordinator.expect("it opens"), participants)
+        let participants: [_; 2] = participants.try_into().expect("there are two keys");
+        (coordinator.expect("the coordinator opens"), participants)
     };
     let adjust = |account: &str, cents| Adjust(account.to_owned(), cents);
     super::crashes::run_transfers_with_crashes(&keys, adjust, Duration::from_millis(500), &open);
-    Runtime::new().expect("a runtime").block_on(async {
+    Runtime::new().expect("the runtime starts").block_on(async {
         let mut sum = 0;
         for key in &keys {
             let client = connect(address(&server, key.name())).await;
-            let client = client.expect("it answers");
+            let client = client.expect("connect succeeds");
             let total_sql = "SELECT sum(cents)::bigint FROM accounts";
             let row = client
                 .query_one(total_sql, &[])
                 .await
-                .expect("it can be read");
+                .expect("the query succeeds");
             sum += row.get::<_, i64>(0);
         }
         assert_eq!(sum, 5_000);
@@ -131,18 +131,20 @@ async fn disabled_prepared_transactions_error_names_the_setting() {
     let error = opened
         .await
         .map(drop)
-        .expect_err("it can't take part")
+        .expect_err("prepared transactions are disabled")
         .to_string();
     assert!(error.contains("set `max_prepared_transactions`"), "{error}");
 }
 
 async fn balance(server: &Server, name: &str, account: &str) -> i64 {
-    let client = connect(address(server, name)).await.expect("it answers");
+    let client = connect(address(server, name))
+        .await
+        .expect("connect succeeds");
     let balance_sql = "SELECT cents FROM accounts WHERE name = $1";
     let row = client
         .query_opt(balance_sql, &[&account])
         .await
-        .expect("it can be read");
+        .expect("the query succeeds");
     row.map_or(0, |row| row.get(0))
 }
 
@@ -159,39 +161,40 @@ async fn postgres_resource_passes_conformance_suite() {
     .await;
 }
 
-/// citusdata/citus#8855: who recovers after a change of nodes has aborted what others had prepared.
+/// citusdata/citus#8855: recovery after a node change aborted transactions that other nodes had
+/// prepared.
 #[tokio::test]
 #[ignore = "requires PostgreSQL"]
 async fn recovery_ignores_transactions_of_other_participants() {
     let server = Server::start().expect("PostgreSQL is installed");
     let client = connect(server.connection_string())
         .await
-        .expect("it answers");
+        .expect("connect succeeds");
     let foreign_prepare_sql = "CREATE TABLE other (); BEGIN; INSERT INTO other DEFAULT VALUES;
         PREPARE TRANSACTION 'greenroom/southern/bank/1/0/0/a/'";
     let resource = create_resource(&server, "north").await;
     let north = connect(address(&server, "north"))
         .await
-        .expect("it answers");
+        .expect("connect succeeds");
     north
         .batch_execute(foreign_prepare_sql)
         .await
-        .expect("it can be prepared");
+        .expect("the transaction is prepared");
     let system = System::new("bank");
     let key = ParticipantKey::<Adjust>::new("south".to_owned());
     let participant = key
         .open(&system, Arc::new(resource), TwoPhaseConfig::default())
         .await;
     participant
-        .expect("it opens")
+        .expect("the participant opens")
         .wait_idle()
         .await
-        .expect("it is there");
+        .expect("the participant is running");
     let count_sql = "SELECT count(*) FROM pg_prepared_xacts";
     let row = client
         .query_one(count_sql, &[])
         .await
-        .expect("it can be read");
+        .expect("the query succeeds");
     assert_eq!(row.get::<_, i64>(0), 1);
 }
 
@@ -201,16 +204,16 @@ async fn resource_recovers_after_its_connections_are_terminated() {
     let server = Server::start().expect("PostgreSQL is installed");
     let system = System::new("bank");
     let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
-    let store = store.expect("it opens");
+    let store = store.expect("the store opens");
     let coordinator =
         Coordinator::open(&system, "bank", store.journal(1), TwoPhaseConfig::default()).await;
-    let coordinator = coordinator.expect("it opens");
+    let coordinator = coordinator.expect("the coordinator opens");
     let keys = ["north", "south"].map(ParticipantKey::<Adjust>::from_static);
     for key in &keys {
         let resource = Arc::new(create_resource(&server, key.name()).await);
         key.open(&system, resource, TwoPhaseConfig::default())
             .await
-            .expect("it opens");
+            .expect("the participant opens");
     }
     let [north, south] = &keys;
     let adjust = |name: &str, delta| Adjust(name.to_owned(), delta);
@@ -223,13 +226,13 @@ async fn resource_recovers_after_its_connections_are_terminated() {
         .enlist(north, &adjust("ann", 1_000))
         .commit()
         .await
-        .expect("it is new");
+        .expect("the initial deposit commits");
     let mut paid = 0;
     for round in 0..20 {
         if round % 5 == 4 {
             let client = connect(server.connection_string())
                 .await
-                .expect("it answers");
+                .expect("connect succeeds");
             let terminate_sql = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity
                 WHERE pid <> pg_backend_pid() AND backend_type = 'client backend'";
             let (transfer, _) = tokio::join!(pay(7), client.execute(terminate_sql, &[]));
@@ -237,7 +240,7 @@ async fn resource_recovers_after_its_connections_are_terminated() {
         }
         match pay(7).await {
             Ok(()) => paid += 7,
-            // They are not there again yet.
+            // The participants have not reconnected yet.
             Err(TransactionError::PrepareTimeout(_)) => {}
             Err(error) => panic!("{error}"),
         }

@@ -1,4 +1,4 @@
-//! [`Replicas`]: a log that openraft keeps, in one thread.
+//! The openraft backend of the replicated log, with all replicas on one thread.
 
 mod network;
 mod storage;
@@ -32,12 +32,12 @@ use super::support::{Command, Registers};
 
 openraft::declare_raft_types!(pub(crate) TestTypeConfig: D = Bytes, R = Bytes);
 
-/// Three replicas, whose numbers are 1 to 3.
+/// Three openraft replicas with the IDs 1 to 3.
 struct OpenraftReplicas<A: StateMachine> {
     system: System,
     store: JournalStore,
     network: TestNetwork<A>,
-    /// Of each replica, in its last life.
+    /// The latest handle and the log storage of each replica.
     logs: RefCell<Vec<(ReplicatedLog<A>, MemoryLog)>>,
 }
 
@@ -46,7 +46,7 @@ impl<A: StateMachine> OpenraftReplicas<A> {
         let store = JournalStore::open(system, "journals", MemoryStorage::default()).await;
         let replicas = Self {
             system: system.clone(),
-            store: store.expect("it opens"),
+            store: store.expect("the store opens"),
             network: TestNetwork::default(),
             logs: RefCell::default(),
         };
@@ -56,21 +56,21 @@ impl<A: StateMachine> OpenraftReplicas<A> {
                 .start_replica(id, format!("replica-{id}"), &log_store)
                 .await;
             replicas.logs.borrow_mut().push((log, log_store));
-            // In virtual time all would want to lead at once, again and again: their clocks tick
-            // every 75 ms, and each draws the time of its elections only once.
+            // Staggers the starts. In virtual time, the replicas would otherwise split the vote
+            // forever: they tick every 75 ms, and each draws its election timeout only once.
             sleep(Duration::from_millis(25)).await;
         }
         let (first, _) = replicas
             .network
             .endpoint(2)
             .connect(1)
-            .expect("it is there");
+            .expect("replica 1 is reachable");
         let initialized = first.initialize(BTreeSet::from([1, 2, 3])).await;
-        initialized.expect("it is new");
+        initialized.expect("the group is not initialized yet");
         replicas
     }
 
-    /// Begins a life of a replica, with what it has kept.
+    /// Starts a replica from its persisted state.
     async fn start_replica(
         &self,
         id: u64,
@@ -84,10 +84,10 @@ impl<A: StateMachine> OpenraftReplicas<A> {
         });
         let state_machine =
             StateMachineAdapter::open(&self.system, name, self.store.journal(id)).await;
-        let state_machine = state_machine.expect("the journal is its own");
+        let state_machine = state_machine.expect("the state machine opens");
         let (network, log) = (self.network.endpoint(id), log_store.clone());
         let raft = Raft::new(id, config, network.clone(), log, state_machine.clone()).await;
-        let raft = raft.expect("it begins");
+        let raft = raft.expect("openraft starts");
         let forward = move |leader, request| {
             let replica = network.connect(leader);
             async move {
@@ -103,7 +103,7 @@ impl<A: StateMachine> OpenraftReplicas<A> {
 
 impl<A: StateMachine> ReplicaGroup<A> for OpenraftReplicas<A> {
     fn name(&self, index: usize) -> NodeName {
-        (index + 1).to_string().parse().expect("a name")
+        (index + 1).to_string().parse().expect("valid name")
     }
 
     fn log(&self, index: usize) -> ReplicatedLog<A> {
@@ -116,9 +116,9 @@ impl<A: StateMachine> ReplicaGroup<A> for OpenraftReplicas<A> {
 
     async fn restart(&self, index: usize) {
         let id = index as u64 + 1;
-        let (raft, _) = self.network.endpoint(id).connect(id).expect("it is there");
-        raft.shutdown().await.expect("it ends");
-        // Its worker task drops the state machine, and with it the claim on the journal.
+        let (raft, _) = self.network.endpoint(id).connect(id).expect("reachable");
+        raft.shutdown().await.expect("openraft shuts down");
+        // Lets openraft's worker task drop the state machine, which releases the journal.
         sleep(Duration::from_millis(1)).await;
         let log_store = self.logs.borrow()[index].1.clone();
         let name = format!("replica-{id}-again");
@@ -135,7 +135,7 @@ impl<A: StateMachine> ReplicaGroup<A> for OpenraftReplicas<A> {
     }
 }
 
-/// Its replicas are at one node, and have a network of their own.
+/// A backend whose replicas all run on one node and communicate through a `TestNetwork`.
 struct OpenraftBackend;
 
 impl Backend for OpenraftBackend {
@@ -184,7 +184,7 @@ fn add_entry(index: u64, amount: u64) -> Entry<TestTypeConfig> {
     let command = greenroom::codec::encode(1, &Command::Add(1, amount));
     Entry {
         log_id: testing::log_id(1, 1, index),
-        payload: EntryPayload::Normal(command.expect("it has a form").into()),
+        payload: EntryPayload::Normal(command.expect("the command encodes").into()),
     }
 }
 
@@ -192,26 +192,32 @@ fn add_entry(index: u64, amount: u64) -> Entry<TestTypeConfig> {
 fn state_machine_restarts_from_its_last_snapshot() {
     testkit::run(1, async |system| {
         let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
-        let journal = store.expect("it opens").journal(1);
+        let journal = store.expect("the store opens").journal(1);
         let first = StateMachineAdapter::open(&system, "first", journal.clone()).await;
         let mut first: TestStateMachine = first.expect("the journal is empty");
-        first.apply([add_entry(1, 7)]).await.expect("it is applied");
+        first
+            .apply([add_entry(1, 7)])
+            .await
+            .expect("apply succeeds");
         let mut builder = first.get_snapshot_builder().await;
-        builder.build_snapshot().await.expect("it is written");
+        builder
+            .build_snapshot()
+            .await
+            .expect("the snapshot is written");
         first
             .apply([add_entry(2, 90)])
             .await
-            .expect("it is applied");
+            .expect("apply succeeds");
 
         drop(first);
         let second = StateMachineAdapter::open(&system, "second", journal).await;
-        let mut second: TestStateMachine = second.expect("the journal is its own");
-        let (last, _) = second.applied_state().await.expect("it is known");
+        let mut second: TestStateMachine = second.expect("the state machine reopens");
+        let (last, _) = second.applied_state().await.expect("the state is readable");
         assert_eq!(last, Some(testing::log_id(1, 1, 1)));
         let responses = second
             .apply([add_entry(2, 1)])
             .await
-            .expect("it is applied");
+            .expect("apply succeeds");
         let response: Result<&[u8], ProposeError> = postcard::from_bytes(&responses[0]).unwrap();
         assert_eq!(response.unwrap(), greenroom::codec::encode(1, &8).unwrap());
     });
@@ -225,14 +231,14 @@ impl StoreBuilder<TestTypeConfig, MemoryLog, TestStateMachine, System> for TestS
     async fn build(&self) -> Result<(System, MemoryLog, TestStateMachine), StorageError<u64>> {
         let system = System::builder("stores").build();
         let store = JournalStore::open(&system, "journals", MemoryStorage::default()).await;
-        let journal = store.expect("it opens").journal(1);
+        let journal = store.expect("the store opens").journal(1);
         let state_machine = StateMachineAdapter::open(&system, "machine", journal).await;
         let state_machine = state_machine.expect("the journal is empty");
         Ok((system, MemoryLog::default(), state_machine))
     }
 }
 
-/// Not all of it: most is for logs, and waits by the clock of the wall for them.
+/// Runs only part of the suite: most of it tests log storage and waits in wall-clock time.
 #[test]
 fn state_machine_passes_openraft_storage_suite() {
     type OpenraftSuite =
@@ -246,5 +252,5 @@ fn state_machine_passes_openraft_storage_suite() {
         OpenraftSuite::snapshot_meta(log, state_machine).await?;
         OpenraftSuite::transfer_snapshot(&TestStoreBuilder).await
     };
-    testkit::run(1, suite).expect("it does");
+    testkit::run(1, suite).expect("the storage suite passes");
 }

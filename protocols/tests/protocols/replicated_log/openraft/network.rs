@@ -1,4 +1,4 @@
-//! [`Wires`]: a network between replicas of openraft's.
+//! [`TestNetwork`]: an in-memory network between openraft replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 
 use super::TestTypeConfig;
 
-/// A network in memory, from which nodes can be cut off.
+/// An in-memory network in which nodes can be isolated.
 pub(super) struct TestNetwork<A: StateMachine>(Arc<Mutex<State<A>>>);
 
 struct State<A: StateMachine> {
@@ -27,10 +27,10 @@ struct State<A: StateMachine> {
 
 type Replica<A> = (Raft<TestTypeConfig>, Openraft<A, TestTypeConfig>);
 
-/// The network as one node sees it.
+/// One node's access to the network.
 pub(super) struct Endpoint<A: StateMachine>(u64, TestNetwork<A>);
 
-/// The way to another node.
+/// A connection to another node.
 pub(super) struct Connection<A: StateMachine>(u64, Endpoint<A>);
 
 impl<A: StateMachine> TestNetwork<A> {
@@ -82,7 +82,7 @@ impl<A: StateMachine> Connection<A> {
         let Self(to, endpoint) = self;
         let (raft, _) = endpoint.connect(*to)?;
         let response = call(raft).await;
-        // It may have been cut meanwhile.
+        // Drops the response if either node was isolated during the call.
         endpoint.connect(*to)?;
         response.map_err(|error| RemoteError::new(*to, error).into())
     }

@@ -1,4 +1,4 @@
-//! [`MemoryLog`]: where a replica of openraft's has its log.
+//! [`MemoryLog`]: log storage for an openraft replica.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use super::TestTypeConfig;
 
-/// A log in memory.
+/// An in-memory implementation of `RaftLogStorage`.
 #[derive(Debug, Clone, Default)]
 pub(super) struct MemoryLog(Arc<Mutex<MemoryLogState>>);
 

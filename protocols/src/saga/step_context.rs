@@ -1,4 +1,4 @@
-//! [`Call`]: what a step is told, and [`StepError`], what it says if it is not done.
+//! [`StepContext`] and [`StepError`]: the argument and the error type of step handlers.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,34 +13,37 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
-use crate::journal::Batch;
+use crate::journal::WriteBatch;
 
-/// What a step is told.
+/// The argument of a step handler. It provides the saga's input, the step's idempotency key and the
+/// results of completed steps.
 pub struct StepContext<I> {
     input: Arc<I>,
     pub(super) key: Arc<IdempotencyKey>,
     outputs: Arc<BTreeMap<String, Bytes>>,
-    /// What the names of all steps of its part begin with.
+    /// The prefix that qualifies step names when this step belongs to a subsaga (a saga nested in
+    /// another). Empty otherwise.
     prefix: String,
     writes: StepWrites,
     /// The schema version for the result of this step.
     pub(super) version: u32,
 }
 
-/// What a step has to write down with its end.
-pub(super) type StepWrites = Arc<Mutex<Batch>>;
+/// The journal writes to commit atomically with a step's outcome.
+pub(super) type StepWrites = Arc<Mutex<WriteBatch>>;
 
-/// Below are the shelves on which sagas are.
+/// The lowest journal keyspace (numbered section) that steps may write to. Lower ones are reserved
+/// for saga state.
 const FIRST_USER_KEYSPACE: u8 = 16;
 
-/// Why a step is not done, or not known to be.
+/// An error returned by a step handler.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum StepError {
-    /// It is not done, and will not be: there is no room, or no money.
-    #[error("it is refused: {0}")]
+    /// The step did not take effect and never will, for example because of insufficient funds.
+    #[error("saga step refused: {0}")]
     Refused(String),
-    /// Nobody knows, or not now. It is tried again.
-    #[error("it is not known to be done: {0}")]
+    /// The outcome is unknown, or the failure is transient. The step is retried.
+    #[error("saga step outcome unknown: {0}")]
     Unknown(String),
 }
 
@@ -55,7 +58,7 @@ impl From<ReceiverError> for StepError {
     }
 }
 
-/// Who could not be asked, or did not answer, is asked again.
+/// Treats a failed `ask` as an unknown outcome, so that the step is retried.
 impl From<AskError> for StepError {
     fn from(error: AskError) -> Self {
         Self::Unknown(error.to_string())
@@ -80,7 +83,7 @@ impl<I> StepContext<I> {
         }
     }
 
-    /// The same for a step of this part, which has an input of its own.
+    /// Converts this context for a step of `subsaga`, which has its own `input`.
     pub(super) fn for_subsaga<J>(self, subsaga: &str, input: J) -> StepContext<J> {
         StepContext {
             input: Arc::new(input),
@@ -92,39 +95,45 @@ impl<I> StepContext<I> {
         }
     }
 
-    /// What the saga was begun with.
+    /// Returns the input that the saga was started with.
     #[must_use]
     pub fn input(&self) -> &I {
         &self.input
     }
 
-    /// The same for each attempt at this step, and of no other step of any saga: by it the receiver
-    /// knows what it has done already. An actor keeps [`IdempotencyTable`](super::IdempotencyTable) by it; another
-    /// service takes its text for an idempotency key.
+    /// Returns the idempotency key, which is the same for every attempt of this step and unique
+    /// among all steps of all sagas.
+    ///
+    /// The receiver uses it to recognize retries. An actor passes it to an
+    /// [`IdempotencyTable`](super::IdempotencyTable); an external service can use its text as an
+    /// idempotency key.
     #[must_use]
     pub fn idempotency_key(&self) -> &IdempotencyKey {
         &self.key
     }
 
-    /// Puts a record onto a shelf of the journal in which the saga is, together with the end of
-    /// this step: it is there if and only if the step is done, or undone. So a step that changes
-    /// nothing else is done exactly once, and needs no [`IdempotencyTable`](super::IdempotencyTable).
+    /// Writes `record` at `index` in `keyspace` (a numbered section) of the saga's journal,
+    /// atomically with the outcome of this step.
+    ///
+    /// The record is stored if and only if the step completes or, when called from a compensation,
+    /// is compensated. A step with no other side effects therefore takes effect exactly once and
+    /// needs no [`IdempotencyTable`](super::IdempotencyTable).
     ///
     /// # Panics
     ///
-    /// Panics if `shelf` is below 16 or is 255; those are reserved.
+    /// Panics if `keyspace` is below 16 or is 255; those keyspaces are reserved.
     pub fn persist_with_step(&self, keyspace: u8, index: u64, record: Vec<u8>) {
         assert!(
             (FIRST_USER_KEYSPACE..u8::MAX).contains(&keyspace),
-            "shelf {keyspace} is reserved"
+            "keyspace {keyspace} is reserved; use one from 16 to 254"
         );
         self.writes.lock().put(keyspace, index, record);
     }
 
     /// Returns the result of `step`, or `None` if there is no such step or it has not completed.
     ///
-    /// It decodes a result of any [version](super::PlanBuilder::version) as `R`. If the meaning of the
-    /// result has changed, use [`output_of_with`](Self::output_of_with).
+    /// A result of any [version](super::SagaDefinitionBuilder::version) is decoded as `R`. If the
+    /// meaning of the result has changed, use [`output_of_with`](Self::output_of_with).
     ///
     /// # Errors
     ///
@@ -137,8 +146,8 @@ impl<I> StepContext<I> {
         self.output_of_with(step, |stored| stored.decode())
     }
 
-    /// Like [`result`](Self::result), with a migration hook that gets the result and the
-    /// [version](super::PlanBuilder::version) of the plan that stored it.
+    /// Like [`output_of`](Self::output_of), with a migration hook. `decode` receives the result and
+    /// the [version](super::SagaDefinitionBuilder::version) of the definition that stored it.
     ///
     /// # Errors
     ///

@@ -1,4 +1,4 @@
-//! [`Cluster`]: what is around the gossip of a node.
+//! [`GossipHost`]: the I/O side of the gossip state machine.
 
 use std::collections::BTreeMap;
 use std::slice;
@@ -20,24 +20,26 @@ use super::{Event, Member};
 use crate::driver::{Driver, DriverMsg, Host};
 use crate::event_publisher::EventPublisher;
 
-/// What waits for a courier that is on its way: the next messages say more.
+/// The number of packets queued per peer. On overflow the oldest is dropped, because newer packets
+/// carry more recent state.
 const SEND_QUEUE_CAPACITY: usize = 8;
 
-/// For so long a node that has left may go on with what it was doing for others.
+/// How long a node that has left may finish in-flight work before it is marked down.
 const LEAVE_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
-/// The cluster, as the gossip of one node reaches it.
+/// Sends the gossip state machine's messages, and applies and publishes its events.
 pub(super) struct GossipHost {
     node: Node,
     address: String,
     topic: Topic<Event>,
     publisher: Option<ActorRef<Event>>,
     senders: BTreeMap<String, (ActorRef<PeerSenderMsg>, SendQueue)>,
-    /// Counts couriers, for their names.
+    /// The number of [`PeerSender`] actors spawned so far, used to give each a unique name.
     senders_spawned: u64,
 }
 
-/// A member with this node's name and a later epoch.
+/// The result of checking whether another member with this node's name and a later generation
+/// (start of the node) is still running.
 pub(super) struct NameConflictProbe {
     member: Arc<Member>,
     is_running: bool,
@@ -63,7 +65,7 @@ impl GossipHost {
     ) -> ActorResult {
         if !self.senders.contains_key(&to) {
             if self.senders.len() >= Node::MAX_PEERS {
-                // Nobody has as many members: somebody makes up addresses.
+                // No cluster has this many members, so a peer must be sending bogus addresses.
                 return Ok(());
             }
             let (node, address) = (self.node.clone(), to.clone());
@@ -82,7 +84,7 @@ impl GossipHost {
             from: self.address.clone(),
             message: message.encode(),
         };
-        // Gossip counts on no message: what finds no place is as good as lost on its way.
+        // Gossip tolerates message loss, so a queue overflow is just another lost packet.
         let (sender, queue) = &self.senders[&to];
         let is_full = {
             let mut queue = queue.lock();
@@ -95,10 +97,10 @@ impl GossipHost {
         Ok(())
     }
 
-    /// Lets a member that has left say what it has to say, and takes it for lost then: nobody would
-    /// notice any more that it is.
+    /// Marks a member that has left as down after [`LEAVE_GRACE_PERIOD`]. It is no longer probed,
+    /// so nothing else would detect its failure.
     fn schedule_mark_down(&self, id: MemberId, ctx: &mut Context<Driver<Self>>) -> ActorResult {
-        let (node, timer) = (self.node.clone(), format!("part with {}", id.name));
+        let (node, timer) = (self.node.clone(), format!("mark-down-{}", id.name));
         let mark_down = DriverMsg::Query(Box::new(move |gossip: &Gossip<_>, _| {
             if !gossip.state(&id.name).is_some_and(MemberState::is_active) {
                 node.mark_down(id.name.as_str(), id.generation);
@@ -107,8 +109,8 @@ impl GossipHost {
         Ok(ctx.set_timer(timer, LEAVE_GRACE_PERIOD, mark_down)?)
     }
 
-    /// Checks whether a rival is running. It may be this node's predecessor, on a host whose clock was
-    /// ahead.
+    /// Checks whether another member with this node's name is running. It may instead be this
+    /// node's predecessor, from a host whose clock was ahead.
     fn probe_name_conflict(
         &self,
         member: Arc<Member>,
@@ -145,12 +147,8 @@ impl GossipHost {
         self.log_event(&event);
         match &event {
             GossipEvent::Down(members) => {
-                for MemberId {
-                    name,
-                    generation: epoch,
-                } in members.iter().map(|member| &member.id)
-                {
-                    self.node.mark_down(name.as_str(), *epoch);
+                for MemberId { name, generation } in members.iter().map(|member| &member.id) {
+                    self.node.mark_down(name.as_str(), *generation);
                 }
             }
             GossipEvent::Left(member) => self.schedule_mark_down(member.id.clone(), ctx)?,
@@ -161,7 +159,7 @@ impl GossipHost {
             _ => {}
         }
         if let Some(publisher) = &self.publisher {
-            // With a thousand untold ones it is a dead letter.
+            // If about a thousand events are already queued, this one becomes a dead letter.
             let _ = publisher.try_tell(event);
         }
         Ok(())
@@ -186,7 +184,8 @@ impl Host for GossipHost {
         self.node
             .publish_control(published_name_at(&self.address), &inbox);
         self.node.publish_control(PUBLISHED_NAME, &inbox);
-        // Entities without a log stay on a node for as long as it is a member.
+        // Leave after a fatal error: gossip-placed entities stay on a node as long as it is a
+        // member.
         ctx.pipe_to_self(ctx.system().failed(), |_| DriverMsg::Input(Input::Leave))?;
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! [`EventStoreState`]: events in a replicated log.
+//! [`ReplicatedEventStore`]: an event store in a replicated log.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -13,42 +13,43 @@ use super::outbox::{OutboxMessage, OutboxMessageId};
 use super::store::{AppendRequest, EventError, EventStore, EventStream, OUTBOX_PAGE_SIZE};
 use crate::replicated_log::{ReplicatedLog, StateMachine};
 
-/// The events of entities, as a replicated log keeps them: in the memory of each of its nodes, and
-/// in its journals.
+/// The replicated state machine behind [`ReplicatedEventStore`]. Each replica holds all events in
+/// memory as well as in its journal.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct EventStoreState(BTreeMap<String, EntityTypeState>);
 
-/// Those of one kind.
+/// The streams and pending outbox messages of one entity type.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct EntityTypeState {
-    /// The highest epoch of each shard.
+    /// The highest owner epoch (fencing token) recorded for each shard.
     epochs: BTreeMap<u32, u64>,
     streams: BTreeMap<String, EventStream>,
     outbox: BTreeMap<OutboxMessageId, OutboxMessage>,
 }
 
-/// What is done to [`EventStoreState`].
+/// A command for [`EventStoreState`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum EventStoreCommand {
-    /// The holder of a shard begins, for entities of this kind.
+    /// Records the epoch of a shard's owner for the given entity type, which fences previous
+    /// owners.
     ClaimShard(String, Epoch<u32>),
-    /// Something has happened to an entity, of this kind and key.
+    /// Appends to the stream of the entity with the given type and key.
     Append(String, String, Fenced<AppendRequest, u32>),
 }
 
-/// Why something was not done.
+/// The reason why an [`EventStoreCommand`] was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AppendError {
-    /// There is a later holder.
+    /// A newer owner has claimed the entity's shard with a higher epoch.
     OwnershipLost,
-    /// There are other events.
+    /// The request's `expected_seq` differs from the length of the stream.
     SequenceConflict,
-    /// The letter was taken before.
+    /// The outbox message was already consumed.
     AlreadyConsumed,
 }
 
 impl EntityTypeState {
-    /// Lets in what the latest holder of a shard wants.
+    /// Unwraps `fenced` and records its epoch, unless the shard has a higher one.
     fn admit<T>(&mut self, fenced: Fenced<T, u32>) -> Result<T, AppendError> {
         let shard = *fenced.epoch().scope();
         let highest = self.epochs.entry(shard).or_default();
@@ -60,7 +61,7 @@ impl EntityTypeState {
         Ok(value)
     }
 
-    /// Appends to what is kept of an entity, and says what that tells others.
+    /// Appends to an entity's stream. Returns the outgoing messages with their recipients' types.
     fn append(
         &mut self,
         entity_type: &str,
@@ -110,16 +111,16 @@ impl StateMachine for EventStoreState {
     }
 }
 
-/// Events in a replicated log: they survive the loss of a node.
+/// An event store in a replicated log. Events survive the loss of a node.
 pub struct ReplicatedEventStore {
     log: ReplicatedLog<EventStoreState>,
     entity_type: String,
-    /// The epochs of shards that the log knows of.
+    /// The shard epochs that this store has already claimed in the log.
     claimed_epochs: Mutex<BTreeMap<u32, u64>>,
 }
 
 impl ReplicatedEventStore {
-    /// Those that this log keeps of entities of this kind.
+    /// Creates a store in `log` for entities of type `entity_type`.
     #[must_use]
     pub fn new(log: &ReplicatedLog<EventStoreState>, entity_type: impl Into<String>) -> Self {
         Self {

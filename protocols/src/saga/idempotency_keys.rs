@@ -1,4 +1,5 @@
-//! [`Executor`]: who runs sagas, and which of them are open.
+//! Saga numbers and idempotency keys, issued by the [`Executor`]: the identity of the process that
+//! runs the sagas.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,16 +9,18 @@ use greenroom_protocols_core::saga::IdempotencyKey;
 use parking_lot::Mutex;
 
 use super::orchestrator::SagaError;
-use crate::journal::{Batch, Journal};
+use crate::journal::{Journal, WriteBatch};
 
-/// On this shelf is who runs the sagas of a journal, and in which life.
+/// The journal keyspace (section) that stores the name and epoch (restart count) of the
+/// [`Executor`].
 const EXECUTOR_KEYSPACE: u8 = 2;
 
-/// So many older sagas can be open while those between them are forgotten.
+/// The maximum number of unfinished sagas that an idempotency key lists. Every other saga numbered
+/// below the key's watermark has finished, so the receivers of steps can forget it.
 const MAX_OPEN_BELOW_WATERMARK: usize = 64;
 
-/// Who runs the sagas of a journal, and which of them are open: what the receivers of steps have to
-/// know.
+/// The identity and epoch of the process that runs a journal's sagas, and the set of unfinished
+/// sagas. Idempotency keys carry this information to the receivers of steps.
 #[derive(Debug)]
 pub(super) struct Executor {
     name: String,
@@ -32,7 +35,8 @@ struct SagaNumbers {
 }
 
 impl Executor {
-    /// Begins a life after all before, with these sagas.
+    /// Loads or creates the executor in `journal`, and persists its new epoch (restart count).
+    /// `next` is the next saga number, and `active` holds the numbers of the unfinished sagas.
     pub(super) async fn open(
         system: &System,
         definition_name: &str,
@@ -47,7 +51,7 @@ impl Executor {
                 (name, epoch + 1)
             }
         };
-        let mut batch = Batch::default();
+        let mut batch = WriteBatch::default();
         batch.put(
             EXECUTOR_KEYSPACE,
             0,
@@ -62,7 +66,7 @@ impl Executor {
         }))
     }
 
-    /// The number of a new saga.
+    /// Allocates the number of a new saga and marks it as active.
     pub(super) fn start_saga(&self) -> u64 {
         let mut numbers = self.numbers.lock();
         let number = numbers.next;
@@ -71,17 +75,17 @@ impl Executor {
         number
     }
 
-    /// Whether this is the last number that was given.
+    /// Returns whether `saga` is the most recently allocated number.
     pub(super) fn is_latest(&self, saga: u64) -> bool {
         self.numbers.lock().next == saga + 1
     }
 
-    /// How a saga has ended is durable.
+    /// Marks `saga` as finished. Its outcome must already be durable.
     pub(super) fn finish_saga(&self, saga: u64) {
         self.numbers.lock().active.remove(&saga);
     }
 
-    /// By what the receiver of a step knows it again.
+    /// Returns the idempotency key for `step` of `saga`.
     pub(super) fn idempotency_key(&self, saga: u64, step: &str) -> IdempotencyKey {
         let numbers = self.numbers.lock();
         let active = numbers.active.iter().copied();

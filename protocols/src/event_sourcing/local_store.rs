@@ -1,4 +1,4 @@
-//! [`LocalEventStore`]: events in the journals of a node.
+//! [`LocalEventStore`]: an event store in a node's own journals.
 
 use std::mem;
 use std::ops::Bound;
@@ -9,21 +9,22 @@ use greenroom_protocols_core::{Epoch, FenceGuard, Fenced};
 
 use super::outbox::{OutboxMessage, OutboxMessageId};
 use super::store::{AppendRequest, EncodedRecord, EventError, EventStore, EventStream};
-use crate::journal::{Batch, Journal, JournalError, JournalStore, RecordKey, StorageError};
+use crate::journal::{Journal, JournalError, JournalStore, RecordKey, StorageError, WriteBatch};
 
-/// Of an entity's journal: its key, what came of the events that are not kept any more, and the
-/// others by their numbers.
+/// The keyspaces (sections) of an entity's journal. They store its name, its latest snapshot, and
+/// the later events, indexed by sequence number.
 const KEY_KEYSPACE: u8 = 0;
 const SNAPSHOT_KEYSPACE: u8 = 1;
 const EVENTS_KEYSPACE: u8 = 2;
 
-/// Of the journal of a kind: letters to its entities, by hashes of their names.
+/// The keyspace (journal section) that stores outbox messages until they are consumed. Each
+/// recipient entity type has one outbox journal, indexed by the hash of the message ID.
 const OUTBOX_KEYSPACE: u8 = 3;
 
-/// Events in the journals of one node: for entities that never leave it, since no other node can
-/// read them. They are lost with its disk.
+/// An event store in the journals of one node, for entities that are not sharded. Other nodes
+/// cannot read the events, and they are lost if the node's disk is lost.
 ///
-/// What many entities append at the same time goes to the disk together.
+/// Concurrent appends from different entities share one disk write (group commit).
 #[derive(Debug, Clone)]
 pub struct LocalEventStore {
     journals: JournalStore,
@@ -31,7 +32,7 @@ pub struct LocalEventStore {
 }
 
 impl LocalEventStore {
-    /// Those of entities of this kind, in journals that keep events alone.
+    /// Creates a store for entities of type `entity_type`. Use `journals` only for events.
     #[must_use]
     pub fn new(journals: &JournalStore, entity_type: impl Into<String>) -> Self {
         Self {
@@ -40,7 +41,7 @@ impl LocalEventStore {
         }
     }
 
-    /// What an entity is called in its journal, which has a hash of that as its number.
+    /// Returns the name of an entity's journal. The journal's ID is a hash of this name.
     fn journal_name(&self, entity: &str) -> String {
         format!("greenroom/events/{}/{entity}", self.entity_type)
     }
@@ -55,7 +56,7 @@ impl LocalEventStore {
         match &journal.read(KEY_KEYSPACE, ..).await?[..] {
             [] => return Ok(EventStream::default()),
             [(_, stored_name)] if *stored_name == name.as_bytes() => {}
-            // One in billions of billions.
+            // Two entity names have the same 64-bit hash, which is extremely unlikely.
             _ => return Err(EventError::SequenceConflict),
         }
         let mut stream = EventStream::default();
@@ -86,15 +87,15 @@ impl LocalEventStore {
             {
                 return Err(EventError::AlreadyConsumed);
             }
-            let mut batch = Batch::default();
+            let mut batch = WriteBatch::default();
             batch.delete_range(OUTBOX_KEYSPACE, index..=index);
             batches.push((journal, batch));
         }
         for (entity_type, message) in
             outbox.into_messages(&self.entity_type, &entity, request.expected_seq)
         {
-            let record = postcard::to_allocvec(&message).expect("a letter has a form");
-            let mut batch = Batch::default();
+            let record = postcard::to_allocvec(&message).expect("outbox messages always serialize");
+            let mut batch = WriteBatch::default();
             batch.put(OUTBOX_KEYSPACE, stable_hash(&message.id.0), record);
             batches.push((self.outbox_journal(&entity_type), batch));
         }
@@ -119,9 +120,9 @@ impl LocalEventStore {
     }
 }
 
-/// What an entry changes in the journal of an entity.
-fn event_batch(name: String, request: &AppendRequest) -> Batch {
-    let mut batch = Batch::default();
+/// Returns the writes that apply `request` to an entity's journal.
+fn event_batch(name: String, request: &AppendRequest) -> WriteBatch {
+    let mut batch = WriteBatch::default();
     if request.expected_seq == 0 {
         batch.put(KEY_KEYSPACE, 0, name.into_bytes());
     }
@@ -149,7 +150,7 @@ impl EventStore for LocalEventStore {
         request: Fenced<AppendRequest, u32>,
     ) -> BoxFuture<'_, Result<(), EventError>> {
         let entity = entity.to_owned();
-        // There is no other holder.
+        // Local entities have a single owner, so there is no epoch to enforce.
         let request = FenceGuard::new(*request.epoch().scope(), 0).admit(request);
         Box::pin(async move { self.write(entity, request?).await })
     }
@@ -165,7 +166,7 @@ impl EventStore for LocalEventStore {
                 .read(OUTBOX_KEYSPACE, (start, Bound::Unbounded))
                 .await?;
             let decode = |(_, record): (u64, Vec<u8>)| {
-                let corrupt = || StorageError("a letter can't be read".to_owned());
+                let corrupt = || StorageError("cannot decode a stored outbox message".to_owned());
                 postcard::from_bytes(&record).map_err(|_| JournalError::from(corrupt()).into())
             };
             records.into_iter().map(decode).collect()

@@ -1,4 +1,4 @@
-//! [`PendingRequests`]: who waits for something that a replica does.
+//! [`PendingRequests`]: the client requests that a replica has not answered yet.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -7,31 +7,31 @@ use greenroom::Reply;
 use super::error::ProposeError;
 use super::state_machine::StateMachine;
 
-/// Where the answer to a command goes.
+/// The reply channel of a proposed command.
 pub(super) type ProposeReply<A> = Reply<Result<<A as StateMachine>::Response, ProposeError>>;
 
-/// Looks at an application, or is told why that can't be.
+/// A callback that receives the state machine, or the error that prevented the read.
 pub(super) type ReadCallback<A> = Box<dyn FnOnce(Result<&A, ProposeError>) + Send>;
 
-/// Somebody who waits.
+/// A request that waits for a result from Raft.
 pub(super) enum PendingRequest<A: StateMachine> {
-    /// For what came of a command.
+    /// A command that waits to be applied.
     Propose(ProposeReply<A>),
-    /// To see what was there when it asked.
+    /// A local linearizable read.
     Read(ReadCallback<A>),
-    /// For the index up to which a reader at another replica has to see all.
+    /// A follower's request for the read index.
     ReadIndex(Reply<Result<u64, ProposeError>>),
-    /// For members to be others.
+    /// A membership change that waits to be committed.
     ChangeMembership(Reply<Result<(), ProposeError>>),
 }
 
-/// Who waits for something, by the numbers that the replica knows them by.
+/// The pending requests, keyed by the sequential IDs that are passed to the Raft core.
 pub(super) struct PendingRequests<A: StateMachine> {
-    /// The number of the first one in the queue.
+    /// The ID of the request at the front of `queue`.
     first_id: u64,
-    /// Most are served in the order in which they have come.
+    /// The requests in ID order. A queue is used because most of them complete in arrival order.
     queue: VecDeque<Option<PendingRequest<A>>>,
-    /// Readers who wait until the entry of this index is applied.
+    /// The reads that wait for each log index to be applied.
     reads_by_index: BTreeMap<u64, Vec<ReadCallback<A>>>,
 }
 
@@ -39,7 +39,7 @@ impl<A: StateMachine> PendingRequest<A> {
     pub(super) fn reject(self, error: ProposeError) {
         let is_read = matches!(self, Self::Read(_) | Self::ReadIndex(_));
         let error = match error {
-            // Who only reads can try again.
+            // A read has no effect, so it is safe to retry.
             ProposeError::Unknown if is_read => ProposeError::NoLeader,
             error => error,
         };
@@ -61,7 +61,7 @@ impl<A: StateMachine> PendingRequests<A> {
         }
     }
 
-    /// Gives a number to somebody who waits.
+    /// Stores `request` and returns its ID.
     pub(super) fn add(&mut self, request: PendingRequest<A>) -> u64 {
         self.queue.push_back(Some(request));
         self.first_id + self.queue.len() as u64 - 1
@@ -77,12 +77,12 @@ impl<A: StateMachine> PendingRequests<A> {
         request
     }
 
-    /// Lets somebody look once the entry of this index is applied.
+    /// Defers `read` until the entry at `index` is applied.
     pub(super) fn read_when_applied(&mut self, index: u64, read: ReadCallback<A>) {
         self.reads_by_index.entry(index).or_default().push(read);
     }
 
-    /// All up to this index is applied: who waited for that may look.
+    /// Runs the reads that were waiting for entries up to `index`.
     pub(super) fn on_applied(&mut self, index: u64, state_machine: &A) {
         while let Some(first) = self.reads_by_index.first_entry()
             && *first.key() <= index

@@ -1,4 +1,4 @@
-//! [`Service`]: does its own steps of sagas that nobody leads.
+//! [`ChoreographyService`]: the actor that runs one service's steps of choreographed sagas.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::ready;
@@ -20,31 +20,32 @@ use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout};
 
 use super::choreography::SagaStatus;
-use super::context::{StepContext, StepError, StepWrites};
 use super::definition::SagaDefinition;
-use super::executor::Executor;
+use super::idempotency_keys::Executor;
 use super::input::{SagaInput, warn_unreadable};
 use super::orchestrator::SagaError;
-use crate::journal::{Batch, Journal};
+use super::step_context::{StepContext, StepError, StepWrites};
+use crate::journal::{Journal, WriteBatch};
 use crate::opaque::Opaque;
 
-/// On this shelf is each saga, by its number.
+/// The journal keyspace (section) that stores saga headers, indexed by saga number.
 pub(super) const SAGAS_KEYSPACE: u8 = 0;
-/// On this one what has become of the service's own steps: after the saga's number, the step's.
+/// The journal keyspace (section) that stores the statuses of this service's steps, indexed by saga
+/// number and then by step.
 const STEP_STATUS_KEYSPACE: u8 = 1;
 
 const STEP_INDEX_BITS: u32 = 16;
 
-/// How often others are asked whether they know more, if nothing was heard.
+/// The interval at which other services are asked about sagas with no recent updates.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What a service is told.
+/// A message to the [`ChoreographyService`].
 pub(super) enum ServiceMsg<I> {
     Run(String, SagaInput<I>, Bytes, Reply<Option<SagaOutcome>>),
     Progress(ProgressMessage),
-    /// That there is this saga is durable.
+    /// The header of this new saga is durable.
     StartPersisted(String),
-    /// This has come of a step.
+    /// An attempt to execute or compensate a step has finished.
     StepFinished(
         String,
         usize,
@@ -52,44 +53,45 @@ pub(super) enum ServiceMsg<I> {
         Result<Bytes, StepError>,
         StepWrites,
     ),
-    /// That is durable.
+    /// The status of this step is durable.
     StepPersisted(String, usize, StepStatus<Bytes>),
-    /// The end of a saga is durable.
+    /// The outcome of this saga is durable.
     OutcomePersisted(String),
-    /// It is time to try steps again.
+    /// Step retries are due.
     RetryTimer,
     SyncTimer,
     InFlight(Reply<Vec<SagaStatus>>),
     JournalFailed(Failure),
 }
 
-/// What was found of a saga.
+/// The stored state of a saga.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct SagaHeader {
     pub(super) id: String,
-    /// Of the plan with which it was begun.
+    /// The fingerprint of the definition that the saga was started with.
     pub(super) fingerprint: u32,
     pub(super) input: Bytes,
     pub(super) is_finished: bool,
     progress: Progress<Bytes>,
 }
 
-/// A saga, as this service knows it.
+/// This service's in-memory state for one saga.
 struct SagaEntry<I> {
     number: u64,
     input: Arc<I>,
     digest: u64,
     header: SagaHeader,
-    /// The own steps that are under way.
+    /// This service's steps that are running or waiting for a retry.
     steps_in_flight: BTreeSet<usize>,
     attempts: u32,
-    /// Whether it is durable that there is this saga.
+    /// Whether the saga's header is durable.
     is_persisted: bool,
-    /// Whether its end is being written down.
+    /// Whether the write of the saga's outcome has been started.
     is_finishing: bool,
-    /// The steps of those who have written down the end.
+    /// The steps whose owning services have acknowledged that they persisted the saga's outcome.
     acked_steps: BTreeSet<usize>,
-    /// Whether nothing was heard of it since the last reminder.
+    /// Whether no other service has sent an update on this saga since the last periodic progress
+    /// sync.
     is_idle: bool,
     waiters: Vec<Reply<Option<SagaOutcome>>>,
 }
@@ -103,13 +105,15 @@ pub(super) struct ChoreographyService<I: Send + Sync + 'static> {
     recovered: BTreeMap<u64, SagaHeader>,
     sagas: BTreeMap<String, SagaEntry<I>>,
     finished: VecDeque<String>,
-    /// The names of ended sagas whose input no longer decodes. They must not run again.
+    /// The caller-supplied IDs of finished sagas whose input no longer decodes. These sagas must
+    /// not run again.
     unreadable: BTreeSet<String>,
-    /// How many steps are under way, and when which are tried again.
+    /// The number of running step attempts across all sagas.
     steps_in_flight: usize,
     retries: Timers<(String, usize)>,
     started_at: Instant,
-    /// The last saga that others were asked about.
+    /// The ID of the last saga that the periodic progress sync covered. Its next round continues
+    /// from there.
     sync_cursor: String,
 }
 
@@ -162,8 +166,8 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyServic
         self.sagas.insert(entry.header.id.clone(), entry);
     }
 
-    /// Somebody has begun a saga, here or elsewhere. Nothing is done for it before that is durable,
-    /// or nobody might know what to undo.
+    /// Registers a saga that was started on this or another service. No step runs until the header
+    /// is durable; otherwise a crash could leave a step that is never compensated.
     fn start_saga(
         &mut self,
         id: &str,
@@ -178,7 +182,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyServic
             is_finished: false,
             progress: Progress::new(&self.definition.graph),
         };
-        let (number, mut batch) = (self.executor.start_saga(), Batch::default());
+        let (number, mut batch) = (self.executor.start_saga(), WriteBatch::default());
         batch.put(SAGAS_KEYSPACE, number, postcard::to_allocvec(&header)?);
         self.insert_saga(number, header, input, false);
         persist(
@@ -189,8 +193,9 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyServic
         )
     }
 
-    /// Returns the id by which services know a saga, or `None` if `name` has another input. The id
-    /// includes the digest, so that concurrent starts with different inputs stay separate.
+    /// Returns the internal ID for the caller-supplied saga ID `name`, or `None` if `name` was used
+    /// with a different input. The internal ID includes the input's `digest`, so that concurrent
+    /// starts with different inputs stay separate.
     fn internal_id(&self, name: &str, digest: u64) -> Option<String> {
         if self.unreadable.contains(name) {
             return None;
@@ -231,10 +236,10 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyServic
     }
 }
 
-/// Writes this down, and tells the service when it is durable.
+/// Writes `batch`, and sends `on_persisted` to the service once it is durable.
 fn persist<I: Serialize + DeserializeOwned + Send + Sync + 'static>(
     journal: &Journal,
-    batch: Batch,
+    batch: WriteBatch,
     on_persisted: ServiceMsg<I>,
     ctx: &mut Context<ChoreographyService<I>>,
 ) -> ActorResult {
@@ -265,7 +270,8 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Actor for Choreogr
                     self.unreadable.insert(name_of(&id).to_owned());
                     continue;
                 }
-                // It has ended with another plan: nobody asks for it any more.
+                // The saga finished under a previous definition and is no longer needed. The latest
+                // saga is retained, because recovery derives the next number from it.
                 _ if self.executor.is_latest(number) => continue,
                 _ => {
                     delete_saga(&self.journal, number).await?;
@@ -355,9 +361,10 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> Actor for Choreogr
     }
 }
 
-/// Takes a saga out of a journal. Should that be lost, it is known for longer.
+/// Deletes a saga from the journal without waiting for durability. If the deletion is lost, the
+/// saga is only retained for longer.
 async fn delete_saga(journal: &Journal, saga: u64) -> ActorResult {
-    let mut batch = Batch::default();
+    let mut batch = WriteBatch::default();
     batch.delete_range(SAGAS_KEYSPACE, saga..=saga);
     batch.delete_range(
         STEP_STATUS_KEYSPACE,
@@ -367,12 +374,12 @@ async fn delete_saga(journal: &Journal, saga: u64) -> ActorResult {
     Ok(())
 }
 
-/// The name that somebody gave it.
+/// Returns the caller-supplied part of an internal saga ID.
 fn name_of(id: &str) -> &str {
     id.rsplit_once('#').map_or(id, |(name, _)| name)
 }
 
-/// What is in a journal: the sagas by their numbers, with what has become of the own steps.
+/// Reads all sagas in `journal` by number, including the statuses of this service's steps.
 pub(super) async fn recover(
     journal: &Journal,
     graph: &StepGraph,
@@ -399,11 +406,11 @@ pub(super) async fn recover(
     Ok(sagas)
 }
 
-/// So many steps are under way at a time; the others wait.
+/// The maximum number of concurrent step attempts in one service. Further steps are started later.
 const MAX_STEPS_IN_FLIGHT: usize = 2_000;
 
 impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyService<I> {
-    /// Does what is to be done by now.
+    /// Starts the steps and compensations that are ready, or persists the outcome if there is one.
     fn advance(&mut self, id: &str, ctx: &mut Context<Self>) -> ActorResult {
         let Some(entry) = self.sagas.get_mut(id) else {
             return Ok(());
@@ -417,7 +424,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyServic
                 is_finished: true,
                 ..entry.header.clone()
             };
-            let mut batch = Batch::default();
+            let mut batch = WriteBatch::default();
             batch.put(
                 SAGAS_KEYSPACE,
                 entry.number,
@@ -451,7 +458,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyServic
         self.set_retry_timer(ctx)
     }
 
-    /// Sees to it that what is to be tried again is.
+    /// Sets the timer for the earliest pending retry.
     fn set_retry_timer(&self, ctx: &mut Context<Self>) -> ActorResult {
         if let Some(deadline) = self.retries.next_deadline() {
             let delay = deadline.saturating_sub(self.started_at.elapsed());
@@ -460,7 +467,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyServic
         Ok(())
     }
 
-    /// What comes of an attempt, and whether it is tried again.
+    /// Persists the outcome of an attempt, or schedules a retry.
     fn on_step_finished(
         &mut self,
         id: String,
@@ -482,7 +489,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyServic
                 StepStatus::Compensated
             }
             (_, Err(error)) => {
-                tracing::debug!(saga = id, step, %error, "a step of a saga");
+                tracing::debug!(saga = id, step, %error, "saga step attempt failed; retrying");
                 entry.attempts += 1;
                 let backoff = exponential_backoff(
                     self.definition.config.initial_backoff,
@@ -507,7 +514,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyServic
     }
 }
 
-/// Does or undoes an own step.
+/// Runs one attempt to execute or compensate a step of this service.
 fn spawn_step<I: Serialize + DeserializeOwned + Send + Sync + 'static>(
     definition: &SagaDefinition<I>,
     entry: &SagaEntry<I>,
@@ -545,7 +552,8 @@ fn spawn_step<I: Serialize + DeserializeOwned + Send + Sync + 'static>(
             timeout(attempt_timeout, (handlers.execute)(context)),
             on_finished,
         )?,
-        // It was not begun, or all before it would have to stay.
+        // There is nothing to compensate: had this pivot or retriable step started, the saga would
+        // not be compensating.
         StepAction::Compensate if kind != Some(StepKind::Compensatable) => {
             ctx.pipe_to_self(ready(Ok(Ok(Bytes::new()))), on_finished)?
         }
@@ -558,28 +566,29 @@ fn spawn_step<I: Serialize + DeserializeOwned + Send + Sync + 'static>(
     Ok(())
 }
 
-/// Of so many sagas that have ended it is known how, and of all whose end somebody may not know.
+/// The number of finished sagas to retain. More are retained while another service has not
+/// acknowledged an outcome.
 const MAX_FINISHED_SAGAS: usize = 10_000;
 
-/// Of so many sagas others are asked at a time.
+/// The maximum number of sagas whose progress is requested from the other services per sync round.
 const MAX_SYNC_BATCH: usize = 100;
 
-/// What one service knows of a saga, for all others.
+/// One service's view of a saga's progress, published to all other services.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct ProgressMessage(Opaque<Arc<ProgressUpdate>>);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct ProgressUpdate {
     id: String,
-    /// Of the plan.
+    /// The fingerprint of the sender's definition.
     fingerprint: u32,
     input: Bytes,
     progress: Progress<Bytes>,
-    /// Whose word this is: that of who does these steps.
+    /// The steps that the sender runs, which identify it.
     sender_steps: BTreeSet<usize>,
-    /// Whether the end is written down there.
+    /// Whether the sender has persisted the outcome.
     is_finished: bool,
-    /// Whether it wants to hear more.
+    /// Whether the sender asks the other services for their progress.
     wants_reply: bool,
 }
 
@@ -608,13 +617,16 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyServic
         ctx: &mut Context<Self>,
     ) -> ActorResult {
         if update.fingerprint != self.definition.graph.fingerprint() {
-            tracing::warn!(saga = update.id, "another service has another plan for it");
+            tracing::warn!(
+                saga = update.id,
+                "ignoring saga progress from a service with a different saga definition"
+            );
             return Ok(());
         }
         let is_own = update.sender_steps == self.own_steps;
         let is_unknown = !self.sagas.contains_key(&update.id);
         if is_unknown && update.is_finished {
-            // It was forgotten here, since all knew its end.
+            // The saga was pruned here after all services had acknowledged its outcome.
             if update.wants_reply && !is_own {
                 let (sender_steps, wants_reply) = (self.own_steps.clone(), false);
                 let reply = ProgressUpdate {
@@ -632,7 +644,10 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyServic
             match self.definition.decode_input(&update.id, &update.input) {
                 Ok(input) => self.start_saga(&update.id, update.input.clone(), input, ctx)?,
                 Err(error) => {
-                    tracing::error!(saga = update.id, %error, "its input can't be read here");
+                    tracing::error!(
+                        saga = update.id, %error,
+                        "cannot decode the input of a saga from another service; ignoring it"
+                    );
                     return Ok(());
                 }
             }
@@ -655,7 +670,7 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyServic
         }
     }
 
-    /// The end of a saga is written down here.
+    /// Replies to the waiting callers, publishes the outcome and prunes the oldest finished saga.
     async fn on_outcome_persisted(&mut self, id: String) -> ActorResult {
         if let Some(entry) = self.sagas.get_mut(&id)
             && let Some(outcome) = entry.header.progress.outcome()
@@ -687,7 +702,8 @@ impl<I: Serialize + DeserializeOwned + Send + Sync + 'static> ChoreographyServic
         Ok(())
     }
 
-    /// Asks others of sagas that don't get on, or whose end they may not know.
+    /// Asks the other services about idle sagas that are unfinished or whose outcome is not
+    /// acknowledged by all.
     async fn sync_idle_sagas(&mut self) {
         let step_count = self.definition.graph.steps().count();
         let is_acked_by_all = |entry: &SagaEntry<I>| {

@@ -1,4 +1,4 @@
-//! [`Run`]: what is around the machine of one saga: its part of the journal, and its steps.
+//! [`SagaHost`]: the I/O side of one orchestrated saga, which writes its log and runs its steps.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,45 +12,48 @@ use greenroom_protocols_core::saga::{
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::context::{StepContext, StepError, StepWrites};
 use super::definition::SagaDefinition;
-use super::executor::Executor;
 use super::history::RecordBatch;
+use super::idempotency_keys::Executor;
 use super::orchestrator_actor::OrchestratorMsg;
+use super::step_context::{StepContext, StepError, StepWrites};
 use crate::driver::{Driver, DriverMsg, Host};
-use crate::journal::{Batch, Journal};
+use crate::journal::{Journal, WriteBatch};
 
-/// On this shelf is what is known of each saga, by its number.
+/// The journal keyspace (section) that stores saga headers, indexed by saga number.
 pub(super) const SAGAS_KEYSPACE: u8 = 0;
-/// On this one what its machine has written down: after the saga's number, that of the write.
+/// The journal keyspace (section) that stores saga log records, indexed by saga number and then by
+/// write number.
 pub(super) const RECORDS_KEYSPACE: u8 = 1;
 
-/// For so many writes of a saga there is room.
+/// The number of low bits of a journal record index that hold the saga's write counter. The high
+/// bits hold the saga number.
 const RECORD_INDEX_BITS: u32 = 24;
 
-/// The numbers of a saga's records.
+/// Returns the range of record indices that belong to `saga`.
 pub(super) const fn record_range(saga: u64) -> std::ops::Range<u64> {
     saga << RECORD_INDEX_BITS..(saga + 1) << RECORD_INDEX_BITS
 }
 
-/// Whose record this is.
+/// Returns the number of the saga that the record index belongs to.
 pub(super) const fn saga_of_record(record: u64) -> u64 {
     record >> RECORD_INDEX_BITS
 }
 
-/// What is known of a saga besides its records.
+/// The stored metadata of a saga.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct SagaHeader {
     pub(super) id: String,
-    /// Of the plan with which it was begun.
+    /// The fingerprint of the definition that the saga was started with.
     pub(super) fingerprint: u32,
     pub(super) input: Vec<u8>,
-    /// When it began, in milliseconds since 1970.
+    /// The start time in milliseconds since the Unix epoch.
     pub(super) started_at_millis: u64,
     pub(super) outcome: Option<SagaOutcome>,
 }
 
-/// What is around the machine of one saga.
+/// Writes the log and runs the step handlers of one orchestrated saga, on behalf of its state
+/// machine.
 pub(super) struct SagaHost<I: Send + Sync + 'static> {
     pub(super) definition: Arc<SagaDefinition<I>>,
     pub(super) executor: Arc<Executor>,
@@ -59,15 +62,16 @@ pub(super) struct SagaHost<I: Send + Sync + 'static> {
     pub(super) number: u64,
     pub(super) header: SagaHeader,
     pub(super) input: Arc<I>,
-    /// The next write.
+    /// The sequence number of this saga's next write to its log.
     pub(super) next_record: u64,
     pub(super) outputs: Arc<BTreeMap<String, Bytes>>,
-    /// What steps have to write down with their ends: when they are done, and when they are undone.
+    /// The writes to commit with each step's outcome, keyed by step index and by whether they
+    /// belong to the compensation.
     pub(super) step_writes: BTreeMap<(usize, bool), StepWrites>,
 }
 
 impl<I: Send + Sync + 'static> SagaHost<I> {
-    /// Notes what a step has come to, for those after it.
+    /// Makes the result of a completed step available to later steps.
     pub(super) fn record_output(&mut self, record: &SagaLogRecord<Bytes>) {
         if let SagaLogRecord::StepCompleted(step, output) = record {
             let name = self.definition.graph.name_of(*step).to_owned();
@@ -82,7 +86,7 @@ impl<I: Send + Sync + 'static> SagaHost<I> {
         ctx: &mut Context<Driver<Self>>,
     ) -> ActorResult {
         records.iter().for_each(|record| self.record_output(record));
-        let mut batch = Batch::default();
+        let mut batch = WriteBatch::default();
         let outcome = records.iter().find_map(|record| match record {
             SagaLogRecord::Finished(outcome) => Some(*outcome),
             _ => None,
@@ -132,7 +136,8 @@ impl<I: Send + Sync + 'static> SagaHost<I> {
         )
     }
 
-    /// What comes of a step is an input of the machine.
+    /// Runs one attempt of a step's `execute` or `resolve` handler, and feeds the outcome to the
+    /// state machine.
     fn execute_step(
         &self,
         step: usize,
@@ -151,13 +156,13 @@ impl<I: Send + Sync + 'static> SagaHost<I> {
             handler(self.step_context(step, &writes)),
         );
         ctx.pipe_to_self(attempt, move |result| {
-            let timed_out = |_| Err(StepError::Unknown("there is no answer in time".to_owned()));
+            let timed_out = |_| Err(StepError::Unknown("attempt timed out".to_owned()));
             let failed = |failure: Failure| Err(StepError::Unknown(failure.to_string()));
             let outcome =
                 match result.map_or_else(failed, |result| result.unwrap_or_else(timed_out)) {
-                    Ok(output) => StepOutcome::Done(output),
+                    Ok(output) => StepOutcome::Completed(output),
                     Err(error) => {
-                        tracing::debug!(saga = id, step, %error, "a step of a saga");
+                        tracing::debug!(saga = id, step, %error, "saga step attempt failed");
                         match error {
                             StepError::Refused(_) => StepOutcome::Refused,
                             StepError::Unknown(_) => StepOutcome::Unknown,
@@ -185,11 +190,12 @@ impl<I: Send + Sync + 'static> SagaHost<I> {
     }
 }
 
-/// What a run is told besides what happens to its machine.
+/// A message to a [`SagaHost`].
 pub(super) enum SagaHostMsg {
-    /// This has come of a step, with what it wants written down.
+    /// An attempt to run a step handler has finished. Carries the outcome, as an input for the
+    /// state machine, and the journal writes to commit with it.
     StepFinished(Input<Bytes>, StepWrites),
-    /// The journal does not work.
+    /// A journal write failed.
     JournalFailed(Failure),
 }
 
@@ -205,10 +211,10 @@ impl<I: Send + Sync + 'static> Host for SagaHost<I> {
     ) -> Result<Option<Input<Bytes>>, Failure> {
         match message {
             SagaHostMsg::StepFinished(input, writes) => {
-                // Nothing is left of an attempt that was refused. Of two that have done the step
-                // the first one has.
+                // Discard the writes of unsuccessful attempts. If two attempts complete the step,
+                // keep those of the first.
                 match &input {
-                    Input::StepFinished(step, StepOutcome::Done(_)) => {
+                    Input::StepFinished(step, StepOutcome::Completed(_)) => {
                         self.step_writes.entry((*step, false)).or_insert(writes);
                     }
                     Input::CompensationFinished(step, true) => {
@@ -235,7 +241,12 @@ impl<I: Send + Sync + 'static> Host for SagaHost<I> {
             Output::CompensationStuck(step) => {
                 let id = self.header.id.clone();
                 let step = self.definition.graph.name_of(step).to_owned();
-                tracing::error!(saga = id, step, "it can't be undone: somebody has to look");
+                tracing::error!(
+                    saga = id,
+                    step,
+                    "saga compensation exhausted its retries; fix the cause and call \
+                     `Orchestrator::resume`"
+                );
                 let send = self
                     .orchestrator
                     .tell(OrchestratorMsg::CompensationStuck(id, step));
@@ -245,7 +256,7 @@ impl<I: Send + Sync + 'static> Host for SagaHost<I> {
                 let send = self
                     .orchestrator
                     .tell(OrchestratorMsg::Finished(self.header.id.clone(), outcome));
-                // Without a desk nobody asks any more.
+                // If the orchestrator has stopped, no caller is waiting for the outcome.
                 let _ = send.timeout(Duration::MAX).await;
                 ctx.stop();
             }

@@ -1,5 +1,5 @@
-//! [`Replica`]: what is around the machine of a replica: its journal, the other ones, the
-//! application, and who wants something of it.
+//! [`ReplicaHost`]: the I/O side of a Raft replica. It connects the Raft core to the journal, the
+//! peers, the user's state machine and the clients.
 
 use std::collections::BTreeMap;
 use std::future::{Future, ready};
@@ -18,12 +18,12 @@ use greenroom_protocols_core::raft::{
 };
 
 use super::error::{ProposeError, StartError};
+use super::event_logging::ReplicaLogger;
 use super::journal::ReplicaJournal;
 use super::leadership::LeaderLease;
-use super::logger::ReplicaLogger;
-use super::pending::{PendingRequest, PendingRequests, ProposeReply, ReadCallback};
-use super::replacement::Replacement;
+use super::pending_requests::{PendingRequest, PendingRequests, ProposeReply, ReadCallback};
 use super::rpc::{BootstrapState, MAX_COMMAND_SIZE, ReplicaRpc};
+use super::stale_journal::StaleJournalDetector;
 use super::state_machine::{StateMachine, decode_command, decode_response, encode_response};
 use super::transport::{Peers, Resolution};
 use crate::driver::{Driver, DriverMsg, Host};
@@ -31,74 +31,76 @@ use crate::event_publisher::EventPublisher;
 use crate::journal::WriteCompleted;
 use crate::opaque::Opaque;
 
-/// What a replica is told besides what happens to its machine.
+/// A message for the replica's I/O side ([`ReplicaHost`]), as opposed to an input for the Raft
+/// core.
 pub(super) enum ReplicaMsg<A: StateMachine> {
     Rpc(ReplicaRpc),
-    /// Somebody at this node wants a command carried out, which the application [can
-    /// read](super::host::check).
+    /// A command from a local client. It has already passed [`validate_command`].
     Propose(Bytes, ProposeReply<A>),
-    /// Somebody wants to see all that was done before now.
+    /// A linearizable read from a local client.
     Read(ReadCallback<A>),
-    /// This is the index up to which those have to see all.
+    /// The leader's response to a `ReadIndex` request, and the reads that wait for it.
     ReadIndexReceived(Result<u64, ProposeError>, Vec<ReadCallback<A>>),
-    /// These are to keep the log from now on.
+    /// A request to reconfigure the log to these members.
     ChangeMembership(
         BTreeMap<NodeName, MemberKind>,
         Reply<Result<(), ProposeError>>,
     ),
-    /// It is time to ask to take part, if it does not.
+    /// The periodic timer that checks the journal, reconnects to peers and requests to join.
     Tick,
-    /// What became of the search for another replica.
+    /// The result of looking up the replica on another node.
     PeerResolved(NodeName, Resolution),
-    /// The system has had a fatal error, so another node must lead.
+    /// The local actor system has had a fatal error, so this replica must not remain the leader.
     SystemFailed,
 }
 
-/// Lets the other replicas find this one.
+/// Publishes this replica's inbox so that its peers can look it up.
 type PublishFn = Box<dyn Fn(&ActorRef<ReplicaRpc>) + Send>;
 
-/// Between two attempts to take part.
+/// The interval of [`ReplicaMsg::Tick`].
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What is around the machine of a replica.
+/// Executes the outputs of a Raft replica and serves its clients.
 pub(super) struct ReplicaHost<A: StateMachine> {
     pub(super) journal: ReplicaJournal,
-    /// As whom it writes there, once it has started.
+    /// The recipient of journal write results. Set when the actor starts.
     pub(super) write_completions: Option<ActorRef<WriteCompleted>>,
     pub(super) publish: PublishFn,
-    /// What it is to be there for, and who is asked for that.
+    /// The member kind that this replica requests when it joins, and the peers that it asks.
     pub(super) join_as: (MemberKind, Vec<NodeName>),
     pub(super) peers: Peers,
     pub(super) state_machine: A,
     pub(super) events: Topic<Event>,
     pub(super) lease: Arc<LeaderLease>,
     pub(super) halted: Arc<OnceLock<CodecError>>,
-    /// All up to here is applied.
+    /// The index of the last applied entry.
     pub(super) applied_index: u64,
     pub(super) snapshots: SnapshotTracker,
     pub(super) pending: PendingRequests<A>,
-    /// Readers for whom the leader was not asked yet, and whether it is being asked for others.
+    /// Follower reads that wait for the next `ReadIndex` request. Only one request is in flight at
+    /// a time.
     pub(super) queued_reads: Vec<ReadCallback<A>>,
     pub(super) read_index_in_flight: bool,
     pub(super) disk_watchdog: DiskWatchdog,
-    pub(super) replacement: Replacement,
+    pub(super) replacement: StaleJournalDetector,
     pub(super) publisher: Option<ActorRef<Event>>,
     pub(super) logger: ReplicaLogger,
 }
 
-/// Whether the journal gets on.
+/// Detects a journal that has stopped completing writes.
 #[derive(Debug, Default)]
 pub(super) struct DiskWatchdog {
-    /// The last write that was begun.
+    /// The sequence number of the last submitted write.
     submitted_seq: u64,
-    /// The last one that was durable at the last look, and for how many looks it has been.
+    /// The sequence number of the last durable write, as of the previous tick.
     persisted_seq: u64,
     stalled_ticks: u32,
 }
 
 impl DiskWatchdog {
-    /// Whether nothing was stored for ten seconds although something was to be. A leader needs no
-    /// disk to say that it leads: it would keep all from going on.
+    /// Returns whether writes have been pending without progress for 10 ticks (10 s). Heartbeats
+    /// need no disk, so a leader with a stalled disk would otherwise stay leader and block the
+    /// whole group.
     fn check_stalled(&mut self, persisted_seq: u64) -> bool {
         let made_progress =
             persisted_seq >= self.submitted_seq || persisted_seq > self.persisted_seq;
@@ -115,7 +117,7 @@ impl DiskWatchdog {
 type ReplicaContext<A> = Context<Driver<ReplicaHost<A>>>;
 
 impl<A: StateMachine> ReplicaHost<A> {
-    /// Sends something to another replica; gives it back if that can't be.
+    /// Sends `rpc` to the replica on node `to`. Returns the RPC if it could not be sent.
     pub(super) fn send(
         &mut self,
         to: &NodeName,
@@ -127,7 +129,7 @@ impl<A: StateMachine> ReplicaHost<A> {
         Ok(unsent)
     }
 
-    /// Looks for all with which the log began, unless they are known.
+    /// Starts a lookup for each initial member that is not yet resolved.
     fn resolve_initial_members(&mut self, ctx: &mut ReplicaContext<A>) -> ActorResult {
         self.join_as
             .1
@@ -136,10 +138,10 @@ impl<A: StateMachine> ReplicaHost<A> {
         self.spawn_resolves(ctx)
     }
 
-    /// Whether most of the others keep the same log. If not, this is the journal of another
-    /// cluster, and whoever wrote to it would write to nobody.
+    /// Fails if most of the other initial members belong to a different Raft group. The journal is
+    /// then from another cluster, and this replica could never commit anything.
     fn check_journal(&self) -> Result<(), StartError> {
-        // Of those that were named: whom the journal knows is in doubt with it.
+        // Use the configured members: the membership in a suspect journal cannot be trusted.
         let initial_members = &self.join_as.1;
         let mismatched = initial_members
             .iter()
@@ -149,12 +151,13 @@ impl<A: StateMachine> ReplicaHost<A> {
             return Ok(());
         }
         Err(StartError::JournalMismatch(format!(
-            "{} keep another log of this name, which an empty journal would let it join",
+            "peers {} belong to a different log with the same name; start this node with an empty \
+             journal to join it",
             names.join(", ")
         )))
     }
 
-    /// Looks for the replicas that could not be reached.
+    /// Spawns a task for each scheduled peer lookup.
     fn spawn_resolves(&mut self, ctx: &mut ReplicaContext<A>) -> ActorResult {
         while let Some((name, resolve)) = self.peers.next_resolve() {
             ctx.pipe_to_self(resolve, |resolution| {
@@ -173,7 +176,10 @@ impl<A: StateMachine> ReplicaHost<A> {
     }
 
     async fn persist(&mut self, write: StorageWrite<Bytes>) -> ActorResult {
-        let notify = self.write_completions.clone().expect("it has started");
+        let notify = self
+            .write_completions
+            .clone()
+            .expect("`started` sets the recipient");
         self.disk_watchdog.submitted_seq = write.seq;
         Ok(self.journal.write(write, notify).await?)
     }
@@ -210,7 +216,7 @@ impl<A: StateMachine> ReplicaHost<A> {
         Ok(())
     }
 
-    /// Does what is done at once.
+    /// Executes the outputs of the Raft core that need no `await`.
     fn handle_sync_output(
         &mut self,
         output: Output<Bytes>,
@@ -219,7 +225,7 @@ impl<A: StateMachine> ReplicaHost<A> {
         match output {
             Output::Send(message) => {
                 let to = message.to.node.clone();
-                // It says again what matters.
+                // Raft tolerates message loss and retransmits.
                 let _ = self.send(&to, ReplicaRpc::Raft(Opaque(Box::new(message))), ctx)?;
             }
             Output::Apply(committed) => {
@@ -233,23 +239,23 @@ impl<A: StateMachine> ReplicaHost<A> {
                     match request {
                         PendingRequest::Read(read) => read(Ok(&self.state_machine)),
                         PendingRequest::ReadIndex(reply) => reply.send(Ok(self.applied_index)),
-                        _ => unreachable!("they don't read"),
+                        _ => unreachable!("`ReadsReady` contains only the IDs of reads"),
                     }
                 }
             }
             Output::LoadSnapshotChunk(request) => self.load_snapshot_chunk(request, ctx)?,
-            Output::Refused { id, reason: why } => {
+            Output::Refused { id, reason } => {
                 let request = self.pending.take(id);
                 request
                     .into_iter()
-                    .for_each(|request| request.reject(why.clone().into()));
+                    .for_each(|request| request.reject(reason.clone().into()));
             }
             Output::Unknown(ids) => {
                 let requests = ids.into_iter().filter_map(|id| self.pending.take(id));
                 requests.for_each(|request| request.reject(ProposeError::Unknown));
             }
             Output::Persist(_) | Output::RestoreSnapshot(_) | Output::Event(_) => {
-                unreachable!("they take their time")
+                unreachable!("`handle_output` handles the asynchronous outputs")
             }
         }
         Ok(())
@@ -261,7 +267,7 @@ impl<A: StateMachine> ReplicaHost<A> {
                 self.lease.extend(*expires_at);
                 return Ok(());
             }
-            // It helps another one to lead, and does not know what the log has come to.
+            // A witness has no state, so it gets no lease. It leads only to hand over leadership.
             Event::BecameLeader(_) if self.join_as.0 == MemberKind::Witness => {}
             Event::BecameLeader(epoch) => self.lease.on_elected(*epoch),
             Event::SteppedDown(_) | Event::Halted(_) => self.lease.revoke(),
@@ -272,7 +278,7 @@ impl<A: StateMachine> ReplicaHost<A> {
         }
         match &event {
             Event::Removed(_) => tracing::warn!(
-                "this replica keeps its log no more: to let its node take part again, start it \
+                "this replica was removed from its Raft group; to rejoin, restart the node \
                  with an empty journal"
             ),
             event => self.logger.event(event),
@@ -286,13 +292,13 @@ impl<A: StateMachine> ReplicaHost<A> {
             return Err(reason.into());
         }
         if let Some(publisher) = &self.publisher {
-            // With a thousand untold ones it is a dead letter.
+            // If about a thousand events are already queued, this one becomes a dead letter.
             let _ = publisher.try_tell(event);
         }
         Ok(())
     }
 
-    /// Another replica has written something.
+    /// Handles an RPC from a peer, and returns the resulting input for the Raft core, if any.
     fn handle_rpc(&mut self, rpc: ReplicaRpc, raft: &Raft<Bytes>) -> Option<Input<Bytes>> {
         match rpc {
             ReplicaRpc::Raft(message) => {
@@ -341,17 +347,12 @@ impl<A: StateMachine> Host for ReplicaHost<A> {
         self.resolve_initial_members(ctx)?;
         self.journal
             .watch(ctx, DriverMsg::Input(Input::PersistFailed(0)));
-        self.write_completions = Some(ctx.adapt(
-            |WriteCompleted {
-                 seq: number,
-                 result,
-             }| {
-                DriverMsg::Input(match result {
-                    Ok(()) => Input::Persisted(number),
-                    Err(_) => Input::PersistFailed(number),
-                })
-            },
-        )?);
+        self.write_completions = Some(ctx.adapt(|WriteCompleted { seq, result }| {
+            DriverMsg::Input(match result {
+                Ok(()) => Input::Persisted(seq),
+                Err(_) => Input::PersistFailed(seq),
+            })
+        })?);
         Ok(ctx.set_interval("tick", TICK_INTERVAL, || DriverMsg::Host(ReplicaMsg::Tick))?)
     }
 
@@ -387,7 +388,8 @@ impl<A: StateMachine> Host for ReplicaHost<A> {
             }
             ReplicaMsg::Tick => {
                 self.replacement.check(raft)?;
-                // A leader may not know where this one is, and an election needs all ways at once.
+                // Connect to all members in advance: the leader may not know this node's address,
+                // and an election needs all connections at once.
                 let members = raft
                     .configuration()
                     .members()
@@ -406,7 +408,8 @@ impl<A: StateMachine> Host for ReplicaHost<A> {
         self.logger.term = raft.term();
     }
 
-    // Not an `async fn`: what that keeps would be moved with each message, and few outputs wait.
+    // Not an `async fn`: its large future would be moved for every message, although few outputs
+    // need to wait.
     fn handle_output(
         &mut self,
         output: Output<Bytes>,
@@ -425,7 +428,7 @@ impl<A: StateMachine> Host for ReplicaHost<A> {
 }
 
 impl<A: StateMachine> ReplicaHost<A> {
-    /// Lets whoever leads put a command into the log.
+    /// Proposes a local client's command, forwarding it if another replica is the leader.
     pub(super) fn propose(
         &mut self,
         command: Bytes,
@@ -444,7 +447,7 @@ impl<A: StateMachine> ReplicaHost<A> {
         Ok(None)
     }
 
-    /// Puts a command of another node into the log, which takes this replica for the leader.
+    /// Validates and proposes a command that a follower has forwarded to this replica.
     fn propose_forwarded(
         &mut self,
         command: Bytes,
@@ -462,7 +465,8 @@ impl<A: StateMachine> ReplicaHost<A> {
         }
     }
 
-    /// Puts a command into the log, if this replica leads.
+    /// Returns the input that proposes `command`. Raft rejects it unless this replica is the
+    /// leader.
     fn propose_local(&mut self, command: Bytes, reply: ProposeReply<A>) -> Input<Bytes> {
         Input::Propose {
             id: self.pending.add(PendingRequest::Propose(reply)),
@@ -472,8 +476,8 @@ impl<A: StateMachine> ReplicaHost<A> {
     }
 }
 
-/// Whether a command can be carried out: once it is in the log, it is too late to find that nobody
-/// can read it.
+/// Checks that `command` is within the size limit and decodes. This must happen before it is
+/// appended, because a committed command that does not decode halts every replica.
 pub(super) fn validate_command<A: StateMachine>(command: &[u8]) -> Result<(), ProposeError> {
     if command.len() > MAX_COMMAND_SIZE {
         let (bytes, limit) = (command.len() as u64, MAX_COMMAND_SIZE as u64);
@@ -484,8 +488,8 @@ pub(super) fn validate_command<A: StateMachine>(command: &[u8]) -> Result<(), Pr
 }
 
 impl<A: StateMachine> ReplicaHost<A> {
-    /// Lets somebody see all that was done before now: by this replica, if it leads, or as soon as
-    /// it has applied what the leader had then (thesis, 6.4).
+    /// Starts a linearizable read. The leader serves it itself. A follower requests the leader's
+    /// read index, and serves the read once it has applied that index (Raft thesis, 6.4).
     pub(super) fn read(
         &mut self,
         read: ReadCallback<A>,
@@ -508,18 +512,19 @@ impl<A: StateMachine> ReplicaHost<A> {
         Ok(None)
     }
 
-    /// Asks up to which index all who want to read by now have to see all.
+    /// Sends one `ReadIndex` request to the leader for all queued reads.
     fn request_read_index(
         &mut self,
         raft: &Raft<Bytes>,
         ctx: &mut ReplicaContext<A>,
     ) -> ActorResult {
-        /// A leader that takes longer leads no more.
+        /// The timeout of a `ReadIndex` request. A leader that does not respond in time is presumed
+        /// to be deposed.
         const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(1);
         let reads = std::mem::take(&mut self.queued_reads);
         let leader = raft.leader();
         let Some(channels) = leader.and_then(|leader| self.peers.get(&leader.node)) else {
-            // It is looked for, since the leader is answered.
+            // No lookup is needed here: responding to the leader's messages schedules one.
             let reject = |read: ReadCallback<A>| read(Err(ProposeError::NoLeader));
             reads.into_iter().for_each(reject);
             return Ok(());
@@ -542,7 +547,7 @@ impl<A: StateMachine> ReplicaHost<A> {
         Ok(())
     }
 
-    /// Lets those see all up to this index.
+    /// Runs `reads` as soon as the read `index` is applied, or fails them with its error.
     fn on_read_index(&mut self, index: &Result<u64, ProposeError>, reads: Vec<ReadCallback<A>>) {
         for read in reads {
             match index {
@@ -555,7 +560,8 @@ impl<A: StateMachine> ReplicaHost<A> {
 }
 
 impl<A: StateMachine> ReplicaHost<A> {
-    /// Lets those who are named go on, and nobody else. Who is new is admitted when it asks.
+    /// Proposes a configuration that retains only `members`. New nodes are added by
+    /// [`handle_join`](Self::handle_join) instead.
     pub(super) fn change_membership(
         &mut self,
         members: &BTreeMap<NodeName, MemberKind>,
@@ -566,15 +572,15 @@ impl<A: StateMachine> ReplicaHost<A> {
         let is_known =
             |name: &NodeName| current.members().any(|(replica, _)| replica.node == *name);
         if let Some(name) = members.keys().find(|name| !is_known(name)) {
-            // Misspelt, it would cost the log the member that was meant.
-            let reason = format!("{name} does not take part");
+            // Ignoring a misspelled name would remove the member that was meant.
+            let reason = format!("{name} is not a member of the log");
             reply.send(Err(ProposeError::MembershipChange(reason)));
             return None;
         }
         let retained = current.members();
         let retained = retained
             .filter_map(|(replica, _)| Some((replica.clone(), *members.get(&replica.node)?)));
-        // While they change, who stays is there twice.
+        // A joint configuration lists retained members twice, so deduplicate them.
         match Configuration::new(retained.collect::<BTreeMap<_, _>>()) {
             Ok(members) => {
                 let id = self.pending.add(PendingRequest::ChangeMembership(reply));
@@ -587,8 +593,9 @@ impl<A: StateMachine> ReplicaHost<A> {
         }
     }
 
-    /// Lets a replica take part that is new, or has come in the place of one that has lost its
-    /// journal: first to learn, if it is to vote. It asks until it does.
+    /// Adds a new replica to the Raft group, replacing any earlier replica on the same node, such
+    /// as one that lost its journal. A voter is first added as a staging member, which does not
+    /// vote until it has caught up. The joiner retries until it is added.
     fn handle_join(
         &mut self,
         (joiner, requested_kind): &(ReplicaId, MemberKind),
@@ -607,18 +614,19 @@ impl<A: StateMachine> ReplicaHost<A> {
             .filter(|(replica, _)| replica.node != joiner.node);
         let others = others.map(|(replica, kind)| (replica.clone(), kind));
         let members = Configuration::new(others.chain([(joiner.clone(), kind)])).ok()?;
-        // Whether it worked it sees by the log.
+        // No reply is needed: the joiner learns the result from the log.
         let ignore_result = PendingRequest::Read(Box::new(|_| {}));
         let id = self.pending.add(ignore_result);
         Some(Input::ChangeMembership { id, members })
     }
 
-    /// Asks to take part, if it never has. Who was taken out stays out.
+    /// Asks to join the group if this replica has never been a member. A removed replica does not
+    /// rejoin.
     fn request_join(&mut self, raft: &Raft<Bytes>, ctx: &mut ReplicaContext<A>) -> ActorResult {
         if raft.is_awaiting_join() {
             for name in self.join_as.1.clone() {
                 let request = Opaque((raft.id().clone(), self.join_as.0));
-                // Some are not there; the leader is.
+                // Some peers may be unreachable. Only the leader needs to receive the request.
                 let _ = self.send(&name, ReplicaRpc::Join(request), ctx)?;
             }
         }
@@ -626,24 +634,25 @@ impl<A: StateMachine> ReplicaHost<A> {
     }
 }
 
-/// After so many bytes of commands the application is written down, however few they are: entries
-/// are in memory until then.
+/// The total size of commands that triggers a snapshot regardless of their number. It bounds
+/// memory, because entries stay in memory until they are compacted.
 const SNAPSHOT_THRESHOLD_BYTES: u64 = 32 << 20;
 
-/// When the application was written down.
+/// Decides when the next snapshot is due.
 #[derive(Debug)]
 pub(super) struct SnapshotTracker {
-    /// It is after so many entries.
+    /// The number of entries between snapshots.
     snapshot_every: u64,
-    /// The last one that was in it.
+    /// The index of the last entry in the latest snapshot.
     last_index: u64,
-    /// How many bytes it had.
+    /// The size of the latest snapshot in bytes.
     last_size: u64,
-    /// How many the commands have that came since.
+    /// The total size of the commands applied since the latest snapshot, in bytes.
     bytes_since: u64,
-    /// The last entry at which a snapshot was attempted.
+    /// The log index at which a snapshot was last attempted.
     last_attempt_index: u64,
-    /// Is there while it is being written. A second one would take the first off the disk.
+    /// A token that can be upgraded only while a snapshot is being written. It prevents a
+    /// concurrent second snapshot, which would delete the chunks of the first.
     write_in_flight: Weak<()>,
 }
 
@@ -659,7 +668,8 @@ impl SnapshotTracker {
         }
     }
 
-    /// Whether it is time to write it down again. A large one is not written for a few commands.
+    /// Returns whether to take a snapshot now. The byte threshold grows with the snapshot size, so
+    /// that a few commands do not cause a large state to be rewritten.
     fn is_due(&self, applied: u64) -> bool {
         let is_due = applied - self.last_attempt_index >= self.snapshot_every
             || self.bytes_since >= self.last_size.max(SNAPSHOT_THRESHOLD_BYTES);
@@ -668,13 +678,14 @@ impl SnapshotTracker {
 }
 
 impl<A: StateMachine> ReplicaHost<A> {
-    /// Writes the application down.
+    /// Serializes the state machine, and writes the snapshot to the journal in the background.
     pub(super) fn take_snapshot(&mut self, ctx: &mut ReplicaContext<A>) -> ActorResult {
         let index = self.applied_index;
         let state = match codec::encode(A::STATE_VERSION, &self.state_machine) {
             Ok(state) => state,
             Err(error) => {
-                // Halting would stop every replica at the same entry. The entries still hold all data.
+                // Halting would stop every replica at the same entry. The entries still hold all
+                // data.
                 tracing::error!(
                     replica = %ctx.myself().path(), index, %error,
                     "snapshot failed; the log is not compacted and grows until one succeeds"
@@ -708,7 +719,7 @@ impl<A: StateMachine> ReplicaHost<A> {
         Ok(())
     }
 
-    /// Reads a part of what was written, for another replica.
+    /// Reads a snapshot chunk in the background, to send it to a follower.
     fn load_snapshot_chunk(
         &self,
         request: SnapshotChunkRequest,
@@ -719,7 +730,7 @@ impl<A: StateMachine> ReplicaHost<A> {
             let chunk = chunk.map_err(|error| error.to_string());
             let chunk = chunk.and_then(|chunk| chunk.map_err(|error| error.to_string()));
             let chunk = chunk.unwrap_or_else(|error| {
-                tracing::error!(error, "a snapshot of a log can't be read");
+                tracing::error!(error, "failed to read a Raft snapshot chunk for a follower");
                 None
             });
             DriverMsg::Input(Input::SnapshotChunkLoaded(request, chunk))
@@ -727,7 +738,8 @@ impl<A: StateMachine> ReplicaHost<A> {
         Ok(())
     }
 
-    /// Goes on from a snapshot that has come, whose last entry has this index.
+    /// Replaces the state machine with the snapshot received from the leader, which ends at
+    /// `last_index`.
     pub(super) async fn restore_snapshot(&mut self, last_index: u64) -> ActorResult {
         self.state_machine = match self.journal.load_state_machine().await {
             Err(StartError::Snapshot(error)) => return Err(self.halt(error)),
@@ -751,13 +763,13 @@ mod tests {
         let mut watchdog = DiskWatchdog::default();
         assert!(
             !(0..20).any(|_| watchdog.check_stalled(0)),
-            "there is nothing to store"
+            "an idle journal should not count as stalled"
         );
         watchdog.submitted_seq = 3;
         assert!(!(0..10).any(|_| watchdog.check_stalled(1)));
         assert!(
             !(0..10).any(|_| watchdog.check_stalled(2)),
-            "it goes on slowly"
+            "slow progress should not count as stalled"
         );
         assert!(watchdog.check_stalled(2));
     }

@@ -1,4 +1,4 @@
-//! [`PostgresEventStore`]: events in a PostgreSQL database.
+//! [`PostgresEventStore`]: an event store in a PostgreSQL database.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::{repeat, zip};
@@ -21,32 +21,32 @@ use crate::factory::once;
 use crate::journal::{JournalError, StorageError};
 use crate::postgres::{Pool, Postgres, PostgresError, Transaction, retry};
 
-/// Events in a PostgreSQL database: they survive the loss of all nodes, and as much as the database
-/// does.
+/// An event store in a PostgreSQL database. Events survive the loss of all nodes and are as durable
+/// as the database.
 ///
-/// They are in its tables `greenroom_events`, `greenroom_outbox` and `greenroom_shard_epochs`; the last
-/// one has the highest epoch of each shard. All are made if they are not there; for a role that may
-/// not do that, let another one [do it](Self::TABLES).
+/// The store uses the tables `greenroom_events`, `greenroom_outbox` and `greenroom_shard_epochs`;
+/// the last holds the highest epoch of each shard. Missing tables are created. If the store's role
+/// may not create tables, run [`SCHEMA_SQL`](Self::SCHEMA_SQL) with another role.
 ///
-/// What many entities of a node append at the same time is one transaction.
+/// Concurrent appends from the entities of one node are batched into one transaction.
 #[derive(Debug, Clone)]
 pub struct PostgresEventStore(ActorRef<PostgresWriterMsg>);
 
 impl PostgresEventStore {
-    /// What makes its tables.
+    /// The SQL statements that create the store's tables.
     pub const SCHEMA_SQL: &'static str = SCHEMA_SQL;
 
-    /// Opens the events of entities of `kind`, using one connection. The [`postgres`](crate::postgres)
-    /// module has an example.
+    /// Opens the store for entities of type `entity_type`, using one connection. See the
+    /// [`postgres`](crate::postgres) module for an example.
     ///
     /// # Errors
     ///
-    /// [`SpawnError`] if the database cannot be reached, its tables have an older format, `kind` is
-    /// already open on this node, or the system is shutting down.
+    /// Returns a [`SpawnError`] if the database cannot be reached, its tables have an older format,
+    /// `entity_type` is already open on this node, or the system is shutting down.
     ///
     /// # Cancel safety
     ///
-    /// Dropped, they may be open.
+    /// If the future is dropped, the store may still have been opened.
     pub async fn open(
         system: &System,
         entity_type: &str,
@@ -60,7 +60,7 @@ impl PostgresEventStore {
     }
 }
 
-/// Whether something was kept is not known without an answer.
+/// Maps a failed `ask` to a storage error: without a reply, the outcome of the write is unknown.
 fn flatten_reply<T>(reply: Result<Result<T, EventError>, AskError>) -> Result<T, EventError> {
     let to_error = |error| JournalError::Storage(StorageError::from_error(&error)).into();
     reply.unwrap_or_else(|error| Err(to_error(error)))
@@ -94,18 +94,19 @@ impl EventStore for PostgresEventStore {
     }
 }
 
-/// For another one that appends something in the same shard.
+/// The maximum wait for another process that is appending to the same shard.
 const LOCK_TIMEOUT: &str = "10s";
 
-/// Shorter than the timeout of an ask, so that callers get the cause of an outage.
+/// The time limit for reconnecting to the database. It is shorter than the timeout of an `ask`, so
+/// that callers get the cause of an outage.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Writes events into a database, and reads them: what comes together is one round trip, and one
-/// transaction.
+/// The actor that runs a store's queries. It batches concurrent requests into one round trip and
+/// one transaction.
 pub(super) struct PostgresWriter {
     entity_type: String,
     pool: Pool,
-    /// The epochs of shards that the database has confirmed.
+    /// The owner epoch (fencing token) of each shard, as confirmed by the database.
     claimed_epochs: BTreeMap<u32, u64>,
     loads: Vec<PendingLoad>,
     appends: BTreeMap<String, PendingAppend>,
@@ -157,7 +158,7 @@ impl PostgresWriter {
         if self.appends.contains_key(&entity) {
             self.flush().await;
         }
-        // The guard is the database.
+        // The database enforces fencing; this guard only unwraps the request.
         let owner_epoch = *request.epoch();
         let mut request = FenceGuard::new(*owner_epoch.scope(), 0).admit(request)?;
         let outbox = mem::take(&mut request.outbox);
@@ -175,7 +176,7 @@ impl PostgresWriter {
         Ok(())
     }
 
-    /// Letters that were not taken, from the first one after this.
+    /// Returns the next page of unconsumed outbox messages with IDs greater than `after`.
     #[message]
     async fn pending_messages(
         &mut self,
@@ -204,7 +205,7 @@ impl PostgresWriter {
         rows.iter().map(decode).collect()
     }
 
-    /// Does all that has come by now.
+    /// Executes all queued appends and loads.
     #[message]
     async fn flush(&mut self) {
         self.flush_pending = false;
@@ -238,7 +239,7 @@ impl PostgresWriter {
         })
     }
 
-    /// Behind what others have told by now, so that it is done together.
+    /// Enqueues a flush behind the requests already in the mailbox, so that they join the batch.
     async fn schedule_flush(&mut self, ctx: &mut Context<Self>) {
         self.flush_pending =
             self.flush_pending || ctx.myself().try_tell(PostgresWriterMsg::Flush).is_ok();
@@ -257,7 +258,7 @@ impl PostgresWriter {
                 .zip(results)
                 .for_each(|(reply, result)| reply.send(result)),
             Err(error) => {
-                // The transaction that raised them may not have committed.
+                // The transaction that claimed these epochs may not have committed.
                 self.claimed_epochs.clear();
                 let error = EventError::from(JournalError::Storage(error.into()));
                 replies.for_each(|reply| reply.send(Err(error.clone())));
@@ -303,6 +304,9 @@ impl PostgresWriter {
             .map(|(_, (_, message))| encode(message))
             .collect();
         let shards = column(|it| (*it.owner_epoch.scope()).into());
+        let epochs = column(|it| it.owner_epoch.number());
+        let expected_seqs = column(|it| it.request.expected_seq);
+        let new_seqs = column(|it| it.request.expected_seq + it.request.events.len() as u64);
         transaction
             .execute_typed(
                 LOCK_SHARDS,
@@ -316,20 +320,9 @@ impl PostgresWriter {
                     (&entity_type, Type::BYTEA),
                     (&entities, Type::BYTEA_ARRAY),
                     (&shards, Type::INT8_ARRAY),
-                    (
-                        &column(|append| append.owner_epoch.number()),
-                        Type::INT8_ARRAY,
-                    ),
-                    (
-                        &column(|append| append.request.expected_seq),
-                        Type::INT8_ARRAY,
-                    ),
-                    (
-                        &column(|append| {
-                            append.request.expected_seq + append.request.events.len() as u64
-                        }),
-                        Type::INT8_ARRAY,
-                    ),
+                    (&epochs, Type::INT8_ARRAY),
+                    (&expected_seqs, Type::INT8_ARRAY),
+                    (&new_seqs, Type::INT8_ARRAY),
                     (&has_snapshot.collect::<Vec<_>>(), Type::BOOL_ARRAY),
                     (&consumes.collect::<Vec<_>>(), Type::BYTEA_ARRAY),
                     (&requests.collect::<Vec<_>>(), Type::BYTEA_ARRAY),
@@ -341,13 +334,7 @@ impl PostgresWriter {
             )
             .await?;
         transaction.finish("COMMIT").await?;
-        let results = |row: &Row| match (row.get(0), row.get(1), row.get(2)) {
-            (_, _, true) => Ok(()),
-            (false, _, false) => Err(EventError::OwnershipLost),
-            (true, false, false) => Err(EventError::AlreadyConsumed),
-            (true, true, false) => Err(EventError::SequenceConflict),
-        };
-        Ok(rows.iter().map(results).collect())
+        Ok(rows.iter().map(append_result).collect())
     }
 
     async fn load_batch(
@@ -356,7 +343,7 @@ impl PostgresWriter {
     ) -> Result<Vec<StoreResult<EventStream>>, PostgresError> {
         let entity_type = self.entity_type.clone().into_bytes();
         let transaction = self.begin().await?;
-        // Fences earlier holders. Sorted, because appends lock shards in this order.
+        // Fence previous owners. Claim in sorted order, because appends lock shards in that order.
         let owner_epochs = loads
             .iter()
             .map(|load| (*load.owner_epoch.scope(), load.owner_epoch.number()));
@@ -394,34 +381,44 @@ impl PostgresWriter {
                 .await;
             rows.map(|rows| decode_stream(&rows))
         });
-        // One round trip for all.
+        // The queries are pipelined, so they take one round trip.
         let streams = try_join_all(streams).await?;
         transaction.finish("COMMIT").await?;
         Ok(streams)
     }
 }
 
+/// Converts a row returned by [`APPEND_EVENTS`] to the result of that append.
+fn append_result(row: &Row) -> StoreResult<()> {
+    match (row.get(0), row.get(1), row.get(2)) {
+        (_, _, true) => Ok(()),
+        (false, _, false) => Err(EventError::OwnershipLost),
+        (true, false, false) => Err(EventError::AlreadyConsumed),
+        (true, true, false) => Err(EventError::SequenceConflict),
+    }
+}
+
 fn encode(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_allocvec(value).expect("it has a form")
+    postcard::to_allocvec(value).expect("append requests and outbox messages always serialize")
 }
 
 fn storage_error(error: &(dyn std::error::Error + 'static)) -> EventError {
     JournalError::Storage(StorageError::from_error(error)).into()
 }
 
-/// What is left of all entries of an entity.
+/// Rebuilds an entity's stream from its rows, each of which holds one [`AppendRequest`].
 fn decode_stream(rows: &[Row]) -> StoreResult<EventStream> {
     let mut stream = EventStream::default();
     for row in rows {
         let request = postcard::from_bytes::<AppendRequest>(row.get(0));
         let request = request.map_err(|error| {
             CodecError::new(format!(
-                "the row of event {} is damaged: {error}",
+                "the row of event {} is corrupt: {error}",
                 stream.len()
             ))
         })?;
         if stream.is_empty() && request.snapshot.is_some() {
-            // Those before it are not there any more.
+            // The rows before a snapshot have been deleted.
             stream.snapshot_seq = request.expected_seq;
         }
         let missing = EventError::MissingEvent(stream.len());
@@ -430,7 +427,8 @@ fn decode_stream(rows: &[Row]) -> StoreResult<EventStream> {
     Ok(stream)
 }
 
-/// Keys are bytes, since a text can't be any.
+/// The SQL statements that create the event store's tables. Keys are stored as `bytea`, because
+/// PostgreSQL's `text` cannot hold every string.
 const SCHEMA_SQL: &str = "
     CREATE TABLE IF NOT EXISTS greenroom_shard_epochs (
         entity_type bytea, shard bigint, epoch bigint NOT NULL, PRIMARY KEY (entity_type, shard)
@@ -444,7 +442,8 @@ const SCHEMA_SQL: &str = "
         PRIMARY KEY (entity_type, id)
     )";
 
-/// Lets a holder begin, unless there is a later one.
+/// The SQL statement that records the epoch of a shard's owner, unless a higher epoch is already
+/// recorded.
 const CLAIM_SHARD: &str = "
     INSERT INTO greenroom_shard_epochs AS it VALUES ($1, $2, $3)
         ON CONFLICT (entity_type, shard) DO UPDATE SET epoch = excluded.epoch
@@ -457,50 +456,63 @@ const LOAD_EVENTS: &str = "
 const SELECT_PENDING_MESSAGES: &str = "
     SELECT message FROM greenroom_outbox WHERE entity_type = $1 AND id > $2 ORDER BY id LIMIT $3";
 
-/// Precedes [`APPEND_EVENTS`], so that its snapshot includes the appends of another process with the same
-/// epoch. All processes have the same one for local entities.
+/// The SQL statement that locks the epoch rows of the given shards. It runs before
+/// [`APPEND_EVENTS`], so that the MVCC snapshot of that statement includes the appends of another
+/// process with the same epoch. For entities that are not sharded, all processes use the same
+/// epoch.
 const LOCK_SHARDS: &str = "
     SELECT FROM greenroom_shard_epochs
         WHERE entity_type = $1 AND shard = ANY ($2) ORDER BY shard FOR UPDATE";
 
-/// Adds entries whose shards are held by who wants it, and which come next: `after` so many events
-/// there are `sequence_number`. One that is `whole` takes the place of all before it. A letter that it
-/// `takes` has to be there, and is gone then; those that it writes are added. A later holder of a
-/// shard waits until it is done.
+/// The SQL statement that appends a batch of [`AppendRequest`]s.
 ///
-/// `IS TRUE` has it look things up in a hash: joined, a thousand entries would be compared with a
-/// thousand.
+/// A request is accepted if its epoch is the shard's current one, `expected_seq` equals the stored
+/// event count, and the message that it `consumes` is still in the outbox. An accepted request is
+/// stored under its new event count, `sequence_number`. It deletes the consumed message, inserts
+/// its outgoing messages and, if it `has_snapshot`, deletes the entity's earlier rows. A new owner
+/// that claims one of the shards waits until the transaction ends.
+///
+/// Returns one row per request: whether its epoch is current, whether its message (if any) was
+/// still pending, and whether it was accepted.
+///
+/// `IS TRUE` makes the planner use a hash lookup. As a join, a batch of 1,000 requests would take
+/// 1,000 × 1,000 comparisons.
 const APPEND_EVENTS: &str = "
-    WITH wanted AS (
+    WITH requests AS (
         SELECT * FROM unnest(
             $2::bytea[], $3::bigint[], $4::bigint[], $5::bigint[], $6::bigint[], $7::boolean[],
             $8::bytea[], $9::bytea[]
-        ) WITH ORDINALITY
-            AS it(entity, shard, epoch, after, sequence_number, whole, takes, entry, place)
-    ), held AS (
+        ) WITH ORDINALITY AS it(
+            entity, shard, epoch, expected_seq, sequence_number, has_snapshot, consumes, entry,
+            ordinal
+        )
+    ), owners AS (
         SELECT shard, epoch FROM greenroom_shard_epochs
             WHERE entity_type = $1 AND shard = ANY ($3) ORDER BY shard FOR SHARE
-    ), able AS (
-        SELECT * FROM wanted WHERE takes IS NULL
-            OR EXISTS (SELECT FROM greenroom_outbox it WHERE it.entity_type = $1 AND it.id = takes)
-    ), next AS (
-        SELECT * FROM able WHERE ((shard, epoch) IN (SELECT * FROM held)) IS TRUE AND after = (
+    ), consumable AS (
+        SELECT * FROM requests WHERE consumes IS NULL OR EXISTS (
+            SELECT FROM greenroom_outbox it WHERE it.entity_type = $1 AND it.id = consumes
+        )
+    ), accepted AS (
+        SELECT * FROM consumable
+        WHERE ((shard, epoch) IN (SELECT * FROM owners)) IS TRUE AND expected_seq = (
             SELECT coalesce(max(it.sequence_number), 0) FROM greenroom_events it
-                WHERE it.entity_type = $1 AND it.entity = able.entity
+                WHERE it.entity_type = $1 AND it.entity = consumable.entity
         )
     ), added AS (
-        INSERT INTO greenroom_events SELECT $1, entity, sequence_number, entry FROM next
+        INSERT INTO greenroom_events SELECT $1, entity, sequence_number, entry FROM accepted
     ), replaced AS (
-        DELETE FROM greenroom_events it USING next
-            WHERE whole AND it.entity_type = $1 AND it.entity = next.entity
-                AND it.sequence_number <= next.after
-    ), taken AS (
-        DELETE FROM greenroom_outbox it USING next WHERE it.entity_type = $1 AND it.id = next.takes
-    ), written AS (
+        DELETE FROM greenroom_events it USING accepted
+            WHERE has_snapshot AND it.entity_type = $1 AND it.entity = accepted.entity
+                AND it.sequence_number <= accepted.expected_seq
+    ), consumed AS (
+        DELETE FROM greenroom_outbox it USING accepted
+            WHERE it.entity_type = $1 AND it.id = accepted.consumes
+    ), sent AS (
         INSERT INTO greenroom_outbox SELECT it.entity_type, it.id, it.message
             FROM unnest($10::bytea[], $11::bytea[], $12::bytea[], $13::bytea[])
                 AS it(entity, entity_type, id, message)
-            WHERE (it.entity IN (SELECT entity FROM next)) IS TRUE
+            WHERE (it.entity IN (SELECT entity FROM accepted)) IS TRUE
     )
-    SELECT (shard, epoch) IN (SELECT * FROM held), place IN (SELECT place FROM able),
-        place IN (SELECT place FROM next) FROM wanted ORDER BY place";
+    SELECT (shard, epoch) IN (SELECT * FROM owners), ordinal IN (SELECT ordinal FROM consumable),
+        ordinal IN (SELECT ordinal FROM accepted) FROM requests ORDER BY ordinal";

@@ -1,4 +1,4 @@
-//! [`Replacement`]: detects a journal whose place in the log belongs to another journal.
+//! [`StaleJournalDetector`]: detects a replica whose journal the Raft group has replaced.
 
 use std::mem::take;
 
@@ -6,21 +6,24 @@ use bytes::Bytes;
 use greenroom::{ActorResult, Failure};
 use greenroom_protocols_core::raft::{Body, ImmediateMessage, Message, Raft};
 
-/// The number of consecutive checks, one per second, that a delayed heartbeat cannot explain.
+/// The number of consecutive checks, one per second, that must see heartbeats for another replica
+/// ID before this replica fails. A single delayed heartbeat cannot cause that many.
 const CHECKS: u32 = 3;
 
-/// Detects a leader that addresses another journal of this node instead of this one.
+/// Detects that this replica runs on a stale journal: the leader's heartbeats to this node carry
+/// the replica ID of a different journal.
 ///
 /// That happens when a node has rejoined with an empty journal and is then started on its previous
-/// one. The replica would ignore the leader forever, while the log counts on the node.
+/// one. The replica would ignore the leader forever, while the group still counts the node as a
+/// member.
 #[derive(Debug, Default)]
-pub(super) struct Replacement {
+pub(super) struct StaleJournalDetector {
     is_other_addressed: bool,
     checks: u32,
 }
 
-impl Replacement {
-    /// Records a message of this log.
+impl StaleJournalDetector {
+    /// Records whether `message` is a heartbeat addressed to another replica ID.
     pub(super) fn observe(&mut self, message: &Message<Bytes>, raft: &Raft<Bytes>) {
         let is_heartbeat = matches!(
             message.body,
@@ -29,7 +32,7 @@ impl Replacement {
         self.is_other_addressed |= is_heartbeat && message.to != *raft.id();
     }
 
-    /// Fails once the replica has been passed over in several consecutive checks.
+    /// Fails once the leader has addressed another replica ID in [`CHECKS`] consecutive checks.
     pub(super) fn check(&mut self, raft: &Raft<Bytes>) -> ActorResult {
         // A new replica receives its predecessor's heartbeats until the change is committed.
         let is_replaced = take(&mut self.is_other_addressed)

@@ -1,4 +1,4 @@
-//! [`Database`]: a PostgreSQL database that transactions change.
+//! [`PostgresResource`]: a resource manager for a PostgreSQL database.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -22,38 +22,45 @@ use tokio_postgres::error::{Severity, SqlState};
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Row};
 
-use super::discovery::PartyName;
-use super::resource::ResourceManager;
+use super::discovery::EndpointName;
+use super::resource_manager::ResourceManager;
 use super::{NoVoteReason, ParticipantLog, ParticipantRecord, TransactionId, Vote};
 use crate::journal::StorageError;
 use crate::postgres::{Pool, Postgres, PostgresError, Transaction};
 
-/// Connections for phase two. They are separate because phase one may wait for the locks they release.
+/// The number of connections reserved for phase two (commit or rollback). They are separate because
+/// phase one (prepare) may wait for the locks that they release.
 const PHASE_TWO_CONNECTIONS: usize = 4;
 
-/// For a lock that somebody else has.
+/// The maximum wait in phase one for a lock that another transaction holds.
 const LOCK_TIMEOUT: &str = "1s";
 
-/// After so many transactions those are forgotten that nobody asks for any more, and all but the
-/// last of each coordinator.
+/// The number of transactions between prunings. Pruning deletes the outcomes that are no longer
+/// needed, but keeps the latest ones of each coordinator.
 const PRUNE_INTERVAL: u64 = 1_000;
 
-/// Something that can be done to a database.
+/// An operation that a [`PostgresResource`] executes as part of a transaction.
 pub trait SqlOperation: Serialize + DeserializeOwned + Send + Sync + 'static {
-    /// Does it within a transaction that has begun, which it neither ends nor leaves: no `COMMIT`,
-    /// nothing that lasts longer than a transaction.
+    /// Executes the operation on `client`, inside a transaction that is already open.
+    ///
+    /// The operation must not end the transaction, for example with `COMMIT`, or create session
+    /// state that outlives it.
     ///
     /// # Errors
     ///
-    /// If it can't be done. Whoever wants the transaction is told why.
+    /// An error makes the participant vote no. Its message is reported to the caller of `commit`.
     fn execute(&self, client: &Client) -> impl Future<Output = ActorResult> + Send;
 }
 
-/// A PostgreSQL database that transactions change, by `PREPARE TRANSACTION`. What has become of
-/// them is in its table `greenroom_transactions`, which is made if it is not there.
+/// A resource manager that enlists a PostgreSQL database in two-phase commit, using
+/// `PREPARE TRANSACTION`.
+///
+/// It records transaction outcomes in the table `greenroom_transactions`, which it creates if
+/// necessary.
 pub struct PostgresResource<W> {
     postgres: Postgres,
-    /// Assigned once, so that a fenced process cannot take the participant back.
+    /// This process's ownership epoch for the participant. It is assigned only once, so that a
+    /// fenced process cannot take the participant back.
     epoch: OnceCell<i64>,
     session: Mutex<Option<Arc<Session>>>,
     operation: PhantomData<fn(W)>,
@@ -71,7 +78,7 @@ struct Session {
     transactions: AtomicU64,
 }
 
-/// Why a database cannot take part in transactions.
+/// An error that prevents a database from taking part in transactions.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum DatabaseError {
@@ -89,14 +96,16 @@ pub enum DatabaseError {
     /// Another process has opened this participant. This one must not continue.
     #[error("this process is fenced: another one has taken over participant {0:?}")]
     Fenced(String),
-    /// [`SqlOperation::perform`] ran `COMMIT` or `ROLLBACK`. What it committed cannot be undone.
-    #[error("the operation ended the transaction itself; remove its COMMIT or ROLLBACK")]
+    /// [`SqlOperation::execute`] ran `COMMIT` or `ROLLBACK`. Any changes that it committed cannot
+    /// be undone.
+    #[error("`SqlOperation::execute` ended the transaction itself; remove its COMMIT or ROLLBACK")]
     TransactionEnded,
 }
 
 impl<W: SqlOperation> PostgresResource<W> {
-    /// Creates a participant, which connects when it is [opened](super::Party::open). See
-    /// [`postgres`](crate::postgres) for outages, fencing and connection poolers.
+    /// Creates a resource manager, which connects when its participant is
+    /// [opened](super::ParticipantKey::open). See [`postgres`](crate::postgres) for outages,
+    /// fencing and connection poolers.
     ///
     /// ```
     /// # use greenroom_protocols::postgres::{Postgres, PostgresError};
@@ -154,8 +163,8 @@ async fn missing_setting(pool: &Pool) -> Result<Option<&'static str>, PostgresEr
     Ok(skips_standby.then_some("synchronous_commit=on"))
 }
 
-/// Waits for the transactions that may have passed the fence before it was raised. Until they end,
-/// one of them can still become prepared, and recovery would miss it.
+/// Waits for the transactions that may have passed their ownership check before this session took
+/// over. Until they end, one of them can still become prepared, and recovery would miss it.
 async fn wait_for_running(client: &Client, participant: &str) -> Result<(), tokio_postgres::Error> {
     let mut pending = running_transactions(client).await?;
     for polls in 1_u64.. {
@@ -166,7 +175,7 @@ async fn wait_for_running(client: &Client, participant: &str) -> Result<(), toki
             tracing::warn!(
                 participant,
                 ?pending,
-                "recovery waits for transactions; see pg_locks"
+                "two-phase commit recovery is waiting for running transactions; see pg_locks"
             );
         }
         sleep(Duration::from_millis(20)).await;
@@ -224,7 +233,8 @@ impl Session {
         // Not the default isolation level: after a crash, a prepared serializable transaction makes
         // serializable reads of its tables fail until it is resolved.
         let client = self.phase_two.begin().await?;
-        // In this order, a transaction that the previous owner commits meanwhile is seen at least once.
+        // Read the prepared transactions before the outcomes, so that one that the previous owner
+        // commits meanwhile is seen at least once.
         let prepared = client
             .query_typed(
                 SELECT_PREPARED,
@@ -249,7 +259,8 @@ impl Session {
         Ok(log)
     }
 
-    /// Checks the fence and records the outcome. Returns `false` for a read-only transaction.
+    /// Checks that this session still owns the participant, and records the transaction's outcome.
+    /// Returns `false` for a read-only transaction.
     ///
     /// This also fails in an aborted transaction, where `PREPARE TRANSACTION` would report success.
     async fn record_outcome(
@@ -322,7 +333,8 @@ impl Session {
                 self.prepared.lock().insert(id.clone(), gid);
             }
             (Ok(true), None) => transaction.finish("COMMIT").await?,
-            // Dropping the transaction closes its connection, so the next one can find a new primary.
+            // Dropping the transaction closes its connection, so the next one can find a new
+            // primary.
             (Err(failure), _) if is_read_only(&failure) => return Err(failure),
             (result, _) => {
                 transaction.finish("ROLLBACK").await?;
@@ -332,7 +344,8 @@ impl Session {
         Ok(Vote::Yes)
     }
 
-    /// Any error leads to a recovery, which finds out whether the transaction is still prepared.
+    /// Commits or rolls back a prepared transaction. Any error leads to a recovery, which finds out
+    /// whether the transaction is still prepared.
     async fn finish(
         &self,
         id: &TransactionId,
@@ -462,7 +475,8 @@ impl<W> fmt::Debug for PostgresResource<W> {
     }
 }
 
-/// So many transactions of each coordinator are remembered at least.
+/// The number of most recent transactions per coordinator whose outcomes are retained, unless the
+/// coordinator's low watermark has passed them.
 const MIN_RETAINED_OUTCOMES: u64 = 100_000;
 
 const SCHEMA_SQL: &str = "
@@ -472,9 +486,9 @@ const SCHEMA_SQL: &str = "
         PRIMARY KEY (participant, coordinator, epoch, number)
     )";
 
-/// Records the outcome, if the transaction has changed something or `$7` is set. Returns whether it
-/// is still the transaction that ran [`MARK_RUNNING`], whether session `$8` still owns the participant,
-/// and whether a row was written.
+/// The SQL statement that records a transaction's outcome, if the transaction has changed something
+/// or `$7` is set. It returns whether this is still the transaction that ran [`MARK_RUNNING`],
+/// whether session `$8` still owns the participant, and whether a row was written.
 const RECORD_OUTCOME: &str = "
     WITH state AS (
         SELECT (current_setting('greenroom.in_transaction', true) = 'on') IS TRUE AS is_open,
@@ -510,7 +524,8 @@ const PRUNE_OUTCOMES: &str = "
             AND (it.epoch < watermarks.epoch
                 OR it.epoch = watermarks.epoch AND it.number < watermarks.low_watermark)";
 
-/// A prepared transaction has no process any more, and its own number locked.
+/// The SQL query for the relation locks of a prepared transaction. Such a transaction has no
+/// backend process, so they are found through the lock on its own transaction ID.
 const SELECT_LOCKS: &str = "
     SELECT DISTINCT it.relation::regclass::text || ' ' || it.mode
         FROM pg_prepared_xacts
@@ -518,26 +533,30 @@ const SELECT_LOCKS: &str = "
         JOIN pg_locks it ON it.virtualtransaction = own.virtualtransaction AND it.pid IS NULL
         WHERE gid = $1 AND it.locktype = 'relation' ORDER BY 1";
 
-/// Starts a new session of a participant, unless a later process has taken over.
+/// The SQL statement that starts a new session of a participant and returns its fencing token,
+/// unless a later process has taken over.
 const CLAIM_PARTICIPANT: &str = "
     INSERT INTO greenroom_owners AS it VALUES ('participant ' || $1, $2, 1)
     ON CONFLICT (name) DO UPDATE SET epoch = $2, sequence = it.sequence + 1 WHERE it.epoch <= $2
     RETURNING sequence";
 
-/// Precedes the snapshot of each transaction. A row lock on the owner would not do: a prepared
-/// transaction would hold it and block its own recovery.
+/// The SQL statements that mark a transaction as running with a table lock, before it takes its
+/// MVCC snapshot, so that recovery can wait for it. A lock on the participant's ownership row would
+/// not do: a prepared transaction would hold it and block its own recovery.
 const MARK_RUNNING: &str = "
     LOCK TABLE greenroom_transactions IN ROW EXCLUSIVE MODE;
     SET LOCAL greenroom.in_transaction = 'on'";
 
-/// Lists the transactions that have run [`MARK_RUNNING`] and are neither prepared nor finished.
+/// The SQL query for the transactions that have run [`MARK_RUNNING`] and are neither prepared nor
+/// finished.
 const SELECT_RUNNING: &str = "
     SELECT virtualtransaction FROM pg_locks
     WHERE relation = 'greenroom_transactions'::regclass AND mode = 'RowExclusiveLock'
       AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
       AND pid IS NOT NULL";
 
-/// What the database says no to; `None` if what has become of it is not known.
+/// Converts `failure` to the reason for a no vote. Returns `None` if the transaction's state is
+/// unknown or this process is fenced.
 fn no_vote_reason(failure: &Failure) -> Option<NoVoteReason> {
     let Some(error) = failure.downcast_ref::<tokio_postgres::Error>() else {
         let is_fenced = matches!(failure.downcast_ref(), Some(DatabaseError::Fenced(_)));
@@ -559,13 +578,13 @@ fn no_vote_reason(failure: &Failure) -> Option<NoVoteReason> {
             | &SqlState::T_R_DEADLOCK_DETECTED
             | &SqlState::T_R_SERIALIZATION_FAILURE,
         ) => NoVoteReason::LockConflict,
-        // As many are prepared as it is set to.
+        // PostgreSQL reports this when `max_prepared_transactions` is reached.
         Some(&SqlState::OUT_OF_MEMORY) => NoVoteReason::Overloaded,
         _ => NoVoteReason::Declined(StorageError::from_error(error).to_string()),
     })
 }
 
-/// What a row of [`SELECT_OUTCOMES`] tells.
+/// Applies a row of [`SELECT_OUTCOMES`] to `log`.
 fn apply_outcome_row(row: &Row, log: &mut ParticipantLog) -> Result<(), tokio_postgres::Error> {
     let number = |column| row.try_get::<_, i64>(column).map(i64::cast_unsigned);
     let id = TransactionId {
@@ -574,7 +593,7 @@ fn apply_outcome_row(row: &Row, log: &mut ParticipantLog) -> Result<(), tokio_po
         number: number(2)?,
     };
     let info = PrepareInfo {
-        // Those before may have been forgotten.
+        // The outcomes of earlier transactions may have been pruned.
         low_watermark: number(3)?.max(id.number.saturating_sub(MIN_RETAINED_OUTCOMES)),
         conflict_retries: 0,
         presumption: Presumption::Abort,
@@ -590,17 +609,17 @@ fn apply_outcome_row(row: &Row, log: &mut ParticipantLog) -> Result<(), tokio_po
     Ok(())
 }
 
-/// The most bytes of such a name.
+/// The maximum length in bytes of a PostgreSQL global transaction identifier (GID).
 const MAX_GID_LEN: usize = 199;
 
-/// How the names of a participant's transactions begin.
+/// Returns the prefix of all GIDs of `participant`.
 fn gid_prefix(participant: &str) -> String {
     format!("greenroom/{participant}/")
 }
 
-/// The name of a transaction, with as many of the other participants as there is room for: those it
-/// can ask what has become of it.
-fn encode_gid(participant: &str, id: &TransactionId, info: &PrepareInfo<PartyName>) -> String {
+/// Builds the GID of a transaction. It includes as many of the other participants as fit, so that
+/// they can be asked for the outcome after recovery.
+fn encode_gid(participant: &str, id: &TransactionId, info: &PrepareInfo<EndpointName>) -> String {
     let presumption = match info.presumption {
         Presumption::Abort => 'a',
         Presumption::Commit => 'c',
@@ -616,7 +635,7 @@ fn encode_gid(participant: &str, id: &TransactionId, info: &PrepareInfo<PartyNam
     gid
 }
 
-/// What this participant has written so; `None` if somebody else has.
+/// Parses a GID that [`encode_gid`] built. Returns `None` if it does not belong to `participant`.
 fn decode_gid(participant: &str, gid: &str) -> Option<ParticipantRecord> {
     let mut parts = gid.strip_prefix(&gid_prefix(participant))?.split('/');
     let id = TransactionId {
@@ -631,7 +650,7 @@ fn decode_gid(participant: &str, gid: &str) -> Option<ParticipantRecord> {
         _ => return None,
     };
     let others = parts.next()?.split(',').filter(|name| !name.is_empty());
-    let others: BTreeSet<PartyName> = others.map(PartyName::from).collect();
+    let others: BTreeSet<EndpointName> = others.map(EndpointName::from).collect();
     let info = PrepareInfo {
         low_watermark,
         conflict_retries: 0,
@@ -647,7 +666,7 @@ mod tests {
 
     #[test]
     fn gid_with_longest_names_fits_one_other_participant() {
-        let name = |letter: &str| -> PartyName { letter.repeat(40).into() };
+        let name = |letter: &str| -> EndpointName { letter.repeat(40).into() };
         let id = TransactionId {
             coordinator: name("c"),
             epoch: u64::MAX,
